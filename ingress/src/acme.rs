@@ -18,6 +18,8 @@ pub const SKIPPED: &str = "CertificateSkipped";
 pub const REFUSED: &str = "CertificateRefused";
 /// The reason after a failed order.
 pub const FAILED: &str = "CertificateFailed";
+/// The most hosts that are looked at in one namespace, whether or not they are permitted. A certificate without any counts as one.
+pub const NAMES_MAX: usize = 2000;
 /// Followed by a token, where a proxy responds to an HTTP-01 challenge. Its admin port does too.
 pub const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 /// Followed by a token, a key of [`Certificates`] whose `key` is the response to that challenge.

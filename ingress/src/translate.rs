@@ -23,6 +23,11 @@ const OBJECT_BYTES_MAX: usize = 4 << 20;
 /// About what a rule or a host takes in a table, beside the texts that a user chose.
 const RULE_BYTES: usize = 400;
 
+/// The result of one object's part of a translation or, if that panics, what the object's owner is told.
+fn contained<T>(work: impl FnOnce() -> T) -> Result<T, String> {
+    client::panics::catch(work).ok_or_else(|| client::panics::explanation("the translation"))
+}
+
 /// The objects that routes refer to, as JSON.
 pub trait Cluster {
     /// A Service.

@@ -1,4 +1,4 @@
-//! Each namespace's share of a table, so that none can make it too large to publish.
+//! Each namespace's share of a table and of the work on it, so that none can make it too large to publish or slow to build.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +14,27 @@ const CERTAIN_BYTES: usize = 1 << 20;
 /// The charge for a regular expression, which takes far more of a proxy's memory than of the table.
 pub(super) const REGEX_BYTES: usize = 8 << 10;
 
+/// The work that one namespace may cause in one translation, also for what is then refused. A step takes a few nanoseconds.
+pub(super) const STEPS_MAX: usize = 256_000_000;
+/// To build a rule, beside the texts that a user chose.
+pub(super) const RULE_STEPS: usize = 2000;
+/// To parse or copy a byte.
+pub(super) const BYTE_STEPS: usize = 4;
+/// To look at an item of a list.
+pub(super) const ITEM_STEPS: usize = 32;
+
+/// What something takes of both shares.
+#[derive(Default)]
+pub(super) struct Cost {
+    pub(super) bytes: usize,
+    pub(super) steps: usize,
+}
+
 /// What each namespace has put into a table: rules, endpoints and certificates, in bytes of JSON.
 pub(super) struct Budget {
     share: usize,
     spent: BTreeMap<String, usize>,
+    steps: BTreeMap<String, usize>,
 }
 
 impl Budget {
@@ -25,15 +42,34 @@ impl Budget {
     pub(super) fn charge(&mut self, namespace: &str, bytes: usize) -> bool {
         let spent = self.spent.entry(namespace.to_owned()).or_default();
         *spent = spent.saturating_add(bytes);
-        *spent <= self.share
+        !self.is_spent(namespace)
+    }
+
+    /// As [`Self::charge`], for work.
+    pub(super) fn work(&mut self, namespace: &str, steps: usize) -> bool {
+        let taken = self.steps.entry(namespace.to_owned()).or_default();
+        *taken = taken.saturating_add(steps);
+        !self.is_spent(namespace)
+    }
+
+    pub(super) fn pay(&mut self, namespace: &str, Cost { bytes, steps }: Cost) -> bool {
+        self.work(namespace, steps);
+        self.charge(namespace, bytes)
+    }
+
+    fn is_overworked(&self, namespace: &str) -> bool {
+        self.steps.get(namespace).is_some_and(|steps| *steps > STEPS_MAX)
     }
 
     pub(super) fn is_spent(&self, namespace: &str) -> bool {
-        self.spent.get(namespace).is_some_and(|spent| *spent > self.share)
+        self.spent.get(namespace).is_some_and(|spent| *spent > self.share) || self.is_overworked(namespace)
     }
 
     /// Why something of this namespace is not served.
     pub(super) fn refusal(&self, namespace: &str) -> String {
+        if self.is_overworked(namespace) {
+            return overwork(namespace);
+        }
         let share = self.share >> 10;
         format!(
             "namespace {namespace} exceeds its {share} KiB of the proxy's table: remove routes, long annotations or \
@@ -42,11 +78,18 @@ impl Budget {
     }
 }
 
+pub(super) fn overwork(namespace: &str) -> String {
+    format!(
+        "the routes of namespace {namespace} take too long to translate: remove routes, regular expressions, or \
+         references to large Secrets and Services"
+    )
+}
+
 /// Builds a table, and again with half the largest share for as long as it is too large. Smaller namespaces lose nothing.
 pub(super) fn fit<T>(mut build: impl FnMut(&mut Budget) -> T, configuration: impl Fn(&T) -> &Configuration) -> T {
     let mut share = SHARE_BYTES_MAX;
     loop {
-        let mut budget = Budget { share, spent: BTreeMap::new() };
+        let mut budget = Budget { share, spent: BTreeMap::new(), steps: BTreeMap::new() };
         let built = build(&mut budget);
         let used = || budget.spent.values().map(|spent| share.min(*spent));
         let largest = used().max().unwrap_or_default();

@@ -13,6 +13,8 @@ use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use crate::table::{Certificate, REGEX_SIZE_MAX};
 
 const REMEMBERED_MAX: usize = 1 << 15;
+/// An eighth of what a namespace has.
+const REGEX_STEPS_MAX: usize = super::budget::STEPS_MAX / 8;
 const QUOTED_CHARACTERS_MAX: usize = 80;
 
 type Verdict = Result<(), String>;
@@ -45,8 +47,37 @@ pub(super) fn quoted(text: &str) -> String {
     if start.len() < text.len() { format!("{start:?}...") } else { format!("{start:?}") }
 }
 
+/// An estimate of the work to compile a pattern. Classes cost the most: each is a copy of a Unicode table, and to ignore case, all
+/// characters of one in brackets are looked up.
+pub(super) fn regex_steps(pattern: &str) -> usize {
+    let (mut steps, mut depth, mut last) = (50_000 + 200 * pattern.len(), 0_usize, ' ');
+    for letter in pattern.chars() {
+        steps += match (last, letter) {
+            ('\\', 'p' | 'P') => 1_000_000,
+            ('\\', 'D' | 'S' | 'W' | 'u' | 'U' | 'x') if depth > 0 => 1_000_000,
+            ('\\', 'w' | 'W') => 50_000,
+            ('\\', _) | ('[' | '^', ']') => 0,
+            (_, '[') => {
+                depth += 1;
+                if depth > 1 { 1_000_000 } else { 0 }
+            }
+            (_, ']') => {
+                depth = depth.saturating_sub(1);
+                0
+            }
+            _ if depth > 0 && !letter.is_ascii() => letter as usize,
+            _ => 0,
+        };
+        last = if last == '\\' { ' ' } else { letter };
+    }
+    steps.min(REGEX_STEPS_MAX)
+}
+
 /// `pattern` between `before` and `after`, if it compiles.
 pub(super) fn regex(before: &str, pattern: &str, after: &str) -> Result<String, String> {
+    if regex_steps(pattern) == REGEX_STEPS_MAX {
+        return Err(format!("the regular expression {} is too complex: use fewer character classes", quoted(pattern)));
+    }
     let whole = format!("{before}(?:{pattern}){after}");
     let compile = |text: &str| regex::RegexBuilder::new(text).size_limit(REGEX_SIZE_MAX).build().map(drop);
     remembered(&[&whole], &|| {

@@ -13,10 +13,10 @@ pub use self::objects::{Gateway, GatewayClass, Infrastructure, ListenerSet, Refe
 pub use self::policies::BackendTlsPolicy;
 use self::policies::Policies;
 use self::rules::Rules;
-use super::budget::{self, Budget};
+use super::budget::{self, Budget, ITEM_STEPS};
 use super::checks::quoted;
 use super::resolver::Resolver;
-use super::{Cluster, Configuration, Reference};
+use super::{Cluster, Configuration, Metadata, Reference};
 use crate::table::extension::{Port, Transport};
 use crate::table::guard::Guard;
 use crate::table::{self, Action, Host, Rule, ServerName, VirtualHost};
@@ -101,14 +101,36 @@ pub struct Outcome {
 /// What references are resolved against.
 struct Scope<'a> {
     resolver: Resolver<'a>,
-    grants: &'a [ReferenceGrant],
+    /// By namespace.
+    grants: BTreeMap<&'a str, Vec<&'a ReferenceGrant>>,
     policies: Policies<'a>,
 }
 
-impl Scope<'_> {
+/// As [`super::contained`], with an Event, since these objects get no warnings otherwise.
+fn contained<T>(kind: &str, about: &Metadata, work: impl FnOnce() -> T) -> Result<T, Fault> {
+    super::contained(work).map_err(|why| {
+        let Metadata { namespace, name, uid, resource_version, .. } = about;
+        let metadata = json!({"namespace": namespace, "name": name, "uid": uid, "resourceVersion": resource_version});
+        let object = json!({"apiVersion": format!("{GROUP}/v1"), "kind": kind, "metadata": metadata});
+        client::readable::report_skipped(object.to_string().as_bytes(), &why);
+        Fault::new("InternalError", why)
+    })
+}
+
+impl<'a> Scope<'a> {
+    fn new(input: &Input<'a>, policies: &'a [BackendTlsPolicy]) -> Self {
+        let mut grants = BTreeMap::<_, Vec<_>>::new();
+        for grant in input.grants {
+            grants.entry(grant.namespace()).or_default().push(grant);
+        }
+        Self { resolver: Resolver::new(input.cluster), grants, policies: Policies::new(policies) }
+    }
+
     /// Checked before the object is looked up, so that a status does not reveal what another namespace holds.
-    fn permit(&self, kind: &str, namespace: &str, to: &Reference) -> Result<(), Fault> {
-        if to.namespace == namespace || self.grants.iter().any(|grant| grant.permits(kind, namespace, to)) {
+    fn permit(&mut self, kind: &str, namespace: &str, to: &Reference) -> Result<(), Fault> {
+        let mut grants =
+            self.grants.get(to.namespace.as_str()).into_iter().flatten().inspect(|_| self.resolver.count_items(1));
+        if to.namespace == namespace || grants.any(|grant| grant.permits(kind, namespace, to)) {
             return Ok(());
         }
         let Reference { kind: to_kind, namespace: to_namespace, name } = to;
@@ -123,6 +145,10 @@ struct Builder<'a> {
     input: &'a Input<'a>,
     sets: &'a [ListenerSet],
     scope: Scope<'a>,
+    /// For the routes that attach nowhere, and only get a status.
+    apart: Scope<'a>,
+    /// The ListenerSets that were not translated, by namespace and name.
+    left_out: BTreeMap<(&'a str, &'a str), Fault>,
     budget: &'a mut Budget,
     /// In their order of precedence.
     listeners: Vec<Listener<'a>>,
@@ -142,8 +168,8 @@ pub fn translate_with(input: &Input<'_>, sets: &[ListenerSet]) -> Outcome {
 }
 
 fn translate_within(input: &Input<'_>, sets: &[ListenerSet], budget: &mut Budget) -> Outcome {
-    let Input { gateway, cluster, grants, now, .. } = *input;
-    let mut scope = Scope { resolver: Resolver::new(cluster), grants, policies: Policies::new(input.policies) };
+    let Input { gateway, now, .. } = *input;
+    let (mut scope, apart) = (Scope::new(input, input.policies), Scope::new(input, &[]));
     let owner = Owner { kind: "Gateway", metadata: &gateway.metadata };
     let identity = gateway.spec.tls.backend.client_certificate_ref.as_ref();
     scope.policies.identity =
@@ -152,10 +178,20 @@ fn translate_within(input: &Input<'_>, sets: &[ListenerSet], budget: &mut Budget
     let mut listeners: Vec<_> = gateway.spec.listeners.iter().map(new).collect();
     listeners::find_conflicts(&mut listeners, &[]);
     // The Gateway's own certificates do not count toward the share of a namespace.
-    scope.resolver.take_bytes();
+    scope.resolver.take_cost();
     let (mut addresses, unsupported) = addresses(gateway).map_or_else(|why| (Vec::new(), Some(why)), |it| (it, None));
     let rejected = rejection(input).or(unsupported);
-    let mut builder = Builder { input, sets, scope, budget, listeners, rejected, hosts: BTreeMap::new() };
+    let mut builder = Builder {
+        input,
+        sets,
+        scope,
+        apart,
+        left_out: BTreeMap::new(),
+        budget,
+        listeners,
+        rejected,
+        hosts: BTreeMap::new(),
+    };
     builder.add_listener_sets();
 
     let of_sets = sets.iter().map(|set| Reference::new("ListenerSet", &set.metadata.namespace, &set.metadata.name));
@@ -165,7 +201,9 @@ fn translate_within(input: &Input<'_>, sets: &[ListenerSet], budget: &mut Budget
     by_age.sort_by(|(_, one), (_, other)| one.metadata.seniority().cmp(&other.metadata.seniority()));
     let mut route_parents = vec![None; input.routes.len()];
     for (index, route) in by_age {
-        route_parents[index] = with_entries(route, &parents, builder.attach(route, &parents), now);
+        let own = contained(&route.kind, &route.metadata, || builder.attach(route, &parents));
+        route_parents[index] =
+            with_entries(route, &parents, own.unwrap_or_else(|fault| refused(route, &parents, &fault)), now);
     }
 
     let claimed = builder.listeners.iter().filter(|_| builder.rejected.is_none()).filter_map(|listener| listener.port);
@@ -277,6 +315,12 @@ fn with_entries(
     (parents != route.parent_statuses()).then_some(parents)
 }
 
+/// The conditions of a route that is not translated.
+fn refused<'r>(route: &'r Route, parents: &BTreeSet<Reference>, fault: &Fault) -> Vec<(&'r Value, Vec<Condition>)> {
+    let own = route.spec.parent_refs.iter().filter(|it| route.parent(it).is_some_and(|(it, _)| parents.contains(&it)));
+    own.map(|parent| (parent, vec![Condition::unless("Accepted", Some(fault))])).collect()
+}
+
 impl Builder<'_> {
     /// Adds a route's rules. Returns the conditions for each of its references to one of `parents`.
     fn attach<'r>(&mut self, route: &'r Route, parents: &BTreeSet<Reference>) -> Vec<(&'r Value, Vec<Condition>)> {
@@ -287,7 +331,14 @@ impl Builder<'_> {
                 continue;
             };
             if verdicts.iter().all(|(known, _)| *known != written) {
-                verdicts.push((written, self.places(route, &parent, &section).map(|found| places.extend(found)).err()));
+                let found = self
+                    .work(route, self.listeners.len() * ITEM_STEPS)
+                    .and_then(|()| self.places(route, &parent, &section));
+                // Each place is compared with each listener.
+                let found = found.and_then(|found| {
+                    self.work(route, found.len() * (self.listeners.len() + 8 * ITEM_STEPS)).map(|()| found)
+                });
+                verdicts.push((written, found.map(|found| places.extend(found)).err()));
             }
         }
         if verdicts.is_empty() {
@@ -333,19 +384,26 @@ impl Builder<'_> {
 
     /// A route's rules for so many hosts, unless they exceed its namespace's share of the table.
     fn rules(&mut self, route: &Route, copies: usize) -> Result<Rules, Fault> {
-        if copies == 0 {
-            let (resolver, policies) = (Resolver::new(self.input.cluster), Policies::new(&[]));
-            let mut apart = Scope { resolver, policies, grants: self.scope.grants };
-            return Ok(rules::translate(route, copies, &mut apart));
+        self.work(route, rules::steps(route))?;
+        let scope = if copies == 0 { &mut self.apart } else { &mut self.scope };
+        // What a route that panicked has left is not this one's to pay.
+        scope.resolver.take_cost();
+        let rules = rules::translate(route, copies, scope);
+        let cost = scope.resolver.take_cost();
+        if copies > 0 {
+            self.budget.charge(&route.metadata.namespace, rules.charge(copies) + cost.bytes);
         }
+        self.work(route, cost.steps + rules.charge(1)).map(|()| rules)
+    }
+
+    /// Fails if the route's namespace has exceeded either of its shares.
+    fn work(&mut self, route: &Route, steps: usize) -> Result<(), Fault> {
         let namespace = &route.metadata.namespace;
-        if !self.budget.is_spent(namespace) {
-            let rules = rules::translate(route, copies, &mut self.scope);
-            if self.budget.charge(namespace, rules.charge(copies) + self.scope.resolver.take_bytes()) {
-                return Ok(rules);
-            }
+        if self.budget.work(namespace, steps) {
+            Ok(())
+        } else {
+            Err(Fault::new("TableFull", self.budget.refusal(namespace)))
         }
-        Err(Fault::new("TableFull", self.budget.refusal(namespace)))
     }
 
     /// The listeners and hosts that one parent reference attaches a route to.

@@ -13,13 +13,14 @@ pub use self::objects::Ingress;
 use super::budget::{self, Budget, REGEX_BYTES};
 use super::checks::{self, quoted};
 use super::resolver::{Port, Resolver};
-use super::{Cluster, Configuration, Metadata, OBJECT_BYTES_MAX, RULE_BYTES};
+use super::{Cluster, Configuration, Metadata, RULE_BYTES};
 use crate::table::{
     Action, Backend, Forward, HeaderChanges, Host, Listener, Match, PathChange, PathMatch, Redirect, Rule, ValueMatch,
     VirtualHost,
 };
 
 mod annotations;
+mod bounds;
 mod certificates;
 mod claims;
 mod fall_through;
@@ -77,11 +78,7 @@ pub fn translate_with<'a>(
     recorded: &Claims,
     now: i64,
 ) -> Translation<'a> {
-    let mut all: Vec<(&Ingress, Options)> = ingresses.iter().map(|ingress| (ingress, options_of(ingress))).collect();
-    all.sort_by_key(|(ingress, options)| {
-        let ingress: &'a Ingress = ingress;
-        (options.canary.is_some(), ingress.metadata.seniority())
-    });
+    let all = bounds::with_options(ingresses);
     let owners = Owners::settle(recorded, &all, now);
     let build = |budget: &mut Budget| {
         // A host without rules must not be left to the rules of other namespaces.
@@ -93,28 +90,16 @@ pub fn translate_with<'a>(
             hosts: held.map(|host| (host, BTreeMap::new())).collect(),
             incomplete: BTreeMap::new(),
             offers: BTreeMap::new(),
+            secured: None,
             warnings: Vec::new(),
         };
         for (ingress, options) in &all {
-            builder.add(ingress, options);
+            builder.add_or_set_aside(ingress, options);
         }
         builder.finish()
     };
     let (configuration, warnings) = budget::fit(build, |(configuration, _)| configuration);
     Translation { configuration, warnings, claims: owners.claims }
-}
-
-fn options_of(ingress: &Ingress) -> Options {
-    let mut options = Options::read(&ingress.metadata.annotations);
-    if options.passthrough {
-        options.refusals.extend(guards::passthrough_refusal(ingress));
-    }
-    let rules: usize = ingress.spec.rules.iter().map(|rule| rule.paths().len() + 1).sum();
-    if options.bytes.saturating_mul(rules) <= OBJECT_BYTES_MAX {
-        return options;
-    }
-    let refusal = "its annotations, repeated for each path, exceed 4 MiB: split the Ingress".to_owned();
-    Options { refusals: vec![refusal], canary: options.canary, shares: options.shares, ..Options::default() }
 }
 
 /// The place of a path among those of a host. The smallest is tried first.
@@ -168,6 +153,8 @@ struct Builder<'a, 'c> {
     incomplete: BTreeMap<(Host, &'a str), &'a Metadata>,
     /// At most one of each namespace, the oldest first.
     offers: BTreeMap<Host, Vec<Offer<'a>>>,
+    /// The hosts in `spec.tls` of the Ingress that is being added; `None` stands for all.
+    secured: Option<BTreeSet<Host>>,
     warnings: Vec<Warning<'a>>,
 }
 
@@ -210,8 +197,15 @@ impl<'a> Builder<'a, '_> {
         let mut hosts: BTreeSet<Host> = ingress.spec.rules.iter().map(|rule| host(&rule.host)).collect();
         hosts.retain(|host| self.may_serve(about, host));
         self.offer_certificates(ingress);
+        let tls = &ingress.spec.tls;
+        self.secured = tls
+            .iter()
+            .all(|tls| !tls.hosts.is_empty())
+            .then(|| tls.iter().flat_map(|tls| &tls.hosts).map(|name| host(name)).collect());
         for host in &hosts {
-            if let Some(root) = options.app_root.as_ref().filter(|_| options.refusals.is_empty()) {
+            if let Some(root) = options.app_root.as_ref().filter(|_| options.refusals.is_empty())
+                && self.affords_rule(about, options, host, None)
+            {
                 let path = PathMatch::Exact("/".to_owned());
                 let action =
                     Action::Redirect(Redirect { status: 302, location: Some(root.clone()), ..Redirect::default() });
@@ -221,8 +215,7 @@ impl<'a> Builder<'a, '_> {
         for host_rule in &ingress.spec.rules {
             let host = host(&host_rule.host);
             for path in host_rule.paths().iter().filter(|_| hosts.contains(&host)) {
-                if self.budget.is_spent(&about.namespace) {
-                    self.leave_out(about, &host);
+                if !self.affords_rule(about, options, &host, is_regex(&path.path, options).then_some(&path.path)) {
                     break;
                 }
                 let (rank, matched, action) = match path_match(path, options) {
@@ -254,7 +247,9 @@ impl<'a> Builder<'a, '_> {
             return self.claim(ingress, options, &Host::Any, Rank::DefaultBackend, default.clone());
         }
         for host in hosts.iter().filter(|host| **host != Host::Any) {
-            self.claim(ingress, options, host, Rank::DefaultBackend, default.clone());
+            if self.affords_rule(about, options, host, None) {
+                self.claim(ingress, options, host, Rank::DefaultBackend, default.clone());
+            }
         }
         if ingress.spec.rules.is_empty() || hosts.contains(&Host::Any) {
             let message = match first {
@@ -280,9 +275,11 @@ impl<'a> Builder<'a, '_> {
         if let Some(guest) = first {
             self.warn(guest, "RouteConflict", conflict(host, &rank, owner));
         }
-        let has_tls = |tls: &objects::Tls| tls.hosts.is_empty() || tls.hosts.iter().any(|name| covers(name, host));
+        let covers = |secured: &BTreeSet<Host>| {
+            secured.contains(host) || wildcard_over(host).is_some_and(|it| secured.contains(&it))
+        };
         route.redirects_to_https =
-            options.force_ssl_redirect || (options.ssl_redirect && ingress.spec.tls.iter().any(has_tls));
+            options.force_ssl_redirect || (options.ssl_redirect && self.secured.as_ref().is_none_or(covers));
         route.authentication = options.authentication.clone().filter(|_| options.refusals.is_empty());
         if options.passthrough {
             self.pass_through(host, &mut route);
@@ -333,9 +330,9 @@ impl<'a> Builder<'a, '_> {
             }
             None => Err("a backend must be a Service; resource backends are not supported".to_owned()),
         };
-        let target = target.map_err(|why| self.warn(about, "InvalidBackend", why)).ok()?;
         // If the endpoints exceed the share, so does their route.
-        self.budget.charge(&about.namespace, self.resolver.take_bytes());
+        self.budget.pay(&about.namespace, self.resolver.take_cost());
+        let target = target.map_err(|why| self.warn(about, "InvalidBackend", why)).ok()?;
         let protocol = options.protocol.unwrap_or(target.protocol);
         Some(Backend { weight: 1, service: Some(target.service), protocol, ..Backend::default() })
     }
@@ -354,6 +351,7 @@ impl<'a> Builder<'a, '_> {
         for host_rule in &ingress.spec.rules {
             let host = host(&host_rule.host);
             for path in host_rule.paths() {
+                self.budget.work(&about.namespace, checks::regex_steps(&path.path));
                 let Some(backend) = self.backend(about, options, &path.backend) else { continue };
                 // The main Ingress decides whether the path is a regular expression.
                 let as_regex = Options { use_regex: true, ..Options::default() };
@@ -446,14 +444,6 @@ fn wildcard_over(host: &Host) -> Option<Host> {
     }
 }
 
-/// Whether a host of `spec.tls` includes the host of a rule.
-fn covers(tls_host: &str, of_rule: &Host) -> bool {
-    match (host(tls_host), of_rule) {
-        (Host::Label(domain), Host::Exact(name)) => name.split_once('.').is_some_and(|(_, rest)| rest == domain),
-        (pattern, _) => pattern == *of_rule,
-    }
-}
-
 fn path_text(path: &PathMatch) -> &str {
     let (PathMatch::Exact(text) | PathMatch::Prefix(text) | PathMatch::StartsWith(text) | PathMatch::Regex(text)) =
         path;
@@ -478,6 +468,11 @@ fn literal_start(pattern: &str) -> &str {
     &pattern[..end.unwrap_or(pattern.len())]
 }
 
+fn is_regex(path: &str, options: &Options) -> bool {
+    let has_template = matches!(options.rewrite, Some(PathChange::Template(_)));
+    options.use_regex || has_template || (options.rewrite.is_some() && literal_start(path) != path)
+}
+
 fn path_match(path: &objects::Path, options: &Options) -> Result<(Rank, PathMatch), String> {
     let text = if path.path.is_empty() { "/" } else { path.path.as_str() };
     let has_template = matches!(options.rewrite, Some(PathChange::Template(_)));
@@ -487,9 +482,9 @@ fn path_match(path: &objects::Path, options: &Options) -> Result<(Rank, PathMatc
             if has_template { PathMatch::Regex(checks::regex("^", &regex::escape(text), "$")?) } else { exact.clone() };
         return Ok((Rank::Exact(exact), matched));
     }
-    let is_regex = options.use_regex || has_template || (options.rewrite.is_some() && literal_start(text) != text);
+
     let prefix = text.trim_end_matches('/');
-    let (length, matched) = if is_regex {
+    let (length, matched) = if is_regex(text, options) {
         (if text == "/" { 0 } else { text.len() }, PathMatch::Regex(checks::regex("(?i)^", text, "")?))
     } else if path.path_type.as_deref() == Some("Prefix") || prefix.is_empty() {
         (prefix.len(), PathMatch::Prefix(prefix.to_owned()))

@@ -26,6 +26,7 @@ use crate::proxy::{Options, Proxy};
 ///
 /// Every other Service exists with port 80 named `http`, unless its name begins with `missing`. Secrets whose names begin
 /// with `cert` hold a certificate, and `mismatched` has the key of another. A namespace has the label `team` with its name.
+/// Looking up the name `panics` does that.
 pub(super) struct Given(pub(super) Vec<Value>);
 
 impl Given {
@@ -48,6 +49,7 @@ impl Given {
     }
 
     fn named(&self, kind: &str, name: &str) -> Vec<Bytes> {
+        assert_ne!(name, "panics", "a planted bug");
         let objects = self.0.iter().filter(|object| object["kind"] == kind && object["metadata"]["name"] == name);
         objects.map(|object| Bytes::from(object.to_string())).collect()
     }

@@ -7,13 +7,15 @@ use serde_json::{Value, json};
 use super::conditions::{self, Condition, Fault};
 use super::listeners::{self, Listener, Owner};
 use super::objects::ListenerSet;
-use super::{Builder, CONTROLLER_NAME};
+use super::{Builder, CONTROLLER_NAME, contained};
 use crate::translate::RULE_BYTES;
 use crate::translate::checks::quoted;
 
 /// Of a Gateway and its ListenerSets together. Each port takes a node port.
 const LISTENERS_MAX: usize = 1024;
 const PORTS_MAX: usize = 128;
+/// Every route and every other listener looks at a listener, also at one that is refused.
+const LISTENER_STEPS: usize = 100_000;
 
 impl<'a> Builder<'a> {
     /// Why the Gateway takes none of a set's listeners.
@@ -22,6 +24,9 @@ impl<'a> Builder<'a> {
         let (own, other) = (&gateway.metadata.namespace, &set.metadata.namespace);
         if !gateway.spec.allowed_listeners.namespaces.admit("None", own, other, self.input.cluster) {
             return Some(Fault::new("NotAllowed", "the Gateway's allowedListeners does not admit this namespace"));
+        }
+        if let Some(fault) = self.left_out.get(&(other.as_str(), set.metadata.name.as_str())) {
+            return Some(fault.clone());
         }
         self.rejected.as_ref().map(|_| Fault::new("ParentNotAccepted", "the Gateway is not accepted: see its status"))
     }
@@ -35,8 +40,16 @@ impl<'a> Builder<'a> {
         for set in admitted {
             let (owner, namespace) = (Owner { kind: "ListenerSet", metadata: &set.metadata }, &set.metadata.namespace);
             let new = |spec| Listener::new(self.input.gateway, owner, spec, &mut self.scope);
-            let mut own: Vec<Listener<'a>> = set.spec.listeners.iter().map(new).collect();
-            if !self.budget.charge(namespace, own.len() * RULE_BYTES + self.scope.resolver.take_bytes()) {
+            let own = if self.budget.work(namespace, set.spec.listeners.len() * LISTENER_STEPS) {
+                contained(owner.kind, owner.metadata, || set.spec.listeners.iter().map(new).collect::<Vec<_>>())
+            } else {
+                Err(Fault::new("TableFull", self.budget.refusal(namespace)))
+            };
+            self.budget.pay(namespace, self.scope.resolver.take_cost());
+            let Ok(mut own) = own.map_err(|fault| self.left_out.insert((namespace, &set.metadata.name), fault)) else {
+                continue;
+            };
+            if !self.budget.charge(namespace, own.len() * RULE_BYTES) {
                 own.iter_mut().for_each(|it| it.reject(Fault::new("TableFull", self.budget.refusal(namespace))));
             }
             listeners::find_conflicts(&mut own, &self.listeners);

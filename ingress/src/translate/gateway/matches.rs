@@ -44,6 +44,18 @@ pub(super) fn translate(spec: &RouteMatch, is_grpc: bool) -> Result<(Rank, Match
     Ok((rank, Match { path, method: method.map(str::to_owned), headers, query }))
 }
 
+/// The work to compile its regular expressions.
+pub(super) fn steps(spec: &RouteMatch) -> usize {
+    let pairs = spec.path.iter().chain(&spec.headers).chain(&spec.query_params);
+    let values = pairs
+        .filter(|pair| pair.r#type.as_deref() == Some("RegularExpression"))
+        .filter_map(|pair| pair.value.as_deref());
+    let is_pattern = spec.method["type"] == "RegularExpression" || spec.method["service"].is_null();
+    let names =
+        ["service", "method"].into_iter().filter(|_| is_pattern).filter_map(|field| spec.method[field].as_str());
+    values.chain(names).map(checks::regex_steps).sum()
+}
+
 fn prefix(path: &str) -> (PathRank, PathMatch) {
     let prefix = path.trim_end_matches('/');
     (PathRank::Prefix(Reverse(prefix.len())), PathMatch::Prefix(prefix.to_owned()))

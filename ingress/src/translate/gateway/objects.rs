@@ -483,6 +483,10 @@ impl Selector {
 }
 
 impl ReferenceGrant {
+    pub(super) fn namespace(&self) -> &str {
+        &self.metadata.namespace
+    }
+
     /// Whether it lets objects of a kind in a namespace refer to `to`, which is in the core group.
     pub(super) fn permits(&self, from_kind: &str, from_namespace: &str, to: &Reference) -> bool {
         let is_source = |from: &ObjectRef| {

@@ -2,14 +2,14 @@
 //!
 //! **A backend with a policy never gets plain text.** If the policy cannot be honoured, the backend is invalid.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::conditions::{self, Condition, Fault};
 use super::objects::ObjectRef;
-use super::{CONTROLLER_NAME, GROUP};
+use super::{CONTROLLER_NAME, GROUP, contained};
 use crate::table::extension::BackendTls;
 use crate::translate::checks::{self, quoted};
 use crate::translate::resolver::Resolver;
@@ -59,6 +59,8 @@ struct AltName {
 /// The policies, as the routes of one Gateway meet them.
 pub(super) struct Policies<'a> {
     all: &'a [BackendTlsPolicy],
+    /// The oldest for each target.
+    winners: BTreeMap<(Reference, Option<String>), &'a BackendTlsPolicy>,
     /// The key of the Gateway's client certificate, if it has one.
     pub(super) identity: Result<Option<String>, Fault>,
     /// False while a route is translated whose traffic the proxy does not open.
@@ -69,14 +71,20 @@ pub(super) struct Policies<'a> {
 
 impl<'a> Policies<'a> {
     pub(super) fn new(all: &'a [BackendTlsPolicy]) -> Self {
-        Self { all, identity: Ok(None), apply: true, used: BTreeSet::new() }
+        let mut by_age: Vec<&BackendTlsPolicy> = all.iter().collect();
+        by_age.sort_by_key(|policy| policy.metadata.seniority());
+        let mut winners = BTreeMap::new();
+        for policy in by_age {
+            for (service, port) in policy.targets() {
+                winners.entry((service, port.map(str::to_owned))).or_insert(policy);
+            }
+        }
+        Self { all, winners, identity: Ok(None), apply: true, used: BTreeSet::new() }
     }
 
     /// The oldest of those for exactly this port, or for the whole Service.
     fn winner(&self, service: &Reference, port: Option<&str>) -> Option<&'a BackendTlsPolicy> {
-        let is_target = |(to, section): (Reference, Option<&str>)| to == *service && section == port;
-        let own = self.all.iter().filter(|policy| policy.metadata.namespace == service.namespace);
-        own.filter(|policy| policy.targets().any(is_target)).min_by_key(|policy| policy.metadata.seniority())
+        self.winners.get(&(service.clone(), port.map(str::to_owned))).copied()
     }
 
     /// How to reach the port of that name.
@@ -109,7 +117,8 @@ impl<'a> Policies<'a> {
         now: &str,
     ) -> Vec<Option<Vec<Value>>> {
         let of_policy = |policy: &BackendTlsPolicy| {
-            policy.with_entry(&gateway.namespace, &gateway.name, self.conditions(policy, resolver), now)
+            let conditions = contained("BackendTLSPolicy", &policy.metadata, || self.conditions(policy, resolver));
+            policy.with_entry(&gateway.namespace, &gateway.name, conditions.ok()?, now)
         };
         self.all.iter().map(of_policy).collect()
     }

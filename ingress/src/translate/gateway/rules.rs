@@ -7,7 +7,7 @@ use super::matches::{self, Rank};
 use super::objects::{ObjectRef, Route, RouteMatch, RouteRule, RuleTimeouts};
 use crate::table::extension::Upstream;
 use crate::table::{Action, Backend, Forward, Match, PathMatch, Protocol, Rule, Timeouts, ValueMatch};
-use crate::translate::budget::REGEX_BYTES;
+use crate::translate::budget::{REGEX_BYTES, RULE_STEPS};
 use crate::translate::checks::quoted;
 use crate::translate::resolver::Port;
 use crate::translate::{OBJECT_BYTES_MAX, RULE_BYTES};
@@ -40,6 +40,15 @@ impl Rules {
         });
         (self.bytes + (self.ranked.len() + 1) * RULE_BYTES) * copies + regexes.sum::<usize>() * REGEX_BYTES
     }
+}
+
+/// The work to translate a route, beside reading what it refers to.
+pub(super) fn steps(route: &Route) -> usize {
+    let of_rule = |rule: &RouteRule| {
+        (1 + rule.matches.len() + rule.backend_refs.len()) * RULE_STEPS
+            + rule.matches.iter().map(matches::steps).sum::<usize>()
+    };
+    route.spec.rules.iter().map(of_rule).sum()
 }
 
 /// `copies` is the number of hosts that get the rules.

@@ -413,3 +413,23 @@ async fn a_namespace_that_exceeds_its_share_of_the_table_loses_only_its_newest_r
     assert!(case.statuses().ends_with("r4 ok\nr5 Accepted=False/TableFull\nweb ok\n"), "{}", case.statuses());
     case.serves("c.test/ -> web").await;
 }
+
+#[tokio::test]
+async fn routes_that_panic_or_take_too_much_work_affect_no_other_namespace() {
+    let route = |namespace: &str, rule: Value| {
+        json!({"kind": "HTTPRoute", "metadata": {"namespace": namespace, "name": "r"}, "spec": {"rules": [rule]}})
+            .to_string()
+    };
+    let to = |name: &str| json!({"backendRefs": [{"name": name, "port": 80}]});
+    let costly = json!({"path": {"type": "RegularExpression", "value": r"(?i)[\s\S]".repeat(30)}});
+    let routes =
+        [route("odd", to("panics")), route("slow", json!({"matches": vec![costly; 64]})), route("a", to("web"))];
+    let case = Case::new(
+        "listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}]",
+        &routes.join(","),
+    );
+    let reasons = case.output.route_parents.iter().flatten().map(|parents| &parents[0]["conditions"][0]["reason"]);
+    assert_eq!(reasons.collect::<Vec<_>>(), ["InternalError", "TableFull", "Accepted"]);
+    assert!(client::readable::counts().contains(&("HTTPRoute".to_owned(), 1)));
+    case.served().await.expect("a.test/ -> web").await;
+}

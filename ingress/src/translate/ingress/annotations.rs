@@ -169,6 +169,10 @@ impl<'a> Reader<'a> {
 }
 
 impl Options {
+    pub(super) fn is_canary(annotations: &BTreeMap<String, String>) -> bool {
+        annotations.get(&format!("{NGINX}canary")).is_some_and(|value| boolean(value.trim()) == Ok(true))
+    }
+
     pub(super) fn read(annotations: &BTreeMap<String, String>) -> Self {
         let nginx = annotations.iter().filter_map(|(key, value)| Some((key.strip_prefix(NGINX)?, value.as_str())));
         let mut reader = Reader { unread: nginx.collect(), options: Self::default() };

@@ -17,9 +17,15 @@ pub(super) struct Offer<'a> {
 impl<'a> Builder<'a, '_> {
     pub(super) fn offer_certificates(&mut self, ingress: &'a Ingress) {
         let about = &ingress.metadata;
+        let of_rules = std::cell::OnceCell::new();
         for tls in ingress.spec.tls.iter().filter(|tls| !tls.secret_name.is_empty()) {
             let Some(certificate) = self.certificate(about, &tls.secret_name) else { continue };
-            for host in ingress.hosts_of(tls) {
+            let hosts = if tls.hosts.is_empty() {
+                of_rules.get_or_init(|| ingress.hosts_of(tls)).clone()
+            } else {
+                ingress.hosts_of(tls)
+            };
+            for host in hosts {
                 if !self.budget.charge(&about.namespace, super::RULE_BYTES) {
                     break;
                 }
@@ -39,7 +45,7 @@ impl<'a> Builder<'a, '_> {
     fn certificate(&mut self, about: &'a Metadata, secret: &str) -> Option<String> {
         let namespace = &about.namespace;
         let found = (!self.budget.is_spent(namespace)).then(|| self.resolver.certificate(namespace, secret));
-        let fits = self.budget.charge(namespace, self.resolver.take_bytes());
+        let fits = self.budget.pay(namespace, self.resolver.take_cost());
         let (reason, why) = match found.filter(|_| fits) {
             Some(Ok(certificate)) => return Some(certificate),
             Some(Err(why)) => ("InvalidCertificate", why),

@@ -23,6 +23,7 @@ pub(super) fn rests<'r, 'a>(
         .map(|(host, routes)| (host, routes.values().map(|route| route.owner.namespace.as_str()).collect()))
         .collect();
     let (owners, mut rests) = (builder.owners, BTreeMap::new());
+    let mut selections: BTreeMap<_, Vec<&Route<'a>>> = BTreeMap::new();
     // A wildcard comes before its hosts.
     for (host, own) in hosts.iter().rev() {
         let claim = owners.claim_of(host);
@@ -37,8 +38,12 @@ pub(super) fn rests<'r, 'a>(
         let holder = owners.holder(&claim).unwrap_or_default();
         let mut copies: Vec<&Route<'a>> = Vec::new();
         if !permitted.is_empty() && !builder.budget.is_spent(holder) {
-            let routes = wider.iter().flat_map(|wider| hosts[wider].values());
-            copies.extend(routes.filter(|route| permitted.contains(route.owner.namespace.as_str())));
+            for wider in &wider {
+                let routes = hosts[wider].values().filter(|route| permitted.contains(route.owner.namespace.as_str()));
+                copies.extend_from_slice(
+                    selections.entry((wider.clone(), permitted.clone())).or_insert_with(|| routes.collect()),
+                );
+            }
         }
         if !permitted.is_empty() && !builder.budget.charge(holder, copies.iter().map(|route| route.bytes).sum()) {
             copies.clear();

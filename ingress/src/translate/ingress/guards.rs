@@ -7,11 +7,8 @@ use super::{Builder, Hosts, Ingress, REFUSED, Rank, Route, host, host_text};
 use crate::table::guard::{External, Guard};
 use crate::table::{Action, Backend, Host, PathMatch, Protocol, Rule};
 use crate::translate::checks::quoted;
-use crate::translate::resolver::Port;
-use crate::translate::{Metadata, Reference};
-
-/// On a Service: the namespaces whose Ingresses may name it in `auth-url`.
-const CONSENT: &str = "kontiki.io/authenticate-for";
+use crate::translate::resolver::{CONSENT, Port};
+use crate::translate::{Metadata, Reference, contained};
 
 /// The reason and the message of an Event.
 type Failure = (&'static str, String);
@@ -107,8 +104,9 @@ impl<'a> Builder<'a, '_> {
                 }
                 let Some(authentication) = &route.authentication else { continue };
                 let outcome = outcomes.entry(key(host, about));
-                if let Err((reason, why)) = outcome.or_insert_with(|| self.guards(about, authentication, host, hosts))
-                    && warned.insert((&about.namespace, &about.name))
+                if let Err((reason, why)) = outcome.or_insert_with(|| {
+                    contained(|| self.guards(about, authentication, host, hosts)).map_err(refused).flatten()
+                }) && warned.insert((&about.namespace, &about.name))
                 {
                     self.warn(about, reason, format!("Requests get 503: {why}"));
                 }
@@ -140,7 +138,7 @@ impl<'a> Builder<'a, '_> {
         let basic = authentication.basic.as_ref().map(|basic| self.basic(about, basic));
         let external = authentication.external.as_ref();
         let external = external.map(|(place, guard)| self.external(about, place, guard, host, hosts));
-        if !self.budget.charge(&about.namespace, self.resolver.take_bytes()) {
+        if !self.budget.pay(&about.namespace, self.resolver.take_cost()) {
             return Err(full(self));
         }
         basic.into_iter().chain(external).collect()
@@ -175,6 +173,7 @@ impl<'a> Builder<'a, '_> {
             Place::Host(name) => {
                 let named = name.as_deref().map_or_else(|| own.clone(), host);
                 let path = guard.target.split('?').next().unwrap_or_default();
+                self.resolver.count_items(hosts.get(&named).map_or(0, BTreeMap::len));
                 let backend = backend_at(hosts, &named, path, &about.namespace, named == *own);
                 backend.and_then(|backend| Some((backend.service.clone()?, backend.protocol))).ok_or_else(|| {
                     let (path, host, namespace) = (quoted(path), host_text(&named), &about.namespace);
@@ -190,16 +189,10 @@ impl<'a> Builder<'a, '_> {
     }
 
     /// NetworkPolicies admit the proxy, so without this any namespace could send requests to any Service.
-    fn check_consent(&self, about: &Metadata, namespace: &str, name: &str) -> Result<(), String> {
+    fn check_consent(&mut self, about: &Metadata, namespace: &str, name: &str) -> Result<(), String> {
         let asking = &about.namespace;
-        if namespace == asking {
-            return Ok(());
-        }
         // The caller reports a Service that does not exist.
-        let Some(json) = self.resolver.cluster.service(namespace, name) else { return Ok(()) };
-        let service: serde_json::Value = serde_json::from_slice(&json).unwrap_or_default();
-        let mut invited = service["metadata"]["annotations"][CONSENT].as_str().unwrap_or_default().split(',');
-        if invited.any(|it| it.trim() == "*" || it.trim() == asking) {
+        if namespace == asking || !self.resolver.refuses(namespace, name, asking) {
             return Ok(());
         }
         Err(format!(

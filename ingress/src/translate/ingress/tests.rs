@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::translate::testing::{Given, Served};
 
+mod bounds;
 mod challenges;
 mod guards;
 mod tenants;

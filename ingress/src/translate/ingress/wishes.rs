@@ -38,17 +38,22 @@ impl From<Written> for Ingress {
 }
 
 impl Ingress {
-    /// The certificates that it asks for, if it has the ACME annotation.
+    /// The certificates that it asks for, if it has the ACME annotation. The one that exceeds [`acme::NAMES_MAX`] is the last.
     pub fn wishes(&self) -> Vec<Wish> {
-        let wish = |tls: &Tls| Wish {
-            namespace: self.metadata.namespace.clone(),
-            secret: tls.secret_name.clone(),
-            hosts: self.hosts_of(tls).iter().filter(|host| **host != Host::Any).map(host_text).collect(),
+        let names = |tls: &Tls| -> Vec<String> {
+            self.hosts_of(tls).iter().filter(|host| **host != Host::Any).map(host_text).collect()
         };
-        if self.spec.is_tls_implied {
-            // With the wildcards, so that they are refused and not ignored.
-            return vec![wish(&Tls { hosts: Vec::new(), secret_name: default_secret(&self.metadata) })];
+        // With the wildcards, so that they are refused and not ignored.
+        let implied = [Tls { hosts: Vec::new(), secret_name: default_secret(&self.metadata) }];
+        let (mut wishes, mut count, of_rules) = (Vec::new(), 0, names(&implied[0]));
+        for tls in if self.spec.is_tls_implied { &implied[..] } else { &self.spec.tls } {
+            let hosts = if tls.hosts.is_empty() { of_rules.clone() } else { names(tls) };
+            count += hosts.len().max(1);
+            wishes.push(Wish { namespace: self.metadata.namespace.clone(), secret: tls.secret_name.clone(), hosts });
+            if count > acme::NAMES_MAX {
+                break;
+            }
         }
-        self.spec.tls.iter().map(wish).collect()
+        wishes
     }
 }
