@@ -1,10 +1,9 @@
 //! The scheduling queue.
 //!
-//! *Active* pods are ordered by priority and arrival. Pods that just failed are in *back-off*. Pods that fit nowhere
+//! *Active* pods are ordered as [`active`] says. Pods that just failed are in *back-off*. Pods that fit nowhere
 //! are *unschedulable* until an event occurs that matters to a plugin that rejected them, or five minutes have passed.
 //! The queue does no I/O, and takes the time as a parameter.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +13,10 @@ use tokio::time::Instant;
 
 use crate::plugin::Change;
 
+mod active;
 mod interest;
 
+use active::Active;
 pub(crate) use interest::{Event, Interest};
 
 const UNSCHEDULABLE_MAX: Duration = Duration::from_secs(300);
@@ -61,7 +62,7 @@ pub struct Queued {
 #[derive(Default)]
 pub struct Queue {
     pods: BTreeMap<Box<str>, (Queued, Place)>,
-    active: BTreeSet<(Reverse<i32>, u64, Box<str>)>,
+    active: Active,
     back_off: BTreeSet<(Instant, Box<str>)>,
     unschedulable: BTreeMap<Box<str>, Refused>,
     /// The unschedulable pods by what they wait for, and by when they are tried again regardless.
@@ -123,7 +124,7 @@ impl Queue {
     /// The next pod to try.
     pub fn pop(&mut self, now: Instant) -> Option<Queued> {
         self.promote(now);
-        let (_, _, uid) = self.active.pop_first()?;
+        let uid = self.active.pop(now)?;
         let (queued, place) = self.pods.get_mut(&uid)?;
         *place = Place::InFlight(self.changes);
         queued.attempts += 1;
@@ -141,7 +142,14 @@ impl Queue {
 
     /// When [`Queue::pop`] may have something again, if nothing changes.
     pub fn next_wake(&self) -> Option<Instant> {
-        self.back_off.first().into_iter().chain(self.by_deadline.first()).map(|(at, _)| *at).min()
+        let ends = self.back_off.first().into_iter().chain(self.by_deadline.first()).map(|(at, _)| at);
+        ends.chain(self.active.paused.values()).min().copied()
+    }
+
+    /// No pod of the namespace is tried before `until`.
+    pub(crate) fn pause(&mut self, namespace: &Arc<str>, until: Instant) {
+        let end = self.active.paused.entry(namespace.clone()).or_insert(until);
+        *end = until.max(*end);
     }
 
     /// The cycle found no node: it waits for a change.
@@ -246,7 +254,7 @@ impl Queue {
     }
 
     fn activate(&mut self, queued: Queued) {
-        self.active.insert((Reverse(queued.priority), queued.arrival, queued.uid.clone()));
+        self.active.insert(&queued);
         self.pods.insert(queued.uid.clone(), (queued, Place::Active));
     }
 
@@ -264,9 +272,7 @@ impl Queue {
     fn detach(&mut self, uid: &str) -> Option<(Queued, Place)> {
         let (queued, place) = self.pods.remove(uid)?;
         match place {
-            Place::Active => {
-                self.active.remove(&(Reverse(queued.priority), queued.arrival, queued.uid.clone()));
-            }
+            Place::Active => self.active.remove(&queued),
             Place::BackOff(at) => {
                 self.back_off.remove(&(at, queued.uid.clone()));
             }
@@ -370,5 +376,22 @@ mod tests {
         queue.retry("a", begin);
         queue.remove("b");
         assert!(queue.is_empty() && pop(&mut queue, begin + BackOff::default().max).is_none());
+    }
+
+    #[test]
+    fn namespaces_take_turns_unless_they_are_paused() {
+        let now = Instant::now();
+        let mut queue = queue(&[("a1", 0), ("a2", 0), ("a3", 0), ("urgent", 1)]);
+        for uid in ["b1", "b2", "b3", "gone"] {
+            queue.add(Key::new(&uid[..1], uid), uid, 0);
+        }
+        queue.remove("gone");
+        let order: Vec<_> = std::iter::from_fn(|| pop(&mut queue, now)).take(4).collect();
+        assert_eq!(order, ["urgent", "a1", "b1", "a2"]);
+        let later = now + Duration::from_secs(1);
+        queue.pause(&"b".into(), later);
+        assert_eq!([pop(&mut queue, now), pop(&mut queue, now)], [Some("a3".to_owned()), None]);
+        assert_eq!((queue.next_wake(), queue.lengths()), (Some(later), [2, 0, 0]));
+        assert_eq!(pop(&mut queue, later).as_deref(), Some("b2"));
     }
 }

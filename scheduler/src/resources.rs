@@ -57,6 +57,10 @@ impl Resources {
     /// Takes an amount away.
     pub fn subtract(&mut self, less: &Self) {
         self.combine(less, i64::saturating_sub);
+        if !less.others.is_empty() {
+            // Otherwise a node would keep the name of every resource that a pod has ever asked for.
+            self.others = std::mem::take(&mut self.others).into_iter().filter(|(_, amount)| *amount != 0).collect();
+        }
     }
 
     fn max(&mut self, other: &Self) {

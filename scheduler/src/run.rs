@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use apimachinery::env::{Defect, Planted, Surroundings};
 use client::event_recorder::{Note, Severity};
-use client::{EventRecorder, Key, Source};
+use client::kube_client::retry_after;
+use client::{EventRecorder, Key, Source, panics};
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -35,6 +36,10 @@ pub type ClientFactory = Arc<dyn Fn(u64) -> kube::Client + Send + Sync>;
 
 /// One group commit of the store takes them all; more would only wait there.
 const BINDINGS_MAX: usize = 64;
+/// After a cycle that took longer than this, its namespace waits for as long again, but at most for [`REST_MAX`].
+const SLOW_CYCLE: Duration = Duration::from_millis(100);
+const REST_MAX: Duration = Duration::from_secs(5);
+const COMPONENT: &str = "the scheduler";
 /// After a task broke: not in a tight loop.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
@@ -132,6 +137,7 @@ struct Writer {
 /// A pod whose cycle has run.
 pub(crate) struct Job {
     pub(crate) queued: Queued,
+    /// Without its spec and its managed fields.
     pub(crate) pod: Box<Pod>,
     info: Arc<PodInfo>,
     began: Instant,
@@ -174,19 +180,12 @@ async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
             let Some((job, verdict)) = next(&mut shared.state.lock(), &shared.caches, seed, Instant::now()) else {
                 break;
             };
-            metrics::cycle_ran(job.began.elapsed());
-            let writer = writer.clone();
-            writes.spawn(async move {
-                match verdict {
-                    Verdict::Bind(decision) => writer.bind(&job, &decision).await,
-                    Verdict::Reserve(writes) => writer.reserve(&job, &writes).await,
-                    Verdict::Claim(write) => writer.claim(&job, &write).await,
-                    Verdict::Wait(waiting) => {
-                        writer.wait(&job, &waiting).await;
-                        writer.release(&job, &waiting.releases).await;
-                    }
-                }
-            });
+            let took = job.began.elapsed();
+            metrics::cycle_ran(took);
+            if took > SLOW_CYCLE {
+                shared.state.lock().queue.pause(&job.queued.key.namespace, Instant::now() + took.min(REST_MAX));
+            }
+            writes.spawn(writer.clone().carry_out(job, verdict));
         }
         metrics::set_pending(shared.state.lock().queue.lengths());
         // While no write can start, a pod whose back-off has ended is no reason to wake.
@@ -235,15 +234,19 @@ async fn until(deadline: Option<Instant>) {
 }
 
 /// Runs the cycle of the next pod. Synchronous: the snapshot does not change during it.
+///
+/// A pod whose cycle panics leaves the queue, and comes back when it changes.
 pub(crate) fn next(state: &mut State, caches: &Caches, seed: impl Fn() -> u64, now: Instant) -> Option<(Job, Verdict)> {
     loop {
         let queued = state.queue.pop(now)?;
         let entry = caches.pods.get(&queued.key).filter(|entry| entry.object.header().uid == queued.uid);
         if let Some(entry) = entry
-            && let (Some(info), Ok(pod)) = (entry.projection.clone(), entry.decode::<Box<Pod>>())
-            && let Some(spec) = &pod.spec
-            && let Some(verdict) = state.attempt(&queued.uid, &info, spec, seed(), now)
+            && let (Some(info), Ok(mut pod)) = (entry.projection.clone(), entry.decode::<Box<Pod>>())
+            && let Some(spec) = pod.spec.take()
+            && let Some(Some(verdict)) =
+                panics::guard(COMPONENT, &entry.object, || state.attempt(&queued.uid, &info, &spec, seed(), now))
         {
+            pod.metadata.managed_fields = None;
             return Some((Job { queued, pod, info, began: now }, verdict));
         }
         state.queue.remove(&queued.uid);
@@ -251,10 +254,39 @@ pub(crate) fn next(state: &mut State, caches: &Caches, seed: impl Fn() -> u64, n
 }
 
 impl Writer {
+    async fn carry_out(self: Arc<Self>, job: Job, verdict: Verdict) {
+        let writing = async {
+            match verdict {
+                Verdict::Bind(decision) => self.bind(&job, &decision).await,
+                Verdict::Reserve(writes) => self.reserve(&job, &writes).await,
+                Verdict::Claim(write) => self.claim(&job, &write).await,
+                Verdict::Wait(waiting) => {
+                    self.wait(&job, &waiting).await;
+                    self.release(&job, &waiting.releases).await;
+                }
+            }
+        };
+        if panics::catch_async(writing).await.is_none() {
+            // The pod keeps its room, since a binding may have been sent.
+            self.shared.update(|state, _| state.queue.remove(&job.queued.uid));
+            if let Some(entry) = self.shared.caches.pods.get(&job.queued.key) {
+                panics::report(COMPONENT, &entry.object);
+            }
+        }
+    }
+
+    /// After a 429, the writes for the namespace's other pods would be refused too.
+    fn back_off(&self, key: &Key, error: &kube::Error) {
+        if let Some(wait) = retry_after(error) {
+            self.shared.update(|state, now| state.queue.pause(&key.namespace, now + wait));
+        }
+    }
+
     async fn bind(&self, job: &Job, decision: &Decision) {
         let (Queued { key, uid, .. }, Self { shared, client, .. }) = (&job.queued, self);
         if let Err(error) = writes::bind(client, key, uid, &decision.node).await {
             tracing::debug!(%key, node = %decision.node, %error, "a binding failed");
+            self.back_off(key, &error);
             job.ended(Attempt::Error);
             return shared.update(|state, now| state.binding_failed(uid, writes::binding_error(&error), now));
         }
@@ -334,6 +366,7 @@ impl Writer {
         metrics::victims_chosen(waiting.victims.len());
         if let Err(error) = writes::explain(client, key, &job.pod, waiting, shared.surroundings.now()).await {
             tracing::debug!(%key, %error, "the status of a waiting pod was not written");
+            self.back_off(key, &error);
             let node = waiting.nominated.as_deref().unwrap_or_default();
             return shared.update(|state, now| {
                 waiting.victims.iter().for_each(|(victim, _)| state.preemption_failed(victim, node, now));

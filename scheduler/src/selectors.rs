@@ -40,7 +40,7 @@ impl<T> PartialOrd for Described<T> {
 
 impl<T> Ord for Described<T> {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.text.cmp(&other.text)
+        if Arc::ptr_eq(&self.text, &other.text) { Ordering::Equal } else { self.text.cmp(&other.text) }
     }
 }
 
@@ -71,13 +71,15 @@ pub(crate) fn equals(key: &str, value: &str) -> Requirement {
 }
 
 pub(crate) fn label<'a>(labels: &'a Labels, key: &str) -> Option<&'a str> {
-    labels.iter().find(|(known, _)| **known == *key).map(|(_, value)| &**value)
+    // The labels of stored objects are sorted; those that a caller of this crate makes need not be.
+    let sorted = labels.binary_search_by(|(known, _)| (**known).cmp(key)).ok();
+    sorted.or_else(|| labels.iter().position(|(known, _)| **known == *key)).map(|index| &*labels[index].1)
 }
 
 /// Selects pods by namespace, labels and controller.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PodSelector {
-    pub(crate) namespaces: Vec<Box<str>>,
+    pub(crate) namespaces: Arc<[Box<str>]>,
     /// Selects further namespaces.
     pub(crate) namespace_selector: Option<Selector>,
     /// `None` selects no pod.
@@ -88,7 +90,7 @@ pub(crate) struct PodSelector {
 
 impl PodSelector {
     pub(crate) fn in_namespace(namespace: &str, labels: Option<Selector>) -> Self {
-        Self { namespaces: vec![namespace.into()], namespace_selector: None, labels, owner: None }
+        Self { namespaces: Arc::new([namespace.into()]), namespace_selector: None, labels, owner: None }
     }
 
     pub(crate) fn matches(&self, pod: &Placed, namespaces: &Namespaces) -> bool {
@@ -105,10 +107,16 @@ impl PodSelector {
             && self.labels.as_ref().is_some_and(|selector| selector.matches(&pod.labels))
     }
 
+    /// The size of its texts.
+    pub(crate) fn bytes(&self) -> usize {
+        let selectors = self.labels.iter().chain(&self.namespace_selector).map(|selector| selector.text.len());
+        size_of::<Self>() + selectors.chain(self.namespaces.iter().map(|name| name.len())).sum::<usize>()
+    }
+
     /// Sets of anchors. Every pod that matches has an anchor from each of the sets.
     pub(crate) fn anchor_sets(&self) -> Vec<Vec<Anchor>> {
         let Some(labels) = &self.labels else { return vec![Vec::new()] };
-        let namespace = match (self.namespaces.as_slice(), &self.namespace_selector) {
+        let namespace = match (&*self.namespaces, &self.namespace_selector) {
             ([only], None) => only,
             _ => ANY_NAMESPACE,
         };

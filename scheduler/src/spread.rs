@@ -53,12 +53,13 @@ impl Spread {
             (own, None)
         };
         let mut spread = Self { built_in: own.is_empty() && built_in, ..Self::default() };
+        let mut shared = Scope::default();
         for constraint in constraints {
             let selector = default.clone().unwrap_or_else(|| selector(constraint, pod));
             let counts_itself = selector.may_match(&pod.placed);
             let alike = constraints.iter().filter(|other| other.when_unsatisfiable == constraint.when_unsatisfiable);
             let required_keys = alike.filter(|_| !spread.built_in).map(|other| other.topology_key.as_str().into());
-            let scope = Scope { required_keys: required_keys.collect(), ..scope(constraint, spec) };
+            let scope = Scope { required_keys: required_keys.collect(), ..scope(constraint, spec, &mut shared) };
             // As in Kubernetes, an empty selector counts no placed pod.
             let empty = default.is_none() && selector.labels.as_ref().is_some_and(|all| all.value.is_everything());
             let selector = if empty { PodSelector { labels: None, ..selector } } else { selector };
@@ -119,21 +120,27 @@ fn default_selector(pod: &PodInfo, snapshot: &Snapshot) -> Option<PodSelector> {
         .then(|| PodSelector { owner, ..PodSelector::in_namespace(&pod.placed.namespace, Some(labels)) })
 }
 
-/// By default the nodes that the pod's affinity allows count, whatever their taints.
-fn scope(constraint: &TopologySpreadConstraint, spec: &PodSpec) -> Scope {
+/// By default the nodes that the pod's affinity allows count, whatever their taints. The parts of the spec are copied once for
+/// all constraints, into `shared`.
+fn scope(constraint: &TopologySpreadConstraint, spec: &PodSpec, shared: &mut Scope) -> Scope {
     let mut scope = Scope { key: constraint.topology_key.as_str().into(), ..Scope::default() };
     let node_affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
     let restricted = node_affinity.is_some() || spec.node_selector.is_some();
     if restricted && constraint.node_affinity_policy.as_deref() != Some("Ignore") {
-        let affinity = Some(Affinity { node_affinity: node_affinity.cloned(), ..Affinity::default() });
-        let part = PodSpec { node_selector: spec.node_selector.clone(), affinity, ..PodSpec::default() };
-        let text = json!([spec.node_selector, node_affinity]).to_string().into();
-        scope.selected_by = Some(Described { text, value: Arc::new(part) });
+        let copy = || {
+            let affinity = Some(Affinity { node_affinity: node_affinity.cloned(), ..Affinity::default() });
+            let part = PodSpec { node_selector: spec.node_selector.clone(), affinity, ..PodSpec::default() };
+            let text = json!([spec.node_selector, node_affinity]).to_string().into();
+            Described { text, value: Arc::new(part) }
+        };
+        scope.selected_by = Some(shared.selected_by.get_or_insert_with(copy).clone());
     }
     if constraint.node_taints_policy.as_deref() == Some("Honor") {
-        let part = PodSpec { tolerations: spec.tolerations.clone(), ..PodSpec::default() };
-        scope.tolerated_by =
-            Some(Described { text: json!(spec.tolerations).to_string().into(), value: Arc::new(part) });
+        let copy = || {
+            let part = PodSpec { tolerations: spec.tolerations.clone(), ..PodSpec::default() };
+            Described { text: json!(spec.tolerations).to_string().into(), value: Arc::new(part) }
+        };
+        scope.tolerated_by = Some(shared.tolerated_by.get_or_insert_with(copy).clone());
     }
     scope
 }

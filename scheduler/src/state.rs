@@ -32,6 +32,9 @@ pub(crate) use volumes::{Write, Written};
 /// No write takes effect later than this after it was sent: the API server gives up earlier.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(70);
 
+/// The most required pod affinity terms of a pod, and the most spread constraints. A cycle's work grows with their square.
+const TERMS_MAX: usize = 100;
+
 pub(crate) struct State {
     pub(crate) snapshot: Snapshot,
     pub(crate) queue: Queue,
@@ -249,6 +252,11 @@ impl State {
             }
             self.snapshot.forget(uid);
         }
+        if let Some(message) = excess(pod, spec) {
+            self.nominate(uid, None, now);
+            self.queue.park(uid, Interest { plugins: BTreeSet::new(), selectors: Vec::new() }, now);
+            return Some(Verdict::Wait(Waiting { message, ..Waiting::default() }));
+        }
         if self.hold_for_templates(uid, pod, profile, now) {
             return Some(Verdict::Reserve(Vec::new()));
         }
@@ -408,6 +416,16 @@ struct Refused {
     preemption: Option<Preemption>,
     advice: Vec<Advice>,
     releases: Vec<Release>,
+}
+
+/// Why the pod is beyond the scheduler's limits, if it is.
+fn excess(pod: &PodInfo, spec: &PodSpec) -> Option<String> {
+    let counts = [
+        (pod.terms_of(TermKind::Affinity).count(), "required pod affinity terms"),
+        (spec.topology_spread_constraints.as_ref().map_or(0, Vec::len), "topology spread constraints"),
+    ];
+    let (count, what) = counts.into_iter().find(|(count, _)| *count > TERMS_MAX)?;
+    Some(format!("The pod has {count} {what}: use at most {TERMS_MAX}."))
 }
 
 fn differences(before: Option<&NodeFacts>, after: Option<&NodeFacts>) -> Vec<Event<'static>> {

@@ -169,6 +169,13 @@ impl Cluster {
         Some((job.queued.uid.into(), verdict))
     }
 
+    /// Runs the next cycle, after one that panics. Returns the pod's name.
+    pub(crate) fn cycle_after_panic(&self) -> Option<String> {
+        let is_first = std::cell::Cell::new(true);
+        let seed = || if is_first.replace(false) { panic!("a bug") } else { self.seed };
+        next(&mut self.state(), &self.caches, seed, self.now()).map(|(job, _)| job.queued.uid.into())
+    }
+
     /// Writes what a cycle decided. Victims become terminating.
     pub(crate) fn write(&mut self, name: &str, verdict: &Verdict) {
         match verdict {

@@ -1,5 +1,7 @@
 //! NodePorts: rejects nodes where a host port is already in use.
 
+use std::collections::BTreeSet;
+
 use crate::plugin::{Change, Cycle, Filter, Reason, Target};
 use crate::rejection::Rejection;
 use crate::snapshot::HostPort;
@@ -17,8 +19,9 @@ impl Filter for NodePorts {
         if wanted.is_empty() {
             return Vec::new();
         }
+        let wanted = wanted.iter().map(|it| (it.port, &*it.protocol, &*it.address)).collect();
         let mut taken = target.info.pods.values().flat_map(|pod| &pod.facts.host_ports);
-        if taken.any(|taken| wanted.iter().any(|wanted| clash(wanted, taken))) {
+        if taken.any(|taken| clash(&wanted, taken)) {
             return vec![Rejection::HostPort.into()];
         }
         Vec::new()
@@ -30,7 +33,9 @@ impl Filter for NodePorts {
 }
 
 /// One on all addresses clashes with one on any.
-fn clash(a: &HostPort, b: &HostPort) -> bool {
-    let addresses = a.address.is_empty() || b.address.is_empty() || a.address == b.address;
-    a.port == b.port && a.protocol == b.protocol && addresses
+fn clash(wanted: &BTreeSet<(u16, &str, &str)>, taken: &HostPort) -> bool {
+    let (port, protocol) = (taken.port, &*taken.protocol);
+    let first = wanted.range((port, protocol, "")..).next().filter(|first| (first.0, first.1) == (port, protocol));
+    first.is_some_and(|(.., address)| address.is_empty() || taken.address.is_empty())
+        || wanted.contains(&(port, protocol, &*taken.address))
 }

@@ -21,6 +21,8 @@ use crate::selectors::{Described, Labels, Namespaces, PodSelector, anchors};
 const QUERIES_KEPT: u64 = 1024;
 /// How many scopes have their domains tracked.
 const SCOPES_MAX: usize = 64;
+/// All queries and scopes are dropped once those that were added have this much text.
+const TRACKED_BYTES_MAX: usize = 2 << 20;
 
 /// Which nodes count, and the label that divides them into domains.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +37,11 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
+    fn bytes(&self) -> usize {
+        let specs = self.selected_by.iter().chain(&self.tolerated_by).map(|spec| spec.text.len());
+        specs.chain(self.required_keys.iter().map(|key| key.len())).sum()
+    }
+
     /// The node's domain, if the node counts.
     pub(crate) fn domain(&self, node: NodeRef<'_>, nodes: &Nodes) -> Option<Symbol> {
         let facts = node.facts;
@@ -161,6 +168,16 @@ struct Tracked {
     asked: u64,
     /// The number of nodes in each domain.
     scopes: BTreeMap<Scope, Counts>,
+    bytes: usize,
+}
+
+impl Tracked {
+    fn make_room(&mut self, bytes: usize) {
+        if self.bytes + bytes > TRACKED_BYTES_MAX {
+            *self = Self { asked: self.asked, ..Self::default() };
+        }
+        self.bytes += bytes;
+    }
 }
 
 /// Knows only the pods of nodes that exist.
@@ -232,14 +249,16 @@ impl Topology {
     }
 
     pub(super) fn set_namespace(&mut self, name: &str, labels: Option<Box<Labels>>) {
+        let is_gone = labels.is_none();
         match labels {
             Some(labels) => self.namespaces.insert(name.into(), labels),
             None => self.namespaces.remove(name),
         };
-        let by_labels = |selector: &PodSelector| {
-            selector.namespace_selector.as_ref().is_some_and(|selector| !selector.value.is_everything())
+        let is_outdated = |selector: &PodSelector| {
+            (is_gone && selector.namespaces.iter().any(|own| **own == *name))
+                || selector.namespace_selector.as_ref().is_some_and(|selector| !selector.value.is_everything())
         };
-        self.tracked().queries.retain(|query, _| !query.selectors.iter().any(by_labels));
+        self.tracked().queries.retain(|query, _| !query.selectors.iter().any(is_outdated));
     }
 
     pub(super) fn tally(&self, query: &Query, nodes: &Nodes) -> Tally {
@@ -263,6 +282,7 @@ impl Topology {
         if tracked.queries.len() as u64 >= 2 * QUERIES_KEPT {
             tracked.queries.retain(|_, (_, used)| used + QUERIES_KEPT > now);
         }
+        tracked.make_room(query.scope.bytes() + query.selectors.iter().map(PodSelector::bytes).sum::<usize>());
         let (counts, anchors) = (Arc::new(counts), tracked.queries.rarest(selector));
         tracked.queries.insert(query.clone(), anchors, (counts.clone(), now));
         Tally { key, counts }
@@ -270,10 +290,12 @@ impl Topology {
 
     /// How many domains have a node that counts.
     pub(super) fn domains(&self, scope: &Scope, nodes: &Nodes) -> usize {
-        let scopes = &mut self.tracked().scopes;
-        if let Some(counts) = scopes.get(scope) {
+        let mut tracked = self.tracked();
+        if let Some(counts) = tracked.scopes.get(scope) {
             return counts.domains();
         }
+        tracked.make_room(scope.bytes());
+        let scopes = &mut tracked.scopes;
         if scopes.len() >= SCOPES_MAX {
             scopes.clear();
         }

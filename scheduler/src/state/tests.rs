@@ -8,6 +8,7 @@ use crate::testing::{Cluster, describe};
 
 mod devices;
 mod generated;
+mod limits;
 mod recorded;
 mod volumes;
 
