@@ -59,12 +59,15 @@ pub static CONTROLLER: Controller = Controller {
         () if item.resource == VOLUME_SNAPSHOT_CONTENTS => snapshots::reconcile_content(context, &item.key),
         () if item.resource == CSI_DRIVERS => classes::ensure_driver(context.caches),
         () if &*item.key.name == CREATE_CLASSES => classes::create(context.caches),
+        () if &*item.key.name == RESTORE_CLASSES => classes::restore(context),
         () => classes::adjust(context.caches),
     },
 };
 
 /// The key for creating the built-in classes. No class can have this name.
 const CREATE_CLASSES: &str = "*";
+/// The same after a deletion.
+const RESTORE_CLASSES: &str = "*deleted";
 
 /// The work for one node.
 struct NodePlan<'a> {
@@ -188,6 +191,9 @@ fn of_claim(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 
 fn of_class(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     wake(Item::new(STORAGE_CLASSES, Key::new("", classes::DEFAULT)));
+    if occurrence.after.is_none() {
+        wake(Item::new(STORAGE_CLASSES, Key::new("", RESTORE_CLASSES)));
+    }
     if occurrence.both().any(|class| mentions(class, DRIVER)) {
         for node in reporting_nodes(occurrence.caches) {
             wake(node_item(&*node.object.header().name));

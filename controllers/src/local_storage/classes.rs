@@ -1,7 +1,8 @@
 //! The built-in classes and the CSIDriver object.
 //!
-//! They are created when a node first reports local storage, and if they are missing when a leader starts. So an administrator
-//! can replace a class without racing the controller.
+//! They are created when a node first reports local storage, and again if they are deleted.
+
+use std::time::Duration;
 
 use client::Key;
 use client::built_in::Component;
@@ -10,6 +11,7 @@ use client::storage::WAIT_FOR_FIRST_CONSUMER;
 use serde_json::{Value, json};
 
 use super::{annotation, delete, json_of, patch, reporting_nodes, text};
+use crate::framework::Context;
 use crate::framework::caches::Caches;
 use crate::framework::caches::resources::{CSI_DRIVERS, STORAGE_CLASSES};
 use crate::framework::plan::{Act, Action, Pace, Plan};
@@ -17,6 +19,8 @@ use crate::framework::plan::{Act, Action, Pace, Plan};
 pub(super) const DEFAULT: &str = "local";
 /// The name of k3s' class, which also has plain directories.
 pub(super) const DIRECTORIES: &str = "local-path";
+/// A deleted class stays away for so long, so that an administrator can replace it without racing the controller.
+const RESTORE_AFTER: Duration = Duration::from_secs(10);
 const IS_DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
 const IS_DEFAULT_BETA: &str = "storageclass.beta.kubernetes.io/is-default-class";
 /// On the built-in default class, while another class is the default.
@@ -75,6 +79,15 @@ pub(super) fn ensure_driver(caches: &Caches) -> Plan {
         plan.act(Action::Create { resource: CSI_DRIVERS, body });
     }
     plan
+}
+
+/// As [`create`], once no class has been deleted for [`RESTORE_AFTER`].
+pub(super) fn restore(context: &Context<'_>) -> Plan {
+    let due = context.caches.of(&STORAGE_CLASSES).last_deletion().map(|deleted| deleted + RESTORE_AFTER);
+    match due.filter(|due| *due > context.instant) {
+        Some(due) => Plan { wake_after: Some(due - context.instant), ..Plan::default() },
+        None => create(context.caches),
+    }
 }
 
 /// Creates the built-in classes that are missing.

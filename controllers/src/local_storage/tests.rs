@@ -95,6 +95,15 @@ fn the_classes_come_with_the_first_node_and_go_when_they_are_disabled() {
     assert_eq!(run(&caches, "storageclasses local").matches("delete storageclasses").count(), 2);
 }
 
+#[tokio::test(start_paused = true)]
+async fn deleted_classes_come_back_after_ten_seconds() {
+    let caches = cluster();
+    caches.of(&STORAGE_CLASSES).apply(client::SourceEvent::Reset(Vec::new(), 99));
+    assert_plans(&caches, "storageclasses *deleted", "wake after 10s");
+    tokio::time::advance(std::time::Duration::from_secs(10)).await;
+    assert_eq!(run(&caches, "storageclasses *deleted").matches("create storageclasses").count(), 2);
+}
+
 #[test]
 fn a_users_default_class_wins_while_it_is_the_default() {
     let own = |is_default: &str| {
