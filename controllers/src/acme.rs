@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use ::ingress::acme::{FAILED, PENDING, REFUSED};
-use client::Key;
+use client::{Key, panics};
 use k8s_openapi::api::core::v1::{ObjectReference, Secret};
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
@@ -31,6 +31,7 @@ pub const WEEKLY_LIMIT: u16 = 20;
 const PERIOD: i64 = 30;
 /// The same while something waits for what is not watched.
 const SOON: i64 = 2;
+const COMPONENT: &str = "the ACME controller";
 const ORDERED: &str = "the certificate is being ordered";
 
 /// The CA and its account. Only an administrator chooses them.
@@ -135,7 +136,9 @@ pub(crate) fn survey(caches: &Caches, options: Option<&Options>, troubles: &Trou
     for (secret, wanted) in &all {
         let Some(ledger) = ledgers.get(&*secret.namespace) else { continue };
         let digest = wanted.digest(settings);
-        let Verdict { line, next: again, purpose } = judge(caches, options, (secret, wanted, digest), ledger, now);
+        let failed = || Verdict { line: Some((FAILED, panics::explanation(COMPONENT))), next: None, purpose: None };
+        let Verdict { line, next: again, purpose } =
+            panics::catch(|| judge(caches, options, (secret, wanted, digest), ledger, now)).unwrap_or_else(failed);
         next = next.min(again.unwrap_or(next));
         if let Some((reason, message)) = line {
             wanted.applicants.iter().for_each(|index| applicants[*index].say_of(secret, reason, &message));

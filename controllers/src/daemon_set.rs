@@ -16,7 +16,7 @@ use crate::framework::caches::{Cached, decode};
 use crate::framework::plan::{Act, Action, Pace, Plan, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
 use crate::meta;
-use crate::shared::pod_control::{Claim, Owner, patch_metadata, patch_metadata_of};
+use crate::shared::pod_control::{Claim, Owner, patch_metadata, patch_metadata_of, wake_adopters};
 
 mod facts;
 mod history;
@@ -192,20 +192,8 @@ fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 /// A pod wakes its daemon set; an orphan that is new or was relabelled wakes those that may adopt it.
 fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     controller_of(occurrence, KIND, &DAEMON_SETS, wake);
-    let Some(after) = occurrence.after.filter(|pod| meta::controller_uid(&pod.object).is_none()) else { return };
-    let same = |before: &Cached| {
-        before.object.header().labels == after.object.header().labels && meta::controller_uid(&before.object).is_none()
-    };
-    if occurrence.before.is_some_and(same) {
-        return;
-    }
-    for entry in occurrence.caches.of(&DAEMON_SETS).in_namespace(&occurrence.key.namespace) {
-        let daemon_set: Option<DaemonSet> = decode(&DAEMON_SETS, &entry);
-        let selector = daemon_set.and_then(|daemon_set| label_selector(&daemon_set.spec.selector));
-        if selector.is_some_and(|selector| meta::selects(&selector, after.object.header())) {
-            wake(Item::new(DAEMON_SETS, Key::of(&entry.object)));
-        }
-    }
+    let selector = |entry: &Cached| label_selector(&decode::<DaemonSet>(&DAEMON_SETS, entry)?.spec.selector);
+    wake_adopters(occurrence, &DAEMON_SETS, &selector, wake);
 }
 
 #[cfg(test)]

@@ -159,6 +159,11 @@ fn name(replica_set: &ReplicaSet) -> &str {
     replica_set.metadata.name.as_deref().unwrap_or_default()
 }
 
+/// The sum of counts, each of which may be the largest number.
+fn total(counts: impl Iterator<Item = i32>) -> i32 {
+    counts.fold(0, i32::saturating_add)
+}
+
 /// How many pods it asks for.
 fn asked(replica_set: &ReplicaSet) -> i32 {
     replica_set.spec.replicas.unwrap_or(1)

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::resources::{ENDPOINT_SLICES, NODES, PODS, SERVICES};
 use crate::framework::caches::{Cached, Caches, decode};
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
-use crate::framework::plan::{Act, Action, Pace, Plan};
+use crate::framework::plan::{Act, Action, Burst, Pace, Plan, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta::{self, Names, Strings};
 
@@ -25,6 +25,7 @@ pub mod mirroring;
 mod packing;
 mod planted;
 pub(crate) mod pods;
+pub(crate) mod ports;
 
 use packing::{Slot, pack};
 use pods::families;
@@ -90,22 +91,29 @@ fn reconcile_with(view: &View<'_>, capacity: &hints::Capacity) -> Plan {
         owner_references: Some(vec![meta::controller_reference("v1", "Service", &service.metadata)]),
         ..ObjectMeta::default()
     };
-    let (mut writes, mut deletions) = (Vec::new(), Vec::new());
+    let (mut writes, mut deletions, mut burst) = (Vec::new(), Vec::new(), Burst::default());
     for family in &families {
         let existing: Vec<&EndpointSlice> = view.slices.iter().filter(|slice| slice.address_type == *family).collect();
-        let mut groups = pods::groups(service, view.pods, view.zones, family);
+        let (mut groups, left_out) = pods::groups(service, view.pods, view.zones, family);
+        if left_out > 0 {
+            let most = pods::PORTS_MAX;
+            let message =
+                format!("{left_out} pods get no traffic, since the slices would list over {most} ports: remove ports");
+            plan.notes.push(warning(&meta::reference("v1", "Service", &service.metadata), "TooManyEndpoints", message));
+        }
         hints::add(service, capacity, &mut groups);
         let packed = pack(&existing, groups);
-        for slot in packed.slots {
-            writes.extend(write(&metadata, family, slot, &mut names));
-        }
+        writes
+            .extend(burst.take(packed.slots.into_iter().filter_map(|slot| write(&metadata, family, slot, &mut names))));
         deletions.extend(packed.unused.into_iter().map(delete));
     }
     let others = view.slices.iter().filter(|slice| !families.contains(&&*slice.address_type));
     deletions.extend(others.map(delete));
     plan.step(Pace::Together, writes);
     // What a slice says elsewhere now is there before the slice goes.
-    plan.step(Pace::Together, deletions);
+    if !burst.is_full() {
+        plan.step(Pace::Together, deletions);
+    }
     plan
 }
 

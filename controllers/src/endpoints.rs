@@ -3,6 +3,8 @@
 //! It has one address family, no terminating pods and at most 1,000 addresses. It is deleted with its Service, unless
 //! someone else created it.
 
+use std::collections::BTreeMap;
+
 use client::Key;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service};
 use k8s_openapi::api::discovery::v1 as discovery;
@@ -10,6 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
 use crate::endpoint_slice::ENDPOINTS_MANAGED_BY;
+use crate::endpoint_slice::ports::Ports;
 use crate::endpoint_slice::{HEADLESS, pods};
 use crate::framework::caches::resources::{ENDPOINTS, PODS, SERVICES};
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
@@ -22,6 +25,8 @@ const MANAGER: &str = "endpoint-controller";
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 /// As upstream.
 const ADDRESSES_MAX: usize = 1000;
+/// Each subset repeats the Service's ports. All have at most so many together.
+const PORTS_MAX: usize = 20_000;
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -111,7 +116,7 @@ fn subsets(service: &Service, all: &[Pod]) -> (Vec<EndpointSubset>, bool) {
     let families = pods::families(service);
     let family = families.first().copied().unwrap_or_default();
     let tolerates = pods::publishes_not_ready(service);
-    let has_ports = service.spec.as_ref().and_then(|spec| spec.ports.as_ref()).is_some_and(|ports| !ports.is_empty());
+    let (ports, mut places) = (Ports::of(service), BTreeMap::new());
     let told = |pod: &&Pod| pods::has_place(pod) && (tolerates || pod.metadata.deletion_timestamp.is_none());
     let mut subsets: Vec<EndpointSubset> = Vec::new();
     let (mut count, mut truncated) = (0, false);
@@ -120,15 +125,20 @@ fn subsets(service: &Service, all: &[Pod]) -> (Vec<EndpointSubset>, bool) {
     chosen.sort_by_key(|pod| !pods::is_ready(pod));
     for pod in chosen {
         let Some(ip) = pods::address(pod, family) else { continue };
-        let ports = ports(service, pod);
-        // A pod that has none of the ports is no place to go, except where none are asked for.
-        if ports.is_empty() && has_ports {
+        let named = ports.named(pod);
+        if count == ADDRESSES_MAX || (!places.contains_key(&named) && (subsets.len() + 1) * ports.count() > PORTS_MAX) {
+            truncated = true;
             continue;
         }
-        if count == ADDRESSES_MAX {
-            truncated = true;
-            break;
-        }
+        let place = places.entry(named).or_insert_with_key(|named| {
+            let resolved = Some(converted(ports.resolve(named))).filter(|resolved| !resolved.is_empty());
+            // A pod that has none of the ports is no place to go, except where none are asked for.
+            (resolved.is_some() || ports.count() == 0).then(|| {
+                subsets.push(EndpointSubset { ports: resolved, ..EndpointSubset::default() });
+                subsets.len() - 1
+            })
+        });
+        let Some(at) = *place else { continue };
         count += 1;
         let address = EndpointAddress {
             ip: ip.to_owned(),
@@ -136,11 +146,6 @@ fn subsets(service: &Service, all: &[Pod]) -> (Vec<EndpointSubset>, bool) {
             node_name: pods::node_name(pod),
             target_ref: Some(pods::target(pod)),
         };
-        let ports = Some(ports).filter(|ports| !ports.is_empty());
-        let at = subsets.iter().position(|subset| subset.ports == ports).unwrap_or_else(|| {
-            subsets.push(EndpointSubset { ports, ..EndpointSubset::default() });
-            subsets.len() - 1
-        });
         let subset = &mut subsets[at];
         let list =
             if tolerates || pods::is_ready(pod) { &mut subset.addresses } else { &mut subset.not_ready_addresses };
@@ -157,12 +162,12 @@ fn sort(subsets: &mut [EndpointSubset]) {
             list.sort_by(|one, other| one.ip.cmp(&other.ip));
         }
     }
-    subsets.sort_by_key(|subset| {
+    subsets.sort_by_cached_key(|subset| {
         subset.ports.iter().flatten().map(|port| (port.name.clone(), port.port)).collect::<Vec<_>>()
     });
 }
 
-fn ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
+fn converted(ports: Vec<discovery::EndpointPort>) -> Vec<EndpointPort> {
     let convert = |port: discovery::EndpointPort| {
         Some(EndpointPort {
             name: port.name.filter(|name| !name.is_empty()),
@@ -171,7 +176,7 @@ fn ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
             app_protocol: port.app_protocol,
         })
     };
-    pods::ports(service, pod).into_iter().filter_map(convert).collect()
+    ports.into_iter().filter_map(convert).collect()
 }
 
 fn key_of(metadata: &ObjectMeta) -> Key {

@@ -50,7 +50,7 @@ pub struct Controller {
     pub name: &'static str,
     /// The source its Events name, as upstream.
     pub component: &'static str,
-    /// How many keys at a time.
+    /// How many keys of one namespace at a time. With 1, no two keys are reconciled at the same time.
     pub workers: usize,
     /// What wakes it.
     pub watches: &'static [Watch],

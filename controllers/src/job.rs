@@ -9,7 +9,6 @@
 //! (`Complete`, `Failed`) when the last one is gone and counted. Rules, numbers and messages are upstream's, except
 //! that the failure [`backoff`] is derived from the pods and survives a leader change.
 
-use client::Key;
 use client::matching::label_selector;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
@@ -19,8 +18,7 @@ use crate::framework::caches::resources::{JOBS, PODS};
 use crate::framework::caches::{Cached, decode};
 use crate::framework::plan::{Act, Pace, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
-use crate::meta;
-use crate::shared::pod_control::{Claim, Owner, patch_metadata};
+use crate::shared::pod_control::{Claim, Owner, patch_metadata, wake_adopters};
 
 mod backoff;
 mod facts;
@@ -166,20 +164,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
 /// A pod wakes its Job; an orphan that is new or was relabelled wakes those that may adopt it.
 fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     controller_of(occurrence, KIND, &JOBS, wake);
-    let Some(after) = occurrence.after.filter(|pod| meta::controller_uid(&pod.object).is_none()) else { return };
-    let same = |before: &Cached| {
-        before.object.header().labels == after.object.header().labels && meta::controller_uid(&before.object).is_none()
-    };
-    if occurrence.before.is_some_and(same) {
-        return;
-    }
-    for entry in occurrence.caches.of(&JOBS).in_namespace(&occurrence.key.namespace) {
-        let job: Option<Job> = decode(&JOBS, &entry);
-        let selector = job.and_then(|job| label_selector(job.spec?.selector.as_ref()?));
-        if selector.is_some_and(|selector| meta::selects(&selector, after.object.header())) {
-            wake(Item::new(JOBS, Key::of(&entry.object)));
-        }
-    }
+    wake_adopters(occurrence, &JOBS, &|entry| label_selector(&decode::<Job>(&JOBS, entry)?.spec?.selector?), wake);
 }
 
 #[cfg(test)]

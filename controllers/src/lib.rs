@@ -73,6 +73,8 @@ pub mod helm;
 mod horizontal_pod_autoscaler;
 pub mod ingress;
 pub mod job;
+#[cfg(test)]
+mod limits_tests;
 pub mod load_balancer;
 pub mod local_storage;
 mod meta;

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use apimachinery::env::Defect;
 use apimachinery::selector::LabelSelector;
-use apimachinery::stored::Header;
 use client::matching::label_selector;
 use client::{Key, Resource};
 use jiff::{SignedDuration, Timestamp};
@@ -17,11 +16,11 @@ use serde_json::json;
 
 use crate::framework::caches::resources::{PODS, REPLICA_SETS};
 use crate::framework::caches::{Cached, Caches, decode};
-use crate::framework::plan::{Act, Action, Pace, Plan};
+use crate::framework::plan::{Act, Action, Burst, Pace, Plan};
 use crate::framework::{Context, Controller, Failure, Item, Occurrence, Watch, controller_of, itself};
 use crate::meta::{self, Names};
 use crate::pod_digest::PodDigest;
-use crate::shared::pod_control::{Claim, Owner, views};
+use crate::shared::pod_control::{Claim, Owner, views, wake_adopters};
 
 pub(crate) mod ranking;
 mod status;
@@ -134,7 +133,10 @@ fn manage(plan: &mut Plan, owner: Owner<'_>, view: &View<'_>, active: &[PodView<
     if active.len() < wanted {
         let missing = (wanted - active.len()).min(BURST);
         let mut names = Names::new(view.seed);
-        plan.step(Pace::SlowStart, (0..missing).map(|_| create(owner, view.replica_set, &mut names)).collect());
+        plan.step(
+            Pace::SlowStart,
+            Burst::default().take((0..missing).map(|_| create(owner, view.replica_set, &mut names))),
+        );
     } else if active.len() > wanted {
         let surplus = (active.len() - wanted).min(BURST);
         let victims = ranking::first_to_go(active, view.related_nodes, view.now, surplus);
@@ -198,23 +200,7 @@ fn related_pods(caches: &Caches, replica_set: &ReplicaSet) -> Vec<Cached> {
 /// A pod wakes its replica set; an orphan that is new or was relabelled wakes those that may adopt it.
 pub(crate) fn of_pod(kind: &Kind, occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     controller_of(occurrence, kind.name, &kind.resource, wake);
-    let Some(after) = occurrence.after.filter(|pod| meta::controller_uid(&pod.object).is_none()) else { return };
-    let same = |before: &Cached| {
-        before.object.header().labels == after.object.header().labels && meta::controller_uid(&before.object).is_none()
-    };
-    if occurrence.before.is_some_and(same) {
-        return;
-    }
-    for entry in occurrence.caches.of(&kind.resource).in_namespace(&occurrence.key.namespace) {
-        if may_adopt(kind, &entry, after.object.header()) {
-            wake(Item::new(kind.resource.clone(), Key::of(&entry.object)));
-        }
-    }
-}
-
-fn may_adopt(kind: &Kind, entry: &Cached, pod: &Header) -> bool {
-    let selector = (kind.read)(entry).and_then(|replica_set| label_selector(&replica_set.spec.selector));
-    selector.is_some_and(|selector| meta::selects(&selector, pod))
+    wake_adopters(occurrence, &kind.resource, &|entry| label_selector(&(kind.read)(entry)?.spec.selector), wake);
 }
 
 #[cfg(test)]

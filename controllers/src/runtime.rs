@@ -12,8 +12,7 @@ use std::time::Duration;
 
 use apimachinery::env::{Planted, Surroundings};
 use client::cache::BOOKMARK_TIMEOUT;
-use client::work_queue::BackOff;
-use client::{EventRecorder, Key, Resource, Source, WorkQueue};
+use client::{EventRecorder, Key, Resource, Source};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -180,7 +179,7 @@ async fn act(config: &Config, options: &Options, caches: &Caches, term: u64) {
         let (recorder, writer) = EventRecorder::new(controller.component, &config.host);
         let writer = writer.surrounded_by(config.surroundings.clone());
         tasks.spawn(writer.run(client.clone(), CancellationToken::new()));
-        let queue = WorkQueue::new(BackOff::default());
+        let queue = worker::queue(controller);
         let runner = worker::Runner::new(controller, acting.clone(), queue.clone(), recorder);
         tasks.spawn(runner.run());
         queues.push((*controller, queue));

@@ -73,6 +73,8 @@ struct Set<'a> {
     revisions: Revisions<'a>,
     /// Its pods by their ordinals.
     pods: BTreeMap<i64, PodView<'a>>,
+    /// The view's claims by their names.
+    claims: BTreeMap<&'a str, &'a PersistentVolumeClaim>,
     /// The ordinals whose names pods of others have.
     taken: BTreeSet<i64>,
     /// The ordinals that there should be.
@@ -126,7 +128,8 @@ impl<'a> Set<'a> {
         let by_ordinal = |pods: &[PodView<'a>]| pods.iter().filter_map(|pod| Some((ordinal(pod)?, *pod))).collect();
         let pods: BTreeMap<i64, PodView<'a>> = by_ordinal(own);
         let taken = view.pods.iter().filter_map(ordinal).filter(|ordinal| !pods.contains_key(ordinal)).collect();
-        Self { view, revisions, pods, taken, range }
+        let claims = view.claims.iter().filter_map(|claim| Some((claim.metadata.name.as_deref()?, claim))).collect();
+        Self { view, revisions, pods, claims, taken, range }
     }
 
     fn spec(&self) -> &'a StatefulSetSpec {

@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ::ingress::acme::{ANNOTATION, PENDING, REFUSED, RETRY, SKIPPED, Wish, is_requested};
+use ::ingress::acme::{ANNOTATION, NAMES_MAX, PENDING, REFUSED, RETRY, SKIPPED, Wish, is_requested};
 use ::ingress::translate::Metadata;
 use ::ingress::translate::gateway::{GROUP, Gateway};
 use ::ingress::translate::ingress::{Claims, Ingress, RECORD, RECORD_KEY};
 use apimachinery::names::dns1123_subdomain;
-use client::{Key, Resource};
+use client::{Key, Resource, panics};
 use k8s_openapi::api::core::v1::{ObjectReference, Secret};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::ledger::{Ledger, SYSTEM};
-use super::secret;
+use super::{COMPONENT, secret};
 use crate::framework::caches::resources::{CONFIG_MAPS, INGRESSES, SECRETS};
 use crate::framework::caches::{Cached, Caches, mentions};
 use crate::ingress::class::Classes;
@@ -27,6 +27,8 @@ const GATEWAY_KINDS: [(&str, &str); 2] = [("gateways", GATEWAY), ("listenersets"
 /// As at Let's Encrypt.
 const HOSTS_PER_CERTIFICATE_MAX: usize = 100;
 const HOSTS_PER_NAMESPACE_MAX: usize = 500;
+/// A longer value of the retry annotation is replaced by its hash, since each certificate copies it.
+const RETRY_BYTES_MAX: usize = 256;
 const LINES_MAX: usize = 16;
 const LINE_CHARACTERS_MAX: usize = 800;
 
@@ -39,6 +41,7 @@ pub(crate) struct Applicant {
     kind: &'static str,
     pub(crate) metadata: Metadata,
     proxy: Key,
+    retry: Option<String>,
     pub(super) wishes: Vec<Wish>,
     /// What its status should be.
     pub(crate) lines: Vec<String>,
@@ -70,6 +73,19 @@ impl Applicant {
         event_subject(&self.resource.api_version(), self.kind, &self.metadata)
     }
 
+    /// Takes wishes while its namespace has room for their names.
+    fn take(&mut self, wishes: Vec<Wish>, room: &mut usize) {
+        for mut wish in wishes {
+            let names = wish.hosts.len().max(1);
+            if names > *room {
+                self.say(REFUSED, &too_many_hosts());
+                wish.hosts.truncate(*room);
+            }
+            self.wishes.extend((*room > 0).then_some(wish));
+            *room = room.saturating_sub(names);
+        }
+    }
+
     /// A message may quote a user or the CA.
     pub(super) fn say(&mut self, reason: &str, message: &str) {
         let letters = message.chars().map(|letter| if letter.is_control() { ' ' } else { letter });
@@ -94,29 +110,47 @@ pub(crate) fn can_apply(resource: &Resource) -> bool {
 pub(super) fn all(caches: &Caches, is_enabled: bool) -> Vec<Applicant> {
     let served =
         GATEWAY_KINDS.into_iter().filter_map(|(plural, kind)| Some((caches.served_resource(GROUP, plural)?, kind)));
-    let mut applicants = Vec::new();
+    let mut found = Vec::new();
     for (resource, kind) in served.chain([(INGRESSES, INGRESS)]) {
         for entry in caches.of(&resource).list() {
             if !mentions(&entry, ANNOTATION) || entry.object.header().deleting {
                 continue;
             }
             let Ok(Object { metadata }) = entry.decode::<Object>() else { continue };
-            let asked = match is_requested(&metadata.annotations) {
-                Ok(true) if is_enabled => wishes(caches, kind, &entry),
-                Ok(true) => Err("no CA is configured: give the masters --acme-directory".to_owned()),
-                other => other.map(|_| (Key::new("", ""), Vec::new())),
-            };
-            let (resource, proxy) = (resource.clone(), Key::new("", ""));
-            let mut applicant = Applicant { resource, kind, metadata, proxy, wishes: Vec::new(), lines: Vec::new() };
-            match asked {
-                Ok(asked) => (applicant.proxy, applicant.wishes) = asked,
-                Err(why) => applicant.say(REFUSED, &why),
-            }
-            applicants.push(applicant);
+            found.push((metadata, resource.clone(), kind, entry));
         }
     }
-    applicants.sort_by(|one, other| one.metadata.creation_timestamp.cmp(&other.metadata.creation_timestamp));
+    found.sort_by(|(one, ..), (other, ..)| one.creation_timestamp.cmp(&other.creation_timestamp));
+    let (mut applicants, mut rooms) = (Vec::new(), BTreeMap::new());
+    for (metadata, resource, kind, entry) in found {
+        let room = rooms.entry(metadata.namespace.clone()).or_insert(NAMES_MAX);
+        let asked = match is_requested(&metadata.annotations) {
+            Ok(true) if *room == 0 => Err(too_many_hosts()),
+            Ok(true) if is_enabled => {
+                panics::catch(|| wishes(caches, kind, &entry)).unwrap_or_else(|| Err(panics::explanation(COMPONENT)))
+            }
+            Ok(true) => Err("no CA is configured: give the masters --acme-directory".to_owned()),
+            other => other.map(|_| (Key::new("", ""), Vec::new())),
+        };
+        let shortened = |text: &String| {
+            if text.len() > RETRY_BYTES_MAX { fnv1a(&[text.as_bytes()]).to_string() } else { text.clone() }
+        };
+        let (retry, proxy) = (metadata.annotations.get(RETRY).map(shortened), Key::new("", ""));
+        let mut applicant = Applicant { resource, kind, metadata, proxy, retry, wishes: Vec::new(), lines: Vec::new() };
+        match asked {
+            Ok((proxy, wishes)) => {
+                applicant.proxy = proxy;
+                applicant.take(wishes, room);
+            }
+            Err(why) => applicant.say(REFUSED, &why),
+        }
+        applicants.push(applicant);
+    }
     applicants
+}
+
+fn too_many_hosts() -> String {
+    format!("a namespace can ask for {HOSTS_PER_NAMESPACE_MAX} hosts: remove some")
 }
 
 /// The proxy of an object, and the certificates that it names.
@@ -160,11 +194,12 @@ pub(super) fn wanted(
     }
     // A host stays with the namespace that has its certificate, while that one asks for it and may.
     let (mut requests, mut certified) = (Vec::new(), BTreeMap::<String, BTreeSet<String>>::new());
+    let mut foreign = Foreign::default();
     for (index, applicant) in applicants.iter_mut().enumerate() {
         let namespace = applicant.metadata.namespace.clone();
         for wish in std::mem::take(&mut applicant.wishes) {
             let secret = Key::new(wish.namespace.as_str(), wish.secret.as_str());
-            if let Err((reason, why)) = check_secret(caches, &namespace, &secret, &wish) {
+            if let Err((reason, why)) = check_secret(caches, &mut foreign, &namespace, &secret, &wish) {
                 applicant.say_of(&secret, reason, &why);
                 continue;
             }
@@ -191,14 +226,14 @@ pub(super) fn wanted(
         let why = if let Some(holder) = holders.and_then(BTreeSet::first) {
             format!("host {host} has a certificate in namespace {holder}: remove the annotation there first")
         } else if *count > HOSTS_PER_NAMESPACE_MAX {
-            format!("a namespace can ask for {HOSTS_PER_NAMESPACE_MAX} hosts: remove some")
+            too_many_hosts()
         } else if all.get(&secret).is_some_and(is_full) {
             format!("a certificate can have {HOSTS_PER_CERTIFICATE_MAX} hosts: name another Secret for the others")
         } else {
             let wanted = all.entry(secret).or_default();
             wanted.hosts.entry(host).or_default().insert(applicant.proxy.clone());
             wanted.applicants.insert(index);
-            wanted.retries.extend(applicant.metadata.annotations.get(RETRY).cloned());
+            wanted.retries.extend(applicant.retry.clone());
             continue;
         };
         applicant.say_of(&secret, REFUSED, &why);
@@ -206,15 +241,31 @@ pub(super) fn wanted(
     all
 }
 
-fn check_secret(caches: &Caches, namespace: &str, key: &Key, wish: &Wish) -> Result<(), Objection> {
+/// The Secrets of others, as far as one survey has looked them up.
+#[derive(Default)]
+struct Foreign {
+    /// By namespace.
+    of_cert_manager: BTreeMap<String, BTreeSet<String>>,
+    written: BTreeMap<Key, bool>,
+}
+
+fn check_secret(
+    caches: &Caches,
+    foreign: &mut Foreign,
+    namespace: &str,
+    key: &Key,
+    wish: &Wish,
+) -> Result<(), Objection> {
     let is_foreign = |entry: Cached| !entry.decode::<Secret>().is_ok_and(|stored| secret::is_own(&stored));
+    let of_cert_manager =
+        foreign.of_cert_manager.entry(namespace.to_owned()).or_insert_with(|| cert_managers(caches, namespace));
     let (reason, why) = if &*key.namespace != namespace {
         (SKIPPED, "it is in another namespace, and is left alone")
     } else if !dns1123_subdomain(&key.name).is_empty() {
         (REFUSED, "this is no valid name: name another Secret")
-    } else if is_cert_managers(caches, key) {
+    } else if of_cert_manager.contains(&*key.name) {
         (SKIPPED, "a Certificate of cert-manager names it, so it is left alone")
-    } else if caches.get(&SECRETS, key).is_some_and(is_foreign) {
+    } else if *foreign.written.entry(key.clone()).or_insert_with(|| caches.get(&SECRETS, key).is_some_and(is_foreign)) {
         (SKIPPED, "somebody else has written it, so it is left alone: delete it to get a certificate from the CA")
     } else if wish.hosts.is_empty() {
         (REFUSED, "a certificate needs a host: name one in the rule or the listener")
@@ -224,12 +275,11 @@ fn check_secret(caches: &Caches, namespace: &str, key: &Key, wish: &Wish) -> Res
     Err((reason, why.to_owned()))
 }
 
-fn is_cert_managers(caches: &Caches, secret: &Key) -> bool {
-    let Some(resource) = caches.served_resource("cert-manager.io", "certificates") else { return false };
-    caches.of(&resource).in_namespace(&secret.namespace).iter().any(|entry| {
-        mentions(entry, &secret.name)
-            && entry.decode::<Value>().is_ok_and(|it| it["spec"]["secretName"].as_str() == Some(&*secret.name))
-    })
+/// The Secrets that cert-manager's Certificates name.
+fn cert_managers(caches: &Caches, namespace: &str) -> BTreeSet<String> {
+    let Some(resource) = caches.served_resource("cert-manager.io", "certificates") else { return BTreeSet::new() };
+    let secret = |entry: &Cached| Some(entry.decode::<Value>().ok()?["spec"]["secretName"].as_str()?.to_owned());
+    caches.of(&resource).in_namespace(namespace).iter().filter_map(secret).collect()
 }
 
 /// All Ingresses share a proxy, so one needs the host's claim. A Gateway has its own, and yields only to an earlier claim.

@@ -286,3 +286,19 @@ fn a_released_ledger_is_read_whole() {
         assert_kept(&written, &json!(ledger));
     }
 }
+
+#[test]
+fn the_limit_on_hosts_applies_before_each_certificate_copies_them() {
+    let cluster = Cluster::new("b.test b");
+    let rules: Value = (0..20_000).map(|number| json!({"host": format!("h{number}.test")})).collect();
+    let tls: Value = (0..20_000).map(|number| json!({"secretName": format!("s{number}")})).collect();
+    let spec = json!({"ingressClassName": "kontiki", "rules": rules, "tls": tls});
+    cluster.put(&INGRESSES, "a/many", json!({"metadata": {"annotations": {ANNOTATION: "true"}}, "spec": spec}));
+    cluster.ingress("a/more", &["a.test"], json!({}));
+    cluster.ingress("b/web", &["b.test"], json!({}));
+    let all = applicants::all(&cluster.caches, true);
+    let names = all.iter().map(|it| it.wishes.iter().map(|wish| wish.hosts.len()).sum::<usize>());
+    assert_eq!(names.collect::<Vec<_>>(), [2000, 0, 1]);
+    assert!(all[..2].iter().all(|it| it.lines[0].contains("can ask for 500 hosts")));
+    assert_eq!(cluster.tasks(NOW), ["New b/web-acme b.test"]);
+}

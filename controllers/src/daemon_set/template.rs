@@ -7,7 +7,7 @@ use super::facts::Facts;
 use super::node::add_tolerations;
 use super::pods::{FAILURES, REVISION_HASH};
 use super::{Create, owner};
-use crate::framework::plan::Act;
+use crate::framework::plan::{Act, Burst};
 use crate::meta::Names;
 
 /// Annotation of a DaemonSet and label of its pods: how many templates there have been.
@@ -24,7 +24,7 @@ pub(super) fn spec(daemon_set: &DaemonSet) -> PodSpec {
 pub(super) fn creations(facts: &Facts<'_>, creates: &[Create]) -> Vec<Act> {
     let mut names = Names::new(facts.seed);
     let owner = owner(facts.daemon_set);
-    creates.iter().map(|create| owner.create(&pod(facts, create, &mut names))).collect()
+    Burst::default().take(creates.iter().map(|create| owner.create(&pod(facts, create, &mut names))))
 }
 
 fn pod(facts: &Facts<'_>, create: &Create, names: &mut Names) -> Pod {

@@ -128,7 +128,7 @@ fn hash(template: &PodTemplateSpec, collisions: i32) -> String {
 }
 
 fn next_revision(sets: &Sets<'_>) -> i64 {
-    sets.old.iter().map(|replica_set| annotations::revision(replica_set)).max().unwrap_or_default() + 1
+    sets.old.iter().map(|replica_set| annotations::revision(replica_set)).max().unwrap_or_default().saturating_add(1)
 }
 
 fn update(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>, new: &ReplicaSet) {

@@ -6,7 +6,7 @@ use k8s_openapi::api::apps::v1::{DeploymentSpec, ReplicaSet};
 use super::budget::budget;
 use super::new_replica_set::{Ensured, ensure};
 use super::status::Reason;
-use super::{Sets, View, asked, available, scale_to, wanted};
+use super::{Sets, View, asked, available, scale_to, total, wanted};
 use crate::framework::plan::{Act, Pace, Plan};
 
 /// One move. The reason is news for the Progressing condition.
@@ -34,7 +34,7 @@ pub(super) fn new_size(spec: &DeploymentSpec, sets: &Sets<'_>) -> i32 {
     if recreate || present > wanted(spec) {
         return wanted(spec);
     }
-    let total: i32 = sets.all().map(asked).sum();
+    let total = total(sets.all().map(asked));
     let room = wanted(spec).saturating_add(budget(spec).surge).saturating_sub(total).max(0);
     present + room.min(wanted(spec) - present)
 }
@@ -42,7 +42,7 @@ pub(super) fn new_size(spec: &DeploymentSpec, sets: &Sets<'_>) -> i32 {
 /// Takes pods that are not available first: they serve nobody. Then as many as the budget allows, oldest sets first.
 fn shrink_old(view: &View<'_>, spec: &DeploymentSpec, sets: &Sets<'_>, new: &ReplicaSet) -> Vec<Act> {
     let min_available = wanted(spec) - budget(spec).unavailable;
-    let total: i32 = sets.all().map(asked).sum();
+    let total = total(sets.all().map(asked));
     let new_unavailable = asked(new) - available(new);
     let mut may_go = total - min_available - new_unavailable;
     let mut sizes: Vec<i32> = sets.old.iter().copied().map(asked).collect();
@@ -54,7 +54,7 @@ fn shrink_old(view: &View<'_>, spec: &DeploymentSpec, sets: &Sets<'_>, new: &Rep
         *size -= useless;
         may_go -= useless;
     }
-    let available: i32 = sets.all().map(available).sum();
+    let available = super::total(sets.all().map(available));
     let mut surplus = (available - min_available).clamp(0, may_go);
     for size in &mut sizes {
         let goes = (*size).min(surplus);

@@ -46,8 +46,7 @@ fn proportionally<'a>(
 ) -> Vec<(&'a ReplicaSet, i32)> {
     let most = wanted(spec).saturating_add(budget(spec).surge);
     let allowed = if wanted(spec) > 0 { most } else { 0 };
-    let total: i32 = active.iter().copied().map(asked).sum();
-    let to_add = allowed - total;
+    let to_add = i64::from(allowed) - active.iter().map(|replica_set| i64::from(asked(replica_set))).sum::<i64>();
     // Of equal ones the newer grows, and the older shrinks.
     if to_add > 0 {
         active.sort_by_key(|replica_set| (asked(replica_set), by_creation(replica_set)));
@@ -59,16 +58,16 @@ fn proportionally<'a>(
     let mut sizes = Vec::new();
     for replica_set in active {
         let left = to_add - added;
-        let share = share(view, spec, replica_set, most);
+        let share = i64::from(share(view, spec, replica_set, most));
         let share = if to_add > 0 { share.min(left) } else { share.max(left) };
         let share = if left == 0 { 0 } else { share };
         added += share;
-        sizes.push((replica_set, asked(replica_set) + share));
+        sizes.push((replica_set, i64::from(asked(replica_set)) + share));
     }
     if let Some((_, largest)) = sizes.first_mut() {
         *largest = (*largest + to_add - added).max(0);
     }
-    sizes
+    sizes.into_iter().map(|(replica_set, size)| (replica_set, i32::try_from(size).unwrap_or(i32::MAX))).collect()
 }
 
 /// By how much one set would change if it followed the size of the deployment exactly.

@@ -81,7 +81,7 @@ fn complete(view: &View<'_>, status: &DeploymentStatus) -> bool {
 }
 
 fn counts(view: &View<'_>, sets: &Sets<'_>) -> DeploymentStatus {
-    let sum = |count: fn(&ReplicaSet) -> i32| sets.all().map(count).sum::<i32>();
+    let sum = |count: fn(&ReplicaSet) -> i32| super::total(sets.all().map(count));
     let ready = |replica_set: &ReplicaSet| replica_set.status.as_ref().and_then(|status| status.ready_replicas);
     let terminating =
         |replica_set: &ReplicaSet| replica_set.status.as_ref().and_then(|status| status.terminating_replicas);
@@ -91,10 +91,10 @@ fn counts(view: &View<'_>, sets: &Sets<'_>) -> DeploymentStatus {
         observed_generation: view.deployment.metadata.generation,
         replicas: some(sum(actual)),
         updated_replicas: some(sets.new.map(actual).unwrap_or_default()),
-        ready_replicas: some(sets.all().filter_map(ready).sum()),
+        ready_replicas: some(super::total(sets.all().filter_map(ready))),
         available_replicas: some(sum(available)),
         unavailable_replicas: some(sum(super::asked) - sum(available)),
-        terminating_replicas: Some(sets.all().filter_map(terminating).sum()),
+        terminating_replicas: Some(super::total(sets.all().filter_map(terminating))),
         collision_count: before.and_then(|status| status.collision_count),
         conditions: None,
     }

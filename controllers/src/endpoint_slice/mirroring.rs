@@ -14,7 +14,7 @@ use super::packing::{Group, pack};
 use super::{ENDPOINTS_MANAGED_BY, MANAGED_BY, SERVICE_NAME, delete, write};
 use crate::framework::caches::resources::{ENDPOINT_SLICES, ENDPOINTS, SERVICES};
 use crate::framework::caches::{Cached, decode};
-use crate::framework::plan::{Pace, Plan, warning};
+use crate::framework::plan::{Burst, Pace, Plan, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::meta::{self, Names};
 
@@ -48,6 +48,7 @@ fn reconcile(endpoints: Option<&Endpoints>, slices: &[EndpointSlice], seed: u64)
         return plan;
     };
     let (mut writes, mut deletions, metadata) = (Vec::new(), Vec::new(), metadata(endpoints));
+    let mut burst = Burst::default();
     let subsets = endpoints.subsets.as_deref().unwrap_or_default();
     for (family, is_ipv4) in [("IPv4", true), ("IPv6", false)] {
         let existing: Vec<&EndpointSlice> = slices.iter().filter(|slice| slice.address_type == family).collect();
@@ -57,7 +58,8 @@ fn reconcile(endpoints: Option<&Endpoints>, slices: &[EndpointSlice], seed: u64)
             continue;
         }
         let packed = pack(&existing, groups);
-        writes.extend(packed.slots.into_iter().filter_map(|slot| write(&metadata, family, slot, &mut names)));
+        writes
+            .extend(burst.take(packed.slots.into_iter().filter_map(|slot| write(&metadata, family, slot, &mut names))));
         deletions.extend(packed.unused.into_iter().map(delete));
     }
     let skipped: usize =
@@ -71,7 +73,9 @@ fn reconcile(endpoints: Option<&Endpoints>, slices: &[EndpointSlice], seed: u64)
         ));
     }
     plan.step(Pace::Together, writes);
-    plan.step(Pace::Together, deletions);
+    if !burst.is_full() {
+        plan.step(Pace::Together, deletions);
+    }
     plan
 }
 

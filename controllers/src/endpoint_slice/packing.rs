@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 
 /// As upstream: a change of one endpoint sends this many to every node.
-const ENDPOINTS_MAX: usize = 100;
+pub(super) const ENDPOINTS_MAX: usize = 100;
 
 /// Endpoints that serve at the same ports.
 #[derive(Debug)]
@@ -38,10 +38,11 @@ pub(super) fn pack<'a>(existing: &[&'a EndpointSlice], groups: Vec<Group>) -> Pa
     let mut unused = existing.to_vec();
     let mut slots: Vec<Slot<'a>> = Vec::new();
     let mut homeless: Vec<Slot<'a>> = Vec::new();
+    let present: Vec<_> = existing.iter().map(|slice| (*slice, ports(slice))).collect();
     for Group { ports: at, endpoints } in groups {
         let mut new = New::of(endpoints);
         let mut own: Vec<Slot<'a>> =
-            existing.iter().filter(|slice| ports(slice) == at).map(|slice| keep(slice, &mut new)).collect();
+            present.iter().filter(|(_, ports)| *ports == at).map(|(slice, _)| keep(slice, &mut new)).collect();
         // A slice that is written anyhow is filled first, then the fullest: so few are written, and few are there.
         own.sort_by_key(|slot| (!slot.lost, Reverse(slot.endpoints.len())));
         let mut new = new.endpoints.into_iter().flatten();

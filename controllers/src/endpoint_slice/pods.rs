@@ -3,16 +3,20 @@
 use std::collections::BTreeMap;
 
 use client::Key;
-use k8s_openapi::api::core::v1::{Container, ObjectReference, Pod, Service, ServicePort};
-use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort};
-use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use k8s_openapi::api::core::v1::{ObjectReference, Pod, PodSpec, PodStatus, Service};
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::packing::Group;
+use super::packing::{ENDPOINTS_MAX, Group};
+use super::ports::Ports;
 use crate::framework::caches::resources::{PODS, SERVICES};
-use crate::framework::caches::{Cached, Caches, Digest, decode};
+use crate::framework::caches::{Cached, Caches, Digest, decode, mentions};
 use crate::framework::{Item, Occurrence};
 use crate::meta::Strings;
 use crate::pod_digest::condition;
+
+/// Each slice repeats the Service's ports. The slices of one family have at most so many together.
+pub(super) const PORTS_MAX: usize = 100_000;
 
 /// Whether a cached Service has a selector.
 pub(super) fn selects_pods(service: &Cached) -> bool {
@@ -48,12 +52,27 @@ pub(crate) fn families(service: &Service) -> Vec<&str> {
     vec![if address.contains(':') { "IPv6" } else { "IPv4" }]
 }
 
-/// The pods that the Service selects, in the order of their names.
+/// The pods that the Service selects and that have an address, in the order of their names.
 pub(crate) fn selected(caches: &Caches, service: &Service) -> Vec<Pod> {
     let Some(selector) = selector(service) else { return Vec::new() };
     let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
     let pods = caches.pods_that_may_match(namespace, selector);
-    pods.iter().filter(|pod| selects(selector, pod)).filter_map(|pod| decode(&PODS, pod)).collect()
+    let (pods, ports) =
+        (pods.iter().filter(|pod| selects(selector, pod) && mentions(pod, "\"podIP")), Ports::of(service));
+    pods.filter_map(|pod| Some(essence(decode(&PODS, pod)?, &ports))).collect()
+}
+
+/// What endpoints are made of. The rest of a pod can be a thousand times as large.
+fn essence(pod: Pod, ports: &Ports<'_>) -> Pod {
+    let containers = ports.container(&pod).into_iter().collect();
+    let ObjectMeta { name, namespace, uid, deletion_timestamp, .. } = pod.metadata;
+    let PodSpec { hostname, subdomain, node_name, .. } = pod.spec.unwrap_or_default();
+    let PodStatus { phase, conditions, pod_ip, pod_ips, .. } = pod.status.unwrap_or_default();
+    Pod {
+        metadata: ObjectMeta { name, namespace, uid, deletion_timestamp, ..ObjectMeta::default() },
+        spec: Some(PodSpec { containers, hostname, subdomain, node_name, ..PodSpec::default() }),
+        status: Some(PodStatus { phase, conditions, pod_ip, pod_ips, ..PodStatus::default() }),
+    }
 }
 
 fn selects(selector: &Strings, pod: &Cached) -> bool {
@@ -71,18 +90,32 @@ pub(crate) fn services_of(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item
 }
 
 /// The endpoints of one family, grouped by the ports they serve at: a port that is named may be another one in each pod.
-pub(super) fn groups(service: &Service, pods: &[Pod], zones: &BTreeMap<String, String>, family: &str) -> Vec<Group> {
-    let mut groups: Vec<Group> = Vec::new();
+/// Also returns how many pods are left out because of [`PORTS_MAX`].
+pub(super) fn groups(
+    service: &Service,
+    pods: &[Pod],
+    zones: &BTreeMap<String, String>,
+    family: &str,
+) -> (Vec<Group>, usize) {
+    let (mut groups, mut places, ports) = (Vec::<Group>::new(), BTreeMap::<_, usize>::new(), Ports::of(service));
+    let (mut slices, mut left_out) = (0, 0);
     for pod in pods.iter().filter(|pod| has_place(pod)) {
         let Some(address) = address(pod, family) else { continue };
-        let ports = ports(service, pod);
-        let endpoint = endpoint(service, pod, address, zones);
-        match groups.iter_mut().find(|group| group.ports == ports) {
-            Some(group) => group.endpoints.push(endpoint),
-            None => groups.push(Group { ports, endpoints: vec![endpoint] }),
+        let named = ports.named(pod);
+        if places.get(&named).is_none_or(|at| groups[*at].endpoints.len().is_multiple_of(ENDPOINTS_MAX)) {
+            if (slices + 1) * ports.count() > PORTS_MAX {
+                left_out += 1;
+                continue;
+            }
+            slices += 1;
         }
+        let at = *places.entry(named).or_insert_with_key(|named| {
+            groups.push(Group { ports: ports.resolve(named), endpoints: Vec::new() });
+            groups.len() - 1
+        });
+        groups[at].endpoints.push(endpoint(service, pod, address, zones));
     }
-    groups
+    (groups, left_out)
 }
 
 /// Whether the pod may still answer anybody.
@@ -143,38 +176,4 @@ fn endpoint(service: &Service, pod: &Pod, address: &str, zones: &BTreeMap<String
         target_ref: Some(target(pod)),
         ..Endpoint::default()
     }
-}
-
-/// The Service's ports as this pod has them. One that the pod does not name is left out.
-pub(crate) fn ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
-    let ports = service.spec.as_ref().and_then(|spec| spec.ports.as_ref());
-    let resolve = |port: &ServicePort| {
-        Some(EndpointPort {
-            name: Some(port.name.clone().unwrap_or_default()),
-            protocol: Some(protocol(port.protocol.as_deref()).to_owned()),
-            port: Some(target_port(port, pod)?),
-            app_protocol: port.app_protocol.clone(),
-        })
-    };
-    ports.into_iter().flatten().filter_map(resolve).collect()
-}
-
-fn protocol(protocol: Option<&str>) -> &str {
-    protocol.filter(|protocol| !protocol.is_empty()).unwrap_or("TCP")
-}
-
-fn target_port(port: &ServicePort, pod: &Pod) -> Option<i32> {
-    let name = match &port.target_port {
-        None => return Some(port.port),
-        Some(IntOrString::Int(0)) => return Some(port.port),
-        Some(IntOrString::Int(number)) => return Some(*number),
-        Some(IntOrString::String(name)) => name,
-    };
-    let spec = pod.spec.as_ref()?;
-    let is_sidecar = |container: &&Container| container.restart_policy.as_deref() == Some("Always");
-    let sidecars = spec.init_containers.iter().flatten().filter(is_sidecar);
-    let mut named = spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten());
-    let wanted = protocol(port.protocol.as_deref());
-    let found = named.find(|own| own.name.as_ref() == Some(name) && protocol(own.protocol.as_deref()) == wanted)?;
-    Some(found.container_port)
 }

@@ -1,6 +1,6 @@
 //! One cache per resource, kept warm on every master, leader or not.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -179,6 +179,8 @@ pub struct Caches {
 struct Inner {
     caches: RwLock<BTreeMap<Resource, Cache<Digest>>>,
     served: RwLock<Vec<Served>>,
+    /// The resources that have a cache only because discovery has shown them.
+    discovered: RwLock<BTreeSet<Resource>>,
     aggregated: RwLock<Vec<AggregatedApi>>,
     /// Counts the changes of the set of caches.
     grown: watch::Sender<u64>,
@@ -201,8 +203,10 @@ struct Feeds {
 }
 
 impl Feeds {
-    /// Gives every cache a feed from the right source.
+    /// Gives every cache a feed from the right source, and ends the feeds of those that were dropped.
     fn update(&mut self, caches: &Caches, shutdown: &CancellationToken) {
+        let dropped = self.running.extract_if(.., |resource, _| !caches.inner.caches.read().contains_key(resource));
+        dropped.for_each(|(_, (_, stop))| stop.cancel());
         for (resource, cache) in caches.all() {
             let is_remote = caches.is_aggregated(&resource);
             if self.running.get(&resource).is_some_and(|(was_remote, _)| *was_remote == is_remote) {
@@ -233,6 +237,7 @@ impl Caches {
         let inner = Inner {
             caches: RwLock::default(),
             served: RwLock::default(),
+            discovered: RwLock::default(),
             aggregated: RwLock::default(),
             grown: watch::channel(0).0,
             terminated_pod_threshold: std::sync::OnceLock::new(),
@@ -363,21 +368,37 @@ impl Caches {
     /// What is served, and a cache for each of it. Events are not mirrored: nothing owns them and nothing reads them.
     pub(crate) fn set_served(&self, served: Vec<Served>) {
         for one in served.iter().filter(|one| one.deletable && one.resource.plural != EVENTS.plural) {
-            self.ensure(one.resource.clone());
+            if self.ensure(one.resource.clone()) {
+                self.inner.discovered.write().insert(one.resource.clone());
+            }
         }
+        self.drop_unserved(&served);
         *self.inner.served.write() = served;
     }
 
-    fn ensure(&self, resource: Resource) {
+    /// Drops the caches of deleted CRDs and APIServices. That waits for a second discovery, and for the deletion of their objects.
+    fn drop_unserved(&self, served: &[Served]) {
+        let before = self.served();
+        let kept: BTreeSet<&Resource> = served.iter().chain(&before).map(|one| &one.resource).collect();
+        let is_gone = |resource: &Resource| !kept.contains(resource) && self.of(resource).is_empty();
+        for resource in self.inner.discovered.write().extract_if(.., is_gone) {
+            self.inner.caches.write().remove(&resource);
+            self.inner.grown.send_modify(|count| *count += 1);
+        }
+    }
+
+    /// Returns whether the cache is new.
+    fn ensure(&self, resource: Resource) -> bool {
         let mut caches = self.inner.caches.write();
         if caches.contains_key(&resource) {
-            return;
+            return false;
         }
         let digest = digests::digest_of(&resource);
         let terms = indexes::terms_of(&resource);
         caches.insert(resource.clone(), Cache::indexed(Selection::all(resource), digest, terms));
         drop(caches);
         self.inner.grown.send_modify(|count| *count += 1);
+        true
     }
 
     /// Sets how many terminated pods are kept, once. The released `Settings` has no room for it.
@@ -437,7 +458,7 @@ impl Caches {
         self.inner.caches.read().iter().map(|(resource, cache)| (resource.clone(), cache.clone())).collect()
     }
 
-    /// Changes when a cache is added.
+    /// Changes when a cache is added or dropped.
     pub(crate) fn grown(&self) -> watch::Receiver<u64> {
         self.inner.grown.subscribe()
     }

@@ -10,7 +10,10 @@ use client::{Key, Resource};
 use k8s_openapi::api::core::v1::ObjectReference;
 use serde_json::Value;
 
+mod burst;
 pub(crate) mod merge_diff;
+
+pub(crate) use burst::Burst;
 
 /// A decision. The default is: nothing to do.
 #[derive(Debug, Default)]

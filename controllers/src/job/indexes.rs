@@ -58,8 +58,7 @@ impl Indexes {
 
     /// How many are in both sets.
     pub(super) fn common(&self, other: &Self) -> i32 {
-        let overlap = |a: &(i32, i32), b: &(i32, i32)| (a.1.min(b.1) - a.0.max(b.0) + 1).max(0);
-        self.0.iter().map(|a| other.0.iter().map(|b| overlap(a, b)).sum::<i32>()).sum()
+        self.count() - (self.or(other).count() - other.count())
     }
 
     /// The first `count` indexes below `completions` that are not in the set.

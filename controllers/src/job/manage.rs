@@ -1,6 +1,6 @@
 //! Creates missing pods and deletes excess ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, EnvVar, EnvVarSource, ObjectFieldSelector, Pod};
@@ -10,7 +10,7 @@ use super::failure_policy::counts;
 use super::labels::{COMPLETION_INDEX, INDEX_FAILURE_COUNT, INDEX_IGNORED_FAILURE_COUNT, TRACKING};
 use super::pods::{JobPod, replaces_only_failed};
 use super::{backoff, owner};
-use crate::framework::plan::Act;
+use crate::framework::plan::{Act, Burst};
 use crate::meta::Names;
 use crate::replica_set::ranking::first_to_go;
 
@@ -79,10 +79,13 @@ fn wanted(facts: &Facts<'_>, active: i32) -> i32 {
 /// Pods without an index that the Job has, all but one of each index, and `at_least` as many as are too many.
 fn surplus<'a>(facts: &Facts<'a>, at_least: usize) -> Vec<&'a JobPod<'a>> {
     let rank = |pods: &[&'a JobPod<'a>], count: usize| -> Vec<&'a JobPod<'a>> {
+        if count == 0 {
+            return Vec::new();
+        }
         let views: Vec<_> = pods.iter().map(|pod| pod.view).collect();
         let first = first_to_go(&views, &[], facts.now, count);
-        let find = |uid: &str| pods.iter().copied().find(|pod| pod.uid() == uid);
-        first.iter().filter_map(|view| find(&view.object.header().uid)).collect()
+        let by_uid: BTreeMap<&str, _> = pods.iter().map(|pod| (pod.uid(), *pod)).collect();
+        first.iter().filter_map(|view| by_uid.get(&*view.object.header().uid).copied()).collect()
     };
     let Some(indexed) = &facts.indexed else { return rank(&facts.active, at_least) };
     let mut rest = Vec::new();
@@ -90,7 +93,8 @@ fn surplus<'a>(facts: &Facts<'a>, at_least: usize) -> Vec<&'a JobPod<'a>> {
     for same in facts.active.chunk_by(|a, b| a.index() == b.index()) {
         let valid = same[0].index().is_some_and(|index| index < indexed.completions);
         let going = rank(same, if valid { same.len() - 1 } else { same.len() });
-        rest.extend(same.iter().copied().filter(|pod| going.iter().all(|gone| gone.uid() != pod.uid())));
+        let gone: BTreeSet<&str> = going.iter().map(|pod| pod.uid()).collect();
+        rest.extend(same.iter().copied().filter(|pod| !gone.contains(pod.uid())));
         surplus.extend(going);
     }
     surplus.extend(rank(&rest, at_least.saturating_sub(surplus.len())));
@@ -110,7 +114,7 @@ fn pending(facts: &Facts<'_>, indexed: &Indexed<'_>, count: usize) -> Vec<i32> {
 pub(super) fn creations(facts: &Facts<'_>, moves: &Moves<'_>) -> Vec<Act> {
     let mut names = Names::new(facts.seed);
     let owner = owner(facts.job);
-    moves.create.iter().map(|index| owner.create(&pod(facts, *index, &mut names))).collect()
+    Burst::default().take(moves.create.iter().map(|index| owner.create(&pod(facts, *index, &mut names))))
 }
 
 fn pod(facts: &Facts<'_>, index: Option<i32>, names: &mut Names) -> Pod {

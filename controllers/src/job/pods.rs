@@ -34,7 +34,7 @@ pub(super) fn decode(entries: &[Cached]) -> Vec<JobPod<'_>> {
     let pods = views(entries).into_iter().map(|view| {
         // A pod that cannot be read still exists, and must not be replaced.
         let Parts { metadata, status } = client::cache::decode(view.object).unwrap_or_default();
-        JobPod { view, metadata, status }
+        JobPod { view, metadata: ObjectMeta { managed_fields: None, labels: None, ..metadata }, status }
     });
     pods.collect()
 }

@@ -1,5 +1,6 @@
 //! What a pod needs of its claims: one from each template, their names in its status, and a reservation once it has a node.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::Key;
@@ -15,7 +16,7 @@ use crate::framework::Context;
 use crate::framework::caches::devices::{consumers, is_allocated};
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Caches, decode};
-use crate::framework::plan::{Act, Action, Pace, Plan, warning};
+use crate::framework::plan::{Act, Action, Burst, Pace, Plan, warning};
 use crate::meta::{controller_uid, reference};
 use crate::shared::forced_deletion::patch_status;
 
@@ -33,7 +34,11 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
     let known = pod.status.as_ref().and_then(|status| status.resource_claim_statuses.clone()).unwrap_or_default();
     let (mut plan, mut creations, mut statuses) = (Plan::default(), Vec::new(), known.clone());
     let mut usable: Vec<Cached> = Vec::new();
+    let (mut burst, existing) = (Burst::default(), generated(caches, key, uid));
     for wanted in spec.resource_claims.iter().flatten() {
+        if burst.is_full() {
+            break;
+        }
         let named = |name: &str| caches.get(&RESOURCE_CLAIMS, &Key::new(key.namespace.clone(), name));
         let claim = match PodClaim::of(wanted, pod.status.as_ref()) {
             None => continue,
@@ -49,9 +54,10 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
             let message = format!("PodResourceClaim {}: {what}", wanted.name);
             warning(&reference("v1", "Pod", &pod.metadata), "FailedResourceClaimCreation", message)
         };
-        match generate(caches, (key, uid), &wanted.name, template) {
+        let known = existing.get(&wanted.name).map(|name| Ok((name.clone(), None)));
+        match known.unwrap_or_else(|| generate(caches, (key, uid), &wanted.name, template)) {
             Ok((name, creation)) => {
-                creations.extend(creation.map(|action| Act::from(action).complain(complaint(""))));
+                creations.extend(burst.take(creation.map(|action| Act::from(action).complain(complaint("")))));
                 let status = PodResourceClaimStatus { name: wanted.name.clone(), resource_claim_name: Some(name) };
                 match statuses.iter_mut().find(|known| known.name == wanted.name) {
                     Some(known) => *known = status,
@@ -62,6 +68,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
         }
     }
     plan.step(Pace::Together, creations);
+    burst.go_on(&mut plan);
     if statuses != known {
         plan.act(patch_status(&pod, &json!({"resourceClaimStatuses": statuses})));
     }
@@ -71,22 +78,24 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
     Some(plan)
 }
 
-/// The name of the pod's claim for one entry, and the request that makes it if it does not exist.
+/// The names of the claims that were made for a pod, by its entries.
+fn generated(caches: &Caches, pod: &Key, uid: &str) -> BTreeMap<String, String> {
+    let mut claims = caches.of(&RESOURCE_CLAIMS).owned_by(uid);
+    claims.retain(|claim| {
+        *claim.object.header().namespace == *pod.namespace && controller_uid(&claim.object) == Some(uid)
+    });
+    let metadata =
+        claims.iter().rev().filter_map(|claim| Some(decode::<ResourceClaim>(&RESOURCE_CLAIMS, claim)?.metadata));
+    metadata.filter_map(|it| Some((it.annotations?.remove(POD_CLAIM_NAME)?, it.name?))).collect()
+}
+
+/// The name of a new claim for one entry of a pod, and the request that makes it.
 fn generate(
     caches: &Caches,
     (pod, uid): (&Key, &str),
     entry: &str,
     template: &str,
 ) -> Result<(String, Option<Action>), String> {
-    let is_for_entry = |claim: &Cached| {
-        let annotations = decode::<ResourceClaim>(&RESOURCE_CLAIMS, claim).and_then(|claim| claim.metadata.annotations);
-        *claim.object.header().namespace == *pod.namespace
-            && controller_uid(&claim.object) == Some(uid)
-            && annotations.is_some_and(|all| all.get(POD_CLAIM_NAME).is_some_and(|name| name == entry))
-    };
-    if let Some(claim) = caches.of(&RESOURCE_CLAIMS).owned_by(uid).into_iter().find(is_for_entry) {
-        return Ok((claim.object.header().name.to_string(), None));
-    }
     let in_namespace = |name: &str| Key::new(pod.namespace.clone(), name);
     let found: Option<Value> = caches.typed(&RESOURCE_CLAIM_TEMPLATES, &in_namespace(template));
     let found =

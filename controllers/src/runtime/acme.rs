@@ -9,7 +9,7 @@ use std::time::Duration;
 use ::ingress::acme::{ANNOTATION, PENDING, SKIPPED, STATUS};
 use ::ingress::translate::ingress::RECORD;
 use client::cache::{Change, Subscription};
-use client::{EventRecorder, Key, Resource};
+use client::{Cache, EventRecorder, Key, Resource, panics};
 use http::Method;
 use serde_json::json;
 use tokio::sync::Notify;
@@ -39,25 +39,27 @@ const TASKS_MAX: usize = 4;
 /// Between two surveys, at least this and [`REST_FACTOR`] times as long as the last one took.
 const REST: Duration = Duration::from_millis(200);
 const REST_FACTOR: u32 = 10;
-/// After a ledger could not be written.
+/// After a ledger could not be written, and after a panic.
 const TROUBLE_SECONDS: i64 = 30;
 
 /// What wakes the loop.
 #[derive(Default)]
 struct Alarm {
     rung: Arc<Notify>,
-    subscriptions: BTreeMap<Resource, Subscription>,
+    subscriptions: BTreeMap<Resource, (Cache<Digest>, Subscription)>,
 }
 
 impl Alarm {
     fn watch(&mut self, caches: &Caches, resource: Resource, concerns: fn(&Change<Digest>) -> bool) {
         let rung = self.rung.clone();
         self.subscriptions.entry(resource).or_insert_with_key(|resource| {
-            caches.of(resource).subscribe(move |change| {
+            let cache = caches.of(resource);
+            let subscription = cache.subscribe(move |change| {
                 if concerns(change) {
                     rung.notify_one();
                 }
-            })
+            });
+            (cache, subscription)
         });
     }
 }
@@ -91,7 +93,10 @@ impl Running {
         if self.hosts.len() < TASKS_MAX && !self.hosts.contains_key(&namespace) && !overlaps {
             self.hosts.insert(namespace.clone(), task.hosts.keys().cloned().collect());
             let issuer = issuer.clone();
-            self.tasks.spawn(async move { (namespace, issuer.carry_out(task).await) });
+            self.tasks.spawn(async move {
+                let written = panics::catch_async(issuer.carry_out(task)).await;
+                (namespace, written.unwrap_or_else(|| Err(panics::explanation(COMPONENT))))
+            });
         }
     }
 }
@@ -111,13 +116,15 @@ pub(super) async fn run(acting: Arc<Acting>, options: Option<Options>, recorder:
     let mut grown = caches.grown();
     loop {
         grown.mark_unchanged();
+        alarm.subscriptions.retain(|resource, (cache, _)| cache.is_same(&caches.of(resource)));
         for (resource, _) in caches.all().into_iter().filter(|(resource, _)| can_apply(resource)) {
             alarm.watch(caches, resource, concerns_applicant);
         }
         let (began, now) = (Instant::now(), acting.surroundings.now().as_second());
         troubles.retain(|_, (until, _)| *until > now);
         let options = issuer.as_ref().map(|issuer| &issuer.options);
-        let Survey { applicants, tasks, next } = survey(caches, options, &troubles, now);
+        let Survey { applicants, tasks, next } = panics::catch(|| survey(caches, options, &troubles, now))
+            .unwrap_or_else(|| Survey { next: Some(now + TROUBLE_SECONDS), ..Survey::default() });
         let rest = REST.max(began.elapsed() * REST_FACTOR);
         if let Some(issuer) = issuer.as_ref().filter(|_| next.is_some()) {
             // What changed since the survey was not heard of.

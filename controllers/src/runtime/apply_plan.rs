@@ -1,12 +1,16 @@
 //! Executes a plan, without making any decision.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use client::cache::Key;
 use client::event_recorder::Note;
-use client::{EventRecorder, Resource};
+use client::kube_client::retry_after;
+use client::{EventRecorder, Resource, percent_encode};
 use futures_util::stream::{self, StreamExt};
 use http::{Method, Request, header};
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -17,8 +21,9 @@ use crate::framework::plan::{Act, Action, Confirm, Pace, Plan, Step, key_of};
 
 /// Enough to fill a group commit, few enough not to crowd out others.
 const CONCURRENT_ACTS: usize = 16;
-/// A list page of a confirmation or a deletion of everything.
+/// A list page of a deletion of everything, and one of whole objects.
 const PAGE: usize = 500;
+const PAGE_OF_OBJECTS: usize = 100;
 /// The server gives up earlier.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
@@ -26,7 +31,28 @@ const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=met
 
 pub(super) struct Applied {
     pub(super) expected: Vec<Expected>,
-    pub(super) failure: Option<Failure>,
+    pub(super) failure: Option<Failed>,
+}
+
+pub(super) struct Failed {
+    pub(super) failure: Failure,
+    /// What a 429 has asked for.
+    pub(super) retry_after: Option<Duration>,
+}
+
+impl From<kube::Error> for Failed {
+    fn from(error: kube::Error) -> Self {
+        Self { retry_after: retry_after(&error), failure: error.into() }
+    }
+}
+
+/// A list whose items are decoded one at a time: decoded, they take many times their size.
+#[derive(Deserialize)]
+struct Page<'a> {
+    #[serde(default)]
+    metadata: Value,
+    #[serde(borrow)]
+    items: Option<Vec<&'a RawValue>>,
 }
 
 pub(super) async fn apply_plan(client: &kube::Client, recorder: &EventRecorder, plan: Plan) -> Applied {
@@ -50,7 +76,7 @@ async fn run_step(
     recorder: &EventRecorder,
     step: Step,
     expected: &mut Vec<Expected>,
-) -> Result<(), Failure> {
+) -> Result<(), Failed> {
     let mut acts = step.acts.into_iter();
     let mut batch = match step.pace {
         Pace::Together => acts.len(),
@@ -58,13 +84,18 @@ async fn run_step(
     };
     while acts.len() > 0 {
         let now: Vec<Act> = acts.by_ref().take(batch.max(1)).collect();
-        let mut outcomes =
-            stream::iter(now).map(|act| run_act(client, recorder, act)).buffer_unordered(CONCURRENT_ACTS);
+        let is_throttled = AtomicBool::new(false);
+        let now = stream::iter(now).take_while(|_| std::future::ready(!is_throttled.load(Relaxed)));
+        let mut outcomes = now.map(|act| run_act(client, recorder, act)).buffer_unordered(CONCURRENT_ACTS);
         let mut failure = None;
         while let Some(outcome) = outcomes.next().await {
             match outcome {
                 Ok(seen) => expected.extend(seen),
-                Err(error) => failure = Some(error),
+                Err(_) if is_throttled.load(Relaxed) => {}
+                Err(error) => {
+                    is_throttled.store(error.retry_after.is_some(), Relaxed);
+                    failure = Some(error);
+                }
             }
         }
         if let Some(failure) = failure {
@@ -75,11 +106,11 @@ async fn run_step(
     Ok(())
 }
 
-async fn run_act(client: &kube::Client, recorder: &EventRecorder, act: Act) -> Result<Option<Expected>, Failure> {
+async fn run_act(client: &kube::Client, recorder: &EventRecorder, act: Act) -> Result<Option<Expected>, Failed> {
     let outcome = send(client, act.action).await;
     match (&outcome, act.on_success, act.on_failure) {
         (Ok(_), Some(note), _) => recorder.record(note),
-        (Err(failure), _, Some(note)) => {
+        (Err(Failed { failure, .. }), _, Some(note)) => {
             let message = format!("{}{}", note.message, failure.message);
             recorder.record(Note { message, ..note });
         }
@@ -88,7 +119,7 @@ async fn run_act(client: &kube::Client, recorder: &EventRecorder, act: Act) -> R
     outcome
 }
 
-async fn send(client: &kube::Client, action: Action) -> Result<Option<Expected>, Failure> {
+async fn send(client: &kube::Client, action: Action) -> Result<Option<Expected>, Failed> {
     match action {
         Action::Create { resource, body } => {
             let path = resource.path(body["metadata"]["namespace"].as_str().unwrap_or_default());
@@ -119,7 +150,7 @@ async fn delete(
     resource: &Resource,
     key: &Key,
     (uid, grace_seconds, foreground): (&str, Option<i64>, bool),
-) -> Result<(), Failure> {
+) -> Result<(), Failed> {
     let policy = if foreground { "Foreground" } else { "Background" };
     let mut options = json!({
         "kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": policy, "preconditions": {"uid": uid},
@@ -140,20 +171,25 @@ fn is_uid_conflict(message: &str) -> bool {
     message.contains("Precondition failed: UID")
 }
 
-async fn delete_all(client: &kube::Client, resource: &Resource, namespace: &str) -> Result<(), Failure> {
-    let listed = get_metadata(client, &format!("{}?limit={PAGE}", resource.path(namespace)), METADATA_LIST).await?;
-    let items = listed["items"].as_array().cloned().unwrap_or_default();
-    let waiting = items.into_iter().filter(|item| item["metadata"]["deletionTimestamp"].is_null());
-    let deletions = stream::iter(waiting).map(|item| async move {
-        let uid = item["metadata"]["uid"].as_str().unwrap_or_default();
-        delete(client, resource, &key_of(&item["metadata"]), (uid, None, false)).await
-    });
-    let outcomes: Vec<Result<(), Failure>> = deletions.buffer_unordered(CONCURRENT_ACTS).collect().await;
+async fn delete_all(client: &kube::Client, resource: &Resource, namespace: &str) -> Result<(), Failed> {
+    let mut waiting = Vec::new();
+    visit_page(client, &format!("{}?limit={PAGE}", resource.path(namespace)), METADATA_LIST, |item| {
+        let metadata = &item["metadata"];
+        if metadata["deletionTimestamp"].is_null() {
+            waiting.push((key_of(metadata), metadata["uid"].as_str().unwrap_or_default().to_owned()));
+        }
+    })
+    .await?;
+    let deletions = stream::iter(waiting)
+        .map(|(key, uid)| async move { delete(client, resource, &key, (&uid, None, false)).await });
+    let outcomes: Vec<Result<(), Failed>> = deletions.buffer_unordered(CONCURRENT_ACTS).collect().await;
     outcomes.into_iter().collect()
 }
 
-async fn confirm(client: &kube::Client, claim: Confirm) -> Result<(), Failure> {
-    let unconfirmed = |message: String| Err(Failure { reason: "Unconfirmed".to_owned(), message });
+async fn confirm(client: &kube::Client, claim: Confirm) -> Result<(), Failed> {
+    let unconfirmed = |message: String| {
+        Err(Failed { failure: Failure { reason: "Unconfirmed".to_owned(), message }, retry_after: None })
+    };
     match claim {
         Confirm::Empty { resource, namespace } => {
             let listed = get_metadata(client, &format!("{}?limit=1", resource.path(&namespace)), METADATA_LIST).await?;
@@ -168,10 +204,19 @@ async fn confirm(client: &kube::Client, claim: Confirm) -> Result<(), Failure> {
             }
         }
         Confirm::Unused { key, by, uses } => {
-            let listed = request(client, Method::GET, &by.path(&key.namespace), None).await?;
-            let user = listed["items"].as_array().into_iter().flatten().find(|item| uses(item, &key));
-            if let Some(user) = user {
-                return unconfirmed(format!("{key} is used by {by} {}", key_of(&user["metadata"])));
+            let first = format!("{}?limit={PAGE_OF_OBJECTS}", by.path(&key.namespace));
+            let (mut next, mut user) = (Some(first.clone()), None);
+            while let Some(path) = next {
+                let note = |item: Value| {
+                    if user.is_none() && uses(&item, &key) {
+                        user = Some(key_of(&item["metadata"]));
+                    }
+                };
+                let token = visit_page(client, &path, "application/json", note).await?;
+                if let Some(user) = user {
+                    return unconfirmed(format!("{key} is used by {by} {user}"));
+                }
+                next = token.map(|token| format!("{first}&continue={}", percent_encode(&token)));
             }
         }
         Confirm::Unclaimed { resource, by, field, values } => {
@@ -201,6 +246,22 @@ fn gone_is_fine(outcome: Result<Value, kube::Error>) -> Result<Option<Value>, ku
     }
 }
 
+/// Passes each item of a list to `visit`. Returns the token of the next page.
+async fn visit_page(
+    client: &kube::Client,
+    path: &str,
+    accept: &str,
+    mut visit: impl FnMut(Value),
+) -> Result<Option<String>, kube::Error> {
+    let request = Request::get(path).header(header::ACCEPT, accept).body(Vec::new()).map_err(kube::Error::HttpError)?;
+    let text = timeout(REQUEST_TIMEOUT, client.request_text(request)).await.map_err(|_| timed_out())??;
+    let page: Page<'_> = serde_json::from_str(&text).map_err(kube::Error::SerdeError)?;
+    for item in page.items.into_iter().flatten() {
+        visit(serde_json::from_str(item.get()).map_err(kube::Error::SerdeError)?);
+    }
+    Ok(page.metadata["continue"].as_str().filter(|token| !token.is_empty()).map(str::to_owned))
+}
+
 /// Reads metadata only, which needs no conversion webhook.
 async fn get_metadata(client: &kube::Client, path: &str, accept: &str) -> Result<Value, kube::Error> {
     let request = Request::get(path).header(header::ACCEPT, accept).body(Vec::new());
@@ -226,8 +287,9 @@ pub(super) async fn request(
 }
 
 async fn execute(client: &kube::Client, request: Request<Vec<u8>>) -> Result<Value, kube::Error> {
-    match timeout(REQUEST_TIMEOUT, client.request(request)).await {
-        Ok(outcome) => outcome,
-        Err(_elapsed) => Err(kube::Error::Service("the request timed out".into())),
-    }
+    timeout(REQUEST_TIMEOUT, client.request(request)).await.map_err(|_| timed_out())?
+}
+
+fn timed_out() -> kube::Error {
+    kube::Error::Service("the request timed out".into())
 }

@@ -10,8 +10,8 @@ use apimachinery::env::Defect;
 use apimachinery::selector::LabelSelector;
 use client::event_recorder::{Note, Severity};
 use client::work_queue::BackOff;
-use client::{EventRecorder, Key, Resource, WorkQueue, percent_encode};
-use futures_util::future::join_all;
+use client::{EventRecorder, Key, Resource, WorkQueue, panics, percent_encode};
+use futures_util::stream::{self, StreamExt};
 use http::Method;
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus};
 use k8s_openapi::api::core::v1::Pod;
@@ -39,10 +39,15 @@ const RESOURCE_METRICS: &str = "metrics.k8s.io";
 const PERIOD: Duration = Duration::from_secs(5);
 /// A worker mostly waits for nodes.
 const WORKERS: usize = 16;
+const WORKERS_PER_NAMESPACE: usize = 12;
+/// Of the metrics of one autoscaler, so many are fetched at a time.
+const CONCURRENT_METRICS: usize = 8;
 /// A status in which only the metrics' values have changed is written at most this often.
 const METRICS_STATUS_PERIOD: Duration = Duration::from_secs(14);
 /// Unchanged warnings are repeated rarely, or they would use up the object's allowance of Events.
 const WARNING_PERIOD: Duration = Duration::from_secs(900);
+/// The cause of a panic may be a pod or a metric, so even an unchanged autoscaler is tried again after this time.
+const SET_ASIDE: Duration = Duration::from_secs(60);
 /// A scale's resource version also changes with the target's status.
 const SCALE_ATTEMPTS: usize = 3;
 
@@ -53,6 +58,8 @@ struct Memory {
     history: Option<History>,
     status_written: Option<Instant>,
     warned: Option<(Instant, Vec<String>)>,
+    /// The version on which a reconcile panicked, and when.
+    set_aside: Option<(i64, Instant)>,
 }
 
 struct Autoscalers {
@@ -70,7 +77,7 @@ pub(super) async fn run(acting: Arc<Acting>, recorder: EventRecorder) {
     let cache = acting.caches.of(&HORIZONTAL_POD_AUTOSCALERS);
     cache.synced().await;
     acting.caches.of(&PODS).synced().await;
-    let queue = WorkQueue::new(BackOff::default());
+    let queue = WorkQueue::fair(BackOff::default(), |key: &Key| key.namespace.clone(), WORKERS_PER_NAMESPACE);
     let woken = queue.clone();
     let _subscription = cache.subscribe(move |change| {
         if change.before.is_none() || change.after.is_none() {
@@ -107,13 +114,19 @@ impl Autoscalers {
             let entry = self.acting.caches.get(&HORIZONTAL_POD_AUTOSCALERS, &key);
             let autoscaler =
                 entry.as_ref().and_then(|entry| decode::<HorizontalPodAutoscaler>(&HORIZONTAL_POD_AUTOSCALERS, entry));
-            if let Some(autoscaler) = autoscaler {
+            if let Some((autoscaler, entry)) = autoscaler.zip(entry.as_ref()) {
                 let uid = autoscaler.metadata.uid.clone();
                 let mut memory =
                     memory.filter(|memory| memory.uid == uid).unwrap_or_else(|| Memory { uid, ..Memory::default() });
+                let revision = entry.object.revision();
+                memory.set_aside.take_if(|(failed, at)| *failed != revision || at.elapsed() > SET_ASIDE);
                 // Until discovery has been read, no kind of target is known.
-                if !self.acting.caches.served().is_empty() {
-                    self.look(&key, &autoscaler, &mut memory).await;
+                if self.acting.caches.knows_served()
+                    && memory.set_aside.is_none()
+                    && panics::catch_async(self.look(&key, &autoscaler, &mut memory)).await.is_none()
+                {
+                    panics::report(COMPONENT, &entry.object);
+                    memory.set_aside = Some((revision, Instant::now()));
                 }
                 self.memories.lock().insert(key.clone(), memory);
             } else {
@@ -182,7 +195,7 @@ impl Autoscalers {
         for metric in wanted {
             requests.push(adapters::get(&self.acting, &key.namespace, &selector, metric));
         }
-        let samples = join_all(requests).await;
+        let samples = stream::iter(requests).buffered(CONCURRENT_METRICS).collect().await;
         let (now, instant) = (self.acting.surroundings.now(), Instant::now());
         if self.acting.surroundings.has_defect(Defect::ForgetRecommendations) {
             memory.history.get_or_insert_default();

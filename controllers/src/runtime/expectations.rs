@@ -35,12 +35,19 @@ pub(crate) enum What {
 #[derive(Default)]
 pub(super) struct Expectations {
     open: Mutex<BTreeMap<Item, (Instant, Vec<Expected>)>>,
+    swept: Mutex<Option<Instant>>,
 }
 
 impl Expectations {
     pub(super) fn add(&self, item: &Item, expected: Vec<Expected>) {
         if !expected.is_empty() {
-            self.open.lock().insert(item.clone(), (Instant::now() + TIMEOUT, expected));
+            let (mut open, mut swept, now) = (self.open.lock(), self.swept.lock(), Instant::now());
+            // Nobody asks again about a key whose object is gone.
+            if swept.is_none_or(|swept| now >= swept + TIMEOUT) {
+                open.retain(|_, (deadline, _)| now < *deadline + TIMEOUT);
+                *swept = Some(now);
+            }
+            open.insert(item.clone(), (now + TIMEOUT, expected));
         }
     }
 
@@ -107,5 +114,19 @@ mod tests {
         assert!(!expectations.met(&item, &caches));
         expectations.add(&item, vec![expected(What::Deleted { uid: "another".into() })]);
         assert!(expectations.met(&item, &caches));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn keys_that_are_never_reconciled_again_are_forgotten() {
+        let expectations = Expectations::default();
+        for number in 0..100 {
+            let (resource, key) = (Resource::new("", "v1", "pods"), Key::new("a", number.to_string()));
+            expectations.add(
+                &Item::new(resource.clone(), key.clone()),
+                vec![Expected { resource, key, what: What::Revision(1) }],
+            );
+            tokio::time::advance(TIMEOUT).await;
+        }
+        assert_eq!(expectations.open.lock().len(), 2);
     }
 }

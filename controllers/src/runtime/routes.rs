@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cache, Key, Resource, WorkQueue};
+use client::{Cache, Key, Resource, WorkQueue, panics};
 use tokio::time::{Instant, sleep};
 
 use crate::framework::caches::{Cached, Caches, Digest};
@@ -21,9 +21,10 @@ const REST_MAX: Duration = Duration::from_millis(50);
 /// Brings every change to the queues that want it, also of resources that appear later.
 pub(super) async fn run(caches: Caches, queues: Vec<(&'static Controller, WorkQueue<Item>)>) {
     let mut grown = caches.grown();
-    let mut subscriptions = BTreeMap::new();
+    let mut subscriptions = BTreeMap::<Resource, (Cache<Digest>, _)>::new();
     loop {
         grown.mark_unchanged();
+        subscriptions.retain(|resource, (cache, _)| cache.is_same(&caches.of(resource)));
         let mut fresh = Vec::new();
         for (resource, cache) in caches.all() {
             if subscriptions.contains_key(&resource) {
@@ -34,7 +35,7 @@ pub(super) async fn run(caches: Caches, queues: Vec<(&'static Controller, WorkQu
             let subscription = cache.subscribe(move |change| {
                 routed.dispatch(&change.key, change.before.as_ref(), change.after.as_ref(), WorkQueue::add);
             });
-            subscriptions.insert(resource, subscription);
+            subscriptions.insert(resource, (cache.clone(), subscription));
             for entry in cache.changed_last().iter().filter(|entry| entry.received.elapsed() < RECENT) {
                 routes.dispatch(&Key::of(&entry.object), None, Some(entry), WorkQueue::add);
             }
@@ -68,22 +69,23 @@ async fn recheck(mut caches: Vec<(Cache<Digest>, Arc<Routes>)>) {
 struct Routes {
     caches: Caches,
     resource: Resource,
-    watches: Vec<(Touched, WorkQueue<Item>)>,
+    watches: Vec<(&'static str, Touched, WorkQueue<Item>)>,
 }
 
 impl Routes {
     fn of(resource: &Resource, caches: &Caches, queues: &[(&'static Controller, WorkQueue<Item>)]) -> Self {
         let wanted = |watch: &&Watch| watch.resource.as_ref().is_none_or(|wanted| wanted == resource);
         let watches = queues.iter().flat_map(|(controller, queue)| {
-            controller.watches.iter().filter(wanted).map(|watch| (watch.keys, queue.clone()))
+            controller.watches.iter().filter(wanted).map(|watch| (controller.component, watch.keys, queue.clone()))
         });
         Self { caches: caches.clone(), resource: resource.clone(), watches: watches.collect() }
     }
 
     fn dispatch(&self, key: &Key, before: Option<&Cached>, after: Option<&Cached>, add: fn(&WorkQueue<Item>, Item)) {
         let occurrence = Occurrence { caches: &self.caches, resource: &self.resource, key, before, after };
-        for (keys, queue) in &self.watches {
-            keys(&occurrence, &mut |item| add(queue, item));
+        let Some(entry) = after.or(before) else { return };
+        for (component, keys, queue) in &self.watches {
+            panics::guard(component, &entry.object, || keys(&occurrence, &mut |item| add(queue, item)));
         }
     }
 }
@@ -129,5 +131,37 @@ mod tests {
         let first = timeout(Duration::from_secs(60), queue.get()).await.unwrap();
         assert_eq!(&*first.key.name, "recent");
         assert_eq!(*ROUTED.lock(), ["recent", "owner", "a", "b", "recent"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn changes_arrive_beside_a_watch_that_panics_and_after_a_cache_is_dropped_and_made_again() {
+        static HALF_BROKEN: Controller = Controller {
+            name: "broken",
+            component: "broken",
+            workers: 1,
+            watches: &[Watch { resource: None, keys: |_, _| panic!("a bug") }, Watch { resource: None, keys: itself }],
+            reconcile: |_, _| Plan::default(),
+        };
+        let (caches, queue) = (Caches::new(), WorkQueue::new(BackOff::default()));
+        let (built_in, resource) = (caches.all().len(), Resource::new("a.test", "v1", "widgets"));
+        let served = crate::framework::caches::Served {
+            resource: resource.clone(),
+            kind: "Widget".to_owned(),
+            namespaced: false,
+            deletable: true,
+        };
+        tokio::spawn(run(caches.clone(), vec![(&HALF_BROKEN, queue.clone())]));
+        for name in ["first", "second"] {
+            caches.set_served(vec![served.clone()]);
+            let widget = json!({"kind": "Widget", "metadata": {"name": name, "resourceVersion": "1"}}).to_string();
+            let widget = Arc::new(client::source::wire::stored_object(&widget).unwrap());
+            caches.of(&resource).apply(client::SourceEvent::Applied(widget));
+            assert_eq!(&*timeout(RECENT, queue.get()).await.unwrap().key.name, name);
+            (0..2).for_each(|_| caches.set_served(Vec::new()));
+            assert_eq!(caches.all().len(), built_in + 1, "its object is still there");
+            caches.of(&resource).apply(client::SourceEvent::Reset(Vec::new(), 2));
+            caches.set_served(Vec::new());
+            assert_eq!(caches.all().len(), built_in);
+        }
     }
 }

@@ -1,27 +1,43 @@
 //! The worker loop of one controller.
 
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::env::Planted;
-use client::{EventRecorder, WorkQueue};
+use client::work_queue::BackOff;
+use client::{EventRecorder, WorkQueue, panics};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::apply_plan::apply_plan;
+use super::apply_plan::{Failed, apply_plan};
 use super::expectations::Expectations;
 use super::metrics::QueueMetrics;
 use super::{Acting, CATCH_UP};
-use crate::framework::plan::Plan;
 use crate::framework::{Context, Controller, Failure, Item};
 
 /// A local cache shows a write within a few milliseconds.
 const RECHECK: Duration = Duration::from_millis(10);
 /// Whoever waits for a time of day looks at the clock again this often: it may be set meanwhile.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
+
+/// After a reconcile that took longer than this, its namespace waits for as long again, but at most for [`REST_MAX`].
+const SLOW: Duration = Duration::from_millis(100);
+const REST_MAX: Duration = Duration::from_secs(5);
+/// After a 403, changes of other objects shorten a key's back-off to this at most.
+const FORBIDDEN_HOLD: Duration = Duration::from_secs(1);
+
+/// A queue in which namespaces take turns.
+pub(super) fn queue(controller: &Controller) -> WorkQueue<Item> {
+    WorkQueue::fair(BackOff::default(), |item| item.key.namespace.clone(), controller.workers)
+}
+
+/// A key is not reconciled before this time, unless its object changes.
+struct Hold {
+    until: Instant,
+    revision: Option<i64>,
+}
 
 pub(super) struct Runner {
     controller: &'static Controller,
@@ -31,6 +47,7 @@ pub(super) struct Runner {
     expectations: Expectations,
     metrics: QueueMetrics,
     failures: Mutex<BTreeMap<Item, Failure>>,
+    holds: Mutex<BTreeMap<Item, Hold>>,
 }
 
 impl Runner {
@@ -49,6 +66,7 @@ impl Runner {
             expectations,
             metrics: QueueMetrics::new(controller.name),
             failures,
+            holds: Mutex::default(),
         }
     }
 
@@ -66,7 +84,8 @@ impl Runner {
                 }
             }
         }
-        let workers = self.controller.workers;
+        // One more than a namespace can occupy. A controller with a single worker relies on having no other.
+        let workers = self.controller.workers + usize::from(self.controller.workers > 1);
         let runner = Arc::new(self);
         let mut tasks = JoinSet::new();
         for _ in 0..workers {
@@ -83,15 +102,42 @@ impl Runner {
             let (item, waited) = self.queue.get_timed().await;
             let began = self.metrics.begin(waited, self.queue.len());
             let forgets = self.acting.surroundings.has(Planted::ForgetOwnWrites);
-            if forgets || self.expectations.met(&item, &self.acting.caches) {
-                self.look(&item).await;
+            if let Some(left) = self.held_for(&item) {
+                self.queue.add_after(item.clone(), left);
+            } else if forgets || self.expectations.met(&item, &self.acting.caches) {
+                self.look_or_set_aside(&item).await;
             } else {
                 self.queue.add_after(item.clone(), RECHECK);
             }
             self.metrics.end(began);
             self.queue.done(&item);
-            // A reconcile can take milliseconds, and these threads also serve requests, among them the nodes' lease renewals.
+            // A reconcile can take milliseconds, and these threads also run the other controllers and the caches.
             tokio::task::yield_now().await;
+        }
+    }
+
+    fn revision(&self, item: &Item) -> Option<i64> {
+        self.acting.caches.get(&item.resource, &item.key).map(|entry| entry.object.revision())
+    }
+
+    fn hold(&self, item: &Item, revision: Option<i64>, duration: Duration) {
+        self.holds.lock().insert(item.clone(), Hold { until: Instant::now() + duration, revision });
+    }
+
+    fn held_for(&self, item: &Item) -> Option<Duration> {
+        let hold = self.holds.lock().remove(item).filter(|hold| hold.revision == self.revision(item))?;
+        let left = hold.until.checked_duration_since(Instant::now()).filter(|left| !left.is_zero())?;
+        self.holds.lock().insert(item.clone(), hold);
+        Some(left)
+    }
+
+    /// A reconcile is pure, so a panic leaves nothing half changed. Its cause may be another object, so the key is tried again later.
+    async fn look_or_set_aside(&self, item: &Item) {
+        let entry = self.acting.caches.get(&item.resource, &item.key);
+        if panics::catch_async(self.look(item)).await.is_none() {
+            entry.iter().for_each(|entry| panics::report(self.controller.component, &entry.object));
+            self.hold(item, entry.map(|entry| entry.object.revision()), LOOK_AGAIN);
+            self.queue.add_after(item.clone(), LOOK_AGAIN);
         }
     }
 
@@ -107,10 +153,12 @@ impl Runner {
             seed: acting.surroundings.random(),
             last_failure: self.failures.lock().get(item).cloned(),
         };
-        let Some(plan) = plan_or_report(self.controller, &context, item) else {
-            self.queue.add_after(item.clone(), LOOK_AGAIN);
-            return;
-        };
+        let plan = (self.controller.reconcile)(&context, item);
+        let took = context.instant.elapsed();
+        // The keys without a namespace, and the shared proxy's, work for everybody.
+        if took > SLOW && !["", "kube-system"].contains(&&*item.key.namespace) {
+            self.queue.pause_namespace(item, took.min(REST_MAX));
+        }
         let wake_after = plan.wake_after;
         let applied = apply_plan(&acting.client, &self.recorder, plan).await;
         self.expectations.add(item, applied.expected);
@@ -122,9 +170,18 @@ impl Runner {
                     self.queue.add_after(item.clone(), after.min(LOOK_AGAIN));
                 }
             }
-            Some(failure) => {
+            Some(Failed { failure, retry_after }) => {
                 self.metrics.retry();
                 let again = self.queue.add_rate_limited(item.clone());
+                match retry_after {
+                    // Nodes and volumes write in many namespaces, and must not all wait for one.
+                    Some(wait) if item.key.namespace.is_empty() => self.hold(item, self.revision(item), wait),
+                    Some(wait) => self.queue.pause_namespace(item, wait),
+                    None if failure.reason == "Forbidden" => {
+                        self.hold(item, self.revision(item), again.min(FORBIDDEN_HOLD))
+                    }
+                    None => {}
+                }
                 let controller = self.controller.name;
                 tracing::debug!(controller, key = %item.key, %failure, ?again, "a plan failed");
                 self.failures.lock().insert(item.clone(), failure);
@@ -133,32 +190,55 @@ impl Runner {
     }
 }
 
-/// The plan for an item. If its object makes the controller panic, it is reported and skipped, and all other objects go on.
-fn plan_or_report(controller: &Controller, context: &Context<'_>, item: &Item) -> Option<Plan> {
-    // A reconcile is pure, so a panic leaves nothing half changed.
-    let plan = catch_unwind(AssertUnwindSafe(|| (controller.reconcile)(context, item))).ok();
-    if plan.is_none()
-        && let Some(entry) = context.caches.get(&item.resource, &item.key)
-    {
-        let why = format!("{} failed on it; the master's log has the details", controller.component);
-        client::readable::report_skipped(&entry.object.json_with_revision(), &why);
-    }
-    plan
-}
-
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use apimachinery::env::Surroundings;
-    use client::{Key, work_queue::BackOff};
+    use client::Key;
     use kube::client::Body;
+    use serde_json::{Value, json};
 
     use super::*;
     use crate::framework::Settings;
-    use crate::framework::caches::resources::NODES;
-    use crate::testing::{caches, plan_for};
+    use crate::framework::caches::resources::{NODES, PODS};
+    use crate::framework::plan::{Action, Confirm, Pace, Plan};
+    use crate::testing::{caches, parse_item, see};
+
+    const IDLE: Controller =
+        Controller { name: "test", component: "test", workers: 1, watches: &[], reconcile: |_, _| Plan::default() };
+
+    /// Runs a controller against a server that responds by the request's target. A `code` in a response is its status.
+    fn start(controller: &'static Controller, respond: fn(String) -> Value) -> (Arc<Acting>, WorkQueue<Item>) {
+        let server = tower::service_fn(move |request: http::Request<Body>| {
+            let body = respond(request.uri().to_string());
+            let response =
+                http::Response::builder().status(u16::try_from(body["code"].as_u64().unwrap_or(200)).unwrap());
+            std::future::ready(Ok::<_, Infallible>(response.body(Body::from(body.to_string().into_bytes())).unwrap()))
+        });
+        let acting = Arc::new(Acting {
+            caches: caches(""),
+            settings: Settings::default(),
+            surroundings: Surroundings::real(),
+            client: kube::Client::new(server, "default"),
+            watching_since: Mutex::new(Instant::now()),
+            began_at: None,
+        });
+        let queue = queue(controller);
+        tokio::spawn(
+            Runner::new(controller, acting.clone(), queue.clone(), EventRecorder::new("test", "host").0).run(),
+        );
+        (acting, queue)
+    }
+
+    /// Wakes the keys a thousand times in ten seconds.
+    async fn keep_waking(queue: &WorkQueue<Item>, items: &[&str]) {
+        for _ in 0..1000 {
+            items.iter().for_each(|item| queue.add(parse_item(item)));
+            tokio::time::sleep(RECHECK).await;
+        }
+    }
 
     #[tokio::test]
     async fn other_tasks_run_between_the_reconciles_of_a_long_queue() {
@@ -174,20 +254,8 @@ mod tests {
                 Plan::default()
             },
         };
-        let server =
-            tower::service_fn(async |_: http::Request<Body>| Ok::<_, Infallible>(http::Response::new(Body::empty())));
-        let acting = Acting {
-            caches: caches("{apiVersion: v1, kind: Node, metadata: {name: a}}"),
-            settings: Settings::default(),
-            surroundings: Surroundings::real(),
-            client: kube::Client::new(server, "default"),
-            watching_since: Mutex::new(Instant::now()),
-            began_at: None,
-        };
-        let queue = WorkQueue::new(BackOff::default());
+        let (_, queue) = start(&COUNTING, |_| json!({}));
         (0..KEYS).for_each(|number| queue.add(Item::new(NODES, Key::new("", number.to_string()))));
-        let (recorder, _writer) = EventRecorder::new("counting", "host");
-        tokio::spawn(Runner::new(&COUNTING, Arc::new(acting), queue, recorder).run());
         let other = tokio::spawn(async {
             let mut seen = 0;
             while seen < KEYS {
@@ -199,21 +267,53 @@ mod tests {
         other.await.unwrap();
     }
 
-    #[test]
-    fn an_object_that_makes_its_controller_panic_is_counted_and_skipped() {
-        static BROKEN: Controller = Controller {
-            name: "broken",
-            component: "broken",
-            workers: 1,
-            watches: &[],
-            reconcile: |_, _| panic!("odd"),
+    #[tokio::test(start_paused = true)]
+    async fn an_object_that_makes_its_controller_panic_is_set_aside_until_it_changes() {
+        static PANICS: AtomicUsize = AtomicUsize::new(0);
+        static BROKEN: Controller =
+            Controller { reconcile: |_, _| panic!("bug {}", PANICS.fetch_add(1, Ordering::Relaxed)), ..IDLE };
+        let (acting, queue) = start(&BROKEN, |_| json!({}));
+        for version in 1..=2_u8 {
+            let metadata = json!({"name": "odd", "namespace": "a", "resourceVersion": version.to_string()});
+            see(&acting.caches, json!({"apiVersion": "v1", "kind": "ReplicationController", "metadata": metadata}));
+            keep_waking(&queue, &["replicationcontrollers a/odd"]).await;
+            assert_eq!(PANICS.load(Ordering::Relaxed), usize::from(version));
+            assert!(client::readable::counts().contains(&("ReplicationController".to_owned(), version.into())));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refused_and_throttled_namespaces_back_off_however_often_they_are_woken() {
+        static REQUESTS: Mutex<Vec<u16>> = Mutex::new(Vec::new());
+        static CREATING: Controller = Controller {
+            reconcile: |_, item| {
+                let (mut plan, body) = (Plan::default(), json!({"metadata": {"namespace": &*item.key.namespace}}));
+                let create = |_| Action::Create { resource: PODS, body: body.clone() }.into();
+                plan.step(Pace::Together, (0..item.key.name.parse::<u16>().unwrap()).map(create).collect());
+                plan
+            },
+            ..IDLE
         };
-        let guarded = Controller {
-            reconcile: |context, item| plan_or_report(&BROKEN, context, item).unwrap_or_default(),
-            ..BROKEN
-        };
-        let caches = caches("{apiVersion: v1, kind: ReplicationController, metadata: {name: odd, namespace: a}}");
-        assert!(plan_for(&caches, &guarded, "replicationcontrollers a/odd").steps.is_empty());
-        assert!(client::readable::counts().contains(&("ReplicationController".to_owned(), 1)));
+        let (_, queue) = start(&CREATING, |target| {
+            let code: u16 = target.split('/').nth(4).unwrap().parse().unwrap();
+            REQUESTS.lock().push(code);
+            let reason = if code == 403 { "Forbidden" } else { "" };
+            json!({"code": code, "reason": reason, "details": {"retryAfterSeconds": 6}})
+        });
+        keep_waking(&queue, &["jobs 200/1", "jobs 403/1", "jobs 429/500", "jobs 429/400"]).await;
+        let count = |code| REQUESTS.lock().iter().filter(|seen| **seen == code).count();
+        assert_eq!([200, 403, 429].map(count), [1000, 16, 32]);
+    }
+
+    #[tokio::test]
+    async fn a_confirmation_reads_all_pages() {
+        let (acting, _) = start(&IDLE, |target| match target.ends_with("?limit=100&continue=next") {
+            false => json!({"metadata": {"continue": "next"}, "items": [{}]}),
+            true => json!({"items": [{"metadata": {"name": "user"}}]}),
+        });
+        let (mut plan, key) = (Plan::default(), Key::new("a", "claim"));
+        plan.act(Action::Confirm(Confirm::Unused { key, by: PODS, uses: |pod, _| pod["metadata"].is_object() }));
+        let applied = apply_plan(&acting.client, &EventRecorder::new("test", "host").0, plan).await;
+        assert_eq!(applied.failure.unwrap().failure.message, "a/claim is used by pods user");
     }
 }

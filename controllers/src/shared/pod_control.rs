@@ -11,8 +11,12 @@ use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Digest};
 use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Act, Action, normal, warning};
+use crate::framework::{Item, Occurrence};
 use crate::meta;
 use crate::pod_digest::PodDigest;
+
+/// How much of its possible owners is decoded for one orphan. That happens in the feed of all namespaces' pods.
+const ADOPTERS_BYTES_MAX: usize = 128 << 10;
 
 /// A pod as a controller sees it.
 #[derive(Clone, Copy)]
@@ -33,6 +37,27 @@ pub(crate) fn views(entries: &[Cached]) -> Vec<PodView<'_>> {
         }
     };
     entries.iter().filter_map(view).collect()
+}
+
+/// An orphan that is new or was relabelled wakes those that may adopt it. Beyond [`ADOPTERS_BYTES_MAX`], they find that out themselves.
+pub(crate) fn wake_adopters(
+    occurrence: &Occurrence<'_>,
+    resource: &Resource,
+    selector: &dyn Fn(&Cached) -> Option<LabelSelector>,
+    wake: &mut dyn FnMut(Item),
+) {
+    let is_orphan = |pod: &&Cached| meta::controller_uid(&pod.object).is_none();
+    let Some(pod) = occurrence.after.filter(is_orphan).map(|pod| pod.object.header()) else { return };
+    if occurrence.before.filter(is_orphan).is_some_and(|before| before.object.header().labels == pod.labels) {
+        return;
+    }
+    let mut bytes = 0;
+    for entry in occurrence.caches.of(resource).in_namespace(&occurrence.key.namespace) {
+        bytes += entry.object.json().len();
+        if bytes > ADOPTERS_BYTES_MAX || selector(&entry).is_some_and(|selector| meta::selects(&selector, pod)) {
+            wake(Item::new(resource.clone(), Key::of(&entry.object)));
+        }
+    }
 }
 
 /// The owners of an object, as they are written.

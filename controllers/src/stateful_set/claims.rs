@@ -8,7 +8,7 @@ use serde_json::json;
 use super::{Set, identity, key, name};
 use crate::framework::caches::resources::PERSISTENT_VOLUME_CLAIMS;
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Act, Action, normal, warning};
+use crate::framework::plan::{Act, Action, Burst, normal, warning};
 use crate::meta;
 use crate::shared::pod_control::PodView;
 
@@ -51,13 +51,13 @@ pub(super) fn volumes(spec: &StatefulSetSpec, pod: &str, volumes: Option<Vec<Vol
 }
 
 fn find<'a>(set: &Set<'a>, name: &str) -> Option<&'a PersistentVolumeClaim> {
-    set.view.claims.iter().find(|claim| claim.metadata.name.as_deref() == Some(name))
+    set.claims.get(name).copied()
 }
 
 /// Creates those of a pod's claims that are not there.
-pub(super) fn missing(set: &Set<'_>, pod: &str) -> Vec<Act> {
+pub(super) fn missing(set: &Set<'_>, pod: &str, burst: &mut Burst) -> Vec<Act> {
     let absent = templates(set.spec()).filter(|template| find(set, &claim_name(template, pod)).is_none());
-    absent.map(|template| create(set, template, pod)).collect()
+    burst.take(absent.map(|template| create(set, template, pod)))
 }
 
 /// Whether a new pod has to wait: a claim leaves, or leaves with an earlier pod of the name.

@@ -4,7 +4,7 @@ use client::event_recorder::Note;
 
 use super::claims::{self, Fate};
 use super::{Next, Set, identity, name};
-use crate::framework::plan::{Act, Pace, Plan};
+use crate::framework::plan::{Act, Burst, Pace, Plan};
 use crate::pod_digest::Phase;
 use crate::shared::pod_control::PodView;
 
@@ -19,6 +19,7 @@ struct Moves {
     creations: Vec<Act>,
     repairs: Vec<Act>,
     notes: Vec<Note>,
+    burst: Burst,
 }
 
 /// From the lowest ordinal up. An ordered set waits at the first pod that is not there and available.
@@ -34,14 +35,15 @@ pub(super) fn fill(plan: &mut Plan, set: &Set<'_>) -> Next {
             next = Next::Wait;
             break;
         }
-        if moves.creations.len() == BURST {
+        if moves.creations.len() == BURST || moves.burst.is_full() {
             break;
         }
     }
+    moves.burst.go_on(plan);
     plan.notes.extend(moves.notes);
     plan.step(Pace::Together, moves.repairs);
     plan.step(Pace::Together, moves.removals);
-    plan.step(Pace::Together, moves.claims);
+    plan.step(Pace::SlowStart, moves.claims);
     plan.step(Pace::SlowStart, moves.creations);
     next
 }
@@ -50,8 +52,8 @@ impl Moves {
     fn create(&mut self, set: &Set<'_>, ordinal: i64) -> Next {
         let pod = identity::pod_name(name(set.view.stateful_set), ordinal);
         if !set.taken.contains(&ordinal) && !claims::hinder(set, &pod) {
-            self.claims.extend(claims::missing(set, &pod));
-            self.creations.push(identity::create(set, ordinal));
+            self.claims.extend(claims::missing(set, &pod, &mut self.burst));
+            self.creations.extend(self.burst.take([identity::create(set, ordinal)]));
         }
         Next::Wait
     }
@@ -66,7 +68,7 @@ impl Moves {
             return Next::Wait;
         }
         if pod.digest.phase == Phase::Pending && !leaves {
-            self.claims.extend(claims::missing(set, &pod.object.header().name));
+            self.claims.extend(claims::missing(set, &pod.object.header().name, &mut self.burst));
         }
         let next = if leaves || !set.is_available(pod) { Next::Wait } else { Next::Go };
         if !leaves && (next == Next::Go || !set.is_ordered()) {

@@ -13,11 +13,16 @@ use crate::pod_digest::PodDigest;
 
 pub(super) fn digest_of(resource: &Resource) -> fn(&StoredObject) -> Digest {
     match () {
-        () if *resource == PODS => |pod| Digest::Pod(PodDigest::of(pod)),
+        () if *resource == PODS => of_pod,
         () if *resource == SERVICES => of_service,
         () if *resource == POD_DISRUPTION_BUDGETS => of_budget,
         () => |_| Digest::None,
     }
+}
+
+/// A pod that is missing from the cache would be replaced without end, so even a panic gives a digest.
+fn of_pod(pod: &StoredObject) -> Digest {
+    Digest::Pod(client::panics::guard("a cache", pod, || PodDigest::of(pod)).unwrap_or_default())
 }
 
 /// The little of a Service that says whether it selects a pod.

@@ -15,6 +15,8 @@ use crate::node_health;
 const POD_CIDR: &str = "cidr ";
 const DISRUPTED: &str = "disrupted";
 const FINISHED: &str = "finished";
+/// A pod with more labels is not indexed by them, and is a candidate for every selector of its namespace.
+const LABELS_MAX: usize = 64;
 
 pub(super) fn terms_of(resource: &Resource) -> Terms<Digest> {
     match () {
@@ -49,14 +51,21 @@ fn orphan(namespace: &str) -> String {
     ["orphan ", namespace].concat()
 }
 
+fn unindexed(namespace: &str) -> String {
+    ["unindexed ", namespace].concat()
+}
+
 fn labelled(namespace: &str, key: &str, value: &str) -> String {
     ["label ", namespace, " ", key, "=", value].concat()
 }
 
 fn of_pod(entry: &Entry<Digest>) -> Vec<String> {
     let header = entry.object.header();
-    let mut terms: Vec<String> =
-        header.labels.iter().map(|(key, value)| labelled(&header.namespace, key, value)).collect();
+    let mut terms: Vec<String> = if header.labels.len() > LABELS_MAX {
+        vec![unindexed(&header.namespace)]
+    } else {
+        header.labels.iter().map(|(key, value)| labelled(&header.namespace, key, value)).collect()
+    };
     if meta::controller_uid(&entry.object).is_none() {
         terms.push(orphan(&header.namespace));
     }
@@ -109,7 +118,13 @@ impl Caches {
         let pods = self.of(&PODS);
         let terms = labels.iter().map(|(key, value)| labelled(namespace, key, value));
         match terms.min_by_key(|term| pods.count_by_term(term)) {
-            Some(term) => pods.by_term(&term),
+            Some(term) => {
+                let mut found = pods.by_term(&term);
+                found.extend(pods.by_term(&unindexed(namespace)));
+                found.sort_by(|one, other| one.object.header().name.cmp(&other.object.header().name));
+                found.dedup_by(|one, other| one.object.header().name == other.object.header().name);
+                found
+            }
             None => pods.in_namespace(namespace),
         }
     }
