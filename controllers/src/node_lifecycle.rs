@@ -14,7 +14,7 @@ use apimachinery::env::Planted;
 use client::{Key, simulated};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
+use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
@@ -215,7 +215,19 @@ fn renewed(lease: &Cached) -> bool {
 }
 
 fn pods_on(context: &Context<'_>, node: &str) -> Vec<Pod> {
-    context.caches.pods_on(node).iter().filter_map(|entry| decode(&PODS, entry)).collect()
+    context.caches.pods_on(node).iter().filter_map(|entry| decode(&PODS, entry)).map(essence).collect()
+}
+
+/// Without containers, volumes and managed fields, which are most of a pod. A template with `nodeName` puts any number on one node.
+fn essence(mut pod: Pod) -> Pod {
+    pod.metadata.managed_fields = None;
+    pod.spec = pod.spec.map(|PodSpec { node_name, tolerations, termination_grace_period_seconds, .. }| PodSpec {
+        node_name,
+        tolerations,
+        termination_grace_period_seconds,
+        ..PodSpec::default()
+    });
+    pod
 }
 
 fn of_lease(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
