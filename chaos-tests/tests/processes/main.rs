@@ -12,6 +12,7 @@ mod certificates;
 mod cgroups;
 mod chaos_applications;
 mod chaos_command;
+mod crash_loop;
 mod credentials;
 mod csi;
 mod devices;
@@ -44,6 +45,7 @@ mod lost_nodes;
 mod machine;
 mod machines;
 mod manifests;
+mod memory_budget;
 mod names;
 #[path = "behind_nat/site.rs"]
 mod nat_site;

@@ -1,6 +1,7 @@
 //! `kontiki doctor`: checks a machine before Kontiki is installed on it, and a cluster afterwards.
 
 mod backups;
+mod crashes;
 mod encryption;
 mod hosts;
 mod machine;
@@ -120,6 +121,7 @@ async fn check_cluster(connection: &Connection, chosen: &[String], report: &mut 
         let stop = CancellationToken::new();
         let _stop_probing = stop.clone().drop_guard();
         let kube = access.client("kontiki-doctor", stop).await?;
+        findings.extend(crashes::check(&kube, &store).await);
         hosts.extend(check_nodes(&kube, chosen, report).await?);
     } else {
         findings.push(Finding::skipped("nodes", "without a quorum, nodes and pod traffic cannot be checked"));

@@ -1,7 +1,8 @@
 //! Assembles a master: the API server on the store, and controllers and scheduler on the API server.
 //!
 //! Controllers and scheduler call the API in process, as users with their own roles. Every write is fenced by this
-//! master's term as leader, and the store rejects it in any other term.
+//! master's term as leader, and the store rejects it in any other term. They have [`threads`] of their own, and their
+//! requests run on the API's.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -11,7 +12,7 @@ use apiserver::{AdmissionOptions, ApiServer, Cidr, Fence, NodeDialer, RuntimeCon
 use axum::body::Body;
 use client::{Identity, Selection, Source, SourceEvent, readable};
 use futures_util::{
-    StreamExt as _,
+    FutureExt as _, StreamExt as _,
     stream::{self, BoxStream},
 };
 use kontiki_pki::{
@@ -19,11 +20,17 @@ use kontiki_pki::{
     keys::Keys,
 };
 use store::Store;
-use tokio::{sync::watch, task::JoinSet};
-use tokio_util::sync::CancellationToken;
+use tokio::{
+    runtime::Handle,
+    sync::watch,
+    task::{JoinError, JoinSet},
+};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tower::ServiceExt as _;
 
 use crate::args::ServerArgs;
+
+mod threads;
 
 /// The API server of a master, not listening yet.
 pub(crate) fn api_server(
@@ -63,6 +70,7 @@ pub(crate) fn api_server(
     args.authentication.options()?.map_or(Ok(()), |options| api.set_authentication(&options))?;
     args.webhooks.apply(&api)?;
     api.start_storage_version_migrator();
+    api.set_memory_budget(args.memory_budget());
     Ok(api)
 }
 
@@ -73,26 +81,29 @@ fn resolvers() -> Vec<IpAddr> {
     file.split_whitespace().filter_map(|word| word.parse().ok()).collect()
 }
 
-/// Starts controllers and scheduler; they act whenever this master leads.
-pub(crate) fn spawn(
-    tasks: &mut JoinSet<Result<()>>,
+/// Controllers and scheduler, which start when the result is polled. They act whenever this master leads.
+pub(crate) fn controllers_and_scheduler(
     api: &ApiServer,
     store: &Store,
     master: &Master,
     mut keys: watch::Receiver<Arc<Keys>>,
     args: &ServerArgs,
     stop: &CancellationToken,
-) -> Result<()> {
+) -> Result<impl Future<Output = Result<()>> + use<>> {
     let (term, acting) = watch::channel(None);
-    tasks.spawn(tell_the_acting_term(store.leadership(), term, stop.clone()));
-    let source: Arc<dyn Source> = Arc::new(LocalSource(api.clone()));
-    let shared = (api.clone(), source.clone(), acting.clone(), master.name.clone(), cluster_cidrs(&master.settings)?);
+    let terms = tell_the_acting_term(store.leadership(), term, stop.clone());
+    let source: Arc<dyn Source> = Arc::new(LocalSource(api.clone(), Handle::current()));
+    let clients = (
+        client_apart(api, &Handle::current(), &controllers::IDENTITY, None),
+        client_factory(api, &controllers::IDENTITY),
+    );
+    let shared = (clients, source.clone(), acting.clone(), master.name.clone(), cluster_cidrs(&master.settings)?);
     let controllers = move |root_ca_pem| {
-        let (api, source, leadership, host, cluster_cidrs) = shared.clone();
+        let ((reader, client_for), source, leadership, host, cluster_cidrs) = shared.clone();
         controllers::Config {
             source,
-            reader: in_process(&api, &controllers::IDENTITY, None),
-            client_for: client_factory(&api, &controllers::IDENTITY),
+            reader,
+            client_for,
             leadership,
             host,
             settings: controllers::Settings { cluster_cidrs, root_ca_pem, ..controllers::Settings::default() },
@@ -109,7 +120,9 @@ pub(crate) fn spawn(
     let profiles = args.scheduler_config.clone().unwrap_or_default().parsed;
     let (stop_controllers, stop_scheduler) = (stop.clone(), stop.clone());
     let mut options = controllers::Options::default();
-    options.quorum = Some(store.quorum());
+    let available = watch::Sender::new(false);
+    options.quorum = Some(available.subscribe());
+    let availability = threads::tell_availability(Handle::current(), store.quorum(), available);
     let server = api.clone();
     options.renewals = Some(controllers::caches::Renewals::new(move |node, stored| server.last_renewal(node, stored)));
     options.terminated_pod_gc_threshold = Some(args.terminated_pod_gc_threshold);
@@ -120,7 +133,7 @@ pub(crate) fn spawn(
     api.add_metrics(controllers::register_metrics);
     api.add_metrics(scheduler::register_metrics);
     api.add_counter(readable::METRIC, readable::METRIC_HELP, readable::METRIC_LABEL, readable::counts);
-    tasks.spawn(async move {
+    let controllers = async move {
         // They publish the CAs, so they start again when those change, as they do after a change of leader.
         while !stop_controllers.is_cancelled() {
             let (bundle, stop) = (keys.borrow().cluster_bundle(), stop_controllers.child_token());
@@ -132,13 +145,18 @@ pub(crate) fn spawn(
             };
             tokio::join!(controllers::run_with(controllers(bundle.clone()), options.clone(), stop.clone()), restart);
         }
+    };
+    Ok(threads::run_apart(async move {
+        let mut tasks = JoinSet::new();
+        tasks.spawn(controllers.map(Ok));
+        tasks.spawn(scheduler::run_with(scheduler, profiles, stop_scheduler).map(Ok));
+        tasks.spawn(terms);
+        let _availability = AbortOnDropHandle::new(tokio::spawn(availability));
+        while let Some(ended) = tasks.join_next().await {
+            ended??;
+        }
         Ok(())
-    });
-    tasks.spawn(async move {
-        scheduler::run_with(scheduler, profiles, stop_scheduler).await;
-        Ok(())
-    });
-    Ok(())
+    }))
 }
 
 fn helm(args: &ServerArgs) -> controllers::helm::Options {
@@ -162,8 +180,19 @@ pub(crate) fn reader(api: &ApiServer) -> kube::Client {
 }
 
 fn client_factory(api: &ApiServer, identity: &'static Identity) -> Arc<dyn Fn(u64) -> kube::Client + Send + Sync> {
-    let api = api.clone();
-    Arc::new(move |term| in_process(&api, identity, Some(Fence { term })))
+    let (api, requests) = (api.clone(), Handle::current());
+    Arc::new(move |term| client_apart(&api, &requests, identity, Some(Fence { term })))
+}
+
+/// As [`in_process`], for other threads. A request may hold locks and start tasks that others wait for, so it runs on `requests`.
+fn client_apart(api: &ApiServer, requests: &Handle, identity: &Identity, fence: Option<Fence>) -> kube::Client {
+    api.add_component(identity.user);
+    let (user, requests) = (UserInfo::new(identity.user, Vec::<String>::new()), requests.clone());
+    let service = api.router().map_request(move |request| as_user(request, &user, fence));
+    let service = service
+        .map_err(|never| -> JoinError { match never {} })
+        .map_future(move |response| AbortOnDropHandle::new(requests.spawn(response)).map(Result::flatten));
+    client::kube_client::over(service, identity.component)
 }
 
 /// A client whose requests are function calls, made as `identity` and fenced.
@@ -179,15 +208,20 @@ pub(crate) fn in_process_as(
     component: &'static str,
     fence: Option<Fence>,
 ) -> kube::Client {
-    let service = api.router().map_request(move |request: http::Request<kube::client::Body>| {
-        let mut request = request.map(Body::new);
-        request.extensions_mut().insert(user.clone());
-        if let Some(fence) = fence {
-            request.extensions_mut().insert(fence);
-        }
-        request
-    });
-    client::kube_client::over(service, component)
+    client::kube_client::over(api.router().map_request(move |request| as_user(request, &user, fence)), component)
+}
+
+fn as_user(
+    request: http::Request<kube::client::Body>,
+    user: &Arc<UserInfo>,
+    fence: Option<Fence>,
+) -> http::Request<Body> {
+    let mut request = request.map(Body::new);
+    request.extensions_mut().insert(user.clone());
+    if let Some(fence) = fence {
+        request.extensions_mut().insert(fence);
+    }
+    request
 }
 
 /// Turns "who leads" into "the term this master acts under".
@@ -217,7 +251,7 @@ fn cluster_cidrs(settings: &Settings) -> Result<Vec<(controllers::cidr::Cidr, u8
 }
 
 /// The local replica as a source of caches: the very objects that the API server holds, no codec between.
-struct LocalSource(ApiServer);
+struct LocalSource(ApiServer, Handle);
 
 impl Source for LocalSource {
     fn list_and_watch(&self, selection: Selection) -> BoxStream<'static, SourceEvent> {
@@ -243,7 +277,13 @@ impl Source for LocalSource {
             SourceItem::Bookmark(revision) => SourceEvent::Bookmark(revision),
         });
         // A source never ends; this one does only when the store stops.
-        events.chain(stream::pending()).boxed()
+        let (mut events, requests) = (events.chain(stream::pending()).boxed(), self.1.clone());
+        stream::poll_fn(move |context| {
+            // The first watcher of a resource starts the task that feeds all of them, which belongs on the request threads.
+            let _entered = requests.enter();
+            events.poll_next_unpin(context)
+        })
+        .boxed()
     }
 
     fn request_bookmarks(&self) -> Option<i64> {

@@ -3,12 +3,14 @@
 mod address;
 mod admin_routes;
 mod announcement;
+pub mod api_only;
 mod api_vip;
 mod args;
 mod backups;
 mod certificates;
 mod checks;
 mod components;
+mod crashes;
 mod creation;
 mod credentials;
 mod first_tokens;

@@ -9,6 +9,7 @@
 //! <dir>/tokens/       on the first master: a token for masters and one for nodes
 //! <dir>/backups/      encrypted backups
 //! <dir>/manifests/    objects to keep applied
+//! <dir>/crashes       how its last runs ended
 //! <dir>/data/         the store's
 //! ```
 
@@ -31,12 +32,15 @@ use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    address, admin_routes, announcement, api_vip,
+    address, admin_routes, announcement,
+    api_only::ApiOnly,
+    api_vip,
     args::ServerArgs,
     backups,
     certificates::{self, store_tls},
     checks::check_flags,
     components,
+    crashes::Crashes,
     creation::{self, check_unchanged},
     credentials::CredentialManager,
     first_tokens::first_tokens,
@@ -90,10 +94,11 @@ async fn serve_and_rejoin(args: ServerArgs, restart: &Restart) -> Result<()> {
     address::check_external(&args, master.address)?;
     address::remember(&args.dir, master.address);
     address::remember_external(&args);
+    let (crashes, _running) = Crashes::begin(&args.dir);
     let was_to_leave = leaving::is_requested(&args.dir);
     loop {
         master.extra_names = args.extra_names();
-        match serve(&args, &master, schedule.clone(), restart).await? {
+        match serve(&args, &master, schedule.clone(), restart, &crashes).await? {
             End::Stopped => return Ok(()),
             End::Lost(loss) if leaving::is_requested(&args.dir) => return end_for_good(&args.dir, loss, was_to_leave),
             End::Lost(loss) => match stop.run_until_cancelled(rejoin::rejoin(&args, &master, loss)).await {
@@ -149,7 +154,13 @@ pub async fn own_master(args: &ServerArgs) -> Result<Master> {
 }
 
 /// One run, from the store's start to its end.
-async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, restart: &Restart) -> Result<End> {
+async fn serve(
+    args: &ServerArgs,
+    master: &Master,
+    schedule: Option<Schedule>,
+    restart: &Restart,
+    crashes: &Arc<Crashes>,
+) -> Result<End> {
     let (dir, stop) = (&args.dir, restart.stop());
     let pki = dir.join("pki");
     let keys = Arc::new(Keys::open(&pki)?);
@@ -187,7 +198,7 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, r
     // The parts are told to end only after leadership is handed over.
     let parts = CancellationToken::new();
     tasks.spawn(tunnels.close_after(apiserver::serve_tcp(listener, serving, router, parts.clone())));
-    components::spawn(&mut tasks, &api, &store, master, join_service.keys.subscribe(), args, &parts)?;
+    spawn_writers(&mut tasks, args, master, &join_service, crashes, &parts)?;
     tasks.spawn(announcement::run(join_service.clone(), nodes.clone(), parts.clone()));
     let service = join_service.clone();
     let credentials =
@@ -199,7 +210,6 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, r
     tasks.spawn(systemd::report_master(api.clone(), stop.clone(), parts.clone()));
     tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()));
     tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()));
-    tasks.spawn(manifests::Manifests::new(dir, &master.name, &join_service).run(parts.clone()));
     tasks.spawn(backups::run(backups, api.clone(), parts.clone()));
     if let Some(schedule) = schedule {
         tasks.spawn(snapshot_schedule::run(store.clone(), schedule, parts.clone()));
@@ -211,6 +221,7 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, r
         () = store.stopped() => Err(anyhow::anyhow!("the store has stopped: its log says why")),
         Some(ended) = tasks.join_next() => ended.map_err(anyhow::Error::from).flatten(),
     };
+    crashes.note_end(&ended);
     step_aside(&store, &api).await;
     parts.cancel();
     finish(tasks, &api).await;
@@ -219,6 +230,31 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, r
         Some(departure) => Ok(End::Lost(departure.into())),
         None => ended.map(|()| End::Stopped),
     }
+}
+
+/// Starts what a master that keeps crashing holds back: controllers, scheduler, and the manifests, which would bring a deleted
+/// object back.
+fn spawn_writers(
+    tasks: &mut JoinSet<Result<()>>,
+    args: &ServerArgs,
+    master: &Master,
+    service: &JoinService,
+    crashes: &Arc<Crashes>,
+    stop: &CancellationToken,
+) -> Result<()> {
+    let JoinService { api, store, keys, .. } = service;
+    let api_only = ApiOnly::new(api, store, &master.name, stop);
+    tasks.spawn(api_only.hold_back(components::controllers_and_scheduler(
+        api,
+        store,
+        master,
+        keys.subscribe(),
+        args,
+        stop,
+    )?));
+    tasks.spawn(api_only.hold_back(manifests::Manifests::new(&args.dir, &master.name, service).run(stop.clone())));
+    tasks.spawn(api_only.run(crashes.clone()));
+    Ok(())
 }
 
 /// What a master serves beside the API.
@@ -314,7 +350,7 @@ fn store_config(args: &ServerArgs, master: &Master, keys: &Keys) -> Result<store
         start,
         introduced: master.introduced.clone(),
         timing: store::Timing::default(),
-        limits: store::Limits { quota_bytes: args.quota_backend_bytes, ..store::Limits::default() },
+        limits: args.prepare_store(),
     })
 }
 

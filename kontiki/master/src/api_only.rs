@@ -1,0 +1,178 @@
+//! A master that keeps crashing serves only the API for a while, so that the object which causes the crashes can be deleted.
+//!
+//! Meanwhile it has a Lease in `kube-system`, and hands leadership to any master that has none. See docs/decisions/0101.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::Result;
+use apiserver::{ApiServer, MASTERS, UserInfo};
+use client::{
+    EventRecorder,
+    event_recorder::{Note, Severity},
+};
+use http::{Method, Request, header};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
+use serde_json::{Value, json};
+use store::Store;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    components,
+    crashes::{CrashLoop, Crashes},
+};
+
+/// What an administrator can do about a master that serves only the API.
+pub const ADVICE: &str = "delete the object that was changed just before the first crash, or give the master more memory; \
+    restart the master to end the wait";
+
+const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
+const LABEL: &str = "kontiki.io/api-only";
+const MESSAGE: &str = "kontiki.io/message";
+const USER: &str = "system:kontiki:api-only";
+const COMPONENT: &str = "kontiki-api-only";
+const POLL: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Crashes are forgotten once everything has run for this long.
+const STABLE: Duration = Duration::from_secs(600);
+
+/// The names of the masters that say that they serve only the API, each with its explanation. One may have left the cluster since.
+pub async fn masters(client: &kube::Client) -> Result<Vec<(String, String)>> {
+    let list = send(client, Method::GET, &format!("{LEASES}?labelSelector={LABEL}"), Vec::new()).await?;
+    let read = |lease: &Value| {
+        let message = lease["metadata"]["annotations"][MESSAGE].as_str()?;
+        Some((lease["spec"]["holderIdentity"].as_str()?.to_owned(), message.to_owned()))
+    };
+    Ok(list["items"].as_array().into_iter().flatten().filter_map(read).collect())
+}
+
+async fn send(client: &kube::Client, method: Method, path: &str, body: Vec<u8>) -> Result<Value> {
+    let kind = if method == Method::PATCH { "application/apply-patch+yaml" } else { "application/json" };
+    let request = Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, kind).body(body)?;
+    Ok(timeout(REQUEST_TIMEOUT, client.request(request)).await??)
+}
+
+pub(crate) struct ApiOnly {
+    api: ApiServer,
+    store: Store,
+    client: kube::Client,
+    name: String,
+    ended: CancellationToken,
+    stop: CancellationToken,
+}
+
+impl ApiOnly {
+    pub(crate) fn new(api: &ApiServer, store: &Store, name: &str, stop: &CancellationToken) -> Self {
+        let client = components::in_process_as(api, UserInfo::new(USER, [MASTERS]), COMPONENT, None);
+        Self {
+            api: api.clone(),
+            store: store.clone(),
+            client,
+            name: name.to_owned(),
+            ended: CancellationToken::new(),
+            stop: stop.clone(),
+        }
+    }
+
+    /// Runs `work` as soon as this master does more than serve the API.
+    pub(crate) fn hold_back<F: Future<Output = Result<()>>>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = Result<()>> + use<F> {
+        let (ended, stop, work) = (self.ended.clone(), self.stop.clone(), Box::pin(work));
+        async move { if stop.run_until_cancelled(ended.cancelled()).await.is_some() { work.await } else { Ok(()) } }
+    }
+
+    /// Runs until the master stops.
+    pub(crate) async fn run(self, crashes: Arc<Crashes>) -> Result<()> {
+        let (recorder, writer) = EventRecorder::new(COMPONENT, &self.name);
+        let steps = async {
+            if let Some(crash_loop) = crashes.take_crash_loop() {
+                self.wait_out(&crash_loop, &recorder).await;
+            }
+            self.ended.cancel();
+            while !self.api.is_ready() || self.withdraw(&recorder).await.is_err() {
+                sleep(POLL).await;
+            }
+            sleep(STABLE).await;
+            crashes.set_count(0);
+        };
+        tokio::join!(
+            self.stop.run_until_cancelled(steps),
+            Box::pin(writer.run(self.client.clone(), self.stop.clone()))
+        );
+        Ok(())
+    }
+
+    async fn wait_out(&self, CrashLoop { crashes, last_cause, period }: &CrashLoop, recorder: &EventRecorder) {
+        let (began, until) = (Instant::now(), api::clock::now().saturating_add(*period).unwrap_or(Timestamp::MAX));
+        let message = format!(
+            "master {} has crashed {crashes} times, last from {last_cause}, and serves only the API until {until:.0}",
+            self.name
+        );
+        tracing::error!("{message}: {ADVICE}");
+        let mut is_announced = false;
+        // The clock may be set in either direction meanwhile.
+        while began.elapsed() < *period && api::clock::now() < until {
+            if !is_announced && self.api.is_ready() {
+                match self.announce(&message).await {
+                    Ok(()) => {
+                        is_announced = true;
+                        recorder.record(self.note(Severity::Warning, "APIOnly", format!("{message}: {ADVICE}")));
+                    }
+                    Err(error) => tracing::warn!(%error, "cannot announce that this master serves only the API"),
+                }
+            }
+            // Two masters that do not know of each other's state would pass leadership back and forth.
+            if is_announced && self.store.leadership().borrow().acting {
+                self.hand_over().await;
+            }
+            sleep(POLL).await;
+        }
+        tracing::info!("starting the controllers and the scheduler again");
+    }
+
+    fn lease(&self) -> String {
+        format!("{COMPONENT}-{}", self.name)
+    }
+
+    async fn announce(&self, message: &str) -> Result<()> {
+        let metadata = json!({"name": self.lease(), "labels": {LABEL: "true"}, "annotations": {MESSAGE: message}});
+        let spec = json!({"holderIdentity": self.name});
+        let lease =
+            json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec});
+        let path = format!("{LEASES}/{}?fieldManager={COMPONENT}&force=true", self.lease());
+        send(&self.client, Method::PATCH, &path, lease.to_string().into_bytes()).await.map(drop)
+    }
+
+    /// Deletes the Lease, which may be that of an earlier run.
+    async fn withdraw(&self, recorder: &EventRecorder) -> Result<()> {
+        if masters(&self.client).await?.iter().any(|(name, _)| *name == self.name) {
+            send(&self.client, Method::DELETE, &format!("{LEASES}/{}", self.lease()), Vec::new()).await?;
+            let message = format!("master {} runs the controllers and the scheduler again", self.name);
+            recorder.record(self.note(Severity::Normal, "APIOnlyEnded", message));
+        }
+        Ok(())
+    }
+
+    async fn hand_over(&self) {
+        let Ok(limited) = masters(&self.client).await else { return };
+        for member in self.store.members() {
+            let is_healthy = member.name != self.name && limited.iter().all(|(name, _)| *name != member.name);
+            if is_healthy && !member.learner && self.store.move_leader(member.id).await.is_ok() {
+                return tracing::info!(to = member.name, "handed leadership to a master that runs the controllers");
+            }
+        }
+    }
+
+    fn note(&self, severity: Severity, reason: &str, message: String) -> Note {
+        let about = ObjectReference {
+            kind: Some("Master".to_owned()),
+            namespace: Some("kube-system".to_owned()),
+            name: Some(self.name.clone()),
+            ..ObjectReference::default()
+        };
+        Note { about, severity, reason: reason.to_owned(), message }
+    }
+}

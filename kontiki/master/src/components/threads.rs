@@ -1,0 +1,83 @@
+//! The threads of controllers and scheduler. However long one object keeps them busy, requests are served.
+
+use std::{num::NonZero, thread::available_parallelism, time::Duration};
+
+use anyhow::{Context as _, Result};
+use tokio::{
+    runtime::{Builder, Handle, Runtime},
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+/// One slow reconcile must not stop all others, even on one core.
+const THREADS_MIN: usize = 2;
+const THREADS_MAX: usize = 8;
+const PROBE_PERIOD: Duration = Duration::from_secs(1);
+/// The request threads count as stalled if they run no new task for this long.
+const STALLED: Duration = Duration::from_secs(2);
+
+/// A runtime that may be dropped inside another one.
+struct Threads(Option<Runtime>);
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// Runs `work`, and all that it spawns, on a new runtime.
+pub(super) async fn run_apart(work: impl Future<Output = Result<()>> + Send + 'static) -> Result<()> {
+    let count = available_parallelism().map_or(1, NonZero::get).clamp(THREADS_MIN, THREADS_MAX);
+    let runtime = Builder::new_multi_thread().worker_threads(count).thread_name("controllers").enable_all().build();
+    let runtime = runtime.context("cannot start the controllers' threads")?;
+    let task = runtime.spawn(work);
+    let _threads = Threads(Some(runtime));
+    task.await?
+}
+
+/// Tells whether nodes can renew their leases: that takes a quorum, and request threads that respond.
+pub(super) async fn tell_availability(
+    requests: Handle,
+    mut quorum: watch::Receiver<bool>,
+    available: watch::Sender<bool>,
+) {
+    loop {
+        let responds = timeout(STALLED, requests.spawn(async {})).await.is_ok();
+        let now = responds && *quorum.borrow();
+        available.send_if_modified(|known| std::mem::replace(known, now) != now);
+        tokio::select! {
+            // A loss that is over already counts too.
+            Ok(()) = quorum.changed() => available.send_modify(|known| *known = false),
+            () = sleep(PROBE_PERIOD) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn work_that_blocks_its_thread_leaves_the_callers_thread_free() {
+        let ((began, has_begun), (release, released)) = (tokio::sync::oneshot::channel(), std::sync::mpsc::channel());
+        let work = tokio::spawn(run_apart(async move {
+            began.send(()).unwrap();
+            Ok(released.recv_timeout(Duration::from_secs(60))?)
+        }));
+        has_begun.await.unwrap();
+        release.send(()).unwrap();
+        work.await.unwrap().unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stalled_request_threads_count_as_a_lost_quorum() {
+        let stalled = Threads(Builder::new_current_thread().build().ok());
+        for (requests, expected) in [(Handle::current(), true), (stalled.0.as_ref().unwrap().handle().clone(), false)] {
+            let (sender, mut available) = watch::channel(!expected);
+            tokio::spawn(tell_availability(requests, watch::channel(true).1, sender));
+            timeout(STALLED * 2, available.wait_for(|now| *now == expected)).await.unwrap().unwrap();
+        }
+    }
+}
