@@ -27,6 +27,8 @@ const SECRETS: Resource = Resource::new("", "v1", "secrets");
 const SERVICE_ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// The agent mounts a directory here that lasts as long as the pod.
 const TABLE_DIRECTORY: &str = "/var/lib/kontiki-proxy";
+/// The agent puts a secret into this variable that lasts as long.
+const TABLE_SECRET: &str = "KONTIKI_TABLE_SECRET";
 const RETRY: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -77,10 +79,13 @@ pub async fn follow(name: &str, sender: watch::Sender<Option<Snapshot>>) -> Resu
     let shutdown = CancellationToken::new();
     let _stop_probes = shutdown.clone().drop_guard();
     let token = directory.join("token");
-    let last = LastTable { directory: TABLE_DIRECTORY.into(), token: token.clone() };
+    let last =
+        LastTable { directory: TABLE_DIRECTORY.into(), secret: std::env::var(TABLE_SECRET).ok(), token: token.clone() };
     if let Some(snapshot) = last.load() {
         tracing::info!("serving the last table until a master responds");
         sender.send_replace(Some(snapshot));
+    } else {
+        tracing::info!("no table is stored; waiting for a master");
     }
     let service = Balancer::new(Masters::start(vec![address], tls, shutdown)).map_request(
         move |mut request: Request<kube::client::Body>| {

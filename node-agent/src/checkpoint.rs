@@ -12,6 +12,7 @@ use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 
+use base64::Engine as _;
 use k8s_openapi::api::core::v1::Pod;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -68,6 +69,11 @@ impl Checkpoint {
     /// Writes all changes now.
     pub(crate) async fn flush(&self) {
         self.directory.flush().await;
+    }
+
+    /// A secret of one pod, which lasts as long as the checkpoint's key and is stored nowhere.
+    pub(crate) fn secret_of(&self, uid: &str) -> String {
+        base64::engine::general_purpose::STANDARD.encode(ring::hmac::sign(&self.directory.key.pods, uid.as_bytes()))
     }
 
     /// Whether an earlier agent has left nothing to start from.

@@ -1,7 +1,7 @@
 //! A proxy's last table on disk, so that it serves after a crash or a reboot while no master responds.
 //!
-//! The table has private keys, so the file is encrypted with a key that is derived from the pod's token. The token is on no disk but
-//! in the node's checkpoint. A file is named after its key, and that of the former token stays until the next one comes.
+//! The table has private keys, so the file is encrypted, and named after its key. The key is derived from a secret that the agent
+//! gives the pod. An agent of 0.2.0 gives none: then the pod's token takes its place, and the table is stored again for each new token.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -19,10 +19,8 @@ use super::Snapshot;
 
 /// The format's number is part of the key, so a file of another format is not found.
 const FORMAT: u32 = 3;
-/// How often the token is checked for a rotation. A proxy that crashes before it has noticed one cannot read its table.
-const RECHECK: Duration = Duration::from_millis(50);
-/// How often a failed write is repeated.
-const RETRY: Duration = Duration::from_secs(1);
+/// How often the token is checked for a rotation, and a failed write is repeated.
+const RECHECK: Duration = Duration::from_secs(1);
 /// Changes are collected for this long.
 const DELAY: Duration = Duration::from_millis(200);
 
@@ -30,6 +28,7 @@ const DELAY: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub(super) struct LastTable {
     pub(super) directory: PathBuf,
+    pub(super) secret: Option<String>,
     pub(super) token: PathBuf,
 }
 
@@ -44,27 +43,27 @@ fn failed(_: ring::error::Unspecified) -> io::Error {
 
 impl LastTable {
     fn key(&self) -> io::Result<Key> {
-        let token = hmac::Key::new(hmac::HMAC_SHA256, &fs::read(&self.token)?);
-        let derive = |purpose: &str| hmac::sign(&token, format!("table {FORMAT} {purpose}").as_bytes());
+        let secret = self.secret.clone().map_or_else(|| fs::read(&self.token), |secret| Ok(secret.into_bytes()))?;
+        let secret = hmac::Key::new(hmac::HMAC_SHA256, &secret);
+        let derive = |purpose: &str| hmac::sign(&secret, format!("table {FORMAT} {purpose}").as_bytes());
         let cipher = UnboundKey::new(&AES_256_GCM, derive("key").as_ref()).map_err(failed)?;
         Ok(Key { file: URL_SAFE_NO_PAD.encode(derive("name")), cipher: LessSafeKey::new(cipher) })
     }
 
-    /// The table that was stored with the present token.
+    /// The table that was stored with the secret, or else with the present token.
     pub(super) fn load(&self) -> Option<Snapshot> {
         let loaded = self.key().and_then(|key| read(&self.directory.join(&key.file), &key));
         if let Some(error) = loaded.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
             tracing::warn!(%error, "cannot read the last table; waiting for a master");
         }
-        loaded.ok()
+        loaded.ok().or_else(|| self.secret.as_ref().and_then(|_| Self { secret: None, ..self.clone() }.load()))
     }
 
     /// Stores each table, and the last one again for each new token. Runs until it is dropped.
     pub(super) async fn keep(self, mut snapshots: watch::Receiver<Option<Snapshot>>) {
         let (mut stored_as, mut is_stored, mut is_failing) = (None, false, false);
         loop {
-            let pause = if is_failing { RETRY } else { RECHECK };
-            if let Ok(Ok(())) = tokio::time::timeout(pause, snapshots.changed()).await {
+            if let Ok(Ok(())) = tokio::time::timeout(RECHECK, snapshots.changed()).await {
                 is_stored = false;
                 if self.key().ok().map(|key| key.file) == stored_as {
                     tokio::time::sleep(DELAY).await;
@@ -135,23 +134,31 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn a_new_token_is_followed_within_a_tenth_of_a_second_of_simulated_time() {
+    #[test]
+    fn a_table_under_the_agents_secret_outlasts_the_token() {
         let (tables, account) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let last = LastTable { directory: tables.path().to_owned(), token: account.path().join("token") };
-        let sender = watch::Sender::new(Some(Snapshot::default()));
-        tokio::spawn(last.clone().keep(sender.subscribe()));
-        for token in ["first", "second"] {
-            fs::write(&last.token, token).unwrap();
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            assert!(last.load().is_some(), "{token}");
-        }
+        let token = account.path().join("token");
+        let with = |secret: Option<&str>| LastTable {
+            directory: tables.path().to_owned(),
+            secret: secret.map(str::to_owned),
+            token: token.clone(),
+        };
+        let store = |secret| write(tables.path(), &with(secret).key().unwrap(), &Snapshot::default()).unwrap();
+        fs::write(&token, "first").unwrap();
+        store(None);
+        assert!(with(Some("own")).load().is_some(), "the table of an earlier release");
+        store(Some("own"));
+        fs::write(&token, "second").unwrap();
+        assert_eq!(
+            [Some("own"), Some("other"), None].map(|secret| with(secret).load().is_some()),
+            [true, false, false]
+        );
     }
 
     #[tokio::test]
     async fn the_table_follows_the_token_and_is_unreadable_without_it() {
         let (tables, account) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let last = LastTable { directory: tables.path().to_owned(), token: account.path().join("token") };
+        let last = LastTable { directory: tables.path().to_owned(), secret: None, token: account.path().join("token") };
         let table: crate::table::Table = serde_json::from_value(json!({ "listeners": [{ "port": 80 }] })).unwrap();
         let sender = watch::Sender::new(Some(Snapshot { table: Arc::new(table.clone()), ..Snapshot::default() }));
         let keeper = tokio::spawn(last.clone().keep(sender.subscribe()));

@@ -70,7 +70,7 @@ struct Writer {
 
 pub(super) struct Directory {
     path: PathBuf,
-    key: Key,
+    pub(super) key: Key,
     /// The files that were there at the start.
     found: BTreeSet<String>,
     changes: Mutex<BTreeMap<String, Changes>>,

@@ -51,6 +51,8 @@ pub(super) enum Error {
 pub(super) struct Key {
     id: [u8; 16],
     cipher: LessSafeKey,
+    /// Derives a secret for each pod.
+    pub(super) pods: hmac::Key,
 }
 
 impl Key {
@@ -62,6 +64,7 @@ impl Key {
         Ok(Self {
             id: derive("ID").as_ref().first_chunk().copied().unwrap_or_default(),
             cipher: LessSafeKey::new(cipher),
+            pods: hmac::Key::new(hmac::HMAC_SHA256, derive("pods").as_ref()),
         })
     }
 

@@ -33,6 +33,8 @@ const HOOK_LIMIT: Duration = Duration::from_secs(3600);
 const CONFIG_RETRY: SignedDuration = SignedDuration::from_secs(5);
 /// Where the built-in ingress proxy keeps its last table. An `emptyDir` would make `kubectl drain` refuse to evict it.
 const PROXY_TABLE_DIR: &str = "/var/lib/kontiki-proxy";
+/// The variable with the secret that encrypts it.
+const PROXY_TABLE_SECRET: &str = "KONTIKI_TABLE_SECRET";
 
 fn is_ingress_proxy(container: &Container) -> bool {
     let command = container.args.iter().flatten().next().filter(|_| container.command.is_none());
@@ -78,6 +80,9 @@ impl Worker {
         match self.image_mounts(pod, &container, &spec).await {
             Ok(mounts) => spec.mounts.extend(mounts),
             Err(failure) => return self.fail_start(name, failure),
+        }
+        if is_ingress_proxy(&container) {
+            spec.env.push((PROXY_TABLE_SECRET.to_owned(), self.context.checkpoint.secret_of(&self.uid)));
         }
         let isolation = match self.container_isolation(pod, &container).await {
             Ok(isolation) => isolation,
