@@ -301,7 +301,8 @@ fn read(engine: &mut dyn Engine, owner: Owner) -> Result<(Option<State>, Packs),
     reader.packs.check()?;
     let state = reader.collector.finish(meta)?;
     // Newer records would count with the next checkpoint, which may not hold them any more.
-    engine.write(reader.left)?;
+    // sled keeps every page of a batch in memory. The lists come first, and have to outlast the rows that they name.
+    reader.left.rchunks(sweep::ROWS_MAX).try_for_each(|rows| engine.write(rows.to_vec()))?;
     Ok((Some(state), reader.packs))
 }
 

@@ -13,6 +13,7 @@
 
 use std::{
     io,
+    panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -76,7 +77,7 @@ pub(crate) struct Persistence {
 /// The checkpoint, as far as there is one.
 enum Rows {
     Open(Box<Checkpoint>),
-    /// It could not be written, or not even opened for want of room. Snapshot file and log do without it; the next one begins
+    /// It is outdated, or could not be written or opened. Snapshot file and log do without it; the next one begins
     /// again, once the files of this one are closed: sled would write among the new ones.
     Lost {
         closing: Option<JoinHandle<()>>,
@@ -102,7 +103,7 @@ impl Persistence {
         // A snapshot's name may be there in memory alone, when the process before this one died right after giving it.
         disk.flush_folder(dir).map_err(|source| StateError::Io { path: dir.to_path_buf(), source })?;
         Self::check_version(disk, dir, owner)?;
-        let (machine, checkpoint) = open_checkpoint(disk, &state_dir, owner)?;
+        let (machine, mut checkpoint) = open_checkpoint(disk, &state_dir, owner)?;
         let saved = match snapshot::peek(disk, &snapshot, owner.cluster_id) {
             Ok(saved) => saved,
             Err(LoadError::Io(error)) if error.kind() == io::ErrorKind::NotFound => None,
@@ -116,9 +117,12 @@ impl Persistence {
         };
         if saved > machine.view().position() {
             let path = snapshot.clone();
-            let restored = snapshot::load(disk, &path, owner.cluster_id)
-                .map_err(|source| StateError::Snapshot { path, source })?;
+            let sink = snapshot::SnapshotSink::new(owner.cluster_id).sharing(&machine.view());
+            let restored =
+                snapshot::read_into(disk, &path, sink).map_err(|source| StateError::Snapshot { path, source })?;
             machine.install(restored);
+            // It would keep its older state in memory until all its rows are deleted, one by one.
+            checkpoint = Rows::Lost { closing: None };
         }
         let size_on_disk = AtomicU64::new(if let Rows::Open(rows) = &checkpoint { rows.size_on_disk() } else { 0 });
         let (checkpoint, saved) = (PacedLock::new(checkpoint), Mutex::new(saved));
@@ -224,7 +228,9 @@ impl Persistence {
             *rows = Rows::Open(Box::new(checkpoint::open(&*self.world.disk, &self.rows, self.owner)?.1));
         }
         let Rows::Open(checkpoint) = &mut *rows else { return Ok(()) };
-        let written = checkpoint.write_at(pace, outline);
+        // sled may open and read the files that a power cut has torn, and panic only when it writes to them.
+        let written = catch_unwind(AssertUnwindSafe(|| checkpoint.write_at(pace, outline)))
+            .unwrap_or_else(|_| Err(EngineError::new("sled cannot write to its own files").into()));
         self.size_on_disk.store(checkpoint.size_on_disk(), Ordering::Relaxed);
         if written.is_err()
             && let Rows::Open(failed) = std::mem::replace(&mut *rows, Rows::Lost { closing: None })

@@ -456,7 +456,7 @@ pub fn load_any(disk: &dyn Disk, path: &Path) -> Result<Restored, LoadError> {
     read_into(disk, path, SnapshotSink::of_any_cluster())
 }
 
-fn read_into(disk: &dyn Disk, path: &Path, mut sink: SnapshotSink) -> Result<Restored, LoadError> {
+pub(super) fn read_into(disk: &dyn Disk, path: &Path, mut sink: SnapshotSink) -> Result<Restored, LoadError> {
     let mut file = DiskReader::open(disk, path)?;
     let mut buffer = vec![0; BLOCK_BYTES];
     loop {

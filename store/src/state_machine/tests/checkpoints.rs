@@ -99,6 +99,31 @@ fn a_crash_in_the_middle_of_a_checkpoint_leaves_the_one_before() {
     assert_same(&again, &bench.machine);
 }
 
+#[test]
+fn the_rows_of_an_unfinished_checkpoint_go_in_small_batches_through_further_crashes() {
+    let rows = Memory::default();
+    let (machine, mut keeper) = checkpoint::open_memory(rows.clone(), OWNER).unwrap();
+    let mut bench = Bench { machine, index: 0 };
+    bench.run(put("a", "1")).unwrap();
+    keeper.write(&bench.machine.view()).unwrap();
+    let before = bench.machine.view().hash();
+    for _ in 0..3 {
+        bench.run(put("a", &"v".repeat(1 << 20))).unwrap();
+    }
+    rows.fail_after(6);
+    assert!(keeper.write(&bench.machine.view()).is_err());
+    let mut left = Vec::new();
+    let (again, _) = loop {
+        left.push(keys(&rows, b'r').len());
+        rows.fail_after(1);
+        if let Ok(opened) = checkpoint::open_memory(rows.clone(), OWNER) {
+            break opened;
+        }
+        assert!(left.len() < 10, "{left:?}");
+    };
+    assert_eq!((left, again.view().hash()), (vec![513, 385, 257, 129, 1], before));
+}
+
 /// Opens a directory that was closed. The threads of sled, which all its directories share, may hold it for a moment
 /// longer.
 fn open_again(path: &Path, owner: Owner) -> Result<(StateMachine, Checkpoint), CheckpointError> {

@@ -22,7 +22,7 @@ use crate::{
 /// Lists are read before all rows that they may name: notes, packs and records.
 pub(super) const LIST: u8 = b'c';
 /// Rows on one list.
-const ROWS_MAX: usize = 128;
+pub(super) const ROWS_MAX: usize = 128;
 
 /// The batches that follow a checkpoint.
 #[must_use]

@@ -49,6 +49,18 @@ async fn a_checkpoint_that_fails_holds_nobody_up_and_the_next_one_begins_anew() 
 }
 
 #[tokio::test]
+async fn a_checkpoint_whose_engine_panics_is_given_up_too() {
+    let (dir, disk) = (tempfile::tempdir().unwrap(), FailingDisk::default());
+    let world = World { disk: Arc::new(disk.clone()), ..World::unreachable() };
+    let (machine, persistence) = Persistence::open(world, dir.path(), OWNER).unwrap();
+    let (persistence, view) = (Arc::new(persistence), put(&machine, 1));
+    disk.fail(Failing::OnePanic);
+    persistence.checkpoint(view.clone()).await.unwrap_err();
+    assert!(matches!(*persistence.checkpoint.lock(), Rows::Lost { .. }));
+    testing::eventually(DEADLINE, async || persistence.checkpoint(view.clone()).await).await;
+}
+
+#[tokio::test]
 async fn a_snapshot_file_that_has_changed_is_noticed_and_keeps_the_log_until_it_is_written_anew() {
     let dir = tempfile::tempdir().unwrap();
     let (machine, persistence) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();

@@ -23,6 +23,8 @@ pub(crate) enum Failing {
     OneFlush,
     /// The rows of checkpoints, and closing them does not end before [`FailingDisk::heal_rows`].
     Rows,
+    /// The next write of rows panics.
+    OnePanic,
 }
 
 #[derive(Debug, Default)]
@@ -33,6 +35,7 @@ struct State {
     gave_up: AtomicUsize,
     flush_time: Mutex<Duration>,
     rows: Mutex<bool>,
+    panics: AtomicBool,
     healed: Condvar,
 }
 
@@ -46,6 +49,7 @@ impl FailingDisk {
             Failing::Writes => self.0.writes.store(true, Ordering::SeqCst),
             Failing::Flushes => self.0.flushes.store(usize::MAX, Ordering::SeqCst),
             Failing::OneFlush => self.0.flushes.store(1, Ordering::SeqCst),
+            Failing::OnePanic => self.0.panics.store(true, Ordering::SeqCst),
             Failing::Rows => *self.0.rows.lock() = true,
         }
     }
@@ -141,6 +145,7 @@ struct FailingRows {
 
 impl Engine for FailingRows {
     fn write(&mut self, changes: Changes) -> Result<(), EngineError> {
+        assert!(!self.state.panics.swap(false, Ordering::SeqCst), "a page is missing");
         if *self.state.rows.lock() { Err(EngineError::new("failing")) } else { self.rows.write(changes) }
     }
     fn sync(&mut self) -> Result<(), EngineError> {
