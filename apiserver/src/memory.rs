@@ -34,6 +34,10 @@ use usage::{Account, Usage};
 pub(crate) const AMPLE_BUDGET: u64 = 2 << 30;
 /// An update that adds no more than this is ordinary, such as that of an image or of a number of replicas.
 const SMALL_GROWTH: u64 = 2048;
+/// This part of the objects' share is kept for the cluster's own namespaces and for small updates.
+const RESERVED_FRACTION: u64 = 16;
+/// The user who announces that a master keeps crashing.
+const API_ONLY: &str = "system:kontiki:api-only";
 /// The refusals that wait for their Events.
 const NOTICES_MAX: usize = 32;
 
@@ -94,7 +98,8 @@ impl Write<'_> {
 
     /// Whether the cluster itself depends on this write. The Events of a node are caused by its pods.
     fn is_vital(&self) -> bool {
-        self.user.name == crate::request::user::API_SERVER || self.user.node_name().is_some() && !self.is_event()
+        [crate::request::user::API_SERVER, API_ONLY].contains(&self.user.name.as_str())
+            || self.user.node_name().is_some() && !self.is_event()
     }
 
     /// The bytes that the write adds, unless it is needed to keep objects running or to get rid of them.
@@ -104,6 +109,11 @@ impl Write<'_> {
         let is_upkeep = old.is_some() && (self.is_control_plane || self.subresource == "scale");
         let is_quota = self.resource.root == usage::QUOTAS;
         if self.is_vital() || is_small && (is_upkeep || is_quota) { 0 } else { growth }
+    }
+
+    /// The control plane's writes in `kube-system`, such as the table of all routes, serve every tenant.
+    fn may_be_throttled(&self) -> bool {
+        !(self.is_vital() || self.is_control_plane && self.namespace == "kube-system")
     }
 
     fn writer(&self) -> u64 {
@@ -124,7 +134,7 @@ impl Memory {
         let own = Limits::of(budget, usage.total(), record::own(store));
         let (churn, notices) = Default::default();
         let state = State { own, limits: record::smallest(own, store), usage, churn, aged_at: Instant::now(), notices };
-        self.state.set(Mutex::new(state)).is_ok()
+        self.state.set(Mutex::new(state)).inspect(|()| self.forget_growth()).is_ok()
     }
 
     /// Derives this master's own limits again, from a replica that is up to date.
@@ -133,6 +143,14 @@ impl Memory {
         state.usage.follow(&store.view());
         state.own = Limits::of(state.own.budget, state.usage.total(), record::own(store));
         Some(state.own)
+    }
+
+    /// Nobody knows at a start which namespace has grown lately. Whichever goes on growing must be refused before a larger one.
+    pub(crate) fn forget_growth(&self) {
+        if let Some(state) = self.state.get() {
+            let state = &mut *state.lock();
+            state.usage.cap_recent(state.limits.objects / 4);
+        }
     }
 
     /// Follows the replica, and lets earlier writes fade. Returns how many bytes of history have to go.
@@ -152,7 +170,7 @@ impl Memory {
 
     /// Refuses a writer who replaces too many bytes too quickly.
     pub(crate) fn throttle(&self, write: &Write<'_>) -> Result<()> {
-        let Some(state) = self.state.get().filter(|_| !write.is_vital()) else { return Ok(()) };
+        let Some(state) = self.state.get().filter(|_| write.may_be_throttled()) else { return Ok(()) };
         let (writer, state) = (write.writer(), &mut *state.lock());
         let Some(rate) = state.churn.excessive_rate(writer, state.limits.history()) else { return Ok(()) };
         let message = format!(
@@ -193,9 +211,7 @@ impl Memory {
         state.follow(&view);
         let key = write.resource.key(write.namespace, write.name);
         let account = Account::of(key.as_bytes());
-        let free = state.limits.objects.saturating_sub(state.usage.total() + pending);
-        // A namespace that may not create any more can still change what it has.
-        let allowance = account.allowance(free) * if old.is_some() && growth <= SMALL_GROWTH { 2 } else { 1 };
+        let allowance = state.allowance(account, pending, old.is_some() && growth <= SMALL_GROWTH);
         let held = state.usage.of(account);
         // The other writes that are under way may be of the same namespace.
         if held.recent + pending <= allowance {
@@ -250,9 +266,15 @@ impl State {
         self.churn.add(replaced);
     }
 
+    /// How much the account may have grown recently. One that may not create any more can still change what it has.
+    fn allowance(&self, account: Account<'_>, pending: u64, is_small_update: bool) -> u64 {
+        let reserved = if is_small_update || account.is_system() { 0 } else { self.limits.objects / RESERVED_FRACTION };
+        account.allowance(self.limits.objects.saturating_sub(self.usage.total() + pending + reserved))
+    }
+
     /// Whether objects take so much that namespaces may be refused.
     fn is_tight(&self) -> bool {
-        self.usage.total() > self.limits.objects / 4 * 3
+        self.usage.total() > self.limits.objects / 3 * 2
     }
 
     /// History may use what objects leave free, so that deleting many does not shorten it.

@@ -170,7 +170,15 @@ fn throttle(call: &Call) -> Result<()> {
     // Other subresources may delete, as an eviction does, or store nothing.
     let stores =
         matches!((call.info.verb, call.info.subresource.as_str()), ("create" | "update" | "patch", "" | "status"));
-    if stores { call.server.memory.throttle(&call.write_of(call.namespace(), &call.info.name)) } else { Ok(()) }
+    if !stores {
+        return Ok(());
+    }
+    let (storage, namespace, name) = (&call.server.storage, call.namespace(), &call.info.name);
+    call.server.memory.throttle(&call.write_of(namespace, name)).or_else(|refusal| {
+        // This write may remove the last finalizer.
+        let stored = storage.get_in(&storage.view(), &call.resource, namespace, name)?;
+        if stored.is_some_and(|stored| stored.header().deleting) { Ok(()) } else { Err(refusal) }
+    })
 }
 
 /// Delays a refusal, which also slows a client that ignores `Retry-After`. The control plane's workers have other things to do.

@@ -24,10 +24,13 @@ pub(crate) async fn run(server: Arc<Server>) {
 }
 
 async fn publish(server: &Server) {
-    let (store, mut has_warned) = (server.storage.store(), false);
+    let (store, mut has_caught_up, mut has_warned) = (server.storage.store(), false, false);
     loop {
         // The replica of a new master is empty at first.
         let limits = store.read_index().await.ok().and_then(|_| server.memory.revise(store));
+        if limits.is_some() && !std::mem::replace(&mut has_caught_up, true) {
+            server.memory.forget_growth();
+        }
         match limits {
             Some(limits) if record::publish(limits, store).await.is_ok() => {
                 if limits.objects == limits.object_share() {

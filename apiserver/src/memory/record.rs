@@ -25,6 +25,8 @@ impl Limits {
         let share = Self { budget, objects: 0 }.object_share();
         let needed = used + used / 2;
         let granted = published.filter(|published| published.budget == budget).map(|published| published.objects);
+        // So much more has not come through the API of this release, but for instance after a rollback.
+        let granted = granted.filter(|granted| used <= granted + granted / 10);
         Self { budget, objects: if needed <= share { share } else { granted.unwrap_or(needed) } }
     }
 
@@ -86,6 +88,7 @@ mod tests {
         assert_eq!(Limits::of(256 * MIB, 47 * MIB, Some(empty)), empty);
         let upgraded = Limits::of(256 * MIB, 100 * MIB, None);
         assert_eq!(upgraded.objects, 150 * MIB);
+        assert_eq!(Limits::of(256 * MIB, 100 * MIB, Some(empty)), upgraded);
         assert_eq!(Limits::of(256 * MIB, 140 * MIB, Some(upgraded)), upgraded);
         assert_eq!(Limits::of(256 * MIB, 30 * MIB, Some(upgraded)), empty);
         assert_eq!(Limits::of(1024 * MIB, 140 * MIB, Some(upgraded)).objects, 240 * MIB);

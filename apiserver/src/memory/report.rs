@@ -81,11 +81,12 @@ impl Memory {
             let message = format!("the objects predate a budget that is meant for {}", size(limits.object_share()));
             note(message, "delete objects");
         } else if state.is_tight() {
-            note("objects take more than three quarters of their memory".to_owned(), "delete objects");
+            note("objects take more than two thirds of their memory".to_owned(), "delete objects");
         }
-        let free = limits.objects.saturating_sub(objects + LARGE_OBJECT);
-        let full =
-            state.usage.accounts().filter(|(account, held)| held.recent + LARGE_OBJECT > account.allowance(free));
+        let full = state
+            .usage
+            .accounts()
+            .filter(|(account, held)| held.recent + LARGE_OBJECT > state.allowance(*account, LARGE_OBJECT, false));
         for (account, bytes) in largest(full.map(|(account, held)| (account, held.bytes))) {
             note(format!("{account} take {}, and more of them are refused", size(bytes)), "delete some");
         }

@@ -44,6 +44,11 @@ impl<'a> Account<'a> {
         }
     }
 
+    /// Whether the cluster's own components live in it.
+    pub(super) fn is_system(self) -> bool {
+        matches!(self, Self(Scope::Namespace, "kube-system" | "kube-node-lease"))
+    }
+
     /// How much it may have grown recently, while so much is free. Alone it gets four fifths of the room, and Events a third.
     pub(super) fn allowance(self, free: u64) -> u64 {
         if self.0 == Scope::Events { free / 2 } else { free * 4 }
@@ -65,7 +70,7 @@ impl fmt::Display for Account<'_> {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Held {
     pub(super) bytes: u64,
-    /// The part of it that came recently. After a start, all of it counts as recent.
+    /// The part of it that came recently.
     pub(super) recent: u64,
 }
 
@@ -141,6 +146,10 @@ impl Usage {
             let all = self.accounts.iter_mut().flat_map(BTreeMap::values_mut);
             all.for_each(|held| held.recent -= held.recent / u64::from(STEPS));
         }
+    }
+
+    pub(super) fn cap_recent(&mut self, bytes: u64) {
+        self.accounts.iter_mut().flat_map(BTreeMap::values_mut).for_each(|held| held.recent = held.recent.min(bytes));
     }
 
     pub(super) fn total(&self) -> u64 {

@@ -8,6 +8,7 @@ use futures_util::{FutureExt as _, StreamExt as _, future::join_all};
 use http::{Method, Request};
 use serde_json::{Value, json};
 use store::{Proposal, etcdserverpb::PutRequest};
+use tokio::time::timeout;
 
 use crate::harness::{Answer, CONFIG_MAPS, Fixture, SOON, config_map, config_map_path};
 
@@ -19,8 +20,14 @@ const EVENTS: &str = "/api/v1/namespaces/default/events";
 
 async fn start() -> Fixture {
     let api = Fixture::start().await;
-    api.server.set_memory_budget(BUDGET);
+    set_budget(&api).await;
     api
+}
+
+async fn set_budget(api: &Fixture) {
+    api.server.set_memory_budget(BUDGET);
+    let is_published = async || (api.store.view().count(b"/kontiki/memory/") == 1).then_some(()).ok_or("no row");
+    testing::eventually(SOON, is_published).await;
 }
 
 fn large(name: &str) -> Value {
@@ -59,7 +66,7 @@ async fn touch(api: &Fixture, user: Arc<UserInfo>, round: usize) -> Answer {
 async fn the_namespace_that_grows_is_refused_and_can_shrink_again() {
     let api = start().await;
     let (accepted, refusal) = until_refused(async |at| api.post(CONFIG_MAPS, &large(&format!("c{at}"))).await).await;
-    assert!((28..34).contains(&accepted), "four fifths of the room, not {accepted} objects");
+    assert!((26..32).contains(&accepted), "three quarters of the room, not {accepted} objects");
     assert!(refusal.refusal(403).contains("objects in namespace default take"), "{}", refusal.text());
     assert!(event_message(&api, "MemoryBudgetExceeded").await.contains("admin on configmaps in namespace default"));
     let full = report(&api).await;
@@ -74,6 +81,52 @@ async fn the_namespace_that_grows_is_refused_and_can_shrink_again() {
         api.delete(&config_map_path(&format!("c{at}"))).await.expect(200);
     }
     api.post(CONFIG_MAPS, &large("again")).await.expect(201);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_namespace_outlasts_a_growing_one_and_kube_system_outlasts_all() {
+    let api = Fixture::start().await;
+    for at in 0..20 {
+        api.post(OTHERS, &large(&format!("c{at}"))).await.expect(201);
+    }
+    set_budget(&api).await;
+    until_refused(async |at| api.post(CONFIG_MAPS, &large(&format!("c{at}"))).await).await;
+    api.post(OTHERS, &config_map("small", "1")).await.expect(201);
+
+    let namespaces = ["a", "b", "c", "d"];
+    for name in namespaces {
+        api.post("/api/v1/namespaces", &json!({ "metadata": { "name": name } })).await.expect(201);
+    }
+    for name in namespaces {
+        let path = format!("/api/v1/namespaces/{name}/configmaps");
+        until_refused(async |at| api.post(&path, &config_map(&format!("c{at}"), &"x".repeat(50_000))).await).await;
+    }
+    api.post("/api/v1/namespaces/kube-system/configmaps", &large("own")).await.expect(201);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cleaning_up_is_not_throttled_but_a_loop_of_creations_and_deletions_is() {
+    let api = start().await;
+    for name in (0..15).map(|at| format!("old{at}")) {
+        let metadata = json!({ "name": name, "namespace": "default", "creationTimestamp": "2020-01-01T00:00:00Z" });
+        let value =
+            format!(r#"J{{"kind":"ConfigMap","apiVersion":"v1","metadata":{metadata},"data":{}}}"#, large("")["data"]);
+        let key = format!("/registry/configmaps/default/{name}").into();
+        api.store
+            .put(PutRequest { key, value: value.into(), ..PutRequest::default() }, Proposal::default())
+            .await
+            .unwrap();
+        api.delete(&config_map_path(&name)).await.expect(200);
+    }
+    api.post(CONFIG_MAPS, &json!({ "metadata": { "name": "held", "finalizers": ["a.b/c"] } })).await.expect(201);
+    let (_, refusal) = until_refused(async |_| {
+        api.delete(&config_map_path("young")).await;
+        api.post(CONFIG_MAPS, &large("young")).await
+    })
+    .await;
+    refusal.expect(429);
+    api.delete(&config_map_path("held")).await.expect(200);
+    api.merge(&config_map_path("held"), &json!({ "metadata": { "finalizers": null } })).await.expect(200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -137,18 +190,20 @@ async fn history_is_compacted_down_to_its_bytes_and_no_further() {
 async fn objects_that_predate_the_budget_get_room_and_nodes_go_on_without_any() {
     let api = Fixture::start().await;
     join_all((0..10).map(|at| put(&api, format!("old{at}")))).await;
-    api.server.set_memory_budget(BUDGET);
+    set_budget(&api).await;
     api.post(CONFIG_MAPS, &large("new")).await.expect(201);
     assert!(report(&api).await.problems[0].0.contains("predate"));
-    let is_published = async || (api.store.view().count(b"/kontiki/memory/") == 1).then_some(()).ok_or("no row");
-    testing::eventually(SOON, is_published).await;
 
-    join_all((0..10).map(|at| put(&api, format!("new{at}")))).await;
+    join_all((0..6).map(|at| put(&api, format!("new{at}")))).await;
     let restarted = api.another().await;
     restarted.server.set_memory_budget(BUDGET);
     restarted.post(OTHERS, &config_map("small", "1")).await.expect(403);
     let (node, object) = (UserInfo::new("system:node:n", [NODES]), json!({ "metadata": { "name": "n" } }));
     restarted.send_as(Some(node), Method::POST, "/api/v1/nodes", "application/json", object).await.expect(201);
+    let (crashing, lease) =
+        (UserInfo::new("system:kontiki:api-only", [MASTERS]), json!({ "metadata": { "name": "m1" } }));
+    let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
+    restarted.send_as(Some(crashing), Method::POST, leases, "application/json", lease).await.expect(201);
     restarted.delete(&config_map_path("new")).await.expect(200);
 }
 
@@ -166,15 +221,17 @@ async fn watchers_that_do_not_read_hold_a_bounded_amount_and_lose_nothing() {
     // A piece that is taken and not dropped is one that waits in a socket's buffer. The user's limit is 8 MiB.
     let (mut waiting, mut unread) = (watches.split_off(41), Vec::new());
     for watch in &mut watches {
-        unread.push(watch.next().await.unwrap().unwrap());
+        unread.push(timeout(SOON, watch.next()).await.unwrap().unwrap().unwrap());
     }
     for _poll in 0..10 {
         assert!(waiting.iter_mut().all(|watch| watch.next().now_or_never().is_none()));
     }
+    let mut brief = api.watch(&format!("{CONFIG_MAPS}?watch=1&resourceVersion={revision}&timeoutSeconds=1")).await;
+    assert_eq!(brief.next().await, None);
     let event = unread[0].to_vec();
     drop(unread);
     for watch in &mut waiting {
-        assert!(watch.next().await.unwrap().unwrap() == event);
+        assert!(timeout(SOON, watch.next()).await.unwrap().unwrap().unwrap() == event);
     }
 }
 

@@ -156,7 +156,8 @@ async fn a_forgotten_revision_is_an_error_event() {
     change(&api, "x", "2").await;
     let revision = api.store.read_index().await.unwrap();
     api.store.compact(store::etcdserverpb::CompactionRequest { revision, physical: false }).await.unwrap();
-    let mut events = api.watch(&format!("{CONFIG_MAPS}?watch=true&resourceVersion=2")).await;
+    let restarted = api.another().await;
+    let mut events = restarted.watch(&format!("{CONFIG_MAPS}?watch=true&resourceVersion=2")).await;
     let error = events.next().await.unwrap();
     assert_eq!((error["type"].clone(), error["object"]["code"].clone()), ("ERROR".into(), 410.into()));
     assert_eq!(events.next().await, None);
@@ -173,7 +174,9 @@ async fn a_deletion_at_the_compacted_revision_is_not_skipped() {
     let revision = deleted.header.unwrap().revision;
     api.store.compact(store::etcdserverpb::CompactionRequest { revision, physical: false }).await.unwrap();
     api.post(CONFIG_MAPS, &config_map("later", "1")).await.expect(201);
-    let mut events = api.watch(&format!("{CONFIG_MAPS}?watch=true&resourceVersion={}", revision - 1)).await;
+    // The first server follows ConfigMaps itself, and may still have the event in its buffer.
+    let restarted = api.another().await;
+    let mut events = restarted.watch(&format!("{CONFIG_MAPS}?watch=true&resourceVersion={}", revision - 1)).await;
     let first = events.next().await.unwrap();
     assert_eq!(first["object"]["code"], 410, "{first}");
 }

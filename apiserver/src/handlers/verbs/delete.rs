@@ -150,7 +150,7 @@ async fn attempt(
     Ok(match call.server.storage.commit_or_rehearse(commit, options.dry_run).await {
         Ok(Committed::Done(revision)) => {
             if !options.dry_run {
-                call.server.memory.replace(&call.write_of(namespace, name), live.json.len());
+                count_churn(call, &live);
                 call.server.admission.wait_for_effect(kind.group, kind.plural, revision).await;
             }
             // What goes at once never was an object that is to go.
@@ -242,6 +242,14 @@ fn check(call: &Call, live: &Live, preconditions: &Preconditions) -> Result<()> 
         return Err(Error::from(Status::revision_mismatch(kind, name, revision, &live.revision.to_string())));
     }
     Ok(())
+}
+
+/// Counts the deletion of a young object against the memory budget: it is a part of a loop, and not of a clean-up.
+fn count_churn(call: &Call, live: &crate::rest::call::Live) {
+    let created = live.object.str_at("metadata.creationTimestamp").parse::<jiff::Timestamp>();
+    if created.is_ok_and(|created| call.surroundings().now().duration_since(created).as_secs() < 60) {
+        call.server.memory.replace(&call.write_of(live.object.namespace(), live.object.name()), live.json.len());
+    }
 }
 
 #[cfg(test)]

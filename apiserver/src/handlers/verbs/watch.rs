@@ -7,7 +7,7 @@ use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use http::{HeaderValue, StatusCode, header};
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep_until};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -343,7 +343,10 @@ impl Watcher {
         if !self.backlog.try_reserve(&self.server.flow_control, bytes) {
             drop(batch);
             self.cursor.rewind(first);
-            Box::pin(self.ended.run_until_cancelled(self.backlog.wait(&self.server.flow_control, bytes))).await;
+            let wait = self.ended.run_until_cancelled(self.backlog.wait(&self.server.flow_control, bytes));
+            if !matches!(Box::pin(timeout_at(self.end, wait)).await, Ok(Some(()))) {
+                self.stage = Stage::Ended;
+            }
             return Ok(Bytes::new());
         }
         let batch = self.converted(batch).await?;
