@@ -244,6 +244,6 @@ mod tests {
             left("--kube-reserved=cpu=1,memory=1Mi --system-reserved=memory=50Mi", None, 2, 2000),
             Ok((1000, 850))
         );
-        assert!(left("", Some(1 << 30), 2, 1024).unwrap_err().contains("--memory-budget"));
+        assert_eq!(left("", Some(2 << 30), 2, 1024).unwrap(), left("", Some(640 << 20), 2, 1024).unwrap());
     }
 }

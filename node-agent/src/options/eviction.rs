@@ -61,8 +61,18 @@ impl LocalMaster {
         Self { data_dir, budget, default_budget }
     }
 
+    /// What is reserved. A budget that was raised too far must not stop the node, or leave nothing for its pods.
     pub(crate) fn memory(&self, capacity: i64) -> i64 {
-        let bytes = self.budget.unwrap_or_else(|| (self.default_budget)(capacity.unsigned_abs()));
+        const LEFT_MIN: u64 = 384 << 20;
+        let default = (self.default_budget)(capacity.unsigned_abs());
+        let wanted = self.budget.unwrap_or(default);
+        let bytes = wanted.min(capacity.unsigned_abs().saturating_sub(LEFT_MIN).max(default));
+        if bytes < wanted {
+            tracing::warn!(
+                reserved = bytes,
+                "--memory-budget would leave too little for pods, so less is reserved: lower it"
+            );
+        }
         i64::try_from(bytes).unwrap_or(i64::MAX)
     }
 }
