@@ -63,7 +63,11 @@ impl Load {
 
     fn wait_for_answers(&self) {
         let wanted = self.answered.load(SeqCst) + 300;
-        eventually_blocking(TIMEOUT, || (self.answered.load(SeqCst) >= wanted).then_some(()).ok_or("too few answers"));
+        eventually_blocking(TIMEOUT, || {
+            (self.answered.load(SeqCst) >= wanted)
+                .then_some(())
+                .ok_or_else(|| format!("too few answers, and {} failures", self.lost.load(SeqCst)))
+        });
     }
 }
 

@@ -55,7 +55,17 @@ impl Kernel {
 /// Removes the tables of this name. Blocks.
 pub(super) fn remove(name: &str) -> io::Result<()> {
     let mut socket = Socket::open()?;
-    families().try_for_each(|family| discard(&mut socket, family, name).map(drop))
+    families().try_for_each(|family| discard_both(&mut socket, family, name).map(drop))
+}
+
+/// The name of the copy that serves while a table is replaced.
+fn stand_in(name: &str) -> String {
+    format!("{name}-next")
+}
+
+/// Removes a table, and the copy that a crash may have left. Returns the number of transactions.
+fn discard_both(socket: &mut Socket, family: Family, name: &str) -> io::Result<u32> {
+    Ok(u32::from(discard(socket, family, &stand_in(name))?) + u32::from(discard(socket, family, name)?))
 }
 
 /// Returns whether there was such a table.
@@ -84,7 +94,7 @@ impl State {
         let (mut is_intact, mut result) = (self.intact_at.take() == Some(generation), Ok(()));
         for (table, change) in self.tables.iter_mut().zip(changes) {
             match table.program(&mut socket, change) {
-                Ok(committed) => generation = generation.wrapping_add(u32::from(committed)),
+                Ok(committed) => generation = generation.wrapping_add(committed),
                 Err(error) => result = Err(error),
             }
         }
@@ -116,21 +126,31 @@ impl Table {
         (std::mem::take(&mut self.is_programmed) && was_needed == self.is_needed()).then_some(batch)
     }
 
-    /// Returns whether that took a transaction.
-    fn program(&mut self, socket: &mut Socket, change: Option<Batch>) -> io::Result<bool> {
+    /// Returns how many transactions that took.
+    fn program(&mut self, socket: &mut Socket, change: Option<Batch>) -> io::Result<u32> {
         let committed = match change {
-            Some(batch) if batch.is_empty() => false,
-            Some(batch) => socket.commit(batch).map(|()| true)?,
+            Some(batch) if batch.is_empty() => 0,
+            Some(batch) => socket.commit(batch).map(|()| 1)?,
             None if self.is_needed() => {
-                socket.commit(self.wanted.whole(&self.name, &self.link_prefix))?;
                 // While there was no table, flows began that lead nowhere.
                 self.stale.extend(self.wanted.frontends().keys().copied().filter(is_udp));
-                true
+                self.replace(socket)?
             }
-            None => discard(socket, self.family, &self.name)?,
+            None => discard_both(socket, self.family, &self.name)?,
         };
         self.is_programmed = true;
         Ok(committed)
+    }
+
+    /// A packet that is within a table at the moment of its replacement finds its maps empty, and would leave untranslated. So a
+    /// copy stands by. Returns the number of transactions.
+    fn replace(&self, socket: &mut Socket) -> io::Result<u32> {
+        let (copy, is_in_use) = (stand_in(&self.name), socket.has_table_in(self.family, &self.name)?);
+        if is_in_use {
+            socket.commit(self.wanted.whole(&copy, &self.link_prefix))?;
+        }
+        socket.commit(self.wanted.whole(&self.name, &self.link_prefix))?;
+        Ok(1 + u32::from(is_in_use) + u32::from(discard(socket, self.family, &copy)?))
     }
 
     fn check(&mut self, socket: &mut Socket) -> io::Result<()> {

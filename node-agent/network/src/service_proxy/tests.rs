@@ -309,6 +309,20 @@ fn a_table_that_is_gone_and_an_agent_that_starts_again_are_no_loss() {
 }
 
 #[test]
+fn a_copy_serves_while_a_table_is_replaced_and_never_stays() {
+    on_a_host(|_| async move {
+        let generation = || Socket::open().unwrap().generation().unwrap();
+        sh(&format!("nft add table ip {TABLE}-next; nft add table ip6 {TABLE}-next"));
+        Proxy::start().await;
+        assert!(!listed().contains("-next"), "the copies of a crashed agent");
+        let before = generation();
+        Proxy::start().await;
+        assert_eq!(generation() - before, 3, "the copy, the table, and the end of the copy");
+        assert!(!listed().contains("-next"));
+    });
+}
+
+#[test]
 fn a_client_keeps_its_endpoint_until_that_leaves() {
     for service in ["10.96.0.7:80", "[fd43::7]:80"] {
         on_a_host(move |settings| async move {
