@@ -100,7 +100,7 @@ fn deployment(replicas: usize) -> Value {
                     // The end of the run does not wait for them.
                     "terminationGracePeriodSeconds": 0,
                     "containers": [{
-                        "name": "demo", "image": "kontiki.io/demo:1",
+                        "name": "demo", "image": "kontiki.io/demo:1", "resources": { "requests": { "cpu": "50m" } },
                         "readinessProbe": { "httpGet": { "path": "/", "port": POD_PORT }, "periodSeconds": 1 },
                     }],
                 },

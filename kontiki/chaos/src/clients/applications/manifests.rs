@@ -103,6 +103,8 @@ fn workload(namespace: &str, kind: &str, role: Role, args: &[&str]) -> Value {
     let (labels, source) = (json!({ LABEL: role.name() }), json!({ "name": SETTINGS, "key": "value" }));
     let container = json!({
         "name": "demo", "image": "kontiki.io/demo:1", "args": args,
+        // Without a request a pod has the least CPU weight, and a busy machine would look like an outage.
+        "resources": { "requests": { "cpu": "100m" } },
         "env": [
             { "name": VARIABLE, "value": format!("{namespace}/{}", role.name()) },
             { "name": "SECRET", "valueFrom": { "secretKeyRef": source } },
