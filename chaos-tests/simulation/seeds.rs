@@ -196,6 +196,12 @@ pub(crate) struct Catch {
     pub(crate) first_seed: u64,
 }
 
+/// Every third of the bugs for `make test`, and otherwise all. Each costs a whole run, and tests an invariant and not the product.
+pub(crate) fn sample<B: Copy>(bugs: &[B]) -> Vec<B> {
+    let wants_all = is_slow() || ["KONTIKI_BUG", "KONTIKI_EVIDENCE"].iter().any(|name| std::env::var(name).is_ok());
+    bugs.iter().copied().step_by(if wants_all { 1 } else { 3 }).collect()
+}
+
 /// Each bug, planted, is caught by an invariant that is meant to. The seed and the invariant are kept in a table of this name.
 pub(crate) fn assert_found<B: Copy + fmt::Debug + Sync, R>(
     name: &str,

@@ -16,7 +16,7 @@ use crate::{
         Step, draw_from,
     },
     rng::Rng,
-    seeds::{Catch, Choice, Seeds, WATCHES, assert_found, assert_repeatable, is_slow, survey},
+    seeds::{Catch, Choice, Seeds, WATCHES, assert_found, assert_repeatable, is_slow, sample, survey},
 };
 
 const NO_SURPLUS: &str = "a replica set has no more pods than it asked for";
@@ -54,7 +54,7 @@ fn without_faults_everything_is_as_it_should_be() {
 #[test]
 fn every_bug_planted_in_the_control_plane_is_found() {
     let run = |seed, bug| run(seed, schedule_for(bug, seed), Some(bug));
-    assert_found("control-plane-planted", Planted::ALL, catch, run);
+    assert_found("control-plane-planted", &sample(Planted::ALL), catch, run);
 }
 
 /// Each defect with the invariant that catches it, and the first seed to try.
@@ -77,7 +77,7 @@ fn every_defect_planted_for_the_team_is_found() {
         let schedule = if defect == Defect::ScheduleByOldCaches { lag_and_change_leaders(seed) } else { Vec::new() };
         run_defective(seed, schedule, defect)
     };
-    assert_found("control-plane-defects", &DEFECTS.map(|(defect, ..)| defect), catch, run);
+    assert_found("control-plane-defects", &sample(&DEFECTS.map(|(defect, ..)| defect)), catch, run);
 }
 
 /// Leaders change in quick succession while most caches lag.

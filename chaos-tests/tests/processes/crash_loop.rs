@@ -51,6 +51,6 @@ fn masters_that_keep_crashing_serve_only_the_api_for_a_while() {
     fs::write(cluster.dir().join("hosts").join(follower).join("clock"), "121000").expect("the host has a directory");
     prints("-n later get serviceaccounts", "default");
     assert_eq!(cluster.leader(), follower);
-    let leases = kubectl.ok("-n kube-system get leases -l kontiki.io/api-only -o jsonpath={..holderIdentity}");
-    assert_eq!(leases, if follower == "m3" { "m1 m2" } else { "m1 m3" });
+    let holders = "-n kube-system get leases -l kontiki.io/api-only -o jsonpath=<{..holderIdentity}>";
+    prints(holders, if follower == "m3" { "<m1 m2>" } else { "<m1 m3>" });
 }
