@@ -116,7 +116,7 @@ impl Matrix {
                     lost.entry(problem).or_default().push(format!("{} -> {to}", row.node));
                 }
             }
-            let absent = "the Service kube-system/kube-dns is missing: restart a master, which creates it";
+            let absent = "the Service kube-system/kube-dns is missing: the leader's log says why it cannot be created";
             if let Some(problem) = row.dns.as_ref().map_or(Some(absent), Check::failure) {
                 unresolved.entry(problem).or_default().push(row.node.clone());
             }
