@@ -1,4 +1,4 @@
-//! Measures the memory of a snapshot transfer on both sides, in a separate process.
+//! Measures the memory of a snapshot transfer on both sides, and of reading a checkpoint, in a separate process.
 
 #![allow(clippy::unwrap_used, clippy::cast_possible_truncation, reason = "what fails in a helper fails its test")]
 
@@ -13,6 +13,7 @@ use store::{
     Owner, View,
     snapshot::{SnapshotSink, SnapshotSource},
     state_machine::StateMachine,
+    world::{Disk as _, RealDisk},
 };
 
 const OWNER: Owner = Owner { cluster_id: 1, member_id: 2 };
@@ -22,6 +23,9 @@ const STATE_MIB: usize = 256;
 const VALUE_BYTES: usize = 1024;
 /// What a snapshot may take beyond the state.
 const EXTRA_MIB: usize = 64;
+
+/// The tests measure the whole process.
+static ALONE: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 
 /// From the process's own status, in MiB.
 fn of_status(field: &str) -> usize {
@@ -65,6 +69,7 @@ fn filled(mebibytes: usize) -> View {
 /// A member that has nothing takes the state and little more; one that fell behind shares what it has already.
 #[test]
 fn a_snapshot_takes_little_more_memory_than_the_state_on_both_sides() {
+    let _alone = ALONE.lock();
     let mebibytes = std::env::var("KONTIKI_STATE_MIB").ok().map_or(STATE_MIB, |size| size.parse().unwrap());
     let (state, view) = peak_of(|| filled(mebibytes));
     let (sending, blocks) = peak_of(|| {
@@ -93,4 +98,23 @@ fn a_snapshot_takes_little_more_memory_than_the_state_on_both_sides() {
     // The whole index of what was shared is new; the records are not.
     assert!(catching_up <= EXTRA_MIB, "catching up takes {catching_up} MiB");
     assert!(receiving <= state + EXTRA_MIB, "receiving takes {receiving} MiB where the state takes {state}");
+}
+
+#[test]
+fn reading_a_checkpoint_does_not_keep_it_in_memory() {
+    let (_alone, dir) = (ALONE.lock(), tempfile::tempdir().unwrap());
+    let mut rows = RealDisk.rows(dir.path()).unwrap();
+    for first in (0..20_000_u32).step_by(100) {
+        let some = (first..first + 100).map(|n| (n.to_be_bytes().to_vec(), Some(vec![7; 6144])));
+        rows.write_loosely(some.collect()).unwrap();
+    }
+    rows.sync().unwrap();
+    let mut bytes = 0;
+    let mut count = |_: &[u8], row: &[u8]| {
+        bytes += row.len();
+        true
+    };
+    let (peak, ()) = peak_of(|| rows.scan(&mut count).unwrap());
+    println!("reading {} MiB takes {peak} MiB", bytes / MEBIBYTE);
+    assert!(bytes == 20_000 * 6144 && peak < EXTRA_MIB);
 }

@@ -30,6 +30,14 @@ pub(crate) struct Sled {
 }
 
 impl Sled {
+    /// sled evicts from each of its cache's 256 shards only after 64 accesses, and a scan accesses each page once. It would thus
+    /// keep 16,384 pages, a gigabyte. With these further accesses it keeps at most 32 MiB.
+    fn touch(&self, key: &[u8], row_bytes: usize) {
+        const BYTES_PER_ACCESS: usize = 2048;
+        // The scan itself reports what cannot be read.
+        (0..row_bytes.div_ceil(BYTES_PER_ACCESS)).for_each(|_| drop(self.db.get(key)));
+    }
+
     #[allow(
         clippy::disallowed_methods,
         reason = "whoever opens files may block, and there is nothing else to wait for"
@@ -107,7 +115,11 @@ impl Engine for Sled {
         thread::scope(|threads| {
             let (read, ahead) = mpsc::sync_channel(PORTIONS_AHEAD);
             thread::Builder::new().name("read-ahead".into()).spawn_scoped(threads, move || {
-                let mut rows = self.db.iter().fuse();
+                let mut rows = self
+                    .db
+                    .iter()
+                    .fuse()
+                    .inspect(|row| row.iter().for_each(|(key, value)| self.touch(key, value.len())));
                 loop {
                     let portion: Vec<_> = rows.by_ref().take(PORTION_ROWS).collect();
                     if portion.is_empty() || read.send(portion).is_err() {
