@@ -20,6 +20,8 @@ pub(super) struct Churn {
 struct Writer {
     description: String,
     bytes: u64,
+    /// The part of `bytes` that was within the limit when a write was last admitted.
+    admitted: u64,
     /// For how much longer its last refusal is reported.
     throttled_for: Duration,
 }
@@ -31,7 +33,7 @@ impl Churn {
     }
 
     pub(super) fn charge(&mut self, writer: u64, bytes: u64, describe: impl FnOnce() -> String) {
-        let new = || Writer { description: describe(), bytes: 0, throttled_for: Duration::ZERO };
+        let new = || Writer { description: describe(), bytes: 0, admitted: 0, throttled_for: Duration::ZERO };
         self.writers.entry(writer).or_insert_with(new).bytes += bytes;
     }
 
@@ -42,6 +44,7 @@ impl Churn {
         self.cluster = decayed(self.cluster);
         self.writers.retain(|_, writer| {
             writer.bytes = decayed(writer.bytes);
+            writer.admitted = decayed(writer.admitted);
             writer.throttled_for = writer.throttled_for.saturating_sub(passed);
             writer.bytes >= NEGLIGIBLE_BYTES
         });
@@ -52,10 +55,20 @@ impl Churn {
         let writer = self.writers.get_mut(&writer)?;
         // The replica is looked at only now and then, and shows no write that lost a conflict.
         let free = share.saturating_sub(self.cluster.max(writer.bytes));
-        (writer.bytes > free.max(share / GUARANTEED_FRACTION)).then(|| {
-            writer.throttled_for = WINDOW;
-            writer.bytes / WINDOW.as_secs()
-        })
+        let guaranteed = share / GUARANTEED_FRACTION;
+        if free <= guaranteed {
+            // A writer whose limit has dropped goes on at the guaranteed rate, instead of waiting for its sum to decay. What
+            // came after its last admission still counts, because deletions are charged and never refused.
+            let forgiven = writer.admitted.saturating_sub(guaranteed);
+            writer.admitted -= forgiven;
+            writer.bytes -= forgiven;
+        }
+        if writer.bytes <= free.max(guaranteed) {
+            writer.admitted = writer.bytes;
+            return None;
+        }
+        writer.throttled_for = WINDOW;
+        Some(writer.bytes / WINDOW.as_secs())
     }
 
     /// The writers that were refused lately, with their sums.
@@ -74,9 +87,44 @@ impl Churn {
 mod tests {
     use super::*;
 
+    const SHARE: u64 = 24 << 20;
+
+    fn replace(churn: &mut Churn, bytes: u64) {
+        churn.charge(0, bytes, String::new);
+        churn.add(bytes);
+    }
+
+    fn seconds_until_admitted(churn: &mut Churn) -> u64 {
+        let mut seconds = 0;
+        while churn.excessive_rate(0, SHARE).is_some() {
+            churn.age(Duration::from_secs(1));
+            seconds += 1;
+        }
+        seconds
+    }
+
+    #[test]
+    fn a_busy_writer_waits_briefly_however_much_others_delete() {
+        for mebibytes in 0..100 {
+            let mut churn = Churn::default();
+            while churn.excessive_rate(0, SHARE).is_none() {
+                replace(&mut churn, 50_000);
+            }
+            churn.add(mebibytes << 20);
+            let seconds = seconds_until_admitted(&mut churn);
+            assert!(seconds <= 10, "{seconds} s after {mebibytes} MiB");
+        }
+    }
+
+    #[test]
+    fn a_writer_waits_for_all_of_its_own_deletions() {
+        let mut churn = Churn::default();
+        (0..200).for_each(|_| replace(&mut churn, SHARE / 100));
+        assert!(seconds_until_admitted(&mut churn) > WINDOW.as_secs());
+    }
+
     #[test]
     fn greedy_writers_leave_a_window_of_history_and_never_stop_a_modest_one() {
-        const SHARE: u64 = 24 << 20;
         for greedy in [1, 2, 6] {
             let (mut churn, mut replaced) = (Churn::default(), 0);
             for _second in 0..600 {
