@@ -101,7 +101,8 @@
       readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}
     E
     up p
-    k exec p -c a -- ps -o args | grep -o '^httpd'
+    # httpd forks for each connection, also for those of the probe.
+    k exec p -c a -- ps -o args | grep -o '^httpd' | uniq
     k exec p -c a -- cat /proc/self/uid_map | awk '{ print ($2 > 0 ? "mapped" : "root of the node") }'
     curl --silent --max-time 30 "http://$(field p '{.status.hostIP}'):18473/"
   expect: |
