@@ -19,17 +19,34 @@ within() {
 	done
 }
 
+# once SECONDS COMMAND...: the same, and prints the output of the last attempt. A second look could find another state.
+once() {
+	local status=0
+	within "$1" recorded "${@:2}" || status=1
+	cat "$CASE_DIR/recorded"
+	return $status
+}
+
+recorded() { "$@" >"$CASE_DIR/recorded"; }
+
+# post RESOURCE: creates the object on the standard input, at a fraction of kubectl's CPU time.
+post() {
+	local response
+	response=$(api "/api/v1/namespaces/$ns/$1?fieldValidation=Strict" --no-fail --fail-with-body \
+		--header 'Content-Type: application/yaml' --data-binary @-) || { echo "$response" >&2; return 1; }
+}
+
 # pod NAME [LABEL]: creates a pod with the spec on the standard input and the label app=LABEL (NAME by default).
 pod() {
 	{
 		printf 'apiVersion: v1\nkind: Pod\nmetadata: {name: "%s", labels: {app: "%s"}}\nspec:\n' "$1" "${2:-$1}"
 		sed 's/^/  /'
-	} | k create -f - >/dev/null
+	} | post pods
 }
 
 # claim NAME SIZE [FIELDS]: creates a ReadWriteOnce claim, with further fields of its spec as in 'volumeMode: Block'.
 claim() {
-	k create -f - >/dev/null <<END
+	post persistentvolumeclaims <<END
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: "$1"}
@@ -91,8 +108,13 @@ events() {
 		k get events --field-selector "$selector" -o 'jsonpath={range .items[*]}{.message}{"\n"}{end}'
 }
 
-# logged POD REGEX [KUBECTL ARGUMENT...]: whether a line of the pod's log matches.
-logged() { k logs "$1" "${@:3}" | grep -E -- "$2" >/dev/null; }
+# logged POD REGEX [KUBECTL ARGUMENT...]: whether a line of the pod's log matches. A pod with several containers needs -c.
+logged() {
+	case "$# ${3:-}" in
+	'2 ' | '4 -c') api "/api/v1/namespaces/$ns/pods/$1/log?container=${4:-}" ;;
+	*) k logs "$1" "${@:3}" ;;
+	esac | grep -E -- "$2" >/dev/null
+}
 
 # delete_and_hold POD: deletes the pod and waits until it has ended. A finalizer keeps its last status readable until the case ends.
 delete_and_hold() {

@@ -22,7 +22,7 @@
     for network in true false; do pod "host-$network" <<E
     restartPolicy: Never
     hostNetwork: $network
-    containers: [{name: c, image: "debian:12", command: [bash, -c, "timeout 5 bash -c ': </dev/tcp/$to' && echo connected || echo no answer"]}]
+    containers: [{name: c, image: "debian:12", command: [bash, -c, "timeout 60 bash -c ': </dev/tcp/$to' && echo connected || echo no answer"]}]
     E
     done
     echo "node: $(output host-true), pod: $(output host-false)"

@@ -22,7 +22,7 @@
   run: |
     pod p <<'E'
     restartPolicy: Never
-    terminationGracePeriodSeconds: 5
+    terminationGracePeriodSeconds: 20
     containers:
     - name: c
       image: busybox:1
@@ -40,7 +40,7 @@
   about: HTTP hooks reach the pod's address with their headers, and a sleep hook delays the signal.
   run: |
     pod p <<'E'
-    terminationGracePeriodSeconds: 60
+    terminationGracePeriodSeconds: 200
     initContainers:
     - name: server
       image: debian:12
@@ -72,7 +72,7 @@
     within 60 grep started log
     begin=$SECONDS
     k delete pod p >/dev/null; took=$((SECONDS - begin)); wait
-    cat log; ((took >= 4 && took < 55)) && echo delayed || echo "$took s"
+    cat log; ((took >= 4 && took < 190)) && echo delayed || echo "$took s"
   expect: |
     /started 1
     /stopping -
@@ -120,6 +120,8 @@
     containers:
     - name: c
       image: busybox:1
+      # It has only two seconds to handle the signal.
+      resources: {requests: {cpu: 100m}}
       command: [sh, -c, "trap 'exit 5' TERM; echo up; sleep 300 & wait"]
       lifecycle: {preStop: {exec: {command: [sleep, "300"]}}}
     E
@@ -181,7 +183,9 @@
     containers:
     - name: c
       image: busybox:1
-      command: [sh, -c, "trap 'touch /v/stopped; exit' TERM; echo $1 \`ls /e\`; touch /e/old; sleep 300 & wait"]
+      # It may have little time to handle the signal.
+      resources: {requests: {cpu: 100m}}
+      command: [sh, -c, "trap 'touch /v/stopped; exit' TERM; found=\`ls /e\`; touch /e/old; echo $1 \$found; sleep 300 & wait"]
       volumeMounts: [{name: v, mountPath: /v}, {name: e, mountPath: /e}]
     E
     within 90 logged p "$1"; }

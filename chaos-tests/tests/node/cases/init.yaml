@@ -107,7 +107,7 @@
     - {$(container first ''), restartPolicy: Always, lifecycle: {preStop: {exec: {command: [sh, -c, "printf hook, >>/v/order"]}}}}
     - {$(container second 'sleep 1;'), restartPolicy: Always}
     containers:
-    - {$(container main 'for i in 1 2 3 4 5 6 7 8 9 10; do test -s /v/order || sleep 1; done; sleep 1;')}
+    - {$(container main 'until test -s /v/order; do sleep 0.3; done; sleep 1;')}
     E
     for c in main second first; do within 90 logged p up -c $c; done
     delete_and_hold p

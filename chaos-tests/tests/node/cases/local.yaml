@@ -48,7 +48,9 @@
     k delete pod/p pvc/files pvc/raw pvc/plain --wait=false >/dev/null
     gone() { [ -z "$(xargs kubectl get pv --ignore-not-found -o name <names)" ]; }
     within 90 gone && echo gone
-    traces
+    # The kernel detaches a loop device only when its last user has closed it.
+    is_clean() { ! traces; }
+    once 60 is_clean
   expect: |
     raw
     8388608

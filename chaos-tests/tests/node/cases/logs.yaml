@@ -48,12 +48,23 @@
 - name: log-options
   about: Both streams, a line longer than any buffer, --tail, --limit-bytes, --timestamps and --since-time; following ends with the container.
   run: |
-    pod p <<'E'
+    pod p <<E
     restartPolicy: Never
-    containers: [{name: c, image: "busybox:1", command: [sh, -c, "echo error >&2; sleep 1; printf '%040000d\\n' 0; echo; echo three; sleep 2; echo four"]}]
+    volumes: [{name: v, hostPath: {path: $SCRATCH}}]
+    containers:
+    - name: c
+      image: busybox:1
+      volumeMounts: [{name: v, mountPath: /v}]
+      command:
+      - sh
+      - -c
+      - |
+        # Lines get their order and time when the node reads them.
+        after() { until grep -qs \$1 /v/followed; do sleep 0.3; done; }
+        echo error >&2; after error; printf '%040000d\n' 0; echo; echo three; after three; sleep 1; echo four
     E
     within 90 logged p error
-    timeout 60 kubectl -n "$ns" logs p --follow | awk '{ printf "%d ", length } END { print "end" }'
+    timeout 120 kubectl -n "$ns" logs p --follow | tee followed | awk '{ printf "%d ", length } END { print "end" }'
     echo $(k logs p --tail=2) "[$(k logs p --tail=0)]" $(k logs p --limit-bytes=3)
     k logs p --timestamps | grep -Ec '^[0-9-]{10}T[0-9:]{8}\.[0-9]{9}Z '
     k logs p --since-time="$(k logs p --timestamps --tail=1 | cut -c1-19)Z"

@@ -27,8 +27,9 @@
     scrape "$token" "/containerLogs/$ns/p/measured"
     scrape "x$token" /metrics/resource
     within 60 api "/apis/metrics.k8s.io/v1/namespaces/$ns/pods/p"
-    k top pods --containers --no-headers | grep -cE '^p +measured +[0-9]+m +[0-9]+Mi'
-    kubectl top nodes --no-headers | grep -cE ' [0-9]+m +[0-9]+% +[0-9]+Mi +[0-9]+%'
+    top() { k top "${@:2}" --no-headers | grep -cE "$1"; }
+    once 60 top '^p +measured +[0-9]+m +[0-9]+Mi' pods --containers
+    once 60 top ' [0-9]+m +[0-9]+% +[0-9]+Mi +[0-9]+%' nodes
     api /metrics | grep -cE '^(workqueue_adds_total\{name="namespace"\}|scheduler_schedule_attempts_total\{.*"scheduled"\}) [1-9]'
   expect: |-
     200

@@ -8,10 +8,9 @@
     - name: c
       image: busybox:1
       command: [sh, -c, "echo ok >/tmp/index.html; httpd -f -p 127.0.0.1:18472 -h /tmp"]
-      readinessProbe: {httpGet: {host: localhost, port: 18472}, periodSeconds: 1}
+      readinessProbe: {httpGet: {host: localhost, port: 18472}, periodSeconds: 1, timeoutSeconds: 20}
     E
-    within 60 ready p
-    ready p && echo ready || k get events --field-selector reason=Unhealthy -o 'jsonpath={.items[0].message}'
+    within 90 ready p && echo ready || k get events --field-selector reason=Unhealthy -o 'jsonpath={.items[0].message}'
   expect: ready
 
 - name: probe-redirect
@@ -23,7 +22,7 @@
     - name: c
       image: debian:12
       command: [sh, -c, "echo 'daemon off; events {} http { access_log /dev/stdout; server { listen 8080; location = /health { return 302 /v2/health; } location / { return 503; } } }' >/tmp/n; exec nginx -c /tmp/n"]
-      readinessProbe: {httpGet: {port: 8080, path: /health}, periodSeconds: 1}
+      readinessProbe: {httpGet: {port: 8080, path: /health}, periodSeconds: 1, timeoutSeconds: 20}
     E
     followed() { events p Unhealthy | grep 'statuscode: 503'; }
     within 60 followed && echo "503 seen"
@@ -55,8 +54,8 @@
     containers:
     - name: c
       image: busybox:1
-      command: [sh, -c, "touch /tmp/starting; sleep 300"]
-      startupProbe: {exec: {command: [rm, /tmp/starting]}, periodSeconds: 1, timeoutSeconds: 20, failureThreshold: 5}
+      command: [sleep, "300"]
+      startupProbe: {exec: {command: [mkdir, /tmp/only-once]}, periodSeconds: 1, timeoutSeconds: 20, failureThreshold: 5}
       livenessProbe: {exec: {command: [sh, -c, "echo >>/tmp/probes"]}, periodSeconds: 1, timeoutSeconds: 20}
     E
     up p
@@ -86,12 +85,14 @@
       startupProbe: {httpGet: {port: web, path: "plain?a=1&b=%20"}, periodSeconds: 1, timeoutSeconds: 20, failureThreshold: 60}
       readinessProbe:
         periodSeconds: 1
+        timeoutSeconds: 20
         httpGet:
           port: web
           path: /own path
           httpHeaders: [{name: Host, value: example.test}, {name: user-agent, value: mine}, {name: Accept, value: ""}, {name: X-Own, value: "1"}]
     E
     up p
+    within 60 logged p ^/own
     k logs p | sed "s/$(field p '{.status.podIP}')/IP/; s,kube-probe/.* accept,kube-probe/N accept," | sort -u
   expect: |
     /own%20path example.test agent=mine accept=- x=1
@@ -115,10 +116,10 @@
             location /away { return 302 http://elsewhere.invalid/; } location /here { return 301 /ok; } location /ok { return 200; }
             location /cached { return 304; } location /bad { return 400; } } }
     containers:
-    - {name: away, image: "busybox:1", command: [sleep, "300"], readinessProbe: {httpGet: {port: 8080, path: /away}, periodSeconds: 2}}
-    - {name: bad, image: "busybox:1", command: [sleep, "300"], readinessProbe: {httpGet: {port: 8080, path: /bad}, periodSeconds: 2}}
-    - {name: cached, image: "busybox:1", command: [sleep, "300"], readinessProbe: {httpGet: {port: 8080, path: /cached}, periodSeconds: 2}}
-    - {name: https, image: "busybox:1", command: [sleep, "300"], readinessProbe: {httpGet: {port: 8443, path: /here, scheme: HTTPS}, periodSeconds: 2}}
+    - {name: away, image: "busybox:1", command: [sleep, "300"], readinessProbe: {httpGet: {port: 8080, path: /away}, periodSeconds: 2, timeoutSeconds: 20}}
+    - {name: bad, image: "busybox:1", command: [sleep, "300"], readinessProbe: {httpGet: {port: 8080, path: /bad}, periodSeconds: 2, timeoutSeconds: 20}}
+    - {name: cached, image: "busybox:1", command: [sleep, "300"], readinessProbe: {httpGet: {port: 8080, path: /cached}, periodSeconds: 2, timeoutSeconds: 20}}
+    - {name: https, image: "busybox:1", command: [sleep, "300"], readinessProbe: {httpGet: {port: 8443, path: /here, scheme: HTTPS}, periodSeconds: 2, timeoutSeconds: 20}}
     E
     ready='{.status.containerStatuses[?(@.ready==true)].name}'
     within 90 is p "$ready" 'away cached https'
@@ -284,7 +285,8 @@
     E
     within 90 is p '{.status.containerStatuses[0].ready} {.status.containerStatuses[0].restartCount}' 'true.*|.* [1-9]'
     field p 'restarts={.status.containerStatuses[0].restartCount} '
-    within 120 events p Unhealthy; k get events -o 'jsonpath={.items[*].message}' | grep -o 'Liveness probe errored' | uniq
+    told() { events p Unhealthy | grep -om1 'Liveness probe errored'; }
+    once 120 told
   expect: restarts=0 Liveness probe errored
 
 - name: thresholds-count-in-a-row
@@ -301,6 +303,7 @@
       readinessProbe: {exec: {command: [sh, -c, '$alternate', readiness]}, periodSeconds: 1, timeoutSeconds: 20, successThreshold: 2}
     E
     within 90 k exec p -- sh -c 'test "$(wc -l </tmp/liveness)" -gt 6' || echo "too few probes"
+    within 60 is p '{.status.phase}' Running
     field p 'ready={.status.containerStatuses[0].ready} restarts={.status.containerStatuses[0].restartCount}'
   expect: ready=false restarts=0
 
@@ -308,7 +311,7 @@
   about: A liveness kill runs the preStop hook, and the next container must pass its startup probe again.
   run: |
     pod p <<'E'
-    terminationGracePeriodSeconds: 5
+    terminationGracePeriodSeconds: 60
     volumes: [{name: v, emptyDir: {}}]
     containers:
     - name: c
@@ -334,7 +337,7 @@
     - {name: a, image: "busybox:1", command: [sleep, "300"], livenessProbe: {tcpSocket: {port: 9}, periodSeconds: 1, failureThreshold: 1}}
     - {name: b, image: "busybox:1", command: [sleep, "300"]}
     E
-    within 90 is p '{.status.containerStatuses[0].state.terminated.exitCode}' '.+'
+    within 90 is p '{.status.containerStatuses[0].state.terminated.exitCode} {.status.containerStatuses[1].ready}' '.+ true'
     field p '{.status.phase} {.status.containerStatuses[0].state.terminated.exitCode} {.status.containerStatuses[*].ready} {.status.containerStatuses[*].restartCount} '
     k get pod p --no-headers | awk '{print $2, $3}'
   expect: Running 137 false true 0 0 1/2 Error

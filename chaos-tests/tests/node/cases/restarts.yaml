@@ -44,7 +44,6 @@
   run: |
     pod p <<'E'
     terminationGracePeriodSeconds: 1
-    terminationGracePeriodSeconds: 1
     containers: [{name: c, image: "busybox:1", command: [sleep, "300"]}]
     E
     up p
@@ -67,6 +66,8 @@
     within 60 is p '{.status.containerStatuses[0].restartCount}' 1
     api "/api/v1/namespaces/$ns/pods?watch=1&resourceVersion=$since&timeoutSeconds=3" | grep -o '"ready":[a-z]*' | sort -u
   expect: '"ready":true'
+  # The node reports a replacement that takes over five seconds, as it may beside many other starts.
+  alone: true
 
 - name: crash-loop
   about: A crashing container is restarted at once, then backs off; its last state and previous log stay readable.
@@ -82,7 +83,7 @@
     sed -E 's/[0-9]+s restarting/Ns restarting/; s/p_case[^ ]*/POD/' seen
     within 30 logged p crash --previous && echo "previous log"
     logged p old || echo "fresh root"
-    within 120 events p BackOff; events p BackOff | sed -E 's/p_case[^ ]*/POD/'
+    within 120 events p BackOff; events p BackOff | sed -E 's/p_case[^ ]*/POD/' | uniq
   expect: |
     Running CrashLoopBackOff Error 7 ready=false started=false back-off Ns restarting failed container=c pod=POD crash
     previous log
@@ -267,7 +268,7 @@
     - {name: a, image: "busybox:1", command: [sh, -c, "sleep 2; exec dd if=/dev/zero of=/dev/null bs=200M count=5"], resources: {limits: {memory: 24Mi}}}
     - {name: b, image: "busybox:1", command: [sleep, "300"]}
     E
-    within 90 is p '{.status.containerStatuses[0].state.terminated.reason}' '.+'
+    within 90 is p '{.status.containerStatuses[0].state.terminated.reason} {.status.containerStatuses[1].ready}' '.+ true'
     field p '{.status.phase} {.status.containerStatuses[0].state.terminated.reason} {.status.containerStatuses[0].state.terminated.exitCode} {.status.containerStatuses[1].ready}'
   expect: Running OOMKilled 137 true
 
@@ -311,8 +312,9 @@
     k delete pod deleted --wait=false >/dev/null; within 60 logged deleted TERM
     restart_agent
     within 60 k exec hook -- true
-    within 20 k exec deleted -- sh -c '(sleep 1; touch /tmp/end) >/dev/null 2>&1 &' && echo "still in its grace period"
-    within 20 k exec init -c b -- sh -c '(sleep 1; touch /tmp/end) >/dev/null 2>&1 &'
+    within 60 k exec deleted -- true && echo "still in its grace period"
+    within 60 k exec init -c b -- true
+    k exec deleted -- touch /tmp/end; k exec init -c b -- touch /tmp/end
     k wait --for=delete pod/deleted --timeout=60s >/dev/null && echo gone
     echo $(output init) $(k exec hook -- cat /tmp/runs)
   expect: |

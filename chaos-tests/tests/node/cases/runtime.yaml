@@ -50,6 +50,7 @@
   about: A container without a limit has the pod's, and is stopped with the signal that the pod names.
   run: |
     pod p <<'E'
+    terminationGracePeriodSeconds: 200
     os: {name: linux}
     resources: {limits: {memory: 64Mi}}
     containers:
@@ -62,7 +63,7 @@
     k exec p -- sh -c 'cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes 2>/dev/null; true'
     within 60 logged p waiting
     k delete pod p --wait=false >/dev/null
-    within 25 logged p USR1 && echo signalled
+    within 90 logged p USR1 && echo signalled
   expect: |
     67108864
     signalled

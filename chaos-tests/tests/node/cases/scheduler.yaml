@@ -49,10 +49,12 @@
     {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": {"name": "b"},
      "spec": {"minAvailable": 1, "selector": {"matchLabels": {"app": "protected"}}}}
     E
+    counted() { [ "$(k get pdb b -o 'jsonpath={.status.currentHealthy}')" = 1 ]; }
+    within 60 counted
     within 30 seated urgent "priorityClassName: $ns"
     up urgent protected
     field older '{range .status.conditions[?(@.type=="DisruptionTarget")]}{.status} {.reason} {.message}{"\n"}{end}'
-    within 30 events older Preempted
+    within 120 events older Preempted
     events older Preempted | sed "s/$(field urgent '{.metadata.uid}')/URGENT/; s/$node\$/NODE/"
     echo "protected is deleted: $(field protected '{.metadata.deletionTimestamp}')."
   expect: |

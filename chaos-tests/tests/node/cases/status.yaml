@@ -61,7 +61,7 @@
       field $p '{range .status.conditions[?(@.type!="PodScheduled")]}{.type}={.status}({.reason}) {end}ready={.status.containerStatuses[0].ready} started={.status.containerStatuses[0].started}{"\n"}'
     done
     is true '{.status.podIP}' '.+' && echo "has an address"
-    within 120 events true Started
+    for reason in Scheduled Pulled Created Started; do within 60 events true $reason; done
     k get events --field-selector involvedObject.name=true,type=Normal -o 'jsonpath={range .items[*]}{.reason}:{.involvedObject.fieldPath}{"\n"}{end}' | sort | paste -sd' '
   expect: |
     PodReadyToStartContainers=False() Initialized=True(PodCompleted) Ready=False(PodCompleted) ContainersReady=False(PodCompleted) ready=false started=false
