@@ -75,6 +75,6 @@ fn check_new_cluster(runner: &Runner, cases: &[Case]) {
 }
 
 fn check(runner: &Runner, cases: &[Case]) {
-    let (failed, reports): (Vec<_>, Vec<_>) = runner.run_all(cases).into_iter().unzip();
-    assert!(failed.is_empty(), "{} cases failed: {}\n{}", failed.len(), failed.join(","), reports.join("\n"));
+    let failed = runner.run_all(cases);
+    assert!(failed.is_empty(), "{} cases failed: {}", failed.len(), failed.join(","));
 }

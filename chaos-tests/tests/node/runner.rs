@@ -92,8 +92,8 @@ impl Runner {
         command
     }
 
-    /// Runs the cases, prints their verdicts, and returns the name and report of each that failed.
-    pub(crate) fn run_all(&self, cases: &[Case]) -> Vec<(String, String)> {
+    /// Runs the cases, prints the report of each that fails, and returns their names.
+    pub(crate) fn run_all(&self, cases: &[Case]) -> Vec<String> {
         let jobs = crate::variable("KONTIKI_CASES_JOBS").map_or(JOBS, |jobs| jobs.parse().expect("a number of jobs"));
         let (alone, together): (Vec<&Case>, Vec<&Case>) = cases.iter().partition(|case| case.alone);
         let next = AtomicUsize::new(0);
@@ -110,16 +110,24 @@ impl Runner {
         failures
     }
 
-    fn run_and_log(&self, case: &Case) -> Option<(String, String)> {
+    /// CI shows only the first lines of a test's output, so a case that passes is listed only if `KONTIKI_CASES` chose it.
+    fn run_and_log(&self, case: &Case) -> Option<String> {
+        let is_chosen = crate::variable("KONTIKI_CASES").is_some();
         if let (Kind::Stock, Some(reason)) = (self.kind, &case.stock) {
-            eprintln!("skip         {}: {reason}", case.name);
+            if is_chosen {
+                eprintln!("skip         {}: {reason}", case.name);
+            }
             return None;
         }
         let start = Instant::now();
         let result = self.run(case);
-        let verdict = if result.is_ok() { "ok  " } else { "FAIL" };
-        eprintln!("{verdict} {:5.1} s {}", start.elapsed().as_secs_f64(), case.name);
-        result.err().map(|report| (case.name.clone(), report))
+        let (seconds, name) = (start.elapsed().as_secs_f64(), &case.name);
+        match &result {
+            Err(report) => eprintln!("FAIL {seconds:5.1} s {name}: {report}"),
+            Ok(()) if is_chosen => eprintln!("ok   {seconds:5.1} s {name}"),
+            Ok(()) => {}
+        }
+        result.is_err().then(|| name.clone())
     }
 
     /// Runs one case. The error is a report: what was expected and seen, and the namespace's pods and Events.
@@ -133,8 +141,8 @@ impl Runner {
         } else {
             let indent = |text: &str| text.replace('\n', "\n          ");
             let (expected, seen, state) = (indent(expected), indent(seen), script.run("describe_case 2>&1").0);
-            let (name, about) = (&case.name, case.about.trim());
-            Err(format!("=== {name}: {about}\nexpected: {expected}\nseen:     {seen}\n{errors}{state}"))
+            let about = case.about.trim();
+            Err(format!("{about}\nexpected: {expected}\nseen:     {seen}\n{errors}{state}"))
         };
         script.run("end_case");
         result
