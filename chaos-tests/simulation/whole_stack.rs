@@ -225,8 +225,10 @@ fn run(seed: u64, planted: Option<Planted>) -> Result<Report, String> {
     }
     run.sim.client("deployer", users::deploy(PODS, stop_watchers.clone()));
     for _ in 0..FAULTS {
-        let fault = *run.rng.pick(&ALL);
+        // The planted bug needs a watch that breaks, and a kill breaks it soonest.
+        let fault = if planted.is_some() { Fault::Kill } else { *run.rng.pick(&ALL) };
         run.inject(fault)?;
+        seen.check_for_gaps()?;
     }
     stop_writers.cancel();
     run.advance(Duration::from_secs(6))?;

@@ -54,6 +54,19 @@ impl Seen {
         self.violations.lock().push(what);
     }
 
+    /// Fails if a watcher holds an object and lacks an older one. Nobody deletes any, and a later list would hide the gap.
+    pub(crate) fn check_for_gaps(&self) -> Result<(), String> {
+        let acknowledged = self.acknowledged.lock();
+        for (watcher, mirror) in self.mirrors.lock().iter() {
+            let newest = mirror.values().max();
+            let mut older = acknowledged.iter().filter(|(_, revision)| Some(*revision) < newest);
+            if let Some((name, revision)) = older.find(|(name, _)| !mirror.contains_key(*name)) {
+                return Err(format!("watcher {watcher} has skipped {name} at revision {revision}"));
+            }
+        }
+        Ok(())
+    }
+
     /// What must never happen, and did.
     pub(crate) fn violations(&self) -> Vec<String> {
         self.violations.lock().clone()
