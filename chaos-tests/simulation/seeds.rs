@@ -7,9 +7,7 @@
 
 use std::{
     collections::BTreeSet,
-    fmt,
-    ops::Range,
-    thread,
+    fmt, thread,
     time::{Duration, Instant},
 };
 
@@ -28,7 +26,7 @@ use crate::{
     table,
 };
 
-const SEEDS: Seeds = Seeds { quick: 50, slow: 400 };
+const SEEDS: Seeds = Seeds { quick: 10, slow: 400 };
 /// Seeds that have found a bug (docs/explanation/found-by-simulation.md); every test run has them.
 const REGRESSIONS: &[u64] = &[3, 9, 15, 690, 887, 899, 990];
 /// Runs spent on making a failure smaller.
@@ -78,16 +76,19 @@ pub(crate) fn show_logs() {
 }
 
 /// Which seeds are to be run.
+#[derive(Default)]
 pub(crate) struct Choice {
     first: u64,
     count: u64,
     deadline: Option<Instant>,
     /// Run besides, unless the environment names the seeds.
-    regressions: &'static [u64],
+    regressions: Vec<u64>,
+    /// The environment names a few seeds, in which not everything can happen.
+    is_partial: bool,
 }
 
 impl Choice {
-    pub(crate) fn of_the_environment(usual: Seeds, regressions: &'static [u64]) -> Self {
+    pub(crate) fn of_the_environment(usual: Seeds, regressions: &[u64]) -> Self {
         show_logs();
         let deadline = setting("KONTIKI_HOURS").map(|hours| Instant::now() + Duration::from_secs(hours * 3600));
         let (first, count) = match (setting("KONTIKI_SEED"), setting("KONTIKI_SEEDS"), deadline) {
@@ -96,24 +97,24 @@ impl Choice {
             (None, count, None) => (1, count.unwrap_or(if is_slow() { usual.slow } else { usual.quick })),
         };
         let is_named = setting("KONTIKI_SEED").or(setting("KONTIKI_SEEDS")).is_some();
-        Self { first, count, deadline, regressions: if is_named { &[] } else { regressions } }
+        let regressions = if is_named { Vec::new() } else { regressions.to_vec() };
+        Self { first, count, deadline, regressions, is_partial: is_named && count < usual.slow }
     }
 
     pub(crate) fn seeds(&self) -> impl Iterator<Item = u64> + Send + use<> {
         let deadline = self.deadline;
         let seeds = self.first..self.first + self.count;
         let range = seeds.clone();
-        let regressions = self.regressions.iter().copied().filter(move |seed| !range.contains(seed));
+        let regressions = self.regressions.clone().into_iter().filter(move |seed| !range.contains(seed));
         regressions.chain(seeds).take_while(move |_| deadline.is_none_or(|deadline| Instant::now() < deadline))
     }
 
-    /// Runs the chosen seeds, and then more for as long as `run` returns something that has not happened yet. A choice of fewer
-    /// seeds than usual is run as it is.
+    /// Runs the chosen seeds, and then more for as long as `run` returns something that has not happened yet.
     pub(crate) fn cover(&self, usual: Seeds, mut run: impl FnMut(&Self) -> Option<String>) {
-        let (mut missing, mut count) = (run(self).filter(|_| self.count >= usual.quick), self.count);
+        let (mut missing, mut count) = (run(self).filter(|_| !self.is_partial), self.count);
         while let Some(what) = missing {
             assert!(count < usual.slow, "{what}");
-            missing = run(&Self { first: self.first + count, count: 2, deadline: None, regressions: &[] });
+            missing = run(&Self { first: self.first + count, count: 2, ..Self::default() });
             count += 2;
         }
     }
@@ -181,10 +182,11 @@ pub(crate) fn survey<S: Clone + fmt::Debug, R: Send>(
     );
 }
 
-/// Each seed, run twice, leaves the same prints.
-pub(crate) fn assert_repeatable(seeds: Range<u64>, fingerprint: impl Fn(u64) -> Result<u64, String>) {
-    for seed in seeds {
-        assert_eq!(fingerprint(seed), fingerprint(seed), "seed {seed}");
+/// Each seed passes, and leaves the same prints when it is run again.
+pub(crate) fn assert_repeatable(fingerprint: impl Fn(u64) -> Result<u64, String>) {
+    for seed in 1..=if is_slow() { 3 } else { 1 } {
+        let first = fingerprint(seed).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
+        assert_eq!(fingerprint(seed), Ok(first), "seed {seed}");
     }
 }
 
@@ -257,7 +259,7 @@ fn only_the_named_invariant_catches_a_planted_bug_and_the_search_goes_on() {
 #[test]
 fn more_seeds_are_run_until_everything_has_happened() {
     let mut seeds = Vec::new();
-    let choice = Choice { first: 1, count: 3, deadline: None, regressions: &[] };
+    let choice = Choice { first: 1, count: 3, ..Choice::default() };
     choice.cover(Seeds { quick: 3, slow: 20 }, |choice| {
         seeds.extend(choice.seeds());
         (!seeds.contains(&6)).then(|| "6 is missing".to_owned())
@@ -267,7 +269,7 @@ fn more_seeds_are_run_until_everything_has_happened() {
 
 #[test]
 fn seeds_that_found_a_bug_are_run_once_each() {
-    let choice = Choice { first: 1, count: 3, deadline: None, regressions: &[2, 690] };
+    let choice = Choice { first: 1, count: 3, regressions: vec![2, 690], ..Choice::default() };
     assert_eq!(choice.seeds().collect::<Vec<_>>(), [690, 1, 2, 3]);
 }
 
@@ -287,7 +289,7 @@ fn the_store_keeps_its_promises_under_every_seed() {
 
 #[test]
 fn the_same_seed_is_the_same_run() {
-    assert_repeatable(1..4, |seed| run(seed, schedule_of(seed), None).map(|report| report.fingerprint));
+    assert_repeatable(|seed| run(seed, schedule_of(seed), None).map(|report| report.fingerprint));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Runs control plane seeds: normally, repeatedly, and with planted bugs.
 
-use std::time::Instant;
+use std::{collections::BTreeSet, time::Instant};
 
 use api::{env::Defect, surroundings::Planted};
 
@@ -16,17 +16,31 @@ use crate::{
         Step, draw_from,
     },
     rng::Rng,
-    seeds::{Catch, Choice, Seeds, WATCHES, assert_found, assert_repeatable, is_slow, sample, survey},
+    seeds::{Catch, Choice, Seeds, WATCHES, assert_found, assert_repeatable, sample, survey},
 };
 
 const NO_SURPLUS: &str = "a replica set has no more pods than it asked for";
-const SEEDS: Seeds = Seeds { quick: 6, slow: 40 };
+/// Besides those of [`seeds_with_every_fault`].
+const SEEDS: Seeds = Seeds { quick: 0, slow: 40 };
 /// Seeds that have found a bug (docs/explanation/found-by-simulation.md); every test run has them.
 const REGRESSIONS: &[u64] = &[6, 7];
 
+/// The regression seeds, and the few others that add the remaining kinds of faults. Consecutive seeds would need a dozen runs.
+fn seeds_with_every_fault() -> Vec<u64> {
+    let kinds = |seed: &u64| -> BTreeSet<Fault> { schedule_of(*seed).iter().map(|step| step.fault).collect() };
+    let mut seeds = REGRESSIONS.to_vec();
+    loop {
+        let covered: BTreeSet<Fault> = seeds.iter().flat_map(kinds).collect();
+        match (1..=100).map(|seed| (kinds(&seed).difference(&covered).count(), seed)).max() {
+            Some((1.., seed)) => seeds.push(seed),
+            _ => return seeds,
+        }
+    }
+}
+
 #[test]
 fn the_control_plane_keeps_its_promises_under_every_seed() {
-    let choice = Choice::of_the_environment(SEEDS, REGRESSIONS);
+    let choice = Choice::of_the_environment(SEEDS, &seeds_with_every_fault());
     let started = Instant::now();
     let mut totals = Totals::default();
     choice.cover(SEEDS, |choice| {
@@ -40,9 +54,7 @@ fn the_control_plane_keeps_its_promises_under_every_seed() {
 
 #[test]
 fn the_same_seed_is_the_same_run_of_the_control_plane() {
-    assert_repeatable(1..if is_slow() { 4 } else { 2 }, |seed| {
-        run(seed, schedule_of(seed), None).map(|report| report.fingerprint)
-    });
+    assert_repeatable(|seed| run(seed, schedule_of(seed), None).map(|report| report.fingerprint));
 }
 
 #[test]
