@@ -8,9 +8,10 @@ use apimachinery::{clock, fence};
 use http::{Request, header};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
-use kube::api::PostParams;
+use kube::api::{Patch, PatchParams, PostParams};
 use node_agent_runtime::runtime::Deadline;
 use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
 
 use crate::api_errors::ErrorLog;
 use crate::fence::Fences;
@@ -18,17 +19,48 @@ use crate::node_status::{self, Inputs};
 
 /// After a failed renewal the next try comes soon: the duration covers three of the usual intervals only.
 const RETRY: Duration = Duration::from_millis(500);
+/// After the node's name in `holderIdentity`, this makes the node lifecycle controller wait longer for the next renewal, which
+/// removes it. A longer `leaseDurationSeconds` would also delay the replacement of fenced pods.
+const RESTARTING: &str = ":restarting";
+/// How long a stopping agent waits for the masters to take that announcement.
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Renews the Lease until it is dropped. It registers the node again if that was deleted.
-pub(crate) async fn run(node: &Inputs, fences: &Fences) {
+/// Renews the Lease until `stop`, and then announces a restart if it is one.
+pub(crate) async fn run(node: &Inputs, fences: &Fences, stop: &CancellationToken, is_restart: impl Fn() -> bool) {
+    let leases: Api<Lease> = Api::namespaced(node.config.client.clone(), NAMESPACE);
+    let give_up = async {
+        stop.cancelled().await;
+        if is_restart() {
+            tokio::time::sleep(ANNOUNCEMENT_TIMEOUT).await;
+        }
+    };
+    let work = async {
+        keep_renewing(node, fences, &leases, stop).await;
+        if is_restart() {
+            let mut lease = renewal(node, fences);
+            lease["spec"]["holderIdentity"] = json!(format!("{}{RESTARTING}", node.config.node_name));
+            if let Err(error) =
+                leases.patch(&node.config.node_name, &PatchParams::default(), &Patch::Merge(lease)).await
+            {
+                tracing::warn!(%error, "cannot announce the restart, so a slow one makes the node NotReady");
+            }
+        }
+    };
+    tokio::select! {
+        () = give_up => {}
+        () = work => {}
+    }
+}
+
+/// Registers the node again if that was deleted. `stop` interrupts no request, which might overtake the announcement.
+async fn keep_renewing(node: &Inputs, fences: &Fences, leases: &Api<Lease>, stop: &CancellationToken) {
     let config = &node.config;
-    let leases: Api<Lease> = Api::namespaced(config.client.clone(), NAMESPACE);
     let mut errors = ErrorLog::new("renew the node's lease");
-    loop {
+    while !stop.is_cancelled() {
         // From before the request: the control plane counts from when it arrives, however late the response is.
         let deadline = Deadline::after(fences.timeout());
         // A renewal that hangs must not use up the time of the next ones.
-        let renewed = tokio::time::timeout(config.lease_renewal, renew(node, fences, &leases)).await;
+        let renewed = tokio::time::timeout(config.lease_renewal, renew(node, fences, leases)).await;
         let renewed = renewed.unwrap_or_else(|elapsed| Err(kube::Error::Service(elapsed.into())));
         node.contact.observe(&renewed);
         match renewed {
@@ -36,11 +68,11 @@ pub(crate) async fn run(node: &Inputs, fences: &Fences) {
                 fences.renewed(deadline);
                 errors.succeeded();
                 // A renewal shows at once whether contact is really lost.
-                node.contact.unless_lost(tokio::time::sleep(config.lease_renewal)).await;
+                stop.run_until_cancelled(node.contact.unless_lost(tokio::time::sleep(config.lease_renewal))).await;
             }
             Err(error) => {
                 errors.failed(&error);
-                tokio::time::sleep(RETRY).await;
+                stop.run_until_cancelled(tokio::time::sleep(RETRY)).await;
             }
         }
     }

@@ -16,6 +16,7 @@ mod diagnosis;
 mod eviction;
 mod fence;
 mod grpc;
+mod health;
 mod image_gc;
 mod image_sharing;
 mod lease;

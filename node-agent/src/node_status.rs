@@ -29,6 +29,7 @@ use crate::config::Config;
 use crate::contact::Contact;
 use crate::devices::Devices;
 use crate::eviction::{EvictionManager, Pressure, Pressures};
+use crate::health;
 use crate::pod::status::seconds;
 use crate::runtime_handlers::{self, Handler};
 
@@ -38,7 +39,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const REPORT: i64 = 300;
 const RETRY: Duration = Duration::from_secs(1);
 /// How long an agent may take to know what works, before it says so.
-const START: Duration = Duration::from_secs(5);
+const START: Duration = Duration::from_secs(30);
 /// The attach controller serves only nodes with this annotation.
 const ATTACHED_BY_CONTROLLER: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 const STARTING: &str = "starting";
@@ -65,6 +66,10 @@ pub(crate) struct Inputs {
 pub(crate) struct Readiness {
     pub(crate) runtime: Result<(), String>,
     pub(crate) network: Result<(), String>,
+    /// Pods of the last agent run. A failure of `runtime` then leaves the node Ready, so that they stay in their Services.
+    pub(crate) has_adopted_pods: bool,
+    /// Why the node cannot start pods.
+    pub(crate) fault: Option<String>,
 }
 
 /// Creates the Node object, or brings labels of an existing one up to date. Tries until it works.
@@ -122,7 +127,7 @@ pub(crate) async fn try_register(inputs: &Inputs) -> Result<String, kube::Error>
 impl Readiness {
     pub(crate) fn starting() -> Self {
         let message = || Err(STARTING.to_owned());
-        Self { runtime: message(), network: message() }
+        Self { runtime: message(), network: message(), has_adopted_pods: false, fault: None }
     }
 
     fn is_known(&self) -> bool {
@@ -352,7 +357,8 @@ fn verdicts(pressures: &Pressures, readiness: &Readiness) -> Vec<Verdict> {
         let which = usize::from(holds);
         Verdict { kind: pressure.name(), holds, reason: reason[which], message: message[which].to_owned() }
     };
-    let missing: Vec<String> = [("runtime", &readiness.runtime), ("network", &readiness.network)]
+    let runtime = if readiness.has_adopted_pods { Ok(()) } else { readiness.runtime.clone() };
+    let missing: Vec<String> = [("runtime", &runtime), ("network", &readiness.network)]
         .into_iter()
         .filter_map(|(what, state)| state.as_ref().err().map(|why| format!("{what}: {why}")))
         .collect();
@@ -390,6 +396,12 @@ fn verdicts(pressures: &Pressures, readiness: &Readiness) -> Vec<Verdict> {
             ["KubeletHasSufficientPID", "KubeletHasInsufficientPID"],
             ["kubelet has sufficient PID available", "kubelet has insufficient PID available"],
         ),
+        Verdict {
+            kind: health::CONDITION,
+            holds: readiness.fault.is_some(),
+            reason: if readiness.fault.is_some() { "SelfTestFails" } else { "NoSelfTestFails" },
+            message: readiness.fault.clone().unwrap_or_else(|| "no self-test of the node fails".to_owned()),
+        },
         ready,
     ]
 }
@@ -444,7 +456,7 @@ mod tests {
     use jiff::SignedDuration;
 
     fn ready() -> Readiness {
-        Readiness { runtime: Ok(()), network: Ok(()) }
+        Readiness { runtime: Ok(()), network: Ok(()), ..Readiness::starting() }
     }
 
     fn truth(conditions: &[NodeCondition]) -> Vec<(&str, &str)> {
@@ -498,10 +510,11 @@ mod tests {
                 ("MemoryPressure", "False"),
                 ("DiskPressure", "False"),
                 ("PIDPressure", "False"),
+                ("PodStartFailing", "False"),
                 ("Ready", "True")
             ]
         );
-        let broken = Readiness { runtime: Err("the probe container did not start".into()), network: Ok(()) };
+        let broken = Readiness { runtime: Err("the probe container did not start".into()), ..ready() };
         let conditions = super::conditions(&[], &Pressures::new(), &broken, now);
         let ready = conditions.iter().find(|condition| condition.type_ == "Ready").unwrap();
         assert_eq!(ready.status, "False");
@@ -521,7 +534,7 @@ mod tests {
             all = conditions(&all, &Pressures::new(), &ready(), now);
             set_network_health(&mut all, &health, now);
             assert_eq!(truth(&all)[..2], [("PodNetworkDegraded", status), ("NetworkUnavailable", "False")]);
-            assert_eq!(truth(&all)[5..], [("Ready", "True")]);
+            assert_eq!(truth(&all)[6..], [("Ready", "True")]);
         }
     }
 
@@ -533,7 +546,7 @@ mod tests {
         assert_eq!(first, soon, "nothing to send");
         let late = conditions(&first, &Pressures::new(), &ready(), start + SignedDuration::from_secs(301));
         assert_ne!(first, late);
-        assert_eq!(first[4].last_transition_time, late[4].last_transition_time);
+        assert_eq!(first[5].last_transition_time, late[5].last_transition_time);
         let full = Pressures::from([Pressure::Disk]);
         let changed = conditions(&first, &full, &ready(), start + SignedDuration::from_secs(60));
         assert_ne!(first[2].last_transition_time, changed[2].last_transition_time);

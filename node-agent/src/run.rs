@@ -3,11 +3,11 @@
 mod api_endpoints;
 mod networking;
 mod pod_health;
+mod self_tests;
 mod tasks;
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use client::built_in::Component;
 use client::changes::follow_with_placeholders;
@@ -20,9 +20,9 @@ use node_agent_network::network_policy::{self, NetworkPolicies};
 use node_agent_network::services::Services;
 use node_agent_network::{dns, service_proxy};
 use node_agent_runtime::cgroup::scope;
+use node_agent_runtime::image;
 use node_agent_runtime::runtime::{self, Runtime};
-use node_agent_runtime::{image, self_test};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::checkpoint::{Checkpoint, remove_checkpoint};
@@ -46,7 +46,6 @@ use tasks::Tasks;
 
 /// Changes between a watch and its consumer.
 const CHANGES_MAX: usize = 256;
-const SELF_TEST_RETRY: Duration = Duration::from_secs(10);
 
 /// Why the agent cannot start or go on.
 #[derive(Debug, thiserror::Error)]
@@ -143,6 +142,7 @@ async fn open(
         policies: NetworkPolicies::new(config.client.clone(), !options.disabled.contains(Component::NetworkPolicy)),
         services: Services::default(),
         static_pods: Arc::default(),
+        suspicion: Notify::new(),
         table: PodTable::default(),
         amounts: capacity::of_node(&config.dir, &config.cgroup_root),
         checkpoint,
@@ -188,19 +188,20 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     };
     let registered = CancellationToken::new();
     tasks.spawn_until_stop("contact", context.contact.clone().follow(context.options.service.masters_down.clone()));
-    tasks.spawn_until_stop("lease", register_and_renew(node.clone(), context.fences.clone(), registered.clone()));
+    let lease = register_and_renew(node.clone(), context.clone(), registered.clone(), shutdown.clone(), stop.clone());
+    tasks.spawn("lease", lease);
     if shutdown.run_until_cancelled(wait_for_a_job(&context, &registered)).await.is_none() {
         stop_pods_at_machine_shutdown(&context).await;
         return Ok(());
     }
-    let readiness = Arc::new(watch::Sender::new(Readiness::starting()));
+    let readiness = Arc::new(watch::Sender::new(self_tests::first_readiness(&context)));
     tasks.spawn("events", writer.run(config.client.clone(), stop.clone()));
     tasks.spawn_until_stop("unreadable", client::readable::record_events(context.recorder.clone()));
     tasks.spawn_until_stop("checkpoint", context.checkpoint.clone().keep());
     tasks.spawn_until_stop("pod health", pod_health::run(context.clone()));
     let status = node_status::run(node, own, readiness.subscribe(), stop.clone());
     tasks.spawn_until_stop("status", registered.cancelled_owned().then(|()| status));
-    tasks.spawn_until_stop("probe", test_runtime(context.clone(), readiness.clone()));
+    tasks.spawn("self-tests", self_tests::run(context.clone(), readiness.clone(), stop.clone()));
     let (deadlines, other_plugins) = (context.fences.deadlines(), context.devices.clone().handler());
     tasks.spawn("volumes", context.volume_manager.clone().run(deadlines, other_plugins, stop.clone()));
     tasks.spawn_until_stop("devices", context.devices.clone().run(context.table.clone()));
@@ -365,21 +366,30 @@ async fn wait_for_a_job(context: &Context, registered: &CancellationToken) {
     }
 }
 
-async fn register_and_renew(node: node_status::Inputs, fences: Arc<Fences>, registered: CancellationToken) {
-    node_status::register(&node).await;
-    registered.cancel();
-    tokio::join!(lease::run(&node, &fences), fences.extend(&node.runtime));
-}
-
-/// Repeats the runtime's self-test until it has passed once. Never returns.
-async fn test_runtime(context: Arc<Context>, readiness: Arc<watch::Sender<Readiness>>) {
-    while let Err(why) = self_test::once(&context.runtime, &context.images, &context.config.run_dir).await {
-        tracing::warn!(why, "this node cannot run containers");
-        readiness.send_modify(|readiness| readiness.runtime = Err(why));
-        tokio::time::sleep(SELF_TEST_RETRY).await;
+/// Runs until `stop`. After `shutdown`, which leaves the pods running unless the machine goes down, it announces a restart.
+async fn register_and_renew(
+    node: node_status::Inputs,
+    context: Arc<Context>,
+    registered: CancellationToken,
+    shutdown: CancellationToken,
+    stop: CancellationToken,
+) {
+    if stop.run_until_cancelled(node_status::register(&node)).await.is_none() {
+        return;
     }
-    readiness.send_modify(|readiness| readiness.runtime = Ok(()));
-    std::future::pending().await
+    registered.cancel();
+    let is_restart = || shutdown.is_cancelled() && !context.options.service.machine_shutdown.is_cancelled();
+    // Not `contact`, which one slow renewal loses: a busy node needs the announcement most.
+    let nobody_listens = async {
+        stop.cancelled().await;
+        let mut masters_down = context.options.service.masters_down.clone()?;
+        masters_down.wait_for(|is_down| *is_down).await.map(drop).ok()
+    };
+    tokio::select! {
+        Some(()) = nobody_listens => {}
+        () = lease::run(&node, &context.fences, &stop, is_restart) => {}
+        () = context.fences.extend(&node.runtime) => {}
+    }
 }
 
 /// Runs the pods until `shutdown` or `stop`, and terminates them if the machine is shutting down.
@@ -400,7 +410,9 @@ async fn run_pods_to_the_end(
     };
     tokio::join!(run, end);
     if context.options.service.machine_shutdown.is_cancelled() {
-        readiness.send_modify(|readiness| readiness.runtime = Err(node_shutdown::MESSAGE.to_owned()));
+        readiness.send_modify(|readiness| {
+            (readiness.runtime, readiness.has_adopted_pods) = (Err(node_shutdown::MESSAGE.to_owned()), false);
+        });
     }
     stop_pods_at_machine_shutdown(&context).await;
 }

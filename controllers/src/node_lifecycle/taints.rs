@@ -10,11 +10,13 @@ use crate::node_health::{
 
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 /// Condition and taint, when the condition is true.
-const OF_CONDITIONS: [(&str, &str); 4] = [
+const OF_CONDITIONS: [(&str, &str); 5] = [
     ("MemoryPressure", "node.kubernetes.io/memory-pressure"),
     ("DiskPressure", "node.kubernetes.io/disk-pressure"),
     ("PIDPressure", "node.kubernetes.io/pid-pressure"),
     ("NetworkUnavailable", "node.kubernetes.io/network-unavailable"),
+    // Every release manages this taint, so it does not outlast a rollback.
+    ("PodStartFailing", NOT_READY),
 ];
 
 /// All taints the node should have, others' included. `None`: it has them. A NoExecute taint is kept, exchanged or removed here,
@@ -31,7 +33,7 @@ pub(super) fn wanted(node: &Node, now: Timestamp) -> Option<Vec<Taint>> {
     let stays = |taint: &Taint| !managed(taint) || ours.iter().any(|own| is(taint, own));
     let mut taints: Vec<Taint> = present.iter().filter(|taint| stays(taint)).cloned().collect();
     for own in &ours {
-        if !present.iter().any(|taint| is(taint, own)) {
+        if !taints.iter().any(|taint| is(taint, own)) {
             let (key, effect) = own;
             let time_added = Some(Time(now));
             taints.push(Taint { key: (*key).to_owned(), effect: (*effect).to_owned(), time_added, value: None });

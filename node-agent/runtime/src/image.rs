@@ -161,6 +161,8 @@ pub struct Pulled {
     pub sources: Vec<String>,
     /// Which nodes sent something wrong.
     pub warnings: Vec<String>,
+    /// Why the image is the fallback of [`Images::pull_or`], if it is.
+    pub registry_failure: Option<String>,
 }
 
 /// How registries are asked. Start from [`Settings::default`] and change fields: later releases add more.
@@ -209,8 +211,8 @@ const MIN_AGE: Duration = Duration::from_secs(120);
 
 /// A pull ends when nobody waits for it any more.
 type Pull = WeakShared<BoxFuture<'static, Result<Pulled, Error>>>;
-/// The reference, the matching secrets, and whether the policy is `Always`.
-type PullKey = (String, Vec<PullSecret>, bool);
+/// The reference, the matching secrets, whether the policy is `Always`, and the fallback's digest.
+type PullKey = (String, Vec<PullSecret>, bool, Option<String>);
 
 /// The images of this node; clones are the same store.
 #[derive(Debug, Clone)]
@@ -314,14 +316,26 @@ impl Images {
     /// Asks the registry which image the name stands for, and downloads what the node lacks of it. The policy says
     /// whether other nodes may stand in for a registry that does not tell.
     pub async fn pull(&self, name: &str, policy: PullPolicy, secrets: &[PullSecret]) -> Result<Pulled, Error> {
+        self.pull_or(name, policy, secrets, None).await
+    }
+
+    /// As [`Images::pull`], but returns `fallback` if the registry fails without refusing the name or the secrets.
+    pub async fn pull_or(
+        &self,
+        name: &str,
+        policy: PullPolicy,
+        secrets: &[PullSecret],
+        fallback: Option<Arc<Image>>,
+    ) -> Result<Pulled, Error> {
+        let fallback_digest = fallback.as_ref().map(|image| image.repo_digest.as_ref().unwrap_or(&image.id).clone());
         let (reference, is_always) = (Reference::parse(name)?, policy == PullPolicy::Always);
-        let key = (reference.to_string(), keyring::matching(&reference, secrets), is_always);
+        let key = (reference.to_string(), keyring::matching(&reference, secrets), is_always, fallback_digest);
         let pull = {
             let mut pulls = self.inner.pulls.lock();
             pulls.retain(|_, pull| pull.upgrade().is_some_and(|pull| pull.peek().is_none()));
             pulls.get(&key).and_then(WeakShared::upgrade).unwrap_or_else(|| {
                 let (inner, secrets) = (Arc::clone(&self.inner), key.1.clone());
-                let pull = async move { inner.pull(&reference, &secrets, is_always).await }.boxed().shared();
+                let pull = async move { inner.pull(&reference, &secrets, is_always, fallback).await }.boxed().shared();
                 pulls.extend(pull.downgrade().map(|weak| (key, weak)));
                 pull
             })
@@ -433,7 +447,13 @@ impl Images {
 }
 
 impl Inner {
-    async fn pull(&self, reference: &Reference, secrets: &[PullSecret], is_always: bool) -> Result<Pulled, Error> {
+    async fn pull(
+        &self,
+        reference: &Reference,
+        secrets: &[PullSecret],
+        is_always: bool,
+        fallback: Option<Arc<Image>>,
+    ) -> Result<Pulled, Error> {
         let registry = reference.registry();
         let permits = {
             let mut all = self.permits.lock();
@@ -448,7 +468,9 @@ impl Inner {
         let (store, settings, serving, report) =
             (&self.store, &self.settings, &self.serving, registry::Report::default());
         let permits = &*permits;
-        registry::Pull { store, settings, serving, reference, secrets, permits, plain, is_always, report }.run().await
+        registry::Pull { store, settings, serving, reference, secrets, permits, plain, is_always, fallback, report }
+            .run()
+            .await
     }
 }
 

@@ -1,4 +1,4 @@
-//! The runtime's self-test: a container must run successfully before the node becomes Ready.
+//! The runtime's self-test: a container must run successfully before the node becomes Ready, and after pods have failed to start.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use crate::runtime::{self, AppArmor, ContainerOptions, ContainerSpec, ContainerS
 
 /// On every node, without a registry.
 const IMAGE: &str = "kontiki.io/demo:1";
-const UID: &str = "kontiki-readiness-probe";
+/// That of the test's sandbox.
+pub const UID: &str = "kontiki-readiness-probe";
 /// A node that needs longer than this for one container is not ready.
 const LIMIT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(10);

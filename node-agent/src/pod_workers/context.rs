@@ -11,7 +11,7 @@ use node_agent_network::network_policy::NetworkPolicies;
 use node_agent_network::services::Services;
 use node_agent_runtime::image::Images;
 use node_agent_runtime::runtime::Runtime;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::checkpoint::Checkpoint;
 use crate::config::Config;
@@ -49,6 +49,8 @@ pub(crate) struct Context {
     pub(crate) recorder: EventRecorder,
     pub(crate) services: Services,
     pub(crate) static_pods: Arc<StaticPods>,
+    /// Notified when a pod fails to start in a way that may be the node's fault.
+    pub(crate) suspicion: Notify,
     pub(crate) table: PodTable,
     pub(crate) amounts: Amounts,
 }

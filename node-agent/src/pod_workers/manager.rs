@@ -282,6 +282,8 @@ impl Manager {
         self.context.checkpoint.retain_pods(present);
         // A worker of a pod from the checkpoint cleans up itself.
         let mut alive: BTreeSet<String> = present.iter().chain(self.workers.keys()).cloned().collect();
+        // So does the self-test, which may be running.
+        alive.insert(node_agent_runtime::self_test::UID.to_owned());
         for sandbox in self.context.runtime.pods() {
             let uid = sandbox.spec.uid.clone();
             if alive.insert(uid) {

@@ -12,6 +12,7 @@ mod network;
 mod report;
 mod resize;
 mod sandbox;
+mod sick_node;
 mod start;
 mod stop;
 mod volumes;
@@ -165,6 +166,8 @@ struct Worker {
     is_judged: bool,
     /// A NetworkPolicy names the pod as a peer, and its address has not been published yet.
     is_new_peer: bool,
+    /// The failures that may be the node's fault, since a container last started.
+    failed_tries: u32,
     deleted: bool,
 }
 
@@ -208,6 +211,7 @@ impl Worker {
             seen: pod,
             is_judged: false,
             is_new_peer: false,
+            failed_tries: 0,
             deleted: false,
             desired,
             context,
@@ -428,6 +432,7 @@ impl Worker {
         let mut acted = Acted::Nothing;
         for action in actions {
             let done = match action {
+                Action::CreateSandbox | Action::Start { .. } if self.leave_sick_node(pod) => return Acted::Changed,
                 Action::CreateSandbox => {
                     self.create_sandbox(pod).await;
                     true

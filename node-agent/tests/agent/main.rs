@@ -11,6 +11,8 @@ mod limits;
 mod lost_cluster;
 mod network_policies;
 mod node_shutdown;
+mod registry_outage;
+mod sick_node;
 mod sidecars;
 
 use std::collections::BTreeMap;

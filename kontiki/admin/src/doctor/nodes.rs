@@ -82,7 +82,7 @@ fn problem(node: &str, condition: &Value) -> Option<Finding> {
         "MemoryPressure" => "free memory there, or give pods memory requests and limits",
         "DiskPressure" => "free space on the disk of the agent's directory",
         "PIDPressure" => "end the processes that multiply there, or raise kernel.pid_max",
-        "NetworkUnavailable" => "run `sudo kontiki doctor --role agent` there",
+        "NetworkUnavailable" | "PodStartFailing" => "run `sudo kontiki doctor --role agent` there",
         _ => return None,
     };
     let message = condition["message"].as_str().unwrap_or_default();
@@ -179,6 +179,7 @@ mod tests {
         of("True", "KernelIsFine").assert(Level::Ok, &["1 of 1 Ready"]);
         of("True", "DiskPressure").assert(Level::Failed, &["w1 has DiskPressure: because", "free space"]);
         of("True", "NetworkUnavailable").assert(Level::Failed, &["because"]);
+        of("True", "PodStartFailing").assert(Level::Failed, &["w1 has PodStartFailing: because"]);
         of("False", "DiskPressure").assert(Level::Failed, &["not Ready: because", "doctor --role agent"]);
         of("Unknown", "DiskPressure").assert(Level::Failed, &["does not report", "kubectl delete node w1"]);
         conditions(&[])[0].assert(Level::Warning, &["no node"]);

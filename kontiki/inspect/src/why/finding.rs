@@ -31,7 +31,7 @@ causes! {
     SchedulingGate "scheduling-gate" NoScheduler "no-scheduler" NoNodes "no-nodes" Insufficient "insufficient-resources"
     NodeSelector "node-selector" Taint "taint" Cordoned "cordoned" HostPort "host-port" PodAffinity "pod-affinity"
     VolumePlacement "volume-placement" ResourceClaim "resource-claim" NoDevices "no-devices" Unschedulable "unschedulable"
-    NodeMissing "node-missing" NodeNotReady "node-not-ready" NodePressure "node-pressure"
+    NodeMissing "node-missing" NodeNotReady "node-not-ready" NodePressure "node-pressure" NodeSick "node-sick"
     Unsupported "unsupported" PodFailed "pod-failed" Sandbox "sandbox" Mount "mount" SlowStart "slow-start"
     ImagePull "image-pull" MissingConfig "missing-config" ContainerConfig "container-config" StartError "start-error"
     Crash "crash" Exits "exits" OutOfMemory "out-of-memory" Hook "post-start-hook" Liveness "liveness-probe"

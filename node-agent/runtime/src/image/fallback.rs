@@ -6,7 +6,8 @@
 //! | refuses | an imported one | the same |
 //!
 //! No import stands in for a name that a node has pulled. A node with an archive of a `latest` does not ask the registry, and
-//! under `Always` takes a later import from another node.
+//! under `Always` takes a later import from another node. A container that restarts while its registry cannot be reached gets the
+//! image that it ran, before any of these.
 
 use std::{
     collections::BTreeSet,
@@ -29,6 +30,8 @@ use super::{
 
 /// An imported image is used if no endpoint has sent any response for this long.
 const SILENCE: Duration = Duration::from_secs(3);
+/// The same for the image that a container ran. It is longer, since this registry has served the name before.
+const RESTART_SILENCE: Duration = Duration::from_secs(10);
 /// How long to wait for a node that is importing an archive.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(200);
@@ -93,6 +96,18 @@ impl Pull<'_> {
         newest(&answers, &self.own())
     }
 
+    fn use_fallback(&self, failure: &str) -> Option<Image> {
+        let image = self.fallback.as_deref()?;
+        *self.report.registry_failure.lock() = Some(failure.to_owned());
+        Some(Image { reference: self.reference.to_string(), ..image.clone() })
+    }
+
+    pub(super) async fn fallback_during_silence(&self) -> Option<Image> {
+        sleep(RESTART_SILENCE).await;
+        let is_silent = !self.report.has_responded.load(Ordering::Relaxed);
+        if is_silent { self.use_fallback("the registry does not respond") } else { None }
+    }
+
     /// Returns only while the registry is silent.
     pub(super) async fn import_during_silence(&self) -> Import {
         let is_silent = || !self.report.has_responded.load(Ordering::Relaxed);
@@ -112,6 +127,9 @@ impl Pull<'_> {
     /// `failure` is what the registry's endpoints have said. `has_credentials`: the node has its own for one of them.
     pub(super) async fn without_registry(&self, failure: String, has_credentials: bool) -> Result<Image, String> {
         let is_down = !self.report.is_refused.load(Ordering::Relaxed);
+        if is_down && let Some(image) = self.use_fallback(&failure) {
+            return Ok(image);
+        }
         let takes_pulled = self.settings.peers.is_some() && is_down && !self.is_always;
         if self.report.is_resolved.load(Ordering::Relaxed) || !(takes_pulled || self.takes_imports()) {
             return Err(failure);

@@ -42,6 +42,8 @@ pub(super) struct Pull<'a> {
     pub(super) plain: bool,
     /// The policy is `Always`.
     pub(super) is_always: bool,
+    /// The image that the container ran before.
+    pub(super) fallback: Option<Arc<Image>>,
     pub(super) report: Report,
 }
 
@@ -54,6 +56,8 @@ pub(super) struct Report {
     pub(super) is_resolved: AtomicBool,
     /// The last endpoint, which is the registry itself unless that is turned off, has refused.
     pub(super) is_refused: AtomicBool,
+    /// Why the fallback is used.
+    pub(super) registry_failure: Mutex<Option<String>>,
     sources: Mutex<BTreeSet<String>>,
     warnings: Mutex<Vec<String>>,
     notes: Mutex<Vec<String>>,
@@ -99,8 +103,11 @@ impl Pull<'_> {
         };
         let warnings = self.report.warnings.lock().clone();
         let (sources, notes) = (self.report.sources.lock().clone(), self.report.notes.lock().clone());
+        let registry_failure = self.report.registry_failure.lock().take();
         match result {
-            Ok(image) => Ok(Pulled { image: Arc::new(image), sources: Vec::from_iter(sources), warnings }),
+            Ok(image) => {
+                Ok(Pulled { image: Arc::new(image), sources: Vec::from_iter(sources), warnings, registry_failure })
+            }
             Err(message) => Err(failed([vec![message], warnings, notes].concat().join("; "))),
         }
     }
@@ -113,6 +120,7 @@ impl Pull<'_> {
                 Ok(image) => Ok(image),
                 Err(failure) => self.without_registry(failure, has_credentials).await,
             },
+            Some(image) = self.fallback_during_silence() => Ok(image),
             import = self.import_during_silence() => {
                 self.copy(import).await.map_err(|failure| format!("the registry does not respond; {}", failure.message))
             }

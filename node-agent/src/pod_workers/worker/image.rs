@@ -7,14 +7,13 @@ use std::time::Instant;
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, ImageVolumeSource, Pod, VolumeMount};
-use node_agent_runtime::image::{Error, Image, PullPolicy, Pulled, volumes};
+use node_agent_runtime::image::{Error, Image, PullPolicy, PullSecret, Pulled, Reference, volumes};
 use node_agent_runtime::runtime::{ContainerSpec, Mount};
 
 use super::Worker;
 use super::sandbox::chain;
-use crate::pod::any_container;
-use crate::pod::environment;
 use crate::pod::worker_state::Failure;
+use crate::pod::{any_container, environment, runs};
 
 /// Between two tries that ask no registry.
 const LOCAL_RETRY: SignedDuration = SignedDuration::from_secs(10);
@@ -79,14 +78,36 @@ impl Worker {
         }
         self.events.tell_of(name, "Pulling", format!("Pulling image \"{reference}\""));
         let began = Instant::now();
-        let Pulled { image, sources, warnings, .. } = images.pull(reference, policy, &secrets.found).await?;
+        let last = self.last_image(name, reference, &secrets.found).await;
+        let Pulled { image, sources, warnings, registry_failure, .. } =
+            images.pull_or(reference, policy, &secrets.found, last).await?;
         for warning in warnings {
             self.events.warn_of(name, "WrongImageContent", format!("Pulling image \"{reference}\": {warning}"));
+        }
+        if let Some(why) = registry_failure {
+            let digest = image.repo_digest.as_ref().unwrap_or(&image.id);
+            let message = format!("Restarting from {digest}, since \"{reference}\" cannot be pulled: {why}");
+            self.events.warn_of(name, "RegistryUnavailable", message);
+            return Ok((image, present()));
         }
         let (time, size) = (began.elapsed(), image.size);
         let source = if sources.is_empty() { "this node".to_owned() } else { sources.join(", ") };
         let pulled = format!("Successfully pulled image \"{reference}\" in {time:.3?}. Image size: {size} bytes.");
         Ok((image, format!("{pulled} Source: {source}.")))
+    }
+
+    /// The pulled image that the container last ran under this reference. The status remembers it through a reboot.
+    async fn last_image(&self, name: &str, reference: &str, secrets: &[PullSecret]) -> Option<Arc<Image>> {
+        let (images, reference) = (&self.context.images, Reference::parse(reference).ok()?);
+        let last = runs::reported(&self.status, name).filter(|last| last.image == reference.to_string())?;
+        if !last.image_id.contains('@') {
+            return None;
+        }
+        match images.get(&last.image_id).await.ok()?? {
+            image if self.has_run(&image) => Some(image),
+            // Others can write a status, so it proves no access to a private image.
+            _ => images.usable(&last.image_id, PullPolicy::IfNotPresent, secrets).await.ok()?,
+        }
     }
 
     fn has_run(&self, image: &Image) -> bool {

@@ -39,6 +39,7 @@ impl Worker {
         let result = match handler {
             Err(refusal) => Err((refusal.message, RETRY_REFUSED)),
             Ok(handler) => self.try_create_sandbox(pod, handler).await.map_err(|message| {
+                self.suspect_node();
                 (message, if std::mem::take(&mut self.volumes.is_too_large) { RETRY_REFUSED } else { RETRY })
             }),
         };

@@ -71,6 +71,7 @@ impl Worker {
         let mut spec = match self.container_spec(pod, &container, attempt, image).await {
             Ok(spec) => spec,
             Err(error) => {
+                self.suspect_node();
                 self.events.warn_of(name, "Failed", format!("Error: {error}"));
                 let failure = self.retry("CreateContainerConfigError", error.to_string(), CONFIG_RETRY);
                 self.fail_start(name, failure);
@@ -98,6 +99,7 @@ impl Worker {
         match self.run_container(spec.clone(), isolation).await {
             Ok(started) => {
                 self.link_logs(pod).await;
+                self.failed_tries = 0;
                 self.memory.failures.remove(name);
                 self.memory.must_restart.remove(name);
                 let user = self.context.runtime.container_user(&self.uid, &started.id);
@@ -151,6 +153,7 @@ impl Worker {
     }
 
     fn start_failed(&mut self, name: &str, spec: &ContainerSpec, error: &Error) {
+        self.suspect_node();
         let message = chain(error);
         self.events.warn_of(name, "Failed", format!("Error: {message}"));
         let is_run = matches!(error, Error::Start(start) if start.reason == StartReason::Run);

@@ -1,0 +1,99 @@
+//! Restarts of a container with the pull policy `Always` while its registry is down.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Command;
+
+use http::{StatusCode, Uri, header};
+use node_agent::image::{self, Images};
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+use tokio::sync::watch;
+
+use super::{Host, is_ready, on_a_host, path};
+
+const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+
+/// Serves the demo program as an image, with the response status that the sender holds. Returns the image's name.
+async fn registry(dir: &Path) -> (String, watch::Sender<StatusCode>) {
+    let store =
+        image::Config { dir: dir.to_owned(), archives: None, insecure_registries: Vec::new(), parallel_pulls: 1 };
+    let demo = Images::open(store).await.unwrap().get("kontiki.io/demo:1").await.unwrap().unwrap();
+    let tar = Command::new("tar").args(["-cf", "-", "demo"]).current_dir(&demo.layers[0]).output().unwrap().stdout;
+    let mut files = BTreeMap::new();
+    let mut add = |kind: &str, bytes: Vec<u8>| {
+        let (digest, size) = (format!("sha256:{:x}", Sha256::digest(&bytes)), bytes.len());
+        files.insert(digest.clone(), bytes);
+        json!({ "mediaType": format!("application/vnd.oci.image.{kind}"), "digest": digest, "size": size })
+    };
+    let layer = add("layer.v1.tar", tar);
+    let config = json!({ "os": "linux", "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },
+        "config": { "Entrypoint": ["/demo"] }, "rootfs": { "type": "layers", "diff_ids": [layer["digest"]] } });
+    let config = add("config.v1+json", config.to_string().into_bytes());
+    let manifest = json!({ "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer] });
+    files.insert("latest".to_owned(), manifest.to_string().into_bytes());
+    let (sender, status) = watch::channel(StatusCode::OK);
+    let respond = move |uri: Uri| {
+        let body = files.get(uri.path().rsplit('/').next().unwrap()).cloned().unwrap_or_default();
+        std::future::ready((*status.borrow(), [(header::CONTENT_TYPE, MANIFEST)], body))
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let name = format!("{}/app", listener.local_addr().unwrap());
+    drop(tokio::spawn(axum::serve(listener, axum::Router::new().fallback(respond)).into_future()));
+    (name, sender)
+}
+
+fn container(pod: &Value) -> &Value {
+    &pod["status"]["containerStatuses"][0]
+}
+
+fn cannot_pull(pod: &Value) -> bool {
+    container(pod)["state"]["waiting"]["reason"] == "ImagePullBackOff"
+}
+
+/// Ends all containers. A reboot also loses their records.
+async fn restart(host: &mut Host, is_reboot: bool) {
+    host.machine_shutdown.cancel();
+    host.stop().await;
+    if is_reboot {
+        node_agent::clean_up(&host.config()).await.unwrap();
+    }
+    host.start();
+}
+
+#[test]
+fn a_container_restarts_from_its_digest_unless_the_registry_refuses() {
+    on_a_host(|| async {
+        let mut host = Host::new();
+        let (image, status) = registry(&host.dir.path().join("registry")).await;
+        let spec =
+            |image: &str| json!({ "containers": [{ "name": "a", "image": image, "imagePullPolicy": "Always" }] });
+        host.create("web", spec(&image));
+        host.create("changed", spec(&image));
+        let first = host.until("web", "ready", is_ready).await;
+        host.until("changed", "ready", is_ready).await;
+
+        status.send_replace(StatusCode::INTERNAL_SERVER_ERROR);
+        host.create("new", spec(&image));
+        host.api
+            .patch(&path("changed"), &json!({ "metadata": { "generation": 2 }, "spec": spec(&format!("{image}:2")) }));
+        for name in ["new", "changed"] {
+            host.until(name, "without an image", cannot_pull).await;
+        }
+        for (count, is_reboot) in [(1, false), (2, true)] {
+            restart(&mut host, is_reboot).await;
+            let pod =
+                host.until("web", "restarted", |pod| is_ready(pod) && container(pod)["restartCount"] == count).await;
+            assert!(
+                ["image", "imageID"].iter().all(|field| container(&pod)[field] == container(&first)[field]),
+                "{pod:#}"
+            );
+        }
+        host.until("web", "warned", |_| host.api.reasons("web").contains(&"RegistryUnavailable".to_owned())).await;
+
+        status.send_replace(StatusCode::FORBIDDEN);
+        restart(&mut host, false).await;
+        host.until("web", "refused", cannot_pull).await;
+        host.end().await;
+    });
+}
