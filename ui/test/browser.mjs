@@ -55,6 +55,10 @@ async function checkProblems(page, origin) {
   const problems = page.getByRole("region", { name: "Problems" });
   await problems.getByText("broken/stuck").first().click();
   await problems.getByText("kontiki image import").first().waitFor();
+  const bare = "Pod default/shell has no controller to replace it";
+  const machine = page.getByRole("region", { name: "What if this machine dies?" }).locator("details", { hasText: bare });
+  await machine.locator("summary").click();
+  await machine.getByRole("listitem").getByText(bare).waitFor();
   await checkAccessible(page);
   await page.emulateMedia({ colorScheme: "dark" });
   await checkAccessible(page);

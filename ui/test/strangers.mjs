@@ -28,7 +28,7 @@ export async function checkStrangers(browser, { origin }, secret, usedLink) {
   const protocols = `kontiki.watch, kontiki.secret.${secret}`;
 
   assert.deepEqual([await code(PODS, { authorization, origin }), await watch(protocols, { origin })], [200, 101]);
-  for (const path of [PODS, "/version", "/ui/session", "/ui/masters", "/ui/problems", "/ui/why?type=pods&name=shell", "/ui/history?type=pods&name=shell"]) {
+  for (const path of [PODS, "/version", "/ui/session", "/ui/masters", "/ui/problems", "/ui/node-loss", "/ui/why?type=pods&name=shell", "/ui/history?type=pods&name=shell"]) {
     assert.deepEqual([await code(path), await code(path, { authorization: "Bearer wrong" })], [401, 401], path);
   }
   assert.equal(await watch("kontiki.watch"), 401);

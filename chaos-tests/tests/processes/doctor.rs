@@ -44,6 +44,8 @@ fn plant(cluster: &Cluster, host: &str, hook: &str, rule: &str) {
 pub(crate) fn finds_planted_faults(cluster: &Cluster) {
     let healthy = fails_with(cluster, &[]);
     assert_eq!(healthy["matrix"][0]["peers"][0]["node"], "w2", "{healthy:#}");
+    let gravest = &healthy["nodeLoss"]["machines"][0];
+    assert!(gravest["name"] == "m1" && gravest["risks"][0]["kind"] == "quorum", "{healthy:#}");
     let text = cluster.kontiki("doctor", &[]);
     for part in ["one more failure", "4 of 4 paths", "4 clocks", "the first of 5 expires", "FROM \\ TO"] {
         assert!(text.contains(part), "{part}:\n{text}");

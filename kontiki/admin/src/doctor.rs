@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use self::matrix::Matrix;
 use crate::{
     connection::{Connection, NoCluster, TargetArgs},
+    node_loss,
     output::Output,
 };
 
@@ -36,7 +37,7 @@ pub struct DoctorArgs {
     role: Option<Role>,
     #[command(flatten)]
     target: TargetArgs,
-    /// Probe pod traffic only from this node; repeatable
+    /// Probe pod traffic only from this node, and analyse only its loss; repeatable
     #[arg(long = "node", value_name = "NAME")]
     nodes: Vec<String>,
     /// The output format
@@ -63,6 +64,9 @@ struct Report {
     machine: Findings,
     cluster: Findings,
     matrix: Matrix,
+    /// It has no part in `ok`: every small cluster has machines that it cannot lose.
+    #[serde(rename = "nodeLoss")]
+    node_loss: node_loss::Report,
 }
 
 /// Runs the checks and prints the report. Returns whether no check failed.
@@ -123,6 +127,13 @@ async fn check_cluster(connection: &Connection, chosen: &[String], report: &mut 
         let kube = access.client("kontiki-doctor", stop).await?;
         findings.extend(crashes::check(&kube, &store).await);
         hosts.extend(check_nodes(&kube, chosen, report).await?);
+        match node_loss::analyse(&kube, &store.members, chosen).await {
+            Ok(losses) => report.node_loss = losses,
+            Err(error) => {
+                let message = format!("cannot list nodes, pods and volumes: {}", nodes::refusal(&error.into()).1);
+                report.cluster.0.push(Finding::skipped("node-loss", message));
+            }
+        }
     } else {
         findings.push(Finding::skipped("nodes", "without a quorum, nodes and pod traffic cannot be checked"));
     }
@@ -174,6 +185,7 @@ impl Report {
             ("This machine", self.machine.text(|_| true)),
             ("The cluster", self.cluster.text(|_| true)),
             ("Pod traffic", self.matrix.text()),
+            ("What if this machine dies?", self.node_loss.text()),
         ];
         let sections = sections.iter().filter(|(_, text)| !text.is_empty());
         let sections: Vec<String> = sections.map(|(title, text)| format!("{title}\n{}", text.trim_end())).collect();

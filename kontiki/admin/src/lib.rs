@@ -11,6 +11,7 @@ pub mod local_credentials;
 mod master_dir;
 mod memory_budget;
 pub mod network;
+pub mod node_loss;
 pub mod output;
 mod pod_traffic;
 pub mod recover;

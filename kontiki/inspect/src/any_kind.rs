@@ -215,6 +215,16 @@ impl Api {
         self.balancer.masters()
     }
 
+    /// A typed client over the same connections.
+    pub(crate) fn kube(&self) -> kube::Client {
+        let bearer = self.bearer.clone();
+        let service = self.balancer.clone().map_request(move |mut request: Request<kube::client::Body>| {
+            request.headers_mut().extend(bearer.clone().map(|bearer| (header::AUTHORIZATION, bearer)));
+            request
+        });
+        client::kube_client::over(service, "kontiki")
+    }
+
     /// Adds the user's token, if there is one, and the User-Agent.
     pub(crate) fn identify(&self, headers: &mut http::HeaderMap) {
         headers.extend(self.bearer.clone().map(|bearer| (header::AUTHORIZATION, bearer)));

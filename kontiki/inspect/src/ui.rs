@@ -22,7 +22,8 @@ use axum::{
 use clap::Args;
 use http::{Method, Request, StatusCode, request::Parts};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use kontiki_admin::connection::TargetArgs;
+use kontiki_access::{routes::STATUS_PATH, store_report::StoreReport};
+use kontiki_admin::{connection::TargetArgs, node_loss};
 use kontiki_host::shutdown;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -33,7 +34,7 @@ use tokio::{
 };
 
 use crate::{
-    any_kind::{Api, Failure, text},
+    any_kind::{Api, Failure, JSON, text},
     history, why,
 };
 
@@ -209,6 +210,7 @@ async fn route(ui: &Arc<Ui>, parts: Parts, body: Body, peer: SocketAddr) -> Resu
         "/ui/masters" => Ok(Json(ui.masters.report().await).into_response()),
         "/ui/why" => Ok(Json(why::explain(&ui.api, &subject.await?).await?).into_response()),
         "/ui/problems" => Ok(Json(problems(ui, &question.namespace).await?).into_response()),
+        "/ui/node-loss" => Ok(Json(losses(&ui.api).await?).into_response()),
         "/ui/history" => {
             let limit = question.limit.unwrap_or(history::LIMIT).clamp(1, history::LIMIT_MAX);
             let options = history::Options { limit, before: question.before, reveal: question.reveal };
@@ -232,6 +234,15 @@ async fn log_in(ui: &Ui, body: Body, peer: SocketAddr) -> Result<Response, Failu
         tracing::debug!("a new link is being printed already");
     }
     Ok(Json(BTreeMap::from([("secret", ui.login.secret())])).into_response())
+}
+
+async fn losses(api: &Api) -> Result<node_loss::Report, Failure> {
+    let status = api.bytes(STATUS_PATH, JSON).await.ok();
+    let store: StoreReport = status.and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_default();
+    node_loss::analyse(&api.kube(), &store.members, &[]).await.map_err(|error| match error {
+        kube::Error::Api(status) => Failure::new(status.code, &status.reason, &status.message),
+        other => Failure::unavailable(other),
+    })
 }
 
 async fn problems(ui: &Ui, namespace: &str) -> Result<Value, Failure> {

@@ -1,4 +1,4 @@
-// The first page: what is broken, the masters, usage, nodes and events.
+// The first page: what is broken, the masters, usage, nodes, events, and what a machine's loss would stop.
 
 import { useMemo } from "preact/hooks";
 
@@ -13,6 +13,7 @@ import { printable } from "../../lib/format";
 import { useTitle } from "../../lib/hooks";
 import { listHref, namespace, parameter, setParameters } from "../../lib/router";
 import { MastersCard } from "./Masters";
+import { NodeLoss } from "./NodeLoss";
 import { NodesCard } from "./Nodes";
 import { Problems } from "./Problems";
 
@@ -91,6 +92,7 @@ export function Overview() {
         <NodesCard nodes={nodes} usages={usage.value} />
         <Events />
       </div>
+      {nodes.loaded && !ofPods && <NodeLoss />}
     </div>
   );
 }
