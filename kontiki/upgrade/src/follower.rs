@@ -254,6 +254,7 @@ impl<L: Link> Follower<'_, L> {
             if is_installed {
                 state.installed = Some(own.digest.clone());
                 state.note_installed_path();
+                state.note_digest(Path::new(OWN_FILE), own.digest.clone());
             }
             (state.selected, state.candidate, state.failure) = (Some(own), Some(new), None);
             (state.upgrade, state.attempt) = (order.upgrade, order.attempt);

@@ -56,7 +56,7 @@ pub fn launch(service_dir: &Path) -> Result<bool> {
             return if goes_on { Err(execute_selected(&programs)) } else { Ok(false) };
         }
     } else if state.selected.is_some() {
-        let installed = Binary { digest: Digest::of_file(Path::new(OWN_FILE))?, version: Description::own().version };
+        let installed = Binary { digest: state.digest_of(Path::new(OWN_FILE))?, version: Description::own().version };
         // A package that had taken over, and has been replaced in turn, has no copy here.
         state.selected.take_if(|it| it.digest != installed.digest && !programs.path(&it.digest).exists());
         state.note_installed_path();

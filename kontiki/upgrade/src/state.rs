@@ -1,6 +1,9 @@
 //! `upgrade/state.json`: which binary a service runs. The installed binary reads it, however old it is, so fields are only added.
 
-use std::path::{Path, PathBuf};
+use std::{
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+};
 
 use anyhow::Result;
 use kontiki_host::files::{self, Format};
@@ -20,6 +23,19 @@ pub(crate) struct Binary {
     pub(crate) version: String,
 }
 
+/// The digest of a file, which holds for as long as the file keeps its [`stamp`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Hashed {
+    stamp: String,
+    digest: Digest,
+}
+
+/// Packages keep a file's modification time, but cannot set the time of its inode's last change.
+fn stamp(path: &Path) -> Option<String> {
+    let file = path.metadata().ok()?;
+    Some(format!("{} {} {} {}.{:09}", file.ino(), file.len(), file.mtime(), file.ctime(), file.ctime_nsec()))
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct State {
@@ -28,6 +44,9 @@ pub(crate) struct State {
     pub(crate) installed: Option<Digest>,
     /// Where that is.
     installed_path: Option<PathBuf>,
+    /// Spares a start the reading of the installed binary. A release that does not know this field drops it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hashed: Option<Hashed>,
     /// What runs in its place.
     pub(crate) selected: Option<Binary>,
     /// What ran before the upgrade, until that is committed.
@@ -69,9 +88,22 @@ impl State {
         self.installed_path = own.map(|path| path.trim_end_matches(" (deleted)").into());
     }
 
+    pub(crate) fn note_digest(&mut self, path: &Path, digest: Digest) {
+        self.hashed = stamp(path).map(|stamp| Hashed { stamp, digest });
+    }
+
+    /// The digest of the installed binary, which is read only if it has changed.
+    pub(crate) fn digest_of(&mut self, path: &Path) -> Result<Digest> {
+        let stamp = stamp(path);
+        let known = self.hashed.take().filter(|known| Some(&known.stamp) == stamp.as_ref());
+        let digest = known.map_or_else(|| Digest::of_file(path), |known| Ok(known.digest))?;
+        self.hashed = stamp.map(|stamp| Hashed { stamp, digest: digest.clone() });
+        Ok(digest)
+    }
+
     /// The new binary is given up. If its package has been installed meanwhile, that must not take over at the next start.
     pub(crate) fn disregard_installed(&mut self) {
-        if let Some(digest) = self.installed_path.as_deref().and_then(|path| Digest::of_file(path).ok()) {
+        if let Some(digest) = self.installed_path.clone().and_then(|path| self.digest_of(&path).ok()) {
             self.installed = Some(digest);
         }
     }
@@ -227,5 +259,18 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         State::update(&dir.path().join("upgrade"), |state| state.starts = 0).unwrap();
         assert!(!dir.path().join("upgrade").exists());
+    }
+
+    #[test]
+    fn the_installed_binary_is_read_only_when_it_has_changed() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, noted) = (dir.path().join("kontiki"), Digest::try_from("0".repeat(64)).unwrap());
+        files::write_durably(&path, b"old", 0o700).unwrap();
+        State::update(dir.path(), |state| state.note_digest(&path, noted.clone())).unwrap();
+        let mut state = State::load(dir.path()).unwrap();
+        assert_eq!(state.digest_of(&path).unwrap(), noted);
+        files::write_durably(&path, b"new", 0o700).unwrap();
+        assert_eq!(state.digest_of(&path).unwrap(), Digest::of_file(&path).unwrap());
+        assert_eq!(state.hashed.map(|known| known.stamp), stamp(&path));
     }
 }
