@@ -33,7 +33,7 @@ struct Table {
     wanted: Ruleset,
     /// Whether the kernel has `wanted`. If not, nobody knows what it has.
     is_programmed: bool,
-    /// UDP frontends whose flows may lead to former endpoints.
+    /// Frontends whose flows may lead to former endpoints.
     stale: BTreeSet<Frontend>,
 }
 
@@ -121,6 +121,13 @@ impl Table {
     /// Returns the transaction for an update, or `None` if the whole table has to be replaced.
     fn take(&mut self, update: &Update) -> Option<Batch> {
         let (was_needed, mut batch) = (self.is_needed(), Batch::of(self.family, &self.name));
+        for (frontend, now) in &update.frontends {
+            let before = self.wanted.frontends().get(frontend);
+            let mut before = before.into_iter().flat_map(|it| it.inside.iter().flatten().chain(&it.endpoints));
+            if before.any(|endpoint| now.as_ref().is_none_or(|now| !now.has(endpoint))) {
+                self.stale.insert(*frontend);
+            }
+        }
         let changed = self.wanted.update(update, &mut batch);
         self.stale.extend(changed.into_iter().filter(is_udp));
         (std::mem::take(&mut self.is_programmed) && was_needed == self.is_needed()).then_some(batch)
@@ -133,7 +140,7 @@ impl Table {
             Some(batch) => socket.commit(batch).map(|()| 1)?,
             None if self.is_needed() => {
                 // While there was no table, flows began that lead nowhere.
-                self.stale.extend(self.wanted.frontends().keys().copied().filter(is_udp));
+                self.stale.extend(self.wanted.frontends().keys());
                 self.replace(socket)?
             }
             None => discard_both(socket, self.family, &self.name)?,
@@ -162,7 +169,8 @@ impl Table {
         Ok(())
     }
 
-    /// The kernel keeps a UDP flow's translation for as long as its client sends.
+    /// The kernel keeps a UDP flow's translation for as long as its client sends. It keeps that of an unanswered connection too,
+    /// for the client's next attempt and for whoever uses its port next.
     fn delete_stale_flows(&mut self, socket: &mut Socket) {
         if self.stale.is_empty() || !self.is_programmed {
             return;
@@ -172,7 +180,14 @@ impl Table {
             self.stale.contains(&frontend)
                 && !self.wanted.frontends().get(&frontend).is_some_and(|backends| backends.has(&flow.answered_by))
         };
-        match socket.forget(self.family, is_stale) {
+        let mut result = Ok(0);
+        if !self.stale.iter().all(is_udp) {
+            result = socket.forget_unanswered(self.family, is_stale);
+        }
+        if self.stale.iter().any(is_udp) {
+            result = result.and(socket.forget(self.family, |flow| flow.protocol == Protocol::UDP.0 && is_stale(flow)));
+        }
+        match result {
             Ok(_) => self.stale.clear(),
             Err(error) => tracing::warn!(%error, "cannot delete the conntrack entries of removed endpoints"),
         }

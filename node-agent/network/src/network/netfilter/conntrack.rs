@@ -1,4 +1,4 @@
-//! Deletes conntrack entries, which would otherwise keep a UDP flow's stale translation alive.
+//! Deletes conntrack entries, which would otherwise keep the stale translation of a UDP flow or of an unanswered connection.
 
 use std::io;
 use std::net::IpAddr;
@@ -15,6 +15,10 @@ const DELETE: u16 = 2;
 /// `CTA_TUPLE_ORIG` and `CTA_TUPLE_REPLY`.
 const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
+/// `CTA_STATUS`, `CTA_STATUS_MASK` and `IPS_SEEN_REPLY`.
+const STATUS: u16 = 3;
+const STATUS_MASK: u16 = 26;
+const SEEN_REPLY: u8 = 2;
 /// Deletions that are sent at a time.
 const DELETIONS_MAX: usize = 256;
 
@@ -32,15 +36,32 @@ pub(crate) struct Flow {
 impl Socket {
     /// Makes the kernel forget the flows that are stale, and tells how many they were.
     pub(crate) fn forget(&mut self, family: Family, is_stale: impl Fn(&Flow) -> bool) -> io::Result<usize> {
+        self.delete(family, false, &is_stale)
+    }
+
+    /// The same for the flows that nobody has answered.
+    pub(crate) fn forget_unanswered(&mut self, family: Family, is_stale: impl Fn(&Flow) -> bool) -> io::Result<usize> {
+        self.delete(family, true, &is_stale)
+    }
+
+    fn delete(&mut self, family: Family, only_unanswered: bool, is_stale: &dyn Fn(&Flow) -> bool) -> io::Result<usize> {
         let family = if family == Family::V4 { IPV4 } else { IPV6 };
         let stale = |answer: &Received| {
+            // An older kernel ignores the filter below.
+            if only_unanswered && value(answer, STATUS)?.last()? & SEEN_REPLY != 0 {
+                return None;
+            }
             let original = value(answer, ORIGINAL)?;
             let flow = flow(original, value(answer, REPLY)?)?;
             is_stale(&flow).then(|| original.to_vec())
         };
         // There may be very many flows, and few are stale: the others are not kept.
         let (mut tuples, mut refused) = (Vec::new(), 0);
-        let dump = Message::new(CONNTRACK << SUBSYSTEM | GET, flags::DUMP, family, 0);
+        let mut dump = Message::new(CONNTRACK << SUBSYSTEM | GET, flags::DUMP, family, 0);
+        if only_unanswered {
+            dump.number(STATUS, 0);
+            dump.number(STATUS_MASK, SEEN_REPLY.into());
+        }
         self.exchange(vec![dump], |answer| match answer.kind {
             ERROR => refused = answer.error(),
             kind if kind == CONNTRACK << SUBSYSTEM | NEW => tuples.extend(stale(&answer)),
