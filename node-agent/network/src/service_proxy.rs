@@ -387,12 +387,19 @@ impl Known {
     /// Tells the claims what belongs to the cluster's machines and pods.
     fn protect(&mut self) {
         let key = ("default".to_owned(), "kubernetes".to_owned());
-        let api = self.proxied.get(&key).into_iter().flat_map(|api| api.frontends.values());
-        let masters: Vec<_> = api.flat_map(|api| &api.endpoints).copied().collect();
-        let kubelet = self.place.addresses.iter().map(|address| (*address, self.place.kubelet_port));
-        self.claims.reserve(masters.iter().copied().chain(kubelet).collect());
         let names = self.by_service.get(&key).into_iter().flatten();
         let slices = names.filter_map(|name| self.slices.get(&(key.0.clone(), name.clone())));
+        // Also those that are not ready, or that this node does not reach at the moment.
+        let mut masters = Vec::new();
+        for slice in slices.clone() {
+            for port in slice.ports.iter().flatten().filter_map(|port| frontends::port_number(port.port?)) {
+                let addresses =
+                    slice.endpoints.iter().flatten().filter_map(|it| crate::dns::endpoint_address(slice, it));
+                masters.extend(addresses.map(|address| (address, port)));
+            }
+        }
+        let kubelet = self.place.addresses.iter().map(|address| (*address, self.place.kubelet_port));
+        self.claims.reserve(masters.iter().copied().chain(kubelet).collect());
         let addresses = slices.filter_map(|slice| slice.metadata.annotations.as_ref()?.get(API_VIP)?.parse().ok());
         let api_vip = addresses.filter_map(|address| Some(Cidr::new(address, 0)?.single()));
         self.claims.protect(Protected {
