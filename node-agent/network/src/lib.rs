@@ -11,5 +11,6 @@ pub mod load_balancer;
 pub mod network;
 pub mod network_policy;
 pub mod pod_health;
+pub mod reachability;
 pub mod service_proxy;
 pub mod services;

@@ -77,8 +77,8 @@ struct State {
 struct Pooled {
     about: ObjectReference,
     is_local: bool,
-    /// Each address, and whether this node has a ready endpoint of its family.
-    addresses: Vec<(IpAddr, bool)>,
+    /// Each address, and the nodes with a ready endpoint of its family. An endpoint outside the cluster has the empty name.
+    addresses: Vec<(IpAddr, BTreeSet<String>)>,
 }
 
 /// A Service with ports at the nodes' addresses.
@@ -156,18 +156,17 @@ impl State {
     }
 
     fn add_pooled(&mut self, key: &Key, service: &Service, slices: &[&EndpointSlice]) -> Exposure {
-        let has_endpoint = |address: IpAddr| {
+        let nodes = |address: IpAddr| {
             let of_family = slices.iter().filter(|slice| slice.address_type == status::family(address));
-            of_family.flat_map(|slice| slice.endpoints.iter().flatten()).any(|endpoint| {
-                let ready = endpoint.conditions.as_ref().and_then(|conditions| conditions.ready);
-                endpoint.node_name.as_ref() == Some(&self.node) && ready.unwrap_or(true)
-            })
+            let endpoints = of_family.flat_map(|slice| slice.endpoints.iter().flatten());
+            let ready = endpoints.filter(|it| it.conditions.as_ref().is_none_or(|it| it.ready != Some(false)));
+            ready.map(|endpoint| endpoint.node_name.clone().unwrap_or_default()).collect()
         };
         let addresses = status::addresses(service);
         let pooled = Pooled {
             about: reference(service),
             is_local: status::is_local(service),
-            addresses: addresses.iter().map(|address| (*address, has_endpoint(*address))).collect(),
+            addresses: addresses.iter().map(|address| (*address, nodes(*address))).collect(),
         };
         self.pooled.insert(key.clone(), pooled);
         self.has_changed = true;

@@ -27,12 +27,13 @@ mod reconcile;
 mod routes;
 pub mod service_routes;
 mod sysctl;
+pub(crate) mod targets;
 mod veth;
 pub mod virtual_address;
-mod vxlan;
+pub(crate) mod vxlan;
 pub mod wireguard;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -41,7 +42,7 @@ use std::sync::Arc;
 use netlink_packet_route::route::RouteProtocol;
 use nix::sys::socket::SockaddrStorage;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::pod_health::{ByNode, Corrections};
 use address_pool::AddressPool;
@@ -92,7 +93,7 @@ impl From<io::Error> for NetworkError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 #[non_exhaustive]
 pub enum PodRouting {
-    /// A direct route to each node on the same link, and VXLAN to the others
+    /// A direct route to each node on the same link if that works, and VXLAN to the others
     Auto,
     /// Direct routes only; all nodes must share a link
     Direct,
@@ -168,6 +169,11 @@ pub struct PodNetwork {
     service_ranges: Mutex<Vec<Cidr>>,
     /// The other nodes' pod CIDRs, each with its node's address. External IPs leave both alone.
     pub(crate) peer_cidrs: watch::Sender<Vec<(Cidr, IpAddr)>>,
+    pub(crate) targets: watch::Sender<targets::Targets>,
+    /// The addresses of the nodes on this link that only the tunnel reaches.
+    tunnelled: Mutex<BTreeSet<std::net::Ipv4Addr>>,
+    /// Starts a pass at once.
+    pub(crate) routes_in_doubt: Notify,
     /// The names of nodes that have stopped responding. The service proxy avoids their endpoints.
     pub(crate) silent_nodes: watch::Sender<BTreeSet<String>>,
     /// What this node and its neighbours know of their pods' readiness, and the API may not.
@@ -223,6 +229,9 @@ impl PodNetwork {
             lacks_default_route: watch::Sender::new(false),
             service_ranges: Mutex::default(),
             peer_cidrs: watch::Sender::default(),
+            targets: watch::Sender::default(),
+            tunnelled: Mutex::new(targets::tunnelled(&settings.run_dir)),
+            routes_in_doubt: Notify::new(),
             silent_nodes: watch::Sender::new(BTreeSet::new()),
             pod_health: watch::Sender::default(),
             pod_cidrs: watch::Sender::default(),
@@ -277,13 +286,6 @@ impl PodNetwork {
     /// The MTU that a new pod gets.
     fn pod_mtu(&self) -> u32 {
         self.wireguard_mtu.lock().map_or(self.mtu, |most| most.min(self.mtu))
-    }
-
-    /// An address of each other node that is not behind NAT, by name; IPv4 if it has one.
-    pub(crate) fn other_nodes(&self) -> BTreeMap<String, IpAddr> {
-        let peers = self.peers.lock();
-        let near = peers.iter().flatten().rev().filter(|peer| peer.way.as_ref().is_none_or(|way| !way.is_remote));
-        near.map(|peer| (peer.node.clone(), peer.address)).collect()
     }
 
     /// What makes the names of this agent unique.
@@ -422,6 +424,7 @@ impl PodNetwork {
             veth::disconnect(&self.host, &veth::link_name(&self.prefix, link)).await?;
         }
         veth::disconnect(&self.host, &self.tunnel).await?;
+        targets::forget_tunnels(&self.settings.run_dir)?;
         wireguard::remove_all(self).await?;
         routes::remove_all(&self.host).await?;
         Ok(self.with_firewall(Firewall::remove).await?)

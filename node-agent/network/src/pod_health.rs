@@ -1,7 +1,7 @@
 //! Corrects the endpoints of Services by what nodes know of their pods and the API does not.
 //!
-//! An EndpointSlice follows a pod's readiness only through a master. So each node applies its own pods' readiness at once, and the
-//! load balancer's speakers pass it on to the other nodes of the link.
+//! An EndpointSlice follows a pod's readiness only through a master. So each node applies its own pods' readiness at once, and
+//! [`crate::reachability`] passes it on to the other nodes.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -9,7 +9,7 @@ use client::changes::follow;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use node_agent_network::load_balancer::{self, Balancers};
 use node_agent_network::network::{monitor, node_routes, service_routes, wireguard};
-use node_agent_network::{dns, network_policy, service_proxy};
+use node_agent_network::{dns, network_policy, reachability, service_proxy};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -63,6 +63,8 @@ pub(super) fn start(
         lists: Arc::new(context.checkpoint.clone()),
     };
     tasks.spawn_until_stop("network policies", context.policies.run(policies));
+    let kubelet = Kubelet::boxed(context, readiness.subscribe());
+    tasks.spawn_until_stop("reachability", reachability::run(network.clone(), config.node_name.clone(), kubelet));
     let balancers = start_load_balancer(tasks, context, readiness.subscribe());
     start_service_proxy(tasks, context, names, balancers);
     let monitor = Arc::new(monitor::Inputs {
@@ -113,13 +115,6 @@ fn start_load_balancer(tasks: &mut Tasks, context: &Context, readiness: watch::R
     let config = &context.config;
     let is_disabled = context.options.disabled.contains(Component::LoadBalancer);
     let balancers = Balancers::new(&config.node_name, config.node_ip, is_disabled);
-    let state = Kubelet {
-        readiness,
-        contact: context.contact.clone(),
-        fences: context.fences.clone(),
-        machine_shutdown: context.options.service.machine_shutdown.clone(),
-        table: context.table.clone(),
-    };
     let inputs = load_balancer::Inputs {
         balancers: balancers.clone(),
         is_disabled,
@@ -127,7 +122,7 @@ fn start_load_balancer(tasks: &mut Tasks, context: &Context, readiness: watch::R
         node_name: config.node_name.clone(),
         node_ip: config.node_ip,
         node: context.node.clone(),
-        state: Box::new(state),
+        state: Kubelet::boxed(context, readiness),
         recorder: context.recorder.clone(),
     };
     tasks.spawn_until_stop("load balancer", load_balancer::run(inputs));
@@ -157,13 +152,25 @@ fn start_service_proxy(tasks: &mut Tasks, context: &Context, names: Names, balan
     );
 }
 
-/// What the load balancer may ask the kubelet.
+/// What the network's services may ask the kubelet.
 struct Kubelet {
     readiness: watch::Receiver<Readiness>,
     contact: Contact,
     fences: Arc<Fences>,
     machine_shutdown: CancellationToken,
     table: PodTable,
+}
+
+impl Kubelet {
+    fn boxed(context: &Context, readiness: watch::Receiver<Readiness>) -> Box<Self> {
+        Box::new(Self {
+            readiness,
+            contact: context.contact.clone(),
+            fences: context.fences.clone(),
+            machine_shutdown: context.options.service.machine_shutdown.clone(),
+            table: context.table.clone(),
+        })
+    }
 }
 
 impl load_balancer::NodeState for Kubelet {

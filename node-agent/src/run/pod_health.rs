@@ -1,39 +1,64 @@
 //! Tells the node's network which pods' readiness the API may not know.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PodStatus;
 use node_agent_network::pod_health::{Corrections, PodId};
+use node_agent_runtime::runtime::SandboxState;
+use tokio::time::Instant;
 
 use crate::pod::table::Entry;
 use crate::pod_workers::Context;
 
 /// How often it is checked whether an outage is over.
 const RECHECK: Duration = Duration::from_secs(1);
+/// With masters, the endpoints have followed a reboot after this time.
+const LOST_FOR: Duration = Duration::from_secs(30);
 
 /// Runs until it is dropped.
 pub(super) async fn run(context: Arc<Context>) {
+    let (mut lost, started) = (lost_pods(&context).await, Instant::now());
     loop {
         let is_unsettled = context.contact.is_unsettled();
-        context.network.set_pod_health(&context.config.node_name, corrections(&context.table.all(), is_unsettled));
+        if !is_unsettled && started.elapsed() >= LOST_FOR {
+            lost.clear();
+        }
+        let corrections = corrections(&context.table.all(), is_unsettled, &mut lost);
+        context.network.set_pod_health(&context.config.node_name, corrections);
         tokio::select! {
             () = context.table.changed() => {}
             () = context.contact.lost(), if !is_unsettled => {}
-            () = tokio::time::sleep(RECHECK), if is_unsettled => {}
+            () = tokio::time::sleep(RECHECK), if is_unsettled || !lost.is_empty() => {}
         }
     }
 }
 
+/// The pods that a reboot has ended. They may still be endpoints, and their workers start long after the network.
+async fn lost_pods(context: &Context) -> BTreeSet<PodId> {
+    let running = context.runtime.pods().into_iter().filter(|sandbox| sandbox.state == SandboxState::Ready);
+    let running: BTreeSet<PodId> = running.map(|sandbox| PodId::of(&sandbox.spec.uid)).collect();
+    let mut pods = context.checkpoint.pods().await;
+    pods.retain(|pod| !pod.status.as_ref().is_some_and(crate::pod::status::is_final));
+    pods.iter().map(|pod| PodId::of(crate::pod::uid(pod))).filter(|pod| !running.contains(pod)).collect()
+}
+
 /// With a master, only a failure is worth hurrying. Without one, the endpoints may differ from the pods' objects too: a
-/// node that shuts down reports its pods as not ready, and does not see the result.
-fn corrections(pods: &[Entry], is_unsettled: bool) -> Corrections {
+/// node that shuts down reports its pods as not ready, and does not see the result. A pod stays in `lost` until it is ready.
+fn corrections(pods: &[Entry], is_unsettled: bool, lost: &mut BTreeSet<PodId>) -> Corrections {
+    for entry in pods {
+        if !lost.is_empty() && is_ready(&entry.status) {
+            lost.remove(&PodId::of(crate::pod::uid(&entry.pod)));
+        }
+    }
     let correction = |entry: &Entry| {
         let reported = entry.pod.status.as_ref().filter(|status| !crate::pod::status::is_final(status))?;
         let is_needed = is_unsettled || (is_ready(reported) && !is_ready(&entry.status));
         is_needed.then(|| (PodId::of(crate::pod::uid(&entry.pod)), is_ready(&entry.status)))
     };
-    pods.iter().filter(|entry| entry.pod.metadata.deletion_timestamp.is_none()).filter_map(correction).collect()
+    let kept = pods.iter().filter(|entry| entry.pod.metadata.deletion_timestamp.is_none());
+    kept.filter_map(correction).chain(lost.iter().map(|pod| (*pod, false))).collect()
 }
 
 fn is_ready(status: &PodStatus) -> bool {
@@ -57,7 +82,9 @@ mod tests {
         };
         let pods = [("well", "True", "True"), ("crashed", "True", "False"), ("back", "False", "True")].map(entry);
         let (crashed, back) = ((PodId::of("crashed"), false), (PodId::of("back"), true));
-        assert_eq!(corrections(&pods, false), [crashed].into());
-        assert_eq!(corrections(&pods, true), [crashed, back, (PodId::of("well"), true)].into());
+        assert_eq!(corrections(&pods, false, &mut [].into()), [crashed].into());
+        assert_eq!(corrections(&pods, true, &mut [].into()), [crashed, back, (PodId::of("well"), true)].into());
+        let mut lost = ["back", "without a worker"].map(PodId::of).into();
+        assert_eq!(corrections(&pods, false, &mut lost), [crashed, (PodId::of("without a worker"), false)].into());
     }
 }

@@ -2,8 +2,6 @@
 //!
 //! As in VRRP, a holder broadcasts its claims, and the others take over when these stop. A node that has missed a heartbeat is
 //! asked for its own address by ARP or NDP, which its kernel answers: a busy or restarting agent is not taken for a dead machine.
-//!
-//! A node also broadcasts a [`PodReport`] while it knows more of its pods than the API does, and always while no master responds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,7 +10,6 @@ use std::time::Duration;
 use sha2::{Digest as _, Sha256};
 
 use super::frames::{BROADCAST, Mac, Neighbour};
-use crate::pod_health::{ByNode, Corrections};
 
 const HEARTBEAT: Duration = Duration::from_millis(100);
 /// A peer is probed after this much silence, and again at the interval.
@@ -35,17 +32,15 @@ const HANDOVER: Duration = Duration::from_secs(1);
 const BURST: Duration = Duration::from_secs(5);
 const BURST_INTERVAL: Duration = Duration::from_millis(250);
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(30);
-/// A report counts for this long, unless nothing else can replace it because no master responds.
-const REPORT_VALID: Duration = Duration::from_millis(500);
 /// Kubernetes' limit of nodes.
 const PEERS_MAX: usize = 5000;
 
 /// How well a node can serve an address. A better node takes it from a worse one; an equal one does not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Preference {
-    /// It is excluded or shutting down.
+    /// It is excluded or shutting down, or reaches no endpoint while there are some.
     Never,
-    /// The traffic policy is Local and it has no endpoint: it can only refuse connections.
+    /// The traffic policy is Local and no node has an endpoint: it can only refuse connections.
     NoEndpoint,
     /// It has lost the masters or its pod network.
     Degraded,
@@ -86,20 +81,10 @@ pub(super) struct Heartbeat {
     pub(super) claims: Vec<Claim>,
 }
 
-/// The readiness of a node's pods, where the API may have another.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct PodReport {
-    /// Any load balancer address of the link, which tells the sender's cluster from others.
-    pub(super) cluster: IpAddr,
-    pub(super) pods: Corrections,
-}
-
 /// What to send or report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Action {
     Heartbeat(Mac, Vec<Claim>),
-    /// To all; it counts as a heartbeat without claims.
-    ReportPods(PodReport),
     /// Ask who has this address.
     Probe(Mac, IpAddr),
     Announce(IpAddr),
@@ -116,7 +101,7 @@ struct Peer {
     /// The last heartbeat or response to a probe.
     last_sign: Duration,
     last_probe: Duration,
-    /// It has been dead since its last heartbeat, so it may be booting, and its pods may not run yet.
+    /// It has been dead since its last heartbeat, so it may be booting and have no rules yet.
     has_died: bool,
 }
 
@@ -171,15 +156,6 @@ pub(super) struct Election {
     addresses: BTreeMap<IpAddr, Address>,
     peers: BTreeMap<String, Peer>,
     next_heartbeat: Duration,
-    /// The nodes that this one watches itself, because no master does.
-    neighbours: BTreeMap<String, IpAddr>,
-    /// It has run while masters did. Otherwise it may have missed the death of a neighbour.
-    has_known_masters: bool,
-    own_pods: Corrections,
-    /// They have changed since the last report.
-    has_news: bool,
-    /// The others' reports, and when each came.
-    reports: BTreeMap<String, (Corrections, Duration)>,
 }
 
 fn rank(address: IpAddr, node: &str) -> u64 {
@@ -190,13 +166,6 @@ fn rank(address: IpAddr, node: &str) -> u64 {
 impl Election {
     pub(super) fn new(node: &str) -> Self {
         Self { node: node.to_owned(), ..Self::default() }
-    }
-
-    /// Sets what to report of this node's pods, and the nodes to watch in place of the masters.
-    pub(super) fn set_health(&mut self, pods: &Corrections, neighbours: &BTreeMap<String, IpAddr>) {
-        self.has_known_masters |= neighbours.is_empty();
-        self.has_news |= self.own_pods != *pods;
-        (self.own_pods, self.neighbours) = (pods.clone(), neighbours.clone());
     }
 
     /// Sets the addresses of this link.
@@ -220,30 +189,6 @@ impl Election {
         let holder = self.addresses.get(&address)?.holder.as_ref()?;
         let peer = self.peers.get(&holder.node).filter(|peer| !peer.is_dead(now) && !peer.has_died)?;
         (now.saturating_sub(holder.at) >= PROBE_AFTER).then_some(peer.mac)
-    }
-
-    /// The nodes whose machines have stopped responding. Without a master, only its agent can say that one is back.
-    pub(super) fn dead(&self, now: Duration) -> BTreeSet<String> {
-        let is_dead = |node, peer: &Peer| peer.is_dead(now) || (peer.has_died && self.neighbours.contains_key(node));
-        self.peers.iter().filter(|(node, peer)| is_dead(*node, peer)).map(|(node, _)| node.clone()).collect()
-    }
-
-    /// What the other nodes report of their pods. With a master, its verdict that a pod is not ready stands.
-    pub(super) fn reported_pods(&self) -> ByNode {
-        let believed = |node: &String, mut pods: Corrections| {
-            pods.retain(|_, is_ready| !*is_ready || self.neighbours.contains_key(node));
-            (!pods.is_empty()).then(|| (node.clone(), pods))
-        };
-        self.reports.iter().filter_map(|(node, (pods, _))| believed(node, pods.clone())).collect()
-    }
-
-    /// Takes in another node's report.
-    pub(super) fn hear_report(&mut self, now: Duration, sender: Heartbeat, report: PodReport) {
-        if self.addresses.contains_key(&report.cluster) {
-            let node = sender.node.clone();
-            self.hear(now, sender);
-            self.reports.extend(self.peers.contains_key(&node).then_some((node, (report.pods, now))));
-        }
     }
 
     /// Takes in another node's heartbeat.
@@ -278,9 +223,6 @@ impl Election {
         for peer in self.peers.values_mut().filter(|peer| peer.address == neighbour.address) {
             has_returned |= peer.is_dead(now);
             peer.last_sign = now;
-            if peer.mac == BROADCAST {
-                peer.mac = neighbour.mac;
-            }
         }
         if has_returned {
             self.announce_all(now);
@@ -290,8 +232,8 @@ impl Election {
         }
     }
 
-    /// Clients behind a healed partition may have learned another holder.
-    fn announce_all(&mut self, now: Duration) {
+    /// When a partition begins or ends, clients may have learned another holder.
+    pub(super) fn announce_all(&mut self, now: Duration) {
         self.addresses.values_mut().filter_map(|state| state.held.as_mut()).for_each(|held| held.announce_again(now));
     }
 
@@ -306,33 +248,18 @@ impl Election {
                 actions.extend([Action::Took(address), Action::Probe(BROADCAST, address)]);
             }
         }
-        if now >= self.next_heartbeat || self.has_news {
+        if now >= self.next_heartbeat {
             self.next_heartbeat = now + HEARTBEAT;
             actions.extend(self.heartbeats(now));
-            actions.extend(self.report());
         }
-        self.reports
-            .retain(|node, (_, at)| self.neighbours.contains_key(node) || now.saturating_sub(*at) < REPORT_VALID);
         for (&address, state) in &mut self.addresses {
             state.keep(address, now, &self.peers, &mut actions);
         }
         actions
     }
 
-    fn report(&mut self) -> Option<Action> {
-        let is_needed = std::mem::take(&mut self.has_news) || !self.own_pods.is_empty() || !self.neighbours.is_empty();
-        let cluster = *self.addresses.keys().next().filter(|_| is_needed)?;
-        Some(Action::ReportPods(PodReport { cluster, pods: self.own_pods.clone() }))
-    }
-
     fn probe(&mut self, now: Duration, actions: &mut Vec<Action>) {
-        for (node, address) in &self.neighbours {
-            if !self.peers.contains_key(node) {
-                let has_died = !self.has_known_masters;
-                self.peers.insert(node.clone(), Peer { has_died, ..Peer::new(BROADCAST, *address, now) });
-            }
-        }
-        self.peers.retain(|node, peer| {
+        self.peers.retain(|_, peer| {
             peer.has_died |= peer.is_dead(now);
             let quiet = now.saturating_sub(peer.last_sign);
             let has_left = peer.last_sign.saturating_sub(peer.last_heartbeat) > AGENT_GRACE;
@@ -343,7 +270,7 @@ impl Election {
                 peer.last_probe = now;
                 actions.push(Action::Probe(to, peer.address));
             }
-            (!has_left && quiet < DEAD_REMEMBERED) || self.neighbours.contains_key(node)
+            !has_left && quiet < DEAD_REMEMBERED
         });
     }
 
@@ -414,7 +341,7 @@ impl Address {
             self.held = None;
             return;
         }
-        if now >= held.next_announcement {
+        if now >= held.next_announcement && !must_leave {
             held.next_announcement = now + if now < held.burst_until { BURST_INTERVAL } else { ANNOUNCE_INTERVAL };
             actions.push(Action::Announce(address));
         }

@@ -4,17 +4,13 @@
 //! ```text
 //! "KTLB" 1 | name length (1) | node name | node address (16) | count (1) | count x [address (16), preference (1), epoch (4)]
 //! ```
-//! A report of pods has the same EtherType:
-//! ```text
-//! "KTLB" 2 | name length (1) | node name | node address (16) | a pool address (16) | count (1) | count x [pod ID (8), ready (1)]
-//! ```
+//! Version 2 is taken: nodes of 0.2.0 report their pods with it.
 //! IPv4 addresses are mapped into IPv6, and numbers are big-endian.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::election::{Claim, Heartbeat, PodReport, Preference};
+use super::election::{Claim, Heartbeat, Preference};
 use crate::network::announce::icmpv6_frame;
-use crate::pod_health::{Corrections, PodId};
 
 /// An Ethernet address.
 pub(super) type Mac = [u8; 6];
@@ -24,9 +20,6 @@ pub(super) const BROADCAST: Mac = [0xff; 6];
 const CLAIMS_MAX: usize = 48;
 /// The EtherType, the protocol's name and its version.
 const HEARTBEAT: [u8; 7] = [0x88, 0xb5, b'K', b'T', b'L', b'B', 1];
-const REPORT: [u8; 7] = [0x88, 0xb5, b'K', b'T', b'L', b'B', 2];
-/// With the longest node name, a report has 1,458 bytes. Pods that are not ready come first.
-const PODS_MAX: usize = 128;
 /// The EtherType; Ethernet and IPv4, and the lengths of their addresses; the operation's upper byte.
 const ARP: [u8; 9] = [0x08, 0x06, 0, 1, 0x08, 0, 6, 4, 0];
 const ARP_REQUEST: u8 = 1;
@@ -73,18 +66,18 @@ fn length(length: usize) -> u8 {
     u8::try_from(length).unwrap_or(u8::MAX)
 }
 
-/// What heartbeats and reports begin with.
-fn header(to: Mac, kind: [u8; 7], sender: &Heartbeat) -> Vec<u8> {
+/// What a heartbeat begins with.
+fn header(to: Mac, sender: &Heartbeat) -> Vec<u8> {
     let name = sender.node.as_bytes();
-    let parts: [&[u8]; 6] = [&to, &sender.mac, &kind, &[length(name.len())], name, &mapped(sender.address)];
+    let parts: [&[u8]; 6] = [&to, &sender.mac, &HEARTBEAT, &[length(name.len())], name, &mapped(sender.address)];
     parts.concat()
 }
 
 /// The sender, without claims, and the rest of the frame.
-fn parse_header(frame: &[u8], kind: [u8; 7]) -> Option<(Heartbeat, Reader<'_>)> {
+fn parse_header(frame: &[u8]) -> Option<(Heartbeat, Reader<'_>)> {
     let mut reader = Reader(frame);
     let (_to, mac) = (reader.take::<6>()?, reader.take::<6>()?);
-    reader.take::<7>().filter(|header| *header == kind)?;
+    reader.take::<7>().filter(|header| *header == HEARTBEAT)?;
     let length = reader.byte()?;
     let (name, rest) = reader.0.split_at_checked(usize::from(length))?;
     let node = std::str::from_utf8(name).ok()?.to_owned();
@@ -92,35 +85,10 @@ fn parse_header(frame: &[u8], kind: [u8; 7]) -> Option<(Heartbeat, Reader<'_>)> 
     Some((Heartbeat { node, mac, address: reader.address()?, claims: Vec::new() }, reader))
 }
 
-/// The frame of a report.
-pub(super) fn report(sender: &Heartbeat, report: &PodReport) -> Vec<u8> {
-    let mut pods: Vec<_> = report.pods.iter().collect();
-    pods.sort_by_key(|(_, is_ready)| **is_ready);
-    pods.truncate(PODS_MAX);
-    let mut frame = header(BROADCAST, REPORT, sender);
-    frame.extend(mapped(report.cluster));
-    frame.push(length(pods.len()));
-    for (pod, is_ready) in pods {
-        frame.extend(pod.0);
-        frame.push(u8::from(*is_ready));
-    }
-    frame
-}
-
-/// A report and its sender; `None` for any other frame.
-pub(super) fn parse_report(frame: &[u8]) -> Option<(Heartbeat, PodReport)> {
-    let (sender, mut reader) = parse_header(frame, REPORT)?;
-    let (cluster, mut pods) = (reader.address()?, Corrections::new());
-    for _ in 0..reader.byte()? {
-        pods.insert(PodId(reader.take()?), reader.byte()? == 1);
-    }
-    Some((sender, PodReport { cluster, pods }))
-}
-
 /// The frames of one heartbeat: at least one.
 pub(super) fn heartbeat(to: Mac, heartbeat: &Heartbeat) -> Vec<Vec<u8>> {
     let frame = |claims: &[Claim]| {
-        let mut frame = header(to, HEARTBEAT, heartbeat);
+        let mut frame = header(to, heartbeat);
         frame.push(length(claims.len()));
         for claim in claims {
             frame.extend(mapped(claim.address));
@@ -138,7 +106,7 @@ pub(super) fn heartbeat(to: Mac, heartbeat: &Heartbeat) -> Vec<Vec<u8>> {
 
 /// A heartbeat; `None` for any other frame.
 pub(super) fn parse_heartbeat(frame: &[u8]) -> Option<Heartbeat> {
-    let (mut heartbeat, mut reader) = parse_header(frame, HEARTBEAT)?;
+    let (mut heartbeat, mut reader) = parse_header(frame)?;
     for _ in 0..reader.byte()? {
         let address = reader.address()?;
         let preference = *Preference::ALL.get(usize::from(reader.byte()?))?;

@@ -16,7 +16,6 @@ use tokio::sync::watch;
 use super::election::{Action, Claim, Election, Heartbeat, Standing};
 use super::frames::{self, Mac};
 use crate::network::announce::{Link, announcement};
-use crate::pod_health::{ByNode, Corrections};
 
 const TICK: Duration = Duration::from_millis(25);
 /// A longer turn of the loop is a stall of this thread, and does not count as the peers' silence.
@@ -53,20 +52,14 @@ pub(super) struct Orders {
     /// The node's own addresses on the link, IPv4 first.
     pub(super) own: Vec<IpAddr>,
     pub(super) addresses: BTreeMap<IpAddr, Standing>,
-    /// What to report of this node's pods.
-    pub(super) pods: Corrections,
-    /// The other nodes of the link, while no master watches them.
-    pub(super) neighbours: BTreeMap<String, IpAddr>,
+    /// The nodes that this one cannot reach.
+    pub(super) unreachable: BTreeSet<String>,
 }
 
 /// What a speaker tells the rest of the agent.
 pub(super) enum Report {
     Took(IpAddr),
     Conflict(IpAddr, Mac),
-    /// A node, and whether it is dead now.
-    Dead(String, bool),
-    /// A node, and what it reports of its pods now.
-    Pods(String, Corrections),
 }
 
 /// Called on the speaker's thread.
@@ -81,8 +74,6 @@ struct Speaker {
     election: Election,
     /// A socket for each IPv6 address that it answers for. Its multicast membership brings the solicitations to this machine.
     memberships: BTreeMap<IpAddr, Option<UdpSocket>>,
-    dead: BTreeSet<String>,
-    pods: ByNode,
     report: Reporter,
 }
 
@@ -100,8 +91,6 @@ pub(super) fn start(node: &str, link: Link, report: Reporter) -> io::Result<watc
         orders: Orders::default(),
         election: Election::new(node),
         memberships: BTreeMap::new(),
-        dead: BTreeSet::new(),
-        pods: ByNode::new(),
         report,
     };
     let (sender, orders) = watch::channel(Orders::default());
@@ -133,8 +122,11 @@ impl Speaker {
         let (mut now, mut next_tick, mut last_turn) = (Duration::ZERO, Duration::ZERO, Instant::now());
         while let Ok(has_changed) = orders.has_changed() {
             if has_changed {
-                self.orders = orders.borrow_and_update().clone();
-                self.apply_orders();
+                let former = std::mem::replace(&mut self.orders, orders.borrow_and_update().clone());
+                self.election.set(&self.orders.addresses);
+                if former.unreachable != self.orders.unreachable {
+                    self.election.announce_all(now);
+                }
             }
             self.wait(next_tick.saturating_sub(now));
             let turn = Instant::now();
@@ -145,13 +137,6 @@ impl Speaker {
                 self.tick(now);
             }
         }
-        self.set_dead(BTreeSet::new());
-        self.set_pods(ByNode::new());
-    }
-
-    fn apply_orders(&mut self) {
-        self.election.set(&self.orders.addresses);
-        self.election.set_health(&self.orders.pods, &self.orders.neighbours);
     }
 
     fn wait(&self, time: Duration) {
@@ -176,8 +161,6 @@ impl Speaker {
     fn handle(&mut self, now: Duration, frame: &[u8]) {
         if let Some(heartbeat) = frames::parse_heartbeat(frame) {
             self.election.hear(now, heartbeat);
-        } else if let Some((sender, report)) = frames::parse_report(frame) {
-            self.election.hear_report(now, sender, report);
         } else if let Some(neighbour) = frames::parse_neighbour(frame).filter(|it| it.mac != self.link.mac()) {
             self.election.overhear(now, &neighbour);
             let reply = |address| frames::reply_for(self.link.mac(), self.answer(now, address)?, address, &neighbour);
@@ -196,11 +179,8 @@ impl Speaker {
         if !packet::is_running(self.sockets[0].as_fd(), self.link.name()) {
             // The silence is this node's own. It starts again by listening, so that it takes nothing from the others.
             self.election = Election::new(&self.node);
-            self.apply_orders();
+            self.election.set(&self.orders.addresses);
         }
-        // First, so that the service proxy avoids a dead node by the time this one takes over.
-        self.set_dead(self.election.dead(now));
-        self.set_pods(self.election.reported_pods());
         for action in self.election.tick(now) {
             self.act(action);
         }
@@ -212,23 +192,9 @@ impl Speaker {
         }
     }
 
-    fn set_pods(&mut self, pods: ByNode) {
-        for node in self.pods.keys().chain(pods.keys()).filter(|node| self.pods.get(*node) != pods.get(*node)) {
-            (self.report)(Report::Pods(node.clone(), pods.get(node).cloned().unwrap_or_default()));
-        }
-        self.pods = pods;
-    }
-
     fn heartbeat(&self, claims: Vec<Claim>) -> Heartbeat {
         let address = self.orders.own.first().copied().unwrap_or(IpAddr::V6(Ipv6Addr::UNSPECIFIED));
         Heartbeat { node: self.node.clone(), mac: self.link.mac(), address, claims }
-    }
-
-    fn set_dead(&mut self, dead: BTreeSet<String>) {
-        for node in dead.symmetric_difference(&self.dead) {
-            (self.report)(Report::Dead(node.clone(), dead.contains(node)));
-        }
-        self.dead = dead;
     }
 
     fn act(&self, action: Action) {
@@ -237,7 +203,6 @@ impl Speaker {
             Action::Heartbeat(to, claims) => {
                 frames::heartbeat(to, &self.heartbeat(claims)).iter().for_each(|frame| self.send(frame));
             }
-            Action::ReportPods(report) => self.send(&frames::report(&self.heartbeat(Vec::new()), &report)),
             Action::Probe(to, target) => {
                 if let Some(frame) = self.orders.own.iter().find_map(|own| frames::request((mac, *own), to, target)) {
                     self.send(&frame);

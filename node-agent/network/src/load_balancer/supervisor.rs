@@ -25,8 +25,6 @@ const PERIOD: Duration = Duration::from_millis(250);
 const RECHECK: Duration = Duration::from_secs(5);
 /// Contact with the masters has to be lost, or back, for this long to matter. When all nodes lose or regain it, nothing moves.
 const SETTLED: Duration = Duration::from_secs(10);
-/// In a cluster with more nodes than this, they do not all watch each other while no master responds: the broadcasts would add up.
-const NEIGHBOURS_MAX: usize = 100;
 
 /// What the kubelet knows of the node. It is read several times a second.
 pub trait NodeState: Send + Sync {
@@ -80,7 +78,7 @@ pub fn run(inputs: Inputs) -> BoxFuture<'static, ()> {
 
 async fn supervise(inputs: Arc<Inputs>) {
     let balancers = inputs.balancers.clone();
-    let (mut node_ips, mut pods) = (inputs.network.node_ips.subscribe(), inputs.network.pod_health.subscribe());
+    let (mut node_ips, mut silent) = (inputs.network.node_ips.subscribe(), inputs.network.silent_nodes.subscribe());
     let mut supervisor = Supervisor {
         inputs,
         contact: (false, Instant::now()),
@@ -106,7 +104,7 @@ async fn supervise(inputs: Arc<Inputs>) {
         tokio::select! {
             () = balancers.0.updated.notified() => {}
             Ok(()) = node_ips.changed() => {}
-            Ok(()) = pods.changed() => {}
+            Ok(()) = silent.changed() => {}
             () = tokio::time::sleep(if is_idle { RECHECK } else { PERIOD }) => {}
         }
     }
@@ -167,13 +165,13 @@ impl Supervisor {
             Preference::Full
         };
         let challenge_max = if is_in_contact && is_settled { Preference::Full } else { Preference::Degraded };
-        let mut standings = BTreeMap::new();
+        let (mut standings, unreachable) = (BTreeMap::new(), self.inputs.network.silent_nodes.borrow().clone());
         for service in self.inputs.balancers.0.state.lock().pooled.values() {
-            for &(address, has_endpoint) in &service.addresses {
-                let can_serve = has_endpoint || !service.is_local;
-                let preference = if can_serve { of_node } else { of_node.min(Preference::NoEndpoint) };
+            for (address, nodes) in &service.addresses {
+                let has_endpoint = nodes.contains(&self.inputs.node_name);
+                let preference = of_node.min(ability(service.is_local, has_endpoint, nodes, &unreachable));
                 standings
-                    .insert(address, Standing { preference, challenge: preference.min(challenge_max), has_endpoint });
+                    .insert(*address, Standing { preference, challenge: preference.min(challenge_max), has_endpoint });
             }
         }
         standings
@@ -219,13 +217,8 @@ impl Supervisor {
 
     /// The orders for a link, without addresses.
     fn first_orders(&self, interfaces: &Interfaces, link: &Link) -> Orders {
-        let network = &self.inputs.network;
-        let others = self.inputs.state.is_unwatched().then(|| network.other_nodes());
-        let mut neighbours = others.filter(|others| others.len() < NEIGHBOURS_MAX).unwrap_or_default();
-        neighbours.retain(|_, address| interfaces.towards(*address).is_some_and(|to| to.index() == link.index()));
-        let mut pods = network.pod_health.borrow().get(&self.inputs.node_name).cloned().unwrap_or_default();
-        pods.retain(|_, is_ready| !*is_ready || !neighbours.is_empty());
-        Orders { own: interfaces.addresses(link), addresses: BTreeMap::new(), pods, neighbours }
+        let unreachable = self.inputs.network.silent_nodes.borrow().clone();
+        Orders { own: interfaces.addresses(link), addresses: BTreeMap::new(), unreachable }
     }
 
     fn order(&mut self, link: Link, orders: &Orders) -> std::io::Result<()> {
@@ -251,17 +244,20 @@ impl Supervisor {
     }
 }
 
+/// How well this node can serve an address whose ready endpoints are on `nodes`. One that is cut from these must leave it to them.
+fn ability(is_local: bool, has_endpoint: bool, nodes: &BTreeSet<String>, unreachable: &BTreeSet<String>) -> Preference {
+    match (is_local, nodes.is_empty()) {
+        _ if has_endpoint => Preference::Full,
+        (true, true) => Preference::NoEndpoint,
+        (true, false) => Preference::Never,
+        (false, false) if nodes.is_subset(unreachable) => Preference::Never,
+        (false, _) => Preference::Full,
+    }
+}
+
 fn report(inputs: &Inputs, link: &str, what: Report) {
     let node = &inputs.node_name;
     match what {
-        Report::Dead(peer, is_dead) => {
-            tracing::info!(peer, link, responds = !is_dead, "a node has stopped or resumed responding");
-            inputs
-                .network
-                .silent_nodes
-                .send_if_modified(|silent| if is_dead { silent.insert(peer) } else { silent.remove(&peer) });
-        }
-        Report::Pods(peer, pods) => inputs.network.set_pod_health(&peer, pods),
         Report::Took(address) => {
             tracing::info!(%address, link, "this node holds a load balancer address");
             let message = format!("Node {node} announces {address} on {link}");
@@ -296,4 +292,25 @@ fn record_for(inputs: &Inputs, address: IpAddr, severity: Severity, reason: &str
 
 fn record(inputs: &Inputs, about: ObjectReference, severity: Severity, reason: &str, message: String) {
     inputs.recorder.record(Note { about, severity, reason: reason.to_owned(), message });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_reaches_no_endpoint_leaves_the_address_to_those_that_have_one() {
+        let names = |text: &str| text.split_whitespace().map(str::to_owned).collect();
+        for (is_local, nodes, unreachable, expected) in [
+            (true, "a own", "a", Preference::Full),
+            (true, "a", "", Preference::Never),
+            (true, "", "", Preference::NoEndpoint),
+            (false, "a b", "a", Preference::Full),
+            (false, "a b", "a b", Preference::Never),
+            (false, "", "a", Preference::Full),
+        ] {
+            let found = ability(is_local, nodes.contains("own"), &names(nodes), &names(unreachable));
+            assert_eq!(found, expected, "{is_local} {nodes} / {unreachable}");
+        }
+    }
 }

@@ -137,8 +137,8 @@ fn lost(peer: &Peer, commands: impl Fn(Traffic) -> Option<String>) -> String {
             (format!("{silent} allow UDP port {} between the nodes in both directions", vxlan::PORT), Traffic::Tunnel)
         }
         (None, _) => {
-            let advice = "the network may drop packets with pod addresses, as clouds do: start the agents with --pod-routing=vxlan";
-            (format!("{silent} {advice}"), Traffic::Pods)
+            let advice = "the network may drop packets with pod addresses, as clouds do: let --pod-routing=auto tunnel";
+            (format!("{silent} {advice}, for which it needs UDP port {} between the nodes", vxlan::PORT), Traffic::Pods)
         }
     };
     let here = commands(traffic).map(|commands| format!("; this node's firewall may need `{commands}`"));

@@ -4,7 +4,8 @@
 
 use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::os::fd::AsRawFd as _;
+use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, MsFlags};
 use nix::sched::CloneFlags;
@@ -37,6 +38,11 @@ pub(crate) fn unnamed(prepare: fn() -> io::Result<()>) -> io::Result<File> {
         prepare()?;
         File::open("/proc/thread-self/ns/net")
     })
+}
+
+/// The path of an [`unnamed`] namespace, while its file is open.
+pub(crate) fn path(namespace: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", namespace.as_raw_fd()).into()
 }
 
 /// Takes the name of a namespace away; the namespace itself ends with its last process. A missing one is fine.

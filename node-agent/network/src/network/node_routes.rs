@@ -125,6 +125,7 @@ impl Follower {
                     false
                 }
                 Ok(()) = outside.changed() => false,
+                () = self.inputs.network.routes_in_doubt.notified() => true,
                 () = self.mesh.watch() => false,
                 () = tokio::time::sleep_until(next) => true,
                 () = shutdown.cancelled() => return,

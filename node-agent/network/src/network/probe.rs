@@ -10,8 +10,6 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
-use std::os::fd::AsRawFd;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
@@ -22,6 +20,7 @@ use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::cidr::Cidr;
+use super::netns::path;
 use super::routes::Table;
 use super::{NetworkError, PodNetwork, ipv4, netns, sysctl, veth};
 
@@ -100,6 +99,11 @@ impl Prober {
         Ok(prober)
     }
 
+    /// The first namespace.
+    pub(super) fn source(&self) -> io::Result<File> {
+        self.namespaces[0].try_clone()
+    }
+
     /// Probes pod CIDRs, each given with the address of its node and the MTU of the way there.
     pub(super) async fn reach(&self, nodes: &BTreeMap<Cidr, (IpAddr, u32)>) -> io::Result<BTreeMap<Cidr, Outcome>> {
         let (sender, receiver) =
@@ -169,17 +173,13 @@ impl Prober {
 
     /// A socket in the first namespace. A raw socket is read as a UDP socket is.
     async fn open(&self, kind: SockType, protocol: Option<SockProtocol>) -> io::Result<UdpSocket> {
-        let namespace = self.namespaces[0].try_clone()?;
+        let namespace = self.source()?;
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let open =
             move || netns::within(&path(&namespace), move || Ok(socket(AddressFamily::Inet, kind, flags, protocol)?));
         let socket = tokio::task::spawn_blocking(open).await.map_err(io::Error::other)??;
         UdpSocket::from_std(socket.into())
     }
-}
-
-fn path(namespace: &File) -> PathBuf {
-    format!("/proc/self/fd/{}", namespace.as_raw_fd()).into()
 }
 
 /// A "destination unreachable" message about a probe.

@@ -103,6 +103,7 @@ impl PodNetwork {
         self.with_firewall(move |firewall| firewall.sync(ranges)).await?;
         let peers = self.route_peers(&table, topology, tunnel).await?;
         let is_complete = peers.iter().all(|peer| peer.refused.is_none());
+        self.set_targets(&topology.own, &peers);
         *self.peers.lock() = Some(peers);
         self.reconnect_pods(&table).await;
         if let Err(error) = self.route_services(&table, &topology.own).await {
@@ -110,10 +111,8 @@ impl PodNetwork {
         }
         let (prefix, uplink) = (self.prefix.clone(), self.uplink.clone());
         let is_used = move |link: &str| link.starts_with(&prefix) || uplink.as_deref() == Some(link);
-        self.with_firewall(move |_| {
-            sysctl::ensure_forwarding(is_used).and_then(|()| sysctl::ensure_liberal_conntrack())
-        })
-        .await?;
+        self.with_firewall(move |_| sysctl::ensure_forwarding(is_used).and_then(|()| sysctl::ensure_conntrack()))
+            .await?;
         Ok(is_complete)
     }
 
@@ -137,6 +136,7 @@ impl PodNetwork {
             let is_routable = address.is_ipv4() == cidr.network().is_ipv4();
             let path = match self.routing {
                 _ if !ends.contains_key(node.as_str()) => Path::Direct,
+                PodRouting::Auto if self.tunnelled.lock().contains(&ends[node.as_str()].1) => Path::Vxlan,
                 PodRouting::Auto if is_routable && table.is_on_link(*address) => Path::Direct,
                 PodRouting::Direct => Path::Direct,
                 PodRouting::Auto | PodRouting::Vxlan => Path::Vxlan,

@@ -15,10 +15,33 @@ pub(super) fn ensure_ipv6(link: &str, name: &str, value: &str) -> io::Result<()>
     ensure_at(&format!("{IPV6_LINKS}/{link}/{name}"), value)
 }
 
-/// Makes conntrack accept TCP segments outside the window that it expects. Such a segment would count as invalid and pass
-/// without NAT, and whoever got it would reset the connection.
-pub(super) fn ensure_liberal_conntrack() -> io::Result<()> {
-    ensure_at("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal", "1")
+/// Gives connection tracking the size and the timeouts of kube-proxy. A larger table, and timeouts that an administrator has set, stay.
+pub(super) fn ensure_conntrack() -> io::Result<()> {
+    let path = |name: &str| format!("/proc/sys/net/netfilter/nf_conntrack_{name}");
+    let read = |name: &str| std::fs::read_to_string(path(name)).ok()?.trim_end().parse::<u64>().ok();
+    // A TCP segment outside the expected window would count as invalid and pass without NAT, and whoever got it would reset the connection.
+    ensure_at(&path("tcp_be_liberal"), "1")?;
+    for (name, default, seconds) in
+        [("tcp_timeout_close_wait", 60, "3600"), ("tcp_timeout_established", 432_000, "86400")]
+    {
+        if read(name) == Some(default) {
+            ensure_at(&path(name), seconds)?;
+        }
+    }
+    let entries = conntrack_entries(rustix::thread::sched_getaffinity(None)?.count());
+    for (name, wanted) in [("max", entries), ("buckets", entries / 4)] {
+        // Only the machine's first network namespace may set these.
+        if read(name).is_some_and(|now| (1..wanted).contains(&now))
+            && let Err(error) = ensure_at(&path(name), &wanted.to_string())
+        {
+            tracing::debug!(%error, "the connection tracking table keeps its size");
+        }
+    }
+    Ok(())
+}
+
+fn conntrack_entries(cores: u32) -> u64 {
+    (u64::from(cores) * 32_768).clamp(131_072, 1 << 20)
 }
 
 fn ensure_at(path: &str, value: &str) -> io::Result<()> {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4};
 
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::link::{InfoData, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
@@ -16,6 +16,7 @@ use netlink_packet_route::neighbour::{
 use nix::errno::Errno;
 use rtnetlink::{LinkUnspec, LinkVxlan};
 
+use super::announce::checksum;
 use super::netlink::{Host, find_link};
 use super::{NetworkError, is_errno, sysctl, veth};
 
@@ -123,6 +124,19 @@ pub(super) fn explain(error: &NetworkError) -> String {
 /// The IPv6 next hop for the end with this tunnel address.
 pub(super) fn link_local(end: Ipv4Addr) -> IpAddr {
     Ipv6Addr::from_bits(0xfe80 << 112 | 0x4b << 32 | u128::from(end.to_bits())).into()
+}
+
+/// The VXLAN packet that brings a short UDP datagram to the node whose end of the tunnel is `end`.
+pub(crate) fn encapsulate(end: Ipv4Addr, from: SocketAddrV4, to: SocketAddrV4, payload: &[u8]) -> Vec<u8> {
+    let length = |headers: usize| u16::try_from(headers + payload.len()).unwrap_or(u16::MAX).to_be_bytes();
+    let header = [[8, 0, 0, 0], (VNI << 8).to_be_bytes()].concat();
+    let ethernet = [mac(end), mac(*from.ip()), vec![8, 0]].concat();
+    let ip: [&[u8]; 5] = [&[0x45, 0], &length(28), &[0, 0, 0, 0, 64, 17, 0, 0], &from.ip().octets(), &to.ip().octets()];
+    let mut ip = ip.concat();
+    let sum = checksum(&ip);
+    ip[10..12].copy_from_slice(&sum.to_be_bytes());
+    let udp = [from.port().to_be_bytes(), to.port().to_be_bytes(), length(8), [0, 0]].concat();
+    [header, ethernet, ip, udp, payload.to_vec()].concat()
 }
 
 /// A locally administered MAC address that contains the tunnel address.

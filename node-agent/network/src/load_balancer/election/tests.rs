@@ -1,8 +1,6 @@
 //! Elections among simulated nodes on one link, in simulated time.
 
 use super::*;
-use crate::load_balancer::frames;
-use crate::pod_health::PodId;
 
 const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 200));
 const STEP: Duration = Duration::from_millis(25);
@@ -70,11 +68,6 @@ impl Link {
                     let heartbeat = Heartbeat { node: format!("n{from}"), mac, address, claims: claims.clone() };
                     self.node(node).0.hear(now, heartbeat);
                 }
-                Action::ReportPods(report) if condition == Condition::Well => {
-                    let sender = Heartbeat { node: format!("n{from}"), mac, address, claims: Vec::new() };
-                    let (sender, report) = frames::parse_report(&frames::report(&sender, report)).unwrap();
-                    self.node(node).0.hear_report(now, sender, report);
-                }
                 Action::Probe(_, target) if condition != Condition::CutOff && *target == other.address => {
                     self.node(from).0.overhear(now, &other);
                 }
@@ -101,16 +94,9 @@ impl Link {
         holders[0]
     }
 
-    /// Sets what `node` says of its pods, and has it watch the others.
-    fn lose_masters(&mut self, node: u8, pods: &Corrections) {
-        let others = (0..u8::try_from(self.nodes.len()).unwrap()).filter(|other| *other != node);
-        let neighbours = others.map(|other| (format!("n{other}"), identity(other).address)).collect();
-        self.node(node).0.set_health(pods, &neighbours);
-    }
-
     fn dead_for(&mut self, node: u8) -> Vec<String> {
         let now = self.now;
-        self.node(node).0.dead(now).into_iter().collect()
+        self.node(node).0.peers.iter().filter(|(_, peer)| peer.is_dead(now)).map(|(name, _)| name.clone()).collect()
     }
 }
 
@@ -193,47 +179,6 @@ fn a_stranger_with_the_address_is_reported_once_and_another_cluster_is_ignored()
 }
 
 #[test]
-fn a_failed_pod_is_reported_to_all_until_the_api_knows() {
-    let mut link = Link::new(3);
-    let failed = Corrections::from([(PodId::of("web"), false)]);
-    link.node(1).0.set_health(&failed, &BTreeMap::new());
-    link.run(25);
-    for node in [0, 2] {
-        assert_eq!(link.node(node).0.reported_pods(), [("n1".to_owned(), failed.clone())].into());
-    }
-    // The one frame that ends the report is lost.
-    link.node(1).0.set_health(&Corrections::new(), &BTreeMap::new());
-    link.node(2).1 = Condition::AgentStopped;
-    link.run(25);
-    link.node(2).1 = Condition::Well;
-    assert!(link.node(0).0.reported_pods().is_empty());
-    link.run(500);
-    assert!(link.node(2).0.reported_pods().is_empty());
-}
-
-#[test]
-fn without_masters_every_node_avoids_a_dead_one_until_its_agent_is_back() {
-    let mut link = Link::new(3);
-    let holder = link.holder();
-    let (dead, other) = ((holder + 1) % 3, (holder + 2) % 3);
-    link.node(dead).1 = Condition::CutOff;
-    for node in [holder, other] {
-        link.lose_masters(node, &Corrections::new());
-    }
-    for (condition, milliseconds) in
-        [(Condition::CutOff, 400), (Condition::CutOff, 700_000), (Condition::AgentStopped, 60_000)]
-    {
-        link.node(dead).1 = condition;
-        link.run(milliseconds);
-        assert_eq!([link.dead_for(holder), link.dead_for(other)], [[format!("n{dead}")], [format!("n{dead}")]]);
-    }
-    link.node(dead).1 = Condition::Well;
-    link.lose_masters(dead, &Corrections::new());
-    link.run(200);
-    assert!(link.dead_for(holder).is_empty() && link.dead_for(other).is_empty());
-}
-
-#[test]
 fn the_others_answer_for_a_holder_without_an_agent() {
     let mut link = Link::new(2);
     let (holder, other) = (link.holder(), 1 - link.holder());
@@ -248,28 +193,4 @@ fn the_others_answer_for_a_holder_without_an_agent() {
     link.node(holder).1 = Condition::CutOff;
     link.run(375);
     assert_eq!(answer(&mut link), None);
-}
-
-#[test]
-fn only_a_node_without_masters_believes_that_a_pod_is_ready() {
-    let mut link = Link::new(3);
-    let ready = Corrections::from([(PodId::of("web"), true)]);
-    link.lose_masters(0, &ready);
-    link.lose_masters(1, &Corrections::new());
-    link.run(100);
-    assert_eq!(link.node(1).0.reported_pods(), [("n0".to_owned(), ready)].into());
-    assert!(link.node(2).0.reported_pods().is_empty());
-}
-
-#[test]
-fn a_node_that_starts_without_masters_avoids_neighbours_without_an_agent() {
-    let mut link = Link::new(3);
-    link.node(1).1 = Condition::AgentStopped;
-    link.node(0).0 = Election::new("n0");
-    link.prefer(0, Preference::Full);
-    for node in [0, 2] {
-        link.lose_masters(node, &Corrections::new());
-    }
-    link.run(1000);
-    assert_eq!(link.dead_for(0), ["n1"]);
 }

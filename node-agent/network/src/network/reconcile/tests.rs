@@ -12,6 +12,8 @@ use super::*;
 use crate::network::tests::{inside, sh};
 use crate::network::{PodAddress, Settings};
 
+mod probing;
+
 const TIMEOUT: Duration = Duration::from_secs(20);
 const NODES: [(&str, &str, &str); 3] = [
     ("a", "192.168.1.2", "10.244.1.0/24"),

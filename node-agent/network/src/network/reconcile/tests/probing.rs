@@ -1,0 +1,94 @@
+//! The nodes watch each other.
+
+use testing::eventually_blocking;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::*;
+use crate::pod_health::{Corrections, PodId};
+
+/// Runs the probes of a node, and the passes that they ask for, until the guard is dropped.
+fn watch(node: &Node) -> DropGuard {
+    let stop = CancellationToken::new();
+    let (runtime, network, topology) = (node.runtime.clone(), node.network.clone(), node.topology.clone());
+    let work = stop.clone().run_until_cancelled_owned(async move {
+        let passes = async {
+            loop {
+                network.routes_in_doubt.notified().await;
+                network.reconcile(&topology).await.ok();
+            }
+        };
+        tokio::join!(crate::reachability::keep_watching(&network, network.agent(), &|| true), passes)
+    });
+    inside(&node.host.0, move || drop(std::thread::spawn(move || runtime.block_on(work).is_none())));
+    stop.drop_guard()
+}
+
+fn await_avoided(node: &Node, names: &[&str]) {
+    eventually_blocking(TIMEOUT, || {
+        let silent = node.network.silent_nodes.borrow();
+        silent.iter().eq(names.iter().copied()).then_some(()).ok_or_else(|| format!("{silent:?}"))
+    });
+}
+
+/// Shows that messages pass in both directions.
+fn await_report(from: &Node, to: &Node) {
+    let (name, pods) = (from.network.agent(), Corrections::from([(PodId::of("web"), false)]));
+    from.network.set_pod_health(name, pods.clone());
+    eventually_blocking(TIMEOUT, || {
+        (to.network.pod_health.borrow().get(name) == Some(&pods)).then_some(()).ok_or("none")
+    });
+}
+
+#[test]
+fn a_cut_node_is_avoided_and_one_without_an_agent_is_not() {
+    let cluster = cluster([PodRouting::Auto; 3]);
+    let [a, _, c] = &cluster.nodes;
+    // A new link passes nothing for a moment.
+    assert_eq!(a.diagnose(&["b"])["peers"][0]["ok"], true);
+    let _running = [a, c].map(watch);
+    await_report(c, a);
+    cluster.router.sh("ip link set to-c nomaster");
+    await_avoided(a, &["c"]);
+    await_avoided(c, &["a", "b"]);
+    cluster.router.sh("ip link set to-c master net2");
+    await_avoided(a, &[]);
+    let timeouts = a.host.sh("cd /proc/sys/net/netfilter; cat *tcp_timeout_close_wait *tcp_timeout_established");
+    assert_eq!(timeouts, "3600\n86400\n");
+}
+
+#[test]
+fn a_link_that_drops_pod_addresses_gets_the_tunnel_which_the_next_agent_keeps() {
+    let cluster = cluster([PodRouting::Auto; 3]);
+    let [a, b, _] = &cluster.nodes;
+    for node in [a, b] {
+        node.host.sh("nft 'table ip cloud { chain out { type filter hook postrouting priority 500; \
+            oifname up0 ip saddr 10.244.0.0/16 drop; }; }'");
+    }
+    let running = [a, b].map(watch);
+    await_report(b, a);
+    drop(running);
+    let (settings, topology) = (a.network.settings.clone(), a.topology.clone());
+    a.run(|_| async move { PodNetwork::open(settings).await.unwrap().reconcile(&topology).await.unwrap() });
+    assert_connected(&cluster.nodes);
+}
+
+#[test]
+fn nodes_with_ipv6_alone_watch_each_other() {
+    let mut cluster = cluster([PodRouting::Auto; 3]);
+    let cidr = |at: usize| format!("fd42:0:0:{at}::/64").parse::<Cidr>().unwrap();
+    for (at, node) in cluster.nodes[..2].iter_mut().enumerate() {
+        let (own, other) = (NODES[at].0, NODES[1 - at].0);
+        node.host.sh(&format!("ip addr add fd77::{own}/64 dev up0 nodad; ip addr add fe80::{own}/64 dev up0 nodad"));
+        let peers = [(cidr(1 - at), (other.to_owned(), format!("fd77::{other}").parse().unwrap()))].into();
+        node.topology =
+            Topology { own: vec![cidr(at)], peers, unmasqueraded: [0, 1].map(cidr).into(), ..Topology::default() };
+        node.reconcile();
+    }
+    let [a, b, _] = &cluster.nodes;
+    let _running = [a, b].map(watch);
+    await_report(b, a);
+    cluster.router.sh("ip link set to-b nomaster");
+    await_avoided(a, &["b"]);
+    cluster.router.sh("ip link set to-b master net1");
+    await_avoided(a, &[]);
+}

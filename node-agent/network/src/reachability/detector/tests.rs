@@ -1,0 +1,236 @@
+//! Detectors of simulated nodes, in simulated time. A second has 20 ticks.
+
+use super::*;
+use crate::pod_health::{ByNode, PodId};
+
+struct Node {
+    detector: Detector,
+    is_on: bool,
+    has_agent: bool,
+    avoids: BTreeSet<String>,
+    pods: ByNode,
+}
+
+#[derive(Default)]
+struct Cluster {
+    nodes: Vec<Node>,
+    is_unwatched: bool,
+    /// In per cent, in each direction.
+    loss: u64,
+    random: u64,
+    /// The ticks that a reply takes, and the replies under way.
+    delay: usize,
+    replies: VecDeque<Vec<(u8, IpAddr, Token)>>,
+    /// The senders whose pod addresses the network drops, and those whose VXLAN it drops.
+    filtered: Vec<u8>,
+    without_vxlan: Vec<u8>,
+    tunnels: BTreeSet<(u8, u8)>,
+    packets: usize,
+    verdicts: usize,
+}
+
+fn target(node: u8) -> Target {
+    Target {
+        node: format!("n{node}"),
+        address: [10, 244, node, 1].into(),
+        kernel: [10, 244, node, 0].into(),
+        has_route: true,
+        is_direct: true,
+        tunnel: Some(([10, 244, node, 0].into(), [10, 0, 0, node].into())),
+    }
+}
+
+fn number(address: IpAddr) -> u8 {
+    let IpAddr::V4(address) = address else { unreachable!() };
+    address.octets()[2]
+}
+
+impl Cluster {
+    fn new(count: u8) -> Self {
+        let node = |own: u8| {
+            let mut detector = Detector::new(target(own).address, &[own; 32]);
+            detector.set_peers(&(0..count).filter(|other| *other != own).map(target).collect::<Vec<_>>());
+            Node { detector, is_on: true, has_agent: true, avoids: BTreeSet::new(), pods: ByNode::new() }
+        };
+        let mut cluster = Self { nodes: (0..count).map(node).collect(), ..Self::default() };
+        cluster.run(10);
+        cluster
+    }
+
+    fn node(&mut self, node: u8) -> &mut Node {
+        &mut self.nodes[usize::from(node)]
+    }
+
+    fn passes(&mut self, from: u8, to: u8) -> bool {
+        self.packets += 1;
+        self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        let is_allowed = !self.filtered.contains(&from) || self.tunnels.contains(&(from, to));
+        is_allowed && self.node(to).is_on && (self.random >> 33) % 100 >= self.loss
+    }
+
+    fn run(&mut self, ticks: usize) {
+        for _ in 0..ticks {
+            self.replies.resize(self.delay + 2, Vec::new());
+            for (node, from, token) in self.replies.pop_front().unwrap() {
+                self.node(node).detector.hear_echo(from, &token);
+            }
+            let is_unwatched = self.is_unwatched;
+            for node in 0..u8::try_from(self.nodes.len()).unwrap() {
+                if self.node(node).is_on && self.node(node).has_agent {
+                    self.node(node).detector.tick(is_unwatched);
+                    self.act(node);
+                }
+            }
+        }
+    }
+
+    fn deliver(&mut self, from: u8, to: u8, message: &Message) {
+        if self.node(to).is_on && self.node(to).has_agent {
+            self.node(to).detector.hear(target(from).address, Message::read(&message.write()).unwrap());
+            self.act(to);
+        }
+    }
+
+    fn act(&mut self, from: u8) {
+        for action in self.node(from).detector.take_actions() {
+            match action {
+                Action::Echo(address, token) => {
+                    let to = number(address);
+                    let exists = self.node(to).has_agent || address == target(to).kernel;
+                    if exists && self.passes(from, to) && self.passes(to, from) {
+                        self.replies[self.delay].push((from, address, token));
+                    }
+                }
+                Action::Send(to, message) if self.passes(from, number(to)) => self.deliver(from, number(to), &message),
+                Action::SendThroughTunnel(to, message) if !self.without_vxlan.contains(&from) => {
+                    self.deliver(from, number(to.address), &message);
+                }
+                Action::Unreachable(node) => self.verdicts += usize::from(self.node(from).avoids.insert(node)),
+                Action::Reachable(node) | Action::Forget(node) => self.node(from).avoids.retain(|it| *it != node),
+                Action::Pods(node, pods) => self.node(from).pods.extend([(node, pods)]),
+                Action::Tunnel(to) => self.tunnels.extend([(from, number(to.address))]),
+                Action::Send(..) | Action::SendThroughTunnel(..) | Action::CheckRoutes => {}
+            }
+        }
+    }
+
+    /// How many nodes avoid node 1.
+    fn avoiding(&self) -> usize {
+        self.nodes.iter().filter(|node| node.avoids.contains("n1")).count()
+    }
+}
+
+#[test]
+fn all_avoid_a_dead_node_within_a_second_and_use_it_again_after_its_return() {
+    for (count, ticks) in [(2, 10), (9, 10), (100, 18)] {
+        let mut cluster = Cluster::new(count);
+        cluster.node(1).is_on = false;
+        cluster.run(ticks);
+        assert_eq!([cluster.avoiding(), cluster.verdicts], [usize::from(count) - 1; 2]);
+        cluster.node(1).is_on = true;
+        cluster.run(25);
+        assert_eq!((cluster.avoiding(), cluster.tunnels.len()), (0, 0));
+    }
+}
+
+#[test]
+fn the_cost_of_a_node_does_not_grow_with_the_cluster() {
+    for count in [20, 200] {
+        let mut cluster = Cluster::new(count);
+        cluster.packets = 0;
+        cluster.run(4);
+        // Twice ten probes with their replies, and at first a report from each node whose turn it is.
+        assert!((32..=48).contains(&(cluster.packets / usize::from(count))), "{count}: {}", cluster.packets);
+    }
+}
+
+#[test]
+fn neither_loss_nor_distance_nor_a_stopped_agent_is_death() {
+    let mut cluster = Cluster::new(3);
+    cluster.loss = 5;
+    cluster.run(12_000);
+    cluster.node(1).has_agent = false;
+    cluster.run(1200);
+    cluster.delay = 4;
+    cluster.run(100);
+    cluster.delay = 12;
+    cluster.run(100);
+    assert_eq!(cluster.verdicts, 0);
+}
+
+#[test]
+fn a_machine_that_returns_without_its_agent_is_used_only_if_there_are_masters() {
+    let mut cluster = Cluster::new(2);
+    (cluster.is_unwatched, cluster.node(1).is_on) = (true, false);
+    cluster.run(10);
+    (cluster.node(1).is_on, cluster.node(1).has_agent) = (true, false);
+    cluster.run(1000);
+    assert_eq!(cluster.avoiding(), 1);
+    cluster.is_unwatched = false;
+    cluster.run(4);
+    assert_eq!(cluster.avoiding(), 0);
+}
+
+#[test]
+fn a_deleted_node_is_forgotten() {
+    let mut cluster = Cluster::new(2);
+    cluster.node(1).is_on = false;
+    cluster.run(10);
+    cluster.node(0).detector.set_peers(&[]);
+    cluster.packets = 0;
+    cluster.run(10);
+    assert_eq!((cluster.avoiding(), cluster.packets), (0, 0));
+}
+
+#[test]
+fn a_report_expires_with_masters_and_only_a_node_without_them_believes_that_a_pod_is_ready() {
+    let (failed, ready) = ((PodId::of("failed"), false), (PodId::of("ready"), true));
+    let mut cluster = Cluster::new(20);
+    cluster.node(1).detector.set_pods([failed, ready].into());
+    cluster.act(1);
+    for ticks in [0, 50] {
+        cluster.run(ticks);
+        assert_eq!(cluster.node(2).pods["n1"], [failed].into());
+    }
+    cluster.is_unwatched = true;
+    cluster.run(6);
+    cluster.node(1).has_agent = false;
+    cluster.run(50);
+    assert_eq!(cluster.node(2).pods["n1"], [failed, ready].into());
+    cluster.is_unwatched = false;
+    cluster.run(2);
+    assert!(cluster.node(2).pods["n1"].is_empty());
+}
+
+#[test]
+fn forged_and_repeated_messages_change_nothing() {
+    let mut cluster = Cluster::new(3);
+    let [dead, liar] = [1, 2].map(|node| target(node).address);
+    for _ in 0..20 {
+        cluster.deliver(2, 0, &Message::Hint(dead));
+        cluster.deliver(1, 0, &Message::TunnelTest(true));
+        cluster.run(1);
+    }
+    assert_eq!((cluster.verdicts, cluster.tunnels.len()), (0, 0));
+    cluster.node(1).is_on = false;
+    let first = cluster.node(0).detector.now;
+    for _ in 0..10 {
+        let detector = &mut cluster.node(0).detector;
+        let (repeated, of_another) = (detector.tokens.make(dead, first), detector.tokens.make(liar, detector.now));
+        for token in [repeated, of_another, Tokens::new(&[9; 32]).make(dead, detector.now)] {
+            detector.hear_echo(dead, &token);
+        }
+        detector.hear(dead, Message::Report(of_another, [(PodId::of("web"), false)].into()));
+        cluster.run(1);
+    }
+    assert_eq!((cluster.avoiding(), cluster.node(0).pods.len()), (2, 0));
+}
+
+#[test]
+fn the_tunnel_replaces_only_failing_routes_and_only_if_it_works_in_both_directions() {
+    let mut cluster = Cluster::new(3);
+    (cluster.filtered, cluster.without_vxlan) = (vec![1], vec![2]);
+    cluster.run(60);
+    assert_eq!(cluster.tunnels, [(0, 1), (1, 0)].into());
+    assert_eq!((cluster.node(0).avoids.len(), cluster.avoiding()), (0, 1));
+}
