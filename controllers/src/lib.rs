@@ -31,6 +31,7 @@
 //! | [`persistent_volume`] | claims, volumes, storage classes | bindings, phases, requests to provisioners |
 //! | [`pod_gc`] | nodes, pods | deletes pods of nodes that are gone or out of service |
 //! | [`pod_gc::terminated`] | a timer | deletes the oldest terminated pods beyond a threshold |
+//! | [`proxy_daemon_set`] | the proxies' deployments and services, nodes | a daemon set for each proxy that is published at the nodes' addresses |
 //! | [`pv_protection`] | volumes | the finalizer of those that are bound |
 //! | [`pvc_protection`] | claims, Terminating pods | the finalizer of those that pods use |
 //! | [`replica_set`] | replica sets, pods | pods, replica set status |
@@ -85,6 +86,7 @@ pub mod node_lifecycle;
 pub mod persistent_volume;
 pub mod pod_digest;
 pub mod pod_gc;
+pub mod proxy_daemon_set;
 pub mod pv_protection;
 pub mod pvc_protection;
 mod registry;

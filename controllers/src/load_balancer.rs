@@ -26,6 +26,7 @@ mod allocation;
 mod annotations;
 mod node_addresses;
 
+pub(crate) use self::node_addresses::{NO_NODES, NODES_MAX};
 pub use crate::address_pool::{Options, Pool};
 
 /// The `loadBalancerClass` that names this controller. Services without a class are its own too.
@@ -98,6 +99,11 @@ fn is_ours(service: &Service) -> bool {
         // One that another controller has served stays with it.
         None => status::condition(service).is_some() || status::ingress(service).is_empty(),
     }
+}
+
+/// Whether this controller has yet to write the Service's first status.
+pub(crate) fn is_undecided(caches: &Caches, service: &Service) -> bool {
+    status::condition(service).is_none() && is_ours(service) && !caches.is_disabled(Component::LoadBalancer)
 }
 
 /// The addresses that a pool may contain but that are in use, each with its user.

@@ -36,6 +36,7 @@ pub static ALL: &[&Controller] = &[
     &persistent_volume::CONTROLLER,
     &pod_gc::CONTROLLER,
     &pod_gc::terminated::CONTROLLER,
+    &crate::proxy_daemon_set::CONTROLLER,
     &pv_protection::CONTROLLER,
     &pvc_protection::CONTROLLER,
     &replica_set::CONTROLLER,

@@ -3,6 +3,7 @@
 //! A Service keeps what it has. An address that it gives up is free only once its status says so, so no two ever share one.
 
 use std::collections::BTreeMap;
+use std::iter::repeat;
 use std::net::IpAddr;
 
 use client::load_balancer::{self as status, POOL_ADDRESS};
@@ -56,6 +57,8 @@ struct Allocator<'a> {
     pool: &'a Pool,
     /// Each address in use, and its user.
     users: BTreeMap<IpAddr, String>,
+    /// The addresses that machines and other controllers' Services report.
+    others: BTreeMap<IpAddr, String>,
 }
 
 fn user(service: &Service) -> String {
@@ -81,18 +84,17 @@ fn effective_request(service: &Service, pool: &Pool) -> Result<Vec<IpAddr>, Refu
     if keeps_earlier_address(service, pool) { requested_natively(service) } else { requested(service) }
 }
 
-/// The outcome for each of `services`, which are sorted by age. `users` are the addresses that others have.
-pub(super) fn assign(services: &[&Service], pool: &Pool, users: BTreeMap<IpAddr, String>) -> Vec<Outcome> {
-    let mut allocator = Allocator { pool, users };
-    // What is published comes first, then what is asked for by name.
-    let asked_for = |service: &Service| effective_request(service, pool).unwrap_or_default();
-    for claimed in [&published as &dyn Fn(&Service) -> Vec<IpAddr>, &asked_for] {
-        for &service in services {
-            for address in claimed(service) {
-                allocator.users.entry(address).or_insert_with(|| user(service));
-            }
-        }
+/// The outcome for each of `services`, which are sorted by age. `others` are the addresses that others have.
+pub(super) fn assign(services: &[&Service], pool: &Pool, others: BTreeMap<IpAddr, String>) -> Vec<Outcome> {
+    // What is published comes first, since DNS records name it. Then what others have, then what is asked for by name.
+    let claims = |service: &Service, addresses: Vec<IpAddr>| addresses.into_iter().zip(repeat(user(service)));
+    let held = services.iter().flat_map(|it| claims(it, published(it)));
+    let asked_for = services.iter().flat_map(|it| claims(it, effective_request(it, pool).unwrap_or_default()));
+    let mut users = BTreeMap::new();
+    for (address, user) in held.chain(others.clone()).chain(asked_for) {
+        users.entry(address).or_insert(user);
     }
+    let mut allocator = Allocator { pool, users, others };
     services.iter().map(|service| allocator.outcome(service)).collect()
 }
 
@@ -102,11 +104,14 @@ impl Allocator<'_> {
             Ok(requested) => requested,
             Err((reason, message)) => return Outcome::pending(reason, message),
         };
-        let (mut addresses, mut refusal) = (Vec::new(), None);
+        let (mut addresses, mut refusal, mut conflict) = (Vec::new(), None, None);
         for family in status::families(service) {
             let asked = requested.iter().copied().find(|address| status::family(*address) == family);
             match self.choose(service, family, asked) {
-                Ok(address) => addresses.push(address.to_string()),
+                Ok(address) => {
+                    addresses.push(address.to_string());
+                    conflict = conflict.or(self.others.get(&address).map(|other| (address, other.clone())));
+                }
                 Err(why) => refusal = refusal.or(Some(why)),
             }
         }
@@ -118,11 +123,16 @@ impl Allocator<'_> {
                  remove it, or ask for the same with {ANNOTATION}. Kept {listed}"
             );
         }
-        let is_lacking = keeps || refusal.is_some();
+        let is_lacking = keeps || refusal.is_some() || conflict.is_some();
         match refusal {
             Some((reason, why)) if addresses.is_empty() => return Outcome::pending(reason, why),
             Some((_, why)) => message = format!("{message} only. {why}"),
             None => {}
+        }
+        if let Some((address, other)) = conflict {
+            message = format!(
+                "{message}. {address} is also reported by {other}: correct that, or ask for another address with {ANNOTATION}"
+            );
         }
         let entry = |ip| LoadBalancerIngress { ip: Some(ip), ip_mode: Some("VIP".to_owned()), ..Default::default() };
         Outcome { ingress: addresses.into_iter().map(entry).collect(), reason: POOL_ADDRESS, message, is_lacking }

@@ -14,9 +14,9 @@ use crate::framework::caches::resources::{NODES, SERVICES};
 use crate::framework::caches::{Caches, decode};
 
 /// The reason of a Service that has its ports, but no node to be published at.
-const NO_NODES: &str = "NoNodes";
+pub(crate) const NO_NODES: &str = "NoNodes";
 /// A status lists at most this many nodes. The ports are open on all.
-const NODES_MAX: usize = 64;
+pub(crate) const NODES_MAX: usize = 64;
 /// Agents also keep every port that a program listens on; these are refused even while that program is down.
 const RESERVED: [(Port<'static>, &str); 3] =
     [(("TCP", 22), "SSH"), (("TCP", 10250), "the node agent"), (("UDP", 8472), "the pod network")];

@@ -256,3 +256,22 @@ fn an_event_names_the_annotations_that_are_not_honoured() {
         begins(&cluster.shown("web"), "[10.0.0.8] PoolAddress");
     }
 }
+
+#[test]
+fn an_assigned_address_stays_with_a_warning_while_a_node_reports_it() {
+    let cluster = Cluster::new("10.0.0.4-10.0.0.6");
+    let assigned = cluster.apply("web", &json!({}));
+    let report = |version: &str, address: &str| {
+        let status = json!({"addresses": [{"type": "ExternalIP", "address": address}]});
+        see(
+            &cluster.0,
+            json!({"kind": "Node", "metadata": {"name": "n1", "resourceVersion": version}, "status": status}),
+        );
+    };
+    report("11", "10.0.0.4");
+    let event = cluster.annotate("web", json!({}));
+    assert!(event.starts_with("Warning") && event.contains("10.0.0.4 is also reported by a machine"), "{event}");
+    begins(&cluster.shown("web"), "[10.0.0.4]");
+    report("12", "10.0.0.1");
+    assert_eq!(cluster.shown("web"), assigned);
+}

@@ -95,6 +95,8 @@ const SCHEDULER: &[Rule] = &[
     ("core", "pods", "delete get list watch"),
     ("core", "pods/finalizers", "update"),
     ("core", "bindings pods/binding", "create"),
+    // Rebalancing.
+    ("core", "pods/eviction", "create"),
     ("core", "pods/status", "patch update"),
     ("apps", "replicasets statefulsets", READ),
     ("policy", "poddisruptionbudgets", READ),
@@ -128,7 +130,7 @@ const CONTROLLER_MANAGER: &[Rule] = &[
     ("storage.k8s.io", "csidrivers csistoragecapacities storageclasses", "create"),
     ("snapshot.storage.k8s.io", "volumesnapshotcontents", "create"),
     // The built-in classes of Ingress and Gateway API, and their proxies.
-    ("apps", "deployments", "create"),
+    ("apps", "daemonsets deployments", "create"),
     ("gateway.networking.k8s.io", "gatewayclasses", "create"),
     ("networking.k8s.io", "ingressclasses", "create"),
     ("rbac.authorization.k8s.io", "rolebindings roles", "create"),
