@@ -51,11 +51,12 @@ impl ConfigError {
 pub struct SchedulerConfiguration {
     pub(crate) profiles: Vec<Profile>,
     pub(crate) back_off: BackOff,
+    pub(crate) rebalances_all: bool,
 }
 
 impl Default for SchedulerConfiguration {
     fn default() -> Self {
-        Self { profiles: vec![Profile::default()], back_off: BackOff::default() }
+        Self { profiles: vec![Profile::default()], back_off: BackOff::default(), rebalances_all: false }
     }
 }
 
@@ -133,6 +134,11 @@ struct ProfileEntry {
 }
 
 impl SchedulerConfiguration {
+    /// Whether the replicas of applications are evicted to spread them over the nodes, as those of the built-in proxies are.
+    pub fn set_rebalance_replicas(&mut self, enabled: bool) {
+        self.rebalances_all = enabled;
+    }
+
     /// Reads YAML or JSON.
     ///
     /// # Errors
@@ -169,7 +175,7 @@ impl SchedulerConfiguration {
             profiles.push(base);
         }
         let seconds = |seconds: i64| Duration::from_secs(seconds.unsigned_abs());
-        Ok(Self { profiles, back_off: BackOff { first: seconds(first), max: seconds(max) } })
+        Ok(Self { profiles, back_off: BackOff { first: seconds(first), max: seconds(max) }, rebalances_all: false })
     }
 
     pub(crate) fn profile(&self, name: &str) -> Option<&Profile> {

@@ -1,7 +1,8 @@
 //! The scheduler: finds a node for each pod.
 //!
 //! **A cycle is a pure function from a snapshot to a decision.** The only writes are bindings, the status of waiting
-//! pods, the choice of a node, a volume or devices for their claims, and the deletion of preemption's victims.
+//! pods, the choice of a node, a volume or devices for their claims, the deletion of preemption's victims, and the
+//! evictions that spread replicas again (`rebalance`).
 //!
 //! Reading order: [`snapshot`] (what the cluster looks like), [`plugin`] and [`plugins`] (one rule per file), [`cycle`]
 //! (filter, score, choose), [`queue`] (what to look at next), `state` (all of these together, without I/O), [`mod@run`]
@@ -18,6 +19,7 @@ pub mod plugin;
 pub mod plugins;
 mod preemption;
 pub mod queue;
+mod rebalance;
 pub mod rejection;
 pub mod resources;
 pub mod run;

@@ -24,9 +24,10 @@ use crate::cycle::Decision;
 use crate::facts::PodInfo;
 use crate::metrics::{self, Attempt};
 use crate::queue::{Event, Queued};
-use crate::state::{ClaimOutcome, ClaimWrite, State, Verdict, Waiting, Write, Written};
+use crate::state::{COMPONENT, ClaimOutcome, ClaimWrite, State, Verdict, Waiting, Write, Written};
 
 pub(crate) mod changes;
+mod evictions;
 mod writes;
 
 use changes::{Caches, Sink};
@@ -39,7 +40,6 @@ const BINDINGS_MAX: usize = 64;
 /// After a cycle that took longer than this, its namespace waits for as long again, but at most for [`REST_MAX`].
 const SLOW_CYCLE: Duration = Duration::from_millis(100);
 const REST_MAX: Duration = Duration::from_secs(5);
-const COMPONENT: &str = "the scheduler";
 /// After a task broke: not in a tight loop.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
@@ -168,6 +168,7 @@ async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
         background.spawn(list_devices(shared.clone()));
     }
     let writer = Arc::new(Writer { shared: shared.clone(), client, recorders });
+    background.spawn(evictions::rebalance(writer.clone()));
     let mut writes = JoinSet::new();
     let spared = take_over(&mut shared.state.lock(), &shared.caches);
     for key in spared {
@@ -408,16 +409,22 @@ impl Writer {
 
     fn record(&self, job: &Job, (key, uid): (&Key, &str), severity: Severity, reason: &str, message: String) {
         let about = ObjectReference {
-            api_version: Some("v1".to_owned()),
-            kind: Some("Pod".to_owned()),
-            namespace: Some(key.namespace.to_string()),
-            name: Some(key.name.to_string()),
-            uid: Some(uid.to_owned()),
             resource_version: job.pod.metadata.resource_version.clone().filter(|_| *uid == *job.queued.uid),
-            ..ObjectReference::default()
+            ..pod_reference(key, uid)
         };
         if let Some(recorder) = self.recorders.get(&job.info.scheduler) {
             recorder.record(Note { about, severity, reason: reason.to_owned(), message });
         }
+    }
+}
+
+fn pod_reference(key: &Key, uid: &str) -> ObjectReference {
+    ObjectReference {
+        api_version: Some("v1".to_owned()),
+        kind: Some("Pod".to_owned()),
+        namespace: Some(key.namespace.to_string()),
+        name: Some(key.name.to_string()),
+        uid: Some(uid.to_owned()),
+        ..ObjectReference::default()
     }
 }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::Key;
+use apimachinery::stored::StoredObject;
+use client::{Key, panics};
 use k8s_openapi::api::core::v1::PodSpec;
 use tokio::time::Instant;
 
@@ -34,6 +35,9 @@ pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// The most required pod affinity terms of a pod, and the most spread constraints. A cycle's work grows with their square.
 const TERMS_MAX: usize = 100;
+
+/// In reports of panics.
+pub(crate) const COMPONENT: &str = "the scheduler";
 
 pub(crate) struct State {
     pub(crate) snapshot: Snapshot,
@@ -280,6 +284,22 @@ impl State {
             true => self.resume_devices(uid, now).unwrap_or(Verdict::Bind(decision)),
             false => self.reserve_volumes(uid, decision.node, volumes, (now, profile.bind_timeout)),
         })
+    }
+
+    /// Where a pod with `spec` would go if this bound one were evicted; `None` if nowhere, or if a budget forbids the eviction.
+    pub(crate) fn node_of_replacement(&mut self, object: &StoredObject, spec: &PodSpec, seed: u64) -> Option<Box<str>> {
+        let uid = &*object.header().uid;
+        let pod = self.snapshot.pod(uid).filter(|pod| !pod.placed.facts.node.is_empty())?.clone();
+        let profile = self.config.profile(&pod.scheduler).filter(|_| excess(&pod, spec).is_none())?;
+        if self.snapshot.budgets.covering(&pod.name, &pod.placed).iter().any(|(_, allowed)| *allowed <= 0) {
+            return None;
+        }
+        self.snapshot.observe_pod(uid, None);
+        let candidate = Candidate { uid, placed: pod.placed.clone(), spec };
+        let decide = || Attempt::new(&candidate, &pod, &self.snapshot, profile).decide(seed).ok();
+        let decision = panics::guard(COMPONENT, object, decide).flatten();
+        self.snapshot.observe_pod(uid, Some(pod));
+        decision.map(|decision| decision.node)
     }
 
     /// Parks a pod that fits nowhere.

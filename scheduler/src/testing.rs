@@ -92,6 +92,10 @@ impl Cluster {
         self.shared.state.lock()
     }
 
+    pub(crate) fn parts(&self) -> (&Caches, &Mutex<State>) {
+        (&self.caches, &self.shared.state)
+    }
+
     pub(crate) fn now(&self) -> Instant {
         *self.shared.now.lock()
     }

@@ -9,13 +9,15 @@ const TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/u
 pub(super) fn admit(change: &Change<'_>, pod: &mut Object) {
     // On an update too: a second apply replaces the whole list, and tolerations may not be removed.
     if change.is("", "pods") {
-        add(pod, change.config.unreachable_toleration_seconds);
+        let unreachable = change.config.unreachable_toleration_seconds;
+        add(pod, [change.options.not_ready_toleration_seconds.unwrap_or(unreachable), unreachable]);
     }
 }
 
-fn add(pod: &mut Object, seconds: i64) {
-    let missing: Vec<&str> = TAINTS.into_iter().filter(|taint| !tolerates(pod, taint)).collect();
-    for taint in missing {
+/// `seconds` is in the order of [`TAINTS`].
+fn add(pod: &mut Object, seconds: [i64; 2]) {
+    let missing: Vec<_> = TAINTS.into_iter().zip(seconds).filter(|(taint, _)| !tolerates(pod, taint)).collect();
+    for (taint, seconds) in missing {
         let Some(mut toleration) = pod.body.struct_at("spec").new_item("tolerations") else { return };
         toleration.set("key", taint);
         toleration.set("operator", "Exists");
@@ -44,11 +46,11 @@ mod tests {
         own.set("key", TAINTS[0]);
         own.set("operator", "Exists");
         pod.body.list_at("spec.tolerations").push(Node::Struct(own));
-        add(&mut pod, 30);
+        add(&mut pod, [20, 30]);
         let tolerations = pod.body.items_at("spec.tolerations");
         assert_eq!(tolerations.len(), 2);
         assert_eq!((tolerations[1].str_at("key"), tolerations[1].i64_at("tolerationSeconds")), (TAINTS[1], Some(30)));
-        add(&mut pod, 30);
+        add(&mut pod, [20, 30]);
         assert_eq!(pod.body.items_at("spec.tolerations").len(), 2);
     }
 }

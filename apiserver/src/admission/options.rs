@@ -27,6 +27,8 @@ pub struct AdmissionOptions {
     pub pod_cidrs: Vec<Cidr>,
     /// The address that leads to this master from outside its network. It is published with its own.
     pub external_address: Option<IpAddr>,
+    /// How long a pod stays on a node that is not ready, unless it says so itself. `None`: as on an unreachable one.
+    pub not_ready_toleration_seconds: Option<i64>,
 }
 
 impl AdmissionOptions {

@@ -107,6 +107,17 @@ pub struct ServerArgs {
     /// A KubeSchedulerConfiguration with the scheduler's profiles; give every master the same
     #[arg(long, value_name = "FILE", env = "KONTIKI_SCHEDULER_CONFIG", value_parser = SchedulerConfig::read)]
     pub(crate) scheduler_config: Option<SchedulerConfig>,
+    /// Evict replicas that share a node when another node can take them, within their disruption budgets; give every master the same
+    #[arg(long)]
+    pub(crate) rebalance_replicas: bool,
+    /// How long a pod without a toleration of its own stays on a node that is not ready; give every master the same
+    #[arg(long, value_name = "SECONDS", default_value_t = apiserver::Config::UNREACHABLE_TOLERATION_SECONDS)]
+    #[arg(value_parser = clap::value_parser!(i64).range(0..), allow_negative_numbers = true)]
+    pub(crate) default_not_ready_toleration_seconds: i64,
+    /// How long a pod without a toleration of its own stays on a node that is unreachable; give every master the same
+    #[arg(long, value_name = "SECONDS", default_value_t = apiserver::Config::UNREACHABLE_TOLERATION_SECONDS)]
+    #[arg(value_parser = clap::value_parser!(i64).range(0..), allow_negative_numbers = true)]
+    pub(crate) default_unreachable_toleration_seconds: i64,
     /// How many terminated pods are kept before the oldest are deleted; 0 keeps all
     #[arg(long, value_name = "COUNT", env = "KONTIKI_TERMINATED_POD_GC_THRESHOLD")]
     #[arg(default_value_t = controllers::pod_gc::terminated::DEFAULT_THRESHOLD, allow_negative_numbers = true)]

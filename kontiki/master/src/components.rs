@@ -54,7 +54,7 @@ pub(crate) fn api_server(
         token_keys: keys.token_keys()?,
         master_key,
         cluster_ca: keys.cluster_bundle(),
-        unreachable_toleration_seconds: apiserver::Config::UNREACHABLE_TOLERATION_SECONDS,
+        unreachable_toleration_seconds: args.default_unreachable_toleration_seconds,
         retention: args.auto_compaction_retention,
         runtime_config: RuntimeConfig::parse(&args.runtime_config)?,
         surroundings: Surroundings::real(),
@@ -63,6 +63,7 @@ pub(crate) fn api_server(
     let mut admission = AdmissionOptions::enabling(&args.enable_admission_plugins)?;
     admission.virtual_address = args.api_vip;
     admission.external_address = args.external_address;
+    admission.not_ready_toleration_seconds = Some(args.default_not_ready_toleration_seconds);
     admission.pod_cidrs = kontiki_pki::ranges::pods(settings)?.into_iter().map(|(range, _)| range).collect();
     let api = apiserver::router(store.clone(), config).context("the API server did not start")?;
     api.set_admission(admission)?;
@@ -117,7 +118,8 @@ pub(crate) fn controllers_and_scheduler(
         host: master.name.clone(),
         surroundings: Surroundings::real(),
     };
-    let profiles = args.scheduler_config.clone().unwrap_or_default().parsed;
+    let mut profiles = args.scheduler_config.clone().unwrap_or_default().parsed;
+    profiles.set_rebalance_replicas(args.rebalance_replicas);
     let (stop_controllers, stop_scheduler) = (stop.clone(), stop.clone());
     let mut options = controllers::Options::default();
     let available = watch::Sender::new(false);

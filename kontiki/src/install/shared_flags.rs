@@ -8,7 +8,7 @@ use kontiki_config::{Config, Service};
 use kontiki_master::{SavedFlags, ServerArgs};
 
 /// The keys of a master's settings that further masters need too, besides those with one of [`PREFIXES`].
-const OF_MASTERS: [&str; 18] = [
+const OF_MASTERS: [&str; 21] = [
     "api-vip",
     "auto-compaction-retention",
     "backup-ca-file",
@@ -19,10 +19,13 @@ const OF_MASTERS: [&str; 18] = [
     "backup-recipient",
     "backup-to",
     "cluster-signing-duration",
+    "default-not-ready-toleration-seconds",
+    "default-unreachable-toleration-seconds",
     "disable",
     "enable-admission-plugins",
     "load-balancer-pool",
     "quota-backend-bytes",
+    "rebalance-replicas",
     "runtime-config",
     "scheduler-config",
     "terminated-pod-gc-threshold",

@@ -28,6 +28,8 @@ const BUDGETS: Resource = Resource::new("policy", "v1", "poddisruptionbudgets");
 const OPTIONAL_LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The index term of the pods that a new leader looks at.
 const UNSETTLED: &str = "unsettled";
+/// The label of the built-in proxies' pods, and their index term.
+const PROXY: &str = "kontiki.io/proxy";
 
 /// A projection is `None` when the object cannot be read or does not matter.
 #[derive(Clone)]
@@ -91,6 +93,11 @@ impl Caches {
         self.pods.by_term(UNSETTLED)
     }
 
+    /// All pods, or only Kontiki's own.
+    pub(crate) fn pods_to_rebalance(&self, all: bool) -> Vec<Arc<Entry<Option<Arc<PodInfo>>>>> {
+        if all { self.pods.list() } else { self.pods.by_term(PROXY) }
+    }
+
     /// Afterwards the state shows everything that earlier leaders wrote. If it returns false, the devices still have to be listed.
     pub(super) async fn catch_up(&self, source: &dyn Source) -> bool {
         if let Some(revision) = source.request_bookmarks()
@@ -128,7 +135,8 @@ impl Caches {
 
 fn pod_terms(entry: &Entry<Option<Arc<PodInfo>>>) -> Vec<String> {
     let is_unsettled = entry.projection.as_ref().is_some_and(|pod| pod.placed.facts.node.is_empty() || pod.preempted);
-    if is_unsettled { vec![UNSETTLED.to_owned()] } else { Vec::new() }
+    let proxy = entry.object.header().label(PROXY).map(|_| PROXY);
+    is_unsettled.then_some(UNSETTLED).into_iter().chain(proxy).map(str::to_owned).collect()
 }
 
 fn forward<P: Send + Sync + 'static>(

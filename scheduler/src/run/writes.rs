@@ -1,7 +1,8 @@
-//! The scheduler's writes: a binding, what its claims need, why a pod waits, and the removal of a victim.
+//! The scheduler's writes: a binding, what its claims need, why a pod waits, the removal of a victim, and an eviction.
 
-use client::Key;
+use apimachinery::stored::Header;
 use client::resource_claims::RESOURCE_CLAIMS;
+use client::{Key, Resource};
 use http::{Method, Request, header};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
@@ -104,6 +105,31 @@ pub(super) async fn preempt(
     set_condition(client, key, uid, condition).await?;
     let options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}});
     send(client, Method::DELETE, &path(key, ""), JSON, &options).await
+}
+
+/// Deletes a pod if its disruption budget allows it.
+pub(super) async fn evict(client: &kube::Client, key: &Key, uid: &str) -> Result<(), kube::Error> {
+    let eviction = json!({
+        "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": &*key.name},
+        "deleteOptions": {"preconditions": {"uid": uid}},
+    });
+    send(client, Method::POST, &path(key, "/eviction"), JSON, &eviction).await
+}
+
+/// Reads the object that has the name of a replica's controller.
+pub(super) async fn controller_of(client: &kube::Client, pod: &Header) -> Option<Value> {
+    let owner = pod.owner_references.iter().find(|owner| owner.controller)?;
+    let resource = match &*owner.kind {
+        // Whoever creates a pod chooses this name, which becomes part of a path.
+        _ if !apimachinery::names::dns1123_subdomain(&owner.name).is_empty() => return None,
+        "ReplicaSet" => Resource::new("apps", "v1", "replicasets"),
+        "StatefulSet" => Resource::new("apps", "v1", "statefulsets"),
+        _ => Resource::new("", "v1", "replicationcontrollers"),
+    };
+    let path = format!("{}/{}", resource.path(&pod.namespace), owner.name);
+    let request = Request::get(&path).header(header::ACCEPT, JSON).body(Vec::new()).ok()?;
+    let text = timeout(WRITE_TIMEOUT, client.request_text(request)).await.ok()?;
+    serde_json::from_str(&text.inspect_err(|error| tracing::debug!(%path, %error, "could not be read")).ok()?).ok()
 }
 
 /// Takes the condition back from a victim that was not deleted, unless the pod has changed since `revision`.
