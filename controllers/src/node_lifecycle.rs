@@ -17,6 +17,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
+use tokio::time::Instant;
 
 use crate::framework::caches::resources::{LEASES, NODES, PODS};
 use crate::framework::caches::{Cached, Digest, decode};
@@ -34,6 +35,11 @@ mod taints;
 /// The name in the item that stands for all nodes together; no node has it.
 const ALL_NODES: &str = "";
 const LEASE_NAMESPACE: &str = "kube-node-lease";
+const STOPPED: &str = "Kubelet stopped posting node status.";
+/// An agent that is about to restart appends this to its Lease's `holderIdentity`.
+const RESTARTING: &str = ":restarting";
+/// Its node then gets this many grace periods. Any more, and the replacement of a fenced pod could go to the same node.
+const RESTART_PERIODS: u32 = 3;
 /// What a silent agent cannot vouch for.
 const VOUCHED: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
 
@@ -75,9 +81,14 @@ pub struct View<'a> {
 
 /// Decides. One move at a time: conditions, then taints, then pods; the next follows when the cache shows the last.
 pub fn reconcile(view: &View<'_>) -> Plan {
+    decide(view, STOPPED)
+}
+
+/// `why_silent` is the message for the conditions of a silent node.
+fn decide(view: &View<'_>, why_silent: &str) -> Plan {
     let mut plan = Plan::default();
     if view.silent_for >= view.grace {
-        if let Some(conditions) = unknown_conditions(view) {
+        if let Some(conditions) = unknown_conditions(view, why_silent) {
             lose(&mut plan, view, &conditions);
             return plan;
         }
@@ -93,7 +104,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
 }
 
 /// Everything the agent vouched for becomes unknown. `None`: it is already.
-fn unknown_conditions(view: &View<'_>) -> Option<Vec<NodeCondition>> {
+fn unknown_conditions(view: &View<'_>, message: &str) -> Option<Vec<NodeCondition>> {
     let before = view.node.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
     let mut conditions = before.clone();
     for kind in VOUCHED {
@@ -102,7 +113,7 @@ fn unknown_conditions(view: &View<'_>) -> Option<Vec<NodeCondition>> {
             Some(condition) => {
                 condition.status = "Unknown".to_owned();
                 condition.reason = Some("NodeStatusUnknown".to_owned());
-                condition.message = Some("Kubelet stopped posting node status.".to_owned());
+                condition.message = Some(message.to_owned());
                 condition.last_transition_time = Some(Time(view.now));
             }
             None => conditions.push(NodeCondition {
@@ -140,17 +151,23 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let pods = if is_well(&node) { Vec::new() } else { pods_on(context, &item.key.name) };
     let gives_up_named = context.surroundings.has(Planted::GiveUpNamedPods);
     let silent_for = silent_for(context, &entry);
-    let mut plan = reconcile(&View {
+    let grace = context.settings.node_grace * if is_restarting(context, &item.key.name) { RESTART_PERIODS } else { 1 };
+    let view = View {
         node: &node,
         silent_for,
         // The planted bug is hasty too: under faults, few leaders last a whole grace period.
-        grace: context.settings.node_grace / if gives_up_named { 3 } else { 1 },
+        grace: grace / if gives_up_named { 3 } else { 1 },
         pods: &pods,
         eviction_after: context.settings.eviction_after,
         gives_up_named,
         now: context.now,
-    });
-    if silent_for >= context.settings.node_grace
+    };
+    let mut plan = decide(&view, if missed_the_start(context, &entry, &node) { disruption::NOT_BACK } else { STOPPED });
+    if grace > context.settings.node_grace && silent_for < grace {
+        // A renewal ends a restart's longer grace without waking this controller.
+        plan.wake(context.settings.node_grace);
+    }
+    if silent_for >= grace
         && let Some(entry) = caches.get(&LEASES, &Key::new(LEASE_NAMESPACE, item.key.name.clone()))
         && let Some(lease) = decode(&LEASES, &entry)
     {
@@ -165,6 +182,12 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         fence::plan(&mut plan, &view);
     }
     Some(plan)
+}
+
+fn is_restarting(context: &Context<'_>, node: &str) -> bool {
+    let entry = context.caches.get(&LEASES, &Key::new(LEASE_NAMESPACE, node));
+    let holder = entry.and_then(|entry| decode::<Lease>(&LEASES, &entry)?.spec?.holder_identity);
+    holder.is_some_and(|holder| holder.ends_with(RESTARTING))
 }
 
 /// Whether a node that can run pods has been healthy for a grace period.
@@ -193,10 +216,21 @@ fn view_of<'a>(context: &Context<'_>, nodes: &'a [disruption::Observed]) -> disr
 }
 
 fn silent_for(context: &Context<'_>, node: &Cached) -> Duration {
+    context.instant.saturating_duration_since(last_heard(context, node).max(context.watching_since))
+}
+
+/// Whether a node is older than this master's start, and has not been heard of since about then.
+fn missed_the_start(context: &Context<'_>, entry: &Cached, node: &Node) -> bool {
+    context.caches.first_quorum().zip(node.metadata.creation_timestamp.as_ref()).is_some_and(|(start, created)| {
+        let (age, grace) = (context.now.duration_since(created.0).unsigned_abs(), context.settings.node_grace);
+        age > context.instant.saturating_duration_since(start) + grace && last_heard(context, entry) < start + grace
+    })
+}
+
+fn last_heard(context: &Context<'_>, node: &Cached) -> Instant {
     let lease = context.caches.get(&LEASES, &Key::new(LEASE_NAMESPACE, &*node.object.header().name));
     // Before it has a lease, its status is the sign of life.
-    let heard = lease.filter(renewed).map_or(node.received, |lease| context.caches.renewed(&lease));
-    context.instant.saturating_duration_since(heard.max(context.watching_since))
+    lease.filter(renewed).map_or(node.received, |lease| context.caches.renewed(&lease))
 }
 
 fn all_nodes(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {

@@ -127,6 +127,9 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     caches.set_load_balancer(options.load_balancer.clone());
     let mut feeds = JoinSet::new();
     feeds.spawn(caches.clone().run(config.source.clone(), config.reader.clone(), shutdown.clone()));
+    if let Some(quorum) = options.quorum.clone() {
+        feeds.spawn(note_first_quorum(caches.clone(), quorum, shutdown.clone()));
+    }
     let mut leadership = config.leadership.clone();
     loop {
         let term = *leadership.borrow_and_update();
@@ -145,6 +148,12 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     }
     shutdown.cancelled().await;
     while feeds.join_next().await.is_some() {}
+}
+
+async fn note_first_quorum(caches: Caches, mut quorum: watch::Receiver<bool>, shutdown: CancellationToken) {
+    if shutdown.run_until_cancelled(quorum.wait_for(|present| *present)).await.is_some_and(|seen| seen.is_ok()) {
+        caches.set_first_quorum(Instant::now());
+    }
 }
 
 /// Acts under `term`; returns only when a worker broke.

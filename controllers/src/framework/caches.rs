@@ -190,6 +190,7 @@ struct Inner {
     helm: std::sync::OnceLock<helm::Options>,
     load_balancer: RwLock<Arc<address_pool::Options>>,
     renewals: std::sync::OnceLock<Renewals>,
+    first_quorum: std::sync::OnceLock<tokio::time::Instant>,
 }
 
 /// The tasks that fill the caches.
@@ -245,6 +246,7 @@ impl Caches {
             helm: std::sync::OnceLock::new(),
             load_balancer: RwLock::default(),
             renewals: std::sync::OnceLock::new(),
+            first_quorum: std::sync::OnceLock::new(),
         };
         let caches = Self { inner: Arc::new(inner) };
         for resource in [

@@ -6,6 +6,9 @@
 //! | at least 3 and 55% of a zone, but not all of it | one in 100 s; none if the zone has 50 nodes or fewer |
 //! | otherwise | one in 10 s |
 //!
+//! One rule is Kontiki's own, since its pods tolerate a lost node only briefly: after an outage of the whole site, nodes get time to
+//! boot while at most half of them are back. Otherwise the first one would get all pods.
+//!
 //! All nodes are decided in one reconcile, and the rate is read from the taints' own times: there is no state to lose with a leader.
 
 use std::collections::BTreeMap;
@@ -28,6 +31,10 @@ const SMALL_ZONE_MAX: usize = 50;
 /// `--unhealthy-zone-threshold`.
 const UNHEALTHY_PERCENT: usize = 55;
 const UNHEALTHY_MIN: usize = 3;
+/// The time to boot, in grace periods. It comes to the 300 s for which Kubernetes' pods tolerate a lost node.
+const BOOT_PERIODS: u32 = 30;
+/// The message of the Ready condition of a node that may have lost power together with the masters. Later leaders read it.
+pub(super) const NOT_BACK: &str = "Kubelet has not posted node status since the control plane started.";
 /// Nodes with this label are evicted from like others, but not counted.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-disruption";
 /// The older label wins, as upstream.
@@ -66,10 +73,20 @@ pub(super) fn reconcile(view: &View<'_>) -> Plan {
     for one in view.nodes {
         zones.entry(zone(&one.node)).or_default().push(one);
     }
+    let healthy: Vec<&Node> = counted.iter().filter(|one| view.is_healthy(one)).map(|one| &one.node).collect();
+    let first_back = healthy.iter().copied().min_by_key(|node| transition(node));
+    let first_back = first_back.filter(|_| healthy.len() * 2 <= counted.len());
     let mut acts = Vec::new();
     for nodes in zones.values() {
         let waiting = nodes.iter().filter_map(|one| Some((awaits_eviction(&one.node)?, &one.node)));
-        let Some((taint, node)) = waiting.min_by_key(|(taint, _)| taint.time_added.as_ref()) else { continue };
+        let (booting, waiting): (Vec<_>, Vec<_>) =
+            waiting.partition(|(_, node)| first_back.is_some_and(|first| view.may_be_booting(node, first)));
+        if !booting.is_empty() {
+            plan.wake(view.grace / 2);
+        }
+        let Some((taint, node)) = waiting.into_iter().min_by_key(|(taint, _)| taint.time_added.as_ref()) else {
+            continue;
+        };
         match view.interval(nodes).filter(|_| may_evict).map(|interval| view.time_left(nodes, interval)) {
             Some(Duration::ZERO) => acts.push(set_taints(node, &taints::with_eviction(node, &taint.key, view.now))),
             Some(left) => plan.wake(left),
@@ -92,8 +109,17 @@ impl View<'_> {
     }
 
     fn became_ready_lately(&self, node: &Node) -> bool {
-        let since = ready_condition(node).and_then(|ready| ready.last_transition_time.as_ref());
-        since.is_some_and(|since| self.distance(since.0) < self.grace)
+        transition(node).is_some_and(|since| self.distance(since) < self.grace)
+    }
+
+    /// Whether a lost node was down together with the masters or with all nodes, and these came back a short while ago.
+    fn may_be_booting(&self, node: &Node, first_back: &Node) -> bool {
+        let Some(lost) = transition(node) else { return false };
+        let with_masters = ready_condition(node).is_some_and(|ready| ready.message.as_deref() == Some(NOT_BACK));
+        // A node that has joined since is a replacement.
+        let is_new = first_back.metadata.creation_timestamp.as_ref().is_some_and(|created| created.0 >= lost);
+        let returned = transition(first_back).filter(|returned| *returned > lost).or(with_masters.then_some(lost));
+        !is_new && returned.is_some_and(|returned| self.distance(returned) < self.grace * BOOT_PERIODS)
     }
 
     /// The time between two taints in a zone; `None` when evictions stop.
@@ -119,6 +145,11 @@ impl View<'_> {
 /// What of a node can change the decision. Heartbeats do not.
 pub(super) fn summary(node: &Node) -> impl PartialEq + '_ {
     (zone(node), is_counted(node), readiness(node), evicting(node), awaits_eviction(node))
+}
+
+/// When the node's readiness last changed.
+fn transition(node: &Node) -> Option<Timestamp> {
+    Some(ready_condition(node)?.last_transition_time.as_ref()?.0)
 }
 
 fn is_counted(node: &Node) -> bool {

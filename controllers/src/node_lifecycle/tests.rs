@@ -261,3 +261,40 @@ fn a_pod_that_is_marked_for_eviction_is_not_marked_again() {
     "#]],
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_missing_since_the_masters_started_says_so() {
+    for (heard_after, created, expected) in [(0, "00:00:00", true), (11, "00:00:00", false), (0, "00:09:50", false)] {
+        let start = tokio::time::Instant::now();
+        tokio::time::advance(std::time::Duration::from_secs(heard_after)).await;
+        let metadata = format!("{{name: n1, creationTimestamp: '2026-01-01T{created}Z'}}");
+        let caches = caches(&node("True", "").replace("{name: n1}", &metadata));
+        caches.set_first_quorum(start);
+        let plan = crate::testing::plan_after(10, &caches, &CONTROLLER, "nodes n1").to_string();
+        assert!(plan.contains(if expected { super::disruption::NOT_BACK } else { super::STOPPED }), "{plan}");
+    }
+}
+
+#[test]
+fn an_announced_restart_gets_three_grace_periods() {
+    let given = node("True", "").replace("renewTime", "holderIdentity: 'n1:restarting', renewTime");
+    check_after(12, &CONTROLLER, "nodes n1", &given, expect![["wake after 10s\n"]]);
+    check_after(29, &CONTROLLER, "nodes n1", &given, expect![["wake after 1s\n"]]);
+    let plan = crate::testing::plan_after(30, &caches(&given), &CONTROLLER, "nodes n1");
+    assert_eq!(plan.notes[0].reason, "NodeNotReady");
+}
+
+#[test]
+fn a_node_that_cannot_start_pods_gets_one_taint_that_evicts_nothing() {
+    for (ready, evicts) in [("True", false), ("False", true)] {
+        let conditions =
+            serde_json::json!([{"type": "Ready", "status": ready}, {"type": "PodStartFailing", "status": "True"}]);
+        let mut node: super::Node =
+            serde_json::from_value(serde_json::json!({"status": {"conditions": conditions}})).unwrap();
+        let taints = super::taints::wanted(&node, jiff::Timestamp::UNIX_EPOCH).unwrap();
+        let names: Vec<String> = taints.iter().map(|taint| format!("{}:{}", taint.key, taint.effect)).collect();
+        assert_eq!(names, ["node.kubernetes.io/not-ready:NoSchedule"]);
+        node.spec.get_or_insert_default().taints = Some(taints);
+        assert_eq!(crate::node_health::is_disrupted(&node), evicts);
+    }
+}

@@ -33,6 +33,16 @@ impl Caches {
         self.inner.renewals.get_or_init(|| renewals);
     }
 
+    /// Only the first call has an effect.
+    pub(crate) fn set_first_quorum(&self, at: Instant) {
+        self.inner.first_quorum.get_or_init(|| at);
+    }
+
+    /// When this master first had a quorum after it started.
+    pub(crate) fn first_quorum(&self) -> Option<Instant> {
+        self.inner.first_quorum.get().copied()
+    }
+
     /// Whether [`Self::renewed`] counts heartbeats that are not stored.
     pub(crate) fn knows_heartbeats(&self) -> bool {
         self.inner.renewals.get().is_some()

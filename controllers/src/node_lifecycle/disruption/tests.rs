@@ -9,9 +9,11 @@ const GRACE: Duration = Duration::from_secs(10);
 
 /// `r` ready; `l` ready, but late with its lease; `b` ready again for 2 s; `x` ready and excluded; `u` unreachable; `n` not ready;
 /// `E` and `O` unreachable, with the NoExecute taint for 4 s and for 40 s; `F` with that taint from an hour ahead.
+/// `a` and `A` ready again for one and for six minutes; `j` joined a minute ago; `m` and `M` missing since the masters started,
+/// one and six minutes ago.
 fn node(name: usize, zone: usize, letter: char) -> Observed {
     let (ready, key) = match letter {
-        'r' | 'l' | 'b' | 'x' => ("True", None),
+        'r' | 'l' | 'b' | 'x' | 'a' | 'A' | 'j' => ("True", None),
         'n' => ("False", Some(NOT_READY)),
         _ => ("Unknown", Some(UNREACHABLE)),
     };
@@ -23,10 +25,16 @@ fn node(name: usize, zone: usize, letter: char) -> Observed {
     if letter == 'x' {
         labels[EXCLUDED] = "".into();
     }
-    let since = at(if letter == 'b' { "00:09:58" } else { "00:00:00" });
+    let since = at(match letter {
+        'b' => "00:09:58",
+        'a' | 'j' | 'm' => "00:09:00",
+        'A' | 'M' => "00:04:00",
+        _ => "00:00:00",
+    });
+    let (created, message) = ((letter == 'j').then_some(&since), matches!(letter, 'm' | 'M').then_some(NOT_BACK));
     let node = json!({
-        "metadata": {"name": name.to_string(), "labels": labels}, "spec": {"taints": taints},
-        "status": {"conditions": [{"type": "Ready", "status": ready, "lastTransitionTime": since}]},
+        "metadata": {"name": name.to_string(), "labels": labels, "creationTimestamp": created}, "spec": {"taints": taints},
+        "status": {"conditions": [{"type": "Ready", "status": ready, "lastTransitionTime": since, "message": message}]},
     });
     let silent_for = Duration::from_secs(if letter == 'l' { 7 } else { 1 });
     Observed { node: serde_json::from_value(node).unwrap(), silent_for }
@@ -86,4 +94,11 @@ fn a_new_leader_and_the_end_of_a_full_disruption_give_a_fresh_grace_period() {
     assert_eq!(decide_after(Duration::from_secs(9), "ru"), "wait 5s");
     assert_eq!(decide_after(GRACE, "ru"), "+1");
     check(&[("bu", "wait 5s"), ("rbu", "+2")]);
+}
+
+#[test]
+fn after_an_outage_of_the_site_nodes_get_time_to_boot_while_at_most_half_are_back() {
+    check(&[("rmm", "wait 5s"), ("r m m", "wait 5s"), ("rm", "wait 5s"), ("rMM", "+1"), ("rrm", "+2")]);
+    check(&[("auu", "wait 5s"), ("ann", "wait 5s"), ("aMM", "wait 5s"), ("Auu", "+1"), ("aau", "+2")]);
+    check(&[("ju", "+1"), ("rauu", "+2"), ("rmu", "+2 wait 5s")]);
 }
