@@ -194,6 +194,8 @@ impl Cluster {
             let tables = succeed(Command::new("ip").args(["netns", "exec", &netns, "nft", "list", "tables"]));
             found.extend(tables.contains("kontiki_chaos").then(|| format!("{host} drops packets")));
         }
+        let tables = succeed(Command::new("ip").args(["netns", "exec", &fabric, "nft", "list", "tables"]));
+        found.extend(tables.contains("kontiki_chaos").then(|| "the bridge drops packets".to_owned()));
         found
     }
 

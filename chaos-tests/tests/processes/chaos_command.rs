@@ -99,7 +99,7 @@ fn a_worker_that_loses_power_runs_its_pods_again() {
         fs::write(note, "of before").expect("the volume is there");
     }
 
-    let faults = ["--faults", "reboot-worker", "--interval", "1s"];
+    let faults = ["--faults", "reboot-worker", "--interval", "1s", "--max-app-outage", "30s"];
     let said = run(cluster.chaos(&["run", "--seed", "1", "--for", "5s"]).args(faults));
 
     eprintln!("{}", said.out);

@@ -68,11 +68,13 @@ fn three_small_machines_run_as_installed_ones_do_and_survive_faults() {
     let addresses = Vec::from_iter(cluster.masters().into_iter().map(|(_, address)| address));
     becomes(&kubectl, "get service web -o jsonpath={.status.loadBalancer.ingress[*].ip}", &addresses.join(" "));
     refused(&run(&mut cluster.chaos(&["run", "--faults", "traffic"])), 2, "--load-balancer-pool auto");
-    refused(&run(&mut cluster.chaos(&["run", "--faults", "cut-masters"])), 2, "masters that run no pods");
+    refused(&run(&mut cluster.chaos(&["run", "--faults", "cut-masters"])), 2, "`machine-cut`");
 
-    let faults = ["run", "--seed", "1", "--for", "12s", "--interval", "1s", "--faults", "kill-leader,reboot-worker"];
-    let said = run(&mut cluster.chaos(&faults));
-    assert!(said.success && said.out.contains("reboot-worker of m"), "{}", said.all());
+    // The machines stay off until the last one serves in every way. The limit is wide, so that no speed is asserted.
+    cluster.use_cloud_network();
+    let faults = ["run", "--seed", "1", "--for", "4s", "--interval", "1s", "--faults", "machine-majority-off"];
+    let said = run(cluster.chaos(&faults).args(["--max-app-outage", "5m", "--max-gap", "5m"]));
+    assert!(said.success && said.out.contains(" avoided m") && said.out.contains("\nreturn of m"), "{}", said.all());
     is_whole(&cluster);
     for (host, _) in cluster.masters() {
         for role in ["server", "agent"] {

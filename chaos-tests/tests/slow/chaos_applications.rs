@@ -45,7 +45,7 @@ fn each_oracle_of_the_applications_finds_its_sabotage() {
     assert_eq!(said.code, Some(1), "{}", said.all());
     for (promise, evidence) in [
         ("applications serve again without any master", "the web server on w1 does not respond"),
-        ("outages of the Ingress, the LoadBalancer and DNS are short", "the Ingress failed for"),
+        ("outages of the Ingress, Services and DNS are short", "the Ingress failed for"),
         ("a rebooted worker serves soon after its agent starts", "not before the masters returned"),
         ("the database keeps every acknowledged write", "records are lost"),
         ("no healthy container of an application restarts", "app-client on w2 ended"),

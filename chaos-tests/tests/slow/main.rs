@@ -5,6 +5,7 @@ mod behind_nat;
 mod chaos_applications;
 mod chaos_clock;
 mod chaos_cuts;
+mod chaos_installed;
 mod chaos_limits;
 mod chaos_together;
 mod chaos_traffic;
@@ -17,6 +18,7 @@ mod install;
 mod latency;
 mod leader_losses;
 mod lost_site;
+mod machines;
 mod move_from_k3s;
 #[path = "../processes/behind_nat/site.rs"]
 mod nat_site;

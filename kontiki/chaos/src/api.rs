@@ -28,6 +28,12 @@ impl Api {
         Self { address, tls, authorization: None, sender: None }
     }
 
+    /// A client on a connection that the caller has made.
+    pub(crate) async fn over(tcp: TcpStream, tls: Arc<ClientConfig>) -> Result<Self> {
+        let address = tcp.peer_addr()?;
+        Ok(Self { sender: Some(handshake(tcp, &tls).await?), ..Self::new(address, tls) })
+    }
+
     /// The same client, which sends this bearer token.
     pub(crate) fn with_token(self, token: &str) -> Self {
         Self { authorization: Some(format!("Bearer {token}")), ..self }
@@ -62,7 +68,7 @@ impl Api {
     async fn send(&mut self, method: Method, path: &str, body: Bytes) -> Result<http::Response<Incoming>> {
         let sender = match &mut self.sender {
             Some(sender) => sender,
-            None => self.sender.insert(connect(self.address, &self.tls).await?),
+            None => self.sender.insert(handshake(TcpStream::connect(self.address).await?, &self.tls).await?),
         };
         let content_type = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
         let mut request = Request::builder()
@@ -88,8 +94,7 @@ pub(crate) fn certificate(kubeconfig: &Kubeconfig) -> Result<Arc<ClientConfig>> 
     Ok(client::tls::client_config(&inline.authority_pem, identity)?)
 }
 
-async fn connect(address: SocketAddr, tls: &Arc<ClientConfig>) -> Result<SendRequest<Full<Bytes>>> {
-    let tcp = TcpStream::connect(address).await?;
+async fn handshake(tcp: TcpStream, tls: &Arc<ClientConfig>) -> Result<SendRequest<Full<Bytes>>> {
     tcp.set_nodelay(true)?;
     let tls = tokio_rustls::TlsConnector::from(tls.clone());
     let stream = tls.connect(ServerName::try_from("kubernetes")?, tcp).await?;

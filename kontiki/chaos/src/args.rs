@@ -23,11 +23,11 @@ pub(crate) enum ChaosCommand {
     /// List the faults, one line each
     List,
     /// Kill a master's server or a worker's agent (SIGKILL); `heal` restarts it
-    Kill(VictimArgs),
+    Kill(FaultArgs),
     /// Pause a host's process (SIGSTOP); `heal` resumes it
-    Pause(VictimArgs),
+    Pause(FaultArgs),
     /// Disconnect a host from the network; `heal` reconnects it
-    Cut(VictimArgs),
+    Cut(FaultArgs),
     /// Cut the power of a host: only its disk remains; `power-on` or `heal` boots it
     PowerOff(PowerOffArgs),
     /// Boot a host after `power-off`, and leave other faults as they are
@@ -48,6 +48,28 @@ pub(crate) struct VictimArgs {
     pub(crate) folder: FolderArgs,
 }
 
+/// Flags of the faults that an installed cluster can take too.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct FaultArgs {
+    #[command(flatten)]
+    pub(crate) victim: VictimArgs,
+    /// Hit a machine of an installed cluster through this command, such as 'ssh root@{address}' or 'ssh {name} sudo -n'; the fault ends by itself
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) via: Option<String>,
+    /// With --via: how long the fault lasts, at most 1h [default: 30s]
+    #[arg(long = "for", value_name = "DURATION", value_parser = duration, requires = "via")]
+    pub(crate) length: Option<Duration>,
+    /// With --via: do not ask first
+    #[arg(long, requires = "via")]
+    pub(crate) yes: bool,
+    /// With --via: find the machines through this kubeconfig [default: as for `kontiki status`]
+    #[arg(long, value_name = "FILE", requires = "via")]
+    pub(crate) kubeconfig: Option<PathBuf>,
+    /// With --via: the kubeconfig's context [default: the current one]
+    #[arg(long, value_name = "NAME", requires = "via")]
+    pub(crate) context: Option<String>,
+}
+
 /// Flags of `kontiki chaos power-off`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct PowerOffArgs {
@@ -61,10 +83,10 @@ pub(crate) struct PowerOffArgs {
 /// Flags of `kontiki chaos run`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RunArgs {
-    /// Which faults, by name (`kontiki chaos list`), `cuts` for all cuts between clients, nodes and masters, `traffic` for those under load from outside, `applications` for those without masters, `overload` for a tenant's excesses, or `all` for the others that this cluster can take
+    /// Which faults, by name (`kontiki chaos list`), `machines` for the loss of whole machines, `cuts` for all cuts between clients, nodes and masters, `traffic` for those under load from outside, `applications` for those without masters, `overload` for a tenant's excesses, or `all` for the others that this cluster can take
     #[arg(long, value_delimiter = ',', default_value = faults::DEFAULT)]
     pub(crate) faults: Vec<String>,
-    /// The duration of the run; overloads share it equally
+    /// The duration of the run; overloads or machines-busy share it equally
     #[arg(long = "for", value_name = "DURATION", default_value = "60s", value_parser = duration)]
     pub(crate) length: Duration,
     /// The longest pause before each fault
@@ -76,10 +98,13 @@ pub(crate) struct RunArgs {
     /// Repeat the schedule of this seed; by default a random seed is chosen and printed
     #[arg(long)]
     pub(crate) seed: Option<u64>,
-    /// For the cuts of one master: hit only `leader`, `follower` or a master like m2, not each in turn
+    /// For the cuts of one master and the faults of one machine: hit only `leader`, `follower` or a master like m2, not each in turn
     #[arg(long, value_name = "MASTER")]
     pub(crate) victim: Option<String>,
-    /// The binary that rolling-upgrade upgrades to; defaults to this one
+    /// For `machines`: measure only at these machines, for example while the others run an older release
+    #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
+    pub(crate) measure_at: Vec<String>,
+    /// The binary that rolling-upgrade and machine-upgrade start; defaults to this one
     #[arg(long, value_name = "FILE")]
     pub(crate) upgrade_to: Option<PathBuf>,
     /// Check this every 200 ms: name=http://..., name=COMMAND, or name@HOST=... from a host's network; repeatable
@@ -94,7 +119,7 @@ pub(crate) struct RunArgs {
     /// The longest time that a probe may fail continuously
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) max_outage: Duration,
-    /// For `applications`: the longest outage of the Ingress, the LoadBalancer and cluster DNS
+    /// The longest outage of the run's Services, its Ingress and cluster DNS when a host fails, and when it returns
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = duration)]
     pub(crate) max_app_outage: Duration,
     /// For `applications`: how soon after its agent's start a rebooted worker must serve

@@ -5,8 +5,9 @@ use kontiki_access::cluster::Cluster;
 use kontiki_host::runtime::block_on;
 
 use crate::{
-    args::{ChaosArgs, ChaosCommand},
+    args::{ChaosArgs, ChaosCommand, FaultArgs},
     faults::{guard, record},
+    installed::{self, Kind},
     run::{self, manual},
 };
 
@@ -19,15 +20,24 @@ async fn dispatch(args: ChaosArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
     match args.command {
         ChaosCommand::Run(args) => return run::run(&args, say).await,
         ChaosCommand::List => manual::list(say),
-        ChaosCommand::Kill(args) => manual::kill(&args, say).await?,
-        ChaosCommand::Pause(args) => manual::pause(&args, say).await?,
-        ChaosCommand::Cut(args) => manual::cut(&args, say).await?,
+        ChaosCommand::Kill(args) => inject(Kind::Kill, &args, say).await?,
+        ChaosCommand::Pause(args) => inject(Kind::Pause, &args, say).await?,
+        ChaosCommand::Cut(args) => inject(Kind::Cut, &args, say).await?,
         ChaosCommand::PowerOff(args) => manual::power_off(&args, say).await?,
         ChaosCommand::PowerOn(args) => manual::power_on(&args, say)?,
         ChaosCommand::Heal(args) => manual::heal(&args.dir, say).await?,
         ChaosCommand::Guard(args) => guard::run(&args.dir)?,
     }
     Ok(true)
+}
+
+async fn inject(kind: Kind, args: &FaultArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+    match (&args.via, kind) {
+        (Some(via), _) => installed::run(kind, args, via, say).await,
+        (None, Kind::Kill) => manual::kill(&args.victim, say).await,
+        (None, Kind::Pause) => manual::pause(&args.victim, say).await,
+        (None, Kind::Cut) => manual::cut(&args.victim, say).await,
+    }
 }
 
 /// Undoes what a killed run left, where there is any; processes are left to the caller. A run that is under way is not

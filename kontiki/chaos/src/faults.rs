@@ -24,6 +24,7 @@ pub(crate) mod flushes;
 pub(crate) mod guard;
 pub(crate) mod injection;
 pub(crate) mod link;
+pub(crate) mod machines;
 pub(crate) mod no_quorum;
 pub(crate) mod overlap;
 pub(crate) mod overload;
@@ -59,7 +60,7 @@ pub(crate) enum Target {
     Follower,
     /// Any master.
     Master,
-    /// One master, and each time another until all were hit. Clients and agents are made to prefer it first.
+    /// One master, and each time another until all were hit. Before a cut, clients and agents are made to prefer it.
     EachMaster,
     /// The leader, and as many others as make a majority.
     Majority,
@@ -92,6 +93,10 @@ pub(crate) enum Action {
     Filter(Lost),
     /// Its packets from or to one group are dropped.
     Cut(Cut),
+    /// The network drops everything between it and the other hosts, their pods included.
+    Isolate,
+    /// All cores are saturated, and the network drops some packets between the hosts.
+    Busy,
     /// Its network link goes down and up again and again.
     Flap,
     /// Its network link carries little, with queues before it.
@@ -156,7 +161,12 @@ impl Fault {
 
     /// How long its preparation usually takes.
     pub(crate) fn preparation(&self) -> Duration {
-        if self.target == Target::EachMaster { steering::USUAL } else { Duration::ZERO }
+        if self.target == Target::EachMaster && self.cut().is_some() { steering::USUAL } else { Duration::ZERO }
+    }
+
+    /// Whether it comes once, and shares the time that the run has left.
+    pub(crate) fn fills_run(&self) -> bool {
+        matches!(self.action, Action::Overload(_) | Action::Busy)
     }
 
     /// Whether no leader can be elected while it lasts: writes stand still, by design.
@@ -167,7 +177,7 @@ impl Fault {
     /// The program of a command line that it needs besides `ip`, and the package that has it.
     pub(crate) fn program(&self) -> Option<(&'static str, &'static str)> {
         match self.action {
-            Action::Filter(_) | Action::Cut(_) => Some(("nft", "nftables")),
+            Action::Filter(_) | Action::Cut(_) | Action::Isolate | Action::Busy => Some(("nft", "nftables")),
             Action::Slow => Some(("tc", "iproute2")),
             Action::Kill | Action::Stop | Action::PowerOff | Action::Pause | Action::Flap | Action::Transfer => None,
             Action::LimitDescriptors | Action::LimitMemory | Action::SlowDisk | Action::NoQuorum(_) => None,
@@ -183,6 +193,7 @@ impl Fault {
             Action::LimitMemory => cgroup::lacks(cluster, Short::Memory),
             Action::SlowDisk => cgroup::lacks(cluster, Short::Disk),
             Action::NoQuorum(_) => no_quorum::lacks(cluster),
+            _ if self.is_of_machines() => machines::lacks(cluster),
             _ if self.is_of_traffic() => self.lacks_for_traffic(cluster),
             _ => None,
         }
@@ -205,7 +216,7 @@ const fn fault(
     Fault { name, about, target, action, lasts: Duration::from_millis(lasts_ms), unseats }
 }
 
-/// The faults of `--faults all`, by name. The [`cuts`] and those of [`traffic`], [`no_quorum`] and [`overload`] are asked for separately.
+/// The faults of `--faults all`, by name. The [`cuts`] and those of [`machines`], [`traffic`], [`no_quorum`] and [`overload`] are asked for separately.
 #[rustfmt::skip]
 pub(crate) const ALL: &[Fault] = &[
     fault("agent-kill", "kill -9 the agent of a worker; its pods must keep running", Target::Worker, Action::Kill, 2500, false),
@@ -242,7 +253,13 @@ pub(crate) const DEFAULT: &str = "kill-leader,kill-follower,pause-leader,partiti
 
 /// Every fault that can be named.
 pub(crate) fn named() -> impl Iterator<Item = &'static Fault> {
-    ALL.iter().chain(cuts::ALL).chain(traffic::ALL).chain(no_quorum::ALL).chain(overload::ALL)
+    ALL.iter()
+        .chain(machines::ALL)
+        .chain([machines::BUSY])
+        .chain(cuts::ALL)
+        .chain(traffic::ALL)
+        .chain(no_quorum::ALL)
+        .chain(overload::ALL)
 }
 
 /// The fault of this name.

@@ -7,6 +7,8 @@
 //! **Faults are always healed.** The undo action is on disk before a fault is injected ([`faults::record`]), a [`faults::guard`]
 //! process applies it however the run ends, and packet filters expire in the kernel.
 //!
+//! Single faults also reach the machines of an [`installed`] cluster.
+//!
 //! Reading order: [`faults`], [`run`], [`clients`], [`oracles`], [`report`].
 
 mod api;
@@ -14,6 +16,7 @@ mod args;
 mod clients;
 mod command;
 mod faults;
+mod installed;
 pub mod linearizability;
 mod observer;
 mod oracles;

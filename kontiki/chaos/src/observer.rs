@@ -10,6 +10,7 @@ use kontiki_access::{cluster::Cluster, etcd::Access};
 use parking_lot::Mutex;
 use proto::etcdserverpb::{StatusRequest, StatusResponse, maintenance_client::MaintenanceClient};
 use tokio::{
+    net::TcpStream,
     task::JoinSet,
     time::{Instant, MissedTickBehavior, interval, timeout},
 };
@@ -17,6 +18,8 @@ use tokio::{
 const PERIOD: Duration = Duration::from_millis(50);
 /// A healthy master answers within a millisecond, on a crowded machine within some hundred.
 const TIMEOUT: Duration = Duration::from_millis(400);
+/// The first answer needs a TLS handshake too. With the usual limit, a starved master would never be heard again.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// An answer older than this says nothing of now.
 const FRESH: Duration = Duration::from_millis(1000);
 
@@ -85,11 +88,14 @@ async fn ask(host: String, url: String, access: Access, seen: Arc<Mutex<Seen>>) 
     let mut client = None;
     loop {
         pace.tick().await;
-        if client.is_none() {
+        let limit = if client.is_none() { HANDSHAKE_TIMEOUT } else { TIMEOUT };
+        // A master that is cut off must not use up the longer limit.
+        let connect = TcpStream::connect(url.trim_start_matches("https://"));
+        if client.is_none() && matches!(timeout(TIMEOUT, connect).await, Ok(Ok(_))) {
             client = access.channel(&url).ok().map(MaintenanceClient::new);
         }
         let Some(open) = &mut client else { continue };
-        match timeout(TIMEOUT, open.status(StatusRequest {})).await {
+        match timeout(limit, open.status(StatusRequest {})).await {
             Ok(Ok(answer)) => seen.lock().hear(&host, answer.into_inner()),
             // After a cut, a new connection is there sooner than the old one recovers.
             Ok(Err(_)) | Err(_) => {

@@ -11,6 +11,7 @@ pub(crate) mod faults_took_effect;
 mod kubectl_responds;
 mod linearizable_registers;
 mod live_endpoints;
+pub(crate) mod machines;
 mod monotonic_revisions;
 mod new_service_works;
 mod no_evictions;
@@ -53,8 +54,9 @@ const ALL: &[(&str, Check)] = &[
     ("a Service created during a cut works", new_service_works::check),
     ("a Service leads to pods that live", live_endpoints::check),
     (OUTSIDE_TRAFFIC, outside_traffic::check),
+    ("every way in works at every machine that has power", machines::check),
     ("applications serve again without any master", applications::service_returns::check),
-    ("outages of the Ingress, the LoadBalancer and DNS are short", applications::short_outages::check),
+    ("outages of the Ingress, Services and DNS are short", applications::short_outages::check),
     ("a rebooted worker serves soon after its agent starts", applications::quick_boot::check),
     ("the database keeps every acknowledged write", applications::database_writes::check),
     ("no healthy container of an application restarts", applications::no_restarts::check),

@@ -62,8 +62,12 @@ fn write(path: &Path, text: &str) -> Result<()> {
 }
 
 /// The tables that only some runs have, with their titles. The first row is the heading, and a run without one has no rows.
-fn tables(evidence: &Evidence) -> [(&'static str, Vec<Vec<String>>); 2] {
-    [("Applications", outages::table(evidence)), ("Overloads", overloads::table(evidence))]
+fn tables(evidence: &Evidence) -> [(&'static str, Vec<Vec<String>>); 3] {
+    [
+        ("Machines", outages::at_machines(evidence)),
+        ("Applications", outages::table(evidence)),
+        ("Overloads", overloads::table(evidence)),
+    ]
 }
 
 /// A table in columns, for the terminal.

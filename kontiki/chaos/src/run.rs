@@ -16,7 +16,7 @@ use self::{
 use crate::{
     args::RunArgs,
     clients::{
-        applications::{self, Applications, Observed},
+        applications::{self, Applications, Machines, Measured, Observed},
         probes::{Probed, Prober},
         registers::Registers,
         service::{Asked, Service},
@@ -61,7 +61,7 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
     let began = jiff::Timestamp::now();
     // A killed run's namespace may still be on its way out: a run that follows at once needs another name.
     let mut session = Session::open(&cluster, began.as_millisecond()).await?;
-    if plan.schedule.iter().any(|planned| planned.fault.load().is_some()) {
+    if plan.schedule.iter().any(|planned| planned.fault.load().is_some()) || plan.is_of_machines() {
         session.write_lightly(plan.length);
         machine::use_all_descriptors();
     }
@@ -91,6 +91,7 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
         victim: plan.victim.as_deref(),
         traffic: clients.traffic.as_ref(),
         applications: clients.applications.as_ref(),
+        machines: clients.machines.as_ref(),
         run_dir: power::run_dir(args.keep_run_dir),
         limits: plan.limits,
         done: Mutex::new(Done::default()),
@@ -110,15 +111,15 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
     let mut evidence = collected.context("the cluster was healed, but the run cannot be evaluated")?;
     errors.extend(cleaned.err().map(|error| format!("cannot remove what it wrote: {error:#}")));
     (evidence.containers.0, evidence.live_pods.0, evidence.nodes.0) = before;
-    evidence.containers.0.retain(|pod, _| must_stay(pod));
-    evidence.live_pods.0.retain(|pod| must_stay(pod));
+    evidence.containers.0.retain(|pod, _| must_stay(pod, &plan));
+    evidence.live_pods.0.retain(|pod| must_stay(pod, &plan));
     evidence.errors = errors;
     report(args, &plan, &evidence, &cluster, began, say)
 }
 
 /// Whether a pod is none of those that the run's faults replace or crash on purpose.
-fn must_stay(pod: &str) -> bool {
-    !traffic::is_transient(pod) && !applications::has_pod(pod)
+fn must_stay(pod: &str, plan: &Plan) -> bool {
+    !traffic::is_transient(pod) && (plan.is_of_machines() || !applications::has_pod(pod))
 }
 
 /// The cluster is let go before the guard looks: where something could not be healed, the guard tries again.
@@ -136,6 +137,7 @@ struct Clients {
     service: Option<Service>,
     traffic: Option<Traffic>,
     applications: Option<Applications>,
+    machines: Option<Machines>,
     probers: Vec<Prober>,
     workload: Option<Workload>,
 }
@@ -148,14 +150,18 @@ impl Clients {
         let watchers = session.watch().await?;
         let has_pairs = plan.schedule.iter().any(|planned| planned.fault.second().is_some());
         let applications = OptionFuture::from(has_pairs.then(|| Applications::start(session, cluster)));
-        let (service, applications) = tokio::join!(Service::start(session, cluster), applications);
+        let machines = plan.is_of_machines().then(|| Machines::start(session, cluster, &plan.measure_at));
+        let machines = OptionFuture::from(machines).await.transpose().context("the run's web server does not serve")?;
+        let service = OptionFuture::from(machines.is_none().then(|| Service::start(session, cluster)));
+        let (service, applications) = tokio::join!(service, applications);
         let (service, applications) =
-            (service?, applications.transpose().context("the run's applications do not serve")?);
+            (service.transpose()?.flatten(), applications.transpose().context("the run's applications do not serve")?);
         let needs_traffic = plan.schedule.iter().any(|planned| planned.fault.is_of_traffic());
         let traffic = OptionFuture::from(needs_traffic.then(|| Traffic::start(session, cluster))).await;
         let clients = Self {
             traffic: traffic.transpose().context("cannot send requests from outside")?,
             applications,
+            machines,
             watchers,
             etcd: Writer::through_etcd(&cluster.dir, &masters, &session.place)?,
             api: Writer::through_kubeconfig(&cluster.dir, &session.place)?,
@@ -188,6 +194,7 @@ impl Clients {
         while Instant::now() < deadline && self.probers.iter().any(|prober| preflight::last_look(prober).is_err()) {
             sleep(PAUSE).await;
         }
+        let machines = self.machines.map(Machines::finish);
         let operations = self.registers.finish().await;
         let traffic = OptionFuture::from(self.traffic.map(Traffic::finish)).await.transpose()?.unwrap_or_default();
         let applications = OptionFuture::from(self.applications.map(Applications::finish)).await;
@@ -201,6 +208,7 @@ impl Clients {
                 operations,
                 traffic,
                 applications,
+                machines,
                 service: service.map(Service::finish),
                 probes: probers.into_iter().map(Prober::finish).collect(),
                 workload: workload.map(Workload::finish).transpose()?,
@@ -217,6 +225,7 @@ struct Finished {
     service: Option<Asked>,
     traffic: Vec<Probed>,
     applications: Option<Observed>,
+    machines: Option<Measured>,
     probes: Vec<Probed>,
     workload: Option<Ended>,
 }
@@ -256,6 +265,7 @@ async fn collect(
         service: clients.service,
         traffic: clients.traffic,
         applications: clients.applications,
+        machines: clients.machines,
         probes: clients.probes,
         workload: clients.workload,
         errors: Vec::new(),

@@ -12,11 +12,26 @@ pub struct Usage(pub(crate) String);
 
 /// The cluster of a directory, for somebody who may hurt it.
 pub(crate) fn cluster(dir: &Path) -> Result<Cluster> {
-    let missing = || format!("there is no cluster in {}: start one with `kontiki up`", dir.display());
+    let missing = || {
+        format!(
+            "there is no cluster in {}: start one with `kontiki up`. On an installed cluster, use kill, pause or cut with --via",
+            dir.display()
+        )
+    };
     let cluster = Cluster::load(dir)?.with_context(missing)?;
     anyhow::ensure!(
         nix::unistd::geteuid().is_root(),
         "kontiki chaos changes processes and networks of hosts, which needs root: run it with `sudo`"
     );
     Ok(cluster)
+}
+
+/// One word for a shell.
+pub(crate) fn quoted(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,@%+".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', "'\\''"))
+    }
 }

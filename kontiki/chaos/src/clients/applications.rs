@@ -31,7 +31,8 @@ use self::{
 };
 pub(crate) use self::{
     census::Life,
-    load::{Requests, Way},
+    load::{NO_RESPONSE, Requests, Way},
+    machines::{Machines, Measured},
     manifests::Role,
 };
 use super::{
@@ -42,6 +43,7 @@ use crate::faults::link;
 
 mod census;
 mod load;
+mod machines;
 mod manifests;
 mod requests;
 

@@ -80,6 +80,18 @@ pub(crate) struct Outage {
     pub(crate) reason: String,
 }
 
+impl Sample {
+    /// Whether it was under way at some moment of this time.
+    pub(crate) fn overlaps(&self, (from, to): (Instant, Instant)) -> bool {
+        from <= self.began + self.took && self.began <= to
+    }
+
+    /// When the first of these began that succeeded after `since`.
+    pub(crate) fn first_success(samples: &[Self], since: Instant) -> Option<Instant> {
+        samples.iter().find(|sample| sample.began >= since && sample.failure.is_none()).map(|sample| sample.began)
+    }
+}
+
 impl Probe {
     /// Reads `name=URL`, `name=command` or `name@host=...`.
     pub(crate) fn parse(given: &str) -> Result<Self, Usage> {

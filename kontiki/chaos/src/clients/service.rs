@@ -99,6 +99,11 @@ fn deployment(replicas: usize) -> Value {
                 "spec": {
                     // The end of the run does not wait for them.
                     "terminationGracePeriodSeconds": 0,
+                    // The loss of one worker must leave a pod.
+                    "topologySpreadConstraints": [{
+                        "maxSkew": 1, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "ScheduleAnyway",
+                        "labelSelector": { "matchLabels": labels },
+                    }],
                     "containers": [{
                         "name": "demo", "image": "kontiki.io/demo:1", "resources": { "requests": { "cpu": "50m" } },
                         "readinessProbe": { "httpGet": { "path": "/", "port": POD_PORT }, "periodSeconds": 1 },

@@ -39,7 +39,8 @@ pub(crate) const NAMESPACE: &str = "kontiki-chaos-";
 /// The pause between two writes of a writer.
 const PERIOD: Duration = Duration::from_millis(10);
 /// In a run with overloads, a writer makes about this many writes, unless that needs longer pauses than the watchers bear.
-const LIGHT_WRITES: u32 = 5000;
+/// Those of both take under 4 MiB, and a tenant leaves 9 MiB on masters of 512 MiB.
+const LIGHT_WRITES: u32 = 2000;
 const PERIOD_MAX: Duration = Duration::from_millis(500);
 /// A crowded machine may need some hundred milliseconds for a new connection.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(800);

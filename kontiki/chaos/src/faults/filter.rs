@@ -1,4 +1,4 @@
-//! Packet faults: an nftables table in the host's network namespace drops and counts packets.
+//! Packet faults: an nftables table in the host's network namespace, or on the bridge between the hosts, drops and counts packets.
 //!
 //! The addresses are set elements with a timeout, so the kernel removes them even if nothing heals the fault.
 
@@ -12,6 +12,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use kontiki_access::cluster::{Cluster, Host};
+use kontiki_local_cluster::network::FABRIC;
 
 use super::{Lost, record};
 
@@ -27,10 +28,32 @@ pub(crate) fn add(cluster: &Cluster, host: &str, lost: Lost, others: &[Ipv4Addr]
     nft(cluster, host, &rules(lost, others, lasts))
 }
 
+/// Makes the bridge drop this share of the frames between these hosts and all others, whatever addresses they carry. Senders get
+/// no error. It counts and is removed as a filter of the host [`FABRIC`].
+pub(crate) fn add_between(cluster: &Cluster, hosts: &[String], percent: u8, lasts: Duration) -> Result<()> {
+    let names = || cluster.hosts.iter().map(|host| &host.name);
+    let links = names().flat_map(|from| names().map(move |to| (from, to)));
+    let hit = links.filter(|(from, to)| from != to && (hosts.contains(from) || hosts.contains(to)));
+    let elements: Vec<String> = hit.map(|(from, to)| format!("\"p-{from}\" . \"p-{to}\"")).collect();
+    let (elements, expiry) = (elements.join(", "), (lasts + EXPIRY_MARGIN).as_secs());
+    let share = if percent < 100 { format!("numgen random mod 100 < {percent}") } else { String::new() };
+    let rules = format!(
+        "table bridge {TABLE} {{\n\
+         set links {{ type ifname . ifname; timeout {expiry}s; elements = {{ {elements} }}; }}\n\
+         counter dropped {{ }}\n\
+         chain between {{ type filter hook forward priority 0; iifname . oifname @links {share} counter name dropped drop; }}\n}}\n"
+    );
+    nft(cluster, FABRIC, &rules)
+}
+
+fn family(host: &str) -> &'static str {
+    if host == FABRIC { "bridge" } else { "inet" }
+}
+
 /// Lets everything pass again, if anything was dropped.
 pub(crate) fn remove(cluster: &Cluster, host: &str) -> Result<()> {
     // Adding a table that is there changes nothing, and lets `delete` succeed where none is.
-    nft(cluster, host, &format!("add table inet {TABLE}\ndelete table inet {TABLE}\n"))
+    nft(cluster, host, &format!("add table {0} {TABLE}\ndelete table {0} {TABLE}\n", family(host)))
 }
 
 /// How many packets were dropped.
@@ -38,7 +61,7 @@ pub(crate) fn dropped(cluster: &Cluster, host: &str) -> Result<u64> {
     let netns = cluster.netns(host);
     // The table and not the counter alone: for that nft looks at all tables of the host, and it ends itself at those of the
     // service proxy, whose keys have numbers in them (nft 1.0.6).
-    let list = ["netns", "exec", &netns, "nft", "list", "table", "inet", TABLE];
+    let list = ["netns", "exec", &netns, "nft", "list", "table", family(host), TABLE];
     let output = Command::new("ip").args(list).output().context("cannot run `ip`")?;
     ensure!(output.status.success(), "nft: {}", String::from_utf8_lossy(&output.stderr).trim());
     packets(&String::from_utf8_lossy(&output.stdout)).context("nft shows no counter")

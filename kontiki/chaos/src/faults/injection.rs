@@ -8,7 +8,7 @@ use kontiki_access::{
     etcd::Access,
 };
 use kontiki_host::process::Process;
-use kontiki_local_cluster::power::RunDir;
+use kontiki_local_cluster::{network::FABRIC, power::RunDir};
 use nix::sys::signal::Signal;
 use proto::etcdserverpb::{MoveLeaderRequest, maintenance_client::MaintenanceClient};
 use tokio::{
@@ -23,7 +23,7 @@ use super::{
     cuts::{Cut, End},
     datagrams::{self, Delivery},
     descriptors::{self, Crowd},
-    filter, flushes, link, power, process,
+    filter, flushes, link, machines, power, process,
     record::{self, Undo},
     steering,
 };
@@ -78,7 +78,7 @@ impl Injection {
         let processes = match fault.action {
             Action::Filter(_) | Action::Cut(_) | Action::Flap | Action::Slow => Vec::new(),
             Action::Transfer | Action::Upgrade | Action::Clock(_) => Vec::new(),
-            Action::RollBackend | Action::ChangeRoutes => Vec::new(),
+            Action::RollBackend | Action::ChangeRoutes | Action::Isolate | Action::Busy => Vec::new(),
             _ => hosts.iter().map(|host| process::of(cluster, host, fault.role())).collect::<Result<_>>()?,
         };
         let mut this = Self {
@@ -137,6 +137,7 @@ impl Injection {
             }
             Action::Pause => self.processes.iter().map(|process| Undo::Continue(*process)).collect(),
             Action::Filter(_) | Action::Cut(_) => hosts(Undo::Unfilter),
+            Action::Isolate | Action::Busy => vec![Undo::Unfilter(FABRIC.to_owned())],
             Action::Flap => hosts(Undo::PlugIn),
             Action::Slow => hosts(Undo::Unslow),
             Action::Clock(_) => hosts(Undo::SetClock),
@@ -176,6 +177,8 @@ impl Injection {
                 let others: Vec<_> = cut.from.ends(cluster, host).iter().map(|end| end.address).collect();
                 filter::add(cluster, host, cut.direction.lost(), &others, self.lasts)
             }),
+            Action::Isolate => filter::add_between(cluster, &self.hosts, 100, self.lasts),
+            Action::Busy => filter::add_between(cluster, &self.hosts, machines::LOSS_PERCENT, self.lasts),
             Action::Flap => self.hosts.iter().try_for_each(|host| link::set(cluster, host, false)),
             Action::Slow => self.hosts.iter().try_for_each(|host| link::slow(cluster, host)),
             Action::Transfer => self.transfer(cluster, access).await,
@@ -222,10 +225,8 @@ impl Injection {
     }
 
     async fn power_off(&self, cluster: &Cluster) -> Result<()> {
-        for host in &self.hosts {
-            power::cut(cluster, host, RunDir::Kept).await?;
-        }
-        Ok(())
+        let all = self.hosts.iter().map(|host| power::cut(cluster, host, RunDir::Kept));
+        futures_util::future::join_all(all).await.into_iter().collect()
     }
 
     async fn transfer(&self, cluster: &Cluster, access: &Access) -> Result<()> {
@@ -247,6 +248,7 @@ impl Injection {
         let (mut up, began) = (false, Instant::now());
         let middle = began + until.saturating_duration_since(began) / 2;
         let mut turn = 0;
+        let _load = (self.fault.action == Action::Busy).then(machines::saturate_cores);
         loop {
             match self.fault.action {
                 Action::Flap => {
@@ -315,6 +317,7 @@ impl Injection {
                 Ok(format!("{} was paused", listed(&self.processes)))
             }
             Action::Filter(_) => count("packets dropped", self.sum(|host| filter::dropped(cluster, host))?),
+            Action::Isolate | Action::Busy => count("packets dropped", filter::dropped(cluster, FABRIC)?),
             Action::Cut(cut) => self.proof_of_cut(cluster, cut),
             Action::Slow => count("packets held back", self.sum(|host| link::held_back(cluster, host))?),
             Action::Flap => {

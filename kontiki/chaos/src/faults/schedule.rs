@@ -62,7 +62,7 @@ pub(crate) fn draw(
             needed.as_secs_f64().ceil(),
         )));
     }
-    let overloads = faults.iter().filter_map(|fault| fault.load()).map(|_| 1).sum();
+    let overloads = faults.iter().filter(|fault| fault.fills_run()).map(|_| 1).sum();
     let share = (length - needed).checked_div(overloads).unwrap_or_default();
     let part = |whole: Duration, random: &mut StdRng| whole.mul_f64(random.random_range(0.6..1.0));
     let mut planned: Vec<Planned> = Vec::new();
@@ -83,13 +83,15 @@ pub(crate) fn draw(
                 begins += ends.saturating_sub(begins).mul_f64(random.random_range(BESIDE));
             }
             // A cut needs its full length to outlast a node's grace period, and a holder's power cut to show a long outage.
-            let lasts = if fault.cut().is_some() || fault.is_of_traffic() || fault.second().is_some() {
-                fault.lasts
-            } else if fault.load().is_some() {
-                fault.lasts + share
-            } else {
-                part(fault.lasts, &mut random)
-            };
+            let lasts =
+                if fault.cut().is_some() || fault.is_of_traffic() || fault.second().is_some() || fault.loses_machines()
+                {
+                    fault.lasts
+                } else if fault.fills_run() {
+                    fault.lasts + share
+                } else {
+                    part(fault.lasts, &mut random)
+                };
             planned.push(Planned { at: begins, fault, lasts, pick: random.random(), beside: number > 0 });
             ends = ends.max(begins + fault.preparation() + lasts);
         }

@@ -9,8 +9,7 @@ use super::{Action, Fault, Target, fault};
 /// The name that selects all of them.
 pub(crate) const GROUP: &str = "traffic";
 /// Why a fault that moves an address cannot be made.
-pub(super) const NO_POOL: &str =
-    "the cluster has no pool of load balancer addresses (`kontiki up --load-balancer-pool auto` adds one)";
+pub(super) const NO_POOL: &str = "the cluster has no pool of load balancer addresses (`kontiki up --load-balancer-pool auto` adds one; `--faults machines` needs none)";
 
 /// A way into the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

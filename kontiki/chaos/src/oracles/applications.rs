@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::{Evidence, evidence::Injected};
 use crate::clients::{
     applications::{Requests, Way},
-    probes::Outage,
+    probes::{Outage, Sample},
 };
 
 pub(super) mod database_writes;
@@ -26,18 +26,24 @@ pub(crate) fn longest_outage(evidence: &Evidence, fault: &Injected, way: Way) ->
     clients.flat_map(|client| outages(evidence, client, window)).max_by_key(|outage| outage.lasted)
 }
 
-/// An outage lasts from the start of its first failed request to the response after its last. A server that hangs answers late.
-fn outages(evidence: &Evidence, client: &Requests, (from, to): (Instant, Instant)) -> Vec<Outage> {
+fn outages(evidence: &Evidence, client: &Requests, window: (Instant, Instant)) -> Vec<Outage> {
     // A client that lost power with its worker tells nothing.
     let cuts = evidence.injected.iter().filter_map(Injected::power_cut);
     let own: Vec<_> = cuts.filter(|cut| client.from.as_ref().is_some_and(|host| cut.hosts.contains(host))).collect();
+    outages_of(&client.samples, |sample| {
+        sample.overlaps(window) && !own.iter().any(|cut| sample.overlaps((cut.from, cut.to)))
+    })
+}
+
+/// An outage lasts from the start of its first failed request to the response after its last. A server that hangs answers late.
+pub(super) fn outages_of(samples: &[Sample], counts: impl Fn(&Sample) -> bool) -> Vec<Outage> {
     let mut outages: Vec<Outage> = Vec::new();
-    for (at, sample) in client.samples.iter().enumerate() {
+    for (at, sample) in samples.iter().enumerate() {
         let (Some(why), ended) = (&sample.failure, sample.began + sample.took) else { continue };
-        if ended < from || to < sample.began || own.iter().any(|cut| cut.from <= ended && sample.began <= cut.to) {
+        if !counts(sample) {
             continue;
         }
-        let until = match client.samples.get(at + 1) {
+        let until = match samples.get(at + 1) {
             Some(next) if next.began < ended + APART && next.failure.is_some() => next.began,
             Some(next) if next.began < ended + APART => next.began + next.took,
             // The run or the client's pod has ended.

@@ -9,8 +9,15 @@ use kontiki_access::objects::Containers;
 
 use crate::{
     clients::{
-        applications::Observed, probes::Probed, registers::Operation, service::Asked, tenant::ReadBack,
-        user::Experience, watchers::Heard, workload::Ended, writer::History,
+        applications::{Measured, Observed},
+        probes::Probed,
+        registers::Operation,
+        service::Asked,
+        tenant::ReadBack,
+        user::Experience,
+        watchers::Heard,
+        workload::Ended,
+        writer::History,
     },
     faults::{
         Action, Target,
@@ -52,6 +59,8 @@ pub(crate) struct Evidence {
     pub(crate) traffic: Vec<Probed>,
     /// The applications, if a fault needs them.
     pub(crate) applications: Option<Observed>,
+    /// The clients at each machine, if a fault needs them.
+    pub(crate) machines: Option<Measured>,
     pub(crate) probes: Vec<Probed>,
     pub(crate) workload: Option<Ended>,
     /// What went wrong with the run itself.
@@ -67,7 +76,7 @@ pub(crate) struct Limits {
     pub(crate) gap: Duration,
     /// The longest outage of a probe.
     pub(crate) outage: Duration,
-    /// The longest outage of the applications' Ingress, LoadBalancer and DNS.
+    /// The longest outage of the run's Services, its Ingress and DNS.
     pub(crate) application: Duration,
     /// The longest time from the start of a rebooted worker's agent until the worker serves.
     pub(crate) boot: Duration,
@@ -342,6 +351,7 @@ pub(crate) mod sample {
             service: Some(Asked { clients: vec![Probed { name: "w1".into(), samples: looks(epoch, 100) }] }),
             traffic: Vec::new(),
             applications: None,
+            machines: None,
             probes: vec![Probed { name: "web".into(), samples: looks(epoch, 200) }],
             workload: None,
             errors: Vec::new(),

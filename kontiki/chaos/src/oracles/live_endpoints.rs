@@ -1,23 +1,26 @@
 //! A Service routes only to live pods: every new connection gets a response.
 //!
-//! Failures are excused while a worker is partitioned or down, until its node is marked unreachable or it returns. No
-//! other connection may fail, in particular during faults of masters or agents.
+//! When a worker is lost, and once more when it returns, connections may fail for `--max-app-outage`. No other connection may
+//! fail, in particular during faults of masters or agents.
 
 use std::time::{Duration, Instant};
 
 use super::{Evidence, evidence::Injected, some};
-use crate::faults::{Action, Target};
+use crate::{
+    clients::probes::Sample,
+    faults::{Action, Lost},
+};
 
-/// A node that is silent for its lease of 10 s is taken for lost; then every service proxy has to hear of it.
-const LOST: Duration = Duration::from_secs(15);
-/// A worker that is back starts its pods, and tells where they are.
-const BACK: Duration = Duration::from_secs(8);
+/// A worker's return has no effect on others that begins later than this, and after the cluster has recovered.
+const RETURN: Duration = Duration::from_secs(8);
 
 pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
-    let Some(asked) = &evidence.service else { return Ok("there is no worker, so the Service was not probed".into()) };
-    let excused: Vec<(Instant, Instant)> = evidence.injected.iter().filter_map(|one| excused(evidence, one)).collect();
+    let Some(asked) = &evidence.service else {
+        return Ok("not checked without a worker, or with --faults machines".into());
+    };
     let (mut connections, mut failed, mut broken) = (0_usize, 0_usize, Vec::new());
     for client in &asked.clients {
+        let tolerated = tolerated(evidence, Some(&client.name), &client.samples);
         connections += client.samples.len();
         if client.samples.is_empty() {
             broken.push(format!("nobody asked from {}", client.name));
@@ -25,8 +28,7 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
         for sample in &client.samples {
             let Some(why) = &sample.failure else { continue };
             failed += 1;
-            let ended = sample.began + sample.took;
-            if !excused.iter().any(|(from, to)| *from <= ended && sample.began <= *to) {
+            if !tolerated.iter().any(|time| sample.overlaps(*time)) {
                 broken.push(format!("from {} at {:.2} s: {why}", client.name, evidence.seconds(sample.began)));
             }
         }
@@ -41,21 +43,40 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
     })
 }
 
-/// When connections may fail for this fault.
-pub(super) fn excused(evidence: &Evidence, one: &Injected) -> Option<(Instant, Instant)> {
-    if one.pair.is_some() {
-        return one.power_cut().map(|cut| (cut.from, one.recovered.unwrap_or_else(|| evidence.end())));
+/// The times in which the connections of one client may fail. It is on `host`, or outside.
+pub(super) fn tolerated(evidence: &Evidence, host: Option<&String>, samples: &[Sample]) -> Vec<(Instant, Instant)> {
+    let (limit, mut times) = (evidence.limits.application, Vec::new());
+    let is_on = |hosts: &[String]| host.is_some_and(|host| hosts.contains(host));
+    for one in &evidence.injected {
+        let Some((hosts, from, to)) = absence(evidence, one) else { continue };
+        // A link that still carries packets cannot be told from a busy one, so it stays in use.
+        let is_partial =
+            matches!(one.planned.fault.action, Action::Filter(Lost::Some(_)) | Action::Flap | Action::Slow);
+        let has_no_agent = evidence.beside(one).any(|other| other.planned.fault.needs_worker() && is_on(&other.hosts));
+        let latest = (to + RETURN.max(limit)).max(one.recovered.unwrap_or(to));
+        let until = if is_on(hosts) {
+            Sample::first_success(samples, to).map_or(latest, |served| served.min(latest))
+        } else if is_partial || has_no_agent {
+            to
+        } else {
+            from + limit
+        };
+        times.push((from, until));
+        let mut failures = samples.iter().filter(|sample| sample.failure.is_some()).map(|sample| sample.began);
+        let at_return = failures.find(|began| until.max(to) < *began && *began <= latest);
+        times.extend(at_return.map(|first| (first, first + limit)));
     }
-    let fault = one.planned.fault;
-    let loses_pods = matches!(fault.action, Action::PowerOff | Action::Filter(_) | Action::Flap | Action::Slow);
-    let runs_pods = |host: &String| evidence.nodes.0.contains_key(host);
-    if !loses_pods || fault.target == Target::Each || !one.hosts.iter().any(runs_pods) {
-        return None;
+    times
+}
+
+/// The hosts whose pods a fault takes away, and from when to when.
+fn absence<'a>(evidence: &Evidence, one: &'a Injected) -> Option<(&'a [String], Instant, Instant)> {
+    if let Some(cut) = one.power_cut() {
+        return Some((cut.hosts, cut.from, cut.to));
     }
-    // Nobody hears of anything, and nobody tells it, while no master can write.
-    let silent = evidence.without_majority().into_iter().filter(|(from, to)| *from < one.healed && one.began < *to);
-    let heard = silent.map(|(_, to)| to).max().unwrap_or(one.began).max(one.began);
-    Some((one.began, (heard + LOST).min(heard.max(one.healed) + BACK)))
+    let loses_packets = matches!(one.planned.fault.action, Action::Filter(_) | Action::Flap | Action::Slow);
+    let runs_pods = one.hosts.iter().any(|host| evidence.nodes.0.contains_key(host));
+    (loses_packets && runs_pods).then_some((&one.hosts, one.began, one.healed))
 }
 
 #[cfg(test)]
@@ -77,7 +98,18 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_that_is_lost_excuses_failures_until_that_is_known_and_no_longer() {
+    fn a_survivor_has_a_second_at_the_loss_of_a_worker_and_a_second_at_its_return() {
+        for (failed, passes) in [([30, 39, 60, 69], true), ([30, 41, 60, 69], false), ([30, 39, 60, 71], false)] {
+            let mut evidence = evidence();
+            evidence.injected[0].planned.fault = find("reboot-worker").unwrap();
+            evidence.injected[0].hosts = vec!["w2".into()];
+            failed.into_iter().for_each(|at| fail(&mut evidence, at));
+            assert_eq!(check(&evidence).is_ok(), passes, "{failed:?}");
+        }
+    }
+
+    #[test]
+    fn a_client_on_a_lost_worker_may_fail_until_that_has_returned() {
         let mut evidence = evidence();
         evidence.injected[0].planned.fault = find("reboot-worker").unwrap();
         evidence.injected[0].hosts = vec!["w1".into()];

@@ -1,5 +1,5 @@
 //! Every node stays Ready: no partition outlasts the node grace period, and agent restarts and clock faults must not
-//! affect readiness.
+//! affect readiness. Only a host that a fault may keep away for longer is merely Ready again in the end.
 
 use super::{Evidence, some};
 use crate::faults::no_quorum::Second;
@@ -9,10 +9,13 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
     // Such a worker is off for as long as the replacement of its pod takes.
     let was_given_up =
         |node: &String| evidence.pairs().any(|(_, pair)| pair.second == Second::Replaced && pair.worker == *node);
+    let was_lost = |node: &String| {
+        evidence.injected.iter().any(|one| one.planned.fault.loses_machines() && one.hosts.contains(node))
+    };
     let mut wrong = Vec::new();
     for (node, ready) in before {
         match (after.get(node), ready) {
-            (Some(Some(since)), Some(before)) if since == before || was_given_up(node) => {}
+            (Some(Some(since)), Some(before)) if since == before || was_given_up(node) || was_lost(node) => {}
             (Some(Some(since)), _) => wrong.push(format!("{node} is Ready since {since} only")),
             (Some(None), _) => wrong.push(format!("{node} is not Ready")),
             (None, _) => wrong.push(format!("{node} is gone")),

@@ -1,6 +1,6 @@
 //! Requests from outside succeed. When the holder of an address loses power, they fail or stall for less than a second.
 //!
-//! Failures are also excused from the return of that worker until its pods run again: the API still calls the dead ones ready.
+//! The same limit, `--max-app-outage`, holds once more when that worker returns.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,6 @@ use crate::{
     faults::Target,
 };
 
-const OUTAGE_MAX: Duration = Duration::from_secs(1);
 /// A request whose first packet is lost takes at least this long.
 const STALLED: Duration = Duration::from_secs(1);
 
@@ -19,26 +18,25 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
         return Ok("not checked without --faults traffic".into());
     }
     let is_of_holder = |one: &&Injected| matches!(one.planned.fault.target, Target::Holder(_));
-    let (cuts, others): (Vec<&Injected>, Vec<&Injected>) = evidence.injected.iter().partition(is_of_holder);
-    let mut excused: Vec<(Instant, Instant)> =
-        others.iter().filter_map(|one| live_endpoints::excused(evidence, one)).collect();
-    // The applications' own oracles judge the faults without masters.
-    let pairs = others.iter().filter(|one| one.pair.is_some());
-    excused.extend(cuts.iter().chain(pairs).map(|cut| (cut.began, cut.recovered.unwrap_or(cut.healed))));
+    let cuts: Vec<&Injected> = evidence.injected.iter().filter(is_of_holder).collect();
+    let back = |one: &Injected| one.recovered.unwrap_or(one.healed);
     let (mut broken, mut told) = (Vec::new(), Vec::new());
     for entry in &evidence.traffic {
         let name = &entry.name;
         let mut longest = Duration::ZERO;
         for cut in &cuts {
-            let outage = outage(entry, cut);
+            let outage = outage(entry, (cut.began, cut.healed)).max(outage(entry, (cut.healed, back(cut))));
             longest = longest.max(outage);
-            if outage >= OUTAGE_MAX {
+            if outage >= evidence.limits.application {
                 broken.push(format!("{}: the {name} failed for {:.2} s", cut.title(), outage.as_secs_f64()));
             }
         }
+        let mut excused = live_endpoints::tolerated(evidence, None, &entry.samples);
+        // The loop above has judged these, and the applications' own oracles judge the faults without masters.
+        excused
+            .extend(cuts.iter().copied().chain(evidence.pairs().map(|(one, _)| one)).map(|one| (one.began, back(one))));
         for sample in entry.samples.iter().filter(|sample| sample.began >= evidence.epoch) {
-            let is_excused =
-                || excused.iter().any(|(from, to)| *from <= sample.began + sample.took && sample.began <= *to);
+            let is_excused = || excused.iter().any(|time| sample.overlaps(*time));
             if let Some(why) = sample.failure.as_ref().filter(|_| !is_excused()) {
                 broken.push(format!("through the {name} at {:.2} s: {why}", evidence.seconds(sample.began)));
             }
@@ -51,11 +49,9 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
     if broken.is_empty() { Ok(told.join("; ")) } else { Err(some(&broken)) }
 }
 
-/// The time from the first to the last request that failed or stalled, of those that the worker's return cannot have affected.
-fn outage(entry: &Probed, cut: &Injected) -> Duration {
-    let is_judged = |sample: &&Sample| {
-        cut.began <= sample.began + sample.took && sample.began + sample.took.min(STALLED) <= cut.healed
-    };
+/// The time from the first to the last request that failed or stalled, of those that were under way in this time.
+fn outage(entry: &Probed, time: (Instant, Instant)) -> Duration {
+    let is_judged = |sample: &&Sample| sample.overlaps(time) && sample.began + STALLED >= time.0;
     let bad =
         entry.samples.iter().filter(is_judged).filter(|sample| sample.failure.is_some() || sample.took >= STALLED);
     let times: Vec<Instant> = bad.map(|sample| sample.began).collect();
@@ -91,7 +87,8 @@ mod tests {
         // As when the new holder still uses the dead node's endpoints.
         let long = run("reboot-ingress", &[30], &[44]);
         assert_eq!(long.unwrap_err(), "reboot-ingress of w1: the Ingress failed for 1.40 s");
-        assert_eq!(run("reboot-ingress", &[71], &[]).unwrap_err(), "through the Ingress at 7.10 s: reset");
+        assert_eq!(run("reboot-ingress", &[61, 72], &[]).unwrap_err(), "through the Ingress at 7.20 s: reset");
+        assert!(run("reboot-ingress", &[], &[60, 70]).unwrap_err().contains("failed for 1.00 s"));
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! The table of the applications' longest outages, with a row for each fault.
+//! The tables of the applications' longest outages, with a row for each fault.
 
 use crate::{
     clients::applications::Way,
-    oracles::{applications::longest_outage, evidence::Evidence},
+    oracles::{applications::longest_outage, evidence::Evidence, machines::phases},
 };
 
 /// The heading and the rows; nothing for a run without applications.
@@ -17,6 +17,25 @@ pub(super) fn table(evidence: &Evidence) -> Vec<Vec<String>> {
         let outage = |way| longest_outage(evidence, one, way).map_or("none".into(), |outage| seconds(outage.lasted));
         let served = one.pair.as_ref().map_or("-".into(), |pair| pair.served.clone().map_or("never".into(), seconds));
         table.push([one.title()].into_iter().chain(Way::ALL.map(outage)).chain([served]).collect());
+    }
+    table
+}
+
+/// For each loss and each return of a machine, the outage at the machine that fared worst.
+pub(super) fn at_machines(evidence: &Evidence) -> Vec<Vec<String>> {
+    if evidence.machines.is_none() {
+        return Vec::new();
+    }
+    let heading = ["outage"].into_iter().chain(Way::AT_MACHINES.map(Way::name));
+    let mut table = vec![heading.map(str::to_owned).collect()];
+    for phase in phases(evidence) {
+        let cells = Way::AT_MACHINES.map(|way| match phase.worst(evidence, way) {
+            Some((client, outage)) => {
+                format!("{:.2} s at {}", outage.lasted.as_secs_f64(), client.from.as_deref().unwrap_or_default())
+            }
+            None => "none".to_owned(),
+        });
+        table.push([phase.title].into_iter().chain(cells).collect());
     }
     table
 }

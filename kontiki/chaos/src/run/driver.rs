@@ -17,7 +17,12 @@ use tokio::time::{sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    clients::{applications::Applications, session::Session, traffic::Traffic, user::User},
+    clients::{
+        applications::{Applications, Machines},
+        session::Session,
+        traffic::Traffic,
+        user::User,
+    },
     faults::{
         Action, Fault, Target, injection::Injection, record, schedule::Planned, upgrade::Upgrade, victims::victims,
     },
@@ -55,6 +60,8 @@ pub(crate) struct Driver<'a> {
     pub(crate) applications: Option<&'a Applications>,
     /// What their faults do to the run directory of a worker that loses power.
     pub(crate) run_dir: RunDir,
+    /// The clients at each machine, if the faults are those of machines.
+    pub(crate) machines: Option<&'a Machines>,
     pub(crate) limits: Limits,
     pub(crate) done: Mutex<Done>,
 }
@@ -196,6 +203,9 @@ impl Driver<'_> {
                 hosts
             }
             (Target::Holder(entry), _) => vec![self.traffic?.holder(self.cluster, entry)?],
+            (Target::Majority, _) if fault.is_of_machines() => {
+                self.machines?.sparing_clients(of(Target::Majority, &done.taken)?)
+            }
             (target, _) => of(target, &done.taken)?,
         };
         if fault.target != Target::Every {
@@ -223,7 +233,13 @@ impl Driver<'_> {
         };
         let told = tokio::select! { told = work => told?, () = self.stop.cancelled() => None };
         let unseated = self.unseated(injection.fault, began, leader, term).await?;
-        let proof = told.map_or_else(|| injection.proof(self.cluster), Ok)?;
+        let mut proof = told.map_or_else(|| injection.proof(self.cluster), Ok)?;
+        if let Some(machines) = self.machines {
+            let avoided = machines.outlast(injection.fault, &injection.hosts, began, self.limits.application);
+            if let Some(avoided) = self.stop.run_until_cancelled(avoided).await {
+                proof = format!("{proof}; {}", avoided?);
+            }
+        }
         Ok(match unseated {
             Some((other, after)) => format!("{proof}; {other} leads after {:.2} s", after.as_secs_f64()),
             None => proof,
@@ -287,6 +303,9 @@ impl Driver<'_> {
             if let Some((traffic, cut)) = self.traffic.zip(made.iter().find_map(Injected::power_cut)) {
                 let at = jiff::Timestamp::now().checked_sub(cut.from.elapsed()).unwrap_or_default();
                 traffic.settle(self.session, cut.hosts, at).await?;
+            }
+            if let Some((machines, one)) = self.machines.zip(made.first()) {
+                machines.settle(self.session, one.healed).await?;
             }
             anyhow::Ok(())
         };

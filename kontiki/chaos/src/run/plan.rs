@@ -8,7 +8,7 @@ use crate::{
     args::RunArgs,
     clients::probes::Probe,
     faults::{
-        self, Action, Fault, Target, cuts,
+        self, Action, Fault, Target, cuts, machines,
         no_quorum::{self, Second},
         overlap::{self, Size},
         overload,
@@ -16,7 +16,7 @@ use crate::{
         traffic,
     },
     oracles::evidence::Limits,
-    usage::Usage,
+    usage::{Usage, quoted},
 };
 
 /// A checked plan.
@@ -26,6 +26,8 @@ pub(crate) struct Plan {
     pub(crate) length: Duration,
     /// The one master that cuts hit: `leader`, `follower` or a name.
     pub(crate) victim: Option<String>,
+    /// The machines that have clients; none stands for all.
+    pub(crate) measure_at: Vec<String>,
     pub(crate) probes: Vec<Probe>,
     pub(crate) workload: Option<String>,
     pub(crate) limits: Limits,
@@ -54,6 +56,7 @@ impl Plan {
             })
         };
         let faults = chosen(&args.faults, lacks)?;
+        check_machines(&faults, &args.measure_at, cluster)?;
         let seed = args.seed.unwrap_or_else(draw);
         let size = cluster.map_or(Size { masters: 3, workers: 2, masters_run_pods: false }, size);
         let pair = |one, other| if args.at_once > 1 { overlap::pair(one, other, size) } else { None };
@@ -75,7 +78,9 @@ impl Plan {
         }
         let upgrades = faults.iter().any(|fault| fault.action == Action::Upgrade);
         if args.upgrade_to.is_some() && !upgrades {
-            return Err(Usage("--upgrade-to is for rolling-upgrade: add that to --faults".to_owned()));
+            return Err(Usage(
+                "--upgrade-to is for rolling-upgrade and machine-upgrade: add one to --faults".to_owned(),
+            ));
         }
         if args.keep_run_dir && !faults.iter().any(|fault| fault.second().is_some_and(Second::cuts_power)) {
             return Err(Usage("--keep-run-dir is for no-quorum-reboot: add that to --faults".to_owned()));
@@ -88,6 +93,7 @@ impl Plan {
             schedule,
             length: args.length,
             victim: args.victim.clone(),
+            measure_at: args.measure_at.clone(),
             probes,
             workload: args.workload.clone(),
             limits: Limits {
@@ -101,6 +107,11 @@ impl Plan {
         })
     }
 
+    /// Whether its faults are those of machines, which never share a run with others.
+    pub(crate) fn is_of_machines(&self) -> bool {
+        self.schedule.iter().any(|planned| planned.fault.is_of_machines())
+    }
+
     /// The faults of the schedule, each once.
     pub(crate) fn faults(&self) -> Vec<&'static Fault> {
         let mut faults: Vec<&'static Fault> = self.schedule.iter().map(|planned| planned.fault).collect();
@@ -112,8 +123,12 @@ impl Plan {
 
 /// The faults of these names; one that is lacking something is refused by name, and left out of a group.
 fn chosen(names: &[String], lacks: impl Fn(&Fault) -> Option<String>) -> Result<Vec<&'static Fault>, Usage> {
-    let under_load =
-        [(traffic::GROUP, traffic::ALL), (no_quorum::GROUP, no_quorum::ALL), (overload::GROUP, overload::ALL)];
+    let under_load = [
+        (machines::GROUP, machines::ALL),
+        (traffic::GROUP, traffic::ALL),
+        (no_quorum::GROUP, no_quorum::ALL),
+        (overload::GROUP, overload::ALL),
+    ];
     let groups = [[("all", faults::ALL), (cuts::GROUP, cuts::ALL)].as_slice(), &under_load].concat();
     let named_groups = groups.iter().filter(|(group, _)| names.iter().any(|name| name == group));
     let mut chosen: Vec<&'static Fault> =
@@ -141,10 +156,29 @@ fn chosen(names: &[String], lacks: impl Fn(&Fault) -> Option<String>) -> Result<
     }
 }
 
+/// The faults of machines have a run to themselves, and `--measure-at` names nodes.
+fn check_machines(faults: &[&'static Fault], measure_at: &[String], cluster: Option<&Cluster>) -> Result<(), Usage> {
+    let find = |wanted: bool| faults.iter().find(|fault| fault.is_of_machines() == wanted).map(|fault| fault.name);
+    if let Some((one, other)) = find(true).zip(find(false)) {
+        return Err(Usage(format!("{one} and {other} need different clients: make a run for each")));
+    }
+    if find(true).is_none() && !measure_at.is_empty() {
+        return Err(Usage("--measure-at is for --faults machines: leave it out".into()));
+    }
+    let Some(cluster) = cluster else { return Ok(()) };
+    let nodes: Vec<&str> = cluster.workers().map(|host| host.name.as_str()).collect();
+    match measure_at.iter().find(|host| !nodes.contains(&host.as_str())) {
+        Some(host) => Err(Usage(format!("--measure-at {host:?} is not a node: choose from {}", nodes.join(", ")))),
+        None => Ok(()),
+    }
+}
+
 /// `--victim` names a master, and there is a cut for it to apply to.
 fn check_victim(victim: &str, faults: &[&'static Fault], cluster: Option<&Cluster>) -> Result<(), Usage> {
     if faults.iter().all(|fault| fault.target != Target::EachMaster) {
-        return Err(Usage("--victim is for the cuts of one master: add one, such as cut-masters, to --faults".into()));
+        return Err(Usage(
+            "--victim is for faults of one master: add one, such as cut-masters or machine-off, to --faults".into(),
+        ));
     }
     let Some(cluster) = cluster else { return Ok(()) };
     let masters: Vec<&str> = cluster.masters().map(|host| host.name.as_str()).collect();
@@ -193,6 +227,9 @@ fn fits(cluster: &Cluster, probes: &[Probe]) -> Result<(), Usage> {
 /// What a cluster lacks for a fault.
 fn lacks(cluster: &Cluster, fault: &Fault) -> Option<String> {
     let (masters, workers) = (cluster.masters().count(), cluster.workers().count());
+    if fault.is_of_machines() && (masters < 3 || !size(cluster).masters_run_pods) {
+        return Some("a cluster of `kontiki up --machines 3`".to_owned());
+    }
     if masters < fault.masters_min() {
         return Some(format!("{} masters, and this cluster has {masters}", fault.masters_min()));
     }
@@ -201,7 +238,7 @@ fn lacks(cluster: &Cluster, fault: &Fault) -> Option<String> {
     }
     // Such a cut has to go unnoticed, and here it would also separate pods. The partitions do that.
     if size(cluster).masters_run_pods && fault.cut().is_some_and(|cut| cut.from != cuts::Group::Clients) {
-        return Some("masters that run no pods (`partition` cuts off a whole machine)".to_owned());
+        return Some("masters that run no pods (`machine-cut` cuts a whole machine from its peers)".to_owned());
     }
     if (matches!(fault.target, Target::Holder(_)) || fault.second().is_some()) && workers < 2 {
         return Some(format!("2 workers, and this cluster has {workers}"));
@@ -228,6 +265,9 @@ fn repeat(args: &RunArgs, seed: u64) -> String {
     if let Some(victim) = &args.victim {
         add("victim", victim);
     }
+    if !args.measure_at.is_empty() {
+        add("measure-at", &args.measure_at.join(","));
+    }
     if let Some(file) = &args.upgrade_to {
         add("upgrade-to", &file.to_string_lossy());
     }
@@ -248,16 +288,6 @@ fn text(duration: Duration) -> String {
     }
 }
 
-/// One word for a shell.
-fn quoted(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,@%+".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', "'\\''"))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -271,6 +301,7 @@ mod tests {
             at_once: 1,
             seed: Some(7),
             victim: None,
+            measure_at: Vec::new(),
             upgrade_to: None,
             probe: Vec::new(),
             workload: None,
@@ -332,6 +363,19 @@ mod tests {
             let refusal = refusal(&args, &cluster);
             assert!(refusal.contains(named), "{named}: {refusal}");
         }
+    }
+
+    #[test]
+    fn the_faults_of_machines_need_machines_and_a_run_of_their_own() {
+        let mut machines = cluster(3, 0);
+        assert!(refusal(&args(&["machines"]), &machines).contains("`kontiki up --machines 3`"));
+        machines.hosts.iter_mut().for_each(|host| host.worker = true);
+        assert!(refusal(&args(&["machine-cut", "pause"]), &machines).contains("make a run for each"));
+        let at_w1 = |fault| RunArgs { measure_at: vec!["w1".into()], ..args(&[fault]) };
+        assert!(refusal(&at_w1("machine-cut"), &machines).contains("choose from m1, m2, m3"));
+        assert!(refusal(&at_w1("pause"), &machines).contains("is for --faults machines"));
+        let busy = Plan::read(&args(&["machines-busy"]), Some(&machines), able, || 0).unwrap().schedule;
+        assert_eq!(Vec::from_iter(busy.iter().map(|one| one.lasts.as_millis())), [58_500]);
     }
 
     /// A machine that lacks nothing.

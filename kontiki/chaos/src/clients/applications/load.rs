@@ -17,6 +17,8 @@ use crate::clients::probes::Sample;
 
 /// A request that takes this long has failed. TCP repeats a lost first packet no sooner.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Why such a request has failed.
+pub(crate) const NO_RESPONSE: &str = "no response";
 /// A client is served steadily when none of its requests has failed for this long.
 const STEADY: Duration = Duration::from_secs(1);
 
@@ -28,9 +30,17 @@ pub(crate) enum Way {
     Dns,
     Service,
     Database,
+    ClusterIp,
+    NodePort,
+    /// The `kubernetes` Service.
+    Api,
 }
 
 impl Way {
+    /// Those of `--faults machines`.
+    pub(crate) const AT_MACHINES: [Self; 6] =
+        [Self::ClusterIp, Self::NodePort, Self::LoadBalancer, Self::Ingress, Self::Dns, Self::Api];
+    /// Those of `--faults applications`.
     pub(crate) const ALL: [Self; 5] = [Self::Ingress, Self::LoadBalancer, Self::Dns, Self::Service, Self::Database];
 
     pub(crate) fn name(self) -> &'static str {
@@ -40,6 +50,9 @@ impl Way {
             Self::Dns => "DNS",
             Self::Service => "Service by name",
             Self::Database => "database",
+            Self::ClusterIp => "ClusterIP",
+            Self::NodePort => "NodePort",
+            Self::Api => "API",
         }
     }
 
@@ -52,7 +65,7 @@ impl Way {
 #[derive(Clone, Debug)]
 pub(crate) struct Requests {
     pub(crate) way: Way,
-    /// The worker whose pod sent them; none for this machine.
+    /// The worker whose pod sent them, or to whose own address they went.
     pub(crate) from: Option<String>,
     pub(crate) samples: Vec<Sample>,
 }
@@ -79,12 +92,22 @@ impl Load {
     pub(super) fn start<F: Future<Output = Result<()>> + Send + 'static>(
         way: Way,
         from: Option<&str>,
+        request: impl FnMut() -> Option<F> + Send + 'static,
+    ) -> Self {
+        Self::every(way.period(), way, from, request)
+    }
+
+    /// The same with another period than the way's usual one.
+    pub(super) fn every<F: Future<Output = Result<()>> + Send + 'static>(
+        period: Duration,
+        way: Way,
+        from: Option<&str>,
         mut request: impl FnMut() -> Option<F> + Send + 'static,
     ) -> Self {
         let log = Arc::new(Mutex::new(Log::default()));
         let shared = log.clone();
         let task = tokio::spawn(async move {
-            let (mut requests, mut ticks) = (JoinSet::new(), tokio::time::interval(way.period()));
+            let (mut requests, mut ticks) = (JoinSet::new(), tokio::time::interval(period));
             ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
             loop {
                 ticks.tick().await;
@@ -93,8 +116,7 @@ impl Load {
                 let Some(request) = request() else { continue };
                 log.lock().pending.push(began);
                 requests.spawn(async move {
-                    let outcome =
-                        timeout(REQUEST_TIMEOUT, request).await.unwrap_or_else(|_| Err(anyhow!("no response")));
+                    let outcome = timeout(REQUEST_TIMEOUT, request).await.unwrap_or_else(|_| Err(anyhow!(NO_RESPONSE)));
                     log.lock().end(began, outcome.err().map(|error| format!("{error:#}")));
                 });
             }
@@ -116,7 +138,7 @@ impl Load {
     }
 
     fn complaint(&self, log: &Log) -> String {
-        let from = self.from.as_ref().map(|worker| format!(" from a pod on {worker}")).unwrap_or_default();
+        let from = self.from.as_ref().map(|worker| format!(" at {worker}")).unwrap_or_default();
         match &log.last_failure {
             Some((at, why)) if at.elapsed() < 2 * (STEADY + REQUEST_TIMEOUT) => {
                 format!("the {}{from} fails: {why}", self.way.name())

@@ -11,6 +11,8 @@ pub(super) const PREFIX: &str = "app-";
 pub(super) const HOST: &str = "applications.chaos.test";
 /// What a web server reports as its version if it has the values of both the Secret and the ConfigMap.
 pub(super) const VERSION: &str = "secret+setting";
+/// Without a pool, a LoadBalancer shares the nodes' addresses with the Ingress and with the user's Services.
+pub(super) const MACHINES_PORT: u16 = 18_080;
 const SETTINGS: &str = "app-settings";
 
 /// What a container is there for.
@@ -47,11 +49,6 @@ impl Role {
 /// All objects with their plurals, in the order of their creation. Both StatefulSets begin on the worker `first`.
 pub(super) fn all(namespace: &str, workers: usize, first: &str) -> Vec<(&'static str, Value)> {
     let workload = |kind, role, args: &[&str]| workload(namespace, kind, role, args);
-    let mut web = workload("Deployment", Role::Web, &["serve"]);
-    let apart = json!({ "topologyKey": "kubernetes.io/hostname", "labelSelector": web["spec"]["selector"] });
-    web["spec"]["replicas"] = workers.into();
-    web["spec"]["template"]["spec"]["affinity"] =
-        json!({ "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [apart] } });
     let mut database = workload("StatefulSet", Role::Database, &["records", "/data/records"]);
     let claim = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "16Mi" } } });
     database["spec"]["volumeClaimTemplates"] = json!([{ "metadata": { "name": "data" }, "spec": claim }]);
@@ -64,18 +61,33 @@ pub(super) fn all(namespace: &str, workers: usize, first: &str) -> Vec<(&'static
         set["spec"]["updateStrategy"] = json!({ "type": "OnDelete" });
         set["spec"]["template"]["spec"]["affinity"] = node_affinity("In", first);
     }
-    let backend = json!({ "service": { "name": Role::Web.name(), "port": { "number": 80 } } });
+    let mut all = stateless(namespace, workers, 80);
+    all.extend([("services", service(Role::Database, 80)), ("statefulsets", database), ("statefulsets", singleton)]);
+    all
+}
+
+/// The objects of `--faults machines`. None has an annotation.
+pub(super) fn for_machines(namespace: &str, workers: usize) -> Vec<(&'static str, Value)> {
+    stateless(namespace, workers, MACHINES_PORT)
+}
+
+/// The web server, with its Service at this port, and its clients.
+fn stateless(namespace: &str, workers: usize, port: u16) -> Vec<(&'static str, Value)> {
+    let workload = |kind, role, args: &[&str]| workload(namespace, kind, role, args);
+    let mut web = workload("Deployment", Role::Web, &["serve"]);
+    let apart = json!({ "topologyKey": "kubernetes.io/hostname", "labelSelector": web["spec"]["selector"] });
+    web["spec"]["replicas"] = workers.into();
+    web["spec"]["template"]["spec"]["affinity"] =
+        json!({ "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [apart] } });
+    let backend = json!({ "service": { "name": Role::Web.name(), "port": { "number": port } } });
     let rule =
         json!({ "host": HOST, "http": { "paths": [{ "path": "/", "pathType": "Prefix", "backend": backend }] } });
     let ingress = json!({ "spec": { "rules": [rule] } });
     vec![
         ("secrets", object("v1", "Secret", SETTINGS, json!({ "stringData": { "value": "secret" } }))),
         ("configmaps", object("v1", "ConfigMap", SETTINGS, json!({ "data": { "value": "setting" } }))),
-        ("services", service(Role::Web)),
-        ("services", service(Role::Database)),
+        ("services", service(Role::Web, port)),
         ("ingresses", object("networking.k8s.io/v1", "Ingress", Role::Web.name(), ingress)),
-        ("statefulsets", database),
-        ("statefulsets", singleton),
         ("deployments", web),
         ("daemonsets", workload("DaemonSet", Role::Client, &["serve"])),
     ]
@@ -121,8 +133,8 @@ fn workload(namespace: &str, kind: &str, role: Role, args: &[&str]) -> Value {
     object("apps/v1", kind, role.name(), json!({ "spec": spec }))
 }
 
-fn service(role: Role) -> Value {
-    let ports = json!([{ "port": 80, "targetPort": 8080 }]);
+fn service(role: Role, port: u16) -> Value {
+    let ports = json!([{ "port": port, "targetPort": 8080 }]);
     let spec = json!({ "type": "LoadBalancer", "selector": { LABEL: role.name() }, "ports": ports });
     object("v1", "Service", role.name(), json!({ "spec": spec }))
 }

@@ -24,7 +24,11 @@ const A_IN: [u8; 4] = [0, 1, 0, 1];
 
 /// The body of a response with status 200. `request` is a method and a path.
 pub(super) async fn http(socket: TcpSocket, address: IpAddr, request: &str) -> Result<String> {
-    let mut stream = socket.connect(SocketAddr::new(address, 80)).await?;
+    http_at(socket, SocketAddr::new(address, 80), request).await
+}
+
+async fn http_at(socket: TcpSocket, address: SocketAddr, request: &str) -> Result<String> {
+    let mut stream = socket.connect(address).await?;
     stream.write_all(format!("{request} HTTP/1.1\r\nHost: {HOST}\r\nConnection: close\r\n\r\n").as_bytes()).await?;
     let mut response = String::new();
     stream.take(RESPONSE_BYTES_MAX).read_to_string(&mut response).await?;
@@ -35,7 +39,12 @@ pub(super) async fn http(socket: TcpSocket, address: IpAddr, request: &str) -> R
 
 /// Asks the web server, and gives the worker whose pod responded.
 pub(super) async fn web(socket: TcpSocket, address: IpAddr) -> Result<String> {
-    let body = http(socket, address, "GET /").await?;
+    web_at(socket, SocketAddr::new(address, 80)).await
+}
+
+/// The same at another port than 80.
+pub(super) async fn web_at(socket: TcpSocket, address: SocketAddr) -> Result<String> {
+    let body = http_at(socket, address, "GET /").await?;
     let field = |name: &str| body.lines().find_map(|line| line.strip_prefix(name));
     let (version, worker) = field("version: ").zip(field("pod: ")).context("an incomplete response")?;
     ensure!(version == VERSION, "the pod on {worker} has the variables {version:?} instead of {VERSION:?}");

@@ -1,4 +1,4 @@
-//! Under each pair of faults, no outage of the Ingress, the LoadBalancer or cluster DNS exceeds `--max-app-outage`.
+//! Under each pair of faults, no outage of the Ingress, a Service or cluster DNS exceeds `--max-app-outage`.
 
 use super::{NOT_CHECKED, longest_outage};
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
 pub(crate) fn check(evidence: &Evidence) -> Result<String, String> {
     let Some(seen) = &evidence.applications else { return Ok(NOT_CHECKED.into()) };
     let (mut broken, mut told) = (Vec::new(), Vec::new());
-    for way in [Way::Ingress, Way::LoadBalancer, Way::Dns] {
+    for way in [Way::Ingress, Way::LoadBalancer, Way::Dns, Way::Service] {
         let (name, mut longest) = (way.name(), 0.0_f64);
         if seen.requests.iter().all(|client| client.way != way || client.samples.is_empty()) {
             broken.push(format!("no request was sent to the {name}"));
@@ -41,7 +41,10 @@ mod tests {
         let mut evidence = rebooted();
         fail(&mut evidence, Way::Ingress, (31..38).chain(60..65));
         fail(&mut evidence, Way::Database, 31..60);
-        assert_eq!(check(&evidence).unwrap(), "longest: Ingress 0.70 s, LoadBalancer 0.00 s, DNS 0.00 s");
+        assert_eq!(
+            check(&evidence).unwrap(),
+            "longest: Ingress 0.70 s, LoadBalancer 0.00 s, DNS 0.00 s, Service by name 0.00 s"
+        );
         fail(&mut evidence, Way::LoadBalancer, (50..63).step_by(2));
         let wanted = "no-quorum-reboot of w1: the LoadBalancer failed for 1.30 s from 5.0 s on (refused)";
         assert_eq!(check(&evidence).unwrap_err(), wanted);

@@ -1,0 +1,73 @@
+//! Three machines with default settings lose at most a second. Each test needs this machine's cores to itself.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use chaos_tests::{Cluster, chaos::is_whole, command::run};
+
+use crate::program;
+
+/// A run of this build, with the default limits.
+fn passes(cluster: &Cluster, flags: &str, upgrade_to: Option<&Path>) -> String {
+    let mut chaos = Command::new(program());
+    chaos.args(["chaos", "run", "--seed", "1", "--interval", "1s", "--dir"]).arg(cluster.dir());
+    if let Some(file) = upgrade_to {
+        chaos.arg("--upgrade-to").arg(file);
+    }
+    let said = run(chaos.args(flags.split(' ')));
+    eprintln!("{}", said.out);
+    assert!(said.success, "{}", said.all());
+    is_whole(cluster);
+    said.out
+}
+
+fn in_a_cloud() -> Cluster {
+    let cluster = Cluster::up(program(), &["--machines", "3"]);
+    cluster.use_cloud_network();
+    cluster
+}
+
+#[test]
+fn no_loss_or_upgrade_of_a_machine_costs_more_than_a_second() {
+    let cluster = in_a_cloud();
+    let new = cluster.dir().join("kontiki-new");
+    fs::copy(program(), &new).expect("another file");
+    let said = passes(&cluster, "--faults machines --for 118s", Some(&new));
+    assert!(said.matches("\nreturn of ").count() >= 10, "{said}");
+}
+
+/// `KONTIKI_BUSY_FOR` gives another time than ten minutes.
+#[test]
+fn busy_machines_on_a_lossy_network_are_not_avoided() {
+    let length = std::env::var("KONTIKI_BUSY_FOR").unwrap_or_else(|_| "601s".to_owned());
+    let said = passes(&in_a_cloud(), &format!("--faults machines-busy --for {length}"), None);
+    assert!(said.contains(" packets dropped; no node was avoided"), "{said}");
+}
+
+/// The network is an ordinary one, because the defaults of 0.2.0 do not work on a cloud's.
+#[test]
+fn new_nodes_keep_the_limit_beside_a_released_one_and_after_a_rollback() {
+    let released = std::env::var_os("KONTIKI_RELEASED").map(PathBuf::from);
+    let released = released.expect("KONTIKI_RELEASED must name the program of `tools/build-release 8b1dca0d`");
+    let cluster = Cluster::up(&released, &["--machines", "3"]);
+    // The masters come first, as in `kontiki upgrade`. The agent of m3 stays behind.
+    for (host, roles) in [("m3", &["server"][..]), ("m2", &["server", "agent"]), ("m1", &["server", "agent"])] {
+        for role in roles {
+            let file = cluster.host_dir(host, role).with_extension("program");
+            fs::write(file, program().as_os_str().as_encoded_bytes()).expect("the program for the next start");
+        }
+        cluster.reboot(host);
+        is_whole(&cluster);
+    }
+    let agent_of = |host| fs::read_link(format!("/proc/{}/exe", cluster.pid(host, "agent"))).expect("it runs");
+    assert_eq!((agent_of("m2"), &agent_of("m3")), (program().to_owned(), &released));
+    let losses = "--faults machine-reboot,machine-cut,machine-majority-off --for 23s";
+    passes(&cluster, &format!("{losses} --victim m3 --measure-at m1,m2"), None);
+
+    passes(&cluster, "--faults machine-upgrade --for 4s --victim m2 --measure-at m1", Some(&released));
+    assert_eq!(agent_of("m2"), released);
+    passes(&cluster, &format!("{losses} --victim m2 --measure-at m1"), None);
+}
