@@ -18,6 +18,7 @@ mod journal;
 pub(crate) mod master;
 mod node;
 mod object_history;
+mod overload;
 mod routes;
 mod seeds;
 mod team;

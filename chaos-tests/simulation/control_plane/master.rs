@@ -53,6 +53,9 @@ const UNDER_WAY_MAX: usize = 4096;
 /// Signs tokens; nobody asks for one, so that it changes nothing which one it is.
 static TOKEN_KEY: LazyLock<Vec<u8>> = LazyLock::new(|| KeyPair::generate().expect("a key").serialize_der());
 
+/// Gives a master its memory budget at each start.
+pub(crate) type Budgets = Arc<dyn Fn(Place) -> Option<u64> + Send + Sync>;
+
 /// What masters have in common. Clones are the same.
 #[derive(Clone)]
 pub(crate) struct Masters {
@@ -61,6 +64,7 @@ pub(crate) struct Masters {
     planted: Option<Planted>,
     defect: Option<Defect>,
     dialer: Arc<dyn NodeDialer>,
+    budgets: Budgets,
     /// How much later than the replica the caches of a master hear of something.
     lag: Arc<Mutex<BTreeMap<Place, Duration>>>,
     skew: Arc<Mutex<BTreeMap<Place, i64>>>,
@@ -78,6 +82,7 @@ impl Masters {
             planted,
             defect: None,
             dialer: Arc::new(NoNodes),
+            budgets: Arc::new(|_| None),
             lag: Arc::default(),
             skew: Arc::default(),
             forgotten: Arc::default(),
@@ -93,6 +98,11 @@ impl Masters {
     /// The same, with agents that respond.
     pub(crate) fn dialing(self, dialer: Arc<dyn NodeDialer>) -> Self {
         Self { dialer, ..self }
+    }
+
+    /// The same, with memory budgets.
+    pub(crate) fn with_budgets(self, budgets: Budgets) -> Self {
+        Self { budgets, ..self }
     }
 
     /// The same, serving over TLS too.
@@ -145,6 +155,9 @@ impl Masters {
         let surroundings = self.surroundings(member).with(self.planted).with_defect(self.defect);
         let config = apiserver::Config { dialer: self.dialer.clone(), ..config(member, surroundings.clone()) };
         let api = apiserver::router(process.store.clone(), config).expect("an API server");
+        if let Some(bytes) = (self.budgets)(member) {
+            api.set_memory_budget(bytes);
+        }
         net.open_api(member, Routes::from(api.router()).into(), process.end.clone());
         if let Some(https) = &self.https {
             https.serve(member, api.router(), process.end.clone());
