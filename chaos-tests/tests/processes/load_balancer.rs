@@ -24,9 +24,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 
 #[test]
 fn a_load_balancer_is_reached_from_outside_and_moves_without_the_masters() {
-    let cluster = Cluster::up(program(), &["--masters", "1", "--dual-stack"]);
+    let not_ready = "--server-arg=--default-not-ready-toleration-seconds=40";
+    let unreachable = "--server-arg=--default-unreachable-toleration-seconds=50";
+    let cluster = Cluster::up(program(), &["--masters", "1", "--dual-stack", not_ready, unreachable]);
     let kubectl = cluster.kubectl("kubectl");
     follow(&cluster, PAGE, "pod: web-");
+    assert_eq!(kubectl.ok("get pods -o jsonpath={.items[0].spec.tolerations[*].tolerationSeconds}"), "40 50");
     let web = addresses(&kubectl, "web")[0];
     an_ingress_starts_the_proxy(&cluster, &kubectl);
     takes_a_requested_address_and_keeps_the_clients(&kubectl, web);
@@ -188,4 +191,12 @@ fn uses_the_nodes_addresses_without_a_pool(cluster: &Cluster, kubectl: &Kubectl)
     shows(kubectl, "describe service greedy", "Port 2222/TCP is not opened on node w1");
     serves(workers[1], 2222, "pod: web-");
     serves(workers[0], 2222, "pod: program");
+    the_ingress_answers_at_a_cordoned_node(kubectl, workers);
+}
+
+/// No pod of the proxy's Deployment runs there, as after a drain.
+fn the_ingress_answers_at_a_cordoned_node(kubectl: &Kubectl, workers: [IpAddr; 2]) {
+    kubectl.ok("cordon w2");
+    kubectl.ok("create ingress web --rule=test/*=web:8000");
+    workers.iter().for_each(|worker| serves(*worker, 80, "pod: web-"));
 }
