@@ -112,7 +112,7 @@ async fn the_ingress_proxy_follows_endpoints_and_certificates_and_may_read_nothi
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_gets_a_proxy_once_the_crds_exist_and_leaves_nothing_behind() {
     const SERVICE: &str = "/api/v1/namespaces/default/services/gw-kontiki";
-    let cluster = Fixture::start(NODE_GRACE_LONG, &[]).await;
+    let cluster = Fixture::start(NODE_GRACE_LONG, &["n1", "n2"]).await;
     cluster.post("/api/v1/namespaces", &json!({"metadata": {"name": "team"}})).await;
     define_gateway_api(&cluster).await;
     shows(&cluster, &format!("{GATEWAY_API}/gatewayclasses/kontiki"), "/status/conditions/0/status", json!("True"))
@@ -128,6 +128,7 @@ async fn a_gateway_gets_a_proxy_once_the_crds_exist_and_leaves_nothing_behind() 
     cluster.post(&routes, &json!({"metadata": {"name": "web"}, "spec": spec})).await;
     shows(&cluster, &route, "/status/parents/0/conditions/1/reason", json!("RefNotPermitted")).await;
     cluster.exists(SERVICE).await;
+    cluster.exists("/apis/apps/v1/namespaces/default/daemonsets/gw-kontiki").await;
     cluster.none_left("/api/v1/namespaces/default/events?fieldSelector=reason=ProxyFailed").await;
 
     let snapshots = follow(cluster.client_of("system:serviceaccount:default:gw-kontiki"), "default", "gw-kontiki");
@@ -158,6 +159,7 @@ async fn a_gateway_gets_a_proxy_once_the_crds_exist_and_leaves_nothing_behind() 
     cluster.delete(&gateway).await;
     cluster.gone(SERVICE).await;
     cluster.none_left("/apis/apps/v1/namespaces/default/deployments").await;
+    cluster.none_left("/apis/apps/v1/namespaces/default/daemonsets").await;
     cluster.none_left("/apis/rbac.authorization.k8s.io/v1/namespaces/default/roles").await;
     cluster.none_left("/api/v1/namespaces/default/secrets").await;
 }
@@ -241,4 +243,47 @@ async fn a_host_stays_with_its_first_namespace_when_an_older_ingress_is_given_it
     assert_eq!(warning_for_the_edit().await, None);
     // `old.test` is released by the controller's timer.
     shows(&cluster, RECORD, "/data/hosts", json!("shop.test shop +default\n")).await;
+}
+
+/// Waits until the running pods of `kube-system` with these labels are on these nodes.
+async fn runs_on(cluster: &Fixture, labels: &str, expected: &[&str]) {
+    eventually(SOON * 3, async || {
+        let query = format!("labelSelector={labels}&fieldSelector=status.phase=Running");
+        let pods = cluster.get(&format!("/api/v1/namespaces/kube-system/pods?{query}")).await;
+        let pods = pods["items"].as_array().into_iter().flatten();
+        let mut nodes: Vec<&str> = pods.filter_map(|pod| pod["spec"]["nodeName"].as_str()).collect();
+        nodes.sort_unstable();
+        if nodes == expected { Ok(()) } else { Err(format!("{labels}: {nodes:?}")) }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_proxy_spreads_to_a_new_node_and_its_daemon_set_follows_its_deployment() {
+    const DEPLOYMENT: &str = "/apis/apps/v1/namespaces/kube-system/deployments/kontiki-ingress";
+    const DAEMON_SET: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets/kontiki-ingress";
+    let cluster = Fixture::start(NODE_GRACE_LONG, &["n1", "n2"]).await;
+    let label = async |node: &str, key: &str| {
+        cluster.patch(&format!("/api/v1/nodes/{node}"), &json!({"metadata": {"labels": {key: "1"}}})).await;
+    };
+    label("n1", ingress::IMAGE_NODE_LABEL).await;
+    let spec = json!({"defaultBackend": {"service": {"name": "web", "port": {"number": 80}}}});
+    let ingress = json!({"metadata": {"name": "web"}, "spec": spec});
+    cluster.post("/apis/networking.k8s.io/v1/namespaces/default/ingresses", &ingress).await;
+    runs_on(&cluster, "pod-template-hash", &["n1", "n1"]).await;
+    label("n2", ingress::IMAGE_NODE_LABEL).await;
+    runs_on(&cluster, "kontiki.io/per-node", &["n1", "n2"]).await;
+    runs_on(&cluster, "pod-template-hash", &["n1", "n2"]).await;
+
+    for (value, labels) in
+        [(json!("yes"), "kontiki.io/per-node,changed"), (Value::Null, "kontiki.io/per-node,!changed")]
+    {
+        cluster.patch(DEPLOYMENT, &json!({"spec": {"template": {"metadata": {"labels": {"changed": value}}}}})).await;
+        runs_on(&cluster, labels, &["n1", "n2"]).await;
+    }
+    label("n1", client::load_balancer::EXCLUDE_LABEL).await;
+    runs_on(&cluster, "kontiki.io/per-node", &["n2"]).await;
+    cluster.quiet_for(Duration::from_secs(1)).await;
+    let owner = cluster.get(DEPLOYMENT).await["metadata"]["uid"].clone();
+    shows(&cluster, DAEMON_SET, "/metadata/ownerReferences/0/uid", owner).await;
 }
