@@ -71,7 +71,7 @@ lint: ## Format, clippy, shellcheck, ruff, mypy, ESLint, tsc, licences; the tidy
 	cargo fmt --manifest-path apiserver/descriptions/Cargo.toml --check
 	tools/ui lint
 	shellcheck --shell=bash $(SCRIPTS)
-	shellcheck --shell=sh controllers/src/helm/run.sh
+	shellcheck --shell=sh controllers/src/helm/run.sh kontiki/chaos/src/installed/fault.sh
 	target/tools/python-lint/bin/ruff format --no-cache --line-length 120 --check $(PYTHON_SCRIPTS)
 	target/tools/python-lint/bin/ruff check --no-cache --line-length 120 $(PYTHON_SCRIPTS)
 	target/tools/python-lint/bin/mypy --strict --scripts-are-modules --cache-dir target/mypy $(PYTHON_SCRIPTS)

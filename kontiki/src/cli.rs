@@ -99,7 +99,7 @@ enum Command {
     Store(store_status::StoreArgs),
     /// Form a new cluster from one surviving master after permanent quorum loss
     Recover(RecoverArgs),
-    /// Inject faults into the local cluster and check its guarantees
+    /// Inject faults into a cluster and check its guarantees
     Chaos(ChaosArgs),
     /// Add simulated nodes to any cluster, to try it at a large size, or remove them
     Simulate(kontiki_simulate::SimulateArgs),

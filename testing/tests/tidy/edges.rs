@@ -21,11 +21,11 @@ const EDGES: &str = "
         kontiki-backup kontiki-simulate kontiki-upgrade node-agent;
     kontiki-access: api apiserver client kontiki-host kontiki-pki proto store;
     kontiki-admin: api apiserver client kontiki-access kontiki-agent kontiki-config kontiki-host kontiki-master
-        kontiki-backup kontiki-pki kontiki-preflight kontiki-proxy kontiki-upgrade node-agent proto store;
+        kontiki-backup kontiki-pki kontiki-preflight kontiki-proxy kontiki-upgrade node-agent proto scheduler store;
     kontiki-agent: api apiserver client kontiki-access kontiki-host kontiki-pki kontiki-upgrade node-agent;
     kontiki-allocator:;
     kontiki-backup: kontiki-host kontiki-pki;
-    kontiki-chaos: client kontiki-access kontiki-host kontiki-local-cluster kontiki-proxy node-agent-host proto;
+    kontiki-chaos: client kontiki-access kontiki-admin kontiki-host kontiki-local-cluster kontiki-proxy node-agent-host proto;
     kontiki-config: kontiki-agent kontiki-host kontiki-master;
     kontiki-host: apimachinery;
     kontiki-inspect: api client ingress kontiki-access kontiki-admin kontiki-host scheduler store;
