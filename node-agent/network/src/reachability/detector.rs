@@ -176,7 +176,7 @@ impl Detector {
         self.tokens.check(from, token).filter(|sent| self.now - sent <= TOKEN_VALID)
     }
 
-    /// Takes in an echo reply, which is read just before the next tick.
+    /// Takes in an echo reply, which is read just before the next tick, or the token of a report.
     pub(super) fn hear_echo(&mut self, from: IpAddr, token: &Token) {
         let is_kernel = !self.peers.contains_key(&from);
         let address = self.by_kernel.get(&from).copied().filter(|_| is_kernel).unwrap_or(from);
@@ -224,10 +224,11 @@ impl Detector {
             Message::Request(token) => {
                 self.actions.push(Action::Send(from, Message::Report(token, self.own_pods.clone())));
             }
-            Message::Report(_, pods) => {
+            Message::Report(token, pods) => {
                 if let Some(sent) = sent.filter(|sent| *sent > state.reported) {
                     state.reported = sent;
                     self.believe(from, pods);
+                    self.hear_echo(from, &token);
                 }
             }
             Message::TunnelTest(is_mutual) => self.hear_tunnel_test(from, is_mutual),
@@ -318,8 +319,10 @@ impl Detector {
     fn request_report(&mut self, address: IpAddr) {
         let Some((_, state)) = self.peers.get_mut(&address).filter(|(target, _)| target.has_route) else { return };
         let is_returning = state.replies[0] > 0 && self.unreachable.members.contains(&address);
-        let is_wanted = state.has_news || self.is_unwatched || is_returning || !state.pods.is_empty();
-        if is_wanted && self.now - state.requested >= if state.has_news { 1 } else { REPORT_INTERVAL } {
+        // A firewall may drop echo requests and nothing else.
+        let is_urgent = state.has_news || state.misses > 1;
+        let is_wanted = is_urgent || self.is_unwatched || is_returning || !state.pods.is_empty();
+        if is_wanted && self.now - state.requested >= if is_urgent { 1 } else { REPORT_INTERVAL } {
             (state.requested, state.has_news) = (self.now, false);
             self.actions.push(Action::Send(address, Message::Request(self.tokens.make(address, self.now))));
         }

@@ -15,6 +15,7 @@ struct Node {
 struct Cluster {
     nodes: Vec<Node>,
     is_unwatched: bool,
+    drops_echoes: bool,
     /// In per cent, in each direction.
     loss: u64,
     random: u64,
@@ -97,7 +98,7 @@ impl Cluster {
                 Action::Echo(address, token) => {
                     let to = number(address);
                     let exists = self.node(to).has_agent || address == target(to).kernel;
-                    if exists && self.passes(from, to) && self.passes(to, from) {
+                    if exists && !self.drops_echoes && self.passes(from, to) && self.passes(to, from) {
                         self.replies[self.delay].push((from, address, token));
                     }
                 }
@@ -169,6 +170,20 @@ fn a_machine_that_returns_without_its_agent_is_used_only_if_there_are_masters() 
     cluster.is_unwatched = false;
     cluster.run(4);
     assert_eq!(cluster.avoiding(), 0);
+}
+
+#[test]
+fn a_firewall_that_drops_echoes_changes_no_verdict_and_no_route() {
+    let mut cluster = Cluster::new(3);
+    cluster.drops_echoes = true;
+    cluster.run(100);
+    assert_eq!(cluster.verdicts, 0);
+    cluster.node(1).is_on = false;
+    cluster.run(10);
+    assert_eq!(cluster.avoiding(), 2);
+    cluster.node(1).is_on = true;
+    cluster.run(100);
+    assert_eq!((cluster.avoiding(), cluster.tunnels.len()), (0, 0));
 }
 
 #[test]
