@@ -20,6 +20,7 @@ use crate::framework::caches::{Cached, Digest, decode};
 use crate::framework::plan::Plan;
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta;
+use crate::proxy_daemon_set::PER_NODE_LABEL;
 use crate::shared::pod_control::{PodView, views};
 
 mod scale;
@@ -111,7 +112,8 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let budget: PodDisruptionBudget = decode(&POD_DISRUPTION_BUDGETS, &entry)?;
     let labels = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()?.match_labels.clone());
     let mut pods = caches.pods_that_may_match(&item.key.namespace, &labels.unwrap_or_default());
-    pods.retain(|pod| selects(&entry, pod));
+    // A budget for a proxy's Deployment also selects the pods of its DaemonSet, which has no scale and would block every drain.
+    pods.retain(|pod| selects(&entry, pod) && pod.object.header().label(PER_NODE_LABEL).is_none());
     let pods = views(&pods);
     let scale = scale::of(caches, &item.key.namespace, &pods);
     Some(reconcile(&View { budget: &budget, pods: &pods, scale, now: context.now }))

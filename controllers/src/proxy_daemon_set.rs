@@ -24,9 +24,11 @@ use crate::load_balancer::{NO_NODES, NODES_MAX, is_undecided};
 use crate::{gateway, meta};
 
 /// Tells the DaemonSet's pods from the Deployment's.
-const PER_NODE_LABEL: &str = "kontiki.io/per-node";
+pub(crate) const PER_NODE_LABEL: &str = "kontiki.io/per-node";
 /// A hash of what was last written, so that a webhook's changes are not undone again and again.
 const APPLIED: &str = "kontiki.io/applied-hash";
+/// The generation after the last patch. A later one is somebody's edit.
+const GENERATION: &str = "kontiki.io/applied-generation";
 const REASON: &str = "NotOnEveryNode";
 /// Events expire after an hour.
 const REPORT_PERIOD: Duration = Duration::from_secs(1800);
@@ -163,8 +165,20 @@ fn write(key: &Key, mut wanted: Value, present: Option<&Cached>) -> Option<Actio
     let hash = format!("{:08x}", meta::fnv1a(&[wanted.to_string().as_bytes()]));
     wanted["metadata"]["annotations"][APPLIED] = hash.as_str().into();
     let Some(present) = present else { return Some(Action::Create { resource: DAEMON_SETS, body: wanted }) };
-    let present = present.decode::<Value>().ok().filter(|it| it["metadata"]["annotations"][APPLIED] != *hash)?;
-    let template = merge_diff(&present["spec"]["template"], &wanted["spec"]["template"]).unwrap_or_else(|| json!({}));
+    let present = present.decode::<Value>().ok()?;
+    let (notes, generation) = (&present["metadata"]["annotations"], present["metadata"]["generation"].as_i64());
+    let (before, after) = (&present["spec"]["template"], &wanted["spec"]["template"]);
+    let template = if notes[APPLIED] == *hash {
+        let applied = notes[GENERATION].as_str().and_then(|text| text.parse::<i64>().ok()).unwrap_or(1);
+        // The template's metadata stays, for `kubectl rollout restart`.
+        let spec = merge_diff(&before["spec"], &after["spec"]).filter(|_| generation > Some(applied))?;
+        Some(json!({"spec": spec}))
+    } else {
+        merge_diff(before, after)
+    };
+    let next = generation.unwrap_or(1).saturating_add(i64::from(template.is_some()));
+    wanted["metadata"]["annotations"][GENERATION] = next.to_string().into();
+    let template = template.unwrap_or_else(|| json!({}));
     let patch = json!({"metadata": wanted["metadata"], "spec": {"template": template}});
     Some(Action::Patch { resource: DAEMON_SETS, key: key.clone(), subresource: "", patch })
 }

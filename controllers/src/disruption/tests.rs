@@ -180,3 +180,14 @@ fn who_cannot_count_allows_nothing_and_looks_again() {
     "#]],
     );
 }
+
+#[test]
+fn the_daemon_set_of_a_proxy_does_not_change_its_budget() {
+    let given = budget("maxUnavailable: 1", "")
+        + &workload("apps/v1", "ReplicaSet", "set", 1, "")
+        + &pod("p1", "True", &owner("apps/v1", "ReplicaSet", "set"));
+    let per_node = pod("p2", "True", &owner("apps/v1", "DaemonSet", "proxy"));
+    let per_node = per_node.replace("app: web", "app: web, kontiki.io/per-node: 'true'");
+    let plan = |given: &str| plan_for(&caches(given), &CONTROLLER, ITEM).to_string();
+    assert_eq!(plan(&format!("{given}{per_node}")), plan(&given));
+}

@@ -281,6 +281,8 @@ async fn the_proxy_spreads_to_a_new_node_and_its_daemon_set_follows_its_deployme
         cluster.patch(DEPLOYMENT, &json!({"spec": {"template": {"metadata": {"labels": {"changed": value}}}}})).await;
         runs_on(&cluster, labels, &["n1", "n2"]).await;
     }
+    cluster.patch(DAEMON_SET, &json!({"spec": {"template": {"spec": {"terminationGracePeriodSeconds": 1}}}})).await;
+    shows(&cluster, DAEMON_SET, "/spec/template/spec/terminationGracePeriodSeconds", json!(35)).await;
     label("n1", client::load_balancer::EXCLUDE_LABEL).await;
     runs_on(&cluster, "kontiki.io/per-node", &["n2"]).await;
     cluster.quiet_for(Duration::from_secs(1)).await;
