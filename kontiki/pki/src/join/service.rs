@@ -178,10 +178,8 @@ impl JoinService {
             let txn = records::txn(vec![records::unchanged(&key, None)], vec![records::put(&key, status)]);
             self.store.txn(txn, Proposal::default()).await?;
         }
-        // Whoever comes with a token from where a silent member was takes that one's place.
         let members = self.store.members();
-        let namesake = members.iter().find(|member| member.peer_urls.contains(&request.peer_url));
-        let replaces = request.replaces.or(namesake.map(|member| member.id));
+        let replaces = request.replaces.or(predecessor(&members, request.member_id, &request.peer_url));
         let member = Member {
             id: request.member_id,
             name: request.name.clone(),
@@ -189,7 +187,7 @@ impl JoinService {
             client_urls: vec![request.client_url],
             learner: true,
         };
-        let others = members.into_iter().filter(|member| Some(member.id) != replaces);
+        let others = members.into_iter().filter(|member| Some(member.id) != replaces && member.id != request.member_id);
         let others = others.filter_map(|member| Some((member.id, member.peer_urls.into_iter().next()?))).collect();
         let mut options = JoinOptions::default();
         (options.replaces, options.feature_level) = (replaces, request.feature_level);
@@ -244,4 +242,24 @@ pub fn api_addresses(rows: &[KeyValue], own: SocketAddr) -> Result<Vec<String>> 
         masters.insert((record.address, record.port).into());
     }
     Ok(masters.iter().map(SocketAddr::to_string).collect())
+}
+
+/// Whoever comes with a token from where a silent member was takes that one's place. A master that repeats its request, because the
+/// response was lost, finds itself there.
+fn predecessor(members: &[Member], id: u64, peer_url: &str) -> Option<u64> {
+    let is_there = |member: &&Member| member.peer_urls.iter().any(|url| url == peer_url);
+    members.iter().filter(is_there).map(|member| member.id).find(|other| *other != id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_master_that_asks_twice_does_not_replace_itself() {
+        let url = "https://10.0.0.2:2380";
+        let members =
+            [Member { id: 2, name: "m2".into(), peer_urls: vec![url.into()], client_urls: Vec::new(), learner: true }];
+        assert_eq!([2, 3].map(|id| predecessor(&members, id, url)), [None, Some(2)]);
+    }
 }
