@@ -12,6 +12,7 @@ use std::{
 
 use apiserver::{MASTERS, UserInfo};
 use http::Method;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use store::{Proposal, View, etcdserverpb::PutRequest};
 use tokio::time::{sleep, timeout};
@@ -24,7 +25,7 @@ use super::{
 };
 use crate::{
     cluster::{Cluster, Settings},
-    faults::{self, Fault, Schedule},
+    faults::{self, Fault, Schedule, Step},
     network::Place,
     rng::Rng,
     run::{in_simulated_time, within},
@@ -64,6 +65,8 @@ const BUILT_IN: [&str; 6] = [
 /// A bug on purpose. These are planted in the simulation's own wiring, so the product has no switch for them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
+    /// A master has no budget after a restart.
+    RestartForgetsBudget,
     /// Masters get a budget with far more history, which a quota hides from the bound on objects.
     KeepTooMuchHistory,
     /// The quiet client's writes count against the greedy namespace.
@@ -72,7 +75,8 @@ enum Bug {
     RepairsAreRefused,
 }
 
-const BUGS: [(Bug, &[&str]); 3] = [
+const BUGS: [(Bug, &[&str]); 4] = [
+    (Bug::RestartForgetsBudget, &[OBJECTS_FIT]),
     (Bug::KeepTooMuchHistory, &[HISTORY_FITS]),
     (Bug::NamespacesShareAnAccount, &[QUIET_WRITES]),
     (Bug::RepairsAreRefused, &[COME_BACK]),
@@ -192,8 +196,10 @@ impl Scenario {
 
     /// Returns the first violation on any master.
     async fn measure(&self) -> String {
+        // That bug is to prove the bound on objects, and history would pass its own first.
+        let excess = if self.bug == Some(Bug::RestartForgetsBudget) { BUDGET } else { EXCESS };
         loop {
-            if let Err(violation) = self.views().try_for_each(|(member, view)| check_replica(member, &view, EXCESS)) {
+            if let Err(violation) = self.views().try_for_each(|(member, view)| check_replica(member, &view, excess)) {
                 return violation;
             }
             sleep(PAUSE).await;
@@ -266,8 +272,9 @@ impl Scenario {
 
 fn run(seed: u64, schedule: Schedule, bug: Option<Bug>) -> Result<(), String> {
     in_simulated_time(seed, false, async {
-        let rng = Rng::new(seed);
-        let masters = Masters::new(&rng, None).with_budgets(Arc::new(move |_| match bug {
+        let (rng, started) = (Rng::new(seed), Mutex::new(BTreeSet::new()));
+        let masters = Masters::new(&rng, None).with_budgets(Arc::new(move |member| match bug {
+            Some(Bug::RestartForgetsBudget) => started.lock().insert(member).then_some(BUDGET),
             Some(Bug::KeepTooMuchHistory) => Some(2 * BUDGET),
             _ => Some(BUDGET),
         }));
@@ -308,5 +315,8 @@ fn every_bug_planted_in_the_overloaded_cluster_is_found() {
         let (_, by) = BUGS.into_iter().find(|(known, _)| *known == bug).expect("a listed bug");
         Catch { by, first_seed: 1 }
     };
-    assert_found("overload-planted", &BUGS.map(|(bug, _)| bug), catch, |seed, bug| run(seed, Vec::new(), Some(bug)));
+    assert_found("overload-planted", &BUGS.map(|(bug, _)| bug), catch, |seed, bug| {
+        let restart = Step { pause: PAUSE, fault: Fault::KillAll, seed, heals: true };
+        run(seed, Vec::from_iter((bug == Bug::RestartForgetsBudget).then_some(restart)), Some(bug))
+    });
 }
