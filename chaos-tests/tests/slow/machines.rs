@@ -52,16 +52,12 @@ fn busy_machines_on_a_lossy_network_are_not_avoided() {
 fn new_nodes_keep_the_limit_beside_a_released_one_and_after_a_rollback() {
     let released = std::env::var_os("KONTIKI_RELEASED").map(PathBuf::from);
     let released = released.expect("KONTIKI_RELEASED must name the program of `tools/build-release 8b1dca0d`");
-    let cluster = Cluster::up(&released, &["--machines", "3"]);
-    // The masters come first, as in `kontiki upgrade`. The agent of m3 stays behind.
-    for (host, roles) in [("m3", &["server"][..]), ("m2", &["server", "agent"]), ("m1", &["server", "agent"])] {
-        for role in roles {
-            let file = cluster.host_dir(host, role).with_extension("program");
-            fs::write(file, program().as_os_str().as_encoded_bytes()).expect("the program for the next start");
-        }
-        cluster.reboot(host);
-        is_whole(&cluster);
-    }
+    // That release cannot create such a cluster, so one agent goes back to it.
+    let cluster = Cluster::up(program(), &["--machines", "3"]);
+    let file = cluster.host_dir("m3", "agent").with_extension("program");
+    fs::write(file, released.as_os_str().as_encoded_bytes()).expect("the program for the next start");
+    cluster.reboot("m3");
+    is_whole(&cluster);
     let agent_of = |host| fs::read_link(format!("/proc/{}/exe", cluster.pid(host, "agent"))).expect("it runs");
     assert_eq!((agent_of("m2"), &agent_of("m3")), (program().to_owned(), &released));
     let losses = "--faults machine-reboot,machine-cut,machine-majority-off --for 23s";
