@@ -105,9 +105,11 @@ pub(super) async fn ask(
     for column in items(&mut body, "/columnDefinitions") {
         column["description"] = Value::Null;
     }
+    // The two servers made the object at different times. Without a column for the age, the last one has a time.
+    let age = items(&mut body, "/columnDefinitions").position(|column| column["name"] == "Age");
     for row in items(&mut body, "/rows") {
-        // The age of an object comes last, in seconds.
-        row["cells"].as_array_mut().unwrap().pop();
+        let cells = row["cells"].as_array_mut().unwrap();
+        cells.remove(age.unwrap_or(cells.len() - 1));
     }
     let owned = items(&mut body, "/metadata/managedFields").find(|entry| entry["manager"] == "nulls");
     if let Some(owned) = owned.map(|entry| entry["fieldsV1"].to_string()) {
