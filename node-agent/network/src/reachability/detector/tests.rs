@@ -243,9 +243,10 @@ fn forged_and_repeated_messages_change_nothing() {
 
 #[test]
 fn the_tunnel_replaces_only_failing_routes_and_only_if_it_works_in_both_directions() {
-    let mut cluster = Cluster::new(3);
-    (cluster.filtered, cluster.without_vxlan) = (vec![1], vec![2]);
+    let mut cluster = Cluster::new(4);
+    (cluster.filtered, cluster.without_vxlan) = (vec![0, 1], vec![2, 3]);
     cluster.run(60);
     assert_eq!(cluster.tunnels, [(0, 1), (1, 0)].into());
-    assert_eq!((cluster.node(0).avoids.len(), cluster.avoiding()), (0, 1));
+    assert_eq!(Vec::from_iter(&cluster.node(0).avoids), ["n2", "n3"]);
+    assert_eq!(Vec::from_iter(&cluster.node(2).avoids), ["n0", "n1"]);
 }
