@@ -59,7 +59,11 @@ async fn flip(cluster: &mut Cluster, find: impl Fn(&Path) -> PathBuf) -> Outcome
         let mut bytes = fs::read(&path).unwrap();
         // Where something was written: what follows is zeros that nobody reads.
         let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
-        let at = used * place / PLACES;
+        let mut at = used * place / PLACES;
+        // Nobody reads the zeros that pad a record of the log either.
+        while bytes[at] == 0 && path.extension().is_some_and(|suffix| suffix == "wal") {
+            at += 1;
+        }
         bytes[at] ^= 1 << (place % 8);
         fs::write(&path, &bytes).unwrap();
         put(cluster.store(1), "meanwhile", &place.to_string()).await.unwrap();
