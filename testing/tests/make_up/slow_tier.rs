@@ -30,6 +30,8 @@ fn run(checkout: &Checkout, variables: &[&str]) -> String {
 #[test]
 fn a_run_goes_on_after_a_failure_and_the_next_repeats_only_that() {
     let (checkout, commit) = repository();
+    // The stage `machines` builds this release.
+    checkout.sh("git update-ref refs/tags/8b1dca0d HEAD && mkdir testing/fixtures/8b1dca0d");
     checkout.script("after-vm-test", "false");
     contains(&checkout.make(&["test-slow"]).unwrap_err(), &["== arm64", "FAILED", "STAGES='vm-runtime'"]);
     let calls = checkout.calls();
@@ -40,6 +42,8 @@ fn a_run_goes_on_after_a_failure_and_the_next_repeats_only_that() {
         let patterns = calls.lines().filter_map(|line| line.split_once(start)?.1.split_once("::/)"));
         let mut names: Vec<_> = patterns.flat_map(|(it, _)| it.trim_matches(['(', ')']).split('|')).collect();
         names.sort_unstable();
+        // The upgrades run once for each release.
+        names.dedup_by(|one, other| one == other && *one == "upgrade");
         names
     };
     assert!(modules("& test(/^").contains(&"volumes"), "{calls}");
