@@ -10,8 +10,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::{Request, Response, StatusCode, header, request};
 use http_body_util::{BodyExt, Empty, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use hyper::client::conn::http1::SendRequest;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -45,7 +44,7 @@ pub(crate) enum Error {
 }
 
 pub(crate) struct Connection {
-    sender: http1::SendRequest<Empty<Bytes>>,
+    sender: SendRequest<Empty<Bytes>>,
     _driver: AbortOnDropHandle<()>,
 }
 
@@ -56,24 +55,17 @@ impl Connection {
         name: ServerName<'static>,
         tls: Arc<ClientConfig>,
     ) -> Result<Self, Error> {
-        Self::over(dial(address).await?, address, name, tls).await
+        Self::over(dial(address).await?, name, tls).await
     }
 
-    /// The same over a socket that is connected to `address`.
+    /// The same over a socket that is already connected.
     pub(crate) async fn over(
         socket: Box<dyn Socket>,
-        address: SocketAddr,
         name: ServerName<'static>,
         tls: Arc<ClientConfig>,
     ) -> Result<Self, Error> {
-        let stream = encrypted(socket, name, tls).await?;
-        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        let driver = AbortOnDropHandle::new(tokio::spawn(async move {
-            if let Err(error) = connection.await {
-                tracing::trace!(%address, %error, "probe connection ended");
-            }
-        }));
-        Ok(Self { sender, _driver: driver })
+        let (sender, driver) = crate::http1::handshake(encrypted(socket, name, tls).await?).await?;
+        Ok(Self { sender, _driver: AbortOnDropHandle::new(driver) })
     }
 
     pub(crate) async fn get(&mut self, host: &str, path: &str) -> Result<(StatusCode, Bytes), Error> {

@@ -15,6 +15,7 @@ mod connection;
 pub mod csi_translation;
 pub mod decoders;
 pub mod event_recorder;
+pub mod http1;
 pub mod kube_client;
 pub mod kubeconfig;
 pub mod listener;

@@ -316,7 +316,7 @@ impl Masters {
         }
         let socket = dialed?;
         let deadline = Instant::now() + timeouts.first_request(begun.elapsed(), is_dead);
-        let open = Connection::over(socket, address, self.server_name(), tls::speaking(&self.tls(), b"http/1.1"));
+        let open = Connection::over(socket, self.server_name(), tls::speaking(&self.tls(), b"http/1.1"));
         let connection = timeout_at(deadline, open).await.map_err(io::Error::from)??;
         self.ask(connection, deadline).await
     }

@@ -17,6 +17,7 @@ use hyper_util::rt::TokioIo;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::connection::{self, Socket};
 use crate::masters::{Masters, SERVER_NAME};
@@ -101,8 +102,9 @@ pub async fn connect(masters: &Masters, address: SocketAddr, is_behind_nat: bool
 async fn upgrade(masters: &Masters, address: SocketAddr, is_behind_nat: bool) -> io::Result<Box<dyn Socket>> {
     let socket = masters.dial()(address).await?;
     let config = tls::speaking(&masters.tls(), b"http/1.1");
-    let io = TokioIo::new(connection::encrypted(socket, masters.server_name(), config).await?);
-    let (mut sender, wire) = hyper::client::conn::http1::handshake(io).await.map_err(io::Error::other)?;
+    let stream = connection::encrypted(socket, masters.server_name(), config).await?;
+    let (mut sender, driver) = crate::http1::handshake(stream).await.map_err(io::Error::other)?;
+    let _driver = AbortOnDropHandle::new(driver);
     let request = Request::get(if is_behind_nat { format!("{PATH}?{BEHIND_NAT}") } else { PATH.to_owned() })
         .header(header::HOST, SERVER_NAME)
         .header(header::USER_AGENT, "kontiki-agent")
@@ -110,8 +112,6 @@ async fn upgrade(masters: &Masters, address: SocketAddr, is_behind_nat: bool) ->
         .header(header::UPGRADE, PROTOCOL)
         .body(Empty::<Bytes>::new())
         .map_err(io::Error::other)?;
-    let mut driver = JoinSet::new();
-    driver.spawn(wire.with_upgrades());
     let response = sender.send_request(request).await.map_err(io::Error::other)?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         return Err(io::Error::other(format!("the master responds with {}", response.status())));

@@ -15,7 +15,6 @@ use client::masters::{Health, SERVER_NAME};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use http::{Request, StatusCode, header};
-use hyper_util::rt::TokioIo;
 use node_agent_runtime::image::Images;
 use node_agent_runtime::image::peers::{self, Answer, Claim, Content, Findings, Peer, Peers, Question, Survey, Want};
 use rustls::pki_types::ServerName;
@@ -112,10 +111,7 @@ async fn exchange(stream: TlsStream<TcpStream>, path: &str, want: &Want) -> io::
     let request =
         Request::post(path).header(header::HOST, SERVER_NAME).header(header::CONTENT_TYPE, "application/json");
     let request = request.body(serde_json::to_string(want)?).map_err(io::Error::other)?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake::<_, String>(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    // It ends with the response, or when nobody waits for that.
-    tokio::spawn(connection);
+    let (mut sender, _) = client::http1::handshake(stream).await.map_err(io::Error::other)?;
     let response = sender.send_request(request).await.map_err(io::Error::other)?;
     match response.status() {
         StatusCode::OK => {

@@ -10,7 +10,6 @@ use client::Kubeconfig;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper::{body::Incoming, client::conn::http1::SendRequest};
-use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::net::TcpStream;
 
@@ -98,8 +97,5 @@ async fn handshake(tcp: TcpStream, tls: &Arc<ClientConfig>) -> Result<SendReques
     tcp.set_nodelay(true)?;
     let tls = tokio_rustls::TlsConnector::from(tls.clone());
     let stream = tls.connect(ServerName::try_from("kubernetes")?, tcp).await?;
-    let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // The connection ends with its sender and its last body.
-    drop(tokio::spawn(connection));
-    Ok(sender)
+    Ok(client::http1::handshake(stream).await?.0)
 }

@@ -20,7 +20,6 @@ use axum::{
     routing::post,
 };
 use futures_util::{StreamExt as _, stream};
-use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::{ContainerImage, NodeAddress};
 use kontiki_pki::join::service::JoinService;
 use node_agent::image::peers::{self, Answer, Claim, Findings, Peer, Question, Survey};
@@ -312,9 +311,7 @@ async fn ask<T: DeserializeOwned>(
 
 async fn send(dialer: &dyn NodeDialer, member: &Member, path: &str, body: Bytes) -> Result<Response> {
     let stream = dialer.connect(&member.name, member.address, peers::NODE_PORT).await?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake::<_, Body>(TokioIo::new(stream)).await?;
-    // It ends with the response, or when nobody waits for that.
-    tokio::spawn(connection);
+    let (mut sender, _) = client::http1::handshake(stream).await?;
     let request =
         Request::post(path).header(header::HOST, &member.name).header(header::CONTENT_TYPE, "application/json");
     let request = request.body(Body::from(body))?;
@@ -327,6 +324,7 @@ mod tests {
 
     use apiserver::Connection;
     use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+    use hyper_util::rt::TokioIo;
     use serde_json::json;
 
     use super::*;

@@ -5,7 +5,6 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, body::Bytes};
-use hyper_util::rt::TokioIo;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
@@ -16,8 +15,9 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::{net::TcpStream, task::JoinSet, time::Instant};
+use tokio::{net::TcpStream, time::Instant};
 use tokio_rustls::client::TlsStream;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     NAME_PATH, NameRequest,
@@ -77,18 +77,13 @@ async fn attempt<T: DeserializeOwned>(
 ) -> Result<Answer<T>> {
     let attempt = async {
         let (host, stream) = connect(url, token).await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        let (mut sender, driver) = client::http1::handshake(stream).await?;
+        let _driver = AbortOnDropHandle::new(driver);
         let body = Full::new(Bytes::from(serde_json::to_vec(request)?));
         let request = Request::post(path).header("host", host).header("content-type", "application/json").body(body)?;
-        let answer = async {
-            let (head, body) = sender.send_request(request).await?.into_parts();
-            let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
-            anyhow::Ok((head.status, body.map_err(|e| anyhow::anyhow!(e))?.to_bytes()))
-        };
-        // Polled beside the request, and ended with it; its own end says nothing that the answer does not say.
-        let mut driver = JoinSet::new();
-        driver.spawn(connection);
-        let (status, body) = answer.await?;
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(anyhow::Error::from_boxed)?;
+        let (status, body) = (head.status, body.to_bytes());
         let text = || String::from_utf8_lossy(&body).trim().replace(char::is_control, " ");
         if status.is_client_error() {
             return Ok(Answer::Refused(text()));
