@@ -8,7 +8,7 @@ use crate::{complain, packages};
 const EDGES: &str = "
     api: apimachinery cel;
     apimachinery:;
-    apiserver: api apimachinery cel store;
+    apiserver: api apimachinery cel store tls-verifier;
     base2histogram:;
     bench: kontiki proto test-cluster testing;
     cel: apimachinery;
@@ -31,7 +31,7 @@ const EDGES: &str = "
     kontiki-inspect: api client ingress kontiki-access kontiki-admin kontiki-host scheduler store;
     kontiki-local-cluster: api apiserver client controllers kontiki-access kontiki-admin kontiki-agent kontiki-config
         kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-proxy node-agent node-agent-host;
-    kontiki-master: api apiserver client controllers kontiki-access kontiki-host kontiki-pki node-agent proto
+    kontiki-master: api apiserver client controllers ingress kontiki-access kontiki-host kontiki-pki node-agent proto
         scheduler store kontiki-backup kontiki-upgrade node-agent-host node-agent-sys;
     kontiki-pki: api apiserver client kontiki-host store;
     kontiki-preflight: apimachinery node-agent-host;
@@ -41,7 +41,7 @@ const EDGES: &str = "
     node-agent: apimachinery client node-agent-host node-agent-network node-agent-runtime node-agent-sys proto;
     node-agent-host:;
     node-agent-network: apimachinery client node-agent-host node-agent-sys node-agent-wireguard;
-    node-agent-runtime: node-agent-host node-agent-sys;
+    node-agent-runtime: node-agent-host node-agent-sys tls-verifier;
     node-agent-sys:;
     node-agent-wireguard: apimachinery;
     proto:;
@@ -55,6 +55,7 @@ const EDGES: &str = "
     store: proto;
     test-cluster: testing;
     testing:;
+    tls-verifier:;
 ";
 
 #[test]
