@@ -1,22 +1,25 @@
 //! Addresses and credentials for the API of a cluster, and clients made from them.
 
+pub(crate) mod plugin;
+mod transport;
+
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bytes::Bytes;
-use client::{Balancer, Masters, masters::SERVER_NAME};
+use client::masters::SERVER_NAME;
 use futures_util::future::join_all;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::body::{Body, Incoming};
-use hyper_util::rt::TokioIo;
 use kontiki_host::text::printable;
 use kontiki_pki::{Pair, Signed};
 use serde::de::DeserializeOwned;
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
-use tower::ServiceExt as _;
+
+pub use transport::Transport;
 
 /// For TCP and TLS together: the kernel of a paused master still accepts connections.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -59,6 +62,28 @@ impl ApiAccess {
         Ok(())
     }
 
+    /// A copy with the credentials for the next request. If they came from a credential plugin and are stale, it runs again.
+    ///
+    /// Keep the original for later requests: the copy is not renewed.
+    pub async fn current(&self) -> Result<Self> {
+        let Some(plugin) = plugin::find(self) else { return Ok(self.clone()) };
+        let plugin::Credential { token, identity } = plugin.credential().await?;
+        Ok(Self { token, identity, ..self.clone() })
+    }
+
+    /// Tells the credential plugin, if there is one, that a master has rejected its credential.
+    fn note_status(&self, code: StatusCode) {
+        if code == StatusCode::UNAUTHORIZED
+            && let Some(plugin) = plugin::find(self)
+        {
+            plugin.reject();
+        }
+    }
+
+    fn has_certificate_of(&self, other: &Self) -> bool {
+        self.identity.as_ref().map(|pair| &pair.cert) == other.identity.as_ref().map(|pair| &pair.cert)
+    }
+
     /// The TLS configuration, with the client certificate if there is one.
     pub fn tls(&self) -> Result<Arc<rustls::ClientConfig>> {
         let identity = self.identity.as_ref().map(|pair| (pair.cert.as_bytes(), pair.key.as_bytes()));
@@ -78,15 +103,7 @@ impl ApiAccess {
 
     /// A client that fails over between the masters until `stop`. `component` becomes the User-Agent.
     pub async fn client(&self, component: &'static str, stop: CancellationToken) -> Result<kube::Client> {
-        let balancer = Balancer::new(Masters::start(self.addresses().await?, self.tls()?, stop));
-        let bearer = self.bearer()?;
-        let service = balancer.map_request(move |mut request: Request<kube::client::Body>| {
-            if let Some(bearer) = &bearer {
-                request.headers_mut().insert(header::AUTHORIZATION, bearer.clone());
-            }
-            request
-        });
-        Ok(client::kube_client::over(service, component))
+        Ok(Transport::start(self, stop).await?.client(component))
     }
 
     /// The `Authorization` header, if there is a token.
@@ -111,21 +128,21 @@ impl ApiAccess {
         body: impl Body<Data: Send, Error: std::error::Error + Send + Sync> + Send + 'static,
         limit: Duration,
     ) -> Result<Response<Incoming>> {
-        let connector = TlsConnector::from(self.tls()?);
+        let current = self.current().await?;
+        let connector = TlsConnector::from(current.tls()?);
         let name = rustls::pki_types::ServerName::try_from(SERVER_NAME)?;
         let connect = async { connector.connect(name, TcpStream::connect(address).await?).await };
         let stream = timeout(CONNECT_TIMEOUT, connect).await.map_err(|_| anyhow!("no response"))?.map_err(explain)?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        // It ends when the response has been read or dropped.
-        drop(tokio::spawn(connection));
+        let (mut sender, _) = client::http1::handshake(stream).await?;
         let mut request = Request::builder().method(method).uri(path);
         request = request.header(header::HOST, SERVER_NAME).header(header::USER_AGENT, "kontiki");
-        if let Some(bearer) = self.bearer()? {
+        if let Some(bearer) = current.bearer()? {
             request = request.header(header::AUTHORIZATION, bearer);
         }
         let sent = sender.send_request(request.body(body)?);
         let response = timeout(limit, sent).await.map_err(|_| anyhow!("no response"))??;
         let code = response.status();
+        self.note_status(code);
         if code.is_success() {
             return Ok(response);
         }

@@ -1,19 +1,26 @@
-//! Reads kubeconfigs as kubectl does: several files merged, and credentials inline or in files beside them.
+//! Reads kubeconfigs as kubectl does.
+//!
+//! [`Merged::read`] parses and merges the files with kube's parser, and [`Merged::access`] resolves one context to addresses and
+//! credentials. Those are inline, in files beside the kubeconfig, or come from an exec plugin, which only `access` runs. Kontiki's own
+//! plugin is never run: its certificate is in the same file.
+//!
+//! HTTP proxies, impersonation and unverified TLS are refused. No error quotes a credential.
 
 use std::{
-    collections::BTreeMap,
     fs,
     io::Read as _,
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use apiserver::revocation::Certificate;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use kontiki_pki::Pair;
+use kube::config::{AuthInfo, Cluster, Context, Kubeconfig, KubeconfigError};
+use secrecy::ExposeSecret as _;
 use serde_json::Value;
 
-use crate::api_access::ApiAccess;
+use crate::api_access::{ApiAccess, plugin};
 
 /// Ends the name of the user entry that has the certificate for a user entry that runs `kontiki credential`.
 pub const CERTIFICATE_SUFFIX: &str = "-certificate";
@@ -22,21 +29,9 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 const UNSUPPORTED: [&str; 7] =
     ["proxy-url", "insecure-skip-tls-verify", "as", "as-groups", "auth-provider", "username", "exec"];
 
-/// A cluster, user or context.
-struct Entry {
-    fields: Value,
-    /// The directory of its file, which relative paths start from.
-    dir: PathBuf,
-}
-
 /// Several kubeconfigs as one. The first definition of a name counts.
 #[derive(Default)]
-pub struct Merged {
-    clusters: BTreeMap<String, Entry>,
-    users: BTreeMap<String, Entry>,
-    contexts: BTreeMap<String, Entry>,
-    current: Option<String>,
-}
+pub struct Merged(Kubeconfig);
 
 /// The files in `KUBECONFIG` that exist, if it is set.
 pub fn from_environment() -> Option<Vec<PathBuf>> {
@@ -57,37 +52,40 @@ fn read(path: &Path) -> Result<String> {
     Ok(text)
 }
 
+/// One file, with its relative paths resolved. kube's `read_from` does the same, but has no limit on the size and quotes the file.
+fn parse(path: &Path) -> Result<Kubeconfig> {
+    let mut file = Kubeconfig::from_yaml(&read(path)?).map_err(|error| {
+        let location = if let KubeconfigError::Parse(error) = error { error.location() } else { None };
+        let line = location.map(|it| format!(" (line {})", it.line())).unwrap_or_default();
+        anyhow!("{} is not a kubeconfig{line}: `kontiki kubeconfig` writes one", path.display())
+    })?;
+    file.current_context.take_if(|name| name.is_empty());
+    let clusters = file.clusters.iter_mut().filter_map(|entry| entry.cluster.as_mut());
+    let mut paths: Vec<_> = clusters.map(|cluster| &mut cluster.certificate_authority).collect();
+    for user in file.auth_infos.iter_mut().filter_map(|entry| entry.auth_info.as_mut()) {
+        paths.extend([&mut user.client_certificate, &mut user.client_key, &mut user.token_file]);
+        // A command without a slash is looked up in PATH.
+        let command = user.exec.as_mut().map(|exec| &mut exec.command);
+        paths.extend(command.filter(|command| text(command).contains('/')));
+    }
+    for named in paths.into_iter().flatten().filter(|named| !named.is_empty()) {
+        *named = path.with_file_name(&*named).to_string_lossy().into_owned();
+    }
+    Ok(file)
+}
+
 impl Merged {
     /// Reads and merges the files; the first one to define a name wins.
     pub fn read(paths: &[PathBuf]) -> Result<Self> {
-        let mut merged = Self::default();
-        for path in paths {
-            let text = read(path)?;
-            if text.trim().is_empty() {
-                continue;
-            }
-            // The parser's message quotes the file, which holds a key.
-            let file = serde_saphyr::from_str::<Value>(&text).ok().filter(Value::is_object);
-            let file = file
-                .with_context(|| format!("{} is not a kubeconfig: `kontiki kubeconfig` writes one", path.display()))?;
-            let dir = path.parent().unwrap_or(Path::new("."));
-            for (kind, entries) in
-                [("cluster", &mut merged.clusters), ("user", &mut merged.users), ("context", &mut merged.contexts)]
-            {
-                for entry in file[format!("{kind}s")].as_array().into_iter().flatten() {
-                    let name = entry["name"].as_str().unwrap_or_default().to_owned();
-                    entries.entry(name).or_insert_with(|| Entry { fields: entry[kind].clone(), dir: dir.to_owned() });
-                }
-            }
-            let current = file["current-context"].as_str().filter(|name| !name.is_empty());
-            merged.current = merged.current.take().or(current.map(str::to_owned));
-        }
-        Ok(merged)
+        let merge = |merged: Kubeconfig, path: &PathBuf| {
+            merged.merge(parse(path)?).with_context(|| format!("check kind and apiVersion in {}", path.display()))
+        };
+        paths.iter().try_fold(Kubeconfig::default(), merge).map(Self)
     }
 
     /// The context whose user runs `kontiki credential` with this ID.
     pub fn context_with_id(&self, id: &str) -> Option<&str> {
-        self.contexts.keys().map(String::as_str).find(|name| self.id(Some(name)) == Some(id))
+        self.0.contexts.iter().map(|entry| entry.name.as_str()).filter(|name| self.id(Some(name)) == Some(id)).min()
     }
 
     /// The ID with which the context's user runs `kontiki credential`.
@@ -101,87 +99,137 @@ impl Merged {
     }
 
     fn credential_flag(&self, context: Option<&str>, prefix: &str) -> Option<&str> {
-        let user = self.users.get(self.context(context).ok()?.0.text("user"))?;
-        let args =
-            user.fields["exec"]["args"].as_array().filter(|args| args.first().is_some_and(|it| it == "credential"));
-        args?.iter().find_map(|arg| arg.as_str()?.strip_prefix(prefix))
+        let user = self.user(text(&self.context(context).ok()?.0.user)).ok()?;
+        own_plugin_flags(user)?.iter().find_map(|flag| flag.strip_prefix(prefix))
     }
 
     /// The named context or the current one, and its cluster.
-    fn context(&self, name: Option<&str>) -> Result<(&Entry, &Entry)> {
-        let name = name.or(self.current.as_deref());
-        let context =
-            find(&self.contexts, "context", name.context("there is no current context: name one with --context")?)?;
-        Ok((context, find(&self.clusters, "cluster", context.text("cluster"))?))
+    fn context(&self, name: Option<&str>) -> Result<(&Context, &Cluster)> {
+        let name = name.or(self.0.current_context.as_deref());
+        let name = name.context("there is no current context: name one with --context")?;
+        let entry = self.0.contexts.iter().find(|entry| entry.name == name);
+        let context = entry.and_then(|entry| entry.context.as_ref()).with_context(|| missing("context", name))?;
+        Ok((context, self.cluster(&context.cluster)?))
     }
 
-    /// A field of the context, such as its namespace, if it is set.
+    fn cluster(&self, name: &str) -> Result<&Cluster> {
+        let entry = self.0.clusters.iter().find(|entry| entry.name == name);
+        entry.and_then(|entry| entry.cluster.as_ref()).with_context(|| missing("cluster", name))
+    }
+
+    fn user(&self, name: &str) -> Result<&AuthInfo> {
+        let entry = self.0.auth_infos.iter().find(|entry| entry.name == name);
+        entry.and_then(|entry| entry.auth_info.as_ref()).with_context(|| missing("user", name))
+    }
+
+    /// The context's `cluster`, `user` or `namespace`, if it is set.
     pub fn context_field(&self, context: Option<&str>, field: &str) -> Option<&str> {
-        Some(self.context(context).ok()?.0.text(field)).filter(|value| !value.is_empty())
+        let (context, _) = self.context(context).ok()?;
+        let value = match field {
+            "cluster" => context.cluster.as_str(),
+            "user" => text(&context.user),
+            "namespace" => text(&context.namespace),
+            other => context.other.get(other)?.as_str()?,
+        };
+        Some(value).filter(|value| !value.is_empty())
     }
 
     /// The URL that kubectl would use.
     pub fn server(&self, context: Option<&str>) -> Result<&str> {
-        Ok(self.context(context)?.1.text("server"))
+        Ok(text(&self.context(context)?.1.server))
     }
 
     /// Whether the context trusts the CA of a Kontiki cluster.
     pub fn is_kontiki(&self, context: Option<&str>) -> Result<bool> {
-        let authority = self.context(context)?.1.pem("certificate-authority")?.unwrap_or_default();
+        let authority = authority(self.context(context)?.1)?.unwrap_or_default();
         Ok(Certificate::all_in(&authority).iter().any(|ca| ca.name.starts_with("kontiki-cluster-")))
     }
 
     /// What a context gives access to. One that goes through the proxy yields the masters behind it.
+    ///
+    /// If the user has another program's credential plugin, this runs it and blocks until it ends.
     pub fn access(&self, context: Option<&str>) -> Result<ApiAccess> {
         let (context, cluster) = self.context(context)?;
-        let mut user = find(&self.users, "user", context.text("user"))?;
-        let mut servers = vec![cluster.text("server").to_owned()];
-        if user.fields["exec"]["args"][0] == "credential" {
-            let name = format!("{}{CERTIFICATE_SUFFIX}", context.text("user"));
-            user = find(&self.users, "user", &name).context("copy the whole file that `kontiki kubeconfig` wrote")?;
-            let direct = self.contexts.values().filter(|context| context.text("user") == name);
-            let clusters = direct.filter_map(|context| self.clusters.get(context.text("cluster")));
-            servers = clusters.map(|cluster| cluster.text("server").to_owned()).collect();
+        let mut user = self.user(text(&context.user))?.clone();
+        let mut servers = vec![text(&cluster.server).to_owned()];
+        let mut exec = None;
+        if own_plugin_flags(&user).is_some() {
+            let name = format!("{}{CERTIFICATE_SUFFIX}", text(&context.user));
+            user = self.user(&name).context("copy the whole file that `kontiki kubeconfig` wrote")?.clone();
+            let contexts = self.0.contexts.iter().filter_map(|entry| entry.context.as_ref());
+            let direct = contexts.filter(|context| text(&context.user) == name);
+            let clusters = direct.filter_map(|context| self.cluster(&context.cluster).ok());
+            servers = clusters.map(|cluster| text(&cluster.server).to_owned()).collect();
+        } else {
+            exec = user.exec.take();
         }
-        let is_set = |value: &Value| !value.is_null() && *value != false && *value != "";
-        if let Some(field) = UNSUPPORTED.iter().find(|it| is_set(&cluster.fields[**it]) || is_set(&user.fields[**it])) {
-            bail!("kontiki does not support the field {field:?}: use a context with a client certificate or a token");
-        }
-        let identity = match (user.pem("client-certificate")?, user.pem("client-key")?) {
+        refuse_unsupported(cluster, &user)?;
+        let key = user.client_key_data.as_ref().map_or("", |key| key.expose_secret());
+        let cert = pem("client-certificate", text(&user.client_certificate_data), &user.client_certificate)?;
+        let identity = match (cert, pem("client-key", key, &user.client_key)?) {
             (Some(cert), Some(key)) => Some(Pair { cert, key }),
             (None, None) => None,
             _ => bail!("the user needs both a client certificate and a client key"),
         };
-        let token = user.file("tokenFile")?.unwrap_or_else(|| user.text("token").to_owned());
-        let token = Some(token.trim().to_owned()).filter(|token| !token.is_empty());
-        let authority = cluster.pem("certificate-authority")?.context("the cluster has no certificate-authority")?;
-        Ok(ApiAccess { servers, authority, identity, token })
-    }
-}
-
-fn find<'a>(entries: &'a BTreeMap<String, Entry>, kind: &str, name: &str) -> Result<&'a Entry> {
-    entries.get(name).with_context(|| format!("there is no {kind} named {name:?}: see `kubectl config get-{kind}s`"))
-}
-
-impl Entry {
-    fn text(&self, field: &str) -> &str {
-        self.fields[field].as_str().unwrap_or_default()
-    }
-
-    /// The content of the file that a field names.
-    fn file(&self, field: &str) -> Result<Option<String>> {
-        Some(self.text(field)).filter(|path| !path.is_empty()).map(|path| read(&self.dir.join(path))).transpose()
-    }
-
-    /// `<field>-data`, or else the file `<field>`.
-    fn pem(&self, field: &str) -> Result<Option<String>> {
-        let data: String = self.text(&format!("{field}-data")).split_whitespace().collect();
-        if data.is_empty() {
-            return self.file(field);
+        let token = file(&user.token_file)?.or(user.token.map(|token| token.expose_secret().to_owned()));
+        let token = token.map(|token| token.trim().to_owned()).filter(|token| !token.is_empty());
+        let authority = authority(cluster)?.context("the cluster has no certificate-authority")?;
+        let access = ApiAccess { servers, authority, identity, token };
+        let Some(mut exec) = exec else { return Ok(access) };
+        ensure!(
+            access.identity.is_none() && access.token.is_none(),
+            "the user has both a credential plugin and a token or certificate: remove one of them"
+        );
+        if exec.provide_cluster_info {
+            exec.cluster = Some(cluster.try_into()?);
         }
-        let text = STANDARD.decode(data).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-        text.map(Some).with_context(|| format!("{field}-data is not base64 of PEM"))
+        plugin::start(exec, access)
     }
+}
+
+fn missing(kind: &str, name: &str) -> String {
+    format!("there is no {kind} named {name:?}: see `kubectl config get-{kind}s`")
+}
+
+/// As in kubectl, an absent field is the same as an empty one.
+fn text(field: &Option<String>) -> &str {
+    field.as_deref().unwrap_or_default()
+}
+
+/// The flags with which the user runs `kontiki credential`, if that is its plugin.
+fn own_plugin_flags(user: &AuthInfo) -> Option<&[String]> {
+    let (command, flags) = user.exec.as_ref()?.args.as_ref()?.split_first()?;
+    (command == "credential").then_some(flags)
+}
+
+/// The fields are looked up by name, so that one in the wrong entry is refused too.
+fn refuse_unsupported(cluster: &Cluster, user: &AuthInfo) -> Result<()> {
+    let (cluster, user) = (serde_json::to_value(cluster)?, serde_json::to_value(user)?);
+    let is_set = |value: &Value| !value.is_null() && *value != false && *value != "";
+    if let Some(field) = UNSUPPORTED.iter().find(|it| is_set(&cluster[**it]) || is_set(&user[**it])) {
+        let fix = "use a context with a client certificate, a token or a credential plugin";
+        bail!("kontiki does not support the field {field:?} here: {fix}");
+    }
+    Ok(())
+}
+
+fn authority(cluster: &Cluster) -> Result<Option<String>> {
+    pem("certificate-authority", text(&cluster.certificate_authority_data), &cluster.certificate_authority)
+}
+
+/// The content of the file that a field names.
+fn file(path: &Option<String>) -> Result<Option<String>> {
+    Some(text(path)).filter(|path| !path.is_empty()).map(|path| read(Path::new(path))).transpose()
+}
+
+/// The decoded `data` of `<field>-data`, or else the content of the file `path` of `<field>`.
+fn pem(field: &str, data: &str, path: &Option<String>) -> Result<Option<String>> {
+    let data: String = data.split_whitespace().collect();
+    if data.is_empty() {
+        return file(path);
+    }
+    let text = STANDARD.decode(data).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+    text.map(Some).with_context(|| format!("{field}-data is not base64 of PEM"))
 }
 
 #[cfg(test)]
@@ -216,5 +264,23 @@ contexts:
         assert!(refusal("z").contains("no context named \"z\""));
         let error = format!("{:#}", Merged::read(&[dir.path().join("bad")]).err().unwrap());
         assert!(error.contains("is not a kubeconfig") && !error.contains("secret"), "{error}");
+    }
+
+    #[test]
+    fn kontikis_own_plugin_is_not_run_and_leads_to_no_other() {
+        let dir = tempfile::tempdir().unwrap();
+        let (first, second) = (dir.path().join("1"), dir.path().join("2"));
+        fs::write(&second, SECOND).unwrap();
+        fs::write(dir.path().join("ca.crt"), "the CA").unwrap();
+        let access = |user: &str| {
+            let own = "{name: other, user: {exec: {command: ./missing, args: [credential, --id=ab], env: null}}}";
+            let users = format!("[{own}, {{name: other-certificate, user: {{{user}}}}}]");
+            fs::write(&first, format!("current-context: ''\nusers: {users}\n")).unwrap();
+            let merged = Merged::read(&[first.clone(), second.clone()]).unwrap();
+            assert_eq!(merged.context_with_id("ab"), Some("b"));
+            merged.access(None)
+        };
+        assert_eq!(access("token: own").unwrap().token.as_deref(), Some("own"));
+        assert!(access("exec: {command: ./missing}").err().unwrap().to_string().contains("field \"exec\""));
     }
 }

@@ -7,8 +7,7 @@ use bytes::Bytes;
 use client::masters::SERVER_NAME;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, header, request::Parts};
 use http_body_util::Empty;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
+use hyper::client::conn::http1::SendRequest;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
@@ -39,21 +38,19 @@ pub(super) async fn request(api: &Api, parts: Parts, body: Body) -> Result<Respo
 
 /// An HTTP/1.1 connection to one master.
 pub(super) async fn connect(api: &Api, address: SocketAddr) -> anyhow::Result<SendRequest<Empty<Bytes>>> {
+    let tls = api.access.current().await?.tls()?;
     let socket = TcpStream::connect(address).await?;
     socket.set_nodelay(true)?;
     let name = rustls::pki_types::ServerName::try_from(SERVER_NAME)?;
-    let stream = TlsConnector::from(api.access.tls()?).connect(name, socket).await?;
-    let (sender, connection) = handshake(TokioIo::new(stream)).await?;
-    // It ends when the sender and the response are dropped.
-    drop(tokio::spawn(connection.with_upgrades()));
-    Ok(sender)
+    let stream = TlsConnector::from(tls).connect(name, socket).await?;
+    Ok(client::http1::handshake(stream).await?.0)
 }
 
 /// A GET for such a connection.
-pub(super) fn get(api: &Api, target: &str, mut headers: HeaderMap) -> anyhow::Result<Request<Empty<Bytes>>> {
+pub(super) async fn get(api: &Api, target: &str, mut headers: HeaderMap) -> anyhow::Result<Request<Empty<Bytes>>> {
     headers.insert(header::HOST, HeaderValue::from_static(SERVER_NAME));
     headers.insert(header::USER_AGENT, USER_AGENT);
-    api.identify(&mut headers);
+    headers.extend(api.access.current().await?.bearer()?.map(|bearer| (header::AUTHORIZATION, bearer)));
     let mut request = Request::get(target).body(Empty::new())?;
     *request.headers_mut() = headers;
     Ok(request)

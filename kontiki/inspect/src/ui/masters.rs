@@ -110,12 +110,15 @@ impl Monitor {
             None => forward::connect(&self.api, address).await?,
         };
         connection.ready().await?;
-        let request = forward::get(&self.api, &format!("{STATUS_PATH}?{OWN_QUERY}"), HeaderMap::new())?;
+        let request = forward::get(&self.api, &format!("{STATUS_PATH}?{OWN_QUERY}"), HeaderMap::new()).await?;
         let response = connection.send_request(request).await?;
-        let is_denied = matches!(response.status().as_u16(), 401 | 403);
+        let code = response.status().as_u16();
         let body = any_kind::read(response).await?;
-        self.connections.lock().insert(address, connection);
-        Ok((!is_denied).then(|| serde_json::from_slice(&body)).transpose()?)
+        // A credential plugin may have replaced the certificate that this connection presents.
+        if code != 401 {
+            self.connections.lock().insert(address, connection);
+        }
+        Ok((!matches!(code, 401 | 403)).then(|| serde_json::from_slice(&body)).transpose()?)
     }
 }
 

@@ -149,8 +149,8 @@ async fn exec(
     let handshake = [header::CONNECTION, header::UPGRADE, header::SEC_WEBSOCKET_KEY, header::SEC_WEBSOCKET_VERSION];
     let mut headers = forward::keep(headers, &handshake);
     headers.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(protocol));
-    let request = forward::get(api, target, headers).map_err(Failure::bad_request)?;
     let mut connection = forward::connect(api, master.address).await.map_err(Failure::unavailable)?;
+    let request = forward::get(api, target, headers).await.map_err(Failure::bad_request)?;
     let response = connection.send_request(request).await.map_err(Failure::unavailable)?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         return Err(Failure::of(response).await);
