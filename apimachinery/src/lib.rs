@@ -8,6 +8,7 @@ pub mod cidr;
 pub mod clock;
 pub mod codec;
 pub mod cron;
+pub mod duration;
 pub mod env;
 pub mod fence;
 pub mod heartbeat;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use apimachinery::duration;
 use client::storage_tasks::{Outcome, Task};
 use client::volume_backup::{EVERY, KEEP, KEEP_DAILY, LISTED_MAX, MAX_PAUSE, REQUEST, Repository, STATE, State};
-use jiff::{Span, SpanRelativeTo, Timestamp};
+use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::volumes::form_of;
@@ -32,13 +33,9 @@ fn setting(caches: &Caches, claim: &Value, name: &str) -> Option<String> {
     of(claim).or_else(|| of(&get(caches, &STORAGE_CLASSES, "", text(&claim["spec"]["storageClassName"]))?))
 }
 
-fn duration(text: &str) -> Option<Duration> {
-    text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.try_into().ok()
-}
-
 pub(super) fn pause_seconds(caches: &Caches, claim: &Value) -> Result<u32, String> {
     let Some(text) = setting(caches, claim, MAX_PAUSE) else { return Ok(PAUSE_DEFAULT) };
-    let pause = duration(&text).filter(|pause| (Duration::from_secs(1)..=PAUSE_MAX).contains(pause));
+    let pause = duration::parse(&text).ok().filter(|pause| (Duration::from_secs(1)..=PAUSE_MAX).contains(pause));
     pause
         .and_then(|pause| pause.as_secs().try_into().ok())
         .ok_or_else(|| format!("set {MAX_PAUSE} to a time from 1s to 1h"))
@@ -47,7 +44,7 @@ pub(super) fn pause_seconds(caches: &Caches, claim: &Value) -> Result<u32, Strin
 fn interval(caches: &Caches, claim: &Value) -> Result<Option<Duration>, String> {
     let every = setting(caches, claim, EVERY)
         .filter(|text| text != "off")
-        .map(|text| duration(&text).filter(|it| *it >= EVERY_MIN));
+        .map(|text| duration::parse(&text).ok().filter(|it| *it >= EVERY_MIN));
     every
         .map(|every| every.ok_or_else(|| format!("set {EVERY} to off, or to at least a minute, like 30m, 6h or 1d")))
         .transpose()

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use api::names;
 use clap::Args;
 use client::built_in::Disabled;
@@ -202,10 +202,7 @@ impl SnapshotArgs {
     /// What the flags ask for, if anything.
     pub(crate) fn schedule(&self, dir: &Path) -> Result<Option<Schedule>> {
         let Some(every) = &self.snapshot_every else { return Ok(None) };
-        let parsed: jiff::SignedDuration = every
-            .parse()
-            .with_context(|| format!("--snapshot-every {every} is not a duration: write it like 6h or 30m"))?;
-        let every: Duration = parsed.try_into().with_context(|| format!("--snapshot-every {every} is negative"))?;
+        let every = flags::duration_or_zero(every).map_err(|why| anyhow!("--snapshot-every: {why}"))?;
         ensure!(every >= INTERVAL_MIN, "--snapshot-every must be at least {} s", INTERVAL_MIN.as_secs());
         let dir = self.snapshot_dir.clone().unwrap_or_else(|| dir.join("snapshots"));
         Ok(Some(Schedule { every, keep: self.snapshot_keep as usize, dir }))

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use apimachinery::quantity::Quantity;
-use jiff::SignedDuration;
+use apimachinery::{duration, quantity::Quantity};
 
 use super::pressure::{Amount, Signal, Threshold};
 use crate::options::EvictionOptions;
@@ -57,7 +56,7 @@ impl Settings {
         Ok(Self {
             thresholds,
             max_pod_grace: u64::try_from(options.eviction_max_pod_grace_period).ok().map(Duration::from_secs),
-            transition_period: duration(&options.eviction_pressure_transition_period)
+            transition_period: duration::parse(&options.eviction_pressure_transition_period)
                 .map_err(in_flag("eviction-pressure-transition-period"))?,
             reserved,
             pod_max_pids: u64::try_from(options.pod_max_pids).ok().filter(|pids| *pids > 0),
@@ -94,7 +93,7 @@ fn thresholds(options: &EvictionOptions) -> Result<Vec<Threshold>, String> {
         None => DEFAULT_HARD.to_vec(),
     };
     let soft = by_signal(options.eviction_soft.as_deref(), '<', limit).map_err(in_flag("eviction-soft"))?;
-    let graces = by_signal(options.eviction_soft_grace_period.as_deref(), '=', duration);
+    let graces = by_signal(options.eviction_soft_grace_period.as_deref(), '=', duration::parse);
     let graces = BTreeMap::from_iter(graces.map_err(in_flag("eviction-soft-grace-period"))?);
     let reclaims = by_signal(options.eviction_minimum_reclaim.as_deref(), '=', amount);
     let reclaims = BTreeMap::from_iter(reclaims.map_err(in_flag("eviction-minimum-reclaim"))?);
@@ -162,12 +161,6 @@ fn amount(text: &str) -> Result<Amount, String> {
 fn quantity(text: &str) -> Result<Quantity, String> {
     let quantity = text.parse::<Quantity>().ok().filter(|quantity| quantity.sign() >= 0);
     quantity.ok_or_else(|| format!("{text:?} is not a quantity of zero or more, such as 500m or 100Mi"))
-}
-
-fn duration(text: &str) -> Result<Duration, String> {
-    let parsed = if text == "0" { Ok(SignedDuration::ZERO) } else { text.parse::<SignedDuration>() };
-    let duration = parsed.ok().and_then(|duration| Duration::try_from(duration).ok());
-    duration.ok_or_else(|| format!("{text:?} is not a duration such as 30s or 1m30s"))
 }
 
 #[cfg(test)]

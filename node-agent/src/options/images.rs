@@ -80,6 +80,6 @@ fn images_config(config: &Config) -> image::Config {
 }
 
 fn deadline(text: &str) -> Result<Duration, String> {
-    let parsed = text.parse::<jiff::SignedDuration>().ok().filter(|duration| duration.is_positive());
-    parsed.map(|duration| duration.unsigned_abs()).ok_or_else(|| "write a positive duration like 30s or 5m".to_owned())
+    let deadline = apimachinery::duration::parse(text).ok().filter(|deadline| !deadline.is_zero());
+    deadline.ok_or_else(|| "write a positive duration like 30s or 5m".to_owned())
 }

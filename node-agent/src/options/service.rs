@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::Args;
-use jiff::SignedDuration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -39,8 +38,7 @@ pub struct ServiceOptions {
 }
 
 fn grace_period(text: &str) -> Result<Duration, String> {
-    let parsed = if text == "0" { Ok(SignedDuration::ZERO) } else { text.parse::<SignedDuration>() };
-    let period = parsed.ok().and_then(|period| Duration::try_from(period).ok());
+    let period = apimachinery::duration::parse(text).ok();
     period.filter(|period| *period <= GRACE_PERIOD_MAX).ok_or_else(|| "use a duration from 0s to 14m".to_owned())
 }
 

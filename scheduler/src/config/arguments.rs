@@ -5,7 +5,6 @@ use std::time::Duration;
 use apimachinery::names::qualified_name;
 use apimachinery::selector::Requirement;
 use client::matching::operator;
-use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{NodeAffinity, TopologySpreadConstraint};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -104,10 +103,10 @@ fn dynamic_resources(path: &str, args: &DynamicResourcesArgs, profile: &mut Prof
         return Err(ConfigError::at(&format!("{path}.filterTimeout"), problem));
     }
     if let Some(text) = &args.binding_timeout {
-        let seconds = text.parse::<SignedDuration>().ok().map(|duration| duration.as_secs());
+        let seconds = apimachinery::duration::parse(text).ok().map(|duration| duration.as_secs());
         let problem = || ConfigError::at(&format!("{path}.bindingTimeout"), "must be a duration from 1s to 24h");
         let seconds = seconds.filter(|seconds| (1..=86_400).contains(seconds)).ok_or_else(problem)?;
-        profile.device_timeout = Duration::from_secs(seconds.unsigned_abs());
+        profile.device_timeout = Duration::from_secs(seconds);
     }
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use anyhow::{Result, bail, ensure};
 use apiserver::{ApiServer, AuditWebhookOptions, ReviewVersion, ReviewWebhookOptions, WebhookOrder};
 use clap::{Args, ValueEnum};
+use kontiki_host::flags::duration_or_zero as duration;
 
 use super::auth_and_audit::Mode;
 
@@ -86,12 +87,6 @@ impl From<Version> for ReviewVersion {
             Version::V1beta1 => Self::V1beta1,
         }
     }
-}
-
-/// It may be zero, which as in Go needs no unit.
-fn duration(text: &str) -> Result<Duration, String> {
-    let signed = if text == "0" { Some(jiff::SignedDuration::ZERO) } else { text.parse().ok() };
-    signed.and_then(|signed| Duration::try_from(signed).ok()).ok_or_else(|| "write it like 0s, 30s or 5m".to_owned())
 }
 
 impl ReviewWebhookArgs {
