@@ -29,7 +29,7 @@ use crate::{
         rbac::{RoleIndex, RoleKind},
     },
     config::Config,
-    controllers::{bootstrap, crd, crd_registry},
+    controllers::{bootstrap, crd, crd_registry, leading},
     discovery::custom_resources::CustomResources,
     flow_control::{FlowControl, ObjectKind},
     metrics::{ExternalCounter, Metrics},
@@ -39,6 +39,7 @@ use crate::{
         resource::Resources,
         storage::{Storage, encryption::Keyring, revocation::Certificate},
     },
+    request::user::Fence,
     server::{Readiness, Server},
     service_dialer::ServiceDialer,
     watch::{
@@ -310,6 +311,12 @@ impl ApiServer {
     pub fn begin_shutdown(&self) {
         self.announce_shutdown();
         self.0.shutdown.cancel();
+    }
+
+    /// Polls the future from `lead` while this master is the acting leader, and drops it at every change of leadership. Returns when
+    /// `stop` is cancelled, the store has stopped, or that future ends.
+    pub async fn while_leading<F: Future>(&self, stop: &CancellationToken, lead: impl Fn(Fence) -> F) {
+        leading::while_leading(&self.0, stop, lead).await;
     }
 
     /// Ends the server's own tasks and waits for them for a bounded time.

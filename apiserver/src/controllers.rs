@@ -7,7 +7,7 @@ pub(crate) mod compaction;
 pub(crate) mod crd;
 pub(crate) mod crd_registry;
 pub(crate) mod flow_control;
-mod leading;
+pub(crate) mod leading;
 pub(crate) mod memory_budget;
 pub(crate) mod policy_status;
 pub(crate) mod quota;

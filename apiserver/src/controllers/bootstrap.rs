@@ -39,7 +39,7 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 /// The server's own tasks, until shutdown.
 pub(crate) async fn run(server: Arc<Server>) {
     tokio::join!(
-        while_leading(server.clone(), act),
+        while_leading(&server, &server.shutdown, |fence| act(server.clone(), fence)),
         note_ready(&server),
         masters::publish(&server),
         compaction::run(&server)

@@ -28,10 +28,9 @@ const RETRY: Duration = Duration::from_millis(250);
 
 /// Does the leader's part whenever this master is the one that acts, until shutdown.
 pub(crate) async fn run(server: Arc<Server>) {
-    while_leading(server, |server, fence| async move {
-        keep(&server, &Writer::new(server.clone(), fence)).await;
-    })
-    .await;
+    let server = &server;
+    let lead = |fence| async move { keep(server, &Writer::new(server.clone(), fence)).await };
+    while_leading(server, &server.shutdown, lead).await;
 }
 
 /// Definitions as they were last written here, for as long as the replica's feed has not come that far.

@@ -1,20 +1,23 @@
-//! Runs a task for as long as this master is the one that acts.
+//! Runs a task only while this master is the acting leader.
+//!
+//! The loop starts the task with the fence of the current term, and drops it at every change of leadership. So at most one instance
+//! runs, and each term begins with a new one. A deposed leader may learn of that late; the store refuses what it writes meanwhile,
+//! provided that the task sends the fence with each write. The task must be safe to drop at any `await`.
 
-use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
 
 use crate::{request::user::Fence, server::Server};
 
-/// Starts `lead` with the term's fence whenever this master acts, and drops it at each change of leadership. Returns at
-/// shutdown, or when `lead` does.
-pub(super) async fn while_leading<F: Future<Output = ()>>(server: Arc<Server>, lead: impl Fn(Arc<Server>, Fence) -> F) {
+/// Returns when `stop` is cancelled, the store has stopped, or the future from `lead` ends.
+pub(crate) async fn while_leading<F: Future>(server: &Server, stop: &CancellationToken, lead: impl Fn(Fence) -> F) {
     let mut leadership = server.storage.store().leadership();
     loop {
         let now = *leadership.borrow_and_update();
         tokio::select! {
             biased;
-            () = server.shutdown.cancelled() => return,
+            () = stop.cancelled() => return,
             changed = leadership.changed() => if changed.is_err() { return },
-            () = lead(server.clone(), Fence { term: now.term }), if now.acting => return,
+            _ = lead(Fence { term: now.term }), if now.acting => return,
         }
     }
 }

@@ -23,10 +23,9 @@ const DELAY: Duration = Duration::from_secs(1);
 
 /// Does the leader's part whenever this master is the one that acts, until shutdown.
 pub(crate) async fn run(server: Arc<Server>) {
-    while_leading(server, |server, fence| async move {
-        keep(&server, &Writer::new(server.clone(), fence)).await;
-    })
-    .await;
+    let server = &server;
+    let lead = |fence| async move { keep(server, &Writer::new(server.clone(), fence)).await };
+    while_leading(server, &server.shutdown, lead).await;
 }
 
 async fn keep(server: &Server, writer: &Writer) {

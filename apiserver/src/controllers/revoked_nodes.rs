@@ -26,7 +26,8 @@ const LOOKS_AT_START: u32 = 5;
 
 /// Does the leader's part whenever this master is the one that acts, until shutdown.
 pub(crate) async fn run(server: Arc<Server>) {
-    while_leading(server, |server, fence| async move {
+    let server = &server;
+    while_leading(server, &server.shutdown, |fence| async move {
         let writer = Writer::new(server.clone(), fence);
         // After a compaction of what the watch has not read, it starts again from the rows.
         while let store::Error::Compacted { .. } = follow(&server.storage, &writer).await {}

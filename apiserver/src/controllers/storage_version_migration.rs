@@ -47,10 +47,9 @@ type Cursors = BTreeMap<String, Vec<u8>>;
 
 /// Does the leader's part whenever this master is the one that acts, until shutdown.
 pub(crate) async fn run(server: Arc<Server>) {
-    while_leading(server, |server, fence| async move {
-        Migrator { server: &server, writer: Writer::new(server.clone(), fence) }.keep().await;
-    })
-    .await;
+    let server = &server;
+    let lead = |fence| async move { Migrator { server, writer: Writer::new(server.clone(), fence) }.keep().await };
+    while_leading(server, &server.shutdown, lead).await;
 }
 
 struct Migrator<'a> {

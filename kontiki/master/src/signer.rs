@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Result, ensure};
 use api::stored::StoredObject;
-use apiserver::{Fence, SourceEvent};
+use apiserver::SourceEvent;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use client::Identity;
 use futures_util::StreamExt as _;
@@ -32,22 +32,14 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 
 /// Signs whenever this master leads. No certificate is valid for longer than `longest`.
 pub(crate) async fn run(service: Arc<JoinService>, longest: Duration, stop: CancellationToken) -> Result<()> {
-    let mut leadership = service.store.leadership();
-    loop {
-        let now = *leadership.borrow_and_update();
-        let lead = async {
-            if now.acting {
-                let client = components::in_process(&service.api, &IDENTITY, Some(Fence { term: now.term }));
-                Signers { service: &service, client, longest }.keep().await;
-            }
-            std::future::pending::<()>().await;
-        };
-        tokio::select! {
-            () = stop.cancelled() => return Ok(()),
-            changed = leadership.changed() => changed.context("the store has stopped")?,
-            () = lead => {}
-        }
-    }
+    let service = &*service;
+    let lead = |fence| async move {
+        Signers { service, client: components::in_process(&service.api, &IDENTITY, Some(fence)), longest }.keep().await;
+        std::future::pending::<()>().await;
+    };
+    service.api.while_leading(&stop, lead).await;
+    ensure!(stop.is_cancelled(), "the store has stopped");
+    Ok(())
 }
 
 struct Signers<'a> {
