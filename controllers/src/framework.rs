@@ -14,13 +14,14 @@ use self::plan::Plan;
 use crate::cidr::Cidr;
 
 pub mod caches;
+pub(crate) mod options;
 pub mod plan;
 
 /// Who all controllers are.
 pub const IDENTITY: Identity =
     Identity { user: "system:kube-controller-manager", component: "kontiki-controller-manager" };
 
-/// What an operator may choose.
+/// The settings that a [`Context`] carries. All others, and any new one, are in [`crate::Options`].
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The ranges pods get their addresses from: one, or one of each family. With the prefix of a node's part.

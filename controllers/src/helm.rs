@@ -25,7 +25,7 @@ mod parts;
 mod run;
 mod status;
 
-pub use crate::framework::caches::helm::Options;
+pub use crate::framework::options::helm::Options;
 use parts::{BINDING_PREFIX, CHART_LABEL, Parts, Progress};
 use run::{Operation, Run};
 use status::State;
@@ -172,7 +172,7 @@ fn is_left_alone(caches: &Caches, chart: &Chart) -> bool {
 
 fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
     let (caches, mut plan) = (context.caches, Plan::default());
-    let Some(options) = caches.helm() else { return plan };
+    let Some(options) = &caches.options().helm else { return plan };
     if item.resource == CUSTOM_RESOURCE_DEFINITIONS {
         return definitions::create_missing(caches);
     }

@@ -62,7 +62,7 @@ impl Outcome {
 
 fn reconcile(context: &Context<'_>) -> Plan {
     let caches = context.caches;
-    let (options, is_disabled) = (caches.load_balancer(), caches.is_disabled(Component::LoadBalancer));
+    let (options, is_disabled) = (&caches.options().load_balancer, caches.is_disabled(Component::LoadBalancer));
     let entries = caches.of(&SERVICES).by_term(BALANCED);
     let mut services: Vec<Service> = entries.iter().filter_map(|entry| decode(&SERVICES, entry)).collect();
     services.sort_by_cached_key(|it| (it.metadata.creation_timestamp.as_ref().map(|time| time.0), key(it)));
@@ -199,7 +199,7 @@ fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 /// Without a pool, a Service with the traffic policy Local is published only at the nodes of its endpoints.
 fn of_slice(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     let caches = occurrence.caches;
-    if !has_balanced(caches) || !caches.load_balancer().pool.is_empty() {
+    if !has_balanced(caches) || !caches.options().load_balancer.pool.is_empty() {
         return;
     }
     for name in occurrence.both().filter_map(|slice| slice.object.header().label(SERVICE_NAME)) {

@@ -31,6 +31,7 @@ mod metrics;
 mod routes;
 mod worker;
 
+pub use crate::framework::options::Options;
 pub use crate::framework::{Context, Controller, Failure, Item, Occurrence, Settings, Touched, Watch, caches, plan};
 pub use metrics::register_metrics;
 
@@ -46,6 +47,7 @@ const CATCH_UP: Duration = Duration::from_secs(5);
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// Everything [`run`] needs.
+#[derive(Clone)]
 pub struct Config {
     /// Feeds the caches.
     pub source: Arc<dyn Source>,
@@ -61,28 +63,6 @@ pub struct Config {
     pub settings: Settings,
     /// The time of day and chance.
     pub surroundings: Surroundings,
-}
-
-/// What [`run_with`] takes beside a [`Config`].
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Options {
-    /// Whether this master is in contact with a quorum. Nodes cannot renew their leases without one, so their silence does not
-    /// count until it is back.
-    pub quorum: Option<watch::Receiver<bool>>,
-    /// How many terminated pods are kept, if not [`crate::pod_gc::terminated::DEFAULT_THRESHOLD`]. With 0 or less, all are.
-    pub terminated_pod_gc_threshold: Option<i32>,
-    /// The built-in components that are turned off. Their controllers still run, to remove what they have made.
-    pub disabled: client::built_in::Disabled,
-    /// The address pool of Services of type LoadBalancer, and the ports that they must not get.
-    pub load_balancer: crate::load_balancer::Options,
-    /// How the Jobs of HelmCharts run. Without it, their CRDs are not created and no chart is touched.
-    pub helm: Option<crate::helm::Options>,
-    /// The nodes' heartbeats that are not stored. Without them the source must be an API watch, which has them stored every few
-    /// seconds, and the fence of a node that sends heartbeats is not relied on.
-    pub renewals: Option<caches::Renewals>,
-    /// The CA of the Ingresses and Gateways that ask for certificates.
-    pub acme: Option<crate::acme::Options>,
 }
 
 /// Everything that lives as long as one term of acting.
@@ -113,21 +93,10 @@ fn boxed(config: Config, options: Options, shutdown: CancellationToken) -> Pin<B
 }
 
 async fn run_until(config: Config, options: Options, shutdown: CancellationToken) {
-    let caches = Caches::new();
-    if let Some(threshold) = options.terminated_pod_gc_threshold {
-        caches.set_terminated_pod_threshold(threshold);
-    }
-    if let Some(renewals) = options.renewals.clone() {
-        caches.set_renewals(renewals);
-    }
-    if let Some(helm) = options.helm.clone() {
-        caches.set_helm(helm);
-    }
-    caches.set_disabled(options.disabled);
-    caches.set_load_balancer(options.load_balancer.clone());
+    let caches = Caches::new().with_options(options);
     let mut feeds = JoinSet::new();
     feeds.spawn(caches.clone().run(config.source.clone(), config.reader.clone(), shutdown.clone()));
-    if let Some(quorum) = options.quorum.clone() {
+    if let Some(quorum) = caches.options().quorum.clone() {
         feeds.spawn(note_first_quorum(caches.clone(), quorum, shutdown.clone()));
     }
     let mut leadership = config.leadership.clone();
@@ -135,7 +104,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
         let term = *leadership.borrow_and_update();
         let acting = async {
             match term {
-                Some(term) => act(&config, &options, &caches, term).await,
+                Some(term) => act(&config, &caches, term).await,
                 None => std::future::pending().await,
             }
         };
@@ -157,7 +126,7 @@ async fn note_first_quorum(caches: Caches, mut quorum: watch::Receiver<bool>, sh
 }
 
 /// Acts under `term`; returns only when a worker broke.
-async fn act(config: &Config, options: &Options, caches: &Caches, term: u64) {
+async fn act(config: &Config, caches: &Caches, term: u64) {
     let mut began_at = None;
     if !config.surroundings.has(Planted::ActByOldCaches) {
         began_at = config.source.request_bookmarks();
@@ -172,7 +141,7 @@ async fn act(config: &Config, options: &Options, caches: &Caches, term: u64) {
         Acting { caches: caches.clone(), settings, surroundings, client: client.clone(), watching_since, began_at };
     let acting = Arc::new(acting);
     let mut tasks = JoinSet::new();
-    tasks.spawn(watch_the_clock(acting.clone(), options.quorum.clone()));
+    tasks.spawn(watch_the_clock(acting.clone(), caches.options().quorum.clone()));
     let (recorder, writer) = EventRecorder::new(IDENTITY.component, &config.host);
     tasks.spawn(writer.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()));
     tasks.spawn(client::readable::record_events(recorder));
@@ -182,7 +151,7 @@ async fn act(config: &Config, options: &Options, caches: &Caches, term: u64) {
     tasks.spawn(autoscaler::run(acting.clone(), recorder));
     let (recorder, writer) = EventRecorder::new(acme::COMPONENT, &config.host);
     tasks.spawn(writer.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()));
-    tasks.spawn(acme::run(acting.clone(), options.acme.clone(), recorder));
+    tasks.spawn(acme::run(acting.clone(), caches.options().acme.clone(), recorder));
     let mut queues = Vec::new();
     for controller in ALL {
         let (recorder, writer) = EventRecorder::new(controller.component, &config.host);

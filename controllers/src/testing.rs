@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::framework::caches::resources as known;
 use crate::framework::caches::{Caches, Served};
+use crate::framework::options::Options;
 use crate::framework::plan::Plan;
 use crate::framework::{Context, Controller, Failure, Item, Settings};
 
@@ -96,6 +97,13 @@ fn reconcile_between(
         last_failure,
     };
     (controller.reconcile)(&context, &parse_item(item))
+}
+
+/// Changes the options and keeps the objects, as a restart of the master with other flags does.
+pub(crate) fn configure(caches: &mut Caches, change: impl FnOnce(&mut Options)) {
+    let mut options = caches.options().clone();
+    change(&mut options);
+    *caches = caches.clone().with_options(options);
 }
 
 pub(crate) fn settings() -> Settings {

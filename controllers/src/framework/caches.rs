@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::selector::LabelSelector;
-use client::built_in::{Component, Disabled};
+use client::built_in::Component;
 use client::cache::Entry;
 use client::resource_claims::{DEVICE_TAINT_RULES, RESOURCE_CLAIM_TEMPLATES, RESOURCE_CLAIMS, RESOURCE_SLICES};
 use client::{Cache, HttpSource, Key, Resource, Selection, Source, SourceEvent};
@@ -16,14 +16,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::address_pool;
+use super::options::Options;
 use crate::meta::Strings;
 use crate::pod_digest::PodDigest;
 
 pub(crate) mod devices;
 mod digests;
 mod discovery;
-pub(crate) mod helm;
 mod indexes;
 pub(crate) mod load_balancers;
 pub(crate) mod local_volumes;
@@ -170,10 +169,11 @@ pub struct Served {
     pub deletable: bool,
 }
 
-/// All caches, and what is served. Cheap to clone.
+/// All caches, what is served, and the controllers' options. Cheap to clone.
 #[derive(Clone)]
 pub struct Caches {
     inner: Arc<Inner>,
+    options: Arc<Options>,
 }
 
 struct Inner {
@@ -184,12 +184,6 @@ struct Inner {
     aggregated: RwLock<Vec<AggregatedApi>>,
     /// Counts the changes of the set of caches.
     grown: watch::Sender<u64>,
-    /// Unset means the default.
-    terminated_pod_threshold: std::sync::OnceLock<i32>,
-    disabled: RwLock<Disabled>,
-    helm: std::sync::OnceLock<helm::Options>,
-    load_balancer: RwLock<Arc<address_pool::Options>>,
-    renewals: std::sync::OnceLock<Renewals>,
     first_quorum: std::sync::OnceLock<tokio::time::Instant>,
 }
 
@@ -241,14 +235,9 @@ impl Caches {
             discovered: RwLock::default(),
             aggregated: RwLock::default(),
             grown: watch::channel(0).0,
-            terminated_pod_threshold: std::sync::OnceLock::new(),
-            disabled: RwLock::default(),
-            helm: std::sync::OnceLock::new(),
-            load_balancer: RwLock::default(),
-            renewals: std::sync::OnceLock::new(),
             first_quorum: std::sync::OnceLock::new(),
         };
-        let caches = Self { inner: Arc::new(inner) };
+        let caches = Self { inner: Arc::new(inner), options: Arc::default() };
         for resource in [
             resources::API_SERVICES,
             resources::CERTIFICATE_SIGNING_REQUESTS,
@@ -403,30 +392,18 @@ impl Caches {
         true
     }
 
-    /// Sets how many terminated pods are kept, once. The released `Settings` has no room for it.
-    pub(crate) fn set_terminated_pod_threshold(&self, threshold: i32) {
-        self.inner.terminated_pod_threshold.get_or_init(|| threshold);
+    /// The same caches, for controllers with these options.
+    pub(crate) fn with_options(self, options: Options) -> Self {
+        Self { options: Arc::new(options), ..self }
     }
 
-    pub(crate) fn terminated_pod_threshold(&self) -> Option<i32> {
-        self.inner.terminated_pod_threshold.get().copied()
-    }
-
-    pub(crate) fn set_disabled(&self, disabled: Disabled) {
-        *self.inner.disabled.write() = disabled;
+    pub(crate) fn options(&self) -> &Options {
+        &self.options
     }
 
     /// Whether `--disable` names this component.
     pub fn is_disabled(&self, component: Component) -> bool {
-        self.inner.disabled.read().contains(component)
-    }
-
-    pub(crate) fn set_load_balancer(&self, options: address_pool::Options) {
-        *self.inner.load_balancer.write() = Arc::new(options);
-    }
-
-    pub(crate) fn load_balancer(&self) -> Arc<address_pool::Options> {
-        self.inner.load_balancer.read().clone()
+        self.options.disabled.contains(component)
     }
 
     /// The resources served now.

@@ -133,7 +133,7 @@ fn a_warning_is_reported_once_and_a_users_object_is_never_overwritten() {
 
 #[test]
 fn an_unused_proxy_is_removed_after_a_pause_and_a_disabled_one_at_once() {
-    let used = caches(&(own_class(DEFAULT) + &ingress("", "", "")));
+    let mut used = caches(&(own_class(DEFAULT) + &ingress("", "", "")));
     let created = plan_for(&used, &CONTROLLER, TABLE);
     let bodies = created.steps.iter().flat_map(|step| &step.acts).map(|act| match &act.action {
         Action::Create { body, .. } => format!("{body}\n---\n"),
@@ -155,7 +155,7 @@ fn an_unused_proxy_is_removed_after_a_pause_and_a_disabled_one_at_once() {
     check_after(10, &CONTROLLER, TABLE, &unused, removal());
 
     carry_out(&used, created);
-    used.set_disabled(Component::Ingress.into());
+    crate::testing::configure(&mut used, |options| options.disabled = Component::Ingress.into());
     removal().assert_eq(&plan_for(&used, &CONTROLLER, TABLE).to_string());
     assert_eq!(plan_for(&used, &CONTROLLER, CLASS).to_string(), "delete ingressclasses.networking.k8s.io kontiki\n");
 }

@@ -3,7 +3,7 @@
 use client::SourceEvent;
 
 use super::*;
-use crate::testing::{caches, plan_for, see};
+use crate::testing::{caches, configure, plan_for, see};
 
 const NODES_YAML: &str = "
 {apiVersion: v1, kind: Node, metadata: {name: n1}, status: {conditions: [{type: Ready, status: 'True'}], addresses: [{type: InternalIP, address: 10.0.0.1}]}}
@@ -16,13 +16,14 @@ struct Cluster(Caches);
 
 impl Cluster {
     fn new(pool: &str) -> Self {
-        let cluster = Self(caches(NODES_YAML));
+        let mut cluster = Self(caches(NODES_YAML));
         cluster.set_pool(pool);
         cluster
     }
 
-    fn set_pool(&self, pool: &str) {
-        self.0.set_load_balancer(Options { pool: pool.parse().unwrap(), master_ports: vec![6443] });
+    fn set_pool(&mut self, pool: &str) {
+        let chosen = Options { pool: pool.parse().unwrap(), master_ports: vec![6443] };
+        configure(&mut self.0, |options| options.load_balancer = chosen);
     }
 
     fn stored(&self, name: &str) -> Value {
@@ -134,7 +135,7 @@ fn a_local_service_is_published_where_its_endpoints_are_and_keeps_its_port_meanw
 
 #[test]
 fn a_pool_gives_each_service_its_own_address_until_it_is_empty() {
-    let cluster = Cluster::new("10.0.0.3-10.0.0.5");
+    let mut cluster = Cluster::new("10.0.0.3-10.0.0.5");
     assert_eq!(cluster.apply("web", &json!({})), "[10.0.0.4] PoolAddress: Assigned from the pool: 10.0.0.4");
     begins(&cluster.apply("blog", &json!({"ports": [{"port": 22}]})), "[10.0.0.5] PoolAddress");
     begins(&cluster.apply("api", &json!({})), "[] PoolExhausted: The pool has no free IPv4 address: add a range to");
@@ -149,7 +150,7 @@ fn a_pool_gives_each_service_its_own_address_until_it_is_empty() {
 
 #[test]
 fn an_address_is_given_on_request_if_it_is_free_and_in_the_pool() {
-    let cluster = Cluster::new("10.0.0.0/28,fd00::/120");
+    let mut cluster = Cluster::new("10.0.0.0/28,fd00::/120");
     begins(&cluster.apply("web", &json!({"loadBalancerIP": "10.0.0.9"})), "[10.0.0.9]");
     for (address, expected) in [
         ("10.0.0.9", "[] AddressInUse: 10.0.0.9 is used by Service a/web"),
@@ -167,13 +168,13 @@ fn an_address_is_given_on_request_if_it_is_free_and_in_the_pool() {
 
 #[test]
 fn other_controllers_services_are_left_alone_and_disabling_withdraws_the_rest() {
-    let cluster = Cluster::new("10.0.0.8/29");
+    let mut cluster = Cluster::new("10.0.0.8/29");
     let mut foreign = cluster.stored("foreign");
     foreign["status"] = json!({"loadBalancer": {"ingress": [{"ip": "10.0.0.8"}]}});
     cluster.store(foreign);
     assert_eq!(cluster.apply("classed", &json!({"loadBalancerClass": "example.com/other"})), "[] : ");
     begins(&cluster.apply("web", &json!({"loadBalancerClass": CLASS})), "[10.0.0.9]");
-    cluster.0.set_disabled(Component::LoadBalancer.into());
+    configure(&mut cluster.0, |options| options.disabled = Component::LoadBalancer.into());
     assert_eq!((cluster.shown("web").as_str(), cluster.shown("foreign").as_str()), ("[] : ", "[10.0.0.8] : "));
 }
 

@@ -85,13 +85,13 @@ fn released(policy: &str) -> (Caches, Value) {
 
 #[test]
 fn the_classes_come_with_the_first_node_and_go_when_they_are_disabled() {
-    let caches = caches("");
+    let mut caches = caches("");
     assert_plans(&caches, "storageclasses *", "nothing to do");
     see(&caches, node(&json!({"pool": "p"})));
     assert_plans(&caches, "csidrivers local.kontiki.io", "create csidrivers");
     assert_plans(&caches, "storageclasses *", r#"is-default-class":"true""#);
     assert_plans(&caches, "storageclasses *", "nothing to do");
-    caches.set_disabled(Component::LocalStorage.into());
+    crate::testing::configure(&mut caches, |options| options.disabled = Component::LocalStorage.into());
     assert_eq!(run(&caches, "storageclasses local").matches("delete storageclasses").count(), 2);
 }
 

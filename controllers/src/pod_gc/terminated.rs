@@ -42,7 +42,7 @@ fn start(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 
 fn collect(context: &Context<'_>) -> Plan {
     let mut plan = Plan::default();
-    let threshold = context.caches.terminated_pod_threshold().unwrap_or(DEFAULT_THRESHOLD);
+    let threshold = context.caches.options().terminated_pod_gc_threshold.unwrap_or(DEFAULT_THRESHOLD);
     let Ok(threshold @ 1..) = usize::try_from(threshold) else { return plan };
     let cache = context.caches.of(&PODS);
     let count = cache.len();
@@ -103,8 +103,8 @@ mod tests {
                 format!("name: {name}, namespace: a, uid: {name}, creationTimestamp: '2025-01-0{day}T00:00:00Z'");
             format!("{{apiVersion: v1, kind: Pod, metadata: {{{metadata}}}, status: {{{status}}}}}")
         });
-        let caches = caches(&pods.join("\n---\n"));
-        caches.set_terminated_pod_threshold(threshold);
+        let mut caches = caches(&pods.join("\n---\n"));
+        crate::testing::configure(&mut caches, |options| options.terminated_pod_gc_threshold = Some(threshold));
         plan_for(&caches, &CONTROLLER, "pods terminated").to_string()
     }
 

@@ -94,22 +94,14 @@ pub(crate) fn controllers_and_scheduler(
     let (term, acting) = watch::channel(None);
     let terms = tell_the_acting_term(store.leadership(), term, stop.clone());
     let source: Arc<dyn Source> = Arc::new(LocalSource(api.clone(), Handle::current()));
-    let clients = (
-        client_apart(api, &Handle::current(), &controllers::IDENTITY, None),
-        client_factory(api, &controllers::IDENTITY),
-    );
-    let shared = (clients, source.clone(), acting.clone(), master.name.clone(), cluster_cidrs(&master.settings)?);
-    let controllers = move |root_ca_pem| {
-        let ((reader, client_for), source, leadership, host, cluster_cidrs) = shared.clone();
-        controllers::Config {
-            source,
-            reader,
-            client_for,
-            leadership,
-            host,
-            settings: controllers::Settings { cluster_cidrs, root_ca_pem, ..controllers::Settings::default() },
-            surroundings: Surroundings::real(),
-        }
+    let mut config = controllers::Config {
+        source: source.clone(),
+        reader: client_apart(api, &Handle::current(), &controllers::IDENTITY, None),
+        client_for: client_factory(api, &controllers::IDENTITY),
+        leadership: acting.clone(),
+        host: master.name.clone(),
+        settings: controllers::Settings { cluster_cidrs: cluster_cidrs(&master.settings)?, ..Default::default() },
+        surroundings: Surroundings::real(),
     };
     let scheduler = scheduler::Config {
         source,
@@ -139,13 +131,14 @@ pub(crate) fn controllers_and_scheduler(
         // They publish the CAs, so they start again when those change, as they do after a change of leader.
         while !stop_controllers.is_cancelled() {
             let (bundle, stop) = (keys.borrow().cluster_bundle(), stop_controllers.child_token());
+            config.settings.root_ca_pem.clone_from(&bundle);
             let restart = async {
                 let changed = keys.wait_for(|keys| keys.cluster_bundle() != bundle);
                 if stop.run_until_cancelled(changed).await.is_some_and(|changed| changed.is_ok()) {
                     stop.cancel();
                 }
             };
-            tokio::join!(controllers::run_with(controllers(bundle.clone()), options.clone(), stop.clone()), restart);
+            tokio::join!(controllers::run_with(config.clone(), options.clone(), stop.clone()), restart);
         }
     };
     Ok(threads::run_apart(async move {

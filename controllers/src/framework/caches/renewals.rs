@@ -29,11 +29,6 @@ impl fmt::Debug for Renewals {
 
 impl Caches {
     /// Only the first call has an effect.
-    pub(crate) fn set_renewals(&self, renewals: Renewals) {
-        self.inner.renewals.get_or_init(|| renewals);
-    }
-
-    /// Only the first call has an effect.
     pub(crate) fn set_first_quorum(&self, at: Instant) {
         self.inner.first_quorum.get_or_init(|| at);
     }
@@ -45,12 +40,12 @@ impl Caches {
 
     /// Whether [`Self::renewed`] counts heartbeats that are not stored.
     pub(crate) fn knows_heartbeats(&self) -> bool {
-        self.inner.renewals.get().is_some()
+        self.options.renewals.is_some()
     }
 
     /// When the node of a cached Lease was last heard of.
     pub(crate) fn renewed(&self, lease: &Cached) -> Instant {
-        let renewals = self.inner.renewals.get();
+        let renewals = self.options.renewals.as_ref();
         renewals.map_or(lease.received, |renewals| renewals.0(&lease.object.header().name, lease.received))
     }
 }

@@ -61,14 +61,15 @@ impl Case {
     }
 
     async fn reconcile(self) -> Plan {
-        let caches = caches("");
+        let mut caches = caches("");
         for object in [node("lost", "Unknown"), self.other, lease("other"), self.lease, self.pod] {
             see(&caches, object);
         }
         tokio::time::advance(Duration::from_secs(self.seconds)).await;
         if let Some(seconds) = self.heartbeat {
             let heard = Instant::now() - Duration::from_secs(seconds);
-            caches.set_renewals(Renewals::new(move |node, stored| if node == "lost" { heard } else { stored }));
+            let renewals = Renewals::new(move |node, stored| if node == "lost" { heard } else { stored });
+            crate::testing::configure(&mut caches, |options| options.renewals = Some(renewals));
         }
         if self.other_is_alive {
             let mut renewed = lease("other");

@@ -1,7 +1,5 @@
 //! What an operator chose for HelmCharts.
 
-use super::Caches;
-
 /// How the Jobs of HelmCharts run.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -10,14 +8,4 @@ pub struct Options {
     pub job_image: String,
     /// The namespaces whose charts run as `cluster-admin`; `*` is all. The others get `edit` in their own namespace.
     pub admin_namespaces: Vec<String>,
-}
-
-impl Caches {
-    pub(crate) fn set_helm(&self, options: Options) {
-        self.inner.helm.get_or_init(|| options);
-    }
-
-    pub(crate) fn helm(&self) -> Option<&Options> {
-        self.inner.helm.get()
-    }
 }
