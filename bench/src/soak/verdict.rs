@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt, ops::Range, time::Duration};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
 const GROWTH_MAX: f64 = 0.1;
 /// A difference of so many MiB, descriptors or threads is noise, even where it is more than a tenth.
@@ -38,16 +38,16 @@ impl Measure {
     }
 }
 
-/// What one host's process held at one moment, in the order of [`Measure::ALL`].
+/// What one process held at one moment, in the order of [`Measure::ALL`].
 pub(super) struct Sample {
     pub(super) at: Duration,
-    pub(super) host: &'static str,
+    pub(super) process: String,
     pub(super) values: [f64; 4],
 }
 
-/// One measure of one host, in the second and in the last quarter.
+/// One measure of one process, in the second and in the last quarter.
 pub(super) struct Finding {
-    host: &'static str,
+    process: String,
     measure: Measure,
     second: f64,
     last: f64,
@@ -61,25 +61,34 @@ impl Finding {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { host, measure, second, last } = self;
+        let Self { process, measure, second, last } = self;
         let verdict = if self.grows() { "GROWS" } else { "ok" };
-        write!(f, "| {host} | {} | {second:.0} | {last:.0} | {verdict} |", measure.name())
+        write!(f, "| {process} | {} | {second:.0} | {last:.0} | {verdict} |", measure.name())
     }
 }
 
 /// Compares the quarters of a run of this length.
 pub(super) fn judge(samples: &[Sample], length: Duration) -> Result<Vec<Finding>> {
     let mut findings = Vec::new();
-    for host in samples.iter().map(|sample| sample.host).collect::<BTreeSet<_>>() {
+    for process in samples.iter().map(|sample| &sample.process).collect::<BTreeSet<_>>() {
+        let inside = |quarter: Range<Duration>| {
+            Vec::from_iter(samples.iter().filter(|sample| sample.process == *process && quarter.contains(&sample.at)))
+        };
+        let (early, late) = (inside(length / 4..length / 2), inside(length * 3 / 4..Duration::MAX));
         for measure in Measure::ALL {
-            let level = |quarter: Range<Duration>| {
-                let inside = samples.iter().filter(|sample| sample.host == host && quarter.contains(&sample.at));
-                let level = measure.level(inside.map(|sample| sample.values[measure as usize]).collect());
+            let level = |quarter: &[&Sample]| {
+                let level = measure.level(quarter.iter().map(|sample| sample.values[measure as usize]).collect());
                 level.context("no round ended in one of the quarters: give the run more minutes")
             };
-            let (second, last) = (level(length / 4..length / 2)?, level(length * 3 / 4..Duration::MAX)?);
-            findings.push(Finding { host, measure, second, last });
+            findings.push(Finding { process: process.clone(), measure, second: level(&early)?, last: level(&late)? });
         }
+        // A rate that rises would look like a leak, and one that falls would hide one.
+        let (early, late) = (early.len(), late.len());
+        ensure!(
+            early.abs_diff(late) <= early / 10 + 1,
+            "there is no verdict, because {early} rounds ended in the second quarter and {late} in the last: \
+             run it on an idle machine, or raise --round-seconds"
+        );
     }
     Ok(findings)
 }
@@ -95,9 +104,9 @@ mod tests {
         let mut samples = Vec::new();
         for minute in 0..120 {
             let (at, mut values) = (MINUTE * minute, [50.0; 4]);
-            samples.push(Sample { at, host: "m1", values });
+            samples.push(Sample { at, process: "m1".into(), values });
             values[measure as usize] = curve(minute).into();
-            samples.push(Sample { at, host: "w1", values });
+            samples.push(Sample { at, process: "w1".into(), values });
         }
         let findings = judge(&samples, MINUTE * 120).unwrap();
         findings.iter().filter(|finding| finding.grows()).map(ToString::to_string).collect()
@@ -133,8 +142,20 @@ mod tests {
     }
 
     #[test]
+    fn a_rate_that_changes_gives_no_verdict() {
+        let with_pause = |minutes: Range<u32>| {
+            let rounds = (0..120).filter(|minute| !minutes.contains(minute));
+            let sample = |minute| Sample { at: MINUTE * minute, process: "m1".into(), values: [1.0; 4] };
+            judge(&Vec::from_iter(rounds.map(sample)), MINUTE * 120).map(drop).map_err(|error| error.to_string())
+        };
+        assert_eq!(with_pause(40..43), Ok(()));
+        assert!(with_pause(40..55).unwrap_err().contains("15 rounds ended in the second quarter and 30 in the last"));
+        assert!(with_pause(100..115).is_err());
+    }
+
+    #[test]
     fn a_quarter_without_a_sample_gives_no_verdict() {
-        let samples = [Sample { at: MINUTE, host: "m1", values: [1.0; 4] }];
+        let samples = [Sample { at: MINUTE, process: "m1".into(), values: [1.0; 4] }];
         assert!(judge(&samples, MINUTE).is_err_and(|error| error.to_string().ends_with("more minutes")));
     }
 }
