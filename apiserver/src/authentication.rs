@@ -4,7 +4,6 @@
 //! rejected, never treated as anonymous.
 
 use std::{
-    collections::HashMap,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicI64, Ordering},
@@ -31,6 +30,7 @@ use crate::{
         info::RequestInfo,
         user::{SERVICE_ACCOUNT_PREFIX, UserInfo},
     },
+    swept_map::SweptMap,
 };
 
 pub(crate) mod impersonation;
@@ -83,7 +83,7 @@ pub(crate) struct Authenticator {
     audiences: Vec<String>,
     storage: Storage,
     surroundings: Surroundings,
-    remembered: Mutex<HashMap<[u8; 32], (Verified, Instant)>>,
+    remembered: Mutex<SweptMap<[u8; 32], (Verified, Instant), MAX_REMEMBERED>>,
 }
 
 impl Authenticator {
@@ -217,13 +217,7 @@ impl Authenticator {
             Some((verified, _)) => verified,
             None => {
                 let (verified, lasts) = self.verify_uncached(token)?;
-                let mut remembered = self.remembered.lock();
-                if remembered.len() >= MAX_REMEMBERED {
-                    remembered.retain(|_, (_, until)| *until > now);
-                }
-                if remembered.len() < MAX_REMEMBERED {
-                    remembered.insert(id, (verified.clone(), now + lasts));
-                }
+                self.remembered.lock().insert(id, (verified.clone(), now + lasts), |_, (_, until)| *until > now);
                 verified
             }
         };

@@ -33,6 +33,7 @@ mod rest;
 mod serve;
 mod server;
 mod service_dialer;
+mod swept_map;
 mod version;
 mod watch;
 

@@ -1,20 +1,20 @@
 //! A cache of namespace state from the local replica. Every create checks its namespace, so each revision of a
 //! namespace is decoded only once.
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use api::stored::StoredObject;
 use parking_lot::Mutex;
 
 use super::Storage;
-use crate::error::Result;
+use crate::{error::Result, swept_map::SweptMap};
 
-/// More namespaces than this are not remembered at once.
+/// With so many namespaces in use, the cache starts again empty.
 const REMEMBERED_MAX: usize = 1024;
 
 /// What was read of each namespace last.
 #[derive(Default)]
-pub(super) struct Namespaces(Mutex<HashMap<Box<str>, Arc<StoredObject>>>);
+pub(super) struct Namespaces(Mutex<SweptMap<Box<str>, Arc<StoredObject>, REMEMBERED_MAX>>);
 
 /// The namespace or the CRD of a new object, as it was before admission looked at it.
 pub(crate) struct Within {
@@ -42,16 +42,14 @@ impl Storage {
     /// A namespace, as the local replica has it.
     pub(crate) fn local_namespace(&self, name: &str) -> Option<Arc<StoredObject>> {
         let resource = self.0.resources.get("", "namespaces")?;
-        let row = self.view().get(resource.key("", name).as_bytes())?;
+        let row_of = |name: &str| self.view().get(resource.key("", name).as_bytes());
+        let row = row_of(name)?;
         let mut remembered = self.0.namespaces.0.lock();
         if let Some(known) = remembered.get(name).filter(|known| known.revision() == row.mod_revision) {
             return Some(known.clone());
         }
         let namespace = Arc::new(self.decode(&resource, &row).ok()?);
-        if remembered.len() >= REMEMBERED_MAX {
-            remembered.clear();
-        }
-        remembered.insert(name.into(), namespace.clone());
+        remembered.insert(name.into(), namespace.clone(), |name, _| row_of(name).is_some());
         Some(namespace)
     }
 }
