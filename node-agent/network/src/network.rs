@@ -176,6 +176,8 @@ pub struct PodNetwork {
     pub(crate) routes_in_doubt: Notify,
     /// The names of nodes that have stopped responding. The service proxy avoids their endpoints.
     pub(crate) silent_nodes: watch::Sender<BTreeSet<String>>,
+    /// Why the other nodes cannot be probed, so that none is found silent. The monitor reports it.
+    pub(crate) probe_failure: Mutex<Option<String>>,
     /// What this node and its neighbours know of their pods' readiness, and the API may not.
     pub(crate) pod_health: watch::Sender<ByNode>,
     /// This node's pod CIDRs.
@@ -233,6 +235,7 @@ impl PodNetwork {
             tunnelled: Mutex::new(targets::tunnelled(&settings.run_dir)),
             routes_in_doubt: Notify::new(),
             silent_nodes: watch::Sender::new(BTreeSet::new()),
+            probe_failure: Mutex::default(),
             pod_health: watch::Sender::default(),
             pod_cidrs: watch::Sender::default(),
             settings,

@@ -29,7 +29,7 @@ pub fn run(network: Arc<PodNetwork>, node_name: String, state: Box<dyn NodeState
 
 /// `is_unwatched` is [`NodeState::is_unwatched`].
 pub(crate) async fn keep_watching(network: &PodNetwork, node_name: &str, is_unwatched: &(dyn Fn() -> bool + Sync)) {
-    let (mut targets, mut logged) = (network.targets.subscribe(), None);
+    let mut targets = network.targets.subscribe();
     loop {
         let own = targets.wait_for(|targets| !targets.peers.is_empty()).await.ok().and_then(|targets| targets.own);
         let Some(own) = own else { return };
@@ -40,13 +40,13 @@ pub(crate) async fn keep_watching(network: &PodNetwork, node_name: &str, is_unwa
         network.silent_nodes.send_modify(|silent| silent.clear());
         network.pod_health.send_modify(|known| known.retain(|node, _| node == node_name));
         let error = result.err().map(|error| error.to_string());
+        let before = std::mem::replace(&mut *network.probe_failure.lock(), error.clone());
         if error.is_some() {
-            if error != logged {
+            if error != before {
                 tracing::warn!(error, "cannot probe the other nodes, so Services use all endpoints");
             }
             tokio::time::sleep(RETRY).await;
         }
-        logged = error;
     }
 }
 
@@ -71,6 +71,7 @@ async fn watch(
 ) -> Result<(), NetworkError> {
     let sockets = Sockets::open(network, own).await?;
     let mut detector = Detector::new(sockets.address, &node_agent_wireguard::config::random()?);
+    *network.probe_failure.lock() = None;
     let (mut targets, mut pods) = (network.targets.subscribe(), network.pod_health.subscribe());
     targets.mark_changed();
     pods.mark_changed();

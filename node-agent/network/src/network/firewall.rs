@@ -254,6 +254,7 @@ impl Firewall {
         // Pods reach the node only through a Service: cluster DNS, a local API server, a pod on the host's network.
         let mut input = vec![format!("-i {prefix}+ -m conntrack --ctstate DNAT")];
         input.extend((family == Family::V4).then(|| format!("-p udp --dport {} {marked}", vxlan::PORT)));
+        input.push(format!("-p {} {marked}", rules::icmp(family)));
         input.extend(has_wireguard.then(|| marked.clone()));
         let forward = vec![format!("-i {prefix}+"), format!("-o {prefix}+"), marked];
         [(FORWARD, forward), (INPUT, input)].map(|(chain, matches)| Exceptions {

@@ -91,6 +91,8 @@ async fn probe_regularly(inputs: Arc<Inputs>) {
         }
         let chosen = failures.choose(&peers);
         failures.take(diagnose(&inputs, &chosen).await);
+        // A node that is alone has stopped probing, and has nobody to avoid.
+        failures.take_probe_failure(inputs.network.probe_failure.lock().as_deref().filter(|_| !peers.is_empty()));
         let Some(health) = failures.health() else { continue };
         let before = inputs.network.health.borrow().clone();
         if health != before {
@@ -120,6 +122,7 @@ fn announce(inputs: &Inputs, before: &Health, now: Health) {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
     Probing,
+    Reachability,
     Local,
     Dns,
     Peer(String),
@@ -171,6 +174,12 @@ impl Failures {
             let label = format!("{} ({path} to {})", peer.node, peer.address);
             self.note(Subject::Peer(peer.node), Some(label), peer.check.problem);
         }
+    }
+
+    fn take_probe_failure(&mut self, error: Option<&str>) {
+        let problem =
+            error.map(|error| format!("Services cannot avoid dead nodes, because their probes fail to start: {error}"));
+        self.note(Subject::Reachability, None, problem);
     }
 
     fn note(&mut self, subject: Subject, peer: Option<String>, problem: Option<String>) {
@@ -247,6 +256,18 @@ mod tests {
         let message = "cannot reach the pods of n001 (VXLAN to 10.0.0.1): no response".to_owned();
         assert_eq!(round(&mut failures, &peers, fails), Some(Health::Degraded(message)));
         assert_eq!(round(&mut failures, &peers[..1], fails), Some(Health::Healthy));
+    }
+
+    #[test]
+    fn probes_that_keep_failing_to_start_degrade_the_node() {
+        let mut failures = Failures::default();
+        let mut after = |error| {
+            failures.take_probe_failure(error);
+            failures.health()
+        };
+        assert_eq!(after(Some("no socket")), None);
+        assert!(matches!(after(Some("no socket")), Some(Health::Degraded(why)) if why.ends_with("start: no socket")));
+        assert_eq!(after(None), Some(Health::Healthy));
     }
 
     #[test]

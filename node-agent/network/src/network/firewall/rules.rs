@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use super::Ranges;
-use crate::network::cidr::Cidr;
+use crate::network::cidr::{self, Cidr};
 use crate::network::host_ports::Targets;
 use crate::network::iptables::SERVICE_MARK;
 use crate::network::netfilter::nf_tables::{Batch, Hook, Part, Register, Step, Value, Values};
@@ -19,6 +19,8 @@ const ANY_ADDRESS: &str = "wildcard-host-ports";
 const HAIRPIN: &str = "hairpin";
 /// The addresses of all nodes.
 const NODES: &str = "nodes";
+/// The pod CIDRs of all nodes.
+const POD_CIDRS: &str = "pod-cidrs";
 const TARGET: Values = Values::Parts(&[Part::Address, Part::Port]);
 
 const R0: Register = Register(0);
@@ -47,6 +49,7 @@ impl Rules {
             Family::V6 => return batch,
         }
         super::wireguard::add(&mut batch, family, &self.ranges, link_prefix);
+        self.mark_probes(family, &mut batch);
         batch.add_base_chain("postrouting", Hook::Postrouting);
         if !self.host_ports.is_empty() {
             self.publish(family, &mut batch);
@@ -64,6 +67,18 @@ impl Rules {
             batch.add_rule("postrouting", &[Step::Source(R0), range, Step::Masquerade]);
         }
         batch
+    }
+
+    /// Marks ICMP from pod addresses for the exception from iptables' INPUT policy. While the agent is down, only the kernel's replies
+    /// tell the other nodes that this one is alive.
+    fn mark_probes(&self, family: Family, batch: &mut Batch) {
+        let Ranges { direct, routed, .. } = &self.ranges;
+        let pods = direct.iter().filter(|cidr| Family::of(cidr.network()) == family && !routed.contains(cidr));
+        batch.add_set(POD_CIDRS, &[Part::Address], &Values::Ranges);
+        batch.add_ranges(POD_CIDRS, &cidr::spans(pods));
+        batch.add_base_chain("probes", Hook::Input);
+        let is_icmp = Step::IsProtocol(icmp(family));
+        batch.add_rule("probes", &[is_icmp, Step::Source(R0), Step::In(POD_CIDRS, R0), Step::Mark(SERVICE_MARK, R0)]);
     }
 
     /// Accepts VXLAN packets only from nodes. Whoever else could send one could forge packets from any pod.
@@ -160,6 +175,14 @@ impl Rules {
 pub(super) fn within<'a>(family: Family, ranges: impl IntoIterator<Item = &'a Cidr>) -> impl Iterator<Item = Step> {
     let alike = ranges.into_iter().filter(move |cidr| Family::of(cidr.network()) == family);
     alike.map(|cidr| Step::Within(R0, cidr.network(), cidr.prefix()))
+}
+
+/// The protocol number of ICMP or ICMPv6.
+pub(super) fn icmp(family: Family) -> u8 {
+    match family {
+        Family::V4 => 1,
+        Family::V6 => 58,
+    }
 }
 
 fn loopback(family: Family) -> Step {

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use super::Ranges;
-use super::rules::within;
+use super::rules::{icmp, within};
 use crate::network::cidr::{self, Cidr};
 use crate::network::iptables::SERVICE_MARK;
 use crate::network::netfilter::nf_tables::{Batch, Hook, Part, Register, Step, Value, Values};
@@ -14,7 +14,6 @@ use crate::network::wireguard::{DEVICE_PREFIX, INNER, TRANSIT};
 const PODS: &str = "pod-ranges";
 const ROUTED_NODES: &str = "routed-nodes";
 const R0: Register = Register(0);
-const ICMP: u8 = 1;
 const UDP: u8 = 17;
 
 /// Adds them to the table of one family, if the node runs WireGuard.
@@ -54,7 +53,7 @@ fn accept(batch: &mut Batch, family: Family, port: u16) {
     rule("wireguard-input", &[&direct, &pass]);
     if family == Family::V4 {
         rule("wireguard-input", &[&[from_device()], &source_in(TRANSIT), &relayed, &pass]);
-        rule("wireguard-input", &[&[from_device()], &source_in(INNER), &[Step::IsProtocol(ICMP)], &pass]);
+        rule("wireguard-input", &[&[from_device()], &source_in(INNER), &[Step::IsProtocol(icmp(family))], &pass]);
         rule("wireguard-forward", &[&[from_device(), to_device()], &source_in(TRANSIT), &pass]);
     }
     rule("wireguard-input", &[&[from_device()], &relayed, &[Step::Drop]]);

@@ -57,6 +57,35 @@ fn a_cut_node_is_avoided_and_one_without_an_agent_is_not() {
 }
 
 #[test]
+fn a_node_without_an_agent_replies_although_its_input_policy_is_drop() {
+    let cluster = cluster([PodRouting::Auto; 3]);
+    let [a, b, c] = &cluster.nodes;
+    // The route to b is direct, and that to c is the tunnel. Neither has a probe namespace.
+    for node in [b, c] {
+        node.host.sh(UFW);
+        node.reconcile();
+    }
+    let pod = a.pod();
+    for node in [b, c] {
+        let kernel = a.network.targets.borrow().peers.iter().find(|it| it.node == node.network.agent()).unwrap().kernel;
+        eventually_blocking(TIMEOUT, || replies_to_echo(&pod.namespace, kernel).then_some(()).ok_or("no reply"));
+    }
+    let address = b.network.settings.node_ip;
+    assert!(!replies_to_echo(&cluster.router.0, address), "the policy still holds for other machines");
+}
+
+fn replies_to_echo(from: &std::path::Path, to: std::net::IpAddr) -> bool {
+    use rustix::net::{AddressFamily, SocketType, ipproto, socket};
+    inside(from, move || {
+        std::fs::write("/proc/sys/net/ipv4/ping_group_range", "0 0").unwrap();
+        let echoes = UdpSocket::from(socket(AddressFamily::INET, SocketType::DGRAM, Some(ipproto::ICMP)).unwrap());
+        echoes.set_read_timeout(Some(std::time::Duration::from_secs(1))).unwrap();
+        echoes.send_to(&[8, 0, 0, 0, 0, 0, 0, 0], (to, 0)).unwrap();
+        echoes.recv(&mut [0; 8]).is_ok()
+    })
+}
+
+#[test]
 fn a_link_that_drops_pod_addresses_gets_the_tunnel_which_the_next_agent_keeps() {
     let cluster = cluster([PodRouting::Auto; 3]);
     let [a, b, _] = &cluster.nodes;
