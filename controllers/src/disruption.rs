@@ -20,7 +20,7 @@ use crate::framework::caches::{Cached, Digest, decode};
 use crate::framework::plan::Plan;
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta;
-use crate::proxy_daemon_set::PER_NODE_LABEL;
+use crate::proxy_daemon_set::is_per_node;
 use crate::shared::pod_control::{PodView, views};
 
 mod scale;
@@ -113,7 +113,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let labels = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()?.match_labels.clone());
     let mut pods = caches.pods_that_may_match(&item.key.namespace, &labels.unwrap_or_default());
     // A budget for a proxy's Deployment also selects the pods of its DaemonSet, which has no scale and would block every drain.
-    pods.retain(|pod| selects(&entry, pod) && pod.object.header().label(PER_NODE_LABEL).is_none());
+    pods.retain(|pod| selects(&entry, pod) && !is_per_node(pod));
     let pods = views(&pods);
     let scale = scale::of(caches, &item.key.namespace, &pods);
     Some(reconcile(&View { budget: &budget, pods: &pods, scale, now: context.now }))

@@ -24,7 +24,7 @@ use crate::load_balancer::{NO_NODES, NODES_MAX, is_undecided};
 use crate::{gateway, meta};
 
 /// Tells the DaemonSet's pods from the Deployment's.
-pub(crate) const PER_NODE_LABEL: &str = "kontiki.io/per-node";
+const PER_NODE_LABEL: &str = "kontiki.io/per-node";
 /// A hash of what was last written, so that a webhook's changes are not undone again and again.
 const APPLIED: &str = "kontiki.io/applied-hash";
 /// The generation after the last patch. A later one is somebody's edit.
@@ -47,6 +47,11 @@ pub static CONTROLLER: Controller = Controller {
     ],
     reconcile: |context, item| reconcile(context.caches, &item.key).unwrap_or_default(),
 };
+
+/// Whether a pod is one of the DaemonSet's. The Deployment's selector matches those too, but its scale does not include them.
+pub(crate) fn is_per_node(pod: &Cached) -> bool {
+    pod.object.header().label(PER_NODE_LABEL).is_some()
+}
 
 fn is_of_proxy(entry: &Cached) -> bool {
     let header = entry.object.header();

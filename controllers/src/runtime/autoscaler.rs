@@ -24,12 +24,13 @@ use super::apply_plan::request;
 use super::metrics::{self, QueueMetrics};
 use super::{Acting, object_path};
 use crate::framework::Failure;
-use crate::framework::caches::decode;
 use crate::framework::caches::resources::{HORIZONTAL_POD_AUTOSCALERS, PODS};
+use crate::framework::caches::{Cached, Caches, decode};
 use crate::horizontal_pod_autoscaler::{
     History, Metrics, Outcome, PodFacts, SelectorProblem, View, read_metrics, reconcile,
 };
 use crate::meta::selects;
+use crate::proxy_daemon_set::is_per_node;
 
 mod adapters;
 
@@ -225,8 +226,7 @@ impl Autoscalers {
                     .map_or_else(|error| SelectorProblem::Invalid(error.to_string()), |_| SelectorProblem::Missing));
             }
         };
-        let mut pods = self.acting.caches.of(&PODS).in_namespace(&key.namespace);
-        pods.retain(|pod| selects(&selector, pod.object.header()));
+        let pods = scaled_pods(&self.acting.caches, &key.namespace, &selector);
         let mut selectors = self.selectors.lock();
         selectors.insert(key.clone(), selector);
         let neighbors = selectors
@@ -306,10 +306,33 @@ impl Autoscalers {
     }
 }
 
+/// The pods that a scale with this selector counts.
+fn scaled_pods(caches: &Caches, namespace: &str, selector: &LabelSelector) -> Vec<Cached> {
+    let mut pods = caches.of(&PODS).in_namespace(namespace);
+    pods.retain(|pod| selects(selector, pod.object.header()) && !is_per_node(pod));
+    pods
+}
+
 fn replicas_of(scale: &Value) -> i32 {
     scale["spec"]["replicas"].as_i64().map_or(0, |replicas| i32::try_from(replicas).unwrap_or(i32::MAX))
 }
 
 fn message(error: kube::Error) -> String {
     Failure::from(error).message
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::caches;
+
+    #[test]
+    fn an_autoscaler_of_a_proxy_does_not_count_the_pods_of_its_daemon_set() {
+        let caches = caches(
+            "{apiVersion: v1, kind: Pod, metadata: {name: scaled, namespace: a, labels: {app: proxy}}}\n---\n\
+             {apiVersion: v1, kind: Pod, metadata: {name: fixed, namespace: a, labels: {app: proxy, kontiki.io/per-node: 'true'}}}",
+        );
+        let pods = scaled_pods(&caches, "a", &LabelSelector::parse("app=proxy").unwrap());
+        assert_eq!(Vec::from_iter(pods.iter().map(|pod| pod.object.header().name.to_string())), ["scaled"]);
+    }
 }
