@@ -80,8 +80,28 @@ fn faults_reach_installed_machines_through_ssh_and_end_by_themselves() {
         eventually(m1, reach);
         is_whole();
     }
+    an_interrupted_start_leaves_no_fault(m1, m2);
+    is_whole();
     let said = m1.ok(&at_terminal("y", "pause leader --for 2s --kubeconfig /root/.kube/config"));
     assert!(said.contains(" is back.") && !said.contains("no quorum"), "{said}");
+}
+
+/// The signal comes while the command hangs after its first login, and while its first login is held back.
+fn an_interrupted_start_leaves_no_fault(operator: &Host, victim: &Host) {
+    let interrupt_at = |first_call: &str, waited: &str| {
+        let script =
+            format!("ssh='ssh -F /run/ssh/client 10.0.0.2 sh'; mkdir first || exec $ssh; {first_call}; sleep 600");
+        operator.ok(&format!("rm -rf first; cat > via <<'END'\n{script}\nEND"));
+        let pid = operator.ok("setsid kontiki chaos cut m2 --for 1h --yes --via 'sh via' > said 2>&1 & echo $!");
+        eventually(operator, waited);
+        operator.ok(&format!("kill -TERM -- -{}", pid.trim()));
+        eventually(operator, "cat said; grep -q 'm2 is back' said");
+        assert!(!victim.ok("nft list tables").contains("kontiki_chaos"));
+    };
+    interrupt_at("$ssh; touch first/sent", "test -e first/sent");
+    interrupt_at("cat > first/input; touch first/held", "test -e first/held");
+    refused(&operator.run("ssh -F /run/ssh/client 10.0.0.2 sh < first/input"), 1, "cancelled before it began");
+    assert_eq!(victim.ok("ls /run/kontiki-chaos"), "");
 }
 
 fn at_terminal(answer: &str, fault: &str) -> String {

@@ -71,13 +71,28 @@ pub(crate) async fn run(kind: Kind, args: &FaultArgs, via: &str, say: &mut dyn F
     if !args.yes {
         confirm(say)?;
     }
-    let started = remote.step("start", &[fault, &seconds.to_string(), &address.to_string(), &rules, SCRIPT]).await;
-    started.with_context(|| format!("cannot {fault} {name}"))?;
     let stop = shutdown::on_signal();
-    say(&format!("The fault has begun. {name} ends it by itself after {seconds} s; Ctrl-C ends it now."));
-    stop.run_until_cancelled(sleep(Duration::from_secs(seconds))).await;
+    let arguments = [fault, &seconds.to_string(), &address.to_string(), &rules, SCRIPT];
+    let last_step = match stop.run_until_cancelled(remote.step("start", &arguments)).await {
+        Some(Ok(())) => {
+            say(&format!("The fault has begun. {name} ends it by itself after {seconds} s; Ctrl-C ends it now."));
+            stop.run_until_cancelled(sleep(Duration::from_secs(seconds))).await;
+            "end"
+        }
+        // Ctrl-C also ends the operator's command, and that may be noticed first.
+        Some(Err(error)) if timeout(PAUSE, stop.cancelled()).await.is_err() => {
+            return Err(error.context(format!("cannot {fault} {name}")));
+        }
+        Some(Err(_)) | None => {
+            say(&format!(
+                "The fault may have begun, so it is cancelled. At the latest, {name} ends it after {seconds} s."
+            ));
+            "cancel"
+        }
+    };
     let finish = async {
-        remote.step("end", &[]).await.with_context(|| format!("cannot confirm that the fault on {name} has ended"))?;
+        let ended = remote.step(last_step, &[]).await;
+        ended.with_context(|| format!("cannot confirm that the fault on {name} has ended"))?;
         say("The fault has ended.");
         let back = timeout(RETURN_TIMEOUT, async {
             while !Inventory::read(&access).await.is_ok_and(|inventory| inventory.works(name)) {

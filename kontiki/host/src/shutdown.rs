@@ -3,13 +3,13 @@
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// A token that SIGTERM or SIGINT cancels. A second signal of the kind ends the process at once, as by default.
+/// A token that SIGTERM or SIGINT cancels, from this call on. Neither signal ends the process any more.
 pub fn on_signal() -> CancellationToken {
     let token = CancellationToken::new();
     let cancelled = token.clone();
+    let signals = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()));
     let wait = async move {
-        let (Ok(mut terminate), Ok(mut interrupt)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
-        else {
+        let (Ok(mut terminate), Ok(mut interrupt)) = signals else {
             tracing::warn!("cannot receive signals: this process can only be killed");
             return;
         };

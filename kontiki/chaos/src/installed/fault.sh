@@ -1,6 +1,6 @@
 #!/bin/sh
-# One fault on an installed machine. Usage: fault.sh start|hold|undo|end ID [ARGUMENT...]
-# `start` and `end` run through the operator's command. `hold` is detached from it, and both makes and undoes the fault.
+# One fault on an installed machine. Usage: fault.sh start|hold|undo|end|cancel ID [ARGUMENT...]
+# `start`, `end` and `cancel` run through the operator's command. `hold` is detached from it, and both makes and undoes the fault.
 set -eu
 PATH=$PATH:/usr/local/bin:/usr/sbin:/sbin
 faults=/run/kontiki-chaos
@@ -77,7 +77,7 @@ start() {
 await() {
 	read_clock
 	deadline=$((now + 12000))
-	until [ -e "$dir/$1" ] || [ -e "$dir/ended" ]; do
+	until [ -e "$dir/$1" ] || [ -e "$dir/ended" ] || [ ! -d "$dir" ]; do
 		read_clock
 		[ "$now" -lt $deadline ] || fail "the fault has not $1 after two minutes: read $dir/log there"
 		sleep 0.1
@@ -89,6 +89,7 @@ hold() {
 	exec >>"$dir/log" 2>&1 9<$faults
 	has_systemd || trap undo EXIT
 	trap exit HUP INT TERM
+	[ ! -e "$dir/cancelled" ] || fail "the fault was cancelled before it began"
 	flock -n 9 || fail "another fault is under way there: wait until it has ended"
 	if [ "$1" = cut ]; then
 		echo "nft 'add table inet kontiki_chaos; delete table inet kontiki_chaos'" >"$dir/undo"
@@ -143,9 +144,16 @@ end() {
 	touch "$dir/cancelled"
 	await ended
 	[ ! -e "$dir/failed" ] || fail "the fault was not undone: run the commands in $dir/undo there. $(cat "$dir/log")"
-	rm -r "$dir"
+	rm -rf "$dir"
+}
+
+# Ends a fault whose `start` was interrupted, and may still be on its way. Such a `start` finds the mark, and makes no fault.
+cancel() {
+	(umask 077 && mkdir -p "$dir")
+	touch "$dir/cancelled"
+	[ ! -e "$dir/fault.sh" ] || end
 }
 
 cd /
 "$step" "$@"
-case $step in start | end) echo "kontiki-chaos: $step succeeded" ;; esac
+case $step in start | end | cancel) echo "kontiki-chaos: $step succeeded" ;; esac
