@@ -211,6 +211,11 @@ impl ApiServer {
         self.0.hubs.request_bookmarks()
     }
 
+    /// Lets the report on the memory budget warn of one that takes the whole machine. Only the first call has an effect.
+    pub fn set_machine_memory(&self, bytes: u64) {
+        self.0.memory.machine.get_or_init(|| bytes);
+    }
+
     /// Keeps the store, watches and requests within so many bytes of this master's memory. Only the first call has an effect.
     pub fn set_memory_budget(&self, bytes: u64) {
         let (server, store) = (&self.0, self.0.storage.store());

@@ -47,6 +47,8 @@ pub(crate) struct Memory {
     state: OnceLock<Mutex<State>>,
     /// What the admitted writes of this master are about to add.
     pending: AtomicU64,
+    /// The memory of this master's machine, if it is known.
+    pub(crate) machine: OnceLock<u64>,
     /// Rings when there is a [`Notice`].
     pub(crate) noticed: Notify,
 }

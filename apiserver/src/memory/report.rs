@@ -67,6 +67,11 @@ fn largest(all: impl Iterator<Item = (impl ToString, u64)>) -> Vec<(String, u64)
     all.into_iter().take(CAUSES).map(|(name, bytes)| (name.to_string(), bytes)).collect()
 }
 
+/// The controllers and the scheduler only carry out what users ask for, such as a namespace's deletion. They have no loop to stop.
+fn is_built_in(writer: &str) -> bool {
+    ["system:kube-controller-manager ", "system:kube-scheduler "].iter().any(|user| writer.starts_with(user))
+}
+
 impl Memory {
     /// `None` without a budget.
     pub(crate) fn report(&self, store: &Store) -> Option<MemoryReport> {
@@ -78,7 +83,10 @@ impl Memory {
             problems.push((message, format!("{fix}, or raise --memory-budget on every master")));
         };
         if limits.objects > limits.object_share() {
-            let message = format!("the objects predate a budget that is meant for {}", size(limits.object_share()));
+            let share = size(limits.object_share());
+            let message = format!(
+                "the objects are too large for the budget, which gives them {share}; they have extra room for now"
+            );
             note(message, "delete objects");
         } else if state.is_tight() {
             note("objects take more than two thirds of their memory".to_owned(), "delete objects");
@@ -90,8 +98,15 @@ impl Memory {
         for (account, bytes) in largest(full.map(|(account, held)| (account, held.bytes))) {
             note(format!("{account} take {}, and more of them are refused", size(bytes)), "delete some");
         }
-        for (writer, _) in largest(state.churn.throttled()) {
+        for (writer, _) in largest(state.churn.throttled().filter(|(writer, _)| !is_built_in(writer))) {
             note(format!("the writes of {writer} are throttled"), "stop that client's loop");
+        }
+        if self.machine.get().is_some_and(|machine| state.own.budget >= *machine) {
+            let budget = size(state.own.budget);
+            let message = format!(
+                "a master's budget is all {budget} of its machine, so the kernel may kill it or its pods first"
+            );
+            problems.push((message, "lower --memory-budget, or give the machine more memory".to_owned()));
         }
         Some(MemoryReport {
             budget: state.own.budget,

@@ -167,6 +167,18 @@ async fn a_looping_writer_is_slowed_before_anything_is_compacted() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_report_blames_no_controller_and_warns_of_a_budget_that_takes_the_whole_machine() {
+    let api = start().await;
+    api.post(CONFIG_MAPS, &large("busy")).await.expect(201);
+    let controllers = UserInfo::new("system:kube-controller-manager", [MASTERS]);
+    until_refused(async |round| touch(&api, controllers.clone(), round).await).await.1.expect(429);
+    assert_eq!(report(&api).await.problems, []);
+
+    api.server.set_machine_memory(BUDGET);
+    assert!(report(&api).await.problems[0].0.contains("budget is all 96 MiB of its machine"));
+}
+
 async fn put(api: &Fixture, key: String) {
     let request = PutRequest { key: key.into(), value: vec![0; 1 << 20].into(), ..PutRequest::default() };
     api.store.put(request, Proposal::default()).await.unwrap();
@@ -192,7 +204,7 @@ async fn objects_that_predate_the_budget_get_room_and_nodes_go_on_without_any() 
     join_all((0..10).map(|at| put(&api, format!("old{at}")))).await;
     set_budget(&api).await;
     api.post(CONFIG_MAPS, &large("new")).await.expect(201);
-    assert!(report(&api).await.problems[0].0.contains("predate"));
+    assert!(report(&api).await.problems[0].0.contains("too large for the budget"));
 
     join_all((0..6).map(|at| put(&api, format!("new{at}")))).await;
     let restarted = api.another().await;

@@ -50,7 +50,7 @@ fn a_store_that_exceeds_the_budget_opens_whole_and_sheds_its_history() {
 
     let server = cluster.start_server("m1", &["--memory-budget=128MiB"]);
 
-    until_status_says(&cluster, "the objects predate a budget that is meant for 16 MiB");
+    until_status_says(&cluster, "the objects are too large for the budget, which gives them 16 MiB");
     assert!(server.log().contains("a part of it is read from the disk"), "{}", server.log());
     let kubectl = cluster.kubectl("kubectl");
     eventually_blocking(TIMEOUT, || {

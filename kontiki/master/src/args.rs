@@ -26,6 +26,8 @@ mod backups;
 mod memory;
 mod webhooks;
 
+pub(crate) use memory::machine_bytes;
+
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 /// The default of `--service-cidr`.

@@ -72,6 +72,7 @@ pub(crate) fn api_server(
     args.webhooks.apply(&api)?;
     api.start_storage_version_migrator();
     api.set_memory_budget(args.memory_budget());
+    api.set_machine_memory(crate::args::machine_bytes());
     Ok(api)
 }
 

@@ -18,7 +18,7 @@ pub(crate) struct MemoryArgs {
 }
 
 /// The memory of this machine, or of this process's cgroup if that has less.
-fn machine_bytes() -> u64 {
+pub(crate) fn machine_bytes() -> u64 {
     let machine = capacity::amounts(Path::new("/")).memory;
     u64::try_from(cgroup_limit::own_limit().map_or(machine, |limit| limit.min(machine))).unwrap_or(0)
 }
