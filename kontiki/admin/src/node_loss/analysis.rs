@@ -15,6 +15,7 @@ use super::{
     report::{Consequences, Kind, Report},
 };
 
+const PROXY_LABEL: &str = "kontiki.io/proxy";
 /// A daily backup stays recent while the next one is made.
 const RECENT: SignedDuration = SignedDuration::from_hours(26);
 
@@ -97,6 +98,11 @@ fn replicas(cluster: &Cluster) -> Vec<(&str, String)> {
                     found.push((node.as_str(), format!("Pod {namespace}/{name} has no controller to replace it")));
                 }
                 (Some(owner), Some(workload)) if owner.kind != "Job" => places.entry(workload).or_default().push(node),
+                // A proxy's DaemonSet serves beside its Deployment, which has the same name.
+                (Some(owner), None) if pod.labels().get(PROXY_LABEL) == Some(&owner.name) => {
+                    let deployment = format!("Deployment {}/{}", pod.namespace().unwrap_or_default(), owner.name);
+                    places.entry(deployment).or_default().push(node);
+                }
                 _ => {}
             }
         }

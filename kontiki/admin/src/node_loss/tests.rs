@@ -164,3 +164,13 @@ fn work_and_output_are_bounded() {
     assert!(["and 55 more", "and 110 more", "n2    unchecked"].iter().all(|part| text.contains(part)), "{text}");
     assert_eq!(given.report(&["n2".to_owned()], 120).text(), "n2  ok         nothing stops");
 }
+
+#[test]
+fn a_proxy_survives_through_the_pods_of_its_daemon_set() {
+    let mut given = Given::nodes(3);
+    given.pod("ReplicaSet", "proxy", "n1", "1");
+    given.pod("DaemonSet", "proxy", "n2", "1");
+    given.check(&["n1 replicas Deployment a/proxy has its only ready replica here"]);
+    given.pods[1]["metadata"]["labels"]["kontiki.io/proxy"] = "proxy".into();
+    given.check(&[]);
+}
