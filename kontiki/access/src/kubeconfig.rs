@@ -54,7 +54,9 @@ fn read(path: &Path) -> Result<String> {
 
 /// One file, with its relative paths resolved. kube's `read_from` does the same, but has no limit on the size and quotes the file.
 fn parse(path: &Path) -> Result<Kubeconfig> {
-    let mut file = Kubeconfig::from_yaml(&read(path)?).map_err(|error| {
+    let yaml = read(path)?;
+    let parsed = Kubeconfig::from_yaml(&yaml).or_else(|error| parse_incomplete(&yaml).ok_or(error));
+    let mut file = parsed.map_err(|error| {
         let location = if let KubeconfigError::Parse(error) = error { error.location() } else { None };
         let line = location.map(|it| format!(" (line {})", it.line())).unwrap_or_default();
         anyhow!("{} is not a kubeconfig{line}: `kontiki kubeconfig` writes one", path.display())
@@ -72,6 +74,19 @@ fn parse(path: &Path) -> Result<Kubeconfig> {
         *named = path.with_file_name(&*named).to_string_lossy().into_owned();
     }
     Ok(file)
+}
+
+/// kubectl accepts an entry without a name and a context without a cluster. kube does not, so they get empty ones.
+fn parse_incomplete(yaml: &str) -> Option<Kubeconfig> {
+    let mut file: Value = serde_saphyr::from_str(yaml).ok()?;
+    let lists = file.as_object_mut()?.values_mut().filter_map(Value::as_array_mut);
+    for entry in lists.flatten().filter_map(Value::as_object_mut) {
+        entry.entry("name").or_insert("".into());
+        if let Some(context) = entry.get_mut("context").and_then(Value::as_object_mut) {
+            context.entry("cluster").or_insert("".into());
+        }
+    }
+    Kubeconfig::from_yaml(&file.to_string()).ok()
 }
 
 impl Merged {
@@ -264,6 +279,13 @@ contexts:
         assert!(refusal("z").contains("no context named \"z\""));
         let error = format!("{:#}", Merged::read(&[dir.path().join("bad")]).err().unwrap());
         assert!(error.contains("is not a kubeconfig") && !error.contains("secret"), "{error}");
+    }
+
+    #[test]
+    fn an_incomplete_entry_does_not_spoil_the_others() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, format!("{SECOND}- {{context: {{namespace: shop}}}}\n")).unwrap();
+        assert_eq!(Merged::read(&[file.path().to_owned()]).unwrap().server(Some("a")).unwrap(), "https://api.example");
     }
 
     #[test]

@@ -12,6 +12,7 @@ use kontiki_access::{
 };
 use kontiki_host::files;
 use kontiki_pki::{Authority, Leaf, Pair, identity, keys::Keys};
+use serde_json::Value;
 
 /// The first name of the kubeconfig's clusters, contexts and users.
 const NAME: &str = "kontiki";
@@ -79,7 +80,7 @@ fn write_kubeconfig(cluster: &Cluster, keys: &Keys, admin: &Pair) -> Result<()> 
         cluster.masters().map(|host| (host.name.clone(), format!("https://{}:6443", host.address))).collect();
     let program = std::env::current_exe()?.to_string_lossy().into_owned();
     let arguments = ["credential".to_owned(), format!("--dir={}", cluster.dir.display())];
-    let mut wanted = Kubeconfig::for_cluster(&Parts {
+    let wanted = Kubeconfig::for_cluster(&Parts {
         name: NAME,
         authority_pem: keys.cluster_bundle().as_bytes(),
         certificate_pem: admin.cert.as_bytes(),
@@ -89,24 +90,36 @@ fn write_kubeconfig(cluster: &Cluster, keys: &Keys, admin: &Pair) -> Result<()> 
         masters: &masters,
     });
     let path = cluster.dir.join("kubeconfig");
-    if let Ok(present) = Kubeconfig::read(&path) {
-        let own = std::mem::replace(&mut wanted, present.clone());
-        for entry in &mut wanted.clusters {
-            if let Some(own) = own.clusters.iter().find(|own| own.name == entry.name) {
-                entry.cluster.certificate_authority_data.clone_from(&own.cluster.certificate_authority_data);
+    let present = std::fs::read_to_string(&path).ok().and_then(|text| serde_saphyr::from_str::<Value>(&text).ok());
+    match present.filter(|present| present["clusters"].is_array()) {
+        None => wanted.write(&path)?,
+        Some(present) => {
+            let renewed = renew(present.clone(), &wanted)?;
+            if renewed == present {
+                return Ok(());
             }
-        }
-        for entry in &mut wanted.users {
-            if let Some(own) = own.users.iter().find(|own| own.name == entry.name && own.user.exec.is_none()) {
-                entry.clone_from(own);
-            }
-        }
-        if wanted == present {
-            return Ok(());
+            files::write_durably(&path, serde_saphyr::to_string(&renewed)?.as_bytes(), 0o600)?;
         }
     }
-    wanted.write(&path)?;
     hand_over(cluster)
+}
+
+/// The file is not read as a [`Kubeconfig`], because that would drop the fields that Kontiki does not write itself.
+fn renew(mut file: Value, wanted: &Kubeconfig) -> Result<Value> {
+    fn named<'a>(list: Option<&'a mut Value>, name: &str) -> Option<&'a mut Value> {
+        list?.as_array_mut()?.iter_mut().find(|entry| entry["name"] == name)
+    }
+    for own in &wanted.clusters {
+        if let Some(entry) = named(file.get_mut("clusters"), &own.name).filter(|entry| entry["cluster"].is_object()) {
+            entry["cluster"]["certificate-authority-data"] = own.cluster.certificate_authority_data.clone().into();
+        }
+    }
+    for own in wanted.users.iter().filter(|own| own.user.exec.is_none()) {
+        if let Some(entry) = named(file.get_mut("users"), &own.name) {
+            *entry = serde_json::to_value(own)?;
+        }
+    }
+    Ok(file)
 }
 
 fn write_etcd(cluster: &Cluster, access: &etcd::Access) -> Result<()> {
@@ -147,6 +160,24 @@ fn change_owner(path: &std::path::Path, user: u32, group: u32) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_renewal_keeps_every_field_that_the_user_has_added() {
+        let written = |pem: &[u8]| {
+            let (authority_pem, certificate_pem, key_pem, credential) = (pem, pem, pem, ("kontiki", &[][..]));
+            let parts =
+                Parts { name: NAME, authority_pem, certificate_pem, key_pem, proxy_port: 1, credential, masters: &[] };
+            Kubeconfig::for_cluster(&parts)
+        };
+        let edited = |pem: &[u8]| {
+            let mut file = serde_json::to_value(written(pem)).unwrap();
+            let other = serde_json::json!({"name": "work", "cluster": {"certificate-authority": "ca.crt"}});
+            file["clusters"].as_array_mut().unwrap().push(other);
+            file["clusters"][0]["cluster"]["disable-compression"] = true.into();
+            file
+        };
+        assert_eq!(renew(edited(b"old"), &written(b"new")).unwrap(), edited(b"new"));
+    }
 
     #[test]
     fn a_file_that_is_gone_needs_no_owner_but_other_errors_count() {
