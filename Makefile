@@ -28,7 +28,7 @@ SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 cluster debian
 	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) $(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
 PYTHON_SCRIPTS := tools/list-interface tools/record-api testing/fixtures/device-plugin
 
-.PHONY: up down status test test-slow list-slow lint bench build dist profile chaos soak evidence descriptions grpc
+.PHONY: up down status test test-slow list-slow lint bench build dist profile chaos soak evidence annotations descriptions grpc
 
 up: ## Start three masters and two workers on this machine.
 	@tools/cluster up "$(KONTIKI)"
@@ -95,6 +95,9 @@ evidence: ## Regenerate the figures of docs/explanation/evidence.md: 1,000 seeds
 	@$(KEEP_SUDO)
 	@tools/bootstrap test
 	@tools/evidence
+
+annotations: ## Regenerate the tables of docs/reference/annotations.md.
+	UPDATE_EXPECT=1 cargo test --locked -p api --lib the_reference_page
 
 descriptions: ## Regenerate the descriptions of the OpenAPI documents from k8s-openapi.
 	cargo run --manifest-path apiserver/descriptions/Cargo.toml --target-dir target/descriptions

@@ -4,6 +4,7 @@
 //! define), [`patch`] and [`managed_fields`] (how an object changes). What all kinds share is in `apimachinery` and is
 //! re-exported here. Everything is synchronous and does no I/O.
 
+pub mod annotations;
 pub mod custom;
 pub mod groups;
 pub mod json_path;

@@ -24,6 +24,7 @@ pub(crate) mod dynamic;
 mod external_ips;
 mod fence;
 mod ingress_hosts;
+mod kontiki_keys;
 pub(crate) mod limit_ranger;
 pub(crate) mod namespace_lifecycle;
 mod no_effect;
@@ -191,6 +192,7 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
     node_network::admit(change, object).await?;
     no_effect::warn(change, object);
     ingress_hosts::warn(change, object);
+    kontiki_keys::warn(change, object);
     // Comes last, for it books what is written.
     resource_quota::constraints(change, object)
 }

@@ -10,11 +10,9 @@ use apimachinery::fence::{self, ANNOTATION};
 use super::Change;
 use crate::error::Result;
 
-const OWN: &str = "metadata.annotations";
-
 pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     let path = match (change.kind.group, change.kind.plural) {
-        ("", "pods") => OWN,
+        ("", "pods") => "metadata.annotations",
         ("", "replicationcontrollers")
         | ("apps", "daemonsets" | "deployments" | "replicasets" | "statefulsets")
         | ("batch", "jobs") => "spec.template.metadata.annotations",
@@ -22,11 +20,8 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
         _ => return Ok(()),
     };
     // A value that is stored already stops no other change.
-    let changed = |path| value(object, path).filter(|new| change.old.and_then(|old| value(old, path)) != Some(*new));
-    if path != OWN && changed(OWN).is_some() && value(object, path).is_none() {
-        change.warnings.add(format!("{OWN}[{ANNOTATION}] has no effect here: put it in {path}"));
-    }
-    let Some(new) = changed(path) else { return Ok(()) };
+    let stored = change.old.and_then(|old| value(old, path));
+    let Some(new) = value(object, path).filter(|new| stored != Some(*new)) else { return Ok(()) };
     // The control plane takes such a pod for fenced from its start, and its node may have started it without a fence.
     let is_unreported = |old: &Object| !old.str_at("spec.nodeName").is_empty() && old.at("status.startTime").is_none();
     let why = match fence::parse(new) {

@@ -23,6 +23,7 @@ mod health;
 mod heartbeats;
 mod history;
 mod impersonation;
+mod kontiki_keys;
 mod kubectl;
 mod kubectl_commands;
 mod kubectl_golden;

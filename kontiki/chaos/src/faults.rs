@@ -269,24 +269,10 @@ pub(crate) fn find(name: &str) -> Option<&'static Fault> {
 
 /// The name that was probably meant: the nearest by edits, if it is near.
 pub(crate) fn nearest(name: &str) -> Option<&'static str> {
-    let distance = |fault: &&Fault| edits(name, fault.name);
+    let distance = |fault: &&Fault| strsim::levenshtein(name, fault.name);
     let nearest = named().min_by_key(distance)?;
     let part_of = !name.is_empty() && nearest.name.contains(name);
     (part_of || distance(&nearest) <= nearest.name.len() / 2).then_some(nearest.name)
-}
-
-/// How many characters have to be inserted, deleted or replaced (Levenshtein).
-fn edits(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, left) in a.bytes().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, right) in b.bytes().enumerate() {
-            let replaced = diagonal + usize::from(left != right);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]

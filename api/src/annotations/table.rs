@@ -1,0 +1,94 @@
+//! Every annotation and label in Kontiki's domains. After a change, `make annotations` writes the reference page again.
+
+/// An annotation that users set.
+#[cfg_attr(not(test), allow(dead_code, reason = "only the reference page shows the meaning"))]
+pub(super) struct Setting {
+    pub(super) key: &'static str,
+    /// The kinds on which it has an effect; empty for all.
+    pub(super) kinds: &'static [&'static str],
+    pub(super) value: Value,
+    /// In Markdown, with links relative to docs/reference.
+    pub(super) meaning: &'static str,
+}
+
+/// The values that an annotation's reader accepts.
+#[derive(Clone, Copy)]
+pub(super) enum Value {
+    /// Any text; this describes what it stands for.
+    Text(&'static str),
+    Boolean,
+    Interval,
+    Pause,
+    /// A number with this minimum.
+    Count(u32),
+    Namespaces,
+    Addresses,
+}
+
+const POD: &[&str] = &["Pod"];
+const SERVICE: &[&str] = &["Service"];
+const CLAIM: &[&str] = &["PersistentVolumeClaim"];
+const CLAIM_OR_CLASS: &[&str] = &["PersistentVolumeClaim", "StorageClass"];
+const INGRESS_OR_GATEWAY: &[&str] = &["Ingress", "Gateway"];
+
+const fn setting(key: &'static str, kinds: &'static [&'static str], value: Value, meaning: &'static str) -> Setting {
+    Setting { key, kinds, value, meaning }
+}
+
+#[rustfmt::skip]
+pub(super) const SET_BY_USERS: &[Setting] = &[
+    setting("backup.kontiki.io/after", POD, Value::Text("a command"),
+        "It runs after the pod's volume is copied for a [backup](volume-backups.md#annotations)"),
+    setting("backup.kontiki.io/before", POD, Value::Text("a command"), "It runs before that copy"),
+    setting("backup.kontiki.io/container", POD, Value::Text("a container's name"), "Both commands run there"),
+    setting("backup.kontiki.io/every", CLAIM_OR_CLASS, Value::Interval, "The time between two backups"),
+    setting("backup.kontiki.io/keep", CLAIM_OR_CLASS, Value::Count(1), "How many of the newest backups are kept"),
+    setting("backup.kontiki.io/keep-daily", CLAIM_OR_CLASS, Value::Count(0), "For how many days the last one is kept"),
+    setting("backup.kontiki.io/max-pause", CLAIM_OR_CLASS, Value::Pause, "The longest time for which a copy may pause the pods"),
+    setting("backup.kontiki.io/request", CLAIM, Value::Text("any text"), "Each new value asks for one backup"),
+    setting("backup.kontiki.io/version", CLAIM, Value::Text("a backup's ID or a claim's UID"), "The backup to restore"),
+    setting("kontiki.io/acme", INGRESS_OR_GATEWAY, Value::Boolean, "Its [certificates](../how-to/https.md) come from the ACME CA"),
+    setting("kontiki.io/acme-retry", INGRESS_OR_GATEWAY, Value::Text("any text"), "A new value ends the wait after a failed order"),
+    setting("kontiki.io/authenticate-for", SERVICE, Value::Namespaces,
+        "Their Ingresses may use it as an [authenticator](../how-to/ingress-authentication.md)"),
+    setting("kontiki.io/fence", POD, Value::Boolean,
+        "Its node [kills it](../how-to/lost-nodes.md#fence-a-pod) when it loses the cluster. A bad value is refused"),
+    setting("kontiki.io/load-balancer-ips", SERVICE, Value::Addresses,
+        "The [addresses](../how-to/load-balancer.md) that it asks for, one of each family"),
+    setting("kontiki.io/prune", &[], Value::Boolean,
+        "Whether it is deleted when it leaves the [manifests directory](../how-to/manifests.md#remove-objects)"),
+    setting("kontiki.io/share-hosts-with", &["Ingress"], Value::Namespaces,
+        "They may add paths to its [hosts](../how-to/ingress.md#share-a-host)"),
+    setting("kontiki.io/start-without-masters", POD, Value::Boolean,
+        "Whether it starts after a reboot [without a master](../explanation/without-masters.md)"),
+];
+
+/// Annotations and labels: the keys, separated by spaces, the objects that have them, and what they record.
+#[rustfmt::skip]
+pub(super) const WRITTEN_BY_KONTIKI: &[(&str, &str, &str)] = &[
+    ("backup.kontiki.io/restored-from", "PersistentVolume", "The time of the backup that it was created from"),
+    ("backup.kontiki.io/state", "PersistentVolume", "Its last backups, and the error of a failing one"),
+    ("kontiki.io/acme-directory kontiki.io/issued-by", "Secret", "The CA of its certificate, and the label that lets Kontiki renew it"),
+    ("kontiki.io/acme-status", "Ingress, Gateway", "Why a certificate is missing or is not renewed"),
+    ("kontiki.io/api-only kontiki.io/message", "Lease", "The label of a master that serves only the API, and the reason"),
+    ("kontiki.io/api-vip kontiki.io/external-addresses", "EndpointSlice", "The masters' virtual and external addresses"),
+    ("kontiki.io/applied-generation kontiki.io/applied-hash kontiki.io/last-applied kontiki.io/release kontiki.io/reported",
+        "the objects of a proxy", "What its controller last wrote and reported"),
+    ("kontiki.io/builtin-image", "Node", "A label with the release of the proxy's image that it can make"),
+    ("kontiki.io/external-address", "Node", "Which of its external addresses its agent has set"),
+    ("kontiki.io/failed-daemon-pods", "Pod", "How many pods of its DaemonSet have failed on its node in a row"),
+    ("kontiki.io/fence-heartbeat-time kontiki.io/fence-renew-time", "Lease", "The last renewal by an agent that enforces fences"),
+    ("kontiki.io/fenced-volumes", "Node", "The volumes that it stops writing to when its fence runs out"),
+    ("kontiki.io/helm-image kontiki.io/helm-inputs kontiki.io/helm-release", "HelmChart, Job", "What Helm was run with, and where it keeps the release"),
+    ("kontiki.io/network kontiki.io/paths", "Node", "Its WireGuard keys, and the state of its paths to other nodes"),
+    ("kontiki.io/per-node kontiki.io/proxy", "the objects of a proxy", "Labels for the pods of its DaemonSet, and with its name"),
+    ("kontiki.io/recycled-claim", "Pod", "The claim whose data it erases"),
+    ("kontiki.io/restored", "Node", "It had attached volumes in the backup that the cluster was restored from"),
+    ("kontiki.io/simulated", "Node", "The label and taint of a [simulated node](../how-to/simulated-nodes.md)"),
+    ("kontiki.io/static-pod-file", "Pod", "The file of a static pod"),
+    ("kontiki.io/volume", "VolumeAttachment", "The unique name of its volume"),
+    ("local.kontiki.io/built-in local.kontiki.io/yielded-default", "StorageClass", "Kontiki has created it; another class is the default"),
+    ("local.kontiki.io/delete local.kontiki.io/report storage.kontiki.io/tasks", "Node", "Its local volumes, and the tasks for them"),
+    ("local.kontiki.io/form local.kontiki.io/node local.kontiki.io/size", "VolumeSnapshotContent", "The form, node and size of its data"),
+    ("local.kontiki.io/hold", "PersistentVolume", "It is being moved, so no further pod may mount it"),
+];
