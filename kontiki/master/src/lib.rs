@@ -13,6 +13,7 @@ mod components;
 mod crashes;
 mod creation;
 mod credentials;
+mod failure_metrics;
 mod first_tokens;
 mod image_sharing;
 pub mod leaving;

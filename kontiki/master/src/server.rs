@@ -211,9 +211,8 @@ async fn serve(
     tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()));
     tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()));
     tasks.spawn(backups::run(backups, api.clone(), parts.clone()));
-    if let Some(schedule) = schedule {
-        tasks.spawn(snapshot_schedule::run(store.clone(), schedule, parts.clone()));
-    }
+    tasks.spawn(crate::failure_metrics::run(api.clone(), parts.clone()));
+    tasks.extend(schedule.map(|schedule| snapshot_schedule::run(store.clone(), schedule, parts.clone())));
     tracing::info!(name = master.name, url = master.url(master.ports.api), "serving");
     let ended = tokio::select! {
         never = initialize(dir, &api, &join_service), if master.first => match never {},
