@@ -1,9 +1,9 @@
 //! The command line: flags and dispatch. This is the only module that prints.
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 
 use anyhow::Result;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use kontiki_access::cluster::FolderArgs;
 use kontiki_admin::{
     backup, doctor, image,
@@ -41,6 +41,7 @@ use kontiki_upgrade::{
 
 use crate::install::args::{InstallArgs, UninstallArgs};
 
+mod help;
 mod manual;
 
 /// Kubernetes with high availability built in.
@@ -61,7 +62,7 @@ enum Command {
     Status(StatusArgs),
     /// Open the dashboard in a browser, with your kubeconfig and rights
     Ui(UiArgs),
-    /// Explain why an object is not healthy, down to the cause to fix
+    /// List what is broken, or explain why one object is not healthy, down to the cause to fix
     Why(ObjectArgs),
     /// Show each retained revision of an object as a diff, also after its deletion
     History(HistoryArgs),
@@ -89,11 +90,11 @@ enum Command {
     Rotate(RotateArgs),
     /// Show or change how pod traffic between nodes is encrypted
     Network(network::NetworkArgs),
-    /// Make, list, verify and restore backups, and print their recovery key
+    /// Make, list, verify and restore backups of the cluster's objects and keys
     Backup(backup::BackupArgs),
     /// List local volumes; back them up, restore them, and move them to another node
     Volume(volume::VolumeArgs),
-    /// Save, verify and restore snapshots of the store
+    /// Save, verify and restore plain snapshots of the store, which lack the keys that a backup has
     Snapshot(snapshot::SnapshotArgs),
     /// Inspect the store
     Store(store_status::StoreArgs),
@@ -167,7 +168,7 @@ pub fn main() -> ExitCode {
         }
     }
     let cli = match kontiki_config::complete(line) {
-        Ok(line) => Cli::parse_from(line),
+        Ok(line) => parse(line),
         Err(error) => {
             say_error(&error);
             return ExitCode::from(2);
@@ -187,18 +188,31 @@ pub fn main() -> ExitCode {
     }
 }
 
+/// Exits after a usage error, or after printing the help or the version.
+fn parse(line: Vec<OsString>) -> Cli {
+    let mut program = help::in_groups(Cli::command());
+    let mut matches = program.try_get_matches_from_mut(line).unwrap_or_else(|error| error.exit());
+    Cli::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.format(&mut program).exit())
+}
+
 /// Does it; false when it was done and showed that a promise is broken.
 fn run(command: Command) -> Result<bool> {
     let done = match command {
         Command::Chaos(args) => return kontiki_chaos::command(args, &mut say),
-        Command::Doctor(args) => return block_on(doctor::run(args, &mut say)),
+        Command::Doctor(mut args) => {
+            args.problems = Some(why::find_problems);
+            return block_on(doctor::run(args, &mut say));
+        }
         Command::Why(args) => return block_on(why::run(&args, &mut say)),
         Command::History(args) => block_on(history::run(&args, &mut say)),
         Command::Ui(args) => block_on(ui::run(&args, &mut say)),
         Command::Up(args) => up::run(args, kontiki_chaos::heal_leftovers, &mut say),
         Command::Simulate(args) => kontiki_simulate::run(args, &mut say),
         Command::Down(args) => up::down(&args.dir, &mut say),
-        Command::Status(args) => block_on(status::show(&args, &mut say)),
+        Command::Status(mut args) => {
+            args.problems = Some(why::find_problems);
+            block_on(status::show(&args, &mut say))
+        }
         Command::Install(args) => block_on(crate::install::run(args, &mut say)),
         Command::Uninstall(args) => block_on(crate::install::uninstall::run(args, &mut say)),
         Command::Upgrade(args) => block_on(upgrade::run(&args, &mut say)),
@@ -234,14 +248,8 @@ fn run(command: Command) -> Result<bool> {
         }
         Command::ManPages { dir } => manual::write_pages(&dir),
         Command::Recover(args) => block_on(recover::run(&args, &mut say)),
-        Command::Leave { dir } => {
-            say(&block_on(leave::run(&dir))?);
-            Ok(())
-        }
-        Command::RenewAuthorities { dir } => {
-            say(&kontiki_master::renew_authorities(&dir)?);
-            Ok(())
-        }
+        Command::Leave { dir } => block_on(leave::run(&dir)).map(|text| say(&text)),
+        Command::RenewAuthorities { dir } => kontiki_master::renew_authorities(&dir).map(|text| say(&text)),
         Command::Proxy(args) => {
             log_to_stderr();
             proxy::run(args)
@@ -283,8 +291,6 @@ fn say_error(error: &anyhow::Error) {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
 
     #[test]
@@ -300,5 +306,14 @@ mod tests {
             Cli::try_parse_from(["kontiki", "server", "--init", "--join", "https://m1:6443", "--token", "x"]).is_err()
         );
         assert!(Cli::try_parse_from(["kontiki", "agent", "--join", "https://m1:6443"]).is_err());
+        assert!(Cli::try_parse_from(["kontiki", "upgrade", "--commit", "-o", "json"]).is_err());
+        assert!(Cli::try_parse_from(["kontiki", "network", "encryption", "always", "-o", "json"]).is_err());
+    }
+
+    #[test]
+    fn why_needs_no_object_and_history_does() {
+        assert!(Cli::try_parse_from(["kontiki", "why", "-n", "shop"]).is_ok());
+        assert!(Cli::try_parse_from(["kontiki", "history", "pod", "web"]).is_ok());
+        assert!(Cli::try_parse_from(["kontiki", "history"]).is_err());
     }
 }

@@ -55,6 +55,7 @@ mod packages;
 mod packaging;
 mod pebble;
 mod pod_network;
+mod problems;
 mod proxies;
 mod python_client;
 mod real_machines;

@@ -34,7 +34,7 @@ pub struct Node {
 pub struct Pod {
     /// The name of the node that it is bound to.
     pub node: String,
-    /// Whether it is running.
+    /// Whether it is running, and none of its containers waits for a restart.
     pub running: bool,
 }
 
@@ -55,9 +55,15 @@ pub async fn last_known(kube: &kube::Client) -> Result<(Vec<Node>, Vec<Pod>)> {
 }
 
 fn pod(pod: &Value) -> Pod {
+    // A pod in a crash loop stays in the phase Running.
+    let has_crashed = |container: &Value| {
+        let state = &container["state"];
+        state["waiting"].is_object() || state["terminated"].is_object() && pod["spec"]["restartPolicy"] == "Always"
+    };
+    let mut containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
     Pod {
         node: pod["spec"]["nodeName"].as_str().unwrap_or_default().to_owned(),
-        running: pod["status"]["phase"] == "Running",
+        running: pod["status"]["phase"] == "Running" && !containers.any(has_crashed),
     }
 }
 
@@ -136,6 +142,17 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_pod_in_a_crash_loop_does_not_count_as_running() {
+        let runs = |policy: &str, state: &str| {
+            let status =
+                json!({"phase": "Running", "containerStatuses": [{"state": {"running": {}}}, {"state": {state: {}}}]});
+            pod(&json!({"spec": {"restartPolicy": policy}, "status": status})).running
+        };
+        assert!(runs("Always", "running") && runs("Never", "terminated"));
+        assert!(!runs("Always", "waiting") && !runs("Always", "terminated") && !runs("OnFailure", "waiting"));
+    }
 
     #[test]
     fn a_node_is_ready_only_when_it_says_so() {

@@ -19,10 +19,12 @@ use kontiki_backup::{
 use kontiki_host::text::{age, align, printable};
 use kontiki_master::{BACKUPS_DIR, BucketArgs, MasterArgs};
 use kontiki_pki::{master_key, records};
+use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     master_dir::{self, AdminArgs},
+    output::OutputArgs,
     restore::{self, Backup},
 };
 
@@ -46,7 +48,12 @@ enum BackupCommand {
     /// Make a backup now, and send it to --backup-to; run it on a master
     Save(AdminArgs),
     /// List the backups in a directory or a bucket
-    List(SourceArgs),
+    List {
+        #[command(flatten)]
+        source: SourceArgs,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
     /// Decrypt and check a backup as a restore would, and summarize its contents
     Verify {
         #[command(flatten)]
@@ -90,7 +97,7 @@ pub async fn run(args: BackupArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     match args.command {
         BackupCommand::Key(admin) => key(&admin, say).await,
         BackupCommand::Save(admin) => save(&admin.connect().await?, say).await,
-        BackupCommand::List(source) => list(&source, say).await,
+        BackupCommand::List { source, output } => output.render(&list(&source).await?, table).map(|text| say(&text)),
         BackupCommand::Verify { source, recovery_key } => {
             let own = || own_master(&source.admin).context("give --recovery-key").map(|master| master.dir);
             let key = RecoveryKey::read(&recovery_key.map_or_else(own, Ok)?)?;
@@ -203,22 +210,37 @@ impl SourceArgs {
     }
 }
 
-async fn list(source: &SourceArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+#[derive(Serialize)]
+struct Backups {
+    location: String,
+    items: Vec<Listed>,
+}
+
+#[derive(Serialize)]
+struct Listed {
+    name: String,
+    time: jiff::Timestamp,
+    bytes: u64,
+}
+
+async fn list(source: &SourceArgs) -> Result<Backups> {
     let (location, access) = source.resolve().await?;
     let location = location.split().0;
-    let entries = location.open(&access)?.list().await?;
-    if entries.is_empty() {
-        say(&format!("There is no backup in {location}."));
-        return Ok(());
+    let entries = location.open(&access)?.list().await?.into_iter();
+    let items = entries.map(|entry| Listed { name: entry.name.to_string(), time: entry.name.time, bytes: entry.bytes });
+    Ok(Backups { location: location.to_string(), items: items.collect() })
+}
+
+fn table(Backups { location, items }: &Backups) -> String {
+    if items.is_empty() {
+        return format!("There is no backup in {location}.");
     }
     let mut rows = vec![["NAME", "AGE", "BYTES"].map(str::to_owned).to_vec()];
-    for entry in entries {
-        let seconds = u64::try_from(api::clock::now().duration_since(entry.name.time).as_secs());
-        let age = seconds.map_or_else(|_| "in the future".to_owned(), age);
-        rows.push(vec![entry.name.to_string(), age, entry.bytes.to_string()]);
+    for Listed { name, time, bytes } in items {
+        let seconds = u64::try_from(api::clock::now().duration_since(*time).as_secs());
+        rows.push(vec![name.clone(), seconds.map_or_else(|_| "in the future".to_owned(), age), bytes.to_string()]);
     }
-    say(&format!("In {location}:\n{}", align(&rows).trim_end()));
-    Ok(())
+    format!("In {location}:\n{}", align(&rows))
 }
 
 async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Result<()> {

@@ -9,7 +9,7 @@ mod masters;
 mod matrix;
 mod nodes;
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
@@ -22,12 +22,14 @@ use crate::{
     connection::{Connection, NoCluster, TargetArgs},
     node_loss,
     output::Output,
+    problems::{Finder, Problems},
 };
 
 /// Each of them probes all nodes, so the matrix of a larger cluster has only some rows.
 const ROWS_MAX: usize = 64;
 /// How many names a message lists.
 const NAMES_MAX: usize = 8;
+const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Flags of `kontiki doctor`.
 #[derive(Args, Clone, Debug)]
@@ -43,6 +45,9 @@ pub struct DoctorArgs {
     /// The output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Output,
+    /// Finds the broken objects. Without it, they are not checked.
+    #[arg(skip)]
+    pub problems: Option<Finder>,
 }
 
 /// What a machine is for.
@@ -81,7 +86,7 @@ pub async fn run(args: DoctorArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
                     let role = if machine::has_agent(None) { Role::Server } else { Role::ServerOnly };
                     report.machine = machine::check(role, Some(dir)).await;
                 }
-                check_cluster(&connection, &args.nodes, &mut report).await?;
+                check_cluster(&connection, &args, &mut report).await?;
             }
             Err(error) => without_cluster(&args, error, &mut report).await?,
         },
@@ -107,8 +112,8 @@ async fn without_cluster(args: &DoctorArgs, error: anyhow::Error, report: &mut R
     Ok(())
 }
 
-async fn check_cluster(connection: &Connection, chosen: &[String], report: &mut Report) -> Result<()> {
-    let (access, findings) = (connection.api()?, &mut report.cluster.0);
+async fn check_cluster(connection: &Connection, args: &DoctorArgs, report: &mut Report) -> Result<()> {
+    let (access, chosen, findings) = (connection.api()?, &args.nodes, &mut report.cluster.0);
     let store = match connection.store_report().await {
         Ok(store) => store,
         Err(error) => {
@@ -127,6 +132,12 @@ async fn check_cluster(connection: &Connection, chosen: &[String], report: &mut 
         let kube = access.client("kontiki-doctor", stop).await?;
         findings.extend(crashes::check(&kube, &store).await);
         hosts.extend(check_nodes(&kube, chosen, report).await?);
+        if let Some(finder) = args.problems {
+            report.cluster.0.extend(match Problems::find(finder, connection, PROBLEMS_TIMEOUT).await {
+                Ok(problems) => problems.findings(),
+                Err(error) => vec![Finding::skipped("workloads", format!("{error:#}"))],
+            });
+        }
         match node_loss::analyse(&kube, &store.members, chosen).await {
             Ok(losses) => report.node_loss = losses,
             Err(error) => {

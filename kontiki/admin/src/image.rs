@@ -13,6 +13,9 @@ use kontiki_access::cluster::Cluster;
 use kontiki_host::text::align;
 use kontiki_pki::identity::Node;
 use node_agent::image::{Inventory, Listed};
+use serde::Serialize;
+
+use crate::output::{OutputArgs, cell};
 
 /// Where to look without `--dir`.
 const DEFAULTS: [&str; 2] = [".kontiki", "/var/lib/kontiki/agent"];
@@ -37,7 +40,7 @@ enum ImageCommand {
     },
     /// Show the images that each node can run without a registry
     #[command(visible_alias = "ls")]
-    List,
+    List(OutputArgs),
 }
 
 /// Runs the subcommand.
@@ -53,7 +56,7 @@ pub fn run(args: &ImageArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
                 }
             }
         }
-        ImageCommand::List => say(table(&nodes).trim_end()),
+        ImageCommand::List(output) => say(&output.render(&list(&nodes), table)?),
     }
     Ok(())
 }
@@ -95,24 +98,45 @@ fn nodes(given: Option<&Path>) -> Result<Vec<(String, Inventory)>> {
     bail!("there is no cluster and no agent in {}: name its directory with --dir", names.join(" or "))
 }
 
-/// One row for each image, with the nodes that have it; then the archives that cannot be read.
-fn table(nodes: &[(String, Inventory)]) -> String {
+#[derive(Serialize)]
+struct Images<'a> {
+    items: Vec<Image<'a>>,
+    /// About the archives that cannot be read.
+    warnings: BTreeSet<String>,
+}
+
+#[derive(Serialize)]
+struct Image<'a> {
+    reference: String,
+    id: Option<String>,
+    bytes: Option<u64>,
+    source: &'static str,
+    nodes: Vec<&'a str>,
+}
+
+/// Each image once, with the nodes that have it.
+fn list(nodes: &[(String, Inventory)]) -> Images<'_> {
     let mut images: BTreeMap<_, (Option<u64>, Vec<&str>)> = BTreeMap::new();
     let mut warnings = BTreeSet::new();
     for (node, inventory) in nodes {
         let (listed, errors) = inventory.list();
-        warnings.extend(errors.iter().map(|error| format!("warning: {error}\n")));
+        warnings.extend(errors.iter().map(ToString::to_string));
         for image in listed {
             let (size, nodes) = images.entry((image.reference, image.id, image.source)).or_default();
             *size = image.size.or(*size);
             nodes.push(node);
         }
     }
+    let image = |((reference, id, source), (bytes, nodes))| Image { reference, id, bytes, source, nodes };
+    Images { items: images.into_iter().map(image).collect(), warnings }
+}
+
+fn table(images: &Images<'_>) -> String {
     let mut rows = vec![["IMAGE", "ID", "SIZE", "SOURCE", "NODES"].map(str::to_owned).to_vec()];
-    for ((reference, id, source), (size, nodes)) in images {
-        let id = id.map_or_else(|| "-".to_owned(), |id| format!("{:.12}", id.trim_start_matches("sha256:")));
-        let size = size.map_or_else(|| "-".to_owned(), |bytes| format!("{:.1}MiB", bytes as f64 / 1_048_576.0));
-        rows.push(vec![reference, id, size, source.to_owned(), nodes.join(",")]);
+    for Image { reference, id, bytes, source, nodes } in &images.items {
+        let id = cell(id.as_ref().map(|id| format!("{:.12}", id.trim_start_matches("sha256:"))));
+        let size = cell(bytes.map(|bytes| format!("{:.1}MiB", bytes as f64 / 1_048_576.0)));
+        rows.push(vec![reference.clone(), id, size, (*source).to_owned(), nodes.join(",")]);
     }
-    align(&rows) + &String::from_iter(warnings)
+    align(&rows) + &String::from_iter(images.warnings.iter().map(|warning| format!("warning: {warning}\n")))
 }

@@ -14,6 +14,7 @@ pub mod network;
 pub mod node_loss;
 pub mod output;
 mod pod_traffic;
+pub mod problems;
 pub mod recover;
 pub mod restore;
 pub mod revoke;

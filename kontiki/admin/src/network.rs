@@ -11,12 +11,14 @@ use kontiki_host::{
     flags::long_duration,
     text::{align, printable},
 };
+use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::{
     cluster::{Cluster, has_code},
     connection::{Connection, TargetArgs},
+    output::{OutputArgs, cell},
     pod_traffic::{PodTraffic, first, ready, shown},
 };
 
@@ -44,7 +46,7 @@ enum NetworkCommand {
     /// Show the setting and each node's state, or change the setting and wait until the nodes have followed
     Encryption {
         /// always encrypts all pod traffic between nodes; auto only that which crosses NAT
-        #[arg(value_name = "always|auto")]
+        #[arg(value_name = "always|auto", conflicts_with = "output")]
         setting: Option<Encryption>,
         /// Choose always even if that cuts off nodes that cannot encrypt
         #[arg(long, requires = "setting")]
@@ -52,16 +54,19 @@ enum NetworkCommand {
         /// How long to wait for the nodes
         #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = long_duration)]
         timeout: Duration,
+        #[command(flatten)]
+        output: OutputArgs,
     },
 }
 
 /// Runs the command.
 pub async fn run(args: NetworkArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let NetworkCommand::Encryption { setting, force, timeout } = args.command;
+    let NetworkCommand::Encryption { setting, force, timeout, output } = args.command;
     let connection = Connection::find(&args.target)?;
     let cluster = Cluster::connect(&connection, "kontiki-network").await?;
     let Some(wanted) = setting else {
-        say(&overview(read_setting(&cluster).await?, &read_nodes(&cluster).await?));
+        let overview = Overview::of(read_setting(&cluster).await?, &read_nodes(&cluster).await?);
+        say(&output.render(&overview, Overview::table)?);
         return Ok(());
     };
     if wanted == Encryption::Always && !force {
@@ -210,30 +215,69 @@ fn conclude(nodes: &[Node], wanted: Encryption, say: &mut dyn FnMut(&str)) -> Re
     Ok(())
 }
 
-fn overview(setting: Setting, nodes: &[Node]) -> String {
-    let mut rows = vec![["NODE", "STATUS", "ENFORCED", "WIREGUARD", "KEYS", "PROBLEM"].map(str::to_owned).to_vec()];
-    for node in nodes {
-        if !node.ready {
-            rows.push(vec![node.name.clone(), "NotReady".to_owned()]);
-            continue;
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Overview {
+    encryption: &'static str,
+    key_generation: u64,
+    items: Vec<NodeRow>,
+    pod_traffic: PodTraffic,
+}
+
+/// Of a node that is not Ready, the state is the last one that it has reported.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct NodeRow {
+    name: String,
+    ready: bool,
+    enforced: bool,
+    wireguard: Option<String>,
+    key_generations: Vec<u64>,
+    problem: Option<String>,
+}
+
+impl Overview {
+    fn of(setting: Setting, nodes: &[Node]) -> Self {
+        let row = |node: &Node| NodeRow {
+            name: node.name.clone(),
+            ready: node.ready,
+            enforced: node.report.enforced,
+            wireguard: node.report.wireguard.as_deref().map(shown),
+            key_generations: node.record.iter().flat_map(|record| &record.keys).map(|key| key.generation).collect(),
+            problem: problem(node),
+        };
+        Self {
+            encryption: setting.encryption.as_str(),
+            key_generation: setting.key_generation,
+            items: nodes.iter().map(row).collect(),
+            pod_traffic: PodTraffic::of(nodes),
         }
-        let keys = node.record.iter().flat_map(|record| &record.keys);
-        let keys = keys.map(|key| key.generation.to_string()).collect::<Vec<_>>().join(",");
-        rows.push(vec![
-            node.name.clone(),
-            "Ready".to_owned(),
-            if node.report.enforced { "yes" } else { "no" }.to_owned(),
-            shown(node.report.wireguard.as_deref().unwrap_or("-")),
-            if keys.is_empty() { "-".to_owned() } else { keys },
-            problem(node).unwrap_or_default(),
-        ]);
     }
-    let (encryption, generation) = (setting.encryption.as_str(), setting.key_generation);
-    format!(
-        "Encryption: {encryption}\nKey generation: {generation}\n\n{}\n{}",
-        align(&rows),
-        PodTraffic::of(nodes).text()
-    )
+
+    fn table(&self) -> String {
+        let mut rows = vec![["NODE", "STATUS", "ENFORCED", "WIREGUARD", "KEYS", "PROBLEM"].map(str::to_owned).to_vec()];
+        for node in &self.items {
+            if !node.ready {
+                rows.push(vec![node.name.clone(), "NotReady".to_owned()]);
+                continue;
+            }
+            let keys = Vec::from_iter(node.key_generations.iter().map(ToString::to_string)).join(",");
+            rows.push(vec![
+                node.name.clone(),
+                "Ready".to_owned(),
+                if node.enforced { "yes" } else { "no" }.to_owned(),
+                cell(node.wireguard.as_ref()),
+                cell(Some(keys).filter(|keys| !keys.is_empty())),
+                node.problem.clone().unwrap_or_default(),
+            ]);
+        }
+        let Self { encryption, key_generation, pod_traffic, .. } = self;
+        format!(
+            "Encryption: {encryption}\nKey generation: {key_generation}\n\n{}\n{}",
+            align(&rows),
+            pod_traffic.text()
+        )
+    }
 }
 
 #[cfg(test)]
@@ -296,7 +340,8 @@ mod tests {
 
     #[test]
     fn the_overview_has_a_row_for_each_node() {
-        let text = overview(Setting::default(), &[enforcing("a", "encrypted", "b"), node("b", &Value::Null)]);
+        let text =
+            Overview::of(Setting::default(), &[enforcing("a", "encrypted", "b"), node("b", &Value::Null)]).table();
         let lines: Vec<String> = text.lines().map(|it| it.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         assert_eq!(lines[0], "Encryption: auto");
         assert_eq!(lines[4..6], ["a Ready yes kernel -", "b Ready no - -"]);

@@ -12,6 +12,7 @@ use apiserver::{
 };
 use clap::{Args, Subcommand};
 use client::Kubeconfig;
+use jiff::Timestamp;
 use kontiki_access::admin::Admin;
 use kontiki_host::{machine, text::align};
 use kontiki_pki::{
@@ -19,8 +20,13 @@ use kontiki_pki::{
     records::{self, MASTER_STATUS, MasterStatus, NODE_OBJECTS},
 };
 use proto::etcdserverpb::RequestOp;
+use serde::Serialize;
 
-use crate::{local_credentials, master_dir::AdminArgs};
+use crate::{
+    local_credentials,
+    master_dir::AdminArgs,
+    output::{List, OutputArgs},
+};
 
 /// Flags of `kontiki revoke`.
 #[derive(Args, Clone, Debug)]
@@ -55,14 +61,14 @@ pub(crate) enum RevokeCommand {
         name: String,
     },
     /// List what is revoked
-    List,
+    List(OutputArgs),
 }
 
 /// Runs one of the commands, and returns what to print.
 pub async fn run(args: RevokeArgs) -> Result<String> {
     let admin = args.target.connect().await?;
     let done = match args.command {
-        RevokeCommand::List => return list(&admin).await,
+        RevokeCommand::List(output) => return output.render(&list(&admin).await?, table),
         RevokeCommand::Node { name } => node(&admin, &name).await?,
         RevokeCommand::User { name } => user(&admin, &name).await?,
         RevokeCommand::Certificate { file } => certificate(&admin, &file).await?,
@@ -162,21 +168,38 @@ async fn master(admin: &Admin, name: &str) -> Result<String> {
     ))
 }
 
-async fn list(admin: &Admin) -> Result<String> {
-    let mut rows = vec![["KIND", "NAME", "REVOKED", "KEY"].map(str::to_owned).to_vec()];
+#[derive(Serialize)]
+struct Revocation {
+    kind: &'static str,
+    name: String,
+    /// `None` if it follows from the deletion of a Node.
+    revoked: Option<Timestamp>,
+    /// `None` for all keys of the name.
+    key: Option<String>,
+}
+
+async fn list(admin: &Admin) -> Result<List<Revocation>> {
+    let mut items = Vec::new();
     for (kind, prefix) in [("node", revocation::NODES), ("user", revocation::USERS), ("certificate", revocation::KEYS)]
     {
         for row in admin.range(records::all(prefix)).await? {
             let (record, name) = (records::revocation(&row)?, records::name_of(&row, prefix));
-            let when = match record.revoked_at.map(jiff::Timestamp::from_second) {
-                Some(time) => time?.to_string(),
-                None if record.keys.is_empty() => "Node deleted".to_owned(),
-                // A node that has joined.
-                None => continue,
-            };
-            let (name, key) = if prefix == revocation::KEYS { (record.name, name) } else { (name, "all".to_owned()) };
-            rows.push(vec![kind.to_owned(), name, when, key]);
+            let revoked = record.revoked_at.map(Timestamp::from_second).transpose()?;
+            // A node that has joined has such a row too.
+            if revoked.is_some() || record.keys.is_empty() {
+                let (name, key) = if prefix == revocation::KEYS { (record.name, Some(name)) } else { (name, None) };
+                items.push(Revocation { kind, name, revoked, key });
+            }
         }
     }
-    Ok(align(&rows).trim_end().to_owned())
+    Ok(List { items })
+}
+
+fn table(revocations: &List<Revocation>) -> String {
+    let mut rows = vec![["KIND", "NAME", "REVOKED", "KEY"].map(str::to_owned).to_vec()];
+    for Revocation { kind, name, revoked, key } in &revocations.items {
+        let when = revoked.map_or_else(|| "Node deleted".to_owned(), |time| time.to_string());
+        rows.push(vec![(*kind).to_owned(), name.clone(), when, key.as_deref().unwrap_or("all").to_owned()]);
+    }
+    align(&rows)
 }

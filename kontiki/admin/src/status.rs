@@ -22,6 +22,7 @@ use crate::{
     memory_budget,
     output::Output,
     pod_traffic::PodTraffic,
+    problems::{Finder, Problems},
     upgrade,
 };
 
@@ -32,6 +33,7 @@ use restart::Restart;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Asking for the state of an upgrade needs a quorum, and the rest of the output does not.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(2);
+const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(10);
 const WAIT_PAUSE: Duration = Duration::from_millis(250);
 
 /// Flags of `kontiki status`.
@@ -45,6 +47,9 @@ pub struct StatusArgs {
     /// First wait up to this long, such as 2m, until every master responds and has caught up
     #[arg(long, value_name = "DURATION", value_parser = long_duration)]
     pub(crate) wait: Option<Duration>,
+    /// Finds the broken objects. Without it, they are not shown.
+    #[arg(skip)]
+    pub problems: Option<Finder>,
 }
 
 /// Everything that is shown; its JSON form is the output of `-o json`.
@@ -61,6 +66,8 @@ struct Status {
     warnings: Vec<String>,
     #[serde(flatten)]
     workload: Workload,
+    /// `None` if they are not known.
+    problems: Option<Problems>,
     /// Why the command fails.
     error: Option<String>,
 }
@@ -115,12 +122,22 @@ pub async fn show(args: &StatusArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         upgrade,
         warnings: report.warnings.clone(),
         workload: Workload::default(),
+        problems: None,
         error: None,
     };
     if args.output == Output::Table {
         say(&master_table(&status));
     }
     let mut outcome = read_workload(&connection, &report, &mut status.workload).await;
+    let mut summary = None;
+    if let Some(finder) = args.problems.filter(|_| outcome.is_ok() && status.workload.nodes.is_some()) {
+        let found = Problems::find(finder, &connection, PROBLEMS_TIMEOUT).await;
+        summary = match &found {
+            Ok(problems) => problems.summary(),
+            Err(error) => Some(printable(&format!("Problems: not known, because {error:#}. See `kontiki why`."))),
+        };
+        status.problems = found.ok();
+    }
     if let Some(wait) = args.wait.filter(|_| !status.restart.settled) {
         outcome = Err(anyhow!(
             "not every master has caught up after {} s: {}",
@@ -131,7 +148,7 @@ pub async fn show(args: &StatusArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     status.error = outcome.as_ref().err().map(|error| format!("{error:#}"));
     match args.output {
         Output::Json => say(&serde_json::to_string_pretty(&status)?),
-        Output::Table => node_table(&status.workload).iter().for_each(|table| say(table)),
+        Output::Table => node_table(&status.workload).iter().chain(&summary).for_each(|text| say(text)),
     }
     outcome
 }

@@ -2,14 +2,19 @@
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
+use jiff::Timestamp;
 use kontiki_access::admin::Admin;
 use kontiki_host::text::align;
 use kontiki_pki::{
     join::token::{self, Record, Role},
     records::{self, TOKENS},
 };
+use serde::Serialize;
 
-use crate::master_dir::AdminArgs;
+use crate::{
+    master_dir::AdminArgs,
+    output::{List, OutputArgs, cell},
+};
 
 /// Flags of `kontiki token`.
 #[derive(Args, Clone, Debug)]
@@ -36,7 +41,7 @@ pub(crate) enum TokenCommand {
         uses: u32,
     },
     /// List the tokens, without their secrets
-    List,
+    List(OutputArgs),
     /// Delete a token, so that nothing more joins with it
     Delete {
         /// Its ID, the whole token, or @FILE that holds it
@@ -50,35 +55,52 @@ pub async fn run(args: TokenArgs) -> Result<String> {
     let admin = args.target.connect().await?;
     match args.command {
         TokenCommand::Create { role, hours, uses } => Ok(admin.create_token(role, hours, uses).await?.to_string()),
-        TokenCommand::List => list(&admin).await,
+        TokenCommand::List(output) => output.render(&list(&admin).await?, table),
         TokenCommand::Delete { token } => delete(&admin, &token).await,
     }
 }
 
-async fn list(admin: &Admin) -> Result<String> {
-    let now = api::clock::since_epoch().as_secs();
-    let mut rows = vec![["ID", "ROLE", "STATUS", "USES LEFT", "EXPIRES"].map(str::to_owned).to_vec()];
-    for row in admin.range(records::all(TOKENS)).await? {
-        let mut cells = vec![records::name_of(&row, TOKENS)];
-        match serde_json::from_slice::<Record>(&row.value) {
-            Ok(record) => cells.extend(describe(&record, now)),
-            Err(_) => cells.extend(["-", "damaged", "-", "-"].map(str::to_owned)),
-        }
-        rows.push(cells);
-    }
-    Ok(align(&rows).trim_end().to_owned())
+/// Of a damaged token, only the ID is known.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Listed {
+    id: String,
+    role: Option<Role>,
+    status: &'static str,
+    uses_left: Option<u32>,
+    expires: Option<Timestamp>,
 }
 
-fn describe(record: &Record, now: u64) -> [String; 4] {
-    let status = match (record.expires <= now, record.uses_left) {
-        (true, _) => "expired",
-        (false, 0) => "used up",
-        (false, _) => "valid",
-    };
-    let role = format!("{:?}", record.role).to_lowercase();
-    let expires = i64::try_from(record.expires).ok().and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
-    let expires = expires.map_or_else(|| "never".to_owned(), |time| time.to_string());
-    [role, status.to_owned(), record.uses_left.to_string(), expires]
+async fn list(admin: &Admin) -> Result<List<Listed>> {
+    let (now, mut items) = (api::clock::since_epoch().as_secs(), Vec::new());
+    for row in admin.range(records::all(TOKENS)).await? {
+        let record = serde_json::from_slice::<Record>(&row.value).ok();
+        let record = record.as_ref();
+        let status = match record {
+            None => "damaged",
+            Some(record) if record.expires <= now => "expired",
+            Some(record) if record.uses_left == 0 => "used up",
+            Some(_) => "valid",
+        };
+        items.push(Listed {
+            id: records::name_of(&row, TOKENS),
+            role: record.map(|record| record.role),
+            status,
+            uses_left: record.map(|record| record.uses_left),
+            expires: record.and_then(|record| Timestamp::from_second(record.expires.try_into().ok()?).ok()),
+        });
+    }
+    Ok(List { items })
+}
+
+fn table(tokens: &List<Listed>) -> String {
+    let mut rows = vec![["ID", "ROLE", "STATUS", "USES LEFT", "EXPIRES"].map(str::to_owned).to_vec()];
+    for Listed { id, role, status, uses_left, expires } in &tokens.items {
+        let expires = if role.is_some() && expires.is_none() { "never".to_owned() } else { cell(*expires) };
+        let role = cell(role.map(|role| format!("{role:?}").to_lowercase()));
+        rows.push(vec![id.clone(), role, (*status).to_owned(), cell(*uses_left), expires]);
+    }
+    align(&rows)
 }
 
 /// `given` is an ID, a whole token, or `@FILE` with one.

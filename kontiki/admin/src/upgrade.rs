@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use clap::{ArgGroup, Args};
+use clap::{Arg, ArgGroup, Args};
 use kontiki_access::api_access::ApiAccess;
 use kontiki_host::{flags::long_duration, text::printable};
 use kontiki_upgrade::{
@@ -18,7 +18,10 @@ use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use self::{masters::Masters, package::Binary};
-use crate::connection::{Connection, TargetArgs};
+use crate::{
+    connection::{Connection, TargetArgs},
+    output::OutputArgs,
+};
 
 mod masters;
 mod package;
@@ -30,6 +33,7 @@ const TOO_OLD: [&str; 2] = ["0.1.0", "0.1.1"];
 /// Flags of `kontiki upgrade`.
 #[derive(Args, Clone, Debug)]
 #[command(group = ArgGroup::new("action").required(true).args(["packages", "commit", "rollback", "status"]))]
+#[command(mut_args = output_needs_status)]
 pub struct UpgradeArgs {
     /// A .deb, a tarball or a binary; one for each architecture of the cluster. Repeat the command to resume
     #[arg(value_name = "PACKAGE")]
@@ -43,6 +47,8 @@ pub struct UpgradeArgs {
     /// Show the state of the latest upgrade
     #[arg(long)]
     status: bool,
+    #[command(flatten)]
+    output: OutputArgs,
     #[command(flatten)]
     start: StartArgs,
     #[command(flatten)]
@@ -72,6 +78,13 @@ struct StartArgs {
 #[derive(Clone, Copy, Debug)]
 struct Trial(Option<u32>);
 
+fn output_needs_status(flag: Arg) -> Arg {
+    match flag.get_id() == "output" {
+        true => flag.help("The output format of --status").conflicts_with_all(["packages", "commit", "rollback"]),
+        false => flag,
+    }
+}
+
 fn seconds(text: &str) -> Result<u32, String> {
     u32::try_from(long_duration(text)?.as_secs()).map_err(|error| error.to_string())
 }
@@ -86,7 +99,8 @@ pub async fn run(args: &UpgradeArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let access = Connection::find(&args.target)?.api()?;
     let masters = Masters::of(access.clone()).await?;
     if args.status {
-        say(&progress::table(&masters.status().await?));
+        let status = masters.status().await?;
+        say(&args.output.render(&progress::Report::of(&status), progress::table)?);
         return Ok(());
     }
     if args.commit || args.rollback {

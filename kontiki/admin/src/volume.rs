@@ -11,6 +11,7 @@ use self::cluster::Cluster;
 use crate::{
     connection::TargetArgs,
     master_dir::AdminArgs,
+    output::OutputArgs,
     volume_objects::{annotation, node_of, text},
 };
 
@@ -30,11 +31,21 @@ pub struct VolumeArgs {
 #[derive(Subcommand, Clone, Debug)]
 enum VolumeCommand {
     /// List the local volumes with their last backups, and the data that no volume names
-    List(TargetArgs),
+    List {
+        #[command(flatten)]
+        target: TargetArgs,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
     /// Back a claim up now, and wait for it
     Backup(ClaimArgs),
     /// List the backups of a claim
-    Backups(ClaimArgs),
+    Backups {
+        #[command(flatten)]
+        claim: ClaimArgs,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
     /// Give a claim the data of a backup, on any node, and restart its pods. Its former data is retained
     Restore(RestoreArgs),
     /// Move a claim's data to another node through a backup. Its pods are stopped meanwhile
@@ -104,7 +115,10 @@ struct RestoreArgs {
 /// Runs one of the commands.
 pub async fn run(args: VolumeArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     match args.command {
-        VolumeCommand::List(target) => inventory::list(&Cluster::of(&target).await?, say).await,
+        VolumeCommand::List { target, output } => {
+            let volumes = inventory::list(&Cluster::of(&target).await?).await?;
+            output.render(&volumes, inventory::table).map(|text| say(&text))
+        }
         VolumeCommand::Backup(args) => {
             let (cluster, name) = (Cluster::of(&args.target).await?, name(&args.namespace, &args.claim)?);
             say(&format!("Backing {name} up on node {}.", node_of(&cluster.local_claim(&name).await?.1)));
@@ -112,8 +126,9 @@ pub async fn run(args: VolumeArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
             say(&format!("Saved the backup {} of {:.0}.", backup.id, backup.time));
             Ok(())
         }
-        VolumeCommand::Backups(args) => {
-            backups::list(&Cluster::of(&args.target).await?, &name(&args.namespace, &args.claim)?, say).await
+        VolumeCommand::Backups { claim: args, output } => {
+            let found = backups::list(&Cluster::of(&args.target).await?, &name(&args.namespace, &args.claim)?).await?;
+            output.render(&found, backups::table).map(|text| say(&text))
         }
         VolumeCommand::Restore(args) => {
             let (cluster, to) = (Cluster::of(&args.target).await?, args.to.as_deref());

@@ -4,6 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 use kontiki_access::cluster::FolderArgs;
+use kontiki_admin::output::Output;
 use kontiki_host::flags::duration;
 
 use crate::faults;
@@ -21,7 +22,11 @@ pub(crate) enum ChaosCommand {
     /// Inject faults under writers and watchers, heal them, and check the cluster's guarantees
     Run(Box<RunArgs>),
     /// List the faults, one line each
-    List,
+    List {
+        /// The output format
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Output,
+    },
     /// Kill a master's server or a worker's agent (SIGKILL); `heal` restarts it
     Kill(FaultArgs),
     /// Pause a host's process (SIGSTOP); `heal` resumes it

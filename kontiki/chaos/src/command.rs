@@ -19,7 +19,7 @@ pub fn command(args: ChaosArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
 async fn dispatch(args: ChaosArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
     match args.command {
         ChaosCommand::Run(args) => return run::run(&args, say).await,
-        ChaosCommand::List => manual::list(say),
+        ChaosCommand::List { output } => manual::list(output, say),
         ChaosCommand::Kill(args) => inject(Kind::Kill, &args, say).await?,
         ChaosCommand::Pause(args) => inject(Kind::Pause, &args, say).await?,
         ChaosCommand::Cut(args) => inject(Kind::Cut, &args, say).await?,

@@ -1,8 +1,15 @@
-//! Text for terminals: escaping, ages and tables.
+//! Text for terminals: escaping, JSON, ages and tables.
 
 /// Text with its control characters escaped, so that it can neither steer a terminal nor begin a line.
 pub fn printable(text: &str) -> String {
     text.chars().map(|it| if it.is_control() { it.escape_default().to_string() } else { it.to_string() }).collect()
+}
+
+/// Indented JSON without the control characters that JSON allows in strings.
+pub fn terminal_json(value: &impl serde::Serialize) -> serde_json::Result<String> {
+    let escape =
+        |it: char| if it.is_control() && it != '\n' { format!("\\u{:04x}", u32::from(it)) } else { it.to_string() };
+    Ok(serde_json::to_string_pretty(value)?.chars().map(escape).collect())
 }
 
 /// A number of seconds in the largest unit that says enough: 59s, 5m, 47h, 3d.

@@ -4,20 +4,19 @@ use std::{borrow::Cow, time::Duration};
 
 use anyhow::Result;
 use bytes::Bytes;
+use client::Masters;
 pub(crate) use client::percent_encode as encode;
-use client::{Balancer, Masters};
 use http::{HeaderValue, Request, Response, header};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use kontiki_access::{
-    api_access::ApiAccess,
+    api_access::{ApiAccess, Transport},
     kubeconfig::{self as load, Merged},
 };
 use kontiki_admin::connection::{Connection, TargetArgs};
 use kontiki_host::text::printable;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
-use tower::ServiceExt as _;
 
 use crate::args::ObjectArgs;
 
@@ -187,8 +186,7 @@ pub(crate) struct Api {
     pub(crate) cluster: String,
     /// The context's namespace.
     pub(crate) namespace: String,
-    balancer: Balancer,
-    bearer: Option<HeaderValue>,
+    transport: Transport,
 }
 
 impl Api {
@@ -204,39 +202,32 @@ impl Api {
             }
         };
         let merged = Merged::read(&files)?;
-        let field = |name, default: &str| merged.context_field(context, name).unwrap_or(default).to_owned();
-        let access = connection.api()?;
-        let balancer = Balancer::new(Masters::start(access.addresses().await?, access.tls()?, stop));
-        let (cluster, namespace) = (field("cluster", "kontiki"), field("namespace", "default"));
-        Ok(Self { bearer: access.bearer()?, access, cluster, namespace, balancer })
+        let api = Self::of(connection.api()?, stop).await?;
+        let field = |name, default| merged.context_field(context, name).map_or(default, str::to_owned);
+        Ok(Self { cluster: field("cluster", api.cluster), namespace: field("namespace", api.namespace), ..api })
+    }
+
+    /// The same for a cluster that has been found, without the names in its kubeconfig.
+    pub(crate) async fn of(access: ApiAccess, stop: CancellationToken) -> Result<Self> {
+        let transport = Transport::start(&access, stop).await?;
+        Ok(Self { access, cluster: "kontiki".to_owned(), namespace: "default".to_owned(), transport })
     }
 
     pub(crate) fn masters(&self) -> &Masters {
-        self.balancer.masters()
+        self.transport.masters()
     }
 
     /// A typed client over the same connections.
     pub(crate) fn kube(&self) -> kube::Client {
-        let bearer = self.bearer.clone();
-        let service = self.balancer.clone().map_request(move |mut request: Request<kube::client::Body>| {
-            request.headers_mut().extend(bearer.clone().map(|bearer| (header::AUTHORIZATION, bearer)));
-            request
-        });
-        client::kube_client::over(service, "kontiki")
-    }
-
-    /// Adds the user's token, if there is one, and the User-Agent.
-    pub(crate) fn identify(&self, headers: &mut http::HeaderMap) {
-        headers.extend(self.bearer.clone().map(|bearer| (header::AUTHORIZATION, bearer)));
-        headers.entry(header::USER_AGENT).or_insert(HeaderValue::from_static("kontiki"));
+        self.transport.clone().client("kontiki")
     }
 
     /// Sends a request to a ready master. Any response counts as success.
     pub(crate) async fn send(&self, mut request: Request<Bytes>) -> Result<Response<Incoming>, Failure> {
-        self.identify(request.headers_mut());
-        let sent = self.balancer.clone().oneshot(request.map(kube::client::Body::from)).await;
-        sent.map_err(|error| match error {
-            client::balancer::Error::NoMaster(_) => Failure::unavailable(error),
+        request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static("kontiki"));
+        let sent = self.transport.clone().send(request.map(kube::client::Body::from)).await;
+        sent.map_err(|error| match error.downcast_ref() {
+            Some(client::balancer::Error::NoMaster(_)) => Failure::unavailable(error),
             _ => Failure::new(502, "BadGateway", error),
         })
     }
@@ -287,9 +278,10 @@ impl Api {
 
     /// The object that a command names.
     pub(crate) async fn subject_of(&self, args: &ObjectArgs) -> Result<Subject, Failure> {
+        let object = args.object.as_deref().unwrap_or_default();
         let (r#type, name) = match &args.name {
-            Some(name) => (args.object.as_str(), name.as_str()),
-            None => args.object.split_once('/').unwrap_or((&args.object, "")),
+            Some(name) => (object, name.as_str()),
+            None => object.split_once('/').unwrap_or((object, "")),
         };
         self.subject(r#type, args.namespace.as_deref().unwrap_or_default(), name).await
     }

@@ -18,10 +18,10 @@ pub(crate) enum Format {
 pub struct ObjectArgs {
     /// The object, as for kubectl: deployment/web
     #[arg(value_name = "TYPE/NAME")]
-    pub(crate) object: String,
+    pub(crate) object: Option<String>,
     /// The name, if the first argument is only the type
     pub(crate) name: Option<String>,
-    /// The object's namespace [default: that of the context]
+    /// The namespace [default: that of the context]
     #[arg(short, long)]
     pub(crate) namespace: Option<String>,
     /// The output format

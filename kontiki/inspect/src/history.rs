@@ -70,7 +70,7 @@ pub async fn run(args: &HistoryArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         fetch(&api, &subject, Options { limit: args.limit, before: args.before, reveal: args.reveal }).await?;
     let color = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|it| it.is_empty());
     match args.subject.output {
-        Format::Json => say(&crate::why::terminal_json(&history)?),
+        Format::Json => say(&kontiki_host::text::terminal_json(&history)?),
         Format::Text => say(&render(&history, color)),
     }
     Ok(())

@@ -3,10 +3,14 @@
 //! **The analysis is pure.** It looks objects up in a [`World`], which notes those that it lacks; they are fetched, and the
 //! analysis runs again until nothing is lacking.
 
+use std::pin::Pin;
+
 use anyhow::Result;
 use futures_util::{StreamExt as _, stream};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
-use kontiki_host::text::printable;
+use kontiki_access::api_access::ApiAccess;
+use kontiki_admin::problems::Problems;
+use kontiki_host::text::{printable, terminal_json};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, value::RawValue};
 use tokio_util::sync::CancellationToken;
@@ -17,6 +21,7 @@ use crate::{
 };
 
 mod acme;
+mod annotations;
 mod cluster;
 mod devices;
 mod fields;
@@ -57,11 +62,14 @@ pub(crate) struct Explanation {
     unreadable: Vec<String>,
 }
 
-/// Prints the explanation. False if the object is not healthy.
+/// Prints the explanation of an object, or else all problems. False if the object is not healthy, or there is a problem.
 pub async fn run(args: &ObjectArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
     let stop = CancellationToken::new();
     let _stop_probing = stop.clone().drop_guard();
     let api = Api::connect(&args.target, stop).await?;
+    if args.object.is_none() {
+        return list_problems(&api, args, say).await;
+    }
     let explanation = explain(&api, &api.subject_of(args).await?).await?;
     match args.output {
         Format::Json => say(&terminal_json(&explanation)?),
@@ -70,11 +78,38 @@ pub async fn run(args: &ObjectArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
     Ok(explanation.healthy)
 }
 
-/// Indented JSON without the control characters that JSON allows in strings.
-pub(crate) fn terminal_json(value: &impl Serialize) -> Result<String> {
-    let escape =
-        |it: char| if it.is_control() && it != '\n' { format!("\\u{:04x}", u32::from(it)) } else { it.to_string() };
-    Ok(serde_json::to_string_pretty(value)?.chars().map(escape).collect())
+/// Without `-n` it covers all namespaces, or the context's for a user who may not list the pods of all.
+async fn list_problems(api: &Api, args: &ObjectArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
+    let mut namespace = args.namespace.as_deref().unwrap_or_default();
+    if !namespace.is_empty() {
+        // A misspelt namespace must not pass for a healthy one.
+        if let Err(failure @ Failure { code: 404, .. }) =
+            get(api, &api.subject("namespace", "", namespace).await?).await
+        {
+            return Err(failure.into());
+        }
+    }
+    let mut found = problems(api, namespace).await?;
+    if namespace.is_empty() && found.lacks_pods() {
+        namespace = &api.namespace;
+        found = problems(api, namespace).await?;
+    }
+    anyhow::ensure!(!found.lacks_pods(), "you may not list the pods of namespace {namespace:?}: name yours with -n");
+    match args.output {
+        Format::Json => say(&terminal_json(&found)?),
+        Format::Text => say(&found.render(namespace)),
+    }
+    Ok(found.problems.is_empty())
+}
+
+/// The same analysis for `kontiki status` and `kontiki doctor`; a [`Finder`](kontiki_admin::problems::Finder).
+pub fn find_problems(access: ApiAccess) -> Pin<Box<dyn Future<Output = Result<Problems>>>> {
+    Box::pin(async move {
+        let stop = CancellationToken::new();
+        let _stop_probing = stop.clone().drop_guard();
+        let api = Api::of(access, stop).await?;
+        Ok(solve(&api, World::new(api::clock::now(), false), overview::summarise).await?)
+    })
 }
 
 pub(crate) async fn explain(api: &Api, subject: &Subject) -> Result<Explanation, Failure> {
@@ -205,7 +240,7 @@ fn follow(world: &World, subject: &Subject, missing: impl FnOnce() -> (Cause, St
 
 impl Explanation {
     fn of(world: &World, subject: &Subject, object: &Object) -> Self {
-        let root = diagnose(world, subject, object);
+        let root = annotations::add_mistakes(diagnose(world, subject, object), object);
         let mut skipped = world.undecodable();
         skipped.retain(|it, _| root.leaves().iter().all(|leaf| leaf.object != *it));
         let root = skipped.into_iter().take(UNDECODABLE_MAX).fold(root, |root, (it, error)| {
@@ -217,9 +252,13 @@ impl Explanation {
     fn render(&self) -> String {
         let mut lines = Vec::new();
         self.root.render(None, "", "", &mut lines);
-        if !self.unreadable.is_empty() {
-            lines.push(format!("This may be incomplete: you may not read {}.", self.unreadable.join(", ")));
-        }
-        lines.iter().map(|line| printable(line.trim_end())).collect::<Vec<_>>().join("\n")
+        for_terminal(lines, &self.unreadable)
     }
+}
+
+fn for_terminal(mut lines: Vec<String>, unreadable: &[String]) -> String {
+    if !unreadable.is_empty() {
+        lines.push(format!("This may be incomplete: you may not read {}.", unreadable.join(", ")));
+    }
+    lines.iter().map(|line| printable(line.trim_end())).collect::<Vec<_>>().join("\n")
 }

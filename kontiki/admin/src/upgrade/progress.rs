@@ -3,12 +3,14 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
+use jiff::Timestamp;
 use kontiki_host::text::{align, printable};
 use kontiki_upgrade::plan::{Phase, Plan, Status};
+use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::masters::Masters;
-use crate::connection::is_denied;
+use crate::{connection::is_denied, output::cell};
 
 const PAUSE: Duration = Duration::from_millis(250);
 /// Added to the plan's timeouts: a single master does not respond while it restarts.
@@ -59,17 +61,55 @@ fn is_news(phase: Phase, before: Option<&str>, state: &str) -> bool {
 }
 
 /// The output of `--status`.
-pub(super) fn table(status: &Status) -> String {
-    let Some(plan) = &status.plan else {
-        return format!(
-            "`kontiki upgrade` has not upgraded this cluster. Its feature level is {}.",
-            status.feature_level
-        );
-    };
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Report<'a> {
+    /// `None` before the first upgrade.
+    phase: Option<Phase>,
+    stopped: Option<&'a str>,
+    commit_at: Option<Timestamp>,
+    feature_level: u32,
+    summary: String,
+    items: Vec<ServiceRow<'a>>,
+}
+
+#[derive(Serialize)]
+struct ServiceRow<'a> {
+    service: String,
+    version: Option<&'a str>,
+    state: &'a str,
+}
+
+impl<'a> Report<'a> {
+    pub(super) fn of(status: &'a Status) -> Self {
+        let (plan, level) = (status.plan.as_ref(), status.feature_level);
+        let services = status.services.iter().filter(|_| plan.is_some()).map(|[service, version, state]| ServiceRow {
+            service: service.clone(),
+            version: Some(version),
+            state,
+        });
+        let skipped = plan.into_iter().flat_map(|plan| &plan.settings.skipped);
+        let skipped =
+            skipped.map(|name| ServiceRow { service: format!("node {name}"), version: None, state: "skipped" });
+        let never = || format!("`kontiki upgrade` has not upgraded this cluster. Its feature level is {level}.");
+        Self {
+            phase: plan.map(|plan| plan.phase),
+            stopped: plan.and_then(|plan| plan.stopped.as_deref()),
+            commit_at: plan.and_then(|plan| plan.commit_at),
+            feature_level: level,
+            summary: plan.map_or_else(never, |plan| summary(plan, level)),
+            items: services.chain(skipped).collect(),
+        }
+    }
+}
+
+pub(super) fn table(report: &Report<'_>) -> String {
+    if report.phase.is_none() {
+        return report.summary.clone();
+    }
     let mut rows = vec![["SERVICE", "VERSION", "STATE"].map(str::to_owned).to_vec()];
-    rows.extend(status.services.iter().map(|row| row.to_vec()));
-    rows.extend(plan.settings.skipped.iter().map(|name| vec![format!("node {name}"), "-".into(), "skipped".into()]));
-    format!("{}\n{}", align(&rows), summary(plan, status.feature_level))
+    rows.extend(report.items.iter().map(|row| vec![row.service.clone(), cell(row.version), row.state.to_owned()]));
+    format!("{}\n{}", align(&rows), report.summary)
 }
 
 pub(super) fn summary(plan: &Plan, level: u32) -> String {

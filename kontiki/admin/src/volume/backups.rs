@@ -4,6 +4,7 @@ use anyhow::{Context as _, Result, bail};
 use client::volume_backup::{Backup, REQUEST, Repository, STATE, State};
 use jiff::Timestamp;
 use kontiki_host::text::{age, align, printable};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{
@@ -45,14 +46,26 @@ pub(super) async fn make(cluster: &Cluster, name: &Repository) -> Result<Backup>
     }
 }
 
-pub(super) async fn list(cluster: &Cluster, name: &Repository, say: &mut dyn FnMut(&str)) -> Result<()> {
+#[derive(Serialize)]
+pub(super) struct Backups {
+    claim: String,
+    /// The newest is last.
+    items: Vec<Backup>,
+    /// Why the backup that is due has not been made.
+    error: Option<String>,
+}
+
+pub(super) async fn list(cluster: &Cluster, name: &Repository) -> Result<Backups> {
     let state = state_of(&cluster.local_claim(name).await?.1);
+    Ok(Backups { claim: name.to_string(), items: state.backups, error: state.error })
+}
+
+pub(super) fn table(Backups { claim, items, error }: &Backups) -> String {
     let mut rows = vec![["ID", "TIME", "AGE"].map(str::to_owned).to_vec()];
-    rows.extend(state.backups.iter().map(|it| vec![printable(&it.id), format!("{:.0}", it.time), age_of(it.time)]));
-    match state.backups.is_empty() {
-        true => say(&format!("{name} has no backup; `kontiki volume backup` makes one.")),
-        false => say(align(&rows).trim_end()),
-    }
-    state.error.inspect(|why| say(&format!("BACKUPS ARE FAILING: {}", printable(why))));
-    Ok(())
+    rows.extend(items.iter().map(|it| vec![it.id.clone(), format!("{:.0}", it.time), age_of(it.time)]));
+    let text = match items.is_empty() {
+        true => format!("{claim} has no backup; `kontiki volume backup` makes one.\n"),
+        false => align(&rows),
+    };
+    text + &error.as_ref().map(|why| format!("BACKUPS ARE FAILING: {}", printable(why))).unwrap_or_default()
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use client::{
     local_storage::{DRIVER, REPORT, Report},
     volume_backup::Repository,
@@ -64,7 +64,13 @@ impl Cluster {
             .with_context(|| format!("there is no claim {name}: see `kontiki volume list`"))?;
         let bound = Some(text(&claim["spec"]["volumeName"])).filter(|volume| !volume.is_empty());
         let bound = bound.with_context(|| format!("the claim {name} has no volume yet: see `kontiki why pvc`"))?;
-        let volume = self.get(&format!("{VOLUMES}/{bound}")).await?.unwrap_or_default();
+        let volume = match self.get(&format!("{VOLUMES}/{bound}")).await {
+            Err(error) if has_code(&error, 403) => bail!(
+                "you may not read PersistentVolumes, which hold the state of backups: ask an administrator, or see the Events \
+                 of the claim {name} with `kubectl describe`"
+            ),
+            volume => volume?.unwrap_or_default(),
+        };
         let is_own = volume["spec"]["claimRef"]["uid"] == claim["metadata"]["uid"];
         ensure!(
             is_own && volume["spec"]["csi"]["driver"] == DRIVER,

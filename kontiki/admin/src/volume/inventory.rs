@@ -5,7 +5,9 @@ use client::{
     local_storage::{DRIVER, Form, POOL, SNAPSHOT_PREFIX, Stored, TYPE, largest_volume},
     storage::size_text,
 };
+use jiff::Timestamp;
 use kontiki_host::text::{align, printable};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{
@@ -13,6 +15,7 @@ use super::{
     cluster::{Cluster, Node, VOLUMES},
     node_of, text,
 };
+use crate::output::{List, cell};
 
 /// A directory has no size of its own.
 const DIRECTORY_CAPACITY: u64 = 1 << 30;
@@ -44,42 +47,75 @@ fn capacity(node: &Node, handle: &str, form: Form) -> u64 {
     }
 }
 
-pub(super) async fn list(cluster: &Cluster, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let (nodes, volumes) = (cluster.nodes().await?, cluster.local_volumes().await?);
-    let (mut rows, mut problems) = (Vec::new(), Vec::new());
+/// A volume, a snapshot, or data without a volume. The order of the fields is that of the list.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Listed {
+    claim: String,
+    node: String,
+    size: Option<String>,
+    status: String,
+    name: String,
+    last_backup: Option<Timestamp>,
+    backup_error: Option<String>,
+}
+
+const SNAPSHOT: &str = "snapshot";
+const ORPHANED: &str = "orphaned";
+
+pub(super) async fn list(cluster: &Cluster) -> Result<List<Listed>> {
+    let (nodes, volumes, mut items) = (cluster.nodes().await?, cluster.local_volumes().await?, Vec::new());
     for volume in &volumes {
         let (reference, state) = (&volume["spec"]["claimRef"], state_of(volume));
-        let claim = format!("{}/{}", text(&reference["namespace"]), text(&reference["name"]));
         let status = match nodes.iter().find(|node| node.name == node_of(volume)) {
             _ if is_lost(volume, &nodes) => "lost",
             Some(node) if !node.is_ready => "node not ready",
             _ => text(&volume["status"]["phase"]),
         };
-        let last =
-            state.backups.last().map_or_else(|| "never".to_owned(), |backup| format!("{} ago", age_of(backup.time)));
-        problems.extend(state.error.map(|why| format!("BACKUPS ARE FAILING for {claim}: {why}")));
-        let (size, name) = (text(&volume["spec"]["capacity"]["storage"]), text(&volume["metadata"]["name"]));
-        rows.push([&claim, node_of(volume), size, status, &last, name].map(printable).to_vec());
+        items.push(Listed {
+            claim: format!("{}/{}", text(&reference["namespace"]), text(&reference["name"])),
+            node: node_of(volume).to_owned(),
+            size: Some(text(&volume["spec"]["capacity"]["storage"]).to_owned()),
+            status: status.to_owned(),
+            name: text(&volume["metadata"]["name"]).to_owned(),
+            last_backup: state.backups.last().map(|backup| backup.time),
+            backup_error: state.error,
+        });
     }
     for (node, handle, stored) in others(&nodes, &volumes) {
         let (status, name) = match handle.starts_with(SNAPSHOT_PREFIX) {
-            true => ("snapshot", format!("{handle}@{}", node.name)),
-            false => ("orphaned", handle.clone()),
+            true => (SNAPSHOT, format!("{handle}@{}", node.name)),
+            false => (ORPHANED, handle.clone()),
         };
-        let size = node
-            .report
-            .images
-            .get(handle)
-            .map(|_| size_text(capacity(node, handle, stored.form).try_into().unwrap_or(0)));
-        rows.push(
-            [&stored.claim, &node.name, size.as_deref().unwrap_or("-"), status, "-", &name].map(printable).to_vec(),
-        );
+        let size = || size_text(capacity(node, handle, stored.form).try_into().unwrap_or(0));
+        items.push(Listed {
+            claim: stored.claim.clone(),
+            node: node.name.clone(),
+            size: node.report.images.contains_key(handle).then(size),
+            status: status.to_owned(),
+            name,
+            last_backup: None,
+            backup_error: None,
+        });
     }
-    rows.sort();
-    rows.insert(0, ["CLAIM", "NODE", "SIZE", "STATUS", "BACKED UP", "VOLUME"].map(str::to_owned).to_vec());
-    say(align(&rows).trim_end());
-    problems.iter().for_each(|problem| say(&printable(problem)));
-    Ok(())
+    items.sort();
+    Ok(List { items })
+}
+
+pub(super) fn table(volumes: &List<Listed>) -> String {
+    let mut rows = vec![["CLAIM", "NODE", "SIZE", "STATUS", "BACKED UP", "VOLUME"].map(str::to_owned).to_vec()];
+    let mut problems = String::new();
+    for Listed { claim, node, size, status, name, last_backup, backup_error } in &volumes.items {
+        let last = match last_backup {
+            Some(time) => format!("{} ago", age_of(*time)),
+            None if [SNAPSHOT, ORPHANED].contains(&status.as_str()) => "-".to_owned(),
+            None => "never".to_owned(),
+        };
+        rows.push(vec![claim.clone(), node.clone(), cell(size.as_ref()), status.clone(), last, name.clone()]);
+        let problem = backup_error.as_ref().map(|why| printable(&format!("BACKUPS ARE FAILING for {claim}: {why}")));
+        problems.extend(problem.map(|line| line + "\n"));
+    }
+    align(&rows) + &problems
 }
 
 pub(super) async fn adopt(cluster: &Cluster, name: &str, say: &mut dyn FnMut(&str)) -> Result<()> {

@@ -7,7 +7,9 @@ use kontiki_access::{
     cluster::{Cluster, Host},
     etcd::Access,
 };
+use kontiki_admin::output::Output;
 use nix::sys::signal::Signal;
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -25,7 +27,11 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// The faults, one line each.
-pub(crate) fn list(say: &mut dyn FnMut(&str)) {
+pub(crate) fn list(output: Output, say: &mut dyn FnMut(&str)) {
+    if output == Output::Json {
+        let items = Vec::from_iter(faults::named().map(|fault| json!({"name": fault.name, "about": fault.about})));
+        return say(&format!("{:#}", json!({"items": items})));
+    }
     for fault in faults::named() {
         say(&format!("{:<25} {}", fault.name, fault.about));
     }

@@ -7,6 +7,7 @@ use crate::args::ObjectArgs;
 
 /// Flags of `kontiki history`.
 #[derive(Args, Clone, Debug)]
+#[command(mut_args = |flag| if flag.get_id() == "object" { flag.required(true) } else { flag })]
 pub struct HistoryArgs {
     #[command(flatten)]
     pub(crate) subject: ObjectArgs,

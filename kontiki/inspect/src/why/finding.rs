@@ -27,7 +27,7 @@ macro_rules! causes {
 
 causes! {
     Healthy "healthy" Dependent "dependent" Unknown "unknown" InProgress "in-progress" Condition "condition"
-    Undecodable "undecodable"
+    Undecodable "undecodable" Annotation "annotation"
     SchedulingGate "scheduling-gate" NoScheduler "no-scheduler" NoNodes "no-nodes" Insufficient "insufficient-resources"
     NodeSelector "node-selector" Taint "taint" Cordoned "cordoned" HostPort "host-port" PodAffinity "pod-affinity"
     VolumePlacement "volume-placement" ResourceClaim "resource-claim" NoDevices "no-devices" Unschedulable "unschedulable"
@@ -46,7 +46,7 @@ causes! {
     NoAuthenticator "no-authenticator" InvalidUser "invalid-user" Acme "acme"
     NotAttached "not-attached" ReferenceGrant "reference-grant"
     MissingClaim "missing-claim" StorageClass "storage-class" NoVolume "no-volume" Provisioning "provisioning"
-    NoConsumer "no-consumer" ClaimLost "claim-lost" ClaimInUse "claim-in-use"
+    NoConsumer "no-consumer" ClaimLost "claim-lost" ClaimInUse "claim-in-use" Backup "backup"
     Finalizer "finalizer" NamespaceContent "namespace-content" ApiUnavailable "api-unavailable"
 }
 

@@ -23,6 +23,8 @@ use crate::any_kind::{Subject, Type};
 /// These are read as [`Generic`].
 pub(super) static CONFIG_MAPS: Type = Type::new("v1", "ConfigMap", "configmaps", true);
 pub(super) static QUOTAS: Type = Type::new("v1", "ResourceQuota", "resourcequotas", true);
+pub(super) static VOLUMES: Type = Type::new("v1", "PersistentVolume", "persistentvolumes", false);
+pub(super) static GATEWAYS: Type = Type::new("gateway.networking.k8s.io/v1", "Gateway", "gateways", true);
 
 /// A kind with a variant of its own in [`Object`].
 pub(super) trait Kind: Metadata<Ty = ObjectMeta> + 'static {

@@ -1,16 +1,18 @@
-//! Everything that is broken, for the dashboard's overview.
+//! Everything that is broken: for the dashboard's overview, `kontiki why` without an object, `status` and `doctor`.
 
 use std::collections::BTreeSet;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kontiki_admin::problems::{self as summary, Topic};
 use serde::Serialize;
 
 use super::{
-    Finding, World, cluster, diagnose,
+    Cause, Finding, World, annotations, cluster, diagnose,
     fields::{OrEmpty as _, name},
+    for_terminal,
     object::{
-        CLAIMS, CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, INGRESSES, JOBS, NAMESPACES, NODES, Object, PODS, REPLICA_SETS,
-        SERVICES, STATEFUL_SETS,
+        CLAIMS, CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, GATEWAYS, INGRESSES, JOBS, NAMESPACES, NODES, Object, PODS,
+        REPLICA_SETS, SERVICES, STATEFUL_SETS, STORAGE_CLASSES,
     },
     pod,
 };
@@ -22,8 +24,10 @@ static PRIMARY: [&Type; 9] =
     [&NODES, &NAMESPACES, &DEPLOYMENTS, &STATEFUL_SETS, &DAEMON_SETS, &REPLICA_SETS, &CRON_JOBS, &JOBS, &PODS];
 /// These are left out if their causes are shown already.
 static SECONDARY: [&Type; 3] = [&CLAIMS, &SERVICES, &INGRESSES];
+/// So are these, which a user need not be allowed to list.
+static OPTIONAL: [&Type; 2] = [&GATEWAYS, &STORAGE_CLASSES];
 
-/// The response of `/ui/problems`.
+/// The response of `/ui/problems`, and the output of `kontiki why -o json`.
 #[derive(Serialize)]
 pub(crate) struct Problems {
     pub(super) problems: Vec<Finding>,
@@ -31,13 +35,65 @@ pub(crate) struct Problems {
     unreadable: Vec<String>,
 }
 
+impl Problems {
+    pub(super) fn lacks_pods(&self) -> bool {
+        self.unreadable.iter().any(|resource| *resource == PODS.resource)
+    }
+
+    /// `namespace` is the one that was analysed, or empty for all.
+    pub(super) fn render(&self, namespace: &str) -> String {
+        let (mut lines, scope) = (Vec::new(), Subject::new(&PODS, namespace, ""));
+        for finding in &self.problems {
+            finding.render(Some(&scope), "", "", &mut lines);
+            lines.push(String::new());
+        }
+        let within = if namespace.is_empty() { String::new() } else { format!(" in namespace {namespace}") };
+        lines.push(match self.total {
+            0 => format!("Nothing{within} is broken."),
+            total @ ..=SHOWN_MAX => format!("Problems{within}: {total}."),
+            total => format!("Problems{within}: {total}, of which {SHOWN_MAX} are shown. -n narrows the list."),
+        });
+        for_terminal(lines, &self.unreadable)
+    }
+}
+
 pub(super) fn problems(world: &World, namespace: &str) -> Problems {
-    let lists: Vec<(&Type, &[Object])> = PRIMARY
-        .iter()
-        .chain(&SECONDARY)
-        .map(|r#type| (*r#type, world.objects(r#type, namespace).unwrap_or_default()))
-        .collect();
-    let (mut problems, mut total, mut shown) = (Vec::new(), 0, BTreeSet::<(Subject, &str)>::new());
+    let (mut problems, mut total) = (Vec::new(), 0);
+    visit_problems(world, namespace, |finding| {
+        total += 1;
+        problems.extend((total <= SHOWN_MAX).then_some(finding));
+    });
+    Problems { problems, total, unreadable: world.unreadable() }
+}
+
+/// One line for each problem of the cluster. Those of nodes are left out, since `status` and `doctor` show nodes anyway.
+pub(super) fn summarise(world: &World) -> summary::Problems {
+    let mut all = summary::Problems::default();
+    visit_problems(world, "", |finding| {
+        let topic = |leaf: &Finding| match leaf.cause {
+            Cause::Backup => Topic::VolumeBackup,
+            Cause::Acme => Topic::Certificate,
+            _ => Topic::Workload,
+        };
+        let leaves = finding.leaves().into_iter().filter(|leaf| leaf.needs_attention());
+        let Some(leaf) = leaves.min_by_key(|leaf| topic(leaf)).filter(|_| finding.object.r#type != NODES) else {
+            return;
+        };
+        let culprit = (leaf.object != finding.object).then(|| leaf.object.label());
+        let parts =
+            [Some(finding.object.describe()), culprit, Some(leaf.message.clone()), leaf.details.first().cloned()];
+        let fix = leaf.fix.clone().unwrap_or_else(|| format!("see `kontiki why {}`", finding.object.arguments()));
+        all.add(topic(leaf), Vec::from_iter(parts.into_iter().flatten()).join(": "), fix);
+    });
+    all.unreadable = world.unreadable();
+    all
+}
+
+fn visit_problems(world: &World, namespace: &str, mut visit: impl FnMut(Finding)) {
+    let required = PRIMARY.iter().chain(&SECONDARY).map(|r#type| (*r#type, world.objects(r#type, namespace)));
+    let optional = OPTIONAL.iter().map(|r#type| (*r#type, world.optional_objects(r#type, namespace)));
+    let lists = Vec::from_iter(required.chain(optional).map(|(r#type, objects)| (r#type, objects.unwrap_or_default())));
+    let mut shown = BTreeSet::<(Subject, &str)>::new();
     for (r#type, objects) in lists {
         for object in objects.iter().filter(|object| !is_covered_by_owner(object)) {
             let is_skipped = match object {
@@ -51,25 +107,22 @@ pub(super) fn problems(world: &World, namespace: &str) -> Problems {
             if is_skipped {
                 continue;
             }
-            let finding = diagnose(world, &object.subject(r#type), object);
+            let finding = annotations::add_mistakes(diagnose(world, &object.subject(r#type), object), object);
             if !finding.needs_attention() {
                 continue;
             }
             let known = shown.len();
             shown.extend(finding.leaves().into_iter().map(|leaf| (leaf.object.clone(), leaf.cause.id())));
             if shown.len() > known || PRIMARY.contains(&r#type) {
-                total += 1;
-                problems.extend((total <= SHOWN_MAX).then_some(finding));
+                visit(finding);
             }
         }
     }
     for finding in world.undecodable().iter().map(|(it, error)| cluster::undecodable(it, error)) {
         if shown.insert((finding.object.clone(), finding.cause.id())) {
-            total += 1;
-            problems.extend((total <= SHOWN_MAX).then_some(finding));
+            visit(finding);
         }
     }
-    Problems { problems, total, unreadable: world.unreadable() }
 }
 
 fn is_covered_by_owner(object: &Object) -> bool {

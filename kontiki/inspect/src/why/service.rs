@@ -31,11 +31,19 @@ pub(super) fn diagnose(world: &World, service: &Service) -> Finding {
     if spec.type_.or_empty() != "LoadBalancer" || !addresses.is_empty() {
         return backends;
     }
-    let said = service.condition(client::load_balancer::CONDITION).message;
+    let condition = service.condition(client::load_balancer::CONDITION);
+    // The addresses are those of the nodes that have its pods, so they return with the pods.
+    if condition.reason == "NoNodes" && !backends.is_healthy() {
+        return backends;
+    }
+    let said = condition.message;
     let address = match said {
         "" if world.age(&service.metadata.creation_timestamp) < 30 => Finding::new(&it, Cause::InProgress, "waits for its address"),
         "" => Finding::new(&it, Cause::NoAddress, "gets no external address from any load balancer")
             .fix("remove spec.loadBalancerClass, or run a controller for it; the masters must not have --disable load-balancer"),
+        _ if condition.reason == "NoNodes" => Finding::new(&it, Cause::NoAddress, "has no external address")
+            .detail(said)
+            .fix("bring a node back that may serve it, or give the masters a --load-balancer-pool"),
         _ => Finding::new(&it, Cause::NoAddress, "has no external address")
             .detail(said)
             .fix("choose another port or address, or give the masters a larger --load-balancer-pool"),

@@ -1,5 +1,6 @@
 //! Why a claim is not bound, or does not go.
 
+use client::volume_backup::{STATE, State};
 use k8s_openapi::api::{
     core::v1::{PersistentVolumeClaim as Claim, Pod},
     storage::v1::StorageClass,
@@ -9,7 +10,7 @@ use super::{
     Cause, Finding, Found, World, cluster,
     fields::{OrEmpty as _, annotation, is_deleted, name, namespace},
     follow,
-    object::{CLAIMS, PODS, STORAGE_CLASSES, subject},
+    object::{CLAIMS, PODS, STORAGE_CLASSES, VOLUMES, subject},
     pod,
 };
 use crate::any_kind::Subject;
@@ -146,9 +147,20 @@ fn bound(world: &World, claim: &Claim) -> Finding {
             .detail(state)
             .fix(format!("bring{fix}"));
     }
-    if let Some(event) = latest(&["VolumeBackupFailed", "VolumeBackedUp"]) {
-        let finding = Finding::new(&it, Cause::Provisioning, "is not being backed up as it asks")
-            .detail(event.message.or_empty());
+    // The volume records a failure for exactly as long as it lasts. Only who may not list volumes depends on Events.
+    let failure = match world.optional_objects(&VOLUMES, "") {
+        Some(volumes) => {
+            let at =
+                volumes.binary_search_by_key(&claim.spec.or_empty().volume_name.or_empty(), |it| name(it.metadata()));
+            at.ok().and_then(|at| State::parse(annotation(volumes[at].metadata(), STATE)?).error)
+        }
+        None => latest(&["VolumeBackupFailed", "VolumeBackedUp"])
+            .filter(|event| event.reason.or_empty() == "VolumeBackupFailed")
+            .map(|event| event.message.or_empty().to_owned()),
+    };
+    let warning = || Some(latest(&["VolumeBackedUp"])?.message.or_empty().to_owned());
+    if let Some(why) = failure.or_else(warning) {
+        let finding = Finding::new(&it, Cause::Backup, "is not being backed up as it asks").detail(why);
         return finding.fix("correct that, and try it with `kontiki volume backup`");
     }
     Finding::new(

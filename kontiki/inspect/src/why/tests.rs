@@ -21,7 +21,7 @@ struct Case {
 }
 
 fn types() -> Vec<Type> {
-    let known = object::TYPED.iter().copied().chain([&object::CONFIG_MAPS]);
+    let known = object::TYPED.iter().copied().chain([&object::CONFIG_MAPS, &object::VOLUMES]);
     let gateway_api =
         [("Gateway", "gateways"), ("HTTPRoute", "httproutes"), ("BackendTLSPolicy", "backendtlspolicies")];
     let gateway_api = gateway_api.map(|(kind, plural)| Type::new("gateway.networking.k8s.io/v1", kind, plural, true));
@@ -187,6 +187,36 @@ fn the_overview_shows_each_problem_once_and_at_its_top() {
     assert_eq!(shown("no-endpoints: its only slice cannot be decoded"), "service/legacy endpointslice/legacy-1");
     assert_eq!(shown("in-progress: a new pod"), "");
     assert_eq!(shown("no-consumer: a claim without a pod"), "");
+}
+
+#[test]
+fn without_an_object_each_problem_is_shown_with_its_namespace_and_summed_up_in_a_line() {
+    let case = cases().into_iter().find(|case| case.title == "backup: as the volume records it").unwrap();
+    let text = |namespace| solved(&case.objects, false, |world| overview::problems(world, namespace)).render(namespace);
+    assert!(
+        text("").starts_with("persistentvolumeclaim/data in namespace shop: is not being backed up"),
+        "{}",
+        text("")
+    );
+    assert!(text("shop").starts_with("persistentvolumeclaim/data: is") && text("shop").ends_with("shop: 1."));
+    assert_eq!(text("blog"), "Nothing in namespace blog is broken.");
+    let summary = json!(solved(&case.objects, false, overview::summarise));
+    let message = "persistentvolumeclaim/data in namespace shop: is not being backed up as it asks: the bucket is full";
+    assert_eq!(
+        (&summary["items"][0]["topic"], &summary["items"][0]["message"]),
+        (&json!("volumeBackup"), &json!(message))
+    );
+}
+
+#[test]
+fn a_failing_backup_is_not_hidden_by_many_other_problems() {
+    let mut objects =
+        cases().into_iter().find(|case| case.title == "backup: as the volume records it").unwrap().objects;
+    let failed = |number| object(&format!("pod/p{number}: {{spec: {{containers: []}}, status: {{phase: Failed}}}}"));
+    objects.extend((0..60).map(failed));
+    let summary = json!(solved(&objects, false, overview::summarise));
+    let topics = Vec::from_iter(summary["items"].as_array().unwrap().iter().map(|item| text(&item["topic"])));
+    assert_eq!((topics.len(), topics.last()), (61, Some(&"volumeBackup")));
 }
 
 #[test]

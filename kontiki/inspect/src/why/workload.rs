@@ -203,6 +203,8 @@ fn refused(it: &Subject, message: &str) -> Finding {
         "correct the pod template's securityContext, or change the namespace's pod-security labels"
     } else if message.contains("serviceaccount") && message.contains("not found") {
         "create the ServiceAccount, or correct serviceAccountName"
+    } else if message.contains("the masters' memory budget") {
+        "delete objects in this namespace, or raise --memory-budget on every master"
     } else if message.contains("failed calling webhook") {
         "repair the webhook's Service, or delete its configuration"
     } else {

@@ -78,11 +78,13 @@ pub(super) struct World {
     pub(super) is_thorough: bool,
     replies: BTreeMap<Query, Reply>,
     lacking: Mutex<BTreeSet<Query>>,
+    /// The types that the analysis can do without, so that a refusal to list them is not worth a mention.
+    optional: Mutex<BTreeSet<Type>>,
 }
 
 impl World {
     pub(super) fn new(now: Timestamp, is_thorough: bool) -> Self {
-        Self { now, is_thorough, replies: BTreeMap::new(), lacking: Mutex::default() }
+        Self { now, is_thorough, replies: BTreeMap::new(), lacking: Mutex::default(), optional: Mutex::default() }
     }
 
     pub(super) fn insert(&mut self, query: Query, reply: Reply) {
@@ -97,6 +99,7 @@ impl World {
     pub(super) fn unreadable(&self) -> Vec<String> {
         let forbidden = self.replies.iter().filter(|(_, reply)| matches!(reply, Reply::Forbidden));
         let names = forbidden.filter_map(|(query, _)| match query {
+            Query::List(r#type, ..) if self.optional.lock().contains(r#type) => None,
             Query::Get(Subject { r#type, .. }) | Query::List(r#type, ..) => Some(r#type.resource.to_string()),
             Query::Types | Query::Log(_) => None,
         });
@@ -150,6 +153,12 @@ impl World {
             return Some(all);
         }
         Some(&all[all.partition_point(|it| key(it).0 < within)..all.partition_point(|it| key(it).0 <= within)])
+    }
+
+    /// The same for a type that most tenants may not list. It is left out of [`Self::unreadable`].
+    pub(super) fn optional_objects(&self, r#type: &Type, within: &str) -> Option<&[Object]> {
+        self.optional.lock().insert(r#type.clone());
+        self.objects(r#type, within)
     }
 
     /// The same for one of the typed kinds.

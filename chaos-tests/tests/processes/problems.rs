@@ -1,0 +1,104 @@
+//! A failing backup and a broken pod are equally loud in `why`, `status`, `doctor` and the metrics, and every list has a JSON form.
+
+use std::process::Command;
+
+use chaos_tests::{
+    Cluster,
+    cluster::TIMEOUT,
+    command::{Said, run},
+};
+use serde_json::Value;
+use testing::eventually_blocking;
+
+use crate::program;
+
+const OBJECTS: &str = "
+{apiVersion: v1, kind: Namespace, metadata: {name: shop}}
+---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data, namespace: shop},
+ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 32Mi}}}}
+---
+{apiVersion: v1, kind: Pod, metadata: {name: db, namespace: shop},
+ spec: {terminationGracePeriodSeconds: 1, volumes: [{name: data, persistentVolumeClaim: {claimName: data}}],
+  containers: [{name: db, image: 'kontiki.io/demo:1', command: [/missing], volumeMounts: [{name: data, mountPath: /data}]}]}}
+";
+const METRIC: &str = r#"kontiki_volume_backup_failing{namespace="shop",persistentvolumeclaim="data"}"#;
+
+fn kontiki(cluster: &Cluster, words: &str) -> Said {
+    run(Command::new(program()).args(words.split(' ')).arg("--dir").arg(cluster.dir()))
+}
+
+/// Waits until a command has this exit code, and prints all of these parts.
+fn says(cluster: &Cluster, words: &str, code: i32, parts: &[&str]) {
+    eventually_blocking(TIMEOUT, || {
+        let said = kontiki(cluster, words);
+        let is_right = said.code == Some(code) && parts.iter().all(|part| said.all().contains(part));
+        if is_right { Ok(()) } else { Err(format!("kontiki {words} ended with {:?}:\n{}", said.code, said.all())) }
+    });
+}
+
+fn has_metric(cluster: &Cluster, value: u8) {
+    eventually_blocking(TIMEOUT, || {
+        let metrics = cluster.kubectl("kubectl").ok("get --raw /metrics");
+        let series = metrics.lines().find_map(|line| line.strip_prefix(METRIC)).map(str::trim);
+        if series == Some(&value.to_string()) { Ok(()) } else { Err(format!("{METRIC} is {series:?}")) }
+    });
+}
+
+pub(crate) fn a_failing_backup_is_reported_everywhere_until_it_is_mended(cluster: &Cluster) {
+    let kubectl = cluster.kubectl("kubectl");
+    kubectl.with_input("apply -f -", OBJECTS);
+    let warned = run(&mut kubectl.command("-n shop annotate pvc data backup.kontiki.io/evry=1h"));
+    assert!(warned.success && warned.err.contains("did you mean backup.kontiki.io/every?"), "{}", warned.all());
+    says(
+        cluster,
+        "why -n shop",
+        1,
+        &["pod/db: ", "backup.kontiki.io/evry is unknown", "Problems in namespace shop: 2."],
+    );
+    says(cluster, "doctor", 0, &["warning  workloads     pod/db in namespace shop: "]);
+
+    // The masters have no --backup-to.
+    kubectl.ok("-n shop annotate pvc data backup.kontiki.io/evry- backup.kontiki.io/request=1");
+    let failure = "persistentvolumeclaim/data in namespace shop: is not being backed up";
+    says(cluster, "doctor", 1, &[&format!("FAILED   volumes       {failure}"), "--backup-to"]);
+    says(cluster, "why", 1, &[failure]);
+    says(cluster, "status", 0, &[failure, "pod/db in namespace shop: "]);
+    has_metric(cluster, 1);
+    every_list_has_a_json_form(cluster);
+
+    kubectl.ok("-n shop annotate pvc data backup.kontiki.io/request-");
+    kubectl.ok("-n shop delete pod db");
+    says(cluster, "doctor", 0, &["ok       volumes"]);
+    says(cluster, "why -n shop", 0, &["Nothing in namespace shop is broken."]);
+    says(cluster, "why -n shpo", 1, &["not found"]);
+    has_metric(cluster, 0);
+    kubectl.ok("delete namespace shop --wait=false");
+}
+
+fn every_list_has_a_json_form(cluster: &Cluster) {
+    assert!(kontiki(cluster, "revoke user mallory").success && kontiki(cluster, "backup save").success);
+    assert!(kontiki(cluster, "token create --uses 7").success);
+    for (words, pointer, part) in [
+        ("token list", "/items", r#""usesLeft":7"#),
+        ("revoke list", "/items", r#""name":"mallory""#),
+        ("image list", "/items", r#""reference":"kontiki.io/demo:1""#),
+        ("backup list", "/items/0/name", ".tar.age"),
+        ("volume list", "/items/0/backupError", "--backup-to"),
+        ("volume backups data -n shop", "/error", "--backup-to"),
+        ("upgrade --status", "/summary", "has not upgraded"),
+        ("network encryption", "/items/0", r#""enforced":false"#),
+        ("status", "/problems/items/0/topic", "volumeBackup"),
+        ("why", "/problems", r#""cause":"backup""#),
+    ] {
+        let said = kontiki(cluster, &format!("{words} -o json"));
+        let report: Value = serde_json::from_str(&said.out).unwrap_or_else(|_| panic!("{words}: {}", said.all()));
+        assert!(report.pointer(pointer).is_some_and(|found| found.to_string().contains(part)), "{words}: {report:#}");
+    }
+    let faults = run(Command::new(program()).args(["chaos", "list", "-o", "json"]));
+    assert!(
+        serde_json::from_str::<Value>(&faults.out).is_ok_and(|it| it["items"][0]["name"].is_string()),
+        "{}",
+        faults.all()
+    );
+}
