@@ -6,12 +6,15 @@
 
 use hyper::{body::Body, client::conn::http1::SendRequest};
 use hyper_util::rt::TokioIo;
-use tokio::task::JoinHandle;
-
-use crate::Socket;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    task::JoinHandle,
+};
 
 /// Returns the sender of requests, and the connection's task. Aborting the task closes the socket; dropping its handle does not.
-pub async fn handshake<B>(socket: impl Socket + 'static) -> hyper::Result<(SendRequest<B>, JoinHandle<()>)>
+pub async fn handshake<B>(
+    socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+) -> hyper::Result<(SendRequest<B>, JoinHandle<()>)>
 where
     B: Body<Data: Send, Error: Into<tower::BoxError>> + Send + 'static,
 {
