@@ -48,6 +48,13 @@ pub struct Refusal {
     message: String,
 }
 
+impl Refusal {
+    /// The message is the master's, and is made safe for a terminal.
+    pub fn new(code: StatusCode, message: &str) -> Self {
+        Self { code, message: printable(message) }
+    }
+}
+
 impl ApiAccess {
     /// Fails if the client certificate has expired: a master would only break off the handshake.
     pub fn check_expiry(&self) -> Result<()> {

@@ -61,6 +61,8 @@ fn parse(path: &Path) -> Result<Kubeconfig> {
         let line = location.map(|it| format!(" (line {})", it.line())).unwrap_or_default();
         anyhow!("{} is not a kubeconfig{line}: `kontiki kubeconfig` writes one", path.display())
     })?;
+    // Files that differ in these could not be merged.
+    (file.kind, file.api_version) = (None, None);
     file.current_context.take_if(|name| name.is_empty());
     let clusters = file.clusters.iter_mut().filter_map(|entry| entry.cluster.as_mut());
     let mut paths: Vec<_> = clusters.map(|cluster| &mut cluster.certificate_authority).collect();
@@ -76,9 +78,22 @@ fn parse(path: &Path) -> Result<Kubeconfig> {
     Ok(file)
 }
 
-/// kubectl accepts an entry without a name and a context without a cluster. kube does not, so they get empty ones.
+fn remove_empty_fields(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(remove_empty_fields),
+        Value::Object(fields) => {
+            fields.retain(|_, field| !field.is_null() && field != "");
+            fields.values_mut().for_each(remove_empty_fields);
+        }
+        _ => {}
+    }
+}
+
+/// kubectl takes an empty field for an absent one, and accepts an entry without a name and a context without a cluster. kube
+/// refuses the whole file for any of them.
 fn parse_incomplete(yaml: &str) -> Option<Kubeconfig> {
     let mut file: Value = serde_saphyr::from_str(yaml).ok()?;
+    remove_empty_fields(&mut file);
     let lists = file.as_object_mut()?.values_mut().filter_map(Value::as_array_mut);
     for entry in lists.flatten().filter_map(Value::as_object_mut) {
         entry.entry("name").or_insert("".into());
@@ -92,9 +107,7 @@ fn parse_incomplete(yaml: &str) -> Option<Kubeconfig> {
 impl Merged {
     /// Reads and merges the files; the first one to define a name wins.
     pub fn read(paths: &[PathBuf]) -> Result<Self> {
-        let merge = |merged: Kubeconfig, path: &PathBuf| {
-            merged.merge(parse(path)?).with_context(|| format!("check kind and apiVersion in {}", path.display()))
-        };
+        let merge = |merged: Kubeconfig, path: &PathBuf| anyhow::Ok(merged.merge(parse(path)?)?);
         paths.iter().try_fold(Kubeconfig::default(), merge).map(Self)
     }
 
@@ -283,9 +296,17 @@ contexts:
 
     #[test]
     fn an_incomplete_entry_does_not_spoil_the_others() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(&file, format!("{SECOND}- {{context: {{namespace: shop}}}}\n")).unwrap();
-        assert_eq!(Merged::read(&[file.path().to_owned()]).unwrap().server(Some("a")).unwrap(), "https://api.example");
+        let dir = tempfile::tempdir().unwrap();
+        let users = "[{name: a, user: {auth-provider: {name: gcp, config: null}}}, \
+            {name: b, user: {exec: {command: b, interactiveMode: '', env: [{name: A, value: null}]}}}]";
+        let texts = [
+            "kind: ''".to_owned(),
+            format!("users: {users}"),
+            format!("{SECOND}- {{context: {{namespace: shop}}}}\nkind: Config"),
+        ];
+        let files = ["1", "2", "3"].map(|name| dir.path().join(name));
+        files.iter().zip(texts).for_each(|(file, text)| fs::write(file, text).unwrap());
+        assert_eq!(Merged::read(&files).unwrap().server(Some("a")).unwrap(), "https://api.example");
     }
 
     #[test]

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use http::{Method, Request, header};
+use kontiki_access::api_access::Refusal;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -19,7 +20,7 @@ pub(crate) struct Cluster {
 }
 
 pub(crate) fn has_code(error: &anyhow::Error, code: u16) -> bool {
-    matches!(error.downcast_ref(), Some(kube::Error::Api(status)) if status.code == code)
+    error.downcast_ref::<Refusal>().is_some_and(|refusal| refusal.code.as_u16() == code)
 }
 
 impl Cluster {
@@ -41,6 +42,8 @@ impl Cluster {
                 Err(error) if !matches!(&error, kube::Error::Api(it) if it.code < 500) && Instant::now() < deadline => {
                     sleep(RETRY).await
                 }
+                // kube's own error prints the whole status in Rust's debug format.
+                Err(kube::Error::Api(status)) => bail!(Refusal::new(status.code.try_into()?, &status.message)),
                 response => return Ok(response?),
             }
         }

@@ -21,7 +21,7 @@ pub struct ObjectArgs {
     pub(crate) object: Option<String>,
     /// The name, if the first argument is only the type
     pub(crate) name: Option<String>,
-    /// The namespace [default: that of the context]
+    /// The namespace [default: that of the context; all for `why` without an object]
     #[arg(short, long)]
     pub(crate) namespace: Option<String>,
     /// The output format

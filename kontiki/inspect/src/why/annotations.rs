@@ -7,8 +7,10 @@ use super::{Cause, Finding, fields::OrEmpty as _, object::Object};
 
 /// Makes them the finding of an object that is healthy otherwise, and details of any other finding.
 pub(super) fn add_mistakes(finding: Finding, object: &Object) -> Finding {
-    // An owner may copy its own annotations to what it creates, and is the place to correct them.
-    if !object.metadata().owner_references.or_empty().is_empty() {
+    // An owner may copy its own annotations to what it creates, and is the place to correct them. A claim, though, keeps
+    // those that it was created with.
+    let is_owned = !object.metadata().owner_references.or_empty().is_empty();
+    if is_owned && !matches!(object, Object::PersistentVolumeClaim(_)) {
         return finding;
     }
     let of_pods = pod_template(object).and_then(|template| template.metadata.as_ref());

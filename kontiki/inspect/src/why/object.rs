@@ -25,6 +25,8 @@ pub(super) static CONFIG_MAPS: Type = Type::new("v1", "ConfigMap", "configmaps",
 pub(super) static QUOTAS: Type = Type::new("v1", "ResourceQuota", "resourcequotas", true);
 pub(super) static VOLUMES: Type = Type::new("v1", "PersistentVolume", "persistentvolumes", false);
 pub(super) static GATEWAYS: Type = Type::new("gateway.networking.k8s.io/v1", "Gateway", "gateways", true);
+pub(super) static HTTP_ROUTES: Type = Type::new("gateway.networking.k8s.io/v1", "HTTPRoute", "httproutes", true);
+pub(super) static GRPC_ROUTES: Type = Type::new("gateway.networking.k8s.io/v1", "GRPCRoute", "grpcroutes", true);
 
 /// A kind with a variant of its own in [`Object`].
 pub(super) trait Kind: Metadata<Ty = ObjectMeta> + 'static {

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::{api::core::v1::PersistentVolumeClaim as Claim, apimachinery::pkg::apis::meta::v1::OwnerReference};
 use kontiki_admin::problems::{self as summary, Topic};
 use serde::Serialize;
 
 use super::{
     Cause, Finding, World, annotations, cluster, diagnose,
-    fields::{OrEmpty as _, name},
+    fields::OrEmpty as _,
     for_terminal,
     object::{
-        CLAIMS, CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, GATEWAYS, INGRESSES, JOBS, NAMESPACES, NODES, Object, PODS,
-        REPLICA_SETS, SERVICES, STATEFUL_SETS, STORAGE_CLASSES,
+        CLAIMS, CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, GATEWAYS, GRPC_ROUTES, HTTP_ROUTES, INGRESSES, JOBS, Kind as _,
+        NAMESPACES, NODES, Object, PODS, REPLICA_SETS, SERVICES, STATEFUL_SETS, STORAGE_CLASSES,
     },
-    pod,
+    pod, storage,
 };
 use crate::any_kind::{Subject, Type};
 
@@ -25,7 +25,7 @@ static PRIMARY: [&Type; 9] =
 /// These are left out if their causes are shown already.
 static SECONDARY: [&Type; 3] = [&CLAIMS, &SERVICES, &INGRESSES];
 /// So are these, which a user need not be allowed to list.
-static OPTIONAL: [&Type; 2] = [&GATEWAYS, &STORAGE_CLASSES];
+static OPTIONAL: [&Type; 4] = [&GATEWAYS, &HTTP_ROUTES, &GRPC_ROUTES, &STORAGE_CLASSES];
 
 /// The response of `/ui/problems`, and the output of `kontiki why -o json`.
 #[derive(Serialize)]
@@ -95,22 +95,7 @@ fn visit_problems(world: &World, namespace: &str, mut visit: impl FnMut(Finding)
     let lists = Vec::from_iter(required.chain(optional).map(|(r#type, objects)| (r#type, objects.unwrap_or_default())));
     let mut shown = BTreeSet::<(Subject, &str)>::new();
     for (r#type, objects) in lists {
-        for object in objects.iter().filter(|object| !is_covered_by_owner(object)) {
-            let is_skipped = match object {
-                Object::Namespace(it) => !namespace.is_empty() && name(&it.metadata) != namespace,
-                // Suspending a Job is how a queue holds it.
-                Object::Job(job) => job.spec.or_empty().suspend == Some(true),
-                Object::CronJob(cron_job) => cron_job.spec.suspend == Some(true),
-                Object::Pod(pod) => pod::is_fine(world, pod),
-                _ => false,
-            };
-            if is_skipped {
-                continue;
-            }
-            let finding = annotations::add_mistakes(diagnose(world, &object.subject(r#type), object), object);
-            if !finding.needs_attention() {
-                continue;
-            }
+        for finding in objects.iter().flat_map(|object| examine(world, namespace, r#type, object)).flatten() {
             let known = shown.len();
             shown.extend(finding.leaves().into_iter().map(|leaf| (leaf.object.clone(), leaf.cause.id())));
             if shown.len() > known || PRIMARY.contains(&r#type) {
@@ -123,6 +108,31 @@ fn visit_problems(world: &World, namespace: &str, mut visit: impl FnMut(Finding)
             visit(finding);
         }
     }
+}
+
+/// What needs attention about one object. A claim's failing backup counts by itself, so that no other problem hides it.
+fn examine(world: &World, namespace: &str, r#type: &Type, object: &Object) -> [Option<Finding>; 2] {
+    let it = object.subject(r#type);
+    let is_skipped = match object {
+        // A workload does not examine the claims that it owns.
+        Object::PersistentVolumeClaim(_) => false,
+        _ if is_covered_by_owner(object) => true,
+        Object::Namespace(_) => !namespace.is_empty() && it.name != namespace,
+        Object::StorageClass(_) => !namespace.is_empty(),
+        // Suspending a Job is how a queue holds it.
+        Object::Job(job) => job.spec.or_empty().suspend == Some(true),
+        Object::CronJob(cron_job) => cron_job.spec.suspend == Some(true),
+        _ => false,
+    };
+    let finding = match object {
+        _ if is_skipped => return [None, None],
+        Object::Pod(pod) if pod::is_fine(world, pod) => Finding::new(&it, Cause::Healthy, ""),
+        _ => diagnose(world, &it, object),
+    };
+    // Scaling to zero is how an application is parked. An Ingress or a route that still leads to it is a problem.
+    let is_parked = *r#type == SERVICES && finding.leaves().iter().all(|leaf| leaf.cause == Cause::ScaledToZero);
+    let finding = Some(annotations::add_mistakes(finding, object)).filter(|it| it.needs_attention() && !is_parked);
+    [finding, Claim::of(object).and_then(|claim| storage::failing_backup(world, claim))]
 }
 
 fn is_covered_by_owner(object: &Object) -> bool {

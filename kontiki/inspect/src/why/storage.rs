@@ -2,15 +2,15 @@
 
 use client::volume_backup::{STATE, State};
 use k8s_openapi::api::{
-    core::v1::{PersistentVolumeClaim as Claim, Pod},
+    core::v1::{Event, Node, PersistentVolumeClaim as Claim, Pod},
     storage::v1::StorageClass,
 };
 
 use super::{
     Cause, Finding, Found, World, cluster,
-    fields::{OrEmpty as _, annotation, is_deleted, name, namespace},
+    fields::{Conditions as _, OrEmpty as _, annotation, is_deleted, name, namespace},
     follow,
-    object::{CLAIMS, PODS, STORAGE_CLASSES, VOLUMES, subject},
+    object::{CLAIMS, NODES, PODS, STORAGE_CLASSES, VOLUMES, subject},
     pod,
 };
 use crate::any_kind::Subject;
@@ -23,6 +23,9 @@ const PROVISIONER_SECONDS: i64 = 60;
 
 /// The recorder lets a repeated Event through this often.
 const WARNING_SECONDS: i64 = 360;
+const BACKED_UP: &str = "VolumeBackedUp";
+const BACKUP_EVENTS: [&str; 2] = ["VolumeBackupFailed", BACKED_UP];
+const BACKUP_FIX: &str = "correct that, and try it with `kontiki volume backup`";
 
 /// The names of the claims that a pod mounts.
 fn claims_of(pod: &Pod) -> impl Iterator<Item = String> {
@@ -134,40 +137,54 @@ pub(super) fn claim(world: &World, claim: &Claim) -> Finding {
     }
 }
 
-/// The provisioner repeats its warnings for as long as they hold, so an old one has passed.
 fn bound(world: &World, claim: &Claim) -> Finding {
-    let (it, events) = (subject(claim), world.events(&claim.metadata, EVENTS));
-    let latest = |reasons: &[&str]| {
-        let event = events.iter().find(|event| reasons.contains(&event.reason.or_empty()))?;
-        (event.type_.or_empty() == "Warning" && world.age(&event.last_timestamp) < WARNING_SECONDS).then_some(event)
+    let (it, volume) = (subject(claim), claim.spec.or_empty().volume_name.or_empty());
+    let partly_failed = || {
+        let event =
+            recent_warning(world, claim, &BACKUP_EVENTS).filter(|event| event.reason.or_empty() == BACKED_UP)?;
+        let finding = Finding::new(&it, Cause::Provisioning, "is backed up, but with a problem");
+        Some(finding.detail(event.message.or_empty()).fix(BACKUP_FIX))
     };
-    if let Some(event) = latest(&["VolumeNodeGone", "VolumeNodeUnreachable"]) {
-        let (state, fix) = event.message.or_empty().split_once(". Bring").unwrap_or_default();
-        return Finding::new(&it, Cause::ClaimLost, "has its data on a lost node")
-            .detail(state)
-            .fix(format!("bring{fix}"));
+    let problem = lost_node(world, claim).or_else(|| failing_backup(world, claim)).or_else(partly_failed);
+    problem.unwrap_or_else(|| Finding::new(&it, Cause::Healthy, format!("is bound to the volume {volume}")))
+}
+
+/// The newest Event with one of these reasons, if it is a warning. The provisioner repeats those for as long as they hold, so
+/// an old one has passed.
+fn recent_warning<'a>(world: &'a World, claim: &Claim, reasons: &[&str]) -> Option<&'a Event> {
+    let events = world.events(&claim.metadata, EVENTS);
+    let event = events.into_iter().find(|event| reasons.contains(&event.reason.or_empty()))?;
+    (event.type_.or_empty() == "Warning" && world.age(&event.last_timestamp) < WARNING_SECONDS).then_some(event)
+}
+
+/// The fix gives up data, so the Event alone is not enough: the node may have returned since.
+fn lost_node(world: &World, claim: &Claim) -> Option<Finding> {
+    let event = recent_warning(world, claim, &["VolumeNodeGone", "VolumeNodeUnreachable"])?;
+    let (state, fix) = event.message.or_empty().split_once(". Bring").unwrap_or_default();
+    let unreachable = state.strip_prefix("node ").and_then(|rest| rest.split_once(" is unreachable"));
+    let node = unreachable.and_then(|(node, _)| world.get(&Subject::new(&NODES, "", node)).typed::<Node>());
+    if node.is_some_and(|node| node.condition("Ready").is_true()) || users(world, claim).into_iter().any(pod::is_ready)
+    {
+        return None;
     }
-    // The volume records a failure for exactly as long as it lasts. Only who may not list volumes depends on Events.
-    let failure = match world.optional_objects(&VOLUMES, "") {
+    let finding = Finding::new(&subject(claim), Cause::ClaimLost, "has its data on a lost node");
+    Some(finding.detail(state).fix(format!("bring{fix}")))
+}
+
+/// The volume records a failure for exactly as long as it lasts. Only who may not list volumes depends on Events.
+pub(super) fn failing_backup(world: &World, claim: &Claim) -> Option<Finding> {
+    let why = match world.optional_objects(&VOLUMES, "") {
         Some(volumes) => {
-            let at =
-                volumes.binary_search_by_key(&claim.spec.or_empty().volume_name.or_empty(), |it| name(it.metadata()));
-            at.ok().and_then(|at| State::parse(annotation(volumes[at].metadata(), STATE)?).error)
+            let volume = claim.spec.or_empty().volume_name.or_empty();
+            let at = volumes.binary_search_by_key(&volume, |it| name(it.metadata())).ok()?;
+            State::parse(annotation(volumes[at].metadata(), STATE)?).error?
         }
-        None => latest(&["VolumeBackupFailed", "VolumeBackedUp"])
-            .filter(|event| event.reason.or_empty() == "VolumeBackupFailed")
-            .map(|event| event.message.or_empty().to_owned()),
+        None => {
+            let event = recent_warning(world, claim, &BACKUP_EVENTS)?;
+            event.message.clone().filter(|_| event.reason.or_empty() != BACKED_UP)?
+        }
     };
-    let warning = || Some(latest(&["VolumeBackedUp"])?.message.or_empty().to_owned());
-    if let Some(why) = failure.or_else(warning) {
-        let finding = Finding::new(&it, Cause::Backup, "is not being backed up as it asks").detail(why);
-        return finding.fix("correct that, and try it with `kontiki volume backup`");
-    }
-    Finding::new(
-        &it,
-        Cause::Healthy,
-        format!("is bound to the volume {}", claim.spec.or_empty().volume_name.or_empty()),
-    )
+    Some(Finding::new(&subject(claim), Cause::Backup, "is not being backed up as it asks").detail(why).fix(BACKUP_FIX))
 }
 
 fn missing_class(world: &World, class: &Subject) -> Finding {

@@ -185,6 +185,13 @@ fn the_overview_shows_each_problem_once_and_at_its_top() {
     assert_eq!(shown("selector: a typo"), "service/web");
     assert_eq!(shown("undecodable: a pod"), "pod/web");
     assert_eq!(shown("no-endpoints: its only slice cannot be decoded"), "service/legacy endpointslice/legacy-1");
+    assert_eq!(shown("annotation: on a pod that runs"), "pod/solo");
+    assert_eq!(shown("annotation: on a claim that its StatefulSet owns"), "persistentvolumeclaim/data");
+    assert_eq!(shown("invalid-backend: of an HTTPRoute in the overview"), "httproute/r");
+    let both = "node/w1 persistentvolumeclaim/data persistentvolumeclaim/data";
+    assert_eq!(shown("claim-lost: its node is down, and so are its backups"), both);
+    assert_eq!(shown("backup: as the volume records it"), "persistentvolumeclaim/data");
+    assert_eq!(shown("scaled-to-zero: behind a Service"), "");
     assert_eq!(shown("in-progress: a new pod"), "");
     assert_eq!(shown("no-consumer: a claim without a pod"), "");
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::annotations::mentions_kontiki;
 use jiff::Timestamp;
 use k8s_openapi::{
     api::core::v1::{Container, Event, Pod, PodCondition, PodSpec, PodStatus},
@@ -233,7 +234,8 @@ pub(super) fn trim(mut object: Object) -> Object {
         let containers = vec![Container { ports: Some(ports), ..Container::default() }];
         let ready = PodCondition { type_: "Ready".to_owned(), status: "True".to_owned(), ..PodCondition::default() };
         let (phase, conditions) = (Some("Running".to_owned()), Some(vec![ready]));
-        pod.metadata.annotations = None;
+        pod.metadata.annotations.iter_mut().for_each(|all| all.retain(|key, _| mentions_kontiki(key)));
+        pod.metadata.annotations.take_if(|all| all.is_empty());
         pod.spec =
             Some(PodSpec { node_name: spec.node_name, containers, volumes: Some(volumes), ..PodSpec::default() });
         pod.status = Some(PodStatus { phase, conditions, ..PodStatus::default() });
