@@ -10,8 +10,11 @@ const ENABLED: &str = "/sys/module/apparmor/parameters/enabled";
 const PROFILES: &str = "/sys/kernel/security/apparmor/profiles";
 const PARSERS: [&str; 2] = ["/sbin/apparmor_parser", "/usr/sbin/apparmor_parser"];
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// Names the kernel features that the rules are written for. Without it a newer parser enforces other things.
+const FEATURES: &str = "/etc/apparmor.d/abi/3.0";
 const DEFAULT_NAME: &str = "kontiki-default";
-/// Forbids mounts, the kernel's own settings, and signalling or tracing processes under another profile.
+/// Forbids mounts, the kernel's own settings, and signalling or tracing processes under another profile. It also
+/// forbids the two address families that seccomp refuses, since a filter cannot see the arguments of socketcall(2).
 const DEFAULT_PROFILE: &str = "
 profile kontiki-default flags=(attach_disconnected, mediate_deleted) {
   capability,
@@ -24,13 +27,15 @@ profile kontiki-default flags=(attach_disconnected, mediate_deleted) {
   ptrace (read, trace) peer=kontiki-default,
 
   deny mount,
+  deny network alg,
+  deny network vsock,
   deny /proc/{kcore,sysrq-trigger} rwklx,
-  deny /proc/sys/{abi,debug,dev,vm}/** wkl,
-  deny /proc/sys/fs/binfmt_misc/** wkl,
-  deny /proc/sys/kernel/[^s]** wkl,
-  deny /proc/sys/kernel/s[^h]** wkl,
-  deny /sys/[^f]*/** wklx,
-  deny /sys/fs/[^c]*/** wklx,
+  deny /proc/* w,
+  deny /proc/{[^0-9s/]*,s,s[^y/]*,sy,sy[^s/]*,sys?*}/** w,
+  deny /proc/sys/[^k]** wkl,
+  deny /proc/sys/kernel/{[^s],s[^h],sh[^m]}** wkl,
+  deny /sys/{[^f],f[^s]}*/** wklx,
+  deny /sys/fs/{[^c],c[^g],cg[^r]}*/** wklx,
   deny /sys/{firmware,kernel/security,devices/virtual/powercap}/** rwklx,
 }
 ";
@@ -92,7 +97,8 @@ async fn run_parser() -> io::Result<()> {
         .kill_on_drop(true)
         .spawn()?;
     if let Some(mut stdin) = child.stdin.take() {
-        stdin.write_all(DEFAULT_PROFILE.as_bytes()).await?;
+        let features = if Path::new(FEATURES).exists() { "abi <abi/3.0>," } else { "" };
+        stdin.write_all([features, DEFAULT_PROFILE].concat().as_bytes()).await?;
     }
     let output = child.wait_with_output().await?;
     if output.status.success() {
@@ -104,6 +110,57 @@ async fn run_parser() -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Whether the default profile of containerd 2.3.4 (`contrib/apparmor/template.go`) denies reading and writing.
+    const CONTAINERD: &[(&str, &str)] = &[
+        ("/proc/kcore", "rw"),
+        ("/proc/sysrq-trigger", "rw"),
+        ("/proc/mtrr", "w"),
+        ("/proc/1/oom_score_adj", ""),
+        ("/proc/12345/attr/current", ""),
+        ("/proc/acpi/wakeup", "w"),
+        ("/proc/bus/pci/a", ""),
+        ("/proc/fs/nfsd/a", "w"),
+        ("/proc/irq/1/smp_affinity", "w"),
+        ("/proc/scsi/scsi", "w"),
+        ("/proc/sysvipc/shm", "w"),
+        ("/proc/sys/fs/file-max", "w"),
+        ("/proc/sys/net/core/somaxconn", "w"),
+        ("/proc/sys/user/max_user_namespaces", "w"),
+        ("/proc/sys/vm/drop_caches", "w"),
+        ("/proc/sys/kernel/core_pattern", "w"),
+        ("/proc/sys/kernel/modprobe", "w"),
+        ("/proc/sys/kernel/shmmax", ""),
+        ("/proc/sys/kernel/sem", ""),
+        ("/proc/sys/kernel/sysrq", ""),
+        ("/sys/class/net/a", "w"),
+        ("/sys/kernel/uevent_helper", "w"),
+        ("/sys/firmware/efi/a", "rw"),
+        ("/sys/fs/bpf/a", "w"),
+        ("/sys/fs/cifs/a", "w"),
+        ("/sys/fs/cgroup/a/cgroup.procs", ""),
+        ("/sys/kernel/security/a", "rw"),
+        ("/sys/devices/virtual/powercap/a", "rw"),
+        ("/etc/hosts", ""),
+    ];
+    /// containerd's patterns for processes and for `shm*` let these be written too.
+    const STRICTER: [&str; 3] = ["/proc/bus/pci/a", "/proc/sys/kernel/sem", "/proc/sys/kernel/sysrq"];
+
+    #[test]
+    fn the_same_paths_are_denied_as_by_containerd() {
+        let syntax = [("**", "\0"), ("*", "[^/]*"), ("?", "[^/]"), ("\0", ".*"), ("{", "("), ("}", ")"), (",", "|")];
+        let rules = Vec::from_iter(DEFAULT_PROFILE.lines().filter_map(|line| {
+            let (glob, modes) = line.strip_prefix("  deny /")?.split_once(' ')?;
+            let pattern = syntax.iter().fold(glob.to_owned(), |pattern, (from, to)| pattern.replace(from, to));
+            Some((regex::Regex::new(&format!("^/{pattern}$")).unwrap(), modes))
+        }));
+        for (path, theirs) in CONTAINERD {
+            let is_denied =
+                |mode: &char| rules.iter().any(|(glob, modes)| modes.contains(*mode) && glob.is_match(path));
+            let expected = if STRICTER.contains(path) { "w" } else { theirs };
+            assert_eq!(String::from_iter("rw".chars().filter(is_denied)), expected, "{path}");
+        }
+    }
 
     #[test]
     fn profiles_are_found_by_their_whole_name() {

@@ -1,67 +1,88 @@
-//! The default seccomp profile, which allows the same system calls as other runtimes. Calls that need a capability are
-//! allowed with it. Unlisted calls get EPERM, and newer ones get ENOSYS so that programs fall back. A call for another
-//! architecture kills the process.
+//! The default seccomp profile, which allows the same system calls as containerd's, to 32-bit programs too. Calls that
+//! need a capability are allowed with it. Unlisted calls get EPERM, and newer ones get ENOSYS so that programs fall
+//! back.
 
+#[cfg(test)]
+mod comparison;
 mod emit;
 mod lists;
 mod names;
 mod profile;
+
+use std::collections::BTreeMap;
 
 use nix::libc;
 use serde_json::{Value, json};
 
 use super::capabilities;
 use emit::{Answer, Rule};
+use names::{Abi, COMPAT, NATIVE};
 pub use profile::SeccompProfile;
 
 /// Bits of clone(2)'s flags that make namespaces.
 const NAMESPACE_FLAGS: u32 = 0x7e02_0000;
-/// Address family of sockets to the hypervisor.
-const AF_VSOCK: u32 = 40;
+/// The address families of the kernel's cryptography and of sockets to the hypervisor, in ascending order.
+const REFUSED_FAMILIES: [u32; 2] = [38, 40];
+/// Above every address family.
+const FAMILIES_END: u32 = 64;
 /// Personalities: Linux, 32 bit, and both with a fixed address space layout; the last only asks.
 const PERSONALITIES: [u32; 5] = [0x0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
 /// The default filter for a container with these capabilities, one instruction per number.
 pub(crate) fn default_filter(held: u64) -> Vec<u64> {
-    emit::program(default_rules(held), Answer::Error(libc::EPERM), Answer::Error(libc::ENOSYS))
+    filter(&[NATIVE, COMPAT], held)
+}
+
+fn filter(abis: &[Abi], held: u64) -> Vec<u64> {
+    let answers = default_answers(held);
+    emit::by_architecture(abis.iter().map(|abi| {
+        let rules = abi.calls().filter_map(|(number, name)| Some(Rule { number, answer: *answers.get(name)? }));
+        (abi.audit, emit::section(rules.collect(), Answer::Error(libc::EPERM), Answer::Error(libc::ENOSYS)))
+    }))
 }
 
 /// The same rules for an OCI runtime.
 pub(crate) fn default_profile(held: u64) -> Value {
-    let (rules, mut syscalls) = (default_rules(held), Vec::new());
-    for (number, name) in names::all() {
-        let Some(rule) = rules.iter().find(|rule| rule.number == number) else { continue };
-        let allow_if = |index: u32, op: &str, value: u32| json!({ "names": [name], "action": "SCMP_ACT_ALLOW", "args": [{ "index": index, "op": op, "value": value }] });
-        syscalls.extend(match rule.answer {
-            Answer::Allow => vec![json!({ "names": [name], "action": "SCMP_ACT_ALLOW" })],
-            Answer::Error(errno) => vec![json!({ "names": [name], "action": "SCMP_ACT_ERRNO", "errnoRet": errno })],
-            Answer::AllowWithout { argument, bits } => vec![allow_if(argument, "SCMP_CMP_MASKED_EQ", bits)],
-            Answer::AllowOnly { argument, values } => {
-                values.iter().map(|value| allow_if(argument, "SCMP_CMP_EQ", *value)).collect()
+    let (mut allowed, mut syscalls) = (Vec::new(), Vec::new());
+    for (name, answer) in default_answers(held) {
+        let allow_if = |index: u32, op: &str, value: u32| {
+            let args = json!([{ "index": index, "op": op, "value": value }]);
+            json!({ "names": [name], "action": "SCMP_ACT_ALLOW", "args": args })
+        };
+        match answer {
+            Answer::Allow => allowed.push(name),
+            Answer::Error(errno) => {
+                syscalls.push(json!({ "names": [name], "action": "SCMP_ACT_ERRNO", "errnoRet": errno }))
             }
-            Answer::AllowExcept { argument, value } => vec![allow_if(argument, "SCMP_CMP_NE", value)],
-        });
-    }
-    json!({ "defaultAction": "SCMP_ACT_ERRNO", "syscalls": syscalls })
-}
-
-fn default_rules(held: u64) -> Vec<Rule> {
-    let mut rules: Vec<Rule> =
-        lists::ALWAYS.iter().chain(lists::OLD).map(|call| Rule::new(*call, Answer::Allow)).collect();
-    let holds = |name: &str| capabilities::bit(name).is_some_and(|bit| held & bit != 0);
-    for (name, calls) in lists::WITH_CAPABILITY {
-        if holds(name) {
-            rules.extend(calls.iter().map(|call| Rule::new(*call, Answer::Allow)));
+            Answer::AllowWithout { argument, bits } => syscalls.push(allow_if(argument, "SCMP_CMP_MASKED_EQ", bits)),
+            Answer::AllowOnly { argument, values } => {
+                syscalls.extend(values.iter().map(|value| allow_if(argument, "SCMP_CMP_EQ", *value)));
+            }
+            // An OCI runtime compares all 64 bits, and the kernel reads 32. So no rule may be open at its upper end.
+            Answer::AllowExcept { argument, values } => {
+                syscalls.push(allow_if(argument, "SCMP_CMP_LT", values[0]));
+                let others = (values[0]..FAMILIES_END).filter(|value| !values.contains(value));
+                syscalls.extend(others.map(|value| allow_if(argument, "SCMP_CMP_EQ", value)));
+            }
         }
     }
-    if !holds("SYS_ADMIN") {
-        rules.push(Rule::new(libc::SYS_clone, Answer::AllowWithout { argument: 0, bits: NAMESPACE_FLAGS }));
+    syscalls.push(json!({ "names": allowed, "action": "SCMP_ACT_ALLOW" }));
+    json!({ "defaultAction": "SCMP_ACT_ERRNO", "architectures": [NATIVE.name, COMPAT.name], "syscalls": syscalls })
+}
+
+fn default_answers(held: u64) -> BTreeMap<&'static str, Answer> {
+    let mut answers = BTreeMap::from([
+        ("clone", Answer::AllowWithout { argument: 0, bits: NAMESPACE_FLAGS }),
         // Its flags lie in memory, where a filter cannot see them; libraries fall back to clone.
-        rules.push(Rule::new(libc::SYS_clone3, Answer::Error(libc::ENOSYS)));
-    }
-    rules.push(Rule::new(libc::SYS_personality, Answer::AllowOnly { argument: 0, values: &PERSONALITIES }));
-    rules.push(Rule::new(libc::SYS_socket, Answer::AllowExcept { argument: 0, value: AF_VSOCK }));
-    rules
+        ("clone3", Answer::Error(libc::ENOSYS)),
+        ("personality", Answer::AllowOnly { argument: 0, values: &PERSONALITIES }),
+        ("socket", Answer::AllowExcept { argument: 0, values: &REFUSED_FAMILIES }),
+    ]);
+    let holds = |name: &str| capabilities::bit(name).is_some_and(|bit| held & bit != 0);
+    let opened = lists::WITH_CAPABILITY.iter().filter(|(name, _)| holds(name)).map(|(_, calls)| *calls);
+    let allowed = [lists::ALWAYS, lists::ALWAYS_32_BIT].into_iter().chain(opened).flat_map(|list| list.split(' '));
+    answers.extend(allowed.map(|name| (name, Answer::Allow)));
+    answers
 }
 
 #[cfg(test)]
@@ -72,7 +93,7 @@ mod tests {
     const ERROR: u32 = 0x0005_0000;
 
     fn check(held: u64, call: i64, first: u64, expect: u32) {
-        let found = run(&default_filter(held), emit::ARCHITECTURE, call, first);
+        let found = run(&default_filter(held), NATIVE.audit, call, first);
         assert_eq!(found, expect, "call {call} with {first:#x}, capabilities {held:#x}");
     }
 
@@ -110,9 +131,15 @@ mod tests {
             let profile = SeccompProfile::parse(default_profile(held).to_string().as_bytes()).unwrap();
             let again = SeccompProfile::parse(profile.to_oci(held).to_string().as_bytes()).unwrap();
             let (own, passed) = (default_filter(held), again.compile(held).unwrap());
-            for (number, name) in names::all() {
-                for first in [0, 8, 40, 0x1000_0011] {
-                    let allows = |filter: &[u64]| run(filter, emit::ARCHITECTURE, i64::from(number), first) == ALLOW;
+            for (abi, (number, name)) in
+                [NATIVE, COMPAT].iter().flat_map(|abi| abi.calls().map(move |call| (abi, call)))
+            {
+                for first in [0, 8, 38, 39, 40, 44, 0x1000_0011, 1 << 32 | 40] {
+                    // No such family exists, so the kernel refuses it if the filter does not.
+                    if name == "socket" && first == 0x1000_0011 {
+                        continue;
+                    }
+                    let allows = |filter: &[u64]| run(filter, abi.audit, i64::from(number), first) == ALLOW;
                     assert_eq!(allows(&passed), allows(&own), "{name} with {first:#x}");
                 }
             }
@@ -121,12 +148,12 @@ mod tests {
 
     #[test]
     fn foreign_architectures_end_the_process() {
-        assert_eq!(run(&default_filter(0), 0x4000_0003, 3, 0), 0x8000_0000);
+        assert_eq!(run(&default_filter(0), 0x4000_0008, 3, 0), 0x8000_0000);
     }
 
     #[test]
     fn the_filter_is_short() {
         let len = default_filter(0).len();
-        assert!(len < 250, "{len} instructions; the kernel walks them for every call number at install");
+        assert!(len < 500, "{len} instructions; the kernel walks them for every call number at install");
     }
 }

@@ -24,6 +24,44 @@ async fn a_seccomp_profile_binds_the_program_and_not_the_runtime() {
     node.finish().await;
 }
 
+/// A whole x86 executable of 32 bits. It makes one system call, and exits with the negated result.
+#[cfg(target_arch = "x86_64")]
+fn program_of_32_bits(call: u32, [first, second]: [u32; 2]) -> Vec<u8> {
+    let header = [0x464c_457f, 0x01_0101, 0, 0, 0x3_0002, 1, 0x0804_8054, 52, 0, 0, 0x20_0034, 1, 0];
+    let segment = [1, 0, 0x0804_8000, 0x0804_8000, 112, 112, 5, 4096];
+    let mut program = Vec::from_iter(header.into_iter().chain(segment).flat_map(u32::to_le_bytes));
+    // mov eax, ebx and ecx
+    for (opcode, value) in [(0xb8, call), (0xbb, first), (0xb9, second)] {
+        program.push(opcode);
+        program.extend(value.to_le_bytes());
+    }
+    // int 0x80; neg eax; mov ebx, eax; mov eax, 1; int 0x80
+    program.extend([0xcd, 0x80, 0xf7, 0xd8, 0x89, 0xc3, 0xb8, 1, 0, 0, 0, 0xcd, 0x80]);
+    program
+}
+
+#[cfg(target_arch = "x86_64")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_of_32_bits_is_filtered_and_not_killed() {
+    let node = node().await;
+    for (pod, program) in [("own", None), ("runc", Some("runc"))] {
+        node.pod_run_by(pod, program).await;
+        // Without a filter, `unshare` with no flags succeeds, and `socket` of no type fails with EINVAL.
+        for (name, call, arguments, errno) in
+            [("close", 6, [99, 0], 9), ("unshare", 310, [0, 0], 1), ("socket", 359, [38, 99], 1)]
+        {
+            let path = node.dir.path().join(format!("{pod}-{name}"));
+            fs::write(&path, program_of_32_bits(call, arguments)).unwrap();
+            fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+            let mut spec = node.spec(name, &[]).await;
+            spec.command = vec!["/program".to_owned()];
+            spec.mounts = vec![node_agent_runtime::runtime::Mount::new(&path, "/program", true)];
+            assert_eq!(node.run(pod, &spec).await.0.code, errno, "{name} under {pod}");
+        }
+    }
+    node.finish().await;
+}
+
 /// `tools/vm-test` runs this on a kernel with AppArmor, where it has loaded the profile `kontiki-test`.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_apparmor_profile_is_applied_or_the_container_does_not_start() {

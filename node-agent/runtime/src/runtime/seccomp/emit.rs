@@ -1,13 +1,9 @@
 //! Generates classic BPF for seccomp. Adjacent system call numbers with the same action form ranges in a search tree,
 //! so a call costs only a few comparisons.
 
-/// `AUDIT_ARCH_*` of this build.
-#[cfg(target_arch = "x86_64")]
-pub(super) const ARCHITECTURE: u32 = 0xc000_003e;
-/// `AUDIT_ARCH_*` of this build.
-#[cfg(target_arch = "aarch64")]
-pub(super) const ARCHITECTURE: u32 = 0xc000_00b7;
+use super::names::FIRST_PRIVATE;
 
+pub(super) const LOAD_VALUE: u16 = 0x00;
 pub(super) const LOAD: u16 = 0x20;
 pub(super) const JUMP: u16 = 0x05;
 pub(super) const JUMP_EQUAL: u16 = 0x15;
@@ -19,8 +15,8 @@ pub(super) const KILL_PROCESS: u32 = 0x8000_0000;
 pub(super) const ALLOW: u32 = 0x7fff_0000;
 pub(super) const ERROR: u32 = 0x0005_0000;
 
-pub(super) const NUMBER_OFFSET: u32 = 0;
-pub(super) const ARCHITECTURE_OFFSET: u32 = 4;
+const NUMBER_OFFSET: u32 = 0;
+const ARCHITECTURE_OFFSET: u32 = 4;
 pub(super) const ARGUMENTS_OFFSET: u32 = 16;
 
 /// What happens to a call. Arguments are compared in their lower 32 bits, all that these calls look at.
@@ -38,10 +34,10 @@ pub(super) enum Answer {
         argument: u32,
         values: &'static [u32],
     },
-    /// Allowed unless the argument is the value.
+    /// Allowed unless the argument is one of the values.
     AllowExcept {
         argument: u32,
-        value: u32,
+        values: &'static [u32],
     },
 }
 
@@ -52,19 +48,25 @@ pub(super) struct Rule {
     pub(super) answer: Answer,
 }
 
-impl Rule {
-    pub(super) fn new(number: i64, answer: Answer) -> Self {
-        // System call numbers are small; one that is not would be a build for an unknown machine.
-        Self { number: u32::try_from(number).unwrap_or(u32::MAX), answer }
-    }
-}
-
 pub(super) fn instruction(code: u16, jt: u8, jf: u8, k: u32) -> u64 {
     u64::from(code) << 48 | u64::from(jt) << 40 | u64::from(jf) << 32 | u64::from(k)
 }
 
-/// The whole filter. Numbers between the rules get `other`, numbers above them `above`.
-pub(super) fn program(mut rules: Vec<Rule>, other: Answer, above: Answer) -> Vec<u64> {
+/// A whole filter, from the code for each `AUDIT_ARCH_*`. A call of another architecture kills the process.
+pub(super) fn by_architecture(sections: impl IntoIterator<Item = (u32, Vec<u64>)>) -> Vec<u64> {
+    let mut code = vec![instruction(LOAD, 0, 0, ARCHITECTURE_OFFSET)];
+    for (architecture, section) in sections {
+        let distance = u32::try_from(section.len() + 1).unwrap_or(u32::MAX);
+        code.extend([instruction(JUMP_EQUAL, 1, 0, architecture), instruction(JUMP, 0, 0, distance)]);
+        code.push(instruction(LOAD, 0, 0, NUMBER_OFFSET));
+        code.extend(section);
+    }
+    code.push(instruction(RETURN, 0, 0, KILL_PROCESS));
+    code
+}
+
+/// The code for one architecture. Numbers between the rules get `other`, numbers above them `above`.
+pub(super) fn section(mut rules: Vec<Rule>, other: Answer, above: Answer) -> Vec<u64> {
     rules.sort_by_key(|rule| rule.number);
     rules.dedup_by_key(|rule| rule.number);
     let mut ranges: Vec<(u32, Answer)> = vec![(0, other)];
@@ -73,20 +75,12 @@ pub(super) fn program(mut rules: Vec<Rule>, other: Answer, above: Answer) -> Vec
         Some(last) if last.1 == answer => {}
         _ => ranges.push((start, answer)),
     };
-    let last = rules.last().map_or(0, |rule| rule.number);
+    let last = rules.iter().map(|rule| rule.number).rfind(|number| *number < FIRST_PRIVATE).unwrap_or(0);
     for rule in rules {
         add(rule.number, rule.answer);
-        add(rule.number + 1, if rule.number == last { above } else { other });
+        add(rule.number + 1, if rule.number >= last { above } else { other });
     }
-    let ranges = merged(ranges);
-    let mut code = vec![
-        instruction(LOAD, 0, 0, ARCHITECTURE_OFFSET),
-        instruction(JUMP_EQUAL, 1, 0, ARCHITECTURE),
-        instruction(RETURN, 0, 0, KILL_PROCESS),
-        instruction(LOAD, 0, 0, NUMBER_OFFSET),
-    ];
-    code.extend(search(&ranges, other));
-    code
+    search(&merged(ranges), other)
 }
 
 /// A range that was given the answer of its left neighbour after the fact joins it.
@@ -130,8 +124,12 @@ fn leaf(answer: Answer, other: Answer) -> Vec<u64> {
             code.extend(leaf(other, other));
             code
         }
-        Answer::AllowExcept { argument, value } => {
-            let mut code = vec![load(argument), instruction(JUMP_EQUAL, 1, 0, value), allow];
+        Answer::AllowExcept { argument, values } => {
+            let mut code = vec![load(argument)];
+            for (value, distance) in values.iter().zip((1..=u8::try_from(values.len()).unwrap_or(u8::MAX)).rev()) {
+                code.push(instruction(JUMP_EQUAL, distance, 0, *value));
+            }
+            code.push(allow);
             code.extend(leaf(other, other));
             code
         }
@@ -171,6 +169,7 @@ pub(super) mod testing {
                         other => panic!("load from {other}"),
                     }
                 }
+                LOAD_VALUE => accumulator = k,
                 JUMP => at += k as usize,
                 JUMP_EQUAL => at += jump(accumulator == k),
                 JUMP_AT_LEAST => at += jump(accumulator >= k),
@@ -192,15 +191,15 @@ mod tests {
     fn every_number_gets_its_answer_in_trees_of_any_size() {
         for count in [1_u32, 2, 7, 300] {
             // Every third number is allowed, so that nothing merges.
-            let rules: Vec<_> = (0..count).map(|index| Rule::new(i64::from(index * 3 + 1), Answer::Allow)).collect();
-            let code = program(rules, Answer::Error(1), Answer::Error(38));
+            let rules: Vec<_> = (0..count).map(|index| Rule { number: index * 3 + 1, answer: Answer::Allow }).collect();
+            let code = by_architecture([(7, section(rules, Answer::Error(1), Answer::Error(38)))]);
             for number in 0..count * 3 + 5 {
                 let expect = match number {
                     number if number > (count - 1) * 3 + 1 => ERROR | 38,
                     number if number % 3 == 1 => ALLOW,
                     _ => ERROR | 1,
                 };
-                assert_eq!(run(&code, ARCHITECTURE, i64::from(number), 0), expect, "{number} of {count}");
+                assert_eq!(run(&code, 7, i64::from(number), 0), expect, "{number} of {count}");
             }
         }
     }

@@ -1,8 +1,34 @@
-//! The numbers of system calls by name, for profiles.
+//! The numbers of system calls by name, for each of the kernel's interfaces that a node has.
 
-/// The calls of this architecture in the order of their numbers, from 0.
-#[cfg(target_arch = "x86_64")]
-const OWN: &str = "\
+/// One numbering of the system calls. The kernel tells a filter which one a call uses.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Abi {
+    /// Its `AUDIT_ARCH_*`.
+    pub(super) audit: u32,
+    /// Its name in a profile.
+    pub(super) name: &'static str,
+    /// The kernel reads only the lower half of each argument, but a filter sees whatever the upper half holds.
+    pub(super) is_32_bit: bool,
+    /// Its calls in the order of their numbers, from 0; a dash is an unused number.
+    own: &'static str,
+    further: &'static [(u32, &'static str)],
+}
+
+pub(super) const X86_64: Abi =
+    Abi { audit: 0xc000_003e, name: "SCMP_ARCH_X86_64", is_32_bit: false, own: X86_64_CALLS, further: &[] };
+pub(super) const X86: Abi =
+    Abi { audit: 0x4000_0003, name: "SCMP_ARCH_X86", is_32_bit: true, own: X86_CALLS, further: &[] };
+pub(super) const AARCH64: Abi =
+    Abi { audit: 0xc000_00b7, name: "SCMP_ARCH_AARCH64", is_32_bit: false, own: AARCH64_CALLS, further: &[] };
+pub(super) const ARM: Abi =
+    Abi { audit: 0x4000_0028, name: "SCMP_ARCH_ARM", is_32_bit: true, own: ARM_CALLS, further: &ARM_FURTHER };
+
+/// That of this build.
+pub(super) const NATIVE: Abi = if cfg!(target_arch = "x86_64") { X86_64 } else { AARCH64 };
+/// That of this node's 32-bit programs.
+pub(super) const COMPAT: Abi = if cfg!(target_arch = "x86_64") { X86 } else { ARM };
+
+const X86_64_CALLS: &str = "\
     read write open close stat fstat lstat poll lseek mmap mprotect munmap brk rt_sigaction rt_sigprocmask \
     rt_sigreturn ioctl pread64 pwrite64 readv writev access pipe select sched_yield mremap msync mincore madvise \
     shmget shmat shmctl dup dup2 pause nanosleep getitimer alarm setitimer getpid sendfile socket connect accept \
@@ -35,9 +61,7 @@ const OWN: &str = "\
     memfd_create kexec_file_load bpf execveat userfaultfd membarrier mlock2 copy_file_range preadv2 pwritev2 \
     pkey_mprotect pkey_alloc pkey_free statx io_pgetevents rseq uretprobe";
 
-/// The calls of this architecture in the order of their numbers, from 0; a dash is an unused number.
-#[cfg(target_arch = "aarch64")]
-const OWN: &str = "\
+const AARCH64_CALLS: &str = "\
     io_setup io_destroy io_submit io_cancel io_getevents setxattr lsetxattr fsetxattr getxattr lgetxattr fgetxattr \
     listxattr llistxattr flistxattr removexattr lremovexattr fremovexattr getcwd lookup_dcookie eventfd2 \
     epoll_create1 epoll_ctl epoll_pwait dup dup3 fcntl inotify_init1 inotify_add_watch inotify_rm_watch ioctl \
@@ -66,6 +90,99 @@ const OWN: &str = "\
     membarrier mlock2 copy_file_range preadv2 pwritev2 pkey_mprotect pkey_alloc pkey_free statx io_pgetevents rseq \
     kexec_file_load";
 
+const X86_CALLS: &str = "\
+    restart_syscall exit fork read write open close waitpid creat link unlink execve chdir time mknod chmod lchown \
+    break oldstat lseek getpid mount umount setuid getuid stime ptrace alarm oldfstat pause utime stty gtty access \
+    nice ftime sync kill rename mkdir rmdir dup pipe times prof brk setgid getgid signal geteuid getegid acct umount2 \
+    lock ioctl fcntl mpx setpgid ulimit oldolduname umask chroot ustat dup2 getppid getpgrp setsid sigaction sgetmask \
+    ssetmask setreuid setregid sigsuspend sigpending sethostname setrlimit getrlimit getrusage gettimeofday \
+    settimeofday getgroups setgroups select symlink oldlstat readlink uselib swapon reboot readdir mmap munmap \
+    truncate ftruncate fchmod fchown getpriority setpriority profil statfs fstatfs ioperm socketcall syslog setitimer \
+    getitimer stat lstat fstat olduname iopl vhangup idle vm86old wait4 swapoff sysinfo ipc fsync sigreturn clone \
+    setdomainname uname modify_ldt adjtimex mprotect sigprocmask create_module init_module delete_module \
+    get_kernel_syms quotactl getpgid fchdir bdflush sysfs personality afs_syscall setfsuid setfsgid _llseek getdents \
+    _newselect flock msync readv writev getsid fdatasync _sysctl mlock munlock mlockall munlockall sched_setparam \
+    sched_getparam sched_setscheduler sched_getscheduler sched_yield sched_get_priority_max sched_get_priority_min \
+    sched_rr_get_interval nanosleep mremap setresuid getresuid vm86 query_module poll nfsservctl setresgid getresgid \
+    prctl rt_sigreturn rt_sigaction rt_sigprocmask rt_sigpending rt_sigtimedwait rt_sigqueueinfo rt_sigsuspend pread64 \
+    pwrite64 chown getcwd capget capset sigaltstack sendfile getpmsg putpmsg vfork ugetrlimit mmap2 truncate64 \
+    ftruncate64 stat64 lstat64 fstat64 lchown32 getuid32 getgid32 geteuid32 getegid32 setreuid32 setregid32 \
+    getgroups32 setgroups32 fchown32 setresuid32 getresuid32 setresgid32 getresgid32 chown32 setuid32 setgid32 \
+    setfsuid32 setfsgid32 pivot_root mincore madvise getdents64 fcntl64 - - gettid readahead setxattr lsetxattr \
+    fsetxattr getxattr lgetxattr fgetxattr listxattr llistxattr flistxattr removexattr lremovexattr fremovexattr tkill \
+    sendfile64 futex sched_setaffinity sched_getaffinity set_thread_area get_thread_area io_setup io_destroy \
+    io_getevents io_submit io_cancel fadvise64 - exit_group lookup_dcookie epoll_create epoll_ctl epoll_wait \
+    remap_file_pages set_tid_address timer_create timer_settime timer_gettime timer_getoverrun timer_delete \
+    clock_settime clock_gettime clock_getres clock_nanosleep statfs64 fstatfs64 tgkill utimes fadvise64_64 vserver \
+    mbind get_mempolicy set_mempolicy mq_open mq_unlink mq_timedsend mq_timedreceive mq_notify mq_getsetattr \
+    kexec_load waitid - add_key request_key keyctl ioprio_set ioprio_get inotify_init inotify_add_watch \
+    inotify_rm_watch migrate_pages openat mkdirat mknodat fchownat futimesat fstatat64 unlinkat renameat linkat \
+    symlinkat readlinkat fchmodat faccessat pselect6 ppoll unshare set_robust_list get_robust_list splice \
+    sync_file_range tee vmsplice move_pages getcpu epoll_pwait utimensat signalfd timerfd_create eventfd fallocate \
+    timerfd_settime timerfd_gettime signalfd4 eventfd2 epoll_create1 dup3 pipe2 inotify_init1 preadv pwritev \
+    rt_tgsigqueueinfo perf_event_open recvmmsg fanotify_init fanotify_mark prlimit64 name_to_handle_at \
+    open_by_handle_at clock_adjtime syncfs sendmmsg setns process_vm_readv process_vm_writev kcmp finit_module \
+    sched_setattr sched_getattr renameat2 seccomp getrandom memfd_create bpf execveat socket socketpair bind connect \
+    listen accept4 getsockopt setsockopt getsockname getpeername sendto sendmsg recvfrom recvmsg shutdown userfaultfd \
+    membarrier mlock2 copy_file_range preadv2 pwritev2 pkey_mprotect pkey_alloc pkey_free statx arch_prctl \
+    io_pgetevents rseq - - - - - - semget semctl shmget shmctl shmat shmdt msgget msgsnd msgrcv msgctl";
+
+const ARM_CALLS: &str = "\
+    restart_syscall exit fork read write open close - creat link unlink execve chdir - mknod chmod lchown - - lseek \
+    getpid mount - setuid getuid - ptrace - - pause - - - access nice - sync kill rename mkdir rmdir dup pipe times - \
+    brk setgid getgid - geteuid getegid acct umount2 - ioctl fcntl - setpgid - - umask chroot ustat dup2 getppid \
+    getpgrp setsid sigaction - - setreuid setregid sigsuspend sigpending sethostname setrlimit - getrusage \
+    gettimeofday settimeofday getgroups setgroups - symlink - readlink uselib swapon reboot - - munmap truncate \
+    ftruncate fchmod fchown getpriority setpriority - statfs fstatfs - - syslog setitimer getitimer stat lstat fstat - \
+    - vhangup - - wait4 swapoff sysinfo - fsync sigreturn clone setdomainname uname - adjtimex mprotect sigprocmask - \
+    init_module delete_module - quotactl getpgid fchdir bdflush sysfs personality - setfsuid setfsgid _llseek getdents \
+    _newselect flock msync readv writev getsid fdatasync _sysctl mlock munlock mlockall munlockall sched_setparam \
+    sched_getparam sched_setscheduler sched_getscheduler sched_yield sched_get_priority_max sched_get_priority_min \
+    sched_rr_get_interval nanosleep mremap setresuid getresuid - - poll nfsservctl setresgid getresgid prctl \
+    rt_sigreturn rt_sigaction rt_sigprocmask rt_sigpending rt_sigtimedwait rt_sigqueueinfo rt_sigsuspend pread64 \
+    pwrite64 chown getcwd capget capset sigaltstack sendfile - - vfork ugetrlimit mmap2 truncate64 ftruncate64 stat64 \
+    lstat64 fstat64 lchown32 getuid32 getgid32 geteuid32 getegid32 setreuid32 setregid32 getgroups32 setgroups32 \
+    fchown32 setresuid32 getresuid32 setresgid32 getresgid32 chown32 setuid32 setgid32 setfsuid32 setfsgid32 \
+    getdents64 pivot_root mincore madvise fcntl64 - - gettid readahead setxattr lsetxattr fsetxattr getxattr lgetxattr \
+    fgetxattr listxattr llistxattr flistxattr removexattr lremovexattr fremovexattr tkill sendfile64 futex \
+    sched_setaffinity sched_getaffinity io_setup io_destroy io_getevents io_submit io_cancel exit_group lookup_dcookie \
+    epoll_create epoll_ctl epoll_wait remap_file_pages - - set_tid_address timer_create timer_settime timer_gettime \
+    timer_getoverrun timer_delete clock_settime clock_gettime clock_getres clock_nanosleep statfs64 fstatfs64 tgkill \
+    utimes arm_fadvise64_64 pciconfig_iobase pciconfig_read pciconfig_write mq_open mq_unlink mq_timedsend \
+    mq_timedreceive mq_notify mq_getsetattr waitid socket bind connect listen accept getsockname getpeername \
+    socketpair send sendto recv recvfrom shutdown setsockopt getsockopt sendmsg recvmsg semop semget semctl msgsnd \
+    msgrcv msgget msgctl shmat shmdt shmget shmctl add_key request_key keyctl semtimedop vserver ioprio_set ioprio_get \
+    inotify_init inotify_add_watch inotify_rm_watch mbind get_mempolicy set_mempolicy openat mkdirat mknodat fchownat \
+    futimesat fstatat64 unlinkat renameat linkat symlinkat readlinkat fchmodat faccessat pselect6 ppoll unshare \
+    set_robust_list get_robust_list splice arm_sync_file_range tee vmsplice move_pages getcpu epoll_pwait kexec_load \
+    utimensat signalfd timerfd_create eventfd fallocate timerfd_settime timerfd_gettime signalfd4 eventfd2 \
+    epoll_create1 dup3 pipe2 inotify_init1 preadv pwritev rt_tgsigqueueinfo perf_event_open recvmmsg accept4 \
+    fanotify_init fanotify_mark prlimit64 name_to_handle_at open_by_handle_at clock_adjtime syncfs sendmmsg setns \
+    process_vm_readv process_vm_writev kcmp finit_module sched_setattr sched_getattr renameat2 seccomp getrandom \
+    memfd_create bpf execveat userfaultfd membarrier mlock2 copy_file_range preadv2 pwritev2 pkey_mprotect pkey_alloc \
+    pkey_free statx rseq io_pgetevents migrate_pages kexec_file_load";
+
+/// ARM's private calls begin here, far above all others.
+pub(super) const FIRST_PRIVATE: u32 = 0xf_0000;
+/// A second name for one call, and the private calls.
+const ARM_FURTHER: [(u32, &str); 7] = [
+    (341, "sync_file_range2"),
+    (0xf_0001, "breakpoint"),
+    (0xf_0002, "cacheflush"),
+    (0xf_0003, "usr26"),
+    (0xf_0004, "usr32"),
+    (0xf_0005, "set_tls"),
+    (0xf_0006, "get_tls"),
+];
+
+/// The calls with 64-bit times have the same number on every 32-bit architecture.
+const FIRST_TIME64: u32 = 403;
+const TIME64: &str = "\
+    clock_gettime64 clock_settime64 clock_adjtime64 clock_getres_time64 clock_nanosleep_time64 timer_gettime64 \
+    timer_settime64 timerfd_gettime64 timerfd_settime64 utimensat_time64 pselect6_time64 ppoll_time64 - \
+    io_pgetevents_time64 recvmmsg_time64 mq_timedsend_time64 mq_timedreceive_time64 semtimedop_time64 \
+    rt_sigtimedwait_time64 futex_time64 sched_rr_get_interval_time64";
+
 /// Since Linux 5.1 a new call has the same number on every architecture.
 const FIRST_COMMON: u32 = 424;
 const COMMON: &str = "\
@@ -76,14 +193,36 @@ const COMMON: &str = "\
     statmount listmount lsm_get_self_attr lsm_set_self_attr lsm_list_modules mseal setxattrat getxattrat listxattrat \
     removexattrat open_tree_attr file_getattr file_setattr";
 
-/// The calls of this architecture.
-pub(super) fn all() -> impl Iterator<Item = (u32, &'static str)> {
-    (0..).zip(OWN.split(' ')).chain((FIRST_COMMON..).zip(COMMON.split(' '))).filter(|(_, name)| *name != "-")
+/// On 32-bit x86 these two calls stand for others, which their first argument selects by its place in the list.
+pub(super) const MULTIPLEXERS: [(&str, &str); 2] = [
+    (
+        "socketcall",
+        "- socket bind connect listen accept getsockname getpeername socketpair send recv sendto recvfrom \
+         shutdown setsockopt getsockopt sendmsg recvmsg accept4 recvmmsg sendmmsg",
+    ),
+    (
+        "ipc",
+        "- semop semget semctl semtimedop - - - - - - msgsnd msgrcv msgget msgctl - - - - - - shmat shmdt \
+         shmget shmctl",
+    ),
+];
+
+/// The names of a list with their numbers.
+pub(super) fn numbered(first: u32, list: &'static str) -> impl Iterator<Item = (u32, &'static str)> {
+    (first..).zip(list.split_ascii_whitespace()).filter(|(_, name)| *name != "-")
 }
 
-/// `None` for a call that this architecture does not have.
-pub(super) fn number(name: &str) -> Option<u32> {
-    all().find(|(_, known)| *known == name).map(|(number, _)| number)
+impl Abi {
+    pub(super) fn calls(self) -> impl Iterator<Item = (u32, &'static str)> {
+        let time64 = numbered(FIRST_TIME64, if self.is_32_bit { TIME64 } else { "" });
+        numbered(0, self.own).chain(time64).chain(numbered(FIRST_COMMON, COMMON)).chain(self.further.iter().copied())
+    }
+
+    /// `None` for a call that it does not have.
+    #[cfg(test)]
+    pub(super) fn number(self, name: &str) -> Option<i64> {
+        self.calls().find(|(_, known)| *known == name).map(|(number, _)| number.into())
+    }
 }
 
 #[cfg(test)]
@@ -101,8 +240,10 @@ mod tests {
             ("clone3", libc::SYS_clone3),
             ("mseal", libc::SYS_mseal),
         ] {
-            assert_eq!(number(name).map(i64::from), Some(expect), "{name}");
+            assert_eq!(NATIVE.number(name), Some(expect), "{name}");
         }
-        assert_eq!(number("socketcall"), None);
+        assert_eq!(NATIVE.number("socketcall"), None);
+        assert_eq!(["socketcall", "socket", "futex_time64"].map(|name| X86.number(name)), [102, 359, 422].map(Some));
+        assert_eq!(["clone", "socket", "rseq"].map(|name| ARM.number(name)), [120, 281, 398].map(Some));
     }
 }

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 
 use super::{
     emit::{
-        ALLOW, ARCHITECTURE, ARCHITECTURE_OFFSET, ARGUMENTS_OFFSET, ERROR, JUMP, JUMP_AT_LEAST, JUMP_EQUAL,
-        KILL_PROCESS, LOAD, NUMBER_OFFSET, RETURN, instruction,
+        ALLOW, ARGUMENTS_OFFSET, ERROR, JUMP, JUMP_AT_LEAST, JUMP_EQUAL, KILL_PROCESS, LOAD, LOAD_VALUE, RETURN,
+        by_architecture, instruction,
     },
-    names,
+    names::{self, Abi, COMPAT, FIRST_PRIVATE, MULTIPLEXERS, NATIVE},
 };
 use crate::runtime::capabilities;
 
@@ -40,7 +40,17 @@ struct Document {
     default_action: Action,
     default_errno_ret: Option<u16>,
     flags: Option<Vec<String>>,
+    architectures: Option<Vec<String>>,
+    arch_map: Option<Vec<Family>>,
     syscalls: Option<Vec<Rule>>,
+}
+
+/// Docker's form of `architectures`.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Family {
+    architecture: String,
+    sub_architectures: Option<Vec<String>>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -111,6 +121,9 @@ enum Operator {
     MaskedEqual,
 }
 
+/// The conditions of a rule, and what the filter returns if they hold.
+type Case = (Vec<Condition>, u32);
+
 impl SeccompProfile {
     /// Reads a profile of at most 1 MiB from a regular file.
     pub fn load(path: &Path) -> Result<Self, String> {
@@ -161,29 +174,64 @@ impl SeccompProfile {
         if let Some(errno) = default_errno_ret {
             profile["defaultErrnoRet"] = json!(errno);
         }
+        if self.lists_32_bit() {
+            profile["architectures"] = json!([NATIVE.name, COMPAT.name]);
+        }
         profile
     }
 
-    /// The filter for a container with these capabilities.
+    fn lists_32_bit(&self) -> bool {
+        let families = self.0.arch_map.iter().flatten().filter(|family| family.architecture == NATIVE.name);
+        let mapped = families.flat_map(|family| family.sub_architectures.iter().flatten());
+        self.0.architectures.iter().flatten().chain(mapped).any(|name| name == COMPAT.name)
+    }
+
+    /// The filter for a container with these capabilities. If both architectures do not fit, it is for the node's own.
     pub(crate) fn compile(&self, held: u64) -> Result<Vec<u64>, String> {
-        let Document { default_action, default_errno_ret, syscalls, .. } = &self.0;
-        let default = default_action.result(*default_errno_ret);
-        let too_long = || format!("the seccomp profile needs more than {INSTRUCTIONS_MAX} instructions");
-        let mut calls: BTreeMap<u32, Vec<&Rule>> = BTreeMap::new();
-        for rule in syscalls.iter().flatten().filter(|rule| rule.applies(held)) {
-            for number in rule.names.iter().chain(&rule.name).filter_map(|name| names::number(name)) {
-                calls.entry(number).or_default().push(rule);
+        let filter = |abis: &[Abi]| {
+            let sections = abis.iter().map(|abi| Some((abi.audit, self.section(*abi, held)?)));
+            Some(by_architecture(sections.collect::<Option<Vec<_>>>()?)).filter(|code| code.len() <= INSTRUCTIONS_MAX)
+        };
+        let both = self.lists_32_bit().then(|| filter(&[NATIVE, COMPAT])).flatten();
+        both.or_else(|| filter(&[NATIVE]))
+            .ok_or_else(|| format!("the seccomp profile needs more than {INSTRUCTIONS_MAX} instructions"))
+    }
+
+    /// The rules by the number of their call. A multiplexer gets those of the calls that it stands for too, or it would
+    /// be a way around them.
+    fn calls(&self, abi: Abi, held: u64) -> BTreeMap<u32, Vec<Case>> {
+        let numbers = BTreeMap::from_iter(abi.calls().map(|(number, name)| (name, number)));
+        let multiplexed = BTreeMap::from_iter(MULTIPLEXERS.iter().flat_map(|(multiplexer, calls)| {
+            let number = numbers.get(multiplexer);
+            names::numbered(0, calls).filter_map(move |(selector, name)| Some((name, (*number?, selector))))
+        }));
+        let mut calls: BTreeMap<u32, Vec<Case>> = BTreeMap::new();
+        for rule in self.0.syscalls.iter().flatten().filter(|rule| rule.applies(held)) {
+            let (conditions, result) = (rule.args.as_deref().unwrap_or_default(), rule.action.result(rule.errno_ret));
+            for name in rule.names.iter().chain(&rule.name).map(String::as_str) {
+                if let Some(number) = numbers.get(name) {
+                    calls.entry(*number).or_default().push((conditions.to_vec(), result));
+                }
+                // Its arguments lie in memory. So a condition is taken to hold if the rule refuses, and else to fail.
+                if let Some((number, selector)) = multiplexed.get(name)
+                    && (conditions.is_empty() || rule.action.denies())
+                {
+                    let selects =
+                        Condition { index: 0, value: 0xffff, value_two: (*selector).into(), op: Operator::MaskedEqual };
+                    calls.entry(*number).or_default().push((vec![selects], result));
+                }
             }
         }
-        let mut code = vec![
-            instruction(LOAD, 0, 0, ARCHITECTURE_OFFSET),
-            instruction(JUMP_EQUAL, 0, 2, ARCHITECTURE),
-            instruction(LOAD, 0, 0, NUMBER_OFFSET),
-            instruction(JUMP_AT_LEAST, 0, 1, FOREIGN_CALLS),
-            instruction(RETURN, 0, 0, KILL_PROCESS),
-        ];
-        for (number, rules) in &calls {
-            let body = decide(rules, default).ok_or_else(too_long)?;
+        calls
+    }
+
+    /// The code for one architecture; `None` if it is too long.
+    fn section(&self, abi: Abi, held: u64) -> Option<Vec<u64>> {
+        let Document { default_action, default_errno_ret, .. } = &self.0;
+        let (default, calls) = (default_action.result(*default_errno_ret), self.calls(abi, held));
+        let mut code = vec![instruction(JUMP_AT_LEAST, 0, 1, FOREIGN_CALLS), instruction(RETURN, 0, 0, KILL_PROCESS)];
+        for (number, cases) in &calls {
+            let body = decide(cases, default, abi)?;
             match u8::try_from(body.len()) {
                 Ok(distance) => code.push(instruction(JUMP_EQUAL, 0, distance, *number)),
                 Err(_) => code.extend([
@@ -193,18 +241,21 @@ impl SeccompProfile {
             }
             code.extend(body);
         }
-        let denies = !matches!(default_action, Action::Allow | Action::Log | Action::Trace);
-        if let Some(last) = calls.keys().next_back().filter(|_| denies) {
+        if let Some((last, _)) = calls.range(..FIRST_PRIVATE).next_back().filter(|_| default_action.denies()) {
             // As with runc, calls newer than the profile look absent, so that programs fall back to older ones.
             code.push(instruction(JUMP_ABOVE, 0, 1, *last));
             code.push(instruction(RETURN, 0, 0, ERROR | libc::ENOSYS.cast_unsigned()));
         }
         code.push(instruction(RETURN, 0, 0, default));
-        if code.len() > INSTRUCTIONS_MAX { Err(too_long()) } else { Ok(code) }
+        Some(code)
     }
 }
 
 impl Action {
+    fn denies(self) -> bool {
+        !matches!(self, Self::Allow | Self::Log | Self::Trace)
+    }
+
     fn result(self, errno: Option<u16>) -> u32 {
         let errno = errno.map_or(libc::EPERM.cast_unsigned(), u32::from);
         match self {
@@ -237,8 +288,8 @@ impl Rule {
 
 /// The code for one call; `None` if it is too long. As with libseccomp, a rule that repeats the default is void, and
 /// one without conditions wins over those with.
-fn decide(rules: &[&Rule], default: u32) -> Option<Vec<u64>> {
-    let rules = rules.iter().map(|rule| (rule.args.as_deref().unwrap_or_default(), rule.action.result(rule.errno_ret)));
+fn decide(cases: &[Case], default: u32, abi: Abi) -> Option<Vec<u64>> {
+    let rules = cases.iter().map(|(conditions, result)| (conditions, *result));
     let rules = rules.filter(|(_, result)| *result != default);
     if let Some((_, result)) = rules.clone().find(|(conditions, _)| conditions.is_empty()) {
         return Some(vec![instruction(RETURN, 0, 0, result)]);
@@ -250,7 +301,7 @@ fn decide(rules: &[&Rule], default: u32) -> Option<Vec<u64>> {
         for group in conditions.chunks(if repeats { 1 } else { conditions.len() }) {
             let mut block = vec![instruction(RETURN, 0, 0, result)];
             for condition in group {
-                block.splice(0..0, condition.test(u8::try_from(block.len()).ok()?));
+                block.splice(0..0, condition.test(u8::try_from(block.len()).ok()?, abi));
             }
             code.extend(block);
         }
@@ -264,12 +315,14 @@ fn decide(rules: &[&Rule], default: u32) -> Option<Vec<u64>> {
 
 impl Condition {
     /// Code that falls through if the condition holds, and else skips `skip` further instructions. The two halves of
-    /// the 64-bit argument are compared one after the other, the upper one first.
-    fn test(self, skip: u8) -> Vec<u64> {
-        let halves = |value: u64| [value >> 32, value & 0xffff_ffff].map(|half| u32::try_from(half).unwrap_or(0));
+    /// the 64-bit argument are compared one after the other, the upper one first. For a 32-bit program both
+    /// upper halves count as zero.
+    fn test(self, skip: u8, abi: Abi) -> Vec<u64> {
+        let upper = |value: u64| if abi.is_32_bit { 0 } else { value >> 32 };
+        let halves = |value: u64| [upper(value), value & 0xffff_ffff].map(|half| u32::try_from(half).unwrap_or(0));
         let [high, low] = halves(self.value);
-        let [load_high, load_low] =
-            [4, 0].map(|half| instruction(LOAD, 0, 0, ARGUMENTS_OFFSET + 8 * self.index + half));
+        let load = |half: u32| instruction(LOAD, 0, 0, ARGUMENTS_OFFSET + 8 * self.index + half);
+        let (load_high, load_low) = (if abi.is_32_bit { instruction(LOAD_VALUE, 0, 0, 0) } else { load(4) }, load(0));
         let (comparison, holds) = match self.op {
             Operator::Equal => (JUMP_EQUAL, true),
             Operator::NotEqual => (JUMP_EQUAL, false),
@@ -305,6 +358,7 @@ mod tests {
     use super::{super::emit::testing::run, *};
 
     const EPERM: u32 = ERROR | 1;
+    const ARCHITECTURE: u32 = NATIVE.audit;
 
     fn compile(profile: &Value, held: u64) -> Result<Vec<u64>, String> {
         SeccompProfile::parse(profile.to_string().as_bytes())?.compile(held)
@@ -332,7 +386,7 @@ mod tests {
         ] {
             assert_eq!(run(&code, ARCHITECTURE, call, 0), expect, "{call}");
         }
-        assert_eq!(run(&code, 0x4000_0003, libc::SYS_read, 0), KILL_PROCESS);
+        assert_eq!(run(&code, COMPAT.audit, libc::SYS_read, 0), KILL_PROCESS);
         assert_eq!(run(&compile(&allowing(rules), u64::MAX).unwrap(), ARCHITECTURE, libc::SYS_mount, 0), ALLOW);
     }
 
@@ -367,6 +421,40 @@ mod tests {
                 expect,
                 "{second}"
             );
+        }
+    }
+
+    #[test]
+    fn programs_of_32_bits_get_the_same_rules_if_the_profile_lists_them() {
+        let args = json!([{ "index": 0, "value": 5, "op": "SCMP_CMP_EQ" }]);
+        let rules = json!([{ "names": ["read"], "action": "SCMP_ACT_ERRNO", "args": args }]);
+        let family = json!([{ "architecture": NATIVE.name, "subArchitectures": [COMPAT.name] }]);
+        for (key, value) in [("architectures", json!([NATIVE.name, COMPAT.name])), ("archMap", family)] {
+            let mut profile = json!({ "defaultAction": "SCMP_ACT_ALLOW", key: value, "syscalls": rules });
+            let (code, read) = (compile(&profile, 0).unwrap(), COMPAT.number("read").unwrap());
+            let found = [4, 5, 1 << 32 | 5].map(|first| run(&code, COMPAT.audit, read, first));
+            assert_eq!(found, [ALLOW, EPERM, EPERM], "{key}");
+            profile["syscalls"] = json!(vec![&rules[0]; 500]);
+            assert_eq!(run(&compile(&profile, 0).unwrap(), COMPAT.audit, read, 4), KILL_PROCESS, "only one fits");
+        }
+    }
+
+    #[test]
+    fn a_multiplexer_is_no_way_around_a_rule() {
+        let args = json!([{ "index": 0, "value": 2, "op": "SCMP_CMP_EQ" }]);
+        for (default, action, expected) in [
+            ("SCMP_ACT_ALLOW", "SCMP_ACT_ERRNO", [EPERM, EPERM, ALLOW, EPERM]),
+            ("SCMP_ACT_ERRNO", "SCMP_ACT_ALLOW", [EPERM, ALLOW, EPERM, ALLOW]),
+        ] {
+            let rules = json!([
+                { "names": ["socket"], "action": action, "args": args },
+                { "names": ["bind", "shmget"], "action": action },
+            ]);
+            let profile = json!({ "defaultAction": default, "syscalls": rules }).to_string();
+            let section = SeccompProfile::parse(profile.as_bytes()).unwrap().section(names::X86, 0).unwrap();
+            let code = by_architecture([(7, section)]);
+            let calls = [("socketcall", 1), ("socketcall", 2), ("socketcall", 3), ("ipc", 1 << 16 | 23)];
+            assert_eq!(calls.map(|(name, first)| run(&code, 7, names::X86.number(name).unwrap(), first)), expected);
         }
     }
 
