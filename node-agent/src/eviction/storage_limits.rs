@@ -24,6 +24,10 @@ pub(super) async fn run(inputs: &Inputs) {
             if !has_limit(&pod) {
                 continue;
             }
+            // They are not counted, so a pod could otherwise keep what its ended containers have written.
+            if let Err(error) = inputs.runtime.free_ended_layers(pod::uid(&pod)).await {
+                tracing::debug!(pod = pod::uid(&pod), %error, "cannot free the layers of ended containers");
+            }
             if let Some(message) =
                 violation(&pod, &usage::measure(&inputs.config, &inputs.runtime, &pod, Signal::Disk).await)
             {

@@ -1,13 +1,15 @@
 //! What pods request and what they use.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use apimachinery::quantity::Quantity;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use node_agent_host::disk_usage::{self, DiskUsage};
+use node_agent_runtime::image::volumes::DECLARED_DIR;
 use node_agent_runtime::runtime::{ContainerState, ContainerStatus, Runtime};
 
 use super::pressure::Signal;
@@ -18,6 +20,10 @@ use crate::{pod, volumes};
 
 /// Pods of this priority and above (`system-cluster-critical`, `system-node-critical`) are never evicted.
 const CRITICAL_PRIORITY: i32 = 2_000_000_000;
+/// In a pod's directory: the files that the agent mounts into every container, and that root may write to there.
+const HOST_FILES: [&str; 3] = ["hosts", "resolv.conf", "hostname"];
+/// In a pod's directory: the termination logs, the ingress proxy's tables, and the copies for images' `VOLUME`s.
+const WRITABLE_DIRS: [&str; 3] = ["messages", "ingress-tables", DECLARED_DIR];
 
 /// How much of one resource a pod uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -130,7 +136,15 @@ fn running_containers(runtime: &Runtime, pod: &Pod) -> Vec<ContainerStatus> {
     containers
 }
 
-/// A container uses its writable layer, its image's volumes and its logs; a pod also its `emptyDir` volumes on disk.
+/// What the pod's containers, running or ended, can write to in the pod's directory, apart from its volumes.
+fn in_pod_dir(pod_dir: &Path) -> DiskUsage {
+    let files = HOST_FILES.iter().filter_map(|name| pod_dir.join(name).symlink_metadata().ok());
+    let files = files.map(|file| DiskUsage { bytes: file.blocks().saturating_mul(512).cast_signed(), inodes: 1 });
+    files.chain(WRITABLE_DIRS.iter().map(|name| disk_usage::of_tree(&pod_dir.join(name)))).sum()
+}
+
+/// A container uses its writable layer, its image's volumes and its logs. A pod also uses its `emptyDir` volumes on
+/// disk and all that [`in_pod_dir`] counts.
 async fn on_disk(
     config: &Config,
     runtime: &Runtime,
@@ -142,7 +156,7 @@ async fn on_disk(
     // It may be a link, which the scan follows only with the dot.
     let log_dir = config.pod_log_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod)).join(".");
     let containers = Vec::from_iter(running.iter().map(|container| {
-        let own = [runtime.writable_layer(&container.id), pod_dir.join("container-volumes").join(&container.name)];
+        let own = [runtime.writable_layer(&container.id), pod_dir.join(DECLARED_DIR).join(&container.name)];
         (container.name.clone(), own)
     }));
     let is_on_disk = |medium: &Option<String>| medium.as_deref().unwrap_or_default().is_empty();
@@ -153,10 +167,12 @@ async fn on_disk(
         .collect();
     let scan = move || {
         let time = apimachinery::clock::now();
-        let mut usage = PodDiskUsage { time, total: pick(disk_usage::of_tree(&log_dir)), ..PodDiskUsage::default() };
+        let total = pick(disk_usage::of_tree(&log_dir)) + pick(in_pod_dir(&pod_dir));
+        let mut usage = PodDiskUsage { time, total, ..PodDiskUsage::default() };
         for (name, own) in containers {
-            let written = pick(own.iter().map(|path| disk_usage::of_tree(path)).sum());
-            usage.total += written;
+            let [layer, declared] = own.map(|path| pick(disk_usage::of_tree(&path)));
+            let written = layer + declared;
+            usage.total += layer;
             let logs = pick(disk_usage::of_tree(&log_dir.join(&name)));
             usage.containers.insert(name, ContainerDiskUsage { written, logs });
         }
@@ -168,4 +184,22 @@ async fn on_disk(
         usage
     };
     tokio::task::spawn_blocking(scan).await.unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_that_the_agent_mounts_are_counted() {
+        let dir = tempfile::tempdir().unwrap();
+        let files =
+            ["hosts", "resolv.conf", "hostname", "messages/a/0", "ingress-tables/a/t", "container-volumes/a/0/f"];
+        for (file, mebibytes) in files.into_iter().zip(1..) {
+            let path = dir.path().join(file);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, vec![1; 1 << 20]).unwrap();
+            assert_eq!(in_pod_dir(dir.path()).bytes >> 20, mebibytes, "{file}");
+        }
+    }
 }

@@ -68,6 +68,11 @@ fn a_full_disk_costs_only_the_pod_that_filled_it() {
             host.create(name, server(priority));
             host.until(name, "Running", has_phase("Running")).await;
         }
+        let mut limited = server(0);
+        limited["containers"][0]["resources"]["limits"] = json!({ "ephemeral-storage": "1Mi" });
+        host.create("limited", limited);
+        host.until("limited", "Running", has_phase("Running")).await;
+        fs::write(disk.0.join("pods/uid-of-limited/hosts"), vec![b'#'; 2 << 20]).unwrap();
         assert!(!holds(&node(&host), "DiskPressure"));
         for (name, _, mebibytes) in pods {
             let file = disk.0.join(format!("pods/uid-of-{name}/volumes/empty-dir/scratch/file"));
@@ -83,6 +88,7 @@ fn a_full_disk_costs_only_the_pod_that_filled_it() {
         }
         host.create("late", server(0));
         assert!(evicted(&host, "late").await.contains("The node had condition: [DiskPressure]. "));
+        assert!(evicted(&host, "limited").await.contains("exceeds the total limit of containers 1Mi"));
         for name in ["critical", "modest"] {
             assert_eq!(host.pod(name)["status"]["phase"], "Running", "{name}");
         }

@@ -186,6 +186,18 @@ impl Runtime {
         Ok(())
     }
 
+    /// Frees the writable layers of a pod's ended containers, which nothing reads again. Their records stay. It does
+    /// nothing while the pod is being changed.
+    pub async fn free_ended_layers(&self, pod_uid: &str) -> Result<(), Error> {
+        let pod = self.find(pod_uid)?;
+        let Ok(_changes) = pod.changes.try_lock() else { return Ok(()) };
+        let has_ended =
+            |id: &&String| pod.container(id).is_some_and(|it| matches!(it.state, ContainerState::Exited(_)));
+        let layers = Vec::from_iter(pod.ids().iter().filter(has_ended).map(|id| self.writable_layer(id)));
+        let free = |layer: &PathBuf| files::remove_all(layer).map_err(Error::io(layer.display().to_string()));
+        blocking(move || layers.iter().try_for_each(free)).await
+    }
+
     /// Takes away what a container has on the node.
     pub(super) async fn delete(&self, pod: &Pod, id: &str) -> Result<(), Error> {
         let group = pod.group.join(id);

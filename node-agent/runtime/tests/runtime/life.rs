@@ -45,6 +45,8 @@ async fn stopping_asks_first_and_kills_after_the_grace() {
     assert!(matches!(node.runtime.remove_container("stop", &first).await, Err(Error::Running(_))));
     let exit = node.runtime.stop_container("stop", &first, TIMEOUT).await.unwrap();
     assert_eq!((exit.code, exit.signal), (0, None));
+    node.runtime.free_ended_layers("stop").await.unwrap();
+    assert_eq!([&first, &second].map(|id| node.runtime.writable_layer(id).exists()), [false, true]);
     let begin = std::time::Instant::now();
     let exit = node.runtime.stop_container("stop", &second, Duration::from_millis(300)).await.unwrap();
     assert_eq!((exit.code, exit.signal), (137, Some(9)));
