@@ -31,6 +31,7 @@ mod recipe;
 mod reference;
 mod registries;
 mod registry;
+mod room;
 mod serving;
 mod sources;
 mod stack;

@@ -31,6 +31,7 @@ use crate::{
     tap::Tap,
     terminal,
     user_namespace::UserNamespace,
+    verify::Mismatch,
 };
 use hooks::{Hooks, Process};
 
@@ -407,6 +408,13 @@ fn words(fault: Fault, setup: &ContainerSetup) -> Refusal {
         Step::Bind => create(setup.binds.get(index).map_or_else(String::new, |bind| {
             format!("mounting {} at {}", bind.source.display(), bind.target.display())
         })),
+        Step::Redirected => {
+            let at = setup.binds.get(index).map_or(Path::new(""), |bind| &bind.target).display();
+            Refusal::create(format!(
+                "mount path {at} leads to /proc or to the root: remove the link, or mount elsewhere"
+            ))
+        }
+        Step::Verify => Refusal::create(Mismatch::words(fault.index)),
         Step::Pivot => create("changing the root file system".to_owned()),
         Step::Terminal => create("creating a terminal".to_owned()),
         Step::Streams => create("connecting the standard streams".to_owned()),

@@ -16,6 +16,7 @@ use crate::{
     protocol::{ExecSetup, Failure},
     sys::{self, Cloned},
     terminal,
+    verify::Mismatch,
 };
 
 /// A process that the shim started beside a container's first one.
@@ -109,6 +110,7 @@ fn words(fault: Fault, setup: &ExecSetup) -> Refusal {
     let error = rustix::io::Errno::from_raw_os_error(fault.errno);
     match fault.step {
         Step::Exec => Refusal { failure: Failure::Run, message: container::exec_words(&setup.args[0], error) },
+        Step::Verify => Refusal::create(Mismatch::words(fault.index)),
         step => Refusal::create(format!("joining the container: {step:?}: {}", container::text(error))),
     }
 }

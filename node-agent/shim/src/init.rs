@@ -19,6 +19,7 @@ use crate::{
     plan::{Bounds, Device, Filesystem, Plan, Program},
     root::{self, Links},
     sys, terminal, user_namespace,
+    verify::{self, Mismatch},
 };
 
 /// What was being done when a start failed.
@@ -34,6 +35,7 @@ pub(crate) enum Step {
     Mask,
     ReadOnly,
     Bind,
+    Redirected,
     Pivot,
     Terminal,
     Streams,
@@ -42,10 +44,11 @@ pub(crate) enum Step {
     User,
     Filter,
     WorkingDirectory,
+    Verify,
     Exec,
 }
 
-const STEPS: [Step; 18] = [
+const STEPS: [Step; 20] = [
     Step::Wait,
     Step::AppArmor,
     Step::Namespaces,
@@ -55,6 +58,7 @@ const STEPS: [Step; 18] = [
     Step::Mask,
     Step::ReadOnly,
     Step::Bind,
+    Step::Redirected,
     Step::Pivot,
     Step::Terminal,
     Step::Streams,
@@ -63,6 +67,7 @@ const STEPS: [Step; 18] = [
     Step::User,
     Step::Filter,
     Step::WorkingDirectory,
+    Step::Verify,
     Step::Exec,
 ];
 
@@ -163,6 +168,10 @@ const FAULT: i32 = 3;
 fn at(step: Step, index: usize) -> impl Fn(Errno) -> Fault {
     let index = u16::try_from(index).unwrap_or(u16::MAX);
     move |errno| Fault { step, index, errno: errno.raw_os_error() }
+}
+
+fn differs(mismatch: Mismatch) -> Fault {
+    Fault { step: Step::Verify, index: mismatch as u16, errno: libc::EPERM }
 }
 
 /// Waits until the shim has put the process into its cgroups.
@@ -271,6 +280,7 @@ fn choose_profile(bounds: &Bounds) -> rustix::io::Result<()> {
 fn finish(bounds: &Bounds, program: &Program) -> Result<Infallible, Fault> {
     // Still as root: the working directory may be another user's.
     rustix::process::chdir(&bounds.cwd).map_err(at(Step::WorkingDirectory, 0))?;
+    verify::working_directory().map_err(differs)?;
     become_user(bounds)?;
     execute(program)
 }
@@ -300,6 +310,9 @@ fn build_root(plan: &Plan) -> Result<(), Fault> {
     }
     for (index, bind) in plan.binds.iter().enumerate() {
         let target = bind.target.ensure(root, Links::Follow).map_err(at(Step::Bind, index))?;
+        if !bind.anywhere && root::is_reserved(root, target.as_fd()).map_err(at(Step::Bind, index))? {
+            return Err(at(Step::Redirected, index)(Errno::PERM));
+        }
         attach(bind.mount.as_fd(), target.as_fd()).map_err(at(Step::Bind, index))?;
     }
     match plan.cwd.ensure(root, Links::Follow) {
@@ -431,9 +444,9 @@ fn become_user(bounds: &Bounds) -> Result<(), Fault> {
     rustix::thread::set_keep_capabilities(true).map_err(privileges(4))?;
     let groups = &bounds.identity.groups;
     sys::set_groups(groups).map_err(at(Step::User, 0))?;
-    let gid = Gid::from_raw(bounds.identity.gid);
+    let gid = Gid::from_raw_unchecked(bounds.identity.gid);
     rustix::thread::set_thread_res_gid(gid, gid, gid).map_err(at(Step::User, 1))?;
-    let uid = Uid::from_raw(bounds.identity.uid);
+    let uid = Uid::from_raw_unchecked(bounds.identity.uid);
     rustix::thread::set_thread_res_uid(uid, uid, uid).map_err(at(Step::User, 2))?;
     // The exec computes both sets again, from the bounding set and the file; under no_new_privs they cannot grow, so a
     // user other than root keeps them until then, or file capabilities would be lost.
@@ -444,6 +457,7 @@ fn become_user(bounds: &Bounds) -> Result<(), Fault> {
     }
     let sets = CapabilitySets { effective: held, permitted: held, inheritable: CapabilitySet::empty() };
     rustix::thread::set_capabilities(None, sets).map_err(privileges(2))?;
+    verify::identity(&bounds.identity).and_then(|()| verify::privileges(bounds, held)).map_err(differs)?;
     // After the change of user, which would clear it. A container must not outlive its shim: nobody would know of it.
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL)).map_err(privileges(3))?;
     // Last, so that a profile has to allow nothing of the runtime's but the exec.
@@ -466,6 +480,54 @@ fn execute(program: &Program) -> Result<Infallible, Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::users::Identity;
+
+    fn bounds(uid: u32, gid: u32, groups: u32) -> Bounds {
+        Bounds {
+            identity: Identity { uid, gid, groups: (1..=groups).collect(), home: String::new() },
+            capabilities: CapabilitySet::KILL.bits(),
+            no_new_privs: true,
+            filter: Vec::new(),
+            cwd: c"/".to_owned(),
+            users: None,
+            apparmor: None,
+            env: Vec::new(),
+        }
+    }
+
+    /// Users and capabilities belong to a thread.
+    fn as_root_in_a_thread(test: impl FnOnce() + Send + 'static) {
+        if rustix::process::geteuid().is_root() {
+            std::thread::spawn(test).join().unwrap();
+        }
+    }
+
+    #[test]
+    fn a_change_of_user_without_effect_is_noticed() {
+        let refused = Err(differs(Mismatch::Identity));
+        for (uid, gid, groups, expected) in
+            [(7, 8, 2, Ok(())), (7, 8, 2000, Ok(())), (u32::MAX, 8, 0, refused), (7, u32::MAX, 0, refused)]
+        {
+            as_root_in_a_thread(move || assert_eq!(become_user(&bounds(uid, gid, groups)), expected, "{uid}:{gid}"));
+        }
+    }
+
+    #[test]
+    fn other_groups_and_further_privileges_are_noticed() {
+        as_root_in_a_thread(|| {
+            let all = CapabilitySet::from_bits_retain(u64::MAX);
+            let unlocked = Bounds { capabilities: u64::MAX, ..bounds(7, 8, 2) };
+            if rustix::thread::no_new_privs() == Ok(false) {
+                assert_eq!(verify::privileges(&unlocked, all), Err(Mismatch::Privileges));
+            }
+            become_user(&bounds(7, 8, 2)).unwrap();
+            for groups in [vec![], vec![1], vec![1, 3], vec![1, 2, 3]] {
+                assert_eq!(verify::identity(&Identity { groups, ..bounds(7, 8, 0).identity }), Err(Mismatch::Identity));
+            }
+            assert_eq!(verify::privileges(&bounds(7, 8, 2), CapabilitySet::empty()), Err(Mismatch::Privileges));
+            assert_eq!(verify::privileges(&Bounds { capabilities: 0, ..unlocked }, all), Err(Mismatch::Privileges));
+        });
+    }
 
     #[test]
     fn faults_survive_the_pipe() {

@@ -26,6 +26,7 @@ mod tap;
 mod terminal;
 mod user_namespace;
 mod users;
+mod verify;
 
 use std::{
     ffi::{CString, OsStr},

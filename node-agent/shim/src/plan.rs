@@ -1,7 +1,7 @@
 //! Prepares everything that a new container needs before the clone, after which only system calls are allowed.
 
 use std::{
-    ffi::CString,
+    ffi::{CStr, CString},
     fs::File,
     io::Read,
     os::{
@@ -29,6 +29,9 @@ use crate::{
 
 /// Account files longer than this are cut; a real one has a few kilobytes.
 const ACCOUNT_FILE_MAX: u64 = 1024 * 1024;
+/// So many directories of `$PATH` are searched, for a name that a file can have. Their product is allocated.
+const PATH_FOLDERS_MAX: usize = 4096;
+const FILE_NAME_MAX: usize = 255;
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// A prepared start.
@@ -60,7 +63,7 @@ pub(crate) struct Bounds {
     pub(crate) users: Option<Rc<UserNamespace>>,
     /// The command that selects the AppArmor profile.
     pub(crate) apparmor: Option<String>,
-    env: Vec<String>,
+    pub(crate) env: Vec<String>,
 }
 
 impl Bounds {
@@ -139,6 +142,8 @@ pub(crate) struct Bind {
     pub(crate) mount: OwnedFd,
     pub(crate) target: Target,
     pub(crate) folder: bool,
+    /// The pod itself names a place in `/proc`, or the root. Otherwise no link of the image may lead there.
+    pub(crate) anywhere: bool,
 }
 
 impl Plan {
@@ -231,16 +236,28 @@ fn settle(root: BorrowedFd<'_>, path: &Path, folder: bool) -> Result<(), Refusal
 }
 
 fn identity(setup: &ContainerSetup, root: BorrowedFd<'_>) -> Result<Identity, Refusal> {
-    let read = |path: &std::ffi::CStr| {
-        let mut text = Vec::new();
-        if let Ok(file) = root::open(root, path, OFlags::RDONLY | OFlags::NONBLOCK, Links::Follow) {
-            // A file that cannot be read to its end is as good as its beginning: names that are missing are reported.
-            drop(File::from(file).take(ACCOUNT_FILE_MAX).read_to_end(&mut text));
-        }
-        String::from_utf8_lossy(&text).into_owned()
-    };
-    users::resolve(&setup.user, &read(c"/etc/passwd"), &read(c"/etc/group"))
-        .map_err(|message| Refusal { failure: Failure::Config, message })
+    let resolve =
+        || users::resolve(&setup.user, &account_file(root, c"/etc/passwd")?, &account_file(root, c"/etc/group")?);
+    resolve().map_err(|message| Refusal { failure: Failure::Config, message })
+}
+
+/// The text of an image's account file, or nothing if it has none. The shim may open every device of the node, so the
+/// type is checked first. No process can replace the file meanwhile: the root is not a container's yet.
+fn account_file(root: BorrowedFd<'_>, path: &CStr) -> Result<String, String> {
+    let Ok(found) = root::open(root, path, OFlags::PATH, Links::Follow) else { return Ok(String::new()) };
+    if !rustix::fs::fstat(&found).is_ok_and(|status| FileType::from_raw_mode(status.st_mode).is_file()) {
+        return Err(format!("the image's {} is not a regular file: correct the image", path.to_string_lossy()));
+    }
+    let mut text = Vec::new();
+    if let Ok(file) = root::open(root, path, OFlags::RDONLY | OFlags::NONBLOCK, Links::Follow) {
+        // A file that cannot be read to its end is as good as its beginning: names that are missing are reported.
+        drop(File::from(file).take(ACCOUNT_FILE_MAX + 1).read_to_end(&mut text));
+    }
+    if text.len() as u64 > ACCOUNT_FILE_MAX {
+        // A part of a line could hold a part of an ID.
+        text.truncate(text.iter().rposition(|byte| *byte == b'\n').unwrap_or(0));
+    }
+    Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
 fn environment(setup: &ContainerSetup, identity: &Identity) -> Vec<String> {
@@ -260,11 +277,11 @@ fn candidates(args: &[String], env: &[String]) -> Result<Vec<CString>, Refusal> 
     let Some(program) = args.first().filter(|program| !program.is_empty()) else {
         return Err(Refusal { failure: Failure::Config, message: "no command specified".to_owned() });
     };
-    if program.contains('/') {
+    if program.contains('/') || program.len() > FILE_NAME_MAX {
         return Ok(vec![c_string(program.as_bytes())?]);
     }
     let path = env.iter().rev().find_map(|line| line.strip_prefix("PATH=")).unwrap_or(DEFAULT_PATH);
-    let folders = path.split(':').map(|folder| if folder.is_empty() { "." } else { folder });
+    let folders = path.split(':').take(PATH_FOLDERS_MAX).map(|folder| if folder.is_empty() { "." } else { folder });
     folders.map(|folder| c_string(format!("{folder}/{program}").as_bytes())).collect()
 }
 
@@ -318,7 +335,8 @@ fn bind(setup: &BindSetup, users: Option<&UserNamespace>) -> Result<Bind, Refusa
     }
     let status = rustix::fs::statat(&mount, "", AtFlags::EMPTY_PATH).map_err(failed)?;
     let folder = FileType::from_raw_mode(status.st_mode) == FileType::Directory;
-    Ok(Bind { mount, target: target(&setup.target, folder)?, folder })
+    let anywhere = setup.target.starts_with("/proc") || setup.target == Path::new("/");
+    Ok(Bind { mount, target: target(&setup.target, folder)?, folder, anywhere })
 }
 
 fn map_ids(mount: BorrowedFd<'_>, setup: &BindSetup, users: &UserNamespace) -> Result<(), Refusal> {
@@ -345,6 +363,29 @@ mod tests {
         check("a", &["PATH=/x:/y"], &["/x/a", "/y/a"]);
         check("a", &["PATH=/x", "PATH=/z:"], &["/z/a", "./a"]);
         assert!(candidates(&[], &[]).is_err());
+    }
+
+    #[test]
+    fn a_long_path_does_not_multiply_a_long_name() {
+        let count =
+            |name: usize| candidates(&["a".repeat(name)], &[format!("PATH={}", ":".repeat(9999))]).unwrap().len();
+        assert_eq!((count(FILE_NAME_MAX), count(FILE_NAME_MAX + 1)), (PATH_FOLDERS_MAX, 1));
+    }
+
+    #[test]
+    fn account_files_must_be_regular_and_are_cut_after_a_line() {
+        let dir = std::env::temp_dir().join(format!("shim-accounts-{}", std::process::id()));
+        std::fs::create_dir_all(dir.join("folder")).unwrap();
+        let root = rustix::fs::open(&dir, OFlags::PATH, Mode::empty()).unwrap();
+        rustix::fs::mknodat(&root, "pipe", FileType::Fifo, Mode::RUSR, 0).unwrap();
+        std::os::unix::fs::symlink("/pipe", dir.join("link")).unwrap();
+        for path in [c"/pipe", c"/link", c"/folder"] {
+            assert!(account_file(root.as_fd(), path).unwrap_err().contains("not a regular file"), "{path:?}");
+        }
+        assert_eq!(account_file(root.as_fd(), c"/missing").unwrap(), "");
+        std::fs::write(dir.join("long"), format!("first\n{}", "0".repeat(1 << 20))).unwrap();
+        assert!(account_file(root.as_fd(), c"/long").unwrap() == "first");
+        std::fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]

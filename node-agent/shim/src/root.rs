@@ -149,6 +149,13 @@ pub(crate) fn open(root: BorrowedFd<'_>, path: &std::ffi::CStr, flags: OFlags, l
     openat2(root, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve)
 }
 
+/// Whether a place is one that no volume may cover: the root itself, or a part of `/proc`, which programs and the
+/// kernel's security modules trust.
+pub(crate) fn is_reserved(root: BorrowedFd<'_>, place: BorrowedFd<'_>) -> Result<bool> {
+    let identity = |file| rustix::fs::fstat(file).map(|status| (status.st_dev, status.st_ino));
+    Ok(rustix::fs::fstatfs(place)?.f_type == rustix::fs::PROC_SUPER_MAGIC || identity(place)? == identity(root)?)
+}
+
 fn c_path(path: &Path) -> Option<CString> {
     CString::new(path.as_os_str().as_bytes()).ok()
 }

@@ -269,7 +269,7 @@ impl Server {
         } else {
             Err(refused(format!("this shim speaks version {VERSION}, not {}", message.version)))
         };
-        let failed = |Refusal { failure, message }| (Reply::Failed { failure, message }, None);
+        let failed = |refusal: Refusal| (refusal.into_reply(), None);
         let (reply, file) = answer.unwrap_or_else(failed);
         let message = ToAgent::Reply { serial: message.serial, reply };
         if send(&self.clients[client], &message, file.as_ref()).is_err() {

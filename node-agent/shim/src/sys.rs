@@ -286,6 +286,30 @@ pub(crate) fn set_groups(groups: &[u32]) -> rustix::io::Result<()> {
     if result == 0 { Ok(()) } else { Err(rustix::io::Errno::from_raw_os_error(errno())) }
 }
 
+/// Fills `groups` with the additional groups, in ascending order, and returns their number.
+/// With an empty slice it only counts them.
+pub(crate) fn groups(groups: &mut [u32]) -> rustix::io::Result<usize> {
+    // SAFETY: the pointer and the length describe `groups`.
+    let result = unsafe { libc::syscall(libc::SYS_getgroups, groups.len(), groups.as_mut_ptr()) };
+    usize::try_from(result).map_err(|_| rustix::io::Errno::from_raw_os_error(errno()))
+}
+
+/// The real, effective and saved ID of the user, and those of the group.
+pub(crate) fn ids() -> rustix::io::Result<[[u32; 3]; 2]> {
+    let mut ids = [[0; 3]; 2];
+    let [[u0, u1, u2], [g0, g1, g2]] = &mut ids;
+    // SAFETY: each pointer is to a live integer of its own.
+    let is_read = unsafe { libc::getresuid(u0, u1, u2) == 0 && libc::getresgid(g0, g1, g2) == 0 };
+    if is_read { Ok(ids) } else { Err(rustix::io::Errno::from_raw_os_error(errno())) }
+}
+
+/// Fills `path` with the kernel's own name for the working directory. The C library would allocate.
+pub(crate) fn working_directory(path: &mut [u8]) -> rustix::io::Result<()> {
+    // SAFETY: the pointer and the length describe `path`.
+    let result = unsafe { libc::syscall(libc::SYS_getcwd, path.as_mut_ptr(), path.len()) };
+    if result > 0 { Ok(()) } else { Err(rustix::io::Errno::from_raw_os_error(errno())) }
+}
+
 /// Sets the user and group ID that new files get. The kernel reports no error.
 pub(crate) fn set_file_system_ids(id: u32) {
     // SAFETY: both calls take a number and touch no memory.

@@ -114,7 +114,7 @@ pub(crate) fn check_non_root(security: &Security, image_user: &str) -> Result<()
         _ if !security.run_as_non_root => Ok(()),
         Some(0) => Err(ConfigError("container's runAsUser breaks non-root policy".to_owned())),
         None if !user.is_empty() && user.parse::<u32>().is_err() => Err(ConfigError(format!(
-            "container has runAsNonRoot and image has non-numeric user ({user}), cannot verify user is non-root: \
+            "container has runAsNonRoot and image has non-numeric user ({user:.64}), cannot verify user is non-root: \
              set runAsUser"
         ))),
         Some(_) | None => Ok(()),
@@ -154,7 +154,8 @@ pub(crate) fn of_container(pod: &Pod, container: &Container) -> Result<Security,
 }
 
 fn id(value: i64, field: &str) -> Result<u32, ConfigError> {
-    u32::try_from(value).map_err(|_| ConfigError(format!("{field} {value} is not an id between 0 and 4294967295")))
+    let id = i32::try_from(value).ok().and_then(|id| u32::try_from(id).ok());
+    id.ok_or_else(|| ConfigError(format!("{field} {value} is not an ID between 0 and {}", i32::MAX)))
 }
 
 /// Without a profile containers get the default filter, which is stricter than upstream's default and safe for images
@@ -253,6 +254,7 @@ mod tests {
     #[test]
     fn what_cannot_be_honoured_is_refused() {
         assert!(security(json!({ "runAsUser": -1 }), json!({})).is_err());
+        assert!(security(json!({ "runAsUser": u32::MAX }), json!({})).is_err());
         assert!(security(json!({}), json!({ "seccompProfile": { "type": "Other" } })).is_err());
         let privileged = security(json!({}), json!({ "privileged": true })).unwrap();
         assert_eq!(privileged.seccomp, Seccomp::Unconfined);

@@ -19,6 +19,7 @@ use super::{
     digest::{Digest, DigestReader},
     peers::{Answer, Claim, Content, Kind, Peer, Peers, Question, Survey, Want},
     registry::Pull,
+    room::Room,
     serving::{RATE_MIN, Underway},
     store::Temporary,
 };
@@ -260,6 +261,7 @@ impl<'a> Neighbours<'a> {
         let failed = |error: io::Error| Miss::Failed(error.to_string());
         let temporary = self.pull.store.temporary();
         let mut file = tokio::fs::File::from_std(File::create(temporary.path()).map_err(failed)?);
+        let room = Room::at(temporary.path());
         let rate = if self.has_registry { RATE_MIN } else { LAST_RESORT_RATE };
         let (began, mut length) = (Instant::now(), 0_u64);
         loop {
@@ -275,6 +277,7 @@ impl<'a> Neighbours<'a> {
                 return Err(Miss::Slow);
             }
             self.underway.received(piece.len());
+            room.take(piece.len() as u64).map_err(failed)?;
             file.write_all(&piece).await.map_err(failed)?;
         }
         file.flush().await.map_err(failed)?;

@@ -17,6 +17,7 @@ use super::{
     neighbours::{LAYER_MAX, Neighbours, Part},
     peers::{Kind, Peer},
     registry::Pull,
+    room::Room,
     store::{Pins, Temporary, chains},
 };
 
@@ -225,6 +226,7 @@ impl<'a> Sources<'a> {
         let mut response = client.fetch(Method::GET, &format!("blobs/{}", layer.digest)).await.map_err(at)?;
         let temporary = self.pull.store.temporary();
         let mut file = tokio::fs::File::from_std(File::create(temporary.path()).map_err(unwritable)?);
+        let room = Room::at(temporary.path());
         let (mut hash, mut length) = (ring::digest::Context::new(&ring::digest::SHA256), 0);
         while let Some(chunk) = client.chunk(&mut response).await.map_err(at)? {
             length += chunk.len() as u64;
@@ -235,6 +237,7 @@ impl<'a> Sources<'a> {
                 neighbours.received(chunk.len());
             }
             hash.update(&chunk);
+            room.take(chunk.len() as u64).map_err(unwritable)?;
             file.write_all(&chunk).await.map_err(unwritable)?;
         }
         file.flush().await.map_err(unwritable)?;

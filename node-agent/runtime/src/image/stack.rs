@@ -5,17 +5,21 @@
 use std::{
     collections::{BTreeSet, HashMap},
     ffi::{OsStr, OsString},
-    fs, io,
+    fs,
+    io::{self, Read, Seek},
     os::unix::fs::{FileTypeExt, MetadataExt, symlink},
     path::{Path, PathBuf},
 };
 
 use rustix::{
-    fs::{CWD, FileType, Mode},
+    fs::{CWD, FileType, Mode, SeekFrom},
     io::Errno,
 };
 
-use super::attributes::Attributes;
+use super::{
+    attributes::Attributes,
+    room::{ENTRY, Room},
+};
 
 pub(super) const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
 /// Symbolic links in one path, as in Linux.
@@ -106,11 +110,12 @@ impl Node {
     }
 
     /// Makes `to` a copy of this file or tree, with its attributes and the hard links within it.
-    pub(super) fn copy(&self, to: &Path, files: Files) -> io::Result<()> {
+    pub(super) fn copy(&self, to: &Path, files: Files, room: &Room) -> io::Result<()> {
         let (mut ahead, mut directories) = (vec![(self.clone(), to.to_owned())], Vec::new());
         let mut copied: HashMap<u64, PathBuf> = HashMap::new();
         while let Some((node, to)) = ahead.pop() {
             if node.metadata.is_dir() {
+                room.take(ENTRY)?;
                 fs::create_dir(&to)?;
                 for name in node.names()? {
                     ahead.extend(node.child(&name)?.map(|child| (child, to.join(name))));
@@ -119,6 +124,7 @@ impl Node {
             } else if let Some(first) = copied.get(&node.metadata.ino()) {
                 fs::hard_link(first, to)?;
             } else if files == Files::Copied || fs::hard_link(&node.path, &to).is_err() {
+                room.take(ENTRY + node.stored_bytes())?;
                 node.copy_file(&to)?;
                 if node.metadata.nlink() > 1 {
                     copied.insert(node.metadata.ino(), to);
@@ -126,6 +132,11 @@ impl Node {
             }
         }
         directories.iter().rev().try_for_each(|(attributes, path)| attributes.apply(path))
+    }
+
+    /// Its length without its holes.
+    pub(super) fn stored_bytes(&self) -> u64 {
+        self.metadata.len().min(self.metadata.blocks().saturating_mul(512))
     }
 
     /// The names in any of its parts, hidden or not.
@@ -141,10 +152,28 @@ impl Node {
 
     fn copy_file(&self, to: &Path) -> io::Result<()> {
         match FileType::from_raw_mode(self.metadata.mode()) {
-            FileType::RegularFile => drop(io::copy(&mut fs::File::open(&self.path)?, &mut fs::File::create_new(to)?)?),
+            FileType::RegularFile => copy_content(&self.path, to, self.metadata.len())?,
             FileType::Symlink => symlink(fs::read_link(&self.path)?, to)?,
             kind => rustix::fs::mknodat(CWD, to, kind, Mode::empty(), self.metadata.rdev())?,
         }
         self.attributes()?.apply(to)
     }
+}
+
+/// Holes stay holes: a layer can declare terabytes of them in a few bytes.
+fn copy_content(from: &Path, to: &Path, length: u64) -> io::Result<()> {
+    let (mut from, mut to) = (fs::File::open(from)?, fs::File::create_new(to)?);
+    let mut end = 0;
+    while end < length {
+        let start = match rustix::fs::seek(&from, SeekFrom::Data(end)) {
+            Err(Errno::NXIO) => return to.set_len(length),
+            start => start?,
+        };
+        end = rustix::fs::seek(&from, SeekFrom::Hole(start))?;
+        for file in [&mut from, &mut to] {
+            file.seek(io::SeekFrom::Start(start))?;
+        }
+        io::copy(&mut (&from).take(end - start), &mut to)?;
+    }
+    Ok(())
 }

@@ -80,6 +80,11 @@ impl<R: Read> Reader<R> {
         self.sparse.is_some()
     }
 
+    /// How many pieces of a file with holes are stored. Each takes a block on disk, however short it is.
+    pub(super) fn sparse_parts(&self) -> u64 {
+        self.sparse.as_ref().map_or(0, |sparse| sparse.map.len() as u64 / 2)
+    }
+
     pub(super) fn next_entry(&mut self) -> io::Result<Option<Entry>> {
         let mut records = Records::default();
         loop {

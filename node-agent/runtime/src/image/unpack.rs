@@ -2,7 +2,7 @@
 //!
 //! Symbolic links are resolved inside the layer, and the kernel confirms that the directory of each entry lies there
 //! before anything is written to it. A whiteout becomes a character device 0:0 and an opaque directory gets the
-//! attribute that overlayfs reads.
+//! attribute that overlayfs reads. A device node that could reach the node's hardware becomes one that nobody can open.
 
 use std::{
     collections::BTreeMap,
@@ -29,6 +29,7 @@ use super::{
     client::printable,
     digest::{Digest, DigestReader},
     recipe::{Recorder, TREE},
+    room::{ENTRY, Room},
     stack::{Files, Node, OPAQUE_XATTR},
     tar_reader::{Entry, Kind, Reader, invalid},
 };
@@ -36,13 +37,19 @@ use super::{
 const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";
 const BUFFER: usize = 128 * 1024;
+/// The paths of a layer are kept in memory until its end. Each counts with [`NAME_OVERHEAD`] further bytes.
+const NAMES_MAX: usize = 256 << 20;
+const NAME_OVERHEAD: usize = 64;
+/// The character devices that images have for a chroot: a whiteout, null, zero, full, random, urandom, tty and ptmx.
+const HARMLESS_DEVICES: [(u32, u32); 8] = [(0, 0), (1, 3), (1, 5), (1, 7), (1, 8), (1, 9), (5, 0), (5, 2)];
 
 /// Unpacks a layer, plain or compressed, into a snapshot whose tree is empty, and writes its recipe; returns the size of
 /// its files. `lower` are the trees below it, lowest first. The uncompressed stream must have the digest `expected`.
 pub(crate) fn layer(packed: impl Read, snapshot: &Path, lower: &[PathBuf], expected: &Digest) -> io::Result<u64> {
-    let mut stream = DigestReader::new(decompressed(packed)?);
+    let room = Room::at(snapshot);
+    let mut stream = DigestReader::new(room.metered(decompressed(packed)?));
     let mut reader = Reader::new(Recorder::new(io::BufReader::with_capacity(BUFFER, &mut stream), snapshot)?);
-    let mut layer = Layer::open(&snapshot.join(TREE), lower)?;
+    let mut layer = Layer::open(&snapshot.join(TREE), lower, &room)?;
     while let Some(entry) = reader.next_entry()? {
         layer.add(&entry, &mut reader).map_err(|error| {
             io::Error::new(error.kind(), format!("{}: {error}", printable(&entry.path.to_string_lossy())))
@@ -72,23 +79,28 @@ pub(crate) fn decompressed<'a>(mut packed: impl Read + 'a) -> io::Result<Box<dyn
     })
 }
 
-struct Layer {
+struct Layer<'a> {
     root: Node,
     root_fd: OwnedFd,
     lower: Option<Node>,
     /// Set last, since every new entry changes them.
     directory_times: BTreeMap<PathBuf, Timespec>,
     size: u64,
+    room: &'a Room,
+    /// What is left of [`NAMES_MAX`].
+    names_left: usize,
 }
 
-impl Layer {
-    fn open(root: &Path, lower: &[PathBuf]) -> io::Result<Self> {
+impl<'a> Layer<'a> {
+    fn open(root: &Path, lower: &[PathBuf], room: &'a Room) -> io::Result<Self> {
         Ok(Self {
             root: Node::root(&[root.to_owned()])?,
             root_fd: rustix::fs::open(root, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?,
             lower: if lower.is_empty() { None } else { Some(Node::root(lower)?) },
             directory_times: BTreeMap::new(),
             size: 0,
+            room,
+            names_left: NAMES_MAX,
         })
     }
 
@@ -103,6 +115,13 @@ impl Layer {
             name if name.starts_with(WHITEOUT) => whiteout(&on_disk, OsStr::from_bytes(&name[WHITEOUT.len()..])),
             _ => self.make(entry, reader, parent.join(name)),
         }
+    }
+
+    /// Counts a new file, directory or link.
+    fn count(&mut self, path: &Path) -> io::Result<()> {
+        let too_many = || invalid(format!("the layer's paths exceed {} MiB: split the layer", NAMES_MAX >> 20));
+        self.names_left = self.names_left.checked_sub(path.as_os_str().len() + NAME_OVERHEAD).ok_or_else(too_many)?;
+        self.room.take(ENTRY)
     }
 
     /// Fails unless `path` is a directory of the layer that is reached without a symbolic link.
@@ -129,6 +148,7 @@ impl Layer {
     }
 
     fn make_implied(&mut self, path: &Path) -> io::Result<()> {
+        self.count(path)?;
         let on_disk = self.root.path.join(path);
         fs::create_dir(&on_disk)?;
         let below = self.lower.as_ref().and_then(|lower| lower.resolve(path).ok()?.1);
@@ -142,6 +162,7 @@ impl Layer {
 
     /// An entry replaces what the layer has at its path, except that a directory stays one.
     fn make(&mut self, entry: &Entry, reader: &mut Reader<Recorder<impl Read>>, path: PathBuf) -> io::Result<()> {
+        self.count(&path)?;
         let on_disk = self.root.path.join(&path);
         let stays = entry.kind == Kind::Directory && self.check(&path).is_ok();
         if !stays {
@@ -159,6 +180,7 @@ impl Layer {
                 if !reader.is_sparse() {
                     reader.source().begin_file();
                 }
+                self.room.take(reader.sparse_parts() * ENTRY)?;
                 self.size += reader.copy_to(&mut fs::File::create_new(&on_disk)?)?;
                 reader.source().end_file(&path);
             }
@@ -170,7 +192,7 @@ impl Layer {
                     fs::hard_link(original, &on_disk)?;
                 }
             }
-            Kind::Node(kind, device) => mknodat(CWD, &on_disk, *kind, Mode::empty(), *device)?,
+            Kind::Node(kind, device) => make_node(&on_disk, *kind, *device)?,
         }
         entry.attributes.apply(&on_disk)
     }
@@ -187,8 +209,8 @@ impl Layer {
         let parent = self.directory(&parent)?;
         let own = self.root.path.join(parent).join(name);
         if file.path != own {
-            file.copy(&own, Files::Copied)?;
-            self.size += file.metadata.len();
+            file.copy(&own, Files::Copied, self.room)?;
+            self.size += file.stored_bytes();
         }
         Ok(own)
     }
@@ -212,6 +234,16 @@ fn inside(path: &Path) -> io::Result<PathBuf> {
         }
     }
     Ok(clean)
+}
+
+/// Hooks and other programs of the node read a container's files as root, outside its device cgroup. So any device but
+/// the harmless ones gets a number that no driver has.
+fn make_node(path: &Path, kind: FileType, device: u64) -> Result<(), Errno> {
+    let number = (rustix::fs::major(device), rustix::fs::minor(device));
+    if kind == FileType::Fifo || kind == FileType::CharacterDevice && HARMLESS_DEVICES.contains(&number) {
+        return mknodat(CWD, path, kind, Mode::empty(), device);
+    }
+    mknodat(CWD, path, FileType::CharacterDevice, Mode::empty(), rustix::fs::makedev(0, 1))
 }
 
 fn whiteout(directory: &Path, name: &OsStr) -> io::Result<()> {

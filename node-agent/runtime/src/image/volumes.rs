@@ -10,6 +10,7 @@ use node_agent_host::files;
 
 use super::{
     Image,
+    room::Room,
     stack::{Files, Node},
 };
 
@@ -29,7 +30,7 @@ pub fn copy_declared(
 ) -> io::Result<Vec<(PathBuf, PathBuf)>> {
     files::remove_all(dir)?;
     private_directory(dir)?;
-    let root = Node::root(layers)?;
+    let (root, room) = (Node::root(layers)?, Room::at(dir));
     let mut taken: Vec<_> = mounted.iter().map(|path| absolute(path)).collect();
     let mut mounts = Vec::new();
     for target in declared.iter().map(|path| absolute(Path::new(path))) {
@@ -37,10 +38,12 @@ pub fn copy_declared(
             continue;
         }
         let source = dir.join(mounts.len().to_string());
-        let at = |error: io::Error| io::Error::new(error.kind(), format!("VOLUME {}: {error}", target.display()));
+        let at = |error: io::Error| {
+            io::Error::new(error.kind(), format!("VOLUME {:.256}: {error}", target.to_string_lossy()))
+        };
         match root.resolve(&target).map_err(at)? {
             (real, _) if real.as_os_str().is_empty() => return Err(at(io::Error::other("it is the root directory"))),
-            (_, Some(node)) if node.metadata.is_dir() => node.copy(&source, Files::Copied).map_err(at)?,
+            (_, Some(node)) if node.metadata.is_dir() => node.copy(&source, Files::Copied, &room).map_err(at)?,
             (_, Some(_)) => return Err(at(io::ErrorKind::NotADirectory.into())),
             (_, None) => {
                 fs::create_dir(&source)?;
@@ -68,11 +71,12 @@ pub fn mounted_images(pod_dir: &Path) -> Vec<String> {
 /// Makes `to` the image's whole tree, all at once. Its files are hard links into the store, so it takes little space
 /// and must be mounted read-only.
 pub fn link_tree(image: &Image, to: &Path) -> io::Result<()> {
-    private_directory(to.parent().unwrap_or(to))?;
+    let parent = to.parent().unwrap_or(to);
+    private_directory(parent)?;
     let work = to.with_extension("tmp");
     files::remove_all(&work)?;
     fs::write(to.with_extension(ID_EXTENSION), &image.id)?;
-    Node::root(&image.layers)?.copy(&work, Files::Linked)?;
+    Node::root(&image.layers)?.copy(&work, Files::Linked, &Room::at(parent))?;
     fs::set_permissions(&work, fs::Permissions::from_mode(0o755))?;
     fs::rename(work, to)
 }

@@ -2,7 +2,7 @@
 //! the node's devices for privileged containers.
 
 use std::{
-    collections::HashSet,
+    collections::{HashMap, HashSet},
     ffi::OsString,
     fs,
     os::unix::fs::{FileTypeExt, MetadataExt},
@@ -27,6 +27,8 @@ pub(super) const NO_DEV: u32 = 4;
 pub(super) const NO_EXEC: u32 = 8;
 pub(super) const STRICT_ACCESS_TIME: u32 = 0x20;
 const TTY_GROUP: u32 = 5;
+/// The kernel's limit on a path. It also bounds what the shim allocates for a path's parts.
+const PATH_MAX: usize = 4095;
 
 /// Hidden from unprivileged containers, as other runtimes do.
 const MASKED: [&str; 13] = [
@@ -118,7 +120,7 @@ pub(super) fn container(
         args: command(spec, config)?,
         env: environment(&pod.spec, spec, config)?,
         cwd: working_dir(spec, config)?,
-        user: user(spec, options, config),
+        user: user(spec, options, config)?,
         filesystems: filesystems(security.privileged, node.cgroup_views, pod.first_id.unwrap_or(0)),
         devices: devices::add_granted(usual, &options.devices),
         masked_paths: if open { Vec::new() } else { owned(&MASKED) },
@@ -167,9 +169,13 @@ fn command(spec: &ContainerSpec, config: &ImageConfig) -> Result<Vec<String>, Er
 /// Later lines win, and each name appears once.
 fn environment(sandbox: &SandboxSpec, spec: &ContainerSpec, config: &ImageConfig) -> Result<Vec<String>, Error> {
     let mut lines: Vec<(String, String)> = Vec::new();
-    let mut set = |name: &str, value: &str| match lines.iter_mut().find(|line| line.0 == name) {
-        Some(line) => value.clone_into(&mut line.1),
-        None => lines.push((name.to_owned(), value.to_owned())),
+    let mut places: HashMap<String, usize> = HashMap::new();
+    let mut set = |name: &str, value: &str| {
+        let place = *places.entry(name.to_owned()).or_insert(lines.len());
+        match lines.get_mut(place) {
+            Some(line) => value.clone_into(&mut line.1),
+            None => lines.push((name.to_owned(), value.to_owned())),
+        }
     };
     for line in &config.env {
         if let Some((name, value)) = line.split_once('=') {
@@ -195,21 +201,32 @@ fn working_dir(spec: &ContainerSpec, config: &ImageConfig) -> Result<String, Err
     let wanted = spec.working_dir.as_deref().filter(|dir| !dir.is_empty()).unwrap_or(&config.working_dir);
     let dir = if wanted.is_empty() { "/" } else { wanted };
     if !dir.starts_with('/') {
-        return Err(Error::Invalid(format!("working directory {dir:?} is not absolute")));
+        return Err(Error::Invalid(format!("working directory \"{dir:.256}\" is not absolute")));
     }
     clean(Path::new(dir)).map(|path| path.to_string_lossy().into_owned())
 }
 
-fn user(spec: &ContainerSpec, options: &ContainerOptions, config: &ImageConfig) -> UserSetup {
+/// The shim checks the IDs again, with those from the image's account files. But a pod's shim may be older.
+fn user(spec: &ContainerSpec, options: &ContainerOptions, config: &ImageConfig) -> Result<UserSetup, Error> {
     let security = &spec.security;
-    UserSetup {
-        name: security.run_as_user.map_or_else(|| config.user.clone(), |uid| uid.to_string()),
+    let name = security.run_as_user.map_or_else(|| config.user.clone(), |uid| uid.to_string());
+    let is_out_of_range = |id: &&str| {
+        let digits = id.strip_prefix(['+', '-']).unwrap_or(id);
+        let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+        is_number && !id.parse::<i32>().is_ok_and(|id| id >= 0)
+    };
+    if let Some(id) = name.split(':').take(if security.run_as_group.is_some() { 1 } else { 2 }).find(is_out_of_range) {
+        let fix = "correct the image's USER, or set runAsUser";
+        return Err(Error::Invalid(format!("ID {id:.32} is not between 0 and {}: {fix}", i32::MAX)));
+    }
+    Ok(UserSetup {
+        name,
         gid: security.run_as_group,
         non_root: security.run_as_non_root,
         groups: security.supplemental_groups.clone(),
         strict_groups: security.strict_groups,
         keep_primary_group: options.keep_primary_group,
-    }
+    })
 }
 
 fn filesystem(kind: &str, target: &str, options: &[(&str, &str)], attributes: u32) -> FilesystemSetup {
@@ -358,6 +375,10 @@ fn attributes(options: &[String]) -> Result<u32, Error> {
 
 /// The path without `.` and doubled slashes; `..` would let an image's links decide where it leads.
 fn clean(path: &Path) -> Result<PathBuf, Error> {
+    if path.as_os_str().len() > PATH_MAX {
+        let path = path.to_string_lossy();
+        return Err(Error::Invalid(format!("path {path:.64}... in the container is longer than {PATH_MAX} bytes")));
+    }
     if !path.is_absolute() {
         return Err(Error::Invalid(format!("path {} in the container is not absolute", path.display())));
     }
@@ -427,6 +448,33 @@ mod tests {
     fn the_environment_is_the_images_then_the_pods() {
         let spec = ContainerSpec { env: vec![("A".into(), "pod".into()), ("B".into(), "b=c".into())], ..spec() };
         assert_eq!(setup(&spec).unwrap().env, ["PATH=/bin", "A=pod", "HOSTNAME=pod-0", "B=b=c"]);
+    }
+
+    fn with_config(change: impl FnOnce(&mut ImageConfig)) -> ContainerSpec {
+        let mut spec = spec();
+        change(&mut Arc::make_mut(&mut spec.image).config);
+        spec
+    }
+
+    #[test]
+    fn an_images_ids_out_of_range_never_reach_a_shim() {
+        for user in ["4294967295", "+4294967295", "2147483648", "99999999999999999999", "-1", "7:4294967295"] {
+            let mut spec = with_config(|config| config.user = user.to_owned());
+            assert!(setup(&spec).is_err_and(|error| error.to_string().contains("not between 0 and")), "{user}");
+            spec.security.run_as_user = Some(2_147_483_647);
+            assert!(setup(&spec).is_ok(), "{user}");
+        }
+    }
+
+    #[test]
+    fn large_settings_of_an_image_cost_little() {
+        for start in ["/", ""] {
+            let spec = with_config(|config| config.working_dir = format!("{start}{}", "a/".repeat(4096)));
+            assert!(setup(&spec).is_err_and(|error| error.to_string().len() < 512));
+        }
+        // A search of the earlier names for each one would take minutes.
+        let spec = with_config(|config| config.env = (0..200_000).map(|number| format!("{number:06}=")).collect());
+        assert_eq!(setup(&spec).unwrap().env.len(), 200_001);
     }
 
     #[test]

@@ -13,7 +13,7 @@ pub fn stop_signal(of_pod: Option<&str>, of_image: Option<&str>) -> Result<i32, 
     let Some(name) = [of_pod, of_image].into_iter().flatten().find(|name| !name.is_empty()) else {
         return Ok(Signal::SIGTERM as i32);
     };
-    number(name).ok_or_else(|| Error::Invalid(format!("the stop signal {name:?} is not a signal")))
+    number(name).ok_or_else(|| Error::Invalid(format!("the stop signal \"{name:.64}\" is not a signal")))
 }
 
 fn number(name: &str) -> Option<i32> {

@@ -17,4 +17,5 @@ mod oci;
 mod profiles;
 mod resize;
 mod restart;
+mod untrusted;
 mod users;

@@ -27,7 +27,7 @@ fn archive(entries: &[(&str, EntryType, u32, &str)]) -> Vec<u8> {
         } else {
             header.set_size(content.len() as u64);
         }
-        if *kind == EntryType::Char {
+        if matches!(kind, EntryType::Char | EntryType::Block) {
             header.set_device_major(1).unwrap();
             header.set_device_minor(3).unwrap();
         }
@@ -304,4 +304,93 @@ fn volumes_get_the_merged_content_with_its_owners() {
     for path in ["/", "/srv/kept"] {
         assert!(copy_declared(&layers, &[path.to_owned()], &[], &to).is_err(), "{path}");
     }
+}
+
+#[test]
+fn a_device_that_is_not_harmless_cannot_be_opened() {
+    testing::require_root();
+    let (dir, result) = unpack(&archive(&[("block", EntryType::Block, 0o666, "")]));
+    result.unwrap();
+    // This major number is set aside for examples.
+    make_node(&dir.path().join("character"), FileType::CharacterDevice, rustix::fs::makedev(60, 0)).unwrap();
+    for name in ["block", "character"] {
+        let found = fs::metadata(dir.path().join(name)).unwrap();
+        assert_eq!((found.file_type().is_char_device(), found.rdev()), (true, rustix::fs::makedev(0, 1)), "{name}");
+    }
+}
+
+#[test]
+fn copies_of_a_sparse_file_keep_its_holes() {
+    testing::require_root();
+    let dir = tempfile::tempdir().unwrap();
+    let records: [(&str, &[u8]); 2] = [("GNU.sparse.size", b"33554432"), ("GNU.sparse.map", b"0,1,1048576,1")];
+    let lower = with_records(&records, &archive(&[("v/file", EntryType::Regular, 0o644, "ab")]));
+    let layers = stack(dir.path(), &[lower, archive(&[("link", EntryType::Link, 0o644, "v/file")])]);
+    let mounts =
+        crate::image::volumes::copy_declared(&layers, &["/v".to_owned()], &[], &dir.path().join("to")).unwrap();
+    for copy in [layers[1].join("link"), mounts[0].0.join("file")] {
+        let (content, blocks) = (fs::read(&copy).unwrap(), fs::metadata(&copy).unwrap().blocks());
+        assert_eq!((content.len(), content[0], content[1 << 20]), (32 << 20, b'a', b'b'));
+        assert!(blocks < 1024, "{blocks} blocks in {copy:?}");
+    }
+}
+
+/// A file system of 64 MiB and 40,000 inodes.
+struct SmallDisk(tempfile::TempDir);
+
+impl SmallDisk {
+    fn new() -> Self {
+        let (dir, flags) = (tempfile::tempdir().unwrap(), rustix::mount::MountFlags::empty());
+        rustix::mount::mount("tmpfs", dir.path(), "tmpfs", flags, c"size=64m,nr_inodes=40000").unwrap();
+        fs::create_dir(dir.path().join(TREE)).unwrap();
+        Self(dir)
+    }
+
+    fn assert_reserve_was_kept<T: std::fmt::Debug>(&self, result: io::Result<T>) {
+        assert!(result.as_ref().unwrap_err().to_string().contains("the node's reserve"), "{result:?}");
+        let status = rustix::fs::statvfs(self.0.path()).unwrap();
+        assert!(status.f_bavail > 0 && status.f_favail > 0);
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        rustix::mount::unmount(self.0.path(), rustix::mount::UnmountFlags::DETACH).ok();
+    }
+}
+
+#[test]
+fn an_image_cannot_fill_the_disk() {
+    testing::require_root();
+    let mut header = tar::Header::new_gnu();
+    header.set_path("endless").unwrap();
+    header.set_size(1 << 32);
+    header.set_cksum();
+    let deep = Vec::from_iter((0..1100).map(|number| format!("{number}/{}f", "d/".repeat(40))));
+    let deep = archive(&Vec::from_iter(deep.iter().map(|path| (path.as_str(), EntryType::Regular, 0o644, ""))));
+    let map = Vec::from_iter((0..20_000).map(|part| format!("{},1", part * 8192))).join(",");
+    let records: [(&str, &[u8]); 2] = [("GNU.sparse.size", b"163840000"), ("GNU.sparse.map", map.as_bytes())];
+    let scattered = with_records(&records, &archive(&[("file", EntryType::Regular, 0o644, &"x".repeat(20_000))]));
+    for start in [header.as_bytes().as_slice(), &deep, &scattered] {
+        let (disk, stream) = (SmallDisk::new(), start.chain(io::repeat(0).take(80 << 20)));
+        disk.assert_reserve_was_kept(super::layer(stream, disk.0.path(), &[], &Digest::of(b"")));
+    }
+
+    // Each of these volumes is a copy of the same file.
+    let (disk, image) = (SmallDisk::new(), tempfile::tempdir().unwrap());
+    fs::write(image.path().join("file"), vec![1; 8 << 20]).unwrap();
+    let declared = Vec::from_iter((1..10).map(|depth| "/v".repeat(depth)));
+    let deepest = image.path().join(&declared[8][1..]);
+    fs::create_dir_all(&deepest).unwrap();
+    fs::rename(image.path().join("file"), deepest.join("file")).unwrap();
+    let to = disk.0.path().join("to");
+    disk.assert_reserve_was_kept(crate::image::volumes::copy_declared(&[image.path().to_owned()], &declared, &[], &to));
+}
+
+#[test]
+fn the_paths_of_a_layer_are_bounded() {
+    let dir = tempfile::tempdir().unwrap();
+    let room = Room::at(dir.path());
+    let mut layer = Layer { names_left: 3 * NAME_OVERHEAD, ..Layer::open(dir.path(), &[], &room).unwrap() };
+    assert!(layer.directory(Path::new("a/b/c")).unwrap_err().to_string().contains("split the layer"));
 }
