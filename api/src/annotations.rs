@@ -30,9 +30,16 @@ pub enum Place<'a> {
     Labels,
 }
 
-/// Whether a key is worth a call of [`mistake`].
+/// Whether a key is worth a call of [`mistake`]: it has the word "kontiki", or its domain has that with one typo before `.io`.
 pub fn mentions_kontiki(key: &str) -> bool {
-    key.contains("kontiki")
+    // This runs for every key of every write. One typo leaves the word's start or its end intact, which rules out nearly all keys.
+    let is_near = |word: &str| {
+        (word.starts_with("kon") || word.ends_with("iki"))
+            && word.len() <= 8
+            && strsim::osa_distance(word, "kontiki") == 1
+    };
+    let word = || key.split_once('/')?.0.strip_suffix(".io")?.rsplit('.').next();
+    key.contains("kontiki") || word().is_some_and(is_near)
 }
 
 /// Why a key or its value has no effect, and the fix. The text continues the key, as in `KEY is unknown`.
@@ -105,6 +112,7 @@ impl Value {
         match self {
             Self::Text(_) => true,
             Self::Boolean => matches!(text, "true" | "false"),
+            Self::TrimmedBoolean => Self::Boolean.admits(text.trim()),
             // An empty value leaves the decision to the claim's class.
             Self::Interval | Self::Pause | Self::Count(_) if text.trim().is_empty() => true,
             Self::Interval => text.trim() == "off" || seconds().is_some_and(|seconds| seconds >= 60),
@@ -118,7 +126,7 @@ impl Value {
     fn describe(self) -> String {
         match self {
             Self::Text(what) => what.to_owned(),
-            Self::Boolean => "\"true\" or \"false\"".to_owned(),
+            Self::Boolean | Self::TrimmedBoolean => "\"true\" or \"false\"".to_owned(),
             Self::Interval => "off, or at least a minute, like 30m, 6h or 1d".to_owned(),
             Self::Pause => "a time from 1s to 1h".to_owned(),
             Self::Count(least) => format!("a number from {least} to 10000"),

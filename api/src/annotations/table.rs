@@ -17,6 +17,8 @@ pub(super) enum Value {
     /// Any text; this describes what it stands for.
     Text(&'static str),
     Boolean,
+    /// A Boolean that may have spaces around it.
+    TrimmedBoolean,
     Interval,
     Pause,
     /// A number with this minimum.
@@ -47,7 +49,8 @@ pub(super) const SET_BY_USERS: &[Setting] = &[
     setting("backup.kontiki.io/max-pause", CLAIM_OR_CLASS, Value::Pause, "The longest time for which a copy may pause the pods"),
     setting("backup.kontiki.io/request", CLAIM, Value::Text("any text"), "Each new value asks for one backup"),
     setting("backup.kontiki.io/version", CLAIM, Value::Text("a backup's ID or a claim's UID"), "The backup to restore"),
-    setting("kontiki.io/acme", INGRESS_OR_GATEWAY, Value::Boolean, "Its [certificates](../how-to/https.md) come from the ACME CA"),
+    setting("kontiki.io/acme", INGRESS_OR_GATEWAY, Value::TrimmedBoolean,
+        "Its [certificates](../how-to/https.md) come from the ACME CA"),
     setting("kontiki.io/acme-retry", INGRESS_OR_GATEWAY, Value::Text("any text"), "A new value ends the wait after a failed order"),
     setting("kontiki.io/authenticate-for", SERVICE, Value::Namespaces,
         "Their Ingresses may use it as an [authenticator](../how-to/ingress-authentication.md)"),
@@ -86,6 +89,7 @@ pub(super) const WRITTEN_BY_KONTIKI: &[(&str, &str, &str)] = &[
     ("kontiki.io/restored", "Node", "It had attached volumes in the backup that the cluster was restored from"),
     ("kontiki.io/simulated", "Node", "The label and taint of a [simulated node](../how-to/simulated-nodes.md)"),
     ("kontiki.io/static-pod-file", "Pod", "The file of a static pod"),
+    ("kontiki.io/table-format", "Pod", "A label of a proxy's pods with the newest format of tables that they read"),
     ("kontiki.io/volume", "VolumeAttachment", "The unique name of its volume"),
     ("local.kontiki.io/built-in local.kontiki.io/yielded-default", "StorageClass", "Kontiki has created it; another class is the default"),
     ("local.kontiki.io/delete local.kontiki.io/report storage.kontiki.io/tasks", "Node", "Its local volumes, and the tasks for them"),

@@ -24,6 +24,20 @@ fn a_misspelt_key_is_told_the_nearest_right_one() {
 }
 
 #[test]
+fn a_typo_in_the_word_kontiki_is_found_but_a_similar_domain_is_left_alone() {
+    let warning = |key: &str| mistake(CLAIM, key, "1h").filter(|_| mentions_kontiki(key));
+    for word in ["kontki", "ontiki", "kontik", "kotniki", "konitki", "kontikki", "contiki"] {
+        let why = warning(&format!("backup.{word}.io/every"));
+        assert!(why.is_some_and(|why| why.ends_with("did you mean backup.kontiki.io/every?")), "{word}");
+    }
+    for key in ["contiki.io/board", "kontist.io/acme", "konghq.com/plugins", "wiki.io/fence", "kontki.example.io/acme"]
+    {
+        assert_eq!(warning(key), None, "{key}");
+    }
+    assert!(!mentions_kontiki("app.kubernetes.io/name"));
+}
+
+#[test]
 fn keys_of_other_domains_and_those_that_kontiki_writes_are_no_mistake() {
     for key in ["kontiki", "example.com/kontiki", "notkontiki.io/fence", "kontiki.io.example.com/x", "kontiki.io/proxy"]
     {
@@ -43,12 +57,13 @@ fn a_misplaced_key_is_told_where_it_belongs() {
 
 #[test]
 fn values_are_checked_at_their_limits() {
-    let cases: [(&str, &[&str], &[&str]); 7] = [
+    let cases: [(&str, &[&str], &[&str]); 8] = [
         ("backup.kontiki.io/every", &["off", "1m", " 1d", "1h30m", ""], &["59s", "daily", "0 3 * * *", "-1h"]),
         ("backup.kontiki.io/max-pause", &["1s", "1h"], &["0s", "61m", "off"]),
         ("backup.kontiki.io/keep", &["1", "10000"], &["0", "10001", "7d"]),
         ("backup.kontiki.io/keep-daily", &["0"], &["-1"]),
-        ("kontiki.io/acme", &["true", "false"], &["True", "yes", ""]),
+        ("kontiki.io/acme", &["true", "false", "true "], &["True", "yes", ""]),
+        ("kontiki.io/fence", &["true"], &["true "]),
         ("kontiki.io/share-hosts-with", &["blog, shop", "*"], &["Blog", "blog shop"]),
         ("kontiki.io/load-balancer-ips", &["10.0.0.1, fd00::1"], &["10.0.0.0/24"]),
     ];
