@@ -87,6 +87,18 @@ impl ApiAccess {
         }
     }
 
+    /// The message for a response with the status 401. `owner` says whose credentials these are, and `message` is the master's.
+    pub fn explain_rejection(&self, owner: &str, message: &str) -> String {
+        let (what, fix) = match (plugin::find(self), &self.token) {
+            (Some(_), _) => {
+                ("credential", "sign in again, and check that the masters trust the issuer of its credential plugin")
+            }
+            (None, Some(_)) => ("token", "it may have expired or be for another cluster, so replace it with a new one"),
+            (None, None) => ("client certificate", "get a new one with `kontiki kubeconfig` on a master"),
+        };
+        format!("the {what} of {owner} was rejected ({message}): {fix}")
+    }
+
     fn has_certificate_of(&self, other: &Self) -> bool {
         self.identity.as_ref().map(|pair| &pair.cert) == other.identity.as_ref().map(|pair| &pair.cert)
     }
@@ -202,6 +214,19 @@ async fn resolve(url: &str) -> Result<Vec<SocketAddr>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rejection_names_the_owner_and_the_fix_but_not_the_token() {
+        let token = Some("secret".to_owned());
+        let mut access = ApiAccess { servers: Vec::new(), authority: String::new(), identity: None, token };
+        assert_eq!(
+            access.explain_rejection("user \"ann\" in config", "Unauthorized"),
+            "the token of user \"ann\" in config was rejected (Unauthorized): it may have expired or be for another cluster, \
+             so replace it with a new one"
+        );
+        access.token = None;
+        assert!(access.explain_rejection("ann", "Unauthorized").contains("`kontiki kubeconfig`"));
+    }
 
     #[test]
     fn a_server_is_a_host_and_perhaps_a_port() {

@@ -186,6 +186,8 @@ pub(crate) struct Api {
     pub(crate) cluster: String,
     /// The context's namespace.
     pub(crate) namespace: String,
+    /// Whose credentials these are, for the message when a master rejects them.
+    owner: String,
     transport: Transport,
 }
 
@@ -202,7 +204,11 @@ impl Api {
             }
         };
         let merged = Merged::read(&files)?;
-        let api = Self::of(connection.api()?, stop).await?;
+        let mut api = Self::of(connection.api()?, stop).await?;
+        if let Some(user) = merged.context_field(context, "user") {
+            let files: Vec<_> = files.iter().map(|file| file.to_string_lossy()).collect();
+            api.owner = format!("user {user:?} in {}", files.join(":"));
+        }
         let field = |name, default| merged.context_field(context, name).map_or(default, str::to_owned);
         Ok(Self { cluster: field("cluster", api.cluster), namespace: field("namespace", api.namespace), ..api })
     }
@@ -210,7 +216,8 @@ impl Api {
     /// The same for a cluster that has been found, without the names in its kubeconfig.
     pub(crate) async fn of(access: ApiAccess, stop: CancellationToken) -> Result<Self> {
         let transport = Transport::start(&access, stop).await?;
-        Ok(Self { access, cluster: "kontiki".to_owned(), namespace: "default".to_owned(), transport })
+        let (cluster, namespace, owner) = ("kontiki".to_owned(), "default".to_owned(), "this user".to_owned());
+        Ok(Self { access, cluster, namespace, owner, transport })
     }
 
     pub(crate) fn masters(&self) -> &Masters {
@@ -222,14 +229,19 @@ impl Api {
         self.transport.clone().client("kontiki")
     }
 
-    /// Sends a request to a ready master. Any response counts as success.
+    /// Sends a request to a ready master. Any response counts as success, unless it rejects the credentials.
     pub(crate) async fn send(&self, mut request: Request<Bytes>) -> Result<Response<Incoming>, Failure> {
         request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static("kontiki"));
         let sent = self.transport.clone().send(request.map(kube::client::Body::from)).await;
-        sent.map_err(|error| match error.downcast_ref() {
+        let response = sent.map_err(|error| match error.downcast_ref() {
             Some(client::balancer::Error::NoMaster(_)) => Failure::unavailable(error),
             _ => Failure::new(502, "BadGateway", error),
-        })
+        })?;
+        if response.status() != http::StatusCode::UNAUTHORIZED {
+            return Ok(response);
+        }
+        let failure = Failure::of(response).await;
+        Err(Failure { message: self.access.explain_rejection(&self.owner, &failure.message), ..failure })
     }
 
     /// The head of a successful response to a GET.
