@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use axum::body::Body;
+use client_base::http1::{self, HeaderCase};
 use http::{Request, header};
-use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -79,8 +79,7 @@ impl NodeUsage {
 
 async fn fetch(dialer: &dyn NodeDialer, node: &str, address: IpAddr) -> Result<Value, String> {
     let io = dialer.connect(node, address, PORT).await.map_err(text)?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake::<_, Body>(TokioIo::new(io)).await.map_err(text)?;
+    let (mut sender, connection) = http1::open::<Body>(io, HeaderCase::Lower).await.map_err(text)?;
     let request = Request::get(PATH).header(header::HOST, node).body(Body::empty()).map_err(text)?;
     let exchange = async move {
         let response = sender.send_request(request).await.map_err(text)?;

@@ -64,7 +64,7 @@ impl Connection {
         name: ServerName<'static>,
         tls: Arc<ClientConfig>,
     ) -> Result<Self, Error> {
-        let (sender, driver) = crate::http1::handshake(encrypted(socket, name, tls).await?).await?;
+        let (sender, driver) = client_base::http1::handshake(encrypted(socket, name, tls).await?).await?;
         Ok(Self { sender, _driver: AbortOnDropHandle::new(driver) })
     }
 

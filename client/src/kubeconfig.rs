@@ -1,4 +1,8 @@
-//! A typed kubeconfig: reading, writing, and the layout that Kontiki generates.
+//! The kubeconfigs that Kontiki writes for its own clusters.
+//!
+//! [`Kubeconfig::for_cluster`] lays one out, and [`Kubeconfig::write`] stores it whole or not at all. [`Kubeconfig::read`] parses a
+//! file with kube's parser and keeps only the fields that Kontiki writes, so it assumes inline credentials and suits no file of
+//! another program. No error quotes a credential.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -261,8 +265,11 @@ impl Kubeconfig {
             verb: "read",
             source,
         })?;
-        serde_saphyr::from_str(&text)
-            .map_err(|error| Error::Syntax { path: path.to_owned(), reason: error.to_string() })
+        let syntax = |reason: String| Error::Syntax { path: path.to_owned(), reason };
+        let parsed = client_base::kubeconfig::parse(&text).map_err(|error| syntax(error.to_string()))?;
+        let fields = serde_json::to_value(parsed).map_err(|error| syntax(error.to_string()))?;
+        // The types of all fields have been checked, so an error can only name one that is missing.
+        serde_path_to_error::deserialize(fields).map_err(|error| syntax(error.to_string()))
     }
 
     /// Writes a file whole or not at all, readable by its owner only: it holds a key.
@@ -356,6 +363,23 @@ mod tests {
         assert_eq!(masters.len(), 1);
         assert_eq!(masters[0].server, "https://10.0.0.1:6443");
         assert_eq!(masters[0].identity, Some((b"certificate".to_vec(), b"key".to_vec())));
+    }
+
+    #[test]
+    fn a_file_that_kubectl_has_edited_is_read_and_an_error_names_the_field() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("kubeconfig");
+        let read = |text: &str| std::fs::write(&path, text).map(|()| Kubeconfig::read(&path)).unwrap();
+        let edited =
+            "clusters: null\npreferences: {}\nusers: [{name: u, user: {exec: {apiVersion: a, command: b, env: null}}}]";
+        assert_eq!(read(edited).unwrap().users[0].user.exec.as_ref().unwrap().command, "b");
+        for (text, expected) in [
+            ("clusters: [{name: c, cluster: {}}]", "clusters[0].cluster: missing field `server`"),
+            ("users: [{name: u, user: {token: [secret]}}]", "token must be a string"),
+        ] {
+            let error = read(text).unwrap_err().to_string();
+            assert!(error.contains(expected) && !error.contains("secret"), "{error}");
+        }
     }
 
     #[test]

@@ -103,7 +103,7 @@ async fn upgrade(masters: &Masters, address: SocketAddr, is_behind_nat: bool) ->
     let socket = masters.dial()(address).await?;
     let config = tls::speaking(&masters.tls(), b"http/1.1");
     let stream = connection::encrypted(socket, masters.server_name(), config).await?;
-    let (mut sender, driver) = crate::http1::handshake(stream).await.map_err(io::Error::other)?;
+    let (mut sender, driver) = client_base::http1::handshake(stream).await.map_err(io::Error::other)?;
     let _driver = AbortOnDropHandle::new(driver);
     let request = Request::get(if is_behind_nat { format!("{PATH}?{BEHIND_NAT}") } else { PATH.to_owned() })
         .header(header::HOST, SERVER_NAME)

@@ -9,7 +9,6 @@ use std::time::Duration;
 use http::header::USER_AGENT;
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Uri};
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
@@ -50,7 +49,7 @@ impl Call<'_> {
     ) -> Result<Streaming<R>, Status> {
         let invalid = |error: http::uri::InvalidUri| Status::internal(error.to_string());
         let (origin, path) = (Uri::try_from(self.origin).map_err(invalid)?, PathAndQuery::try_from(self.method));
-        let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
+        let handshake = client::http2::open(stream);
         let (mut sender, connection) = handshake.await.map_err(|error| Status::unavailable(error.to_string()))?;
         let mut until_return = JoinSet::new();
         until_return.spawn(connection);
@@ -80,6 +79,7 @@ pub(crate) fn describe(status: &Status) -> String {
 #[cfg(test)]
 mod tests {
     use axum::body::Body;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
     use hyper_util::service::TowerToHyperService;
     use tonic::Code;
 

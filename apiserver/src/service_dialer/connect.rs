@@ -4,7 +4,6 @@ use std::{error::Error, io, net::IpAddr, time::Duration};
 
 use axum::body::Body;
 use http::{Request, StatusCode, header};
-use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use tokio::{net::TcpStream, time::timeout};
 
@@ -76,13 +75,7 @@ impl Client {
 
     /// The connection's task ends when the sender is dropped and no response is being read.
     async fn handshake(&self, io: Box<dyn Connection>) -> Result<Sender, DialError> {
-        let (sender, connection) = http1::handshake(TokioIo::new(io)).await.map_err(|error| failed(&error))?;
-        self.dialer.tasks.spawn(async move {
-            if let Err(error) = connection.with_upgrades().await {
-                tracing::debug!(%error, "a connection to an extension server ended");
-            }
-        });
-        Ok(sender)
+        client_base::http1::handshake_tracked(io, &self.dialer.tasks).await.map_err(|error| failed(&error))
     }
 }
 

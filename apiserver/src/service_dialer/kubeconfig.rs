@@ -1,27 +1,29 @@
-//! Reads the kubeconfig that describes an authentication, authorization or audit webhook. No error quotes a credential.
+//! Reads the kubeconfig that describes an authentication, authorization or audit webhook.
+//!
+//! [`read`] embeds the files that the current context names, so that one text holds everything: a change of it is a change of the
+//! settings, and a backup can store it. [`Webhook::parse`] then checks that text and turns it into an address and credentials.
+//!
+//! A field that would have no effect is refused, and no error quotes a credential. No server is contacted.
 
 use std::{path::Path, sync::Arc};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http::{HeaderValue, Uri};
+use kube::config::{AuthInfo, Cluster};
 use rustls::{
     InconsistentKeys,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
     sign::CertifiedKey,
 };
+use secrecy::{ExposeSecret as _, SecretString};
 use serde_json::{Map, Value, json};
 
 use super::{Tls, tls};
 use crate::config::file::{self, ConfigError};
 
-type Fields = Map<String, Value>;
-
 const CA: &str = "certificate-authority-data";
 const CERTIFICATE: &str = "client-certificate-data";
 const KEY: &str = "client-key-data";
-/// The fields that name a file, and those that hold its content.
-const FILES: [(&str, &str); 4] =
-    [("certificate-authority", CA), ("client-certificate", CERTIFICATE), ("client-key", KEY), ("tokenFile", "token")];
 const OF_CLUSTER: [&str; 6] =
     ["server", CA, "insecure-skip-tls-verify", "tls-server-name", "disable-compression", "extensions"];
 const OF_USER: [&str; 6] = [CERTIFICATE, KEY, "token", "username", "password", "extensions"];
@@ -31,7 +33,7 @@ const OF_USER: [&str; 6] = [CERTIFICATE, KEY, "token", "username", "password", "
 /// # Errors
 /// What is wrong with it or with those files.
 pub fn read_webhook_config(path: &Path) -> Result<String, ConfigError> {
-    let checked = read(path).and_then(|text| Kubeconfig::parse(&text).map(|_| text));
+    let checked = read(path).and_then(|text| Webhook::parse(&text).map(|_| text));
     checked.map_err(|reason| ConfigError::in_file(path, reason))
 }
 
@@ -39,27 +41,29 @@ pub fn read_webhook_config(path: &Path) -> Result<String, ConfigError> {
 pub(super) fn read(path: &Path) -> Result<String, String> {
     let own = file::read(path)?;
     let ((mut cluster, mut user), mut embeds) = (current(&own)?, false);
-    for fields in [&mut cluster, &mut user] {
-        for (field, embedded) in FILES {
-            let name = text(fields, field)?;
-            if name.is_empty() {
-                continue;
-            }
-            // As in Kubernetes, only a token may be given both ways, and then the file counts.
-            if embedded != "token" && fields.contains_key(embedded) {
-                return Err(format!("{field} and {embedded} are both given: remove one of them"));
-            }
-            let named = path.parent().unwrap_or(path).join(name);
-            let content = file::read(&named).map_err(|reason| format!("{field}: {}: {reason}", named.display()))?;
-            let content = if embedded == "token" { content.trim().to_owned() } else { BASE64_STANDARD.encode(content) };
-            if content.is_empty() {
-                return Err(format!("{field}: {} is empty", named.display()));
-            }
-            fields.remove(field);
-            fields.insert(embedded.to_owned(), content.into());
-            embeds = true;
+    let mut embed = |field: &str, name: Option<String>, inline: &str| {
+        let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(None) };
+        if !inline.is_empty() {
+            return Err(format!("{field} and {field}-data are both given: remove one of them"));
         }
-    }
+        let named = path.parent().unwrap_or(path).join(name);
+        let content = file::read(&named).map_err(|reason| format!("{field}: {}: {reason}", named.display()))?;
+        let content = if field == "tokenFile" { content.trim().to_owned() } else { BASE64_STANDARD.encode(content) };
+        if content.is_empty() {
+            return Err(format!("{field}: {} is empty", named.display()));
+        }
+        embeds = true;
+        Ok(Some(content))
+    };
+    let (authority, certificate) = (&mut cluster.certificate_authority_data, &mut user.client_certificate_data);
+    *authority =
+        embed("certificate-authority", cluster.certificate_authority.take(), text(authority))?.or(authority.take());
+    *certificate =
+        embed("client-certificate", user.client_certificate.take(), text(certificate))?.or(certificate.take());
+    let key = embed("client-key", user.client_key.take(), secret(&user.client_key_data))?;
+    user.client_key_data = key.map(Into::into).or(user.client_key_data);
+    // As in Kubernetes, only a token may be given both ways, and then the file counts.
+    user.token = embed("tokenFile", user.token_file.take(), "")?.map(Into::into).or(user.token);
     let whole = json!({
         "apiVersion": "v1", "kind": "Config", "current-context": "webhook",
         "contexts": [{ "name": "webhook", "context": { "cluster": "webhook", "user": "webhook" } }],
@@ -69,42 +73,44 @@ pub(super) fn read(path: &Path) -> Result<String, String> {
     Ok(if embeds { format!("{whole:#}\n") } else { own })
 }
 
-/// The cluster and the user of the current context, without their empty fields. As in Kubernetes, an absent name is the empty one.
-fn current(text: &str) -> Result<(Fields, Fields), String> {
-    let json = api::yaml::to_json(text.trim_start_matches('\u{feff}')).map_err(|error| {
-        // Further lines would quote the file.
-        format!("it is not YAML: {}", error.to_string().lines().next().unwrap_or_default())
-    })?;
-    let document: Value = serde_json::from_slice(&json).map_err(|_| "it is not YAML")?;
-    let find = |kind: &str, name: &Value| {
-        let is_named = |entry: &&Value| entry["name"].as_str().unwrap_or("") == name.as_str().unwrap_or("");
-        document[format!("{kind}s")].as_array()?.iter().find(is_named).map(|entry| entry[kind].clone())
-    };
-    let fields = |entry: Value| {
-        let mut fields = entry.as_object().cloned().unwrap_or_default();
-        fields.retain(|_, value| {
-            !(value.is_null() || value.as_str() == Some("") || value.as_object().is_some_and(Map::is_empty))
-        });
-        fields
-    };
-    let context = find("context", &document["current-context"]).unwrap_or_default();
-    let cluster = find("cluster", &context["cluster"])
+/// The cluster and the user of the current context. As in Kubernetes, an absent name is the empty one.
+fn current(document: &str) -> Result<(Cluster, AuthInfo), String> {
+    let file = client_base::kubeconfig::parse(document).map_err(|error| error.to_string())?;
+    let context = file.contexts.into_iter().find(|entry| entry.name == text(&file.current_context));
+    let context = context.and_then(|entry| entry.context).unwrap_or_default();
+    let cluster = file.clusters.into_iter().find(|entry| entry.name == context.cluster);
+    let cluster = cluster
         .ok_or("it must be a kubeconfig whose current-context names a context, and that context one of its clusters")?;
-    Ok((fields(cluster), fields(find("user", &context["user"]).unwrap_or_default())))
+    let user = file.auth_infos.into_iter().find(|entry| entry.name == text(&context.user));
+    let mut user = user.and_then(|entry| entry.auth_info).unwrap_or_default();
+    // Templates leave `exec: {}` behind.
+    user.exec.take_if(|exec| exec.command.is_none());
+    Ok((cluster.cluster.unwrap_or_default(), user))
 }
 
-/// Empty if the field is absent.
-fn text<'a>(fields: &'a Fields, name: &str) -> Result<&'a str, String> {
-    fields.get(name).map_or(Some(""), Value::as_str).ok_or_else(|| format!("{name} must be a string: put it in quotes"))
+/// The first field of an entry that is neither empty nor among `supported`.
+fn unsupported(entry: &Value, supported: &[&str]) -> Option<String> {
+    let is_empty = |value: &Value| value.is_null() || value == "" || value.as_object().is_some_and(Map::is_empty);
+    let found = entry.as_object()?.iter().find(|(name, value)| !supported.contains(&name.as_str()) && !is_empty(value));
+    found.map(|(name, _)| name.clone())
 }
 
-fn data(fields: &Fields, name: &str) -> Result<Vec<u8>, String> {
-    let joined: String = text(fields, name)?.split_whitespace().collect();
+/// As in Kubernetes, an absent field is the same as an empty one.
+fn text(field: &Option<String>) -> &str {
+    field.as_deref().unwrap_or_default()
+}
+
+fn secret(field: &Option<SecretString>) -> &str {
+    field.as_ref().map_or("", |secret| secret.expose_secret())
+}
+
+fn decode(name: &str, data: &str) -> Result<Vec<u8>, String> {
+    let joined: String = data.split_whitespace().collect();
     BASE64_STANDARD.decode(joined).map_err(|_| format!("{name} must be PEM in base64, as `base64 -w0 FILE` prints it"))
 }
 
 /// Where a webhook is, and what is presented to it.
-pub(super) struct Kubeconfig {
+pub(super) struct Webhook {
     /// Without brackets.
     pub(super) host: String,
     pub(super) port: u16,
@@ -120,19 +126,19 @@ pub(super) struct Kubeconfig {
     pub(super) withholds_credentials: bool,
 }
 
-impl Kubeconfig {
+impl Webhook {
     /// Parses what [`read`] returns.
     pub(super) fn parse(document: &str) -> Result<Self, String> {
         let (cluster, user) = current(document)?;
-        if let Some(field) = cluster.keys().find(|field| !OF_CLUSTER.contains(&field.as_str())) {
+        if let Some(field) = unsupported(&json!(cluster), &OF_CLUSTER) {
             return Err(format!("the cluster's field {field:?} is not supported for a webhook: remove it"));
         }
-        if let Some(field) = user.keys().find(|field| !OF_USER.contains(&field.as_str())) {
+        if let Some(field) = unsupported(&json!(user), &OF_USER) {
             let fix = "remove it; a user can have client-certificate and client-key, token, tokenFile, or username and password";
             return Err(format!("the user's field {field:?} is not supported for a webhook: {fix}"));
         }
         let malformed = "server must be a URL such as https://webhook.example.com:8443/path";
-        let uri: Uri = text(&cluster, "server")?.parse().map_err(|_| malformed)?;
+        let uri: Uri = text(&cluster.server).parse().map_err(|_| malformed)?;
         let (Some(scheme @ ("http" | "https")), Some(authority)) = (uri.scheme_str(), uri.authority()) else {
             return Err(malformed.to_owned());
         };
@@ -142,7 +148,7 @@ impl Kubeconfig {
         let is_secure = scheme == "https";
         let usual_port = (authority.as_str() == authority.host()).then_some(if is_secure { 443 } else { 80 });
         let host = authority.host().trim_start_matches('[').trim_end_matches(']');
-        let name = Some(text(&cluster, "tls-server-name")?).filter(|name| !name.is_empty()).unwrap_or(host);
+        let name = Some(text(&cluster.tls_server_name)).filter(|name| !name.is_empty()).unwrap_or(host);
         let (tls, authorization) = (read_tls(&cluster, &user)?, read_authorization(&user)?);
         Ok(Self {
             host: host.to_owned(),
@@ -158,10 +164,10 @@ impl Kubeconfig {
     }
 }
 
-fn read_tls(cluster: &Fields, user: &Fields) -> Result<Tls, String> {
-    let skip_verify = cluster.get("insecure-skip-tls-verify").map_or(Some(false), Value::as_bool);
-    let skip_verify = skip_verify.ok_or("insecure-skip-tls-verify must be true or false, without quotes")?;
-    let settings = Tls { ca_bundle: data(cluster, CA)?, skip_verify, identity: read_identity(user)? };
+fn read_tls(cluster: &Cluster, user: &AuthInfo) -> Result<Tls, String> {
+    let skip_verify = cluster.insecure_skip_tls_verify.unwrap_or_default();
+    let ca_bundle = decode(CA, text(&cluster.certificate_authority_data))?;
+    let settings = Tls { ca_bundle, skip_verify, identity: read_identity(user)? };
     if skip_verify && !settings.ca_bundle.is_empty() {
         return Err("certificate-authority has no effect with insecure-skip-tls-verify: remove one of them".to_owned());
     }
@@ -169,8 +175,9 @@ fn read_tls(cluster: &Fields, user: &Fields) -> Result<Tls, String> {
     Ok(settings)
 }
 
-fn read_identity(user: &Fields) -> Result<Option<Arc<CertifiedKey>>, String> {
-    let (certificates, key) = (data(user, CERTIFICATE)?, data(user, KEY)?);
+fn read_identity(user: &AuthInfo) -> Result<Option<Arc<CertifiedKey>>, String> {
+    let certificates = decode(CERTIFICATE, text(&user.client_certificate_data))?;
+    let key = decode(KEY, secret(&user.client_key_data))?;
     if certificates.is_empty() && key.is_empty() {
         return Ok(None);
     }
@@ -191,8 +198,8 @@ fn read_identity(user: &Fields) -> Result<Option<Arc<CertifiedKey>>, String> {
     }
 }
 
-fn read_authorization(user: &Fields) -> Result<Option<HeaderValue>, String> {
-    let value = match (text(user, "token")?.trim(), text(user, "username")?, text(user, "password")?) {
+fn read_authorization(user: &AuthInfo) -> Result<Option<HeaderValue>, String> {
+    let value = match (secret(&user.token).trim(), text(&user.username), secret(&user.password)) {
         ("", "", "") => return Ok(None),
         (token, "", "") => format!("Bearer {token}"),
         ("", name, password) => format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{password}"))),
@@ -219,17 +226,20 @@ mod tests {
         let falco = "\u{feff}apiVersion: v1\r\nkind: Config\r\nclusters:\r\n- cluster:\r\n    server: http://[::1]:9765/k8s-audit\r\n  \
                      name: falco\r\ncontexts:\r\n- context:\r\n    cluster: falco\r\n    user: \"\"\r\n  name: default\r\n\
                      current-context: default\r\npreferences: {}\r\nusers: []\r\n";
-        let read = Kubeconfig::parse(falco).unwrap();
+        let read = Webhook::parse(falco).unwrap();
         assert_eq!((&*read.host, read.port, &*read.path, read.tls.is_some()), ("::1", 9765, "/k8s-audit", false));
 
-        let read = Kubeconfig::parse("clusters: [{cluster: {server: 'https://a.example/b?c=d'}}]").unwrap();
+        let read = Webhook::parse("clusters: [{cluster: {server: 'https://a.example/b?c=d'}}]").unwrap();
         assert_eq!((read.port, &*read.path, read.tls.is_some()), (443, "/b?c=d", true));
 
-        let read = Kubeconfig::parse(&config("server: 'https://a.example'", "username: a, password: b")).unwrap();
+        let read = Webhook::parse(&config("server: 'https://a.example'", "username: a, password: b")).unwrap();
         assert_eq!((&*read.path, read.authorization.unwrap().to_str().unwrap()), ("/", "Basic YTpi"));
 
-        let read = Kubeconfig::parse(&config("server: 'http://a.example'", "token: secret")).unwrap();
+        let read = Webhook::parse(&config("server: 'http://a.example'", "token: secret")).unwrap();
         assert!(read.authorization.is_none() && read.withholds_credentials);
+
+        let empty = config("server: 'https://a.example', proxy-url: ''", "exec: {}, as-user-extra: {}, token: null");
+        assert!(Webhook::parse(&empty).unwrap().authorization.is_none());
     }
 
     #[test]
@@ -252,7 +262,7 @@ mod tests {
             (config(server, "client-key-data: secret!"), "PEM in base64"),
             (config(server, "client-key-data: YQ=="), "client-certificate must hold"),
         ] {
-            let error = Kubeconfig::parse(&text).err().unwrap();
+            let error = Webhook::parse(&text).err().unwrap();
             assert!(error.contains(expected) && !error.contains("secret"), "{text}: {error}");
         }
     }
@@ -268,7 +278,7 @@ mod tests {
         let error = read_webhook_config(&path).unwrap_err().to_string();
         assert!(error.contains(&format!("tokenFile: {}", dir.path().join("token").display())), "{error}");
         std::fs::write(dir.path().join("token"), "secret\n").unwrap();
-        let embedded = Kubeconfig::parse(&read_webhook_config(&path).unwrap()).unwrap();
+        let embedded = Webhook::parse(&read_webhook_config(&path).unwrap()).unwrap();
         assert_eq!(embedded.authorization.unwrap(), "Bearer secret");
 
         std::fs::write(&path, config(&format!("{server}, certificate-authority: token, {CA}: YQ=="), "")).unwrap();

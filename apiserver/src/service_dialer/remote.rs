@@ -9,7 +9,7 @@ use tokio_util::task::TaskTracker;
 
 use super::{
     Client, ServiceDialer, Target,
-    kubeconfig::{self, Kubeconfig},
+    kubeconfig::{self, Webhook},
 };
 use crate::config::file::{self, ConfigError};
 
@@ -38,7 +38,7 @@ impl ServiceDialer {
     pub(crate) fn remote(&self, path: &Path) -> Result<Arc<Remote>, ConfigError> {
         // A shutdown does not wait for the connections to a webhook that hangs.
         let (dialer, own_path) = (Self { tasks: TaskTracker::new(), ..self.clone() }, path.to_owned());
-        let link = move |text: &str| Kubeconfig::parse(text).map(|config| dialer.link(config, &own_path));
+        let link = move |text: &str| Webhook::parse(text).map(|config| dialer.link(config, &own_path));
         let first = kubeconfig::read(path).and_then(|text| Ok((link(&text)?, text)));
         let (first, text) = first.map_err(|reason| ConfigError::in_file(path, reason))?;
         let remote = Arc::new(Remote(ArcSwap::from_pointee(first)));
@@ -49,8 +49,8 @@ impl ServiceDialer {
         Ok(remote)
     }
 
-    fn link(&self, config: Kubeconfig, path: &Path) -> Link {
-        let Kubeconfig { host, port, tls, .. } = config;
+    fn link(&self, config: Webhook, path: &Path) -> Link {
+        let Webhook { host, port, tls, .. } = config;
         let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
         let file = path.display();
         if config.withholds_credentials {

@@ -16,7 +16,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use apiserver::revocation::Certificate;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use kontiki_pki::Pair;
-use kube::config::{AuthInfo, Cluster, Context, Kubeconfig, KubeconfigError};
+use kube::config::{AuthInfo, Cluster, Context, Kubeconfig};
 use secrecy::ExposeSecret as _;
 use serde_json::Value;
 
@@ -54,11 +54,8 @@ fn read(path: &Path) -> Result<String> {
 
 /// One file, with its relative paths resolved. kube's `read_from` does the same, but has no limit on the size and quotes the file.
 fn parse(path: &Path) -> Result<Kubeconfig> {
-    let yaml = read(path)?;
-    let parsed = Kubeconfig::from_yaml(&yaml).or_else(|error| parse_incomplete(&yaml).ok_or(error));
-    let mut file = parsed.map_err(|error| {
-        let location = if let KubeconfigError::Parse(error) = error { error.location() } else { None };
-        let line = location.map(|it| format!(" (line {})", it.line())).unwrap_or_default();
+    let mut file = client_base::kubeconfig::parse(&read(path)?).map_err(|error| {
+        let line = error.line.map(|line| format!(" (line {line})")).unwrap_or_default();
         anyhow!("{} is not a kubeconfig{line}: `kontiki kubeconfig` writes one", path.display())
     })?;
     // Files that differ in these could not be merged.
@@ -76,32 +73,6 @@ fn parse(path: &Path) -> Result<Kubeconfig> {
         *named = path.with_file_name(&*named).to_string_lossy().into_owned();
     }
     Ok(file)
-}
-
-fn remove_empty_fields(value: &mut Value) {
-    match value {
-        Value::Array(items) => items.iter_mut().for_each(remove_empty_fields),
-        Value::Object(fields) => {
-            fields.retain(|_, field| !field.is_null() && field != "");
-            fields.values_mut().for_each(remove_empty_fields);
-        }
-        _ => {}
-    }
-}
-
-/// kubectl takes an empty field for an absent one, and accepts an entry without a name and a context without a cluster. kube
-/// refuses the whole file for any of them.
-fn parse_incomplete(yaml: &str) -> Option<Kubeconfig> {
-    let mut file: Value = serde_saphyr::from_str(yaml).ok()?;
-    remove_empty_fields(&mut file);
-    let lists = file.as_object_mut()?.values_mut().filter_map(Value::as_array_mut);
-    for entry in lists.flatten().filter_map(Value::as_object_mut) {
-        entry.entry("name").or_insert("".into());
-        if let Some(context) = entry.get_mut("context").and_then(Value::as_object_mut) {
-            context.entry("cluster").or_insert("".into());
-        }
-    }
-    Kubeconfig::from_yaml(&file.to_string()).ok()
 }
 
 impl Merged {

@@ -4,9 +4,9 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
 use apiserver::NodeDialer;
+use client::http1::{self, HeaderCase};
 use futures_util::{StreamExt as _, stream};
 use http::{Request, StatusCode, header};
-use hyper_util::rt::TokioIo;
 use kontiki_access::objects::{self, Node};
 use kontiki_pki::join::service::JoinService;
 use tokio::time::{sleep, timeout};
@@ -62,7 +62,7 @@ async fn unless_settled(dialer: &Arc<dyn NodeDialer>, node: Node, own: SocketAdd
 
 async fn tell(dialer: &Arc<dyn NodeDialer>, node: &Node, own: SocketAddr) -> Result<StatusCode> {
     let stream = dialer.connect(&node.name, node.address.parse()?, KUBELET_PORT).await?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let (mut sender, connection) = http1::open(stream, HeaderCase::Lower).await?;
     let path = format!("/masters/{own}").replace('[', "%5B").replace(']', "%5D");
     let request = Request::put(path).header(header::HOST, &node.name).body(String::new())?;
     tokio::select! {

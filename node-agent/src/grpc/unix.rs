@@ -4,7 +4,6 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::time::Duration;
 
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use rustix::fs::{Mode, OFlags};
 use tokio::net::UnixStream;
@@ -41,9 +40,7 @@ pub(crate) async fn watch<R: Message + Default + 'static>(socket: &Path, method:
 
 /// Holds an idle connection until the plugin closes it.
 pub(crate) async fn closed(stream: UnixStream) {
-    let io = TokioIo::new(stream);
-    let handshake = hyper::client::conn::http2::handshake::<_, _, tonic::body::Body>(TokioExecutor::new(), io);
-    if let Ok((_sender, connection)) = handshake.await {
+    if let Ok((_sender, connection)) = client::http2::open::<tonic::body::Body>(stream).await {
         connection.await.ok();
     }
 }

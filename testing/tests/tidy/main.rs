@@ -4,6 +4,7 @@ mod edges;
 mod formats;
 mod imports;
 mod layers;
+mod mechanisms;
 mod names;
 
 use std::{

@@ -9,7 +9,6 @@ use api::{
 use axum::body::Body;
 use http::Request;
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 
 use crate::{
     config::dialer::Connection,
@@ -71,12 +70,7 @@ pub(super) async fn send(
     io: impl Connection + 'static,
     request: Request<Body>,
 ) -> Result<http::Response<Incoming>, hyper::Error> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(io)).await?;
-    call.server.tasks.spawn(async move {
-        if let Err(error) = connection.with_upgrades().await {
-            tracing::debug!(%error, "connection to a node ended");
-        }
-    });
+    let mut sender = client_base::http1::handshake_tracked(io, &call.server.tasks).await?;
     sender.send_request(request).await
 }
 

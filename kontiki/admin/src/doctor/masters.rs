@@ -11,7 +11,6 @@ use client::masters::SERVER_NAME;
 use futures_util::future::join_all;
 use http::{Request, header};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::rt::TokioIo;
 use jiff::{SignedDuration, Timestamp};
 use kontiki_access::{
     api_access::{ApiAccess, Refusal},
@@ -146,9 +145,7 @@ async fn connect(access: &ApiAccess, address: SocketAddr) -> Result<TlsStream<Tc
 
 /// A SelfSubjectReview needs no permission, stores nothing, and comes back with the master's time.
 async fn clock_offset(access: &ApiAccess, stream: TlsStream<TcpStream>) -> Result<SignedDuration> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // It ends when the sender and the response are dropped.
-    drop(tokio::spawn(connection));
+    let (mut sender, _) = client::http1::handshake(stream).await?;
     let mut request = Request::post("/apis/authentication.k8s.io/v1/selfsubjectreviews")
         .header(header::HOST, SERVER_NAME)
         .header(header::CONTENT_TYPE, "application/json");

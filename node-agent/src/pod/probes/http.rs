@@ -1,11 +1,11 @@
 //! The HTTP request of a probe or a hook, as the kubelet makes it.
 
+use client::http1::{self, HeaderCase};
+use client::http2;
 use http::header::{ACCEPT, CONNECTION, HOST, LOCATION, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body_util::{BodyExt as _, Empty};
 use hyper::body::{Bytes, Incoming};
-use hyper::client::conn::{http1, http2};
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use k8s_openapi::api::core::v1::HTTPGetAction;
 use url::{Position, Url};
 
@@ -59,7 +59,7 @@ fn headers(action: &HTTPGetAction) -> Result<HeaderMap, String> {
 }
 
 async fn send(url: &Url, endpoint: &Endpoint, headers: &HeaderMap, is_http2: bool) -> Result<Response<String>, String> {
-    let io = TokioIo::new(endpoint.connect(url.scheme() == "https", is_http2).await?);
+    let io = endpoint.connect(url.scheme() == "https", is_http2).await?;
     let mut request = Request::new(Empty::<Bytes>::new());
     *request.headers_mut() = headers.clone();
     let own_host = request.headers_mut().remove(HOST).and_then(|host| host.to_str().ok().map(str::to_owned));
@@ -68,15 +68,12 @@ async fn send(url: &Url, endpoint: &Endpoint, headers: &HeaderMap, is_http2: boo
     let target = if is_http2 { format!("{}://{host}{path}", url.scheme()) } else { path.to_owned() };
     *request.uri_mut() = target.parse().map_err(|error| format!("{error}"))?;
     let response = if is_http2 {
-        let (mut sender, connection) = http2::handshake(TokioExecutor::new(), io).await.map_err(|it| it.to_string())?;
+        let (mut sender, connection) = http2::open(io).await.map_err(|it| it.to_string())?;
         exchange(sender.send_request(request), connection).await
     } else {
         request.headers_mut().insert(HOST, HeaderValue::try_from(host).map_err(|error| error.to_string())?);
         request.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
-        // Some small servers know header names only as Go writes them.
-        let mut builder = http1::Builder::new();
-        let (mut sender, connection) =
-            builder.title_case_headers(true).handshake(io).await.map_err(|it| it.to_string())?;
+        let (mut sender, connection) = http1::open(io, HeaderCase::Title).await.map_err(|it| it.to_string())?;
         exchange(sender.send_request(request), connection).await
     };
     response.map_err(|error| error.to_string())

@@ -1,0 +1,33 @@
+//! Some mechanisms exist once, so that a fix reaches all of their users.
+
+use std::path::Path;
+
+use crate::{complain, sources};
+
+/// The lines of the product that have one of the patterns, outside the places that are allowed. Tests and benchmarks are left out.
+fn uses(patterns: &[&str], allowed: &[&str]) -> Vec<String> {
+    let is_exempt = |name: &Path| {
+        name.to_string_lossy().contains("test") || allowed.iter().chain(&["bench"]).any(|place| name.starts_with(place))
+    };
+    let mut found = Vec::new();
+    for (name, text) in sources().into_iter().filter(|(name, _)| !is_exempt(name)) {
+        let code = text.split("\nmod tests {").take(1).flat_map(str::lines);
+        let lines = code.filter(|line| patterns.iter().any(|pattern| line.contains(pattern)));
+        found.extend(lines.map(|line| format!("{}: {}", name.display(), line.trim())));
+    }
+    found
+}
+
+#[test]
+fn http_connections_are_opened_in_one_place() {
+    // The balancer and the proxy tune their connections and keep them in pools.
+    let mut found = uses(&["client::conn"], &["client/base", "client/src/balancer.rs", "ingress/src/proxy"]);
+    found.retain(|line| !line.contains("::SendRequest") && !line.contains("client::connect"));
+    complain("open the connection with `http1` or `http2` of client/base", &found);
+}
+
+#[test]
+fn kubeconfigs_are_parsed_in_one_place() {
+    let found = uses(&["Kubeconfig::from_yaml", "[\"current-context\"]"], &["client/base"]);
+    complain("parse the file with `kubeconfig::parse` of client/base", &found);
+}
