@@ -1,31 +1,43 @@
-//! Certificates from an ACME CA for the Ingresses and Gateways that ask for them: which are due, and what their owners are told.
+//! Certificates from an ACME CA for the Ingresses and Gateways that ask for them.
 //!
-//! This part is pure. The runtime has a loop for it alone, which talks to the CA.
+//! This part is pure: a survey reads the caches and says what to do, and the runtime's loop for ACME does it. A survey
+//!
+//! 1. finds the requesters, which are the objects with the annotation, and reads the ledger of each namespace;
+//! 2. checks which Secrets and hosts each requester is entitled to, which gives one request for each Secret;
+//! 3. decides for each request whether its certificate is due, and chooses at most one task for each namespace;
+//! 4. brings the status of each AcmeCertificate up to date.
+//!
+//! A Secret is its tenant's to write, so its content can cause an order but never exempts one from a limit. The survey assumes
+//! that only administrators can write AcmeCertificates, and that the caches show all that the controller has written.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ::ingress::acme::{FAILED, PENDING, REFUSED};
 use client::{Key, panics};
 use k8s_openapi::api::core::v1::{ObjectReference, Secret};
 
-use self::applicants::{Applicant, Wanted};
-use self::ledger::Ledger;
+use self::ledger::{Ledger, Write, second, time};
+use self::requests::{Request, Requester};
 use self::secret::Leaf;
-use crate::framework::caches::resources::{PODS, SECRETS};
+use self::status::{Notice, Reason};
+use crate::compat::acme_ledger;
+use crate::framework::caches::resources::{ACME_CERTIFICATES, PODS, SECRETS};
 use crate::framework::caches::{Cached, Caches, Digest};
 use crate::ingress::manifests::PROXY_LABEL;
 use crate::ingress::proxy::Proxy;
 
-pub(crate) mod applicants;
 pub(crate) mod ledger;
+pub(crate) mod requests;
 pub(crate) mod secret;
+pub(crate) mod status;
 
 pub use crate::framework::options::acme::{Options, WEEKLY_LIMIT};
 
-/// While anything asks for a certificate, all is looked at this often, in seconds.
+/// The most seconds between two surveys, while there is any certificate.
 const PERIOD: i64 = 30;
 /// The same while something waits for what is not watched.
 const SOON: i64 = 2;
+/// The most writes of one survey in one namespace, so that a namespace with many Secrets does not hold up the others.
+const WRITES_MAX: usize = 20;
 const COMPONENT: &str = "the ACME controller";
 const ORDERED: &str = "the certificate is being ordered";
 
@@ -40,156 +52,181 @@ pub(crate) enum Purpose {
     Advice,
 }
 
-/// The next thing to do for a namespace.
+/// The next thing to do at the CA for a namespace.
 pub(crate) struct Task {
     pub(crate) secret: Key,
     pub(crate) purpose: Purpose,
-    /// Each with the proxies that may respond to its challenge.
+    /// The hosts, each with the proxies that may respond to its challenge.
     pub(crate) hosts: BTreeMap<String, BTreeSet<Key>>,
     /// The objects that asked.
     pub(crate) about: Vec<ObjectReference>,
-    /// Of all that the order depends on. Failures count only for the same.
-    pub(crate) digest: u32,
+    /// See [`Request::input_hash`].
+    pub(crate) input_hash: u32,
     pub(crate) ledger: Ledger,
 }
 
 /// The result of one look at the cluster.
 #[derive(Default)]
 pub(crate) struct Survey {
-    /// With their status lines.
-    pub(crate) applicants: Vec<Applicant>,
-    /// At most one for each namespace; first of the one whose last order is the oldest.
+    pub(crate) requesters: Vec<Requester>,
+    /// The namespace whose last order is the oldest comes first.
     pub(crate) tasks: Vec<Task>,
-    /// When to look again, in seconds of Unix time. `None` while nothing has the annotation.
+    pub(crate) writes: Vec<Write>,
+    /// When to look again, in seconds of Unix time. It is `None` while there is nothing to look after.
     pub(crate) next: Option<i64>,
 }
 
-/// By namespace: until when its ledger is not written again, and why the last write failed.
-pub(crate) type Troubles = BTreeMap<String, (i64, String)>;
+/// The namespaces whose ledger could not be written, each with the time of the next try and the error.
+pub(crate) type WriteErrors = BTreeMap<String, (i64, String)>;
 
 /// Decides what is due at `now`, in seconds of Unix time.
-pub(crate) fn survey(caches: &Caches, options: Option<&Options>, troubles: &Troubles, now: i64) -> Survey {
-    let mut applicants = applicants::all(caches, options.is_some());
-    if applicants.is_empty() {
+pub(crate) fn survey(caches: &Caches, options: Option<&Options>, errors: &WriteErrors, now: i64) -> Survey {
+    let mut requesters = requests::requesters(caches, options.is_some());
+    let mut ledgers = ledgers(caches, errors, &mut requesters);
+    if requesters.is_empty() && ledgers.is_empty() && errors.is_empty() {
         return Survey::default();
     }
-    // A ledger would lose the certificates of Gateways that have not arrived yet.
+    // The certificates of Gateways that have not arrived yet would seem to be no longer asked for.
     if !crate::gateway::is_complete(caches) {
         return Survey { next: Some(now + SOON), ..Survey::default() };
     }
-    let mut next = now + PERIOD;
-    let Some(options) = options else { return Survey { applicants, tasks: Vec::new(), next: Some(next) } };
-    let mut ledgers = ledgers(caches, options, troubles, &mut applicants);
-    let all = applicants::wanted(caches, &mut applicants, &ledgers, now);
-    for (namespace, ledger) in &mut ledgers {
-        ledger.prune(|name| all.contains_key(&Key::new(namespace.as_str(), name)), now);
-    }
-    let (mut chosen, settings) = (BTreeMap::<&str, (Rank, Task)>::new(), options.digest());
-    for (secret, wanted) in &all {
-        let Some(ledger) = ledgers.get(&*secret.namespace) else { continue };
-        let digest = wanted.digest(settings);
-        let failed = || Verdict { line: Some((FAILED, panics::explanation(COMPONENT))), next: None, purpose: None };
-        let Verdict { line, next: again, purpose } =
-            panics::catch(|| judge(caches, options, (secret, wanted, digest), ledger, now)).unwrap_or_else(failed);
-        next = next.min(again.unwrap_or(next));
-        if let Some((reason, message)) = line {
-            wanted.applicants.iter().for_each(|index| applicants[*index].say_of(secret, reason, &message));
-        }
-        let Some(purpose) = purpose else { continue };
-        let failures = ledger.attempt(&secret.name, digest).map_or(0, |attempt| attempt.failures);
-        let rank = (purpose == Purpose::Advice, failures, purpose);
-        if chosen.get(&*secret.namespace).is_none_or(|(best, _)| rank < *best) {
-            let about = wanted.applicants.iter().map(|index| applicants[*index].reference()).collect();
-            let (hosts, ledger) = (wanted.hosts.clone(), ledger.clone());
-            let task = Task { secret: secret.clone(), purpose, hosts, about, digest, ledger };
-            chosen.insert(&*secret.namespace, (rank, task));
+    let directory = options.map(|options| options.directory.as_str());
+    ledgers.values_mut().for_each(|ledger| ledger.prune(directory, now));
+    let mut requests = requests::check(caches, &mut requesters, &ledgers, now);
+    let mut survey = Survey { requesters, next: Some(now + PERIOD), ..Survey::default() };
+    for (namespace, mut ledger) in ledgers {
+        let requests = requests.remove(&namespace).unwrap_or_default();
+        let unrequested = Vec::from_iter(ledger.statuses.keys().filter(|name| !requests.contains_key(*name)).cloned());
+        unrequested.iter().for_each(|name| status::retire(&mut ledger, name, now));
+        let task = options.and_then(|options| survey.examine(caches, options, requests, &mut ledger, now));
+        survey.tasks.extend(task);
+        if caches.has_kontiki_api() {
+            survey.writes.extend(ledger.writes().into_iter().take(WRITES_MAX));
         }
     }
-    let mut tasks: Vec<Task> = chosen.into_values().map(|(_, task)| task).collect();
-    tasks.sort_by_key(|task| (task.purpose == Purpose::Advice, task.ledger.last_order()));
-    Survey { applicants, tasks, next: Some(next) }
+    survey.tasks.sort_by_key(|task| (task.purpose == Purpose::Advice, task.ledger.last_order()));
+    survey
 }
 
-/// Within a namespace, orders come before questions, and those that keep failing last.
-type Rank = (bool, u32, Purpose);
-
-/// The ledgers of the applicants' namespaces. Without a usable one, an applicant gets nothing.
-fn ledgers(
-    caches: &Caches,
-    options: &Options,
-    troubles: &Troubles,
-    applicants: &mut [Applicant],
-) -> BTreeMap<String, Ledger> {
-    let mut all = BTreeMap::new();
-    for applicant in applicants.iter_mut().filter(|applicant| !applicant.wishes.is_empty()) {
-        let namespace = applicant.metadata.namespace.clone();
-        let read = all.entry(namespace).or_insert_with_key(|namespace: &String| match troubles.get(namespace) {
-            Some((_, why)) => Err(why.clone()),
-            None => Ledger::read(caches, namespace, &options.directory),
-        });
-        if let Err(why) = read {
-            applicant.wishes.clear();
-            applicant.say(FAILED, why);
+/// The ledgers of the namespaces that have or need one. A requester whose ledger is unusable gets nothing.
+fn ledgers(caches: &Caches, errors: &WriteErrors, requesters: &mut [Requester]) -> BTreeMap<String, Ledger> {
+    let asking = requesters.iter().filter(|requester| !requester.certificates.is_empty());
+    let mut namespaces = BTreeSet::from_iter(asking.map(|requester| requester.metadata.namespace.clone()));
+    if caches.has_kontiki_api() {
+        namespaces.extend(acme_ledger::namespaces(caches));
+        namespaces
+            .extend(caches.of(&ACME_CERTIFICATES).list().iter().map(|it| it.object.header().namespace.to_string()));
+    }
+    let read = |namespace: &String| match errors.get(namespace) {
+        Some((_, why)) => Err(why.clone()),
+        None => Ledger::read(caches, namespace),
+    };
+    let all = BTreeMap::from_iter(namespaces.iter().map(|namespace| (namespace, read(namespace))));
+    for requester in requesters.iter_mut().filter(|requester| !requester.certificates.is_empty()) {
+        if let Some(Err(why)) = all.get(&requester.metadata.namespace) {
+            requester.certificates.clear();
+            requester.notices.add(Reason::Failed, why.clone());
         }
     }
-    all.into_iter().filter_map(|(namespace, read)| Some((namespace, read.ok()?))).collect()
+    all.into_iter().filter_map(|(namespace, read)| Some((namespace.clone(), read.ok()?))).collect()
+}
+
+impl Survey {
+    /// Updates the statuses of one namespace's requests, and returns the most urgent task among them.
+    fn examine(
+        &mut self,
+        caches: &Caches,
+        options: &Options,
+        requests: BTreeMap<String, Request>,
+        ledger: &mut Ledger,
+        now: i64,
+    ) -> Option<Task> {
+        let mut due = Vec::new();
+        for (name, mut request) in requests {
+            let failed = || Decision::wait(Reason::Failed, panics::explanation(COMPONENT), now + PERIOD);
+            let Decision { notice, next, purpose } =
+                panics::catch(|| decide(caches, options, &request, ledger, now)).unwrap_or_else(failed);
+            self.next = self.next.into_iter().chain(next).min();
+            if let Some((reason, message)) = notice {
+                for index in &request.entitled {
+                    self.requesters[*index].notify(&name, reason, &message);
+                }
+                request.notices.add(reason, message);
+            }
+            let status = ledger.status_mut(&name);
+            status.directory.clone_from(&options.directory);
+            status.hosts = request.hosts.keys().cloned().collect();
+            status.requested_by.clone_from(&request.requested_by);
+            status::summarise(status, &request.notices, now);
+            if let Some(purpose) = purpose {
+                let failures = ledger.attempt(&name, request.input_hash(options)).map_or(0, |it| it.failures);
+                // Orders come before questions, and those that keep failing come last.
+                due.push(((purpose == Purpose::Advice, failures, purpose), request));
+            }
+        }
+        let ((.., purpose), request) = due.into_iter().min_by_key(|(rank, _)| *rank)?;
+        let about = request.entitled.iter().map(|index| self.requesters[*index].reference()).collect();
+        let (input_hash, ledger) = (request.input_hash(options), ledger.clone());
+        Some(Task { secret: request.secret, purpose, hosts: request.hosts, about, input_hash, ledger })
+    }
 }
 
 /// What follows for one certificate.
-struct Verdict {
-    /// A reason and a message.
-    line: Option<(&'static str, String)>,
+#[derive(Default)]
+struct Decision {
+    notice: Option<Notice>,
+    /// When the decision may change by itself.
     next: Option<i64>,
     purpose: Option<Purpose>,
 }
 
-fn judge(
-    caches: &Caches,
-    options: &Options,
-    (key, wanted, digest): (&Key, &Wanted, u32),
-    ledger: &Ledger,
-    now: i64,
-) -> Verdict {
-    let waits = |reason: &'static str, message: String, until: i64| Verdict {
-        line: Some((reason, message)),
-        next: Some(until),
-        purpose: None,
-    };
-    let covers = |hosts: &BTreeSet<String>| wanted.hosts.keys().all(|host| hosts.contains(host));
-    let issued = ledger.issued(&key.name);
-    let stored = caches.typed::<Secret>(&SECRETS, key).and_then(|secret| Leaf::of(&secret, &options.directory));
-    // Its successor was issued but not stored. The CA may have asked for that renewal, and is not asked about this one again.
-    let is_superseded = |leaf: &Leaf| issued.is_some_and(|issued| issued.expires > leaf.expires);
-    if let Some(leaf) = stored.filter(|leaf| covers(&leaf.hosts) && !is_superseded(leaf)) {
-        let known = issued.filter(|issued| issued.id == leaf.id);
-        let due = known.map_or(leaf.renew_at, |known| known.renew_at.min(leaf.renew_at));
-        if now < due {
-            let asks = known.is_some_and(|known| !known.id.is_empty() && known.ask_at <= now);
-            return Verdict { line: None, next: Some(due), purpose: asks.then_some(Purpose::Advice) };
-        }
+impl Decision {
+    fn wait(reason: Reason, message: String, until: i64) -> Self {
+        Self { notice: Some((reason, message)), next: Some(until), purpose: None }
     }
-    if let Some(attempt) = ledger.attempt(&key.name, digest).filter(|attempt| now < attempt.retry_at) {
-        let until = attempt.retry_at;
-        return match &attempt.error {
-            Some(error) => waits(FAILED, format!("{error}; the next attempt is at {}", time(until)), until),
-            None => waits(PENDING, ORDERED.to_owned(), until),
-        };
+}
+
+/// It also notes in the ledger when the certificate in the Secret expires and is due.
+fn decide(caches: &Caches, options: &Options, request: &Request, ledger: &mut Ledger, now: i64) -> Decision {
+    let key = &request.secret;
+    let stored = caches.typed::<Secret>(&SECRETS, key).and_then(|secret| Leaf::of(&secret, &options.directory));
+    let status = ledger.status_mut(&key.name);
+    let issued = status.issued.as_ref();
+    let known = issued.filter(|issued| stored.as_ref().is_some_and(|leaf| leaf.id == issued.id));
+    let due = stored.as_ref().map(|leaf| known.map_or(leaf.renew_at, |it| second(it.renewal_time).min(leaf.renew_at)));
+    (status.expiration_time, status.renewal_time) = (stored.as_ref().map(|leaf| time(leaf.expires)), due.map(time));
+    if request.hosts.is_empty() {
+        return Decision::default();
+    }
+    let covers = |hosts: &BTreeSet<String>| request.hosts.keys().all(|host| hosts.contains(host));
+    // Its successor was issued but not stored. The CA may have asked for that renewal, and is not asked about this one again.
+    let is_superseded = |leaf: &Leaf| issued.is_some_and(|issued| second(issued.expiration_time) > leaf.expires);
+    if stored.is_some_and(|leaf| covers(&leaf.hosts) && !is_superseded(&leaf)) && Some(now) < due {
+        let asks = known.is_some_and(|known| !known.id.is_empty() && second(known.renewal_info_time) <= now);
+        return Decision { notice: None, next: due, purpose: asks.then_some(Purpose::Advice) };
     }
     // Only the ledger makes it a renewal: the Secret is the tenant's to write.
-    let is_renewal = issued.is_some_and(|issued| issued.renew_at <= now && covers(&issued.hosts));
+    let is_renewal = issued.is_some_and(|issued| second(issued.renewal_time) <= now && covers(&issued.hosts));
     let purpose = if is_renewal { Purpose::Renewal } else { Purpose::New };
-    if let Some((until, limit)) = ledger.limit(purpose, options.weekly_limit) {
-        return waits(
-            REFUSED,
-            format!("namespace {} has {limit}; it waits until {}", key.namespace, time(until)),
-            until,
-        );
+    let attempt = ledger.attempt(&key.name, request.input_hash(options));
+    if let Some(attempt) = attempt.filter(|attempt| now < second(attempt.retry_time)) {
+        let until = attempt.retry_time;
+        let (reason, message) = match &attempt.error {
+            Some(error) => (Reason::Failed, format!("{error}; the next attempt is at {}", until.0)),
+            None => (Reason::Pending, ORDERED.to_owned()),
+        };
+        return Decision::wait(reason, message, second(until));
     }
-    let proxies: BTreeSet<&Key> = wanted.hosts.values().flatten().collect();
+    if let Some((until, limit)) = ledger.limit(purpose, options.weekly_limit, now) {
+        let message = format!("namespace {} has {limit}; it waits until {}", key.namespace, time(until).0);
+        return Decision::wait(Reason::Refused, message, until);
+    }
+    let proxies: BTreeSet<&Key> = request.hosts.values().flatten().collect();
     if let Some(proxy) = proxies.into_iter().find(|proxy| !is_serving(caches, proxy)) {
-        return waits(PENDING, format!("waits until the proxy {proxy} has a ready pod and an address"), now + SOON);
+        let message = format!("waits until the proxy {proxy} has a ready pod and an address");
+        return Decision::wait(Reason::Pending, message, now + SOON);
     }
-    Verdict { line: Some((PENDING, ORDERED.to_owned())), next: None, purpose: Some(purpose) }
+    Decision { notice: Some((Reason::Pending, ORDERED.to_owned())), next: None, purpose: Some(purpose) }
 }
 
 fn is_serving(caches: &Caches, proxy: &Key) -> bool {
@@ -204,11 +241,6 @@ pub(crate) fn ready_pods(caches: &Caches, proxy: &Key) -> Vec<Key> {
         is_ready && !header.deleting && header.label(PROXY_LABEL) == Some(&*proxy.name)
     };
     caches.of(&PODS).in_namespace(&proxy.namespace).iter().filter(takes).map(|pod| Key::of(&pod.object)).collect()
-}
-
-/// Seconds of Unix time, for people.
-pub(crate) fn time(second: i64) -> String {
-    jiff::Timestamp::from_second(second).map_or_else(|_| second.to_string(), |time| time.to_string())
 }
 
 #[cfg(test)]

@@ -81,6 +81,11 @@ fn an_ingress_gets_a_certificate_by_acme_and_asks_for_a_password() {
         if body.contains(GREETING) { Ok(()) } else { Err(body) }
     });
     assert_eq!(kubectl.ok("get secret hello-acme -o jsonpath={.type}"), "kubernetes.io/tls");
+    kubectl.ok("wait acmecertificate/hello-acme --for=condition=Ready --timeout=60s");
+    let table = kubectl.ok("get acmecertificates");
+    assert!(table.contains("CertificateIssued") && table.contains("hello.test"), "{table}");
+    assert_eq!(kubectl.ok("get acmecertificate hello-acme -o jsonpath={.status.orders[*].countsWeekly}"), "true");
+    kubectl.fails("-n kube-system get configmap kontiki-acme-default");
 
     kubectl.ok("create secret generic staff --from-literal=auth=ann:{PLAIN}sesame");
     let prefix = "nginx.ingress.kubernetes.io";

@@ -54,7 +54,7 @@ fn pebble_issues_renews_and_refuses_through_the_proxies() {
     a_gateways_proof_serves_no_other_namespace(&kubectl, &pebble);
     a_refusal_is_explained(&cluster, &kubectl);
 
-    let ledger = "-n kube-system get configmap kontiki-acme-late -o jsonpath={.data}";
+    let ledger = "-n late get acmecertificates -o jsonpath={..orders}{..attempt}";
     let before = shown(&kubectl, ledger, "rejectedIdentifier");
     cluster.signal(&cluster.leader(), "server", Signal::SIGKILL);
     let last = shown(&kubectl, chain, "LS0t");
@@ -63,7 +63,7 @@ fn pebble_issues_renews_and_refuses_through_the_proxies() {
         _ => Err("the new leader has not renewed the certificate".to_owned()),
     });
     pebble.await_https("shop.test", &address);
-    assert_eq!(shown(&kubectl, ledger, "orders"), before, "the new leader waits as the old one would have");
+    assert_eq!(shown(&kubectl, ledger, "retryTime"), before, "the new leader waits as the old one would have");
 }
 
 /// The account has proven `blog.test`, which goes on leading to the Gateway.

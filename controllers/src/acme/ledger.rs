@@ -1,24 +1,31 @@
-//! The ledger of a namespace: its recent orders, its certificates and their failures.
+//! The ledger of a namespace: the statuses of its AcmeCertificates, and the rules for limits and back-off.
 //!
-//! It is a ConfigMap in `kube-system`, so it outlasts a leader and no tenant can reset it. An order is entered before the CA
-//! hears of it. Times are in seconds of Unix time.
+//! An order changes the status of one certificate only, so recording it takes one write. The limits count the orders of all
+//! certificates in the namespace. A certificate therefore stays while its orders count, even if nothing asks for it any more.
+//!
+//! Until an upgrade is committed, the ledger is stored in the ConfigMap of [`acme_ledger`]. After that, an AcmeCertificate that
+//! has a status takes precedence over what the ConfigMap says about its Secret, and the ConfigMap is deleted once every status
+//! is stored. So the ledger reads the same after each write of the migration.
+//!
+//! Plain numbers for times are seconds of Unix time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use client::Key;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use jiff::Timestamp;
+use kontiki_api::acme_certificate::{
+    AcmeCertificate, AcmeCertificateSpec, AcmeCertificateStatus, Attempt, Issued, Order,
+};
+use kontiki_api::condition::Time;
+use kube::ResourceExt as _;
 
 use super::Purpose;
 use super::secret::Leaf;
+use crate::compat::acme_ledger;
 use crate::framework::caches::Caches;
-use crate::framework::caches::resources::{CONFIG_MAPS, NAMESPACES};
+use crate::framework::caches::resources::ACME_CERTIFICATES;
 use crate::ingress::manifests::MANAGED_BY_LABEL;
 
-/// Where the ledgers and the account are.
-pub(crate) const SYSTEM: &str = "kube-system";
-const FORMAT: u32 = 8;
-const FILE: &str = "ledger.json";
 pub(crate) const HOUR: i64 = 3600;
 const WEEK: i64 = 7 * 24 * HOUR;
 /// A tenth of what Let's Encrypt allows an account in this period.
@@ -33,155 +40,183 @@ const BACK_OFF_MAX: i64 = 6 * HOUR;
 pub(crate) const ADVICE_PERIOD: i64 = 6 * HOUR;
 const ERROR_CHARACTERS_MAX: usize = 400;
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+/// The keys of both maps are the names of Secrets.
+#[derive(Clone, Debug)]
 pub(crate) struct Ledger {
-    format: u32,
-    /// With another CA, it begins again.
-    directory: String,
-    /// When each recent order began.
-    orders: Vec<i64>,
-    /// The same for those that count toward the weekly limit.
-    charges: Vec<i64>,
-    /// By the name of the Secret, the last certificate that the CA issued.
-    issued: BTreeMap<String, Issued>,
-    /// By the name of the Secret, an order that is open or has failed.
-    attempts: BTreeMap<String, Attempt>,
-    /// Of the ConfigMap, if it exists.
-    #[serde(skip)]
-    pub(crate) revision: Option<String>,
+    namespace: String,
+    /// What should be stored.
+    pub(crate) statuses: BTreeMap<String, AcmeCertificateStatus>,
+    /// What is stored.
+    pub(crate) objects: BTreeMap<String, AcmeCertificate>,
+    /// The revision of the ConfigMap, while there is one.
+    pub(crate) config_map_revision: Option<String>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(crate) struct Issued {
-    pub(crate) hosts: BTreeSet<String>,
-    /// See [`Leaf::id`].
-    pub(crate) id: String,
-    pub(crate) renew_at: i64,
-    /// When to ask the CA whether it wants an earlier renewal.
-    pub(crate) ask_at: i64,
-    pub(super) expires: i64,
+/// A write that brings the stored objects closer to a ledger.
+pub(crate) enum Write {
+    /// Stores the status, and first creates the object if it has no revision.
+    Status(Box<AcmeCertificate>),
+    /// Deletes an AcmeCertificate if it still has this revision.
+    Delete(Key, Option<String>),
+    /// Deletes the ConfigMap if it still has this revision.
+    DeleteConfigMap(Key, Option<String>),
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(crate) struct Attempt {
-    digest: u32,
-    /// An open order counts already.
-    pub(crate) failures: u32,
-    pub(crate) retry_at: i64,
-    /// `None` while it is open.
-    pub(crate) error: Option<String>,
+pub(crate) fn time(second: i64) -> Time {
+    Time(Timestamp::from_second(second).unwrap_or(Timestamp::MAX))
 }
 
-pub(crate) fn key(namespace: &str) -> Key {
-    Key::new(SYSTEM, format!("kontiki-acme-{namespace}"))
+pub(super) fn second(time: Time) -> i64 {
+    time.0.as_second()
 }
 
 impl Ledger {
-    pub(crate) fn read(caches: &Caches, namespace: &str, directory: &str) -> Result<Self, String> {
-        let key = key(namespace);
-        let new = Self { format: FORMAT, directory: directory.to_owned(), ..Self::default() };
-        let Some(stored) = caches.typed::<Value>(&CONFIG_MAPS, &key) else { return Ok(new) };
-        let parsed = serde_json::from_str::<Self>(stored["data"][FILE].as_str().unwrap_or_default());
-        let ledger = parsed.ok().filter(|ledger| ledger.format == FORMAT).ok_or_else(|| {
-            format!("ConfigMap {key} is damaged or from a later release: have an administrator delete it")
-        })?;
-        let revision = stored["metadata"]["resourceVersion"].as_str().map(str::to_owned);
-        let current = if ledger.directory == directory { ledger } else { new };
-        Ok(Self { revision, ..current })
-    }
-
-    /// Its ConfigMap, which goes with the namespace.
-    pub(crate) fn config_map(&self, caches: &Caches, namespace: &str) -> Value {
-        let owner = caches.get(&NAMESPACES, &Key::new("", namespace)).map(|entry| {
-            json!({"apiVersion": "v1", "kind": "Namespace", "name": namespace, "uid": &*entry.object.header().uid})
-        });
-        let mut metadata = json!({
-            "namespace": SYSTEM, "name": &*key(namespace).name, "labels": {MANAGED_BY_LABEL: "kontiki"},
-            "ownerReferences": owner.as_slice(),
-        });
-        if let Some(revision) = &self.revision {
-            metadata["resourceVersion"] = revision.as_str().into();
+    pub(super) fn read(caches: &Caches, namespace: &str) -> Result<Self, String> {
+        let (mut statuses, config_map_revision) = acme_ledger::read(caches, namespace)?;
+        let mut objects = BTreeMap::new();
+        for entry in caches.of(&ACME_CERTIFICATES).in_namespace(namespace) {
+            let name = entry.object.header().name.to_string();
+            let object: AcmeCertificate = entry.decode().map_err(|error| {
+                format!("AcmeCertificate {name} cannot be read ({error}): have an administrator delete it")
+            })?;
+            let status = statuses.entry(name.clone()).or_default();
+            if let Some(stored) = &object.status {
+                status.clone_from(stored);
+            }
+            objects.insert(name, object);
         }
-        json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {FILE: json!(self).to_string()}})
+        Ok(Self { namespace: namespace.to_owned(), statuses, objects, config_map_revision })
     }
 
-    /// Forgets the orders that no limit counts any more, and the Secrets that nobody asks for.
-    pub(super) fn prune(&mut self, is_wanted: impl Fn(&str) -> bool, now: i64) {
-        self.orders.retain(|began| began.saturating_add(ORDERS_PERIOD) > now);
-        self.charges.retain(|began| began.saturating_add(WEEK) > now);
-        self.issued.retain(|name, _| is_wanted(name));
-        self.attempts.retain(|name, _| is_wanted(name));
+    /// Forgets the orders that no limit counts any more, and all that concerns another CA than the one at `directory`.
+    pub(super) fn prune(&mut self, directory: Option<&str>, now: i64) {
+        for status in self.statuses.values_mut() {
+            if let Some(directory) = directory.filter(|directory| *directory != status.directory) {
+                (status.issued, status.attempt, status.orders) = (None, None, Vec::new());
+                directory.clone_into(&mut status.directory);
+            }
+            let period = |order: &Order| if order.counts_weekly { WEEK } else { ORDERS_PERIOD };
+            status.orders.retain(|order| second(order.time) + period(order) > now);
+        }
+    }
+
+    /// The AcmeCertificate of a Secret as it should be stored.
+    pub(crate) fn object(&self, secret: &str) -> AcmeCertificate {
+        let mut object = self.objects.get(secret).cloned().unwrap_or_else(|| {
+            let mut new = AcmeCertificate::new(secret, AcmeCertificateSpec::default());
+            new.metadata.namespace = Some(self.namespace.clone());
+            new.labels_mut().insert(MANAGED_BY_LABEL.to_owned(), "kontiki".to_owned());
+            new
+        });
+        object.status = self.statuses.get(secret).cloned();
+        object
+    }
+
+    /// Whether somebody other than the controller has created the AcmeCertificate.
+    pub(super) fn is_foreign(&self, secret: &str) -> bool {
+        self.objects.get(secret).is_some_and(|it| it.labels().get(MANAGED_BY_LABEL).is_none_or(|by| by != "kontiki"))
+    }
+
+    /// What is left to write. Creations come last, since a quota may refuse them again and again.
+    pub(super) fn writes(&self) -> Vec<Write> {
+        let mut writes = Vec::new();
+        let store = |secret: &String| Write::Status(Box::new(self.object(secret)));
+        for (secret, object) in &self.objects {
+            match self.statuses.get(secret) {
+                Some(status) if object.status.as_ref() != Some(status) => writes.push(store(secret)),
+                None if object.metadata.deletion_timestamp.is_none() => {
+                    let key = Key::new(self.namespace.as_str(), secret.as_str());
+                    writes.push(Write::Delete(key, object.resource_version()));
+                }
+                _ => {}
+            }
+        }
+        writes.extend(self.statuses.keys().filter(|secret| !self.objects.contains_key(*secret)).map(store));
+        if writes.is_empty() && self.config_map_revision.is_some() {
+            writes.push(Write::DeleteConfigMap(acme_ledger::key(&self.namespace), self.config_map_revision.clone()));
+        }
+        writes
+    }
+
+    pub(super) fn status_mut(&mut self, secret: &str) -> &mut AcmeCertificateStatus {
+        self.statuses.entry(secret.to_owned()).or_default()
     }
 
     pub(crate) fn issued(&self, secret: &str) -> Option<&Issued> {
-        self.issued.get(secret)
+        self.statuses.get(secret)?.issued.as_ref()
     }
 
     /// The hosts that the CA has found at this namespace's proxies, for as long as their certificates last.
     pub(super) fn proven(&self, now: i64) -> impl Iterator<Item = &str> {
-        let valid = self.issued.values().filter(move |issued| issued.expires > now);
+        let issued = self.statuses.values().filter_map(|status| status.issued.as_ref());
+        let valid = issued.filter(move |issued| second(issued.expiration_time) > now);
         valid.flat_map(|issued| issued.hosts.iter().map(String::as_str))
     }
 
-    pub(super) fn attempt(&self, secret: &str, digest: u32) -> Option<&Attempt> {
-        self.attempts.get(secret).filter(|attempt| attempt.digest == digest)
+    pub(super) fn attempt(&self, secret: &str, input_hash: u32) -> Option<&Attempt> {
+        self.statuses.get(secret)?.attempt.as_ref().filter(|attempt| attempt.input_hash == input_hash)
     }
 
-    pub(super) fn last_order(&self) -> Option<i64> {
-        self.orders.last().copied()
+    fn orders(&self) -> impl Iterator<Item = &Order> {
+        self.statuses.values().flat_map(|status| &status.orders)
     }
 
-    /// Until when a pruned ledger allows no such order, and what the namespace has reached.
-    pub(super) fn limit(&self, purpose: Purpose, weekly: u16) -> Option<(i64, String)> {
-        let until = |times: &[i64], most: usize, period: i64| {
-            times.get(times.len().checked_sub(most)?).map(|began| began.saturating_add(period))
+    pub(super) fn last_order(&self) -> Option<Time> {
+        self.orders().map(|order| order.time).max()
+    }
+
+    /// Until when the namespace may make no such order, and the limit that it has reached.
+    pub(super) fn limit(&self, purpose: Purpose, weekly: u16, now: i64) -> Option<(i64, String)> {
+        let until = |counts: fn(&&Order) -> bool, most: usize, period: i64| {
+            let mut ends = Vec::from_iter(self.orders().filter(counts).map(|order| second(order.time) + period));
+            ends.sort_unstable();
+            ends.get(ends.len().checked_sub(most)?).copied().filter(|end| *end > now)
         };
         let (weekly, orders) = (usize::from(weekly), ORDERS_MAX.max(usize::from(weekly)));
-        if let Some(until) = until(&self.charges, weekly, WEEK).filter(|_| purpose == Purpose::New) {
+        if let Some(until) = until(|order| order.counts_weekly, weekly, WEEK).filter(|_| purpose == Purpose::New) {
             return Some((until, format!("had its {weekly} new certificates of a week (--acme-weekly-limit)")));
         }
-        until(&self.orders, orders, ORDERS_PERIOD).map(|until| (until, format!("made {orders} orders in three hours")))
+        until(|_| true, orders, ORDERS_PERIOD).map(|until| (until, format!("made {orders} orders in three hours")))
     }
 
-    pub(crate) fn begin(&mut self, secret: &str, purpose: Purpose, digest: u32, now: i64) {
-        let failures = self.attempt(secret, digest).map_or(0, |attempt| attempt.failures).saturating_add(1);
-        self.attempts.insert(secret.to_owned(), Attempt { digest, failures, retry_at: now + INTERRUPTED, error: None });
-        self.orders.push(now);
-        self.charges.extend((purpose == Purpose::New).then_some(now));
+    pub(crate) fn begin(&mut self, secret: &str, purpose: Purpose, input_hash: u32, now: i64) {
+        let failures = self.attempt(secret, input_hash).map_or(0, |attempt| attempt.failures).saturating_add(1);
+        let status = self.status_mut(secret);
+        status.orders.push(Order::new(time(now), purpose == Purpose::New));
+        let attempt = status.attempt.insert(Attempt::default());
+        (attempt.input_hash, attempt.failures, attempt.retry_time) = (input_hash, failures, time(now + INTERRUPTED));
     }
 
-    /// The open order has certainly brought no certificate.
-    pub(crate) fn refund(&mut self, purpose: Purpose) {
-        if purpose == Purpose::New {
-            self.charges.pop();
+    /// Takes the open order out of the weekly limit, because it has certainly brought no certificate.
+    pub(crate) fn refund(&mut self, secret: &str) {
+        if let Some(order) = self.status_mut(secret).orders.last_mut() {
+            order.counts_weekly = false;
         }
     }
 
     pub(crate) fn issue(&mut self, secret: &str, leaf: Leaf, now: i64) {
-        let Leaf { hosts, renew_at, expires, id } = leaf;
-        self.issued.insert(secret.to_owned(), Issued { hosts, id, renew_at, ask_at: now + ADVICE_PERIOD, expires });
+        let issued = self.status_mut(secret).issued.insert(Issued::default());
+        (issued.hosts, issued.id, issued.expiration_time) = (leaf.hosts, leaf.id, time(leaf.expires));
+        (issued.renewal_time, issued.renewal_info_time) = (time(leaf.renew_at), time(now + ADVICE_PERIOD));
     }
 
     pub(crate) fn succeed(&mut self, secret: &str) {
-        self.attempts.remove(secret);
+        self.status_mut(secret).attempt = None;
     }
 
     /// `asked` is the wait in seconds that the CA has asked for.
     pub(crate) fn fail(&mut self, secret: &str, error: &str, asked: i64, now: i64) {
-        let Some(attempt) = self.attempts.get_mut(secret) else { return };
+        let Some(attempt) = &mut self.status_mut(secret).attempt else { return };
         let back_off = (BACK_OFF_FIRST << attempt.failures.saturating_sub(1).min(16)).min(BACK_OFF_MAX);
-        attempt.retry_at = now + back_off.max(asked.min(WEEK));
+        attempt.retry_time = time(now + back_off.max(asked.min(WEEK)));
         attempt.error = Some(error.chars().take(ERROR_CHARACTERS_MAX).collect());
     }
 
     /// The CA's advice can only bring a renewal forward.
     pub(crate) fn advise(&mut self, secret: &str, renew_at: Option<i64>, ask_at: i64) {
-        if let Some(issued) = self.issued.get_mut(secret) {
-            issued.renew_at = issued.renew_at.min(renew_at.unwrap_or(i64::MAX));
-            issued.ask_at = ask_at;
+        if let Some(issued) = &mut self.status_mut(secret).issued {
+            issued.renewal_time = issued.renewal_time.min(time(renew_at.unwrap_or(i64::MAX)));
+            issued.renewal_info_time = time(ask_at);
         }
     }
 }

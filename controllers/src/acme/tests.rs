@@ -7,11 +7,14 @@ use ::ingress::acme::{ANNOTATION, RETRY};
 use ::ingress::translate::gateway::GROUP;
 use client::source::wire::stored_object;
 use client::{Resource, SourceEvent};
+use kontiki_api::acme_certificate::{AcmeCertificate, AcmeCertificateStatus};
+use kontiki_api::condition::{self, Status};
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
-use testing::fixtures::{Release, assert_kept};
 
 use super::ledger::HOUR;
 use super::*;
+use crate::compat::acme_status;
 use crate::framework::caches::Served;
 use crate::framework::caches::resources::{CONFIG_MAPS, INGRESS_CLASSES, INGRESSES, SERVICES};
 
@@ -30,6 +33,13 @@ struct Cluster {
 impl Cluster {
     /// With the Ingresses' proxy, and this record of claims.
     fn new(claims: &str) -> Self {
+        let cluster = Self::uncommitted(claims);
+        cluster.caches.enable_kontiki_api();
+        cluster
+    }
+
+    /// The same before its upgrade is committed.
+    fn uncommitted(claims: &str) -> Self {
         let caches = crate::testing::caches("");
         let served = |resource| Served { resource, kind: String::new(), namespaced: true, deletable: true };
         caches.set_served(vec![served(GATEWAYS), served(CERTIFICATES)]);
@@ -47,6 +57,44 @@ impl Cluster {
         object["metadata"]["name"] = name.into();
         object["metadata"]["resourceVersion"] = REVISION.fetch_add(1, Ordering::Relaxed).to_string().into();
         self.caches.of(resource).apply(SourceEvent::Applied(Arc::new(stored_object(&object.to_string()).unwrap())));
+    }
+
+    fn delete(&self, resource: &Resource, key: &Key) {
+        let object = self.caches.get(resource, key).unwrap().object.clone();
+        let revision = object.revision() + 1;
+        self.caches.of(resource).apply(SourceEvent::Deleted(object, revision));
+    }
+
+    fn put_certificate(&self, object: &AcmeCertificate) {
+        self.put(&ACME_CERTIFICATES, &format!("{}/{}", object.namespace().unwrap(), object.name_any()), json!(object));
+    }
+
+    /// Makes one request of the first write that is due, as a leader that then dies. Returns whether there was one.
+    fn write_once(&self, now: i64) -> bool {
+        match self.survey(now).writes.into_iter().next() {
+            Some(Write::Status(mut object)) => {
+                object.status = object.status.take().filter(|_| object.metadata.resource_version.is_some());
+                self.put_certificate(&object);
+            }
+            Some(Write::Delete(key, _)) => self.delete(&ACME_CERTIFICATES, &key),
+            Some(Write::DeleteConfigMap(key, _)) => self.delete(&CONFIG_MAPS, &key),
+            None => return false,
+        }
+        true
+    }
+
+    /// The status of an AcmeCertificate after all writes that are due.
+    fn status(&self, key: &str, now: i64) -> Option<AcmeCertificateStatus> {
+        assert!((0..200).any(|_| !self.write_once(now)), "the writes do not end");
+        let (namespace, name) = key.split_once('/').unwrap();
+        self.caches.typed::<AcmeCertificate>(&ACME_CERTIFICATES, &Key::new(namespace, name))?.status
+    }
+
+    #[track_caller]
+    fn is_ready(&self, key: &str, now: i64, status: Status, text: &str) {
+        let conditions = self.status(key, now).unwrap().conditions;
+        let ready = condition::find(&conditions, condition::READY).unwrap();
+        assert!(ready.status == status && format!("{}: {}", ready.reason, ready.message).contains(text), "{ready:?}");
     }
 
     fn proxy(&self, key: &str) {
@@ -71,7 +119,7 @@ impl Cluster {
     }
 
     fn survey(&self, now: i64) -> Survey {
-        survey(&self.caches, self.options.as_ref(), &Troubles::new(), now)
+        survey(&self.caches, self.options.as_ref(), &WriteErrors::new(), now)
     }
 
     /// The tasks, as `PURPOSE SECRET HOSTS`.
@@ -85,26 +133,31 @@ impl Cluster {
 
     #[track_caller]
     fn says(&self, namespace: &str, now: i64, text: &str) {
-        let own = self.survey(now).applicants.into_iter().filter(|it| it.metadata.namespace == namespace);
-        let lines: Vec<String> = own.flat_map(|it| it.lines).collect();
+        let own = self.survey(now).requesters.into_iter().filter(|it| it.metadata.namespace == namespace);
+        let lines: Vec<String> =
+            own.flat_map(|it| it.notices.0).map(|(reason, text)| acme_status::line(reason.as_str(), &text)).collect();
         assert!(lines.iter().any(|line| line.contains(text)), "{text:?} is not in {lines:#?}");
     }
 
     fn save(&self, task: &Task) {
         let namespace = &task.secret.namespace;
-        self.put(&CONFIG_MAPS, &ledger::key(namespace).to_string(), task.ledger.config_map(&self.caches, namespace));
+        if self.caches.has_kontiki_api() {
+            return self.put_certificate(&task.ledger.object(&task.secret.name));
+        }
+        let config_map = acme_ledger::config_map(&self.caches, namespace, &task.ledger.statuses, None);
+        self.put(&CONFIG_MAPS, &acme_ledger::key(namespace).to_string(), json!(config_map));
     }
 
     fn begin(&self, now: i64) -> Task {
         let mut task = self.survey(now).tasks.remove(0);
-        task.ledger.begin(&task.secret.name, task.purpose, task.digest, now);
+        task.ledger.begin(&task.secret.name, task.purpose, task.input_hash, now);
         task
     }
 
     /// The first task fails.
     fn fail(&self, now: i64, retry_after: i64) {
         let mut task = self.begin(now);
-        task.ledger.refund(task.purpose);
+        task.ledger.refund(&task.secret.name);
         task.ledger.fail(&task.secret.name, "the CA refuses\n(dns)", retry_after, now);
         self.save(&task);
     }
@@ -137,7 +190,7 @@ fn a_certificate_is_ordered_once_and_renewed_when_it_or_the_ca_says() {
     cluster.ingress("a/web", &["a.test"], json!({}));
     assert_eq!(cluster.tasks(NOW), ["New a/web-acme a.test"]);
     cluster.succeed(NOW);
-    assert!(cluster.tasks(NOW).is_empty() && cluster.survey(NOW).applicants[0].lines.is_empty());
+    assert!(cluster.tasks(NOW).is_empty() && cluster.survey(NOW).requesters[0].notices.0.is_empty());
     assert_eq!(cluster.tasks(NOW + 60 * DAY - 1), ["Advice a/web-acme a.test"]);
     assert_eq!(cluster.tasks(NOW + 60 * DAY), ["Renewal a/web-acme a.test"]);
 
@@ -175,38 +228,44 @@ fn an_early_renewal_is_repeated_if_its_certificate_was_not_stored() {
 
 #[test]
 fn failures_back_off_and_the_ledger_remembers_an_open_order() {
-    let cluster = Cluster::new("a.test a");
-    cluster.ingress("a/web", &["a.test"], json!({}));
-    let mut now = NOW;
-    for wait in [300, 600, 1200, 2400] {
-        cluster.fail(now, 0);
-        now += wait;
-        assert!(cluster.tasks(now - 1).is_empty());
+    for cluster in [Cluster::new("a.test a"), Cluster::uncommitted("a.test a")] {
+        cluster.ingress("a/web", &["a.test"], json!({}));
+        let mut now = NOW;
+        for wait in [300, 600, 1200, 2400] {
+            cluster.fail(now, 0);
+            now += wait;
+            assert!(cluster.tasks(now - 1).is_empty());
+        }
+        cluster.says(
+            "a",
+            now - 1,
+            "CertificateFailed: Secret web-acme: the CA refuses (dns); the next attempt is at 2026",
+        );
+        cluster.fail(now, 2 * DAY);
+        assert!(cluster.tasks(now + 2 * DAY - 1).is_empty());
+        cluster.ingress("a/web", &["a.test"], json!({RETRY: "1"}));
+        cluster.save(&cluster.begin(now));
+        assert_eq!((cluster.tasks(now + 59).len(), cluster.tasks(now + 60).len()), (0, 1));
     }
-    cluster.says("a", now - 1, "CertificateFailed: Secret web-acme: the CA refuses (dns); the next attempt is at 2026");
-    cluster.fail(now, 2 * DAY);
-    assert!(cluster.tasks(now + 2 * DAY - 1).is_empty());
-    cluster.ingress("a/web", &["a.test"], json!({RETRY: "1"}));
-    cluster.save(&cluster.begin(now));
-    assert_eq!((cluster.tasks(now + 59).len(), cluster.tasks(now + 60).len()), (0, 1));
 }
 
 #[test]
 fn a_namespace_cannot_use_up_the_limits_of_the_ca() {
-    let cluster = Cluster::new("a.test a\nb.test b");
-    for round in 0..30 {
-        cluster.ingress("a/web", &["a.test"], json!({RETRY: round.to_string()}));
-        cluster.fail(NOW, 0);
+    for cluster in [Cluster::new("a.test a\nb.test b"), Cluster::uncommitted("a.test a\nb.test b")] {
+        for round in 0..30 {
+            cluster.ingress("a/web", &["a.test"], json!({RETRY: round.to_string()}));
+            cluster.fail(NOW, 0);
+        }
+        cluster.says("a", NOW + HOUR, "namespace a has made 30 orders in three hours");
+        for round in 0..20 {
+            cluster.succeed(NOW + DAY + round);
+            cluster.empty("a/web-acme");
+        }
+        cluster.says("a", NOW + 2 * DAY, "namespace a has had its 20 new certificates of a week");
+        cluster.ingress("b/web", &["b.test"], json!({}));
+        assert_eq!(cluster.tasks(NOW + 2 * DAY), ["New b/web-acme b.test"]);
+        assert_eq!(cluster.tasks(NOW + 8 * DAY).len(), 2);
     }
-    cluster.says("a", NOW + HOUR, "namespace a has made 30 orders in three hours");
-    for round in 0..20 {
-        cluster.succeed(NOW + DAY + round);
-        cluster.empty("a/web-acme");
-    }
-    cluster.says("a", NOW + 2 * DAY, "namespace a has had its 20 new certificates of a week");
-    cluster.ingress("b/web", &["b.test"], json!({}));
-    assert_eq!(cluster.tasks(NOW + 2 * DAY), ["New b/web-acme b.test"]);
-    assert_eq!(cluster.tasks(NOW + 8 * DAY).len(), 2);
 }
 
 #[test]
@@ -270,21 +329,96 @@ fn what_others_manage_is_left_alone_and_nothing_is_ignored_silently() {
 }
 
 #[test]
-fn a_ledger_of_format_8_is_read_and_written_unchanged() {
-    let (cluster, text) = (Cluster::new(""), include_str!("../../../testing/fixtures/format-8/ledger.json"));
-    cluster.put(&CONFIG_MAPS, "kube-system/kontiki-acme-a", json!({"data": {"ledger.json": text}}));
-    let ledger = Ledger::read(&cluster.caches, "a", CA).unwrap();
-    assert_eq!(json!(ledger), serde_json::from_str::<Value>(text).unwrap());
+fn the_condition_follows_an_order_and_a_failed_renewal() {
+    let (cluster, key, due) = (Cluster::new("a.test a"), "a/web-acme", NOW + 60 * DAY);
+    cluster.ingress("a/web", &["a.test"], json!({}));
+    cluster.is_ready(key, NOW, Status::Unknown, "CertificatePending");
+    cluster.succeed(NOW);
+    cluster.is_ready(key, NOW, Status::True, "CertificateIssued");
+    let status = cluster.status(key, NOW).unwrap();
+    assert_eq!((status.renewal_time, status.expiration_time), (Some(time(due)), Some(time(NOW + 90 * DAY))));
+    assert_eq!(json!([status.hosts, status.requested_by]), json!([["a.test"], [{"kind": "Ingress", "name": "web"}]]));
+
+    cluster.ingress("a/web", &["a.test", "*.a.test"], json!({}));
+    cluster.is_ready(key, NOW, Status::False, "CertificateRefused: *.a.test is a wildcard");
+    cluster.ingress("a/web", &["a.test"], json!({}));
+    cluster.fail(due, 0);
+    cluster.is_ready(key, due, Status::False, "CertificateFailed: the CA refuses");
+    assert_eq!(cluster.status(key, due).unwrap().expiration_time, Some(time(NOW + 90 * DAY)));
+    cluster.put(&SECRETS, key, json!({}));
+    cluster.is_ready(key, due, Status::Unknown, "CertificateSkipped");
 }
 
 #[test]
-fn a_released_ledger_is_read_whole() {
-    for release in Release::WITH_NUMBERED_FORMATS {
-        let (cluster, written) = (Cluster::new(""), release.json("ledger.json"));
-        cluster.put(&CONFIG_MAPS, "kube-system/kontiki-acme-a", json!({"data": {"ledger.json": written.to_string()}}));
-        let ledger = Ledger::read(&cluster.caches, "a", written["directory"].as_str().unwrap()).unwrap();
-        assert_kept(&written, &json!(ledger));
+fn deleting_an_ingress_and_its_secret_resets_no_limit() {
+    let mut cluster = Cluster::new("a.test a");
+    cluster.options.as_mut().unwrap().weekly_limit = 1;
+    cluster.ingress("a/web", &["a.test"], json!({}));
+    cluster.succeed(NOW);
+    cluster.delete(&INGRESSES, &Key::new("a", "web"));
+    cluster.delete(&SECRETS, &Key::new("a", "web-acme"));
+    cluster.is_ready("a/web-acme", NOW, Status::Unknown, "NotRequested");
+    cluster.ingress("a/other", &["a.test"], json!({}));
+    cluster.is_ready("a/other-acme", NOW + DAY, Status::False, "has had its 1 new certificates of a week");
+    assert_eq!(cluster.tasks(NOW + 7 * DAY), ["New a/other-acme a.test"]);
+    assert_eq!(cluster.status("a/web-acme", NOW + 90 * DAY), None);
+}
+
+#[test]
+fn what_an_administrator_creates_or_edits_has_an_effect() {
+    let (cluster, key) = (Cluster::new("a.test a"), "a/web-acme");
+    cluster.put(&ACME_CERTIFICATES, key, json!({"spec": {}}));
+    cluster.is_ready(key, NOW, Status::False, "NotRequested: creating an AcmeCertificate orders nothing");
+    cluster.ingress("a/web", &["a.test"], json!({}));
+    cluster.fail(NOW, 0);
+    let mut status = cluster.status(key, NOW).unwrap();
+    assert!(cluster.tasks(NOW).is_empty());
+    status.attempt = None;
+    cluster.put(&ACME_CERTIFICATES, key, json!({"spec": {}, "status": status}));
+    assert_eq!(cluster.tasks(NOW), ["New a/web-acme a.test"]);
+    cluster.put(&ACME_CERTIFICATES, key, json!({"spec": {}, "status": {"orders": [{"time": "never"}]}}));
+    cluster.says("a", NOW, "AcmeCertificate web-acme cannot be read");
+}
+
+#[test]
+fn the_migration_orders_nothing_and_keeps_the_limits_after_each_of_its_writes() {
+    let mut cluster = Cluster::uncommitted("a.test a\nb.test a\nc.test a\nd.test gone");
+    cluster.options.as_mut().unwrap().weekly_limit = 2;
+    cluster.ingress("gone/web", &["d.test"], json!({}));
+    cluster.succeed(NOW);
+    cluster.delete(&INGRESSES, &Key::new("gone", "web"));
+    cluster.ingress("a/blocked", &["b.test"], json!({}));
+    cluster.fail(NOW, DAY);
+    cluster.ingress("a/web", &["a.test"], json!({}));
+    cluster.succeed(NOW);
+    cluster.empty("a/web-acme");
+    cluster.succeed(NOW);
+    cluster.ingress("a/third", &["c.test"], json!({}));
+    assert!(cluster.survey(NOW).writes.is_empty(), "nothing is written that would prevent a rollback");
+
+    cluster.caches.enable_kontiki_api();
+    for _ in 0..20 {
+        assert_eq!(cluster.tasks(NOW), [""; 0]);
+        cluster.says("a", NOW, "Secret blocked-acme: the CA refuses");
+        cluster.says("a", NOW, "Secret third-acme: namespace a has had its 2 new certificates");
+        assert_eq!(Ledger::read(&cluster.caches, "a").unwrap().statuses["blocked-acme"].orders.len(), 3);
+        cluster.write_once(NOW);
     }
+    assert!(acme_ledger::namespaces(&cluster.caches).is_empty());
+    cluster.is_ready("a/web-acme", NOW, Status::True, "CertificateIssued");
+    assert_eq!(cluster.status("gone/web-acme", NOW).unwrap().orders.len(), 1);
+    assert_eq!(cluster.tasks(NOW + 60 * DAY), ["Renewal a/web-acme a.test"]);
+}
+
+#[test]
+fn an_order_during_the_migration_is_not_overwritten_by_the_config_map() {
+    let cluster = Cluster::uncommitted("a.test a");
+    cluster.ingress("a/web", &["a.test"], json!({}));
+    cluster.fail(NOW, 0);
+    cluster.caches.enable_kontiki_api();
+    cluster.succeed(NOW + HOUR);
+    let status = cluster.status("a/web-acme", NOW + HOUR).unwrap();
+    assert_eq!((status.orders.len(), status.attempt, status.issued.is_some()), (2, None, true));
 }
 
 #[test]
@@ -296,9 +430,9 @@ fn the_limit_on_hosts_applies_before_each_certificate_copies_them() {
     cluster.put(&INGRESSES, "a/many", json!({"metadata": {"annotations": {ANNOTATION: "true"}}, "spec": spec}));
     cluster.ingress("a/more", &["a.test"], json!({}));
     cluster.ingress("b/web", &["b.test"], json!({}));
-    let all = applicants::all(&cluster.caches, true);
-    let names = all.iter().map(|it| it.wishes.iter().map(|wish| wish.hosts.len()).sum::<usize>());
+    let all = requests::requesters(&cluster.caches, true);
+    let names = all.iter().map(|it| it.certificates.iter().map(|named| named.hosts.len()).sum::<usize>());
     assert_eq!(names.collect::<Vec<_>>(), [2000, 0, 1]);
-    assert!(all[..2].iter().all(|it| it.lines[0].contains("can ask for 500 hosts")));
+    assert!(all[..2].iter().all(|it| it.notices.0[0].1.contains("can ask for 500 hosts")));
     assert_eq!(cluster.tasks(NOW), ["New b/web-acme b.test"]);
 }

@@ -1,17 +1,33 @@
-//! The loop around the ACME controller: surveys the cluster, starts the tasks that are due, and writes the status lines.
+//! The loop that runs the ACME controller on the leader.
 //!
-//! It sleeps until an object has the annotation. A change of leader ends its tasks; what the next one needs is in the ledgers.
+//! An order takes minutes and talks to a CA, so it does not fit a pure `reconcile`. Each round of this loop instead
+//!
+//! 1. surveys the caches with [`survey`], which makes all decisions;
+//! 2. starts the tasks that are due, which go on in the background;
+//! 3. writes the AcmeCertificates that have changed, and the annotation and Events of each Ingress and Gateway;
+//! 4. waits for a relevant change, the end of a task, or the time that the survey has named.
+//!
+//! # Guarantees
+//!
+//! - An order is stored and in the caches before the CA hears of it. If that fails, its namespace orders nothing for 30 seconds.
+//! - A namespace has one task at a time, and no two tasks have the same host. Only its task writes an AcmeCertificate meanwhile.
+//! - Surveys take at most about a tenth of the time, and a cluster without certificates is not polled.
+//!
+//! # Assumptions
+//!
+//! The loop is dropped with its tasks when the leader changes, at any point, and the store then refuses its writes. It keeps
+//! nothing that the next leader needs. That one starts with caches that show all earlier writes, and repeats an interrupted order
+//! after a minute unless its certificate has reached the Secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::ingress::acme::{ANNOTATION, PENDING, SKIPPED, STATUS};
+use ::ingress::acme::ANNOTATION;
 use ::ingress::translate::ingress::RECORD;
 use client::cache::{Change, Subscription};
 use client::{Cache, EventRecorder, Key, Resource, panics};
 use http::Method;
-use serde_json::json;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -19,44 +35,46 @@ use tokio::time::{Instant, sleep};
 use self::tasks::Issuer;
 use super::apply_plan::request;
 use super::{Acting, object_path};
-use crate::acme::applicants::{Applicant, can_apply};
-use crate::acme::{Options, Survey, Task, Troubles, secret, survey};
+use crate::acme::requests::{Requester, can_request};
+use crate::acme::{Options, Survey, Task, WriteErrors, secret, survey};
+use crate::compat::{acme_ledger, acme_status};
 use crate::framework::caches::resources::{
-    CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, INGRESS_CLASSES, INGRESSES, NAMESPACES, SECRETS,
+    ACME_CERTIFICATES, CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, HOST_CLAIMS, INGRESS_CLASSES, INGRESSES, NAMESPACES,
+    SECRETS,
 };
 use crate::framework::caches::{Caches, Digest, mentions};
 use crate::framework::plan::{normal, warning};
 use crate::ingress::challenges;
-use crate::meta::at_revision;
 
 mod authority;
+mod store;
 mod tasks;
 mod transport;
 
 /// The source that its Events name.
 pub(super) const COMPONENT: &str = "acme-controller";
 const TASKS_MAX: usize = 4;
-/// Between two surveys, at least this and [`REST_FACTOR`] times as long as the last one took.
-const REST: Duration = Duration::from_millis(200);
-const REST_FACTOR: u32 = 10;
-/// After a ledger could not be written, and after a panic.
-const TROUBLE_SECONDS: i64 = 30;
+/// The pause between two surveys is at least this, and at least [`PAUSE_FACTOR`] times as long as the last one took.
+const PAUSE: Duration = Duration::from_millis(200);
+const PAUSE_FACTOR: u32 = 10;
+/// The wait after a ledger could not be written, and after a panic.
+const RETRY_SECONDS: i64 = 30;
 
-/// What wakes the loop.
+/// The subscriptions that wake the loop.
 #[derive(Default)]
-struct Alarm {
-    rung: Arc<Notify>,
+struct Watches {
+    changed: Arc<Notify>,
     subscriptions: BTreeMap<Resource, (Cache<Digest>, Subscription)>,
 }
 
-impl Alarm {
+impl Watches {
     fn watch(&mut self, caches: &Caches, resource: Resource, concerns: fn(&Change<Digest>) -> bool) {
-        let rung = self.rung.clone();
+        let changed = self.changed.clone();
         self.subscriptions.entry(resource).or_insert_with_key(|resource| {
             let cache = caches.of(resource);
             let subscription = cache.subscribe(move |change| {
                 if concerns(change) {
-                    rung.notify_one();
+                    changed.notify_one();
                 }
             });
             (cache, subscription)
@@ -64,7 +82,7 @@ impl Alarm {
     }
 }
 
-fn concerns_applicant(change: &Change<Digest>) -> bool {
+fn concerns_requester(change: &Change<Digest>) -> bool {
     change.before.iter().chain(&change.after).any(|entry| mentions(entry, ANNOTATION))
 }
 
@@ -74,28 +92,29 @@ fn concerns_secret(change: &Change<Digest>) -> bool {
 }
 
 fn concerns_config_map(change: &Change<Digest>) -> bool {
-    &*change.key.name == RECORD || change.key.name.starts_with("kontiki-acme-")
+    &*change.key.name == RECORD || acme_ledger::namespace_of(&change.key).is_some()
 }
 
-/// The tasks that run. Each returns its namespace, and whether its ledger could be written.
+/// The tasks that run. Each returns its Secret, and whether its ledger could be written.
 #[derive(Default)]
 struct Running {
-    tasks: JoinSet<(String, Result<(), String>)>,
-    /// Their hosts, by namespace.
-    hosts: BTreeMap<String, BTreeSet<String>>,
+    tasks: JoinSet<(Key, Result<(), String>)>,
+    /// The hosts of each task, by its Secret.
+    hosts: BTreeMap<Key, BTreeSet<String>>,
 }
 
 impl Running {
     /// No two orders have the same host at once: the CA could give them one authorization, which either might fulfil.
     fn start(&mut self, issuer: &Arc<Issuer>, task: Task) {
-        let namespace = task.secret.namespace.to_string();
+        let secret = task.secret.clone();
+        let is_busy = self.hosts.keys().any(|other| other.namespace == secret.namespace);
         let overlaps = self.hosts.values().flatten().any(|host| task.hosts.contains_key(host));
-        if self.hosts.len() < TASKS_MAX && !self.hosts.contains_key(&namespace) && !overlaps {
-            self.hosts.insert(namespace.clone(), task.hosts.keys().cloned().collect());
+        if self.hosts.len() < TASKS_MAX && !is_busy && !overlaps {
+            self.hosts.insert(secret.clone(), task.hosts.keys().cloned().collect());
             let issuer = issuer.clone();
             self.tasks.spawn(async move {
                 let written = panics::catch_async(issuer.carry_out(task)).await;
-                (namespace, written.unwrap_or_else(|| Err(panics::explanation(COMPONENT))))
+                (secret, written.unwrap_or_else(|| Err(panics::explanation(COMPONENT))))
             });
         }
     }
@@ -107,76 +126,85 @@ pub(super) async fn run(acting: Arc<Acting>, options: Option<Options>, recorder:
     for resource in [CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, INGRESS_CLASSES, INGRESSES, NAMESPACES, SECRETS] {
         caches.of(&resource).synced().await;
     }
-    // The challenges of the last leader's orders.
+    let mut watches = Watches::default();
+    if caches.has_kontiki_api() {
+        for resource in [ACME_CERTIFICATES, HOST_CLAIMS] {
+            caches.of(&resource).synced().await;
+            watches.watch(caches, resource, |_| true);
+        }
+    }
+    // The challenges of the last leader's orders are void.
     if caches.get(&CONFIG_MAPS, &challenges::key()).is_some() {
         request(&acting.client, Method::DELETE, &object_path(&CONFIG_MAPS, &challenges::key(), ""), None).await.ok();
     }
     let issuer = options.map(|options| Arc::new(Issuer::new(acting.clone(), options, recorder.clone())));
-    let (mut alarm, mut running, mut troubles) = (Alarm::default(), Running::default(), Troubles::new());
+    let (mut running, mut errors) = (Running::default(), WriteErrors::new());
     let mut grown = caches.grown();
     loop {
         grown.mark_unchanged();
-        alarm.subscriptions.retain(|resource, (cache, _)| cache.is_same(&caches.of(resource)));
-        for (resource, _) in caches.all().into_iter().filter(|(resource, _)| can_apply(resource)) {
-            alarm.watch(caches, resource, concerns_applicant);
+        watches.subscriptions.retain(|resource, (cache, _)| cache.is_same(&caches.of(resource)));
+        for (resource, _) in caches.all().into_iter().filter(|(resource, _)| can_request(resource)) {
+            watches.watch(caches, resource, concerns_requester);
         }
         let (began, now) = (Instant::now(), acting.surroundings.now().as_second());
-        troubles.retain(|_, (until, _)| *until > now);
+        errors.retain(|_, (until, _)| *until > now);
         let options = issuer.as_ref().map(|issuer| &issuer.options);
-        let Survey { applicants, tasks, next } = panics::catch(|| survey(caches, options, &troubles, now))
-            .unwrap_or_else(|| Survey { next: Some(now + TROUBLE_SECONDS), ..Survey::default() });
-        let rest = REST.max(began.elapsed() * REST_FACTOR);
+        let Survey { requesters, tasks, writes, next } = panics::catch(|| survey(caches, options, &errors, now))
+            .unwrap_or_else(|| Survey { next: Some(now + RETRY_SECONDS), ..Survey::default() });
+        let pause = PAUSE.max(began.elapsed() * PAUSE_FACTOR);
         if let Some(issuer) = issuer.as_ref().filter(|_| next.is_some()) {
             // What changed since the survey was not heard of.
-            if !alarm.subscriptions.contains_key(&SECRETS) {
-                alarm.rung.notify_one();
+            if !watches.subscriptions.contains_key(&SECRETS) {
+                watches.changed.notify_one();
             }
-            alarm.watch(caches, SECRETS, concerns_secret);
-            alarm.watch(caches, CONFIG_MAPS, concerns_config_map);
+            watches.watch(caches, SECRETS, concerns_secret);
+            watches.watch(caches, CONFIG_MAPS, concerns_config_map);
             tasks.into_iter().for_each(|task| running.start(issuer, task));
         }
-        for applicant in &applicants {
-            report(&acting, &recorder, applicant).await;
+        store::apply(&acting, writes, |secret| running.hosts.contains_key(secret)).await;
+        for requester in &requesters {
+            report(&acting, &recorder, requester).await;
         }
         let wait = Duration::from_secs(next.map_or(0, |next| (next - now).max(1).unsigned_abs()));
         tokio::select! {
             biased;
             Some(ended) = running.tasks.join_next() => {
-                let Ok((namespace, written)) = ended else {
+                let Ok((secret, written)) = ended else {
                     tracing::error!(controller = COMPONENT, "a task failed");
                     return;
                 };
-                running.hosts.remove(&namespace);
+                running.hosts.remove(&secret);
                 if let Err(why) = written {
-                    troubles.insert(namespace, (acting.surroundings.now().as_second() + TROUBLE_SECONDS, why));
+                    let retry_at = acting.surroundings.now().as_second() + RETRY_SECONDS;
+                    errors.insert(secret.namespace.to_string(), (retry_at, why));
                 }
             }
-            () = alarm.rung.notified() => {}
+            () = watches.changed.notified() => {}
             Ok(()) = grown.changed() => {}
             () = sleep(wait), if next.is_some() => {}
         }
-        sleep(rest).await;
+        sleep(pause).await;
     }
 }
 
-/// Writes an object's status, and an Event for each line that is new.
-async fn report(acting: &Acting, recorder: &EventRecorder, applicant: &Applicant) {
-    let Applicant { resource, metadata, lines, .. } = applicant;
-    let (old, new) = (metadata.annotations.get(STATUS), Some(lines.join("\n")).filter(|text| !text.is_empty()));
-    if old == new.as_ref() {
-        return;
-    }
-    let patch = at_revision(json!({"metadata": {"annotations": {STATUS: new}}}), metadata.resource_version.as_deref());
+/// Writes a requester's notices to its annotation, and records an Event for each that is new.
+async fn report(acting: &Acting, recorder: &EventRecorder, requester: &Requester) {
+    let Requester { resource, metadata, notices, .. } = requester;
+    let lines = Vec::from_iter(notices.0.iter().map(|(reason, message)| acme_status::line(reason.as_str(), message)));
+    let Some(patch) = acme_status::patch(metadata, &lines) else { return };
     let path = object_path(resource, &Key::new(metadata.namespace.as_str(), metadata.name.as_str()), "");
     let written = request(&acting.client, Method::PATCH, &path, Some(&patch)).await;
     // The object has changed, which brings another survey.
     if matches!(&written, Err(kube::Error::Api(status)) if [404, 409].contains(&status.code)) {
         return;
     }
-    let about = applicant.reference();
-    for line in lines.iter().filter(|line| old.is_none_or(|old| old.lines().all(|known| known != line.as_str()))) {
-        let Some((reason, message)) = line.split_once(": ") else { continue };
-        let is_harmless = [PENDING, SKIPPED].contains(&reason);
-        recorder.record(if is_harmless { normal(&about, reason, message) } else { warning(&about, reason, message) });
+    let about = requester.reference();
+    for ((reason, _), line) in notices.0.iter().zip(&lines).filter(|(_, line)| !acme_status::has_line(metadata, line)) {
+        let Some((name, message)) = line.split_once(": ") else { continue };
+        recorder.record(if reason.is_failure() {
+            warning(&about, name, message)
+        } else {
+            normal(&about, name, message)
+        });
     }
 }

@@ -2,6 +2,7 @@
 
 mod any_kind;
 pub mod args;
+mod compat;
 pub mod history;
 pub mod ui;
 pub mod why;

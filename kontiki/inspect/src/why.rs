@@ -213,6 +213,7 @@ fn diagnose(world: &World, subject: &Subject, object: &Object) -> Finding {
         Object::Job(job) => workload::job(world, job),
         Object::CronJob(cron_job) => workload::cron_job(world, cron_job),
         Object::ApiService(service) => cluster::api_service(world, service),
+        Object::Other(other) if subject.r#type == acme::CERTIFICATES => acme::diagnose(subject, other),
         Object::Other(other) if subject.r#type.group() == ::ingress::translate::gateway::GROUP => {
             gateway::diagnose(world, subject, other)
         }

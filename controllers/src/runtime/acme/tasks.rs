@@ -1,4 +1,7 @@
-//! Carries out one task: the ledger, the account, the challenges on the proxies, and the certificate's Secret.
+//! Carries out one task at the CA.
+//!
+//! An order is first recorded in the ledger. Then the CA sets its challenges, the proxies get the responses, the CA validates them,
+//! and the certificate goes into its Secret. The outcome is recorded last, so an order that is interrupted counts as a failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,7 +10,7 @@ use std::time::Duration;
 
 use ::ingress::acme::{CHALLENGE_PATH, token};
 use ::ingress::table::ADMIN_PORT;
-use client::{EventRecorder, Key, Resource};
+use client::{EventRecorder, Key};
 use http::{Method, Request, StatusCode};
 use instant_acme::{Account, AccountCredentials, ExternalAccountKey, NewAccount, Order};
 use k8s_openapi::api::core::v1::Secret;
@@ -16,10 +19,11 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::authority::{self, Challenges, describe};
+use super::store::{await_cache, save, unwritten};
 use super::transport::{RetryAfter, Transport};
-use crate::acme::ledger::{self, ADVICE_PERIOD, SYSTEM};
+use crate::acme::ledger::{ADVICE_PERIOD, time};
 use crate::acme::secret::{self, Leaf};
-use crate::acme::{Options, Purpose, Task, ready_pods, time};
+use crate::acme::{Options, Purpose, Task, ready_pods};
 use crate::framework::Failure;
 use crate::framework::caches::resources::{CONFIG_MAPS, PODS, SECRETS};
 use crate::framework::plan::normal;
@@ -29,14 +33,14 @@ use crate::meta::fnv1a;
 use crate::runtime::apply_plan::request;
 use crate::runtime::{Acting, object_path};
 
+/// The namespace of the account's Secret.
+const SYSTEM: &str = "kube-system";
 /// The keys of the account's Secret.
 const CREDENTIALS: &str = "account.json";
 const CONTACTS: &str = "contacts";
 /// For all pods of an order's proxies to get its challenges.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(60);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// For a write to reach the caches.
-const CACHE_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// What the tasks of one term share.
@@ -46,10 +50,6 @@ pub(super) struct Issuer {
     recorder: EventRecorder,
     /// Held while the account is read, so that only one task creates it.
     account: tokio::sync::Mutex<()>,
-}
-
-fn unwritten(kind: &str, key: &Key, error: kube::Error) -> String {
-    format!("{kind} {key} cannot be written: {}", Failure::from(error).message)
 }
 
 impl Issuer {
@@ -71,10 +71,10 @@ impl Issuer {
                 Err(_) => (None, ADVICE_PERIOD),
             };
             task.ledger.advise(&name, renew_at, self.now() + again);
-            return self.save(&mut task).await;
+            return save(&self.acting, &mut task.ledger, &task.secret).await;
         }
-        task.ledger.begin(&name, task.purpose, task.digest, self.now());
-        self.save(&mut task).await?;
+        task.ledger.begin(&name, task.purpose, task.input_hash, self.now());
+        save(&self.acting, &mut task.ledger, &task.secret).await?;
         let outcome = match self.validated(&task, &retry_after).await {
             Ok(mut order) => {
                 let collected = self.collect(&mut task, &mut order).await;
@@ -82,7 +82,7 @@ impl Issuer {
                 collected
             }
             Err(why) => {
-                task.ledger.refund(task.purpose);
+                task.ledger.refund(&name);
                 Err(why)
             }
         };
@@ -90,31 +90,7 @@ impl Issuer {
             Ok(()) => task.ledger.succeed(&name),
             Err(why) => task.ledger.fail(&name, &why, retry_after.load(Ordering::Relaxed), self.now()),
         }
-        self.save(&mut task).await
-    }
-
-    /// Writes the ledger, unless it has changed since it was read.
-    async fn save(&self, task: &mut Task) -> Result<(), String> {
-        let key = ledger::key(&task.secret.namespace);
-        let body = task.ledger.config_map(&self.acting.caches, &task.secret.namespace);
-        let (method, path) = match task.ledger.revision {
-            Some(_) => (Method::PUT, object_path(&CONFIG_MAPS, &key, "")),
-            None => (Method::POST, CONFIG_MAPS.path(SYSTEM)),
-        };
-        let written = request(&self.acting.client, method, &path, Some(&body)).await;
-        let written = written.map_err(|error| unwritten("ConfigMap", &key, error))?;
-        task.ledger.revision = written["metadata"]["resourceVersion"].as_str().map(str::to_owned);
-        self.await_cache(&CONFIG_MAPS, task.ledger.revision.as_deref()).await;
-        Ok(())
-    }
-
-    /// The next survey must see what a task has written, or it would order again.
-    async fn await_cache(&self, resource: &Resource, revision: Option<&str>) {
-        let revision: i64 = revision.and_then(|text| text.parse().ok()).unwrap_or(0);
-        let (cache, began) = (self.acting.caches.of(resource), Instant::now());
-        while cache.revision() < revision && began.elapsed() < CACHE_TIMEOUT {
-            sleep(PAUSE / 10).await;
-        }
+        save(&self.acting, &mut task.ledger, &task.secret).await
     }
 
     /// The cluster's account at the CA, which the first order creates.
@@ -162,12 +138,12 @@ impl Issuer {
         let replaced = task.ledger.issued(&task.secret.name).filter(|_| task.purpose == Purpose::Renewal);
         let replaced = replaced.map(|issued| issued.id.clone()).unwrap_or_default();
         let (mut order, challenges) = authority::open(&account, &hosts, &replaced).await?;
-        let verdict = match self.spread(task, &challenges).await {
+        let outcome = match self.spread(task, &challenges).await {
             Ok(()) => authority::validate(&mut order).await,
             Err(why) => Err(why),
         };
         self.publish(&task.secret.namespace, Value::Null).await.ok();
-        match verdict {
+        match outcome {
             Ok(()) => Ok(order),
             Err(why) => Err(authority::close(&mut order).await.unwrap_or(why)),
         }
@@ -237,9 +213,9 @@ impl Issuer {
         let leaf = Leaf::parse(chain.as_bytes()).filter(|leaf| task.hosts.keys().all(|host| leaf.hosts.contains(host)));
         let leaf = leaf.ok_or("the CA has sent no certificate for these hosts")?;
         if leaf.renew_at <= self.now() {
-            return Err(format!("the new certificate expires at {}: check the masters' clocks", time(leaf.expires)));
+            return Err(format!("the new certificate expires at {}: check the masters' clocks", time(leaf.expires).0));
         }
-        let message = format!("Secret {}: the certificate is valid until {}", task.secret.name, time(leaf.expires));
+        let message = format!("Secret {}: the certificate is valid until {}", task.secret.name, time(leaf.expires).0);
         task.ledger.issue(&task.secret.name, leaf, self.now());
         self.store(&task.secret, Some((chain.as_str(), key.as_str()))).await?;
         for about in &task.about {
@@ -264,7 +240,7 @@ impl Issuer {
         let written =
             if exists { secrets.replace(&key.name, &params, &new).await } else { secrets.create(&params, &new).await };
         let revision = written.map_err(failed)?.metadata.resource_version.filter(|_| files.is_some());
-        self.await_cache(&SECRETS, revision.as_deref()).await;
+        await_cache(&self.acting, &SECRETS, revision.as_deref()).await;
         Ok(())
     }
 }

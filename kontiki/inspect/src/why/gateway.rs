@@ -64,7 +64,7 @@ pub(super) fn diagnose(world: &World, it: &Subject, object: &Generic) -> Finding
         }
         causes.extend(backends(world, it, object));
     }
-    super::acme::explain(it, &object.metadata, &mut causes);
+    super::acme::explain(world, it, &object.metadata, &mut causes);
     causes.truncate(CAUSES_MAX);
     match causes.is_empty() {
         true => cluster::conditions(it, status),

@@ -21,7 +21,7 @@ struct Case {
 }
 
 fn types() -> Vec<Type> {
-    let known = object::TYPED.iter().copied().chain([&object::CONFIG_MAPS, &object::VOLUMES]);
+    let known = object::TYPED.iter().copied().chain([&object::CONFIG_MAPS, &object::VOLUMES, &acme::CERTIFICATES]);
     let gateway_api =
         [("Gateway", "gateways"), ("HTTPRoute", "httproutes"), ("BackendTLSPolicy", "backendtlspolicies")];
     let gateway_api = gateway_api.map(|(kind, plural)| Type::new("gateway.networking.k8s.io/v1", kind, plural, true));
@@ -191,6 +191,7 @@ fn the_overview_shows_each_problem_once_and_at_its_top() {
     let both = "node/w1 persistentvolumeclaim/data persistentvolumeclaim/data";
     assert_eq!(shown("claim-lost: its node is down, and so are its backups"), both);
     assert_eq!(shown("backup: as the volume records it"), "persistentvolumeclaim/data");
+    assert_eq!(shown("acme: a renewal that fails"), "ingress/web");
     assert_eq!(shown("scaled-to-zero: behind a Service"), "");
     assert_eq!(shown("in-progress: a new pod"), "");
     assert_eq!(shown("no-consumer: a claim without a pod"), "");

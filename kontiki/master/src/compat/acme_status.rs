@@ -1,0 +1,33 @@
+//! Reads the annotation `kontiki.io/acme-status`, which is all that a cluster has until its upgrade is committed.
+
+use api::stored::StoredObject;
+use ingress::acme::{ANNOTATION, FAILED, REFUSED, STATUS};
+use ingress::translate::Metadata;
+use serde::Deserialize;
+
+/// The failures that the annotation of an Ingress or a Gateway lists, each with the Secret that it concerns, if any.
+#[derive(Clone, Debug)]
+pub(crate) struct Failures(Vec<Option<String>>);
+
+#[derive(Deserialize)]
+struct Object {
+    metadata: Metadata,
+}
+
+impl Failures {
+    /// Returns `None` for an object that asks for no certificate.
+    pub(crate) fn read(stored: &StoredObject) -> Option<Self> {
+        let annotations = serde_json::from_slice::<Object>(stored.json()).ok()?.metadata.annotations;
+        annotations.get(ANNOTATION).filter(|value| *value != "false")?;
+        let lines = annotations.get(STATUS).into_iter().flat_map(|status| status.lines());
+        let failures =
+            lines.filter_map(|line| line.split_once(": ")).filter(|line| [FAILED, REFUSED].contains(&line.0));
+        let secret = |message: &str| Some(message.strip_prefix("Secret ")?.split_once(": ")?.0.to_owned());
+        Some(Self(failures.map(|(_, message)| secret(message)).collect()))
+    }
+
+    /// Whether there is a failure beside those of the Secrets that are reported elsewhere.
+    pub(crate) fn any_unless(&self, is_reported: impl Fn(&str) -> bool) -> bool {
+        self.0.iter().any(|secret| !secret.as_deref().is_some_and(&is_reported))
+    }
+}

@@ -1,0 +1,106 @@
+//! The gauges for the backups of claims.
+
+use std::{collections::BTreeMap, fmt};
+
+use anyhow::Result;
+use api::stored::StoredObject;
+use apiserver::ApiServer;
+use client::volume_backup::{Repository, STATE, State};
+use k8s_openapi::api::core::v1::ObjectReference;
+use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
+use serde::Deserialize;
+
+use super::{Gauge, Labels, Summaries, encode_gauge};
+
+const FAILING: Gauge = ("kontiki_volume_backup_failing", "1 while the backups of a claim fail");
+const LAST_SUCCESS: Gauge =
+    ("kontiki_volume_backup_last_success_timestamp_seconds", "The time of a claim's newest backup; 0 if it has none");
+
+/// The state of one claim's backups.
+#[derive(Clone, Debug)]
+struct Backups {
+    labels: Labels,
+    is_failing: bool,
+    newest: i64,
+}
+
+#[derive(Clone, Debug)]
+struct Gauges(Summaries<Backups>);
+
+impl Collector for Gauges {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let all = self.0.by_object.lock();
+        encode_gauge(&mut encoder, FAILING, all.values().map(|it| (it.labels.clone(), it.is_failing.into())))?;
+        encode_gauge(&mut encoder, LAST_SUCCESS, all.values().map(|it| (it.labels.clone(), it.newest)))
+    }
+}
+
+/// Registers the gauges, and keeps them up to date until the API shuts down.
+pub(super) async fn run(api: &ApiServer) -> Result<()> {
+    let gauges = Gauges(Summaries::new(read));
+    api.add_metrics(|registry| registry.register_collector(Box::new(gauges.clone())));
+    gauges.0.follow(api, "", "persistentvolumes").await
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Object {
+    metadata: Metadata,
+    spec: Spec,
+    status: Status,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Metadata {
+    annotations: BTreeMap<String, String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Spec {
+    claim_ref: ObjectReference,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Status {
+    phase: String,
+}
+
+fn read(stored: &StoredObject) -> Option<Backups> {
+    let Object { metadata: Metadata { annotations }, spec, status } = serde_json::from_slice(stored.json()).ok()?;
+    // A retained volume still names its former claim, which may have another volume by now.
+    let state = State::parse(annotations.get(STATE).filter(|_| status.phase == "Bound")?);
+    let claim = Repository { namespace: spec.claim_ref.namespace?, claim: spec.claim_ref.name? };
+    let Repository { namespace, claim } = Some(claim).filter(Repository::is_valid)?;
+    let labels = vec![("namespace", namespace), ("persistentvolumeclaim", claim)];
+    let newest = state.backups.last().map_or(0, |backup| backup.time.as_second());
+    Some(Backups { labels, is_failing: state.error.is_some(), newest })
+}
+
+#[cfg(test)]
+mod tests {
+    use apiserver::SourceEvent;
+    use serde_json::json;
+
+    use super::*;
+    use crate::failure_metrics::tests::{series, stored};
+
+    #[test]
+    fn a_claim_has_its_series_for_as_long_as_its_volume_is_bound() {
+        let volume = |phase: &str| {
+            let state = json!({"error": "full", "backups": [{"id": "a", "time": "1970-01-01T00:01:00Z"}]});
+            stored(&json!({
+                "metadata": {"name": "disk", "annotations": {STATE: state.to_string()}},
+                "spec": {"claimRef": {"namespace": "shop", "name": "data"}}, "status": {"phase": phase},
+            }))
+        };
+        let gauges = Gauges(Summaries::new(read));
+        gauges.0.apply(&SourceEvent::Reset(vec![volume("Bound")], 1));
+        let labels = r#"{namespace="shop",persistentvolumeclaim="data"}"#;
+        assert_eq!(series(&gauges), [format!("{}{labels} 1", FAILING.0), format!("{}{labels} 60", LAST_SUCCESS.0)]);
+        gauges.0.apply(&SourceEvent::Applied(volume("Released")));
+        assert_eq!(series(&gauges), [""; 0]);
+    }
+}
