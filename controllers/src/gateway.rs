@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ::ingress::translate::gateway::{
-    self as api, BackendTlsPolicy, CONTROLLER_NAME, GROUP, Gateway, GatewayClass, Input, ListenerSet, Outcome,
-    ProxyState, ReferenceGrant, Route,
+use ::ingress::translation::gateway::{
+    self as api, BackendTlsPolicy, CONTROLLER_NAME, GROUP, Gateway, GatewayClass, Input, ListenerSet, ProxyState,
+    ReferenceGrant, Route, Translation,
 };
-use ::ingress::translate::{Metadata, Reference};
+use ::ingress::translation::{Metadata, Reference};
 use client::built_in::Component;
 use client::{Key, Resource};
 use serde::de::DeserializeOwned;
@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::references::term;
 use crate::framework::caches::resources::{
-    CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, DEPLOYMENTS, ENDPOINT_SLICES, NAMESPACES, NODES, ROLE_BINDINGS, ROLES,
-    SECRETS, SERVICE_ACCOUNTS, SERVICES,
+    CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, DEPLOYMENTS, ENDPOINT_SLICES, NAMESPACES, NODES, PODS, ROLE_BINDINGS,
+    ROLES, SECRETS, SERVICE_ACCOUNTS, SERVICES,
 };
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::{Act, Action, Pace, Plan, Step};
@@ -26,7 +26,7 @@ use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::ingress::challenges;
 use crate::ingress::class::NAME as CLASS;
 use crate::ingress::manifests::{MANAGED_BY_LABEL, Spec};
-use crate::ingress::proxy::{Proxy, changes_release, deletion, event_subject};
+use crate::ingress::proxy::{Proxy, changes_format, changes_release, deletion, event_subject};
 use crate::ingress::references::{CachedCluster, touched_terms};
 use crate::meta::{at_revision, fnv1a};
 
@@ -60,6 +60,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch { resource: Some(CUSTOM_RESOURCE_DEFINITIONS), keys: of_definition },
         Watch { resource: Some(NAMESPACES), keys: of_namespace },
         Watch { resource: Some(NODES), keys: of_node },
+        Watch { resource: Some(PODS), keys: of_pod },
         Watch { resource: Some(SERVICES), keys: of_referenced },
         Watch { resource: Some(ENDPOINT_SLICES), keys: of_referenced },
         Watch { resource: Some(SECRETS), keys: of_referenced },
@@ -182,6 +183,12 @@ fn of_namespace(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     if changes_release(occurrence) {
         wake_gateways(occurrence.caches, None, wake);
+    }
+}
+
+fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    if changes_format(occurrence) {
+        of_owned(occurrence, wake);
     }
 }
 
@@ -460,24 +467,23 @@ fn serve(
     let translate = |proxy: &ProxyState| {
         let (routes, policies) = (routes.objects.as_slice(), policies.objects.as_slice());
         let input = Input { gateway, class, routes, grants: &grants, policies, cluster: &cluster, proxy, now };
-        api::translate_with(&input, &sets.objects)
+        api::translate(&input, &sets.objects)
     };
     let state = proxy.state();
-    let mut outcome = translate(&state);
+    let mut output = translate(&state);
     let mut plan = Plan::default();
-    if outcome.output.ports.is_empty() && outcome.udp_ports.is_empty() {
+    if output.ports.is_empty() && output.udp_ports.is_empty() {
         plan.step(Pace::Together, proxy.removal());
     } else {
         let about = event_subject(&resource.api_version(), "Gateway", &gateway.metadata);
-        let spec = spec(proxy, resource, gateway, &outcome);
-        if let Err(why) = proxy.ensure(&mut plan, &spec, &outcome.output.configuration, Some(&about)) {
-            outcome = translate(&ProxyState { why_unavailable: Some(why), ..state });
+        let spec = spec(proxy, resource, gateway, &output);
+        if let Err(why) = proxy.ensure(&mut plan, &spec, std::mem::take(&mut output.configuration), Some(&about)) {
+            output = translate(&ProxyState { why_unavailable: Some(why), ..state });
         }
     }
-    let Outcome { mut output, set_statuses, policy_ancestors, .. } = outcome;
     let mut acts = routes.statuses(output.route_parents);
-    acts.extend(sets.patches(|set| &set.metadata, set_statuses.into_iter()));
-    acts.extend(policies.statuses(policy_ancestors));
+    acts.extend(sets.patches(|set| &set.metadata, output.set_statuses.into_iter()));
+    acts.extend(policies.statuses(output.policy_ancestors));
     let differs = |field: &str| {
         let (new, old) = (&output.status[field], &gateway.status[field]);
         new != old && !(old.is_null() && *new == json!([]))
@@ -493,8 +499,7 @@ fn serve(
     plan
 }
 
-fn spec(proxy: &Proxy<'_>, resource: &Resource, gateway: &Gateway, outcome: &Outcome) -> Spec {
-    let Outcome { output, udp_ports, .. } = outcome;
+fn spec(proxy: &Proxy<'_>, resource: &Resource, gateway: &Gateway, output: &Translation) -> Spec {
     let Metadata { name, uid, .. } = &gateway.metadata;
     let mut labels = gateway.infrastructure().labels.clone();
     if name.len() <= LABEL_BYTES_MAX {
@@ -508,7 +513,7 @@ fn spec(proxy: &Proxy<'_>, resource: &Resource, gateway: &Gateway, outcome: &Out
         labels,
         annotations: gateway.infrastructure().annotations.clone(),
         ports: output.ports.clone(),
-        udp_ports: udp_ports.clone(),
+        udp_ports: output.udp_ports.clone(),
         addresses: output.addresses.clone(),
         critical: false,
     }

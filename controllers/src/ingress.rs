@@ -6,33 +6,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use ::ingress::feed::parts::Kind;
-use ::ingress::translate::Metadata;
-use ::ingress::translate::ingress::{
-    Claims, HTTP_PORT, HTTPS_PORT, Ingress, RECORD, Translation, Warning, translate_with,
-};
+use ::ingress::route_table::parts::Kind;
+use ::ingress::translation::Metadata;
+use ::ingress::translation::ingress::{Claims, HTTP_PORT, HTTPS_PORT, Ingress, Translation, Warning, translate};
 use client::Key;
 use client::built_in::Component;
 use k8s_openapi::api::core::v1::ObjectReference;
+use kontiki_api::host_claim::HostClaim;
 use serde_json::{Value, json};
 
 use self::class::Classes;
-use self::hosts::Record;
+use self::hosts::{Record, Writes};
 use self::manifests::Spec;
-use self::proxy::{Proxy, changes_release, event_subject};
+use self::proxy::{Proxy, changes_format, changes_release, event_subject};
 use self::references::{CachedCluster, touched_terms};
-use crate::framework::caches::Caches;
 use crate::framework::caches::resources::{
-    CONFIG_MAPS, DEPLOYMENTS, ENDPOINT_SLICES, INGRESS_CLASSES, INGRESSES, NAMESPACES, NODES, ROLE_BINDINGS, ROLES,
-    SECRETS, SERVICE_ACCOUNTS, SERVICES,
+    CONFIG_MAPS, DEPLOYMENTS, ENDPOINT_SLICES, HOST_CLAIMS, INGRESS_CLASSES, INGRESSES, NAMESPACES, NODES, PODS,
+    ROLE_BINDINGS, ROLES, SECRETS, SERVICE_ACCOUNTS, SERVICES,
 };
-use crate::framework::plan::{Action, Pace, Plan, warning};
+use crate::framework::caches::{Cached, Caches};
+use crate::framework::plan::{Act, Action, Pace, Plan, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::meta::{Strings, at_revision, fnv1a};
 
 pub(crate) mod challenges;
 pub(crate) mod class;
-mod hosts;
+pub(crate) mod hosts;
 pub(crate) mod manifests;
 pub(crate) mod proxy;
 pub(crate) mod references;
@@ -57,6 +56,8 @@ pub static CONTROLLER: Controller = Controller {
     watches: &[
         Watch { resource: Some(INGRESSES), keys: of_ingress },
         Watch { resource: Some(INGRESS_CLASSES), keys: of_class },
+        Watch { resource: Some(HOST_CLAIMS), keys: of_claim },
+        Watch { resource: Some(PODS), keys: of_pod },
         Watch { resource: Some(NAMESPACES), keys: of_namespace },
         Watch { resource: Some(NODES), keys: of_node },
         Watch { resource: Some(SERVICES), keys: of_referenced },
@@ -100,6 +101,20 @@ fn of_class(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     wake_ingresses(occurrence.caches, wake);
 }
 
+fn of_claim(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    let spec = |entry: Option<&Cached>| Some(entry?.decode::<HostClaim>().ok()?.spec);
+    if spec(occurrence.before) != spec(occurrence.after) {
+        wake(proxy_item());
+    }
+    wake(Item::new(HOST_CLAIMS, occurrence.key.clone()));
+}
+
+fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    if changes_format(occurrence) {
+        of_own(occurrence, wake);
+    }
+}
+
 /// In a new cluster, nothing else would cause the class to be created.
 fn of_namespace(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     if &*occurrence.key.name == NAMESPACE {
@@ -135,6 +150,9 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
     if item.resource == INGRESS_CLASSES {
         return class::reconcile(context.caches);
     }
+    if item.resource == HOST_CLAIMS {
+        return hosts::reconcile_status(context.caches, &item.key, context.now).unwrap_or_default();
+    }
     let classes = Classes::of(context.caches);
     let proxy = Proxy { caches: context.caches, key: proxy_key() };
     if classes.is_incomplete() {
@@ -156,15 +174,15 @@ fn reconcile_proxy(context: &Context<'_>, proxy: &Proxy<'_>, classes: &Classes) 
     let ingresses = entries.iter().filter_map(|entry| entry.decode::<Ingress>().ok());
     let ingresses: Vec<Ingress> = ingresses.filter(|ingress| classes.serves(ingress)).collect();
     let table = context.caches.get(&SECRETS, &proxy.secret_key(Kind::Routes, 0));
-    let record = Record::of(proxy);
+    let record = Record::of(proxy, &ingresses);
     if ingresses.is_empty() && (table.is_none() || context.caches.is_disabled(Component::Ingress)) {
         plan.step(Pace::Together, proxy.removal());
-        plan.step(Pace::Together, record.update(&Claims::default()).into_iter().collect());
+        let Writes { before_table, after_table } = record.update(&Claims::default());
+        plan.step(Pace::Together, before_table.into_iter().chain(after_table).collect());
         return plan;
     }
-    let (cluster, recorded) = (CachedCluster::new(context.caches), record.claims(proxy, &ingresses));
     let Translation { configuration, warnings, claims, .. } =
-        translate_with(&ingresses, &cluster, &recorded, context.now.as_second());
+        translate(&ingresses, &CachedCluster::new(context.caches), &record.claims, context.now);
     let spec = Spec {
         key: proxy_key(),
         owners: Vec::new(),
@@ -178,19 +196,22 @@ fn reconcile_proxy(context: &Context<'_>, proxy: &Proxy<'_>, classes: &Classes) 
     let newest =
         ingresses.iter().max_by(|one, other| one.metadata.creation_timestamp.cmp(&other.metadata.creation_timestamp));
     let about = newest.map(|ingress| subject(&ingress.metadata));
-    // First, so that no host is served for a namespace that the next leader would not know to hold it.
-    if let Some(mut act) = record.update(&claims) {
-        let complaint = format!("ConfigMap {NAMESPACE}/{RECORD} cannot be written: ");
-        act.on_failure = about.as_ref().map(|about| warning(about, "ProxyFailed", complaint));
-        plan.act(act);
-    }
+    let complaint = about.as_ref().map(|about| warning(about, "ProxyFailed", "The claims of hosts cannot be stored: "));
+    let complain = |act: Act| {
+        // It may conflict with the write of that claim's status, and is then simply repeated.
+        let may_conflict = matches!(&act.action, Action::Patch { resource, .. } if *resource == HOST_CLAIMS);
+        Act { on_failure: complaint.clone().filter(|_| !may_conflict), ..act }
+    };
+    let Writes { before_table, after_table } = record.update(&claims);
+    plan.step(Pace::SlowStart, before_table.into_iter().map(complain).collect());
     if claims.has_releases() {
         plan.wake(RELEASE_PERIOD);
     }
-    match proxy.ensure(&mut plan, &spec, &configuration, about.as_ref()) {
+    match proxy.ensure(&mut plan, &spec, configuration, about.as_ref()) {
         Ok(()) => report(&mut plan, context, proxy, &warnings),
         Err(why) => plan.notes.extend(about.map(|about| warning(&about, "ProxyFailed", format!("Not served: {why}")))),
     }
+    plan.step(Pace::SlowStart, after_table.into_iter().map(complain).collect());
     // Once the table is empty, its age is the time for which the proxy has been unused.
     if let Some(table) = table.filter(|_| ingresses.is_empty() && plan.steps.is_empty()) {
         let unused = context.instant.saturating_duration_since(table.received);

@@ -1,13 +1,17 @@
 //! Ingress and Gateway API.
 //!
-//! **The proxy knows only the route [`table`], never an Ingress or a route object.**
+//! A controller runs the [`translation`] and publishes the resulting [`route_table`] in Secrets. The [`proxy`] gets it through
+//! [`table_watch`]. **The proxy knows only the route table, never an Ingress or a route object.**
 
-pub mod acme;
-pub mod feed;
+mod acme_terms;
+mod compat;
 mod passwords;
 pub mod proxy;
-pub mod table;
-pub mod translate;
+pub mod route_table;
+pub mod table_watch;
+pub mod translation;
+
+pub use compat::{acme, feed, table, translate};
 
 /// The image of the proxy's pods. Each agent makes it from its own executable.
 pub const IMAGE: &str = "kontiki.io/kontiki:builtin";

@@ -59,7 +59,7 @@ use tokio_util::{
     task::TaskTracker,
 };
 
-use crate::table::{ADMIN_PORT, Certificates, Table};
+use crate::route_table::{ADMIN_PORT, Credentials, Table};
 
 /// How often idle connections to endpoints are looked through.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -155,7 +155,7 @@ struct Shared {
 type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 impl Proxy {
-    /// Opens the admin port. The proxy is not ready before the first [`Proxy::apply`]. Needs a Tokio runtime.
+    /// Opens the admin port. The proxy is not ready before the first [`Proxy::serve`]. Needs a Tokio runtime.
     pub fn start(options: Options) -> io::Result<Self> {
         let admin = listener::bind(options.address, options.admin_port).map_err(|error| {
             io::Error::new(error.kind(), format!("cannot listen on port {}: {error}", options.admin_port))
@@ -191,12 +191,12 @@ impl Proxy {
     }
 
     /// Serves this table from now on. Running requests finish as they began. Needs a Tokio runtime.
-    pub fn apply(&self, table: &Table, certificates: &Certificates) {
+    pub fn serve(&self, table: &Table, credentials: &Credentials) {
         let (mut state, shared) = (self.state.lock(), &self.shared);
         let routes = state.compiler.update(table, &shared.metrics);
-        shared.tls.update(certificates, routes.is_some());
-        shared.passwords.update(certificates);
-        shared.challenges.update(certificates);
+        shared.tls.update(credentials, routes.is_some());
+        shared.passwords.update(&credentials.users);
+        shared.challenges.update(&credentials.challenges);
         if let Some(routes) = routes {
             shared.routes.store(Arc::new(routes));
         }

@@ -1,13 +1,16 @@
 //! Warns whoever gives an Ingress a host of another namespace. Kubernetes has no such plugin.
 //!
-//! The Ingress controller decides, and records who has each host; `ingress/src/translate/ingress/claims.rs` has the format.
+//! The Ingress controller decides, and records who has each host in HostClaims. This plugin reads the local replica, which may
+//! lag, so it refuses nothing. For a host that has no claim yet, it looks for the oldest Ingress that names it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use api::{Node, Object};
+use kontiki_api::host_claim::{Claimant, HostClaim, Role, Subject};
 use serde_json::Value;
 
 use super::Change;
+use crate::compat::ingress_hosts as text_record;
 
 const GROUP: &str = "networking.k8s.io";
 const CONTROLLER: &str = "kontiki.io/ingress-controller";
@@ -22,31 +25,32 @@ pub(super) fn warn(change: &Change<'_>, ingress: &Object) {
         return;
     }
     let Some(own) = super::json_of(ingress).ok().filter(|own| is_built_in(change, own)) else { return };
-    let record =
-        change.storage.local_json("", "configmaps", "kube-system", "kontiki-ingress-hosts").unwrap_or_default();
-    let lines = record["data"]["hosts"].as_str().unwrap_or_default().lines();
-    let record: BTreeMap<&str, &str> = lines.filter_map(|line| line.trim().split_once(' ')).collect();
+    let (namespace, name) = text_record::RECORD;
+    let text = change.storage.local_json("", "configmaps", namespace, name);
     let (mut searches, mut conflicts) = (0..SEARCHES_MAX, 0..WARNINGS_MAX);
     for host in hosts(&own) {
-        let wildcard = host.split_once('.').map(|(_, domain)| format!("*.{domain}")).unwrap_or_default();
-        let recorded = [host, &wildcard].into_iter().find_map(|name| {
-            let claimants = record.get(name)?.split_whitespace();
-            // The marks of guests and of those who wait are not letters or digits.
-            let mut holders = claimants.clone().filter(|word| word.starts_with(char::is_alphanumeric));
-            let namespace = |word: &str| word.split('@').next().unwrap_or_default().trim_start_matches('=').to_owned();
-            let is_own = claimants.map(namespace).any(|claimant| claimant == change.namespace);
-            Some((name, if is_own { change.namespace.to_owned() } else { namespace(holders.next()?) }))
+        let subject = Subject::host(host);
+        let recorded = [Some(subject.clone()), subject.wildcard()].into_iter().flatten().find_map(|subject| {
+            let claimants = match &text {
+                Some(text) => text_record::claimants(text, &subject.host)?,
+                None => claimants(change, &subject)?,
+            };
+            let is_own = |it: &&Claimant| {
+                it.namespace == change.namespace && matches!(it.role, Role::Holder | Role::PermanentGuest)
+            };
+            let holder = claimants.iter().find(is_own).or_else(|| claimants.iter().find(|it| it.role == Role::Holder));
+            Some((subject.host, holder?.namespace.clone()))
         });
         let is_new = || change.old.is_none_or(|old| !names(old, host));
         let found = recorded.or_else(|| {
             searches.next().filter(|_| is_new())?;
-            Some((host, first_user(change, host)?))
+            Some((host.to_owned(), first_user(change, host)?))
         });
         let Some((name, holder)) = found.filter(|(_, holder)| holder != change.namespace) else { continue };
         if conflicts.next().is_none() {
             return;
         }
-        if !is_shared(change, &holder, name) {
+        if !is_shared(change, &holder, &name) {
             let what = if host == "*" { "rules without a host are".to_owned() } else { format!("host {host} is") };
             change.warnings.add(format!(
                 "{what} not served for this Ingress, because namespace {holder} claimed {name} first: use another host, \
@@ -55,6 +59,12 @@ pub(super) fn warn(change: &Change<'_>, ingress: &Object) {
             ));
         }
     }
+}
+
+fn claimants(change: &Change<'_>, subject: &Subject) -> Option<Vec<Claimant>> {
+    let stored = change.storage.local(kontiki_api::GROUP, "hostclaims", "", &subject.object_name())?;
+    let claim: HostClaim = serde_json::from_slice(stored.json()).ok()?;
+    (claim.subject() == *subject).then_some(claim.spec.claimants)
 }
 
 fn is_built_in(change: &Change<'_>, ingress: &Value) -> bool {

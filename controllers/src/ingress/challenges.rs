@@ -2,10 +2,7 @@
 //!
 //! It has a key for each namespace that has an order open, with a line `PROXY RESPONSE` for each challenge.
 
-use std::borrow::Cow;
-
-use ::ingress::acme::add_challenge;
-use ::ingress::table::Certificates;
+use ::ingress::route_table::Configuration;
 use client::Key;
 use k8s_openapi::api::core::v1::ConfigMap;
 
@@ -28,14 +25,13 @@ pub(crate) fn line(proxy: &Key, response: &str) -> String {
     format!("{proxy} {response}\n")
 }
 
-/// The certificates of a proxy, and its challenges.
-pub(super) fn added<'a>(caches: &Caches, proxy: &Key, certificates: &'a Certificates) -> Cow<'a, Certificates> {
+/// Adds the open challenges of a proxy to what it serves.
+pub(super) fn add(caches: &Caches, proxy: &Key, configuration: &mut Configuration) {
     let open = caches.typed::<ConfigMap>(&CONFIG_MAPS, &key()).and_then(|map| map.data).unwrap_or_default();
-    let (mut all, start) = (Cow::Borrowed(certificates), format!("{proxy} "));
+    let start = format!("{proxy} ");
     for response in open.values().flat_map(|lines| lines.lines()).filter_map(|line| line.strip_prefix(&start)) {
-        add_challenge(all.to_mut(), response);
+        configuration.add_challenge(response);
     }
-    all
 }
 
 #[cfg(test)]
@@ -50,7 +46,9 @@ mod tests {
         let (caches, own, other) = (caches(""), Key::new("a", "gw"), Key::new("a", "gw2"));
         let data = json!({"a": line(&own, "one.key") + &line(&other, "two.key")});
         see(&caches, json!({"kind": "ConfigMap", "metadata": {"namespace": NAMESPACE, "name": NAME}, "data": data}));
-        let names: Vec<String> = added(&caches, &own, &Certificates::new()).keys().cloned().collect();
-        assert_eq!(names, ["acme:one"]);
+        let (mut served, mut expected) = (Configuration::default(), Configuration::default());
+        add(&caches, &own, &mut served);
+        expected.add_challenge("one.key");
+        assert_eq!(served, expected);
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! The class is the default only while that takes nothing away from a user's own controller.
 
-use ::ingress::translate::Metadata;
-use ::ingress::translate::ingress::Ingress;
+use ::ingress::translation::Metadata;
+use ::ingress::translation::ingress::Ingress;
 use client::Key;
 use client::built_in::Component;
 use serde::Deserialize;

@@ -1,68 +1,157 @@
-//! The ConfigMap that records which namespace claimed which host, so that the next leader decides as this one did.
+//! Stores which namespace claimed which host, so that the next leader decides as this one did.
+//!
+//! The claims are written before the table, and only those that have changed. A leader that dies between two writes has therefore
+//! served nothing that its successor does not know.
+//!
+//! Until an upgrade is committed, the claims are in the ConfigMap of 0.2.0. It remains the only record, and is kept up to date, for
+//! as long as it exists. HostClaims are written beside it, after the table, and it is deleted only when the cache shows that they
+//! say the same. So there is one complete record at every moment, and a migration that fails holds up no route.
 
-use ::ingress::feed::parts::{self, Data, Kind};
-use ::ingress::table::Table;
-use ::ingress::translate::ingress::{Claims, Ingress, RECORD, RECORD_KEY};
+use std::collections::BTreeMap;
+
+use ::ingress::route_table::parts::{self, Data, Kind};
+use ::ingress::translation::ingress::{Claims, Ingress};
 use client::Key;
-use serde_json::{Value, json};
+use jiff::Timestamp;
+use kontiki_api::condition::{self, Condition, Status};
+use kontiki_api::host_claim::{HostClaim, Role};
+use serde_json::json;
 
-use super::manifests::MANAGED_BY_LABEL;
 use super::proxy::{Proxy, deletion};
-use crate::framework::caches::Cached;
-use crate::framework::caches::resources::CONFIG_MAPS;
-use crate::framework::plan::{Act, Action};
+use crate::compat::ingress_hosts::TextRecord;
+use crate::framework::caches::resources::HOST_CLAIMS;
+use crate::framework::caches::{Cached, Caches};
+use crate::framework::plan::{Act, Action, Plan};
 use crate::meta::at_revision;
 
-/// The record as it is stored.
+/// The claims as they are stored.
 pub(super) struct Record {
-    key: Key,
-    stored: Option<(Cached, Value)>,
+    pub(super) claims: Claims,
+    text: TextRecord,
+    /// The HostClaims by name, if the cluster can have any.
+    objects: Option<BTreeMap<String, (Cached, HostClaim)>>,
+    /// Whether `claims` come from the HostClaims.
+    is_migrated: bool,
+}
+
+/// The writes that store new claims.
+pub(super) struct Writes {
+    pub(super) before_table: Vec<Act>,
+    pub(super) after_table: Vec<Act>,
+}
+
+/// The stored claims.
+pub(crate) fn claims(caches: &Caches) -> Claims {
+    Record::stored(caches).claims
+}
+
+/// Without a record, each host belongs to the namespaces that the proxy serves it for.
+fn served_claims(proxy: &Proxy<'_>, ingresses: &[Ingress]) -> Claims {
+    let part = |index: usize| Some(proxy.secret(Kind::Routes, index)?.data.unwrap_or_default());
+    let Some(first) = part(0) else { return Claims::default() };
+    let all: Vec<Data> = (0..parts::count(&first).unwrap_or(1)).filter_map(part).collect();
+    Claims::of_published(&all).unwrap_or_else(|| Claims::of_all(ingresses))
 }
 
 impl Record {
-    pub(super) fn of(proxy: &Proxy<'_>) -> Self {
-        let key = Key::new(proxy.key.namespace.clone(), RECORD);
-        let stored = proxy.caches.get(&CONFIG_MAPS, &key).map(|entry| {
-            let whole = entry.decode().unwrap_or_default();
-            (entry, whole)
-        });
-        Self { key, stored }
-    }
-
-    fn text(&self) -> Option<&str> {
-        self.stored.as_ref().map(|(_, whole)| whole["data"][RECORD_KEY].as_str().unwrap_or_default())
-    }
-
-    /// Without a record, as after an upgrade, each host belongs to the namespaces that the proxy serves it for.
-    pub(super) fn claims(&self, proxy: &Proxy<'_>, ingresses: &[Ingress]) -> Claims {
-        if let Some(text) = self.text() {
-            return Claims::parse(text);
-        }
-        let part = |index: usize| Some(proxy.secret(Kind::Routes, index)?.data.unwrap_or_default());
-        let Some(first) = part(0) else { return Claims::default() };
-        let all: Vec<Data> = (0..parts::count(&first).unwrap_or(1)).filter_map(part).collect();
-        parts::join::<Table>(&all).map_or_else(|_| Claims::of_all(ingresses), |table| Claims::of_table(&table))
-    }
-
-    /// The write that stores `claims`, if they differ. It fails if the record has changed since it was read.
-    pub(super) fn update(&self, claims: &Claims) -> Option<Act> {
-        let text = claims.to_string();
-        let action = match &self.stored {
-            Some((entry, _)) if text.is_empty() => return Some(deletion(&CONFIG_MAPS, entry)),
-            _ if self.text().unwrap_or_default() == text => return None,
-            Some((_, whole)) => {
-                let revision = whole["metadata"]["resourceVersion"].as_str();
-                let patch = at_revision(json!({"data": {RECORD_KEY: text}}), revision);
-                Action::Patch { resource: CONFIG_MAPS, key: self.key.clone(), subresource: "", patch }
-            }
-            None => {
-                let labels = json!({MANAGED_BY_LABEL: "kontiki"});
-                let metadata = json!({"namespace": &*self.key.namespace, "name": RECORD, "labels": labels});
-                let data = json!({RECORD_KEY: text});
-                let body = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data});
-                Action::Create { resource: CONFIG_MAPS, body }
-            }
+    fn stored(caches: &Caches) -> Self {
+        let decode = |entry: Cached| {
+            let object: HostClaim = entry.decode().ok()?;
+            Some((object.metadata.name.clone()?, (entry, object)))
         };
-        Some(action.into())
+        let objects: Option<BTreeMap<_, _>> =
+            caches.has_kontiki_api().then(|| caches.of(&HOST_CLAIMS).list().into_iter().filter_map(decode).collect());
+        let text = TextRecord::of(caches);
+        let written = text.claims();
+        let is_migrated = objects.is_some() && written.is_none();
+        let claims = written.unwrap_or_else(|| Claims::of_objects(objects.iter().flatten().map(|(_, (_, it))| it)));
+        Self { claims, text, objects, is_migrated }
     }
+
+    pub(super) fn of(proxy: &Proxy<'_>, ingresses: &[Ingress]) -> Self {
+        let mut record = Self::stored(proxy.caches);
+        if record.claims == Claims::default() && record.text.claims().is_none() {
+            record.claims = served_claims(proxy, ingresses);
+            // Once the first HostClaim exists, the table is not read again. So these claims pass through the ConfigMap.
+            record.is_migrated &= record.claims == Claims::default();
+        }
+        record
+    }
+
+    /// The writes that store `claims`. Each fails if its object has changed since it was read.
+    pub(super) fn update(&self, claims: &Claims) -> Writes {
+        if self.is_migrated {
+            return Writes { before_table: self.update_objects(claims), after_table: Vec::new() };
+        }
+        // The ConfigMap outlasts its last claim, or the HostClaims of an interrupted migration would count again.
+        let outlasts = self.objects.is_some() && *claims == Claims::default();
+        let update = self.text.update(claims).filter(|_| !outlasts);
+        let mut after_table = Vec::new();
+        if update.is_none() && self.objects.is_some() {
+            after_table = self.update_objects(claims);
+            after_table.extend(self.text.deletion().filter(|_| after_table.is_empty()).map(Act::from));
+        }
+        Writes { before_table: update.into_iter().map(Act::from).collect(), after_table }
+    }
+
+    fn update_objects(&self, claims: &Claims) -> Vec<Act> {
+        let mut surplus: BTreeMap<&String, &(Cached, HostClaim)> = self.objects.iter().flatten().collect();
+        let mut acts: Vec<Act> = Vec::new();
+        for wanted in claims.objects() {
+            match wanted.metadata.name.as_ref().and_then(|name| surplus.remove(name)) {
+                None => acts.push(Action::Create { resource: HOST_CLAIMS, body: json!(wanted) }.into()),
+                Some((entry, stored)) if stored.spec != wanted.spec => {
+                    let patch = at_revision(json!({"spec": wanted.spec}), stored.metadata.resource_version.as_deref());
+                    let key = Key::of(&entry.object);
+                    acts.push(Action::Patch { resource: HOST_CLAIMS, key, subresource: "", patch }.into());
+                }
+                Some(_) => {}
+            }
+        }
+        for (entry, stored) in surplus.into_values().filter(|(_, stored)| stored.is_well_named()) {
+            if !entry.object.header().deleting {
+                acts.push(deletion(&HOST_CLAIMS, entry));
+            } else if !stored.spec.claimants.is_empty() {
+                // A finalizer must not keep the host for its last holder.
+                let (key, patch) = (Key::of(&entry.object), json!({"spec": {"claimants": []}}));
+                acts.push(Action::Patch { resource: HOST_CLAIMS, key, subresource: "", patch }.into());
+            }
+        }
+        acts
+    }
+}
+
+/// Keeps the condition of one HostClaim, which depends on nothing else.
+pub(super) fn reconcile_status(caches: &Caches, key: &Key, now: Timestamp) -> Option<Plan> {
+    let claim: HostClaim = caches.typed(&HOST_CLAIMS, key)?;
+    let old = claim.status.as_ref().map_or(&[][..], |status| &status.conditions);
+    let mut conditions = old.to_vec();
+    condition::set(&mut conditions, ready(&claim, now));
+    let mut plan = Plan::default();
+    if conditions != old {
+        let patch = json!({"status": {"conditions": conditions}});
+        plan.act(Action::Patch { resource: HOST_CLAIMS, key: key.clone(), subresource: "status", patch });
+    }
+    Some(plan)
+}
+
+fn ready(claim: &HostClaim, now: Timestamp) -> Condition {
+    if !claim.is_well_named() {
+        let (subject, name) = (claim.subject(), claim.subject().object_name());
+        let message = format!(
+            "This claim is ignored, since that for {subject} has the name {name}: delete it, and edit that one"
+        );
+        return Condition::ready(Status::False, "WrongName", &message, now);
+    }
+    let list = |words: &str, roles: &[Role]| {
+        let having = claim.spec.claimants.iter().filter(|claimant| roles.contains(&claimant.role));
+        let namespaces: Vec<&str> = having.map(|claimant| claimant.namespace.as_str()).collect();
+        (!namespaces.is_empty()).then(|| format!("{words} {}", namespaces.join(", ")))
+    };
+    let held = list("Held by", &[Role::Holder]);
+    let reason = if held.is_some() { "Held" } else { "NotHeld" };
+    let others = [list("shared with", &[Role::Guest, Role::PermanentGuest]), list("awaited by", &[Role::Waiting])];
+    let first = held.unwrap_or_else(|| "Reserved for the holder of its wildcard".to_owned());
+    let message: Vec<String> = [first].into_iter().chain(others.into_iter().flatten()).collect();
+    Condition::ready(Status::True, reason, &message.join("; "), now)
 }

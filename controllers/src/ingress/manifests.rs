@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use ::ingress::feed::parts::{Kind, PARTS_MAX};
-use ::ingress::table::ADMIN_PORT;
+use ::ingress::route_table::parts::{Kind, PARTS_MAX};
+use ::ingress::route_table::{ADMIN_PORT, Format};
 use ::ingress::{IMAGE, IMAGE_NODE_LABEL};
 use client::{Key, Resource};
 use serde_json::{Value, json};
@@ -18,6 +18,8 @@ pub(crate) const PROXY_LABEL: &str = "kontiki.io/proxy";
 pub(crate) const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
 const ADDRESSES_ANNOTATION: &str = "kontiki.io/load-balancer-ips";
 pub(super) const RELEASE_ANNOTATION: &str = "kontiki.io/release";
+/// On the pods of a proxy that cannot be of 0.2.0 or earlier. Its value is the newest format of tables that they read.
+pub(super) const FORMAT_LABEL: &str = "kontiki.io/table-format";
 const RBAC: &str = "rbac.authorization.k8s.io";
 const UNPRIVILEGED_USER: u32 = 65532;
 
@@ -96,7 +98,8 @@ impl Spec {
     }
 
     /// `release` is one that the agents have. When it changes, the pods are replaced and get the new executable.
-    pub(super) fn deployment(&self, release: &str) -> (Resource, Value) {
+    /// The same happens when `format` does, which is the newest that all agents' executables read.
+    pub(super) fn deployment(&self, release: &str, format: Format) -> (Resource, Value) {
         let selector = json!({"matchLabels": {PROXY_LABEL: &*self.key.name}});
         let has_image = json!({"matchExpressions": [{"key": IMAGE_NODE_LABEL, "operator": "Exists"}]});
         let mut pod = json!({
@@ -120,10 +123,13 @@ impl Spec {
         }
         let mut annotations = self.annotations.clone();
         annotations.insert(RELEASE_ANNOTATION.to_owned(), release.to_owned());
+        let mut labels = self.all_labels();
+        labels.remove(FORMAT_LABEL);
+        labels.extend((format == Format::Typed).then(|| (FORMAT_LABEL.to_owned(), Format::NUMBER.to_string())));
         let spec = json!({
             "replicas": 2, "revisionHistoryLimit": 2, "selector": selector,
             "strategy": {"rollingUpdate": {"maxUnavailable": 0, "maxSurge": 1}},
-            "template": {"metadata": {"labels": self.all_labels(), "annotations": annotations}, "spec": pod},
+            "template": {"metadata": {"labels": labels, "annotations": annotations}, "spec": pod},
         });
         self.object(DEPLOYMENTS, "Deployment", json!({"spec": spec}))
     }

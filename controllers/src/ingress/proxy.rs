@@ -2,21 +2,25 @@
 //!
 //! Like `kubectl apply`, an update changes only what differs from the last one, so users' own changes stay: replicas,
 //! resources, the type of the Service.
+//!
+//! A pod keeps its executable when its agent is upgraded, and does not say which it has. So once the upgrade is committed and all
+//! agents read the typed table, the pods are replaced by ones with a label. That table is published only while every pod has it.
 
 use ::ingress::IMAGE_NODE_LABEL;
-use ::ingress::feed::parts::{Data, Document, Kind, PARTS_MAX};
-use ::ingress::translate::gateway::ProxyState;
-use ::ingress::translate::{Configuration, Metadata};
+use ::ingress::route_table::parts::{Data, Document, Kind, PARTS_MAX};
+use ::ingress::route_table::{Configuration, Format};
+use ::ingress::translation::Metadata;
+use ::ingress::translation::gateway::ProxyState;
 use client::event_recorder::Note;
 use client::{Key, Resource};
 use k8s_openapi::api::core::v1::ObjectReference;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::manifests::{PROXY_LABEL, RELEASE_ANNOTATION, Spec};
+use super::manifests::{FORMAT_LABEL, PROXY_LABEL, RELEASE_ANNOTATION, Spec};
 use crate::framework::Occurrence;
 use crate::framework::caches::resources::{
-    DEPLOYMENTS, NODES, ROLE_BINDINGS, ROLES, SECRETS, SERVICE_ACCOUNTS, SERVICES,
+    DEPLOYMENTS, NODES, PODS, ROLE_BINDINGS, ROLES, SECRETS, SERVICE_ACCOUNTS, SERVICES,
 };
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::merge_diff::merge_diff;
@@ -25,6 +29,8 @@ use crate::framework::plan::{Act, Action, Pace, Plan, warning};
 const LAST_APPLIED: &str = "kontiki.io/last-applied";
 /// The condition in which the built-in load balancer says why a Service has no address.
 const LOAD_BALANCER_CONDITION: &str = "kontiki.io/LoadBalancer";
+/// The first release that reads [`Format::Typed`].
+const TYPED_SINCE: &[u64] = &[0, 3];
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -57,6 +63,29 @@ pub(crate) fn changes_release(occurrence: &Occurrence<'_>) -> bool {
     release(occurrence.before) != release(occurrence.after)
 }
 
+/// The proxy of a pod that may not read the typed table.
+fn needs_legacy(pod: &Cached) -> Option<&str> {
+    let header = pod.object.header();
+    header.label(PROXY_LABEL).filter(|_| header.label(FORMAT_LABEL).is_none())
+}
+
+/// Whether a pod that may not read the typed table has come or gone.
+pub(crate) fn changes_format(occurrence: &Occurrence<'_>) -> bool {
+    occurrence.before.and_then(needs_legacy) != occurrence.after.and_then(needs_legacy)
+}
+
+fn numbers(release: &str) -> Vec<u64> {
+    release.split('.').map(|number| number.parse().unwrap_or(0)).collect()
+}
+
+/// The newest format that a pod reads if it is created from now on.
+fn format_of_new_pods(caches: &Caches) -> Format {
+    let nodes = caches.of(&NODES).list();
+    let mut releases = nodes.iter().filter_map(|node| node.object.header().label(IMAGE_NODE_LABEL));
+    let is_known = caches.has_kontiki_api() && releases.all(|release| numbers(release).as_slice() >= TYPED_SINCE);
+    if is_known { Format::Typed } else { Format::Legacy }
+}
+
 /// The release of the proxy's pods: `current` while an agent has it, so that a rollback replaces them after its last agent, and
 /// otherwise the oldest.
 pub(super) fn release_for(caches: &Caches, current: Option<&str>) -> String {
@@ -64,9 +93,8 @@ pub(super) fn release_for(caches: &Caches, current: Option<&str>) -> String {
     let mut releases: Vec<&str> =
         nodes.iter().filter_map(|node| node.object.header().label(IMAGE_NODE_LABEL)).collect();
     releases.dedup();
-    let numbers = |release: &&str| release.split('.').map(|number| number.parse().unwrap_or(0)).collect::<Vec<u64>>();
     let kept = current.filter(|current| releases.contains(current));
-    kept.or_else(|| releases.into_iter().min_by_key(numbers)).unwrap_or_default().to_owned()
+    kept.or_else(|| releases.into_iter().min_by_key(|release| numbers(release))).unwrap_or_default().to_owned()
 }
 
 /// A proxy, which need not exist.
@@ -132,7 +160,7 @@ impl Proxy<'_> {
         &self,
         plan: &mut Plan,
         spec: &Spec,
-        configuration: &Configuration,
+        mut configuration: Configuration,
         about: Option<&ObjectReference>,
     ) -> Result<(), String> {
         if let Some((resource, entry)) = self.namesakes().into_iter().find(|(_, entry)| !self.owns(entry)) {
@@ -141,13 +169,18 @@ impl Proxy<'_> {
                 "the proxy needs the name of {resource} {key}, which is not its own: rename or delete that"
             ));
         }
+        super::challenges::add(self.caches, &self.key, &mut configuration);
+        let (newest, pods) = (format_of_new_pods(self.caches), self.caches.of(&PODS).in_namespace(&self.key.namespace));
+        let has_old_pod = pods.iter().any(|pod| needs_legacy(pod) == Some(&*self.key.name));
+        let format = if has_old_pod { Format::Legacy } else { newest };
+        let mut steps = Vec::new();
         // Certificates come first, so that a new host is never served with the default one.
-        let certificates = super::challenges::added(self.caches, &self.key, &configuration.certificates);
-        let mut steps = self.publish(spec, Kind::Certificates, &Document::new(&*certificates))?;
-        steps.extend(self.publish(spec, Kind::Routes, &Document::new(&configuration.table))?);
+        for kind in [Kind::Certificates, Kind::Routes] {
+            steps.extend(self.publish(spec, kind, &configuration.document(kind, format))?);
+        }
         let deployment = self.own(&DEPLOYMENTS);
         let current = deployment["spec"]["template"]["metadata"]["annotations"][RELEASE_ANNOTATION].as_str();
-        let workload = vec![spec.deployment(&release_for(self.caches, current)), spec.service()];
+        let workload = vec![spec.deployment(&release_for(self.caches, current), newest), spec.service()];
         for objects in spec.access().into_iter().chain([workload]) {
             steps.push(objects.into_iter().filter_map(|(resource, wanted)| self.apply(resource, wanted)).collect());
         }
@@ -174,8 +207,10 @@ impl Proxy<'_> {
             .collect();
         let is_current = |index: usize| present[index].as_ref().is_some_and(|part| document.has_part(part));
         let mut steps = Vec::new();
-        let complete =
-            present[0].as_ref().and_then(::ingress::feed::parts::count).filter(|count| (0..*count).all(is_current));
+        let complete = present[0]
+            .as_ref()
+            .and_then(::ingress::route_table::parts::count)
+            .filter(|count| (0..*count).all(is_current));
         let count = if let Some(count) = complete {
             count
         } else {

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use ::ingress::translate::Cluster;
+use ::ingress::translation::Cluster;
 use bytes::Bytes;
 use client::{Key, Resource};
 

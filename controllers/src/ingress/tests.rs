@@ -5,6 +5,8 @@ use expect_test::expect;
 use super::*;
 use crate::testing::{caches, check, check_after, plan_for, see};
 
+mod migration;
+
 const CLASS: &str = "ingressclasses kontiki";
 const TABLE: &str = "deployments kube-system/kontiki-ingress";
 const DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class: 'true'";
@@ -194,7 +196,7 @@ fn hosts_that_a_table_without_a_record_shares_stay_shared() {
     let host =
         json!({"host": {"Exact": "a.test"}, "rules": [{"source": "Ingress/c/web"}, {"source": "Ingress/b/web"}]});
     let table = json!({"listeners": [{"port": 443, "tls": true, "hosts": [host]}]});
-    let part = ::ingress::feed::parts::Document::new(&table).split().unwrap().remove(0);
+    let part = ::ingress::route_table::parts::Document::new(&table).split().unwrap().remove(0);
     assert_eq!(recorded(Some(json!(part))), "a.test c b ?a\n");
     assert_eq!(recorded(Some(json!({}))), "a.test a b c\n", "a damaged table");
     assert_eq!(recorded(None), "a.test a ?b ?c\n");

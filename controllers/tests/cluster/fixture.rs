@@ -35,7 +35,7 @@ const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/le
 pub(crate) struct Fixture {
     client: kube::Client,
     pub(crate) server: ApiServer,
-    store: Store,
+    pub(crate) store: Store,
     silent: Arc<Mutex<Vec<String>>>,
     _stop: DropGuard,
     _dir: TempDir,

@@ -1,8 +1,11 @@
 //! Ingress and Gateway API on a real API server: proxies come and go, and get their tables with their own rights.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use ingress::feed::{self, Snapshot};
+use controllers::runtime::FeatureLevel;
+use ingress::feed::{self, Snapshot, parts};
 use serde_json::{Value, json};
 use testing::eventually;
 use tokio::sync::watch;
@@ -243,6 +246,55 @@ async fn a_host_stays_with_its_first_namespace_when_an_older_ingress_is_given_it
     assert_eq!(warning_for_the_edit().await, None);
     // `old.test` is released by the controller's timer.
     shows(&cluster, RECORD, "/data/hosts", json!("shop.test shop +default\n")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_commit_brings_host_claims_and_the_typed_table() {
+    const RECORD: &str = "/api/v1/namespaces/kube-system/configmaps/kontiki-ingress-hosts";
+    const CLAIMS: &str = "/apis/kontiki.io/v1/hostclaims";
+    let ingresses = |namespace: &str| format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/ingresses");
+    let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
+    let http = json!({"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]});
+    let rules = json!([{"host": "a.test", "http": http}, {"host": "*.w.test"}]);
+    let ingress = json!({"metadata": {"name": "web"}, "spec": {"rules": rules}});
+    let (level, mut options) = (Arc::new(AtomicU32::new(1)), controllers::Options::default());
+    let read = Arc::clone(&level);
+    options.feature_level = Some(FeatureLevel::new(move || read.load(Ordering::Relaxed)));
+    let cluster = Fixture::start_with(options, NODE_GRACE_LONG, &["n1"]).await;
+    cluster.patch("/api/v1/nodes/n1", &json!({"metadata": {"labels": {ingress::IMAGE_NODE_LABEL: "0.3.0"}}})).await;
+    cluster.exists("/apis/networking.k8s.io/v1/ingressclasses/kontiki").await;
+    cluster.post(&ingresses("kube-public"), &ingress).await;
+    cluster.exists(RECORD).await;
+    cluster.post(&ingresses("default"), &ingress).await;
+    shows(&cluster, RECORD, "/data/hosts", json!("*.w.test kube-public ?default\na.test kube-public ?default\n")).await;
+    let snapshots = follow(cluster.client_of("system:kube-controller-manager"), "kube-system", "kontiki-ingress");
+    receives(&snapshots, "Ingress/kube-public/web").await;
+
+    level.store(cluster.store.commit_feature_level().await.unwrap(), Ordering::Relaxed);
+    for index in 0..2 {
+        let message = format!("/items/{index}/status/conditions/0/message");
+        shows(&cluster, CLAIMS, &message, json!("Held by kube-public; awaited by default")).await;
+    }
+    eventually(SOON * 3, async || {
+        let secret = cluster.get("/api/v1/namespaces/kube-system/secrets/kontiki-ingress-routes-0").await;
+        let table: Value = parts::join(&[serde_json::from_value(secret["data"].clone()).unwrap()]).unwrap();
+        let record = cluster.get(RECORD).await;
+        if table[0] == 14 && record["data"].is_null() { Ok(()) } else { Err(format!("{table} {record}")) }
+    })
+    .await;
+
+    let claimants = json!([{"namespace": "default", "role": "Holder"}]);
+    cluster.patch(&format!("{CLAIMS}/a.test"), &json!({"spec": {"claimants": claimants}})).await;
+    receives(&snapshots, "Ingress/default/web").await;
+    let request = http::Request::post(ingresses("kube-system")).header("content-type", "application/json");
+    let request = request.extension(apiserver::UserInfo::new("admin", [apiserver::MASTERS]));
+    let request = request.body(axum::body::Body::from(ingress.to_string())).unwrap();
+    let response = tower::ServiceExt::oneshot(cluster.server.router(), request).await.unwrap();
+    let warnings = format!("{:?}", Vec::from_iter(response.headers().get_all("warning")));
+    assert!(
+        warnings.contains("default claimed a.test") && warnings.contains("kube-public claimed *.w.test"),
+        "{warnings}"
+    );
 }
 
 /// Waits until the running pods of `kube-system` with these labels are on these nodes.

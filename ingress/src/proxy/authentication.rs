@@ -21,7 +21,7 @@ use super::{
     request::{Asked, BAD_PATH},
     routes::{self, Guard},
 };
-use crate::table::guard::{self, Variables};
+use crate::route_table::guard::{self, Variables};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,6 +1,10 @@
 //! Basic authentication: the users of each Secret, and a bound on the CPU time that verifying their passwords takes.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::{HeaderMap, StatusCode, header::AUTHORIZATION};
@@ -9,17 +13,14 @@ use ring::{hmac, rand::SystemRandom};
 use tokio::{sync::Semaphore, time::timeout};
 
 use super::exchange::Refusal;
-use crate::{
-    passwords::{self, Hash, PASSWORD_BYTES_MAX},
-    table::{Certificates, guard::USERS},
-};
+use crate::passwords::{self, Hash, PASSWORD_BYTES_MAX};
 
 const VERIFICATIONS_MAX: usize = 2;
 const WAIT_MAX: Duration = Duration::from_secs(10);
 const NO_USERS: Refusal = Refusal(StatusCode::SERVICE_UNAVAILABLE, "the route's users are not known yet");
 const BUSY: Refusal = Refusal(StatusCode::SERVICE_UNAVAILABLE, "too many passwords wait to be verified");
 
-/// All htpasswd files, by their key in [`Certificates`].
+/// All htpasswd files, by `NAMESPACE/NAME`.
 pub(super) struct Passwords {
     files: Mutex<HashMap<String, Arc<File>>>,
     verifications: Arc<Semaphore>,
@@ -47,19 +48,19 @@ impl Passwords {
     }
 
     /// A file that has changed forgets its verified passwords.
-    pub(super) fn update(&self, certificates: &Certificates) {
+    pub(super) fn update(&self, texts: &BTreeMap<String, String>) {
         let previous = self.files.lock().clone();
         let mut turns: HashMap<_, _> =
             previous.iter().map(|(key, it)| (namespace(key), Arc::clone(&it.turn))).collect();
         let mut files = HashMap::new();
-        for (key, entry) in certificates.iter().filter(|(key, _)| key.starts_with(USERS)) {
-            let file = previous.get(key).filter(|file| file.text == entry.key).cloned().unwrap_or_else(|| {
+        for (key, text) in texts {
+            let file = previous.get(key).filter(|file| file.text == *text).cloned().unwrap_or_else(|| {
                 let mut hashes = HashMap::new();
-                for (name, hash) in passwords::users(&entry.key) {
+                for (name, hash) in passwords::users(text) {
                     hashes.entry(name.to_owned()).or_insert_with(|| hash.to_owned());
                 }
                 let turn = Arc::clone(turns.entry(namespace(key)).or_insert_with(|| Arc::new(Semaphore::new(1))));
-                Arc::new(File { text: entry.key.clone(), hashes, verified: Mutex::default(), turn })
+                Arc::new(File { text: text.clone(), hashes, verified: Mutex::default(), turn })
             });
             files.insert(key.clone(), file);
         }

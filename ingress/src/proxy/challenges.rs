@@ -5,20 +5,15 @@ use std::{collections::BTreeMap, sync::Arc};
 use arc_swap::ArcSwap;
 use http::Method;
 
-use crate::{
-    acme::{CHALLENGE_PATH, CHALLENGES},
-    table::Certificates,
-};
+use crate::acme_terms::CHALLENGE_PATH;
 
 /// The responses, by token.
 #[derive(Default)]
 pub(super) struct Challenges(ArcSwap<BTreeMap<String, String>>);
 
 impl Challenges {
-    pub(super) fn update(&self, certificates: &Certificates) {
-        let all = certificates.iter();
-        let open = all.filter_map(|(name, entry)| Some((name.strip_prefix(CHALLENGES)?.to_owned(), entry.key.clone())));
-        self.0.store(Arc::new(open.collect()));
+    pub(super) fn update(&self, responses: &BTreeMap<String, String>) {
+        self.0.store(Arc::new(responses.clone()));
     }
 
     pub(super) fn response(&self, method: &Method, path: &str) -> Option<String> {

@@ -20,11 +20,7 @@ use super::{
         Rule, ValueMatch, VirtualHost,
     },
 };
-use crate::table::{
-    self, REGEX_SIZE_MAX, Table,
-    extension::{Port, Upstream},
-    guard,
-};
+use crate::route_table::{self, REGEX_SIZE_MAX, Table};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,10 +28,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(super) struct Compiler {
     /// What the current routes were made from.
-    listeners: Vec<table::Listener>,
+    listeners: Vec<route_table::Listener>,
     regexes: Cache<Regex>,
     /// Of the table that is being compiled.
-    guards: HashMap<String, Arc<Guard>>,
+    guards: HashMap<route_table::Guard, Arc<Guard>>,
     services: Cache<Service>,
     sources: Cache<Source>,
     endpoints: HashMap<SocketAddr, Arc<Endpoint>>,
@@ -99,11 +95,11 @@ impl Compiler {
         }
     }
 
-    fn routes(&mut self, listeners: &[table::Listener], metrics: &Metrics) -> Routes {
+    fn routes(&mut self, listeners: &[route_table::Listener], metrics: &Metrics) -> Routes {
         self.regexes.begin();
         self.services.begin();
         self.sources.begin();
-        let routes = Routes(listeners.iter().filter_map(|listener| self.listener(listener)).collect());
+        let routes = Routes(listeners.iter().map(|listener| self.listener(listener)).collect());
         self.guards = HashMap::new();
         self.regexes.end();
         self.services.end();
@@ -113,21 +109,20 @@ impl Compiler {
         routes
     }
 
-    /// A port whose settings are unknown stays closed.
-    fn listener(&mut self, listener: &table::Listener) -> Option<Listener> {
-        let warn = |error| tracing::warn!(port = listener.port, %error, "a port's settings are unknown");
-        let settings = Port::of(listener).map_err(warn).ok()?;
+    fn listener(&mut self, listener: &route_table::Listener) -> Listener {
         let certificates = listener.certificates.iter().map(|name| (&name.host, name.certificate.clone()));
         let hosts = listener.hosts.iter().map(|host| {
             let rules = host.rules.iter().filter_map(|rule| self.rule(rule)).collect();
             (&host.host, VirtualHost { rules, fall_through: host.fall_through })
         });
         let (certificates, hosts) = (HostMap::new(certificates), HostMap::new(hosts));
-        Some(Listener { port: listener.port, tls: listener.tls, certificates, hosts, settings })
+        let route_table::Listener { port, transport, tls, detects_misdirection, .. } = *listener;
+        let client_validation = listener.client_validation.clone();
+        Listener { port, tls, certificates, hosts, transport, client_validation, detects_misdirection }
     }
 
     /// The controller sends only valid rules. Should one be invalid all the same, the others still serve.
-    fn rule(&mut self, rule: &table::Rule) -> Option<Arc<Rule>> {
+    fn rule(&mut self, rule: &route_table::Rule) -> Option<Arc<Rule>> {
         let warn = |error: String| tracing::warn!(source = rule.source, error, "a rule is invalid");
         let matches = self.matches(&rule.matches).map_err(warn).ok()?;
         let handling = self.handling(rule, &matches.path).map_err(warn).ok();
@@ -143,12 +138,12 @@ impl Compiler {
         Ok(self.regexes.insert(text, regex.map_err(|error| error.to_string())?))
     }
 
-    fn matches(&mut self, matches: &table::Match) -> Result<Match, String> {
+    fn matches(&mut self, matches: &route_table::Match) -> Result<Match, String> {
         let path = match &matches.path {
-            table::PathMatch::Exact(text) => PathMatch::Exact(path::literal(text)),
-            table::PathMatch::Prefix(text) => PathMatch::Prefix(path::literal(text)),
-            table::PathMatch::StartsWith(text) => PathMatch::StartsWith(path::literal(text)),
-            table::PathMatch::Regex(text) => PathMatch::Regex(self.regex(text)?),
+            route_table::PathMatch::Exact(text) => PathMatch::Exact(path::literal(text)),
+            route_table::PathMatch::Prefix(text) => PathMatch::Prefix(path::literal(text)),
+            route_table::PathMatch::StartsWith(text) => PathMatch::StartsWith(path::literal(text)),
+            route_table::PathMatch::Regex(text) => PathMatch::Regex(self.regex(text)?),
         };
         let mut compiled = Match { path, method: matches.method.clone(), headers: Vec::new(), query: Vec::new() };
         for (name, value) in &matches.headers {
@@ -160,17 +155,17 @@ impl Compiler {
         Ok(compiled)
     }
 
-    fn value(&mut self, value: &table::ValueMatch) -> Result<ValueMatch, String> {
+    fn value(&mut self, value: &route_table::ValueMatch) -> Result<ValueMatch, String> {
         Ok(match value {
-            table::ValueMatch::Exact(text) => ValueMatch::Exact(text.clone()),
-            table::ValueMatch::Regex(text) => ValueMatch::Regex(self.regex(text)?),
+            route_table::ValueMatch::Exact(text) => ValueMatch::Exact(text.clone()),
+            route_table::ValueMatch::Regex(text) => ValueMatch::Regex(self.regex(text)?),
         })
     }
 
-    fn handling(&mut self, rule: &table::Rule, matched: &PathMatch) -> Result<Handling, String> {
+    fn handling(&mut self, rule: &route_table::Rule, matched: &PathMatch) -> Result<Handling, String> {
         let action = match &rule.action {
-            table::Action::Forward(forward) => Action::Forward(Box::new(self.forward(forward, matched)?)),
-            table::Action::Redirect(redirect) => Action::Redirect(Box::new(Redirect {
+            route_table::Action::Forward(forward) => Action::Forward(Box::new(self.forward(forward, matched)?)),
+            route_table::Action::Redirect(redirect) => Action::Redirect(Box::new(Redirect {
                 status: status(redirect.status)?,
                 location: redirect.location.as_deref().map(headers::parse_value).transpose()?,
                 scheme: redirect.scheme.clone(),
@@ -178,59 +173,54 @@ impl Compiler {
                 port: redirect.port,
                 path: self.path_change(redirect.path.as_ref(), matched)?,
             })),
-            table::Action::Respond(code) => Action::Respond(status(*code)?),
+            route_table::Action::Respond(code) => Action::Respond(status(*code)?),
         };
-        let (guards, allowed): (Vec<_>, Vec<_>) = rule.allow_sources.iter().partition(|it| guard::Guard::is_one(it));
         Ok(Handling {
-            allow_sources: ranges(allowed)?,
+            allow_sources: ranges(&rule.allow_sources)?,
             deny_sources: ranges(&rule.deny_sources)?,
-            guards: guards.into_iter().map(|text| self.guard(text)).collect::<Result<_, _>>()?,
+            guards: rule.guards.iter().map(|guard| self.guard(guard)).collect::<Result<_, _>>()?,
             cors: rule.cors.as_deref().map(Cors::new).transpose()?,
             response_headers: Changes::new(&rule.response_headers)?,
             action,
         })
     }
 
-    fn guard(&mut self, text: &str) -> Result<Arc<Guard>, String> {
-        if let Some(guard) = self.guards.get(text) {
-            return Ok(Arc::clone(guard));
+    fn guard(&mut self, guard: &route_table::Guard) -> Result<Arc<Guard>, String> {
+        if let Some(known) = self.guards.get(guard) {
+            return Ok(Arc::clone(known));
         }
-        let guard = Arc::new(match serde_json::from_str(text).map_err(|error| format!("unknown guard: {error}"))? {
-            guard::Guard::Basic { challenge, users } => {
+        let compiled = Arc::new(match guard.clone() {
+            route_table::Guard::Basic { challenge, users } => {
                 Guard::Basic { challenge: headers::parse_value(&challenge)?, users }
             }
-            guard::Guard::External(how) => {
+            route_table::Guard::External(how) => {
                 let service = self.services.get(&how.service, Service::default);
                 Guard::External(Box::new(External::new(how, service)?))
             }
-            guard::Guard::Passthrough => Guard::Passthrough,
-            guard::Guard::Stream { terminates } => Guard::Stream { terminates },
-            guard::Guard::ClientCertificate => Guard::ClientCertificate,
+            route_table::Guard::Passthrough => Guard::Passthrough,
+            route_table::Guard::Stream { terminates } => Guard::Stream { terminates },
+            route_table::Guard::ClientCertificate => Guard::ClientCertificate,
+            route_table::Guard::Unknown => return Err("it needs the proxy of a later release".to_owned()),
         });
-        self.guards.insert(text.to_owned(), Arc::clone(&guard));
-        Ok(guard)
+        self.guards.insert(guard.clone(), Arc::clone(&compiled));
+        Ok(compiled)
     }
 
-    fn forward(&mut self, forward: &table::Forward, matched: &PathMatch) -> Result<Forward, String> {
-        let (mut backends, mut mirrors) = (Vec::with_capacity(forward.backends.len()), Vec::new());
-        for backend in &forward.backends {
-            let upstream = backend.service.as_deref().map(Upstream::decode).transpose();
-            let upstream = upstream.map_err(|error| format!("unknown settings of a backend: {error}"))?;
-            let service = upstream.as_ref().map(|upstream| self.services.get(&upstream.service, Service::default));
-            let Upstream { tls, mirror, .. } = upstream.unwrap_or_default();
-            let backend = Backend {
-                weight: backend.weight,
-                service,
-                protocol: backend.protocol,
-                tls,
-                request_headers: Changes::new(&backend.request_headers)?,
-                response_headers: Changes::new(&backend.response_headers)?,
-            };
-            match mirror {
-                Some(share) => mirrors.push(Mirror::new(backend, share)),
-                None => backends.push(backend),
-            }
-        }
+    fn backend(&mut self, backend: &route_table::Backend) -> Result<Backend, String> {
+        Ok(Backend {
+            weight: backend.weight,
+            service: backend.service.as_ref().map(|name| self.services.get(name, Service::default)),
+            protocol: backend.protocol,
+            tls: backend.tls.clone(),
+            request_headers: Changes::new(&backend.request_headers)?,
+            response_headers: Changes::new(&backend.response_headers)?,
+        })
+    }
+
+    fn forward(&mut self, forward: &route_table::Forward, matched: &PathMatch) -> Result<Forward, String> {
+        let backends = forward.backends.iter().map(|backend| self.backend(backend)).collect::<Result<_, _>>()?;
+        let mirror = |it: &route_table::Mirror| self.backend(&it.backend).map(|to| Mirror::new(to, it.fraction));
+        let mirrors = forward.mirrors.iter().map(mirror).collect::<Result<_, _>>()?;
         let limit = |millis: u64| (millis > 0).then_some(Duration::from_millis(millis));
         Ok(Forward {
             backends: Backends::new(backends),
@@ -247,19 +237,21 @@ impl Compiler {
 
     fn path_change(
         &mut self,
-        change: Option<&table::PathChange>,
+        change: Option<&route_table::PathChange>,
         matched: &PathMatch,
     ) -> Result<Option<PathChange>, String> {
         let Some(change) = change else { return Ok(None) };
         Ok(Some(match (change, matched) {
-            (table::PathChange::Prefix(new), PathMatch::Prefix(old) | PathMatch::StartsWith(old)) => {
+            (route_table::PathChange::Prefix(new), PathMatch::Prefix(old) | PathMatch::StartsWith(old)) => {
                 PathChange::Prefix(old.len(), path::literal(new))
             }
-            (table::PathChange::Full(new) | table::PathChange::Prefix(new), _) => PathChange::Full(path::literal(new)),
-            (table::PathChange::Template(new), PathMatch::Regex(regex)) => {
+            (route_table::PathChange::Full(new) | route_table::PathChange::Prefix(new), _) => {
+                PathChange::Full(path::literal(new))
+            }
+            (route_table::PathChange::Template(new), PathMatch::Regex(regex)) => {
                 PathChange::Template(Arc::clone(regex), path::literal(new))
             }
-            (table::PathChange::Template(new), _) => PathChange::Template(self.regex("")?, path::literal(new)),
+            (route_table::PathChange::Template(new), _) => PathChange::Template(self.regex("")?, path::literal(new)),
         }))
     }
 }
@@ -269,6 +261,6 @@ fn status(code: u16) -> Result<StatusCode, String> {
     status.ok_or_else(|| format!("{code} is not a final status code"))
 }
 
-fn ranges<'a>(texts: impl IntoIterator<Item = &'a String>) -> Result<Vec<IpNet>, String> {
-    texts.into_iter().map(|text| text.parse().map_err(|_| format!("{text:?} is not a CIDR range"))).collect()
+fn ranges(texts: &[String]) -> Result<Vec<IpNet>, String> {
+    texts.iter().map(|text| text.parse().map_err(|_| format!("{text:?} is not a CIDR range"))).collect()
 }

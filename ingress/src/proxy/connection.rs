@@ -39,7 +39,7 @@ use super::{
     tls::{self, Trust},
     tunnel::{self, Tunnel},
 };
-use crate::table::extension::Transport;
+use crate::route_table::Transport;
 
 /// The request line and all headers.
 const HEAD_BYTES_MAX: u16 = 32 << 10;
@@ -198,7 +198,7 @@ async fn handshake(mut stream: TcpStream, client: &mut Client) -> io::Result<Ope
         return handshake_tls(stream, client).await;
     }
     let routes = client.shared.routes.load_full();
-    if let Some(listener) = routes.listener(client.port).filter(|it| it.settings.transport == Transport::Tcp) {
+    if let Some(listener) = routes.listener(client.port).filter(|it| it.transport == Transport::Tcp) {
         let rule = listener.tunnel("").ok_or(io::ErrorKind::NotFound)?;
         return Ok(Opened::Tunnel(Box::new(Tunnel { stream: Stream::Left(stream), hello: Vec::new(), rule })));
     }

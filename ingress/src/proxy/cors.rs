@@ -11,9 +11,9 @@ use http::{
 };
 
 use super::headers::parse_value;
-use crate::table;
+use crate::route_table;
 
-/// [`table::Cors`], parsed.
+/// [`route_table::Cors`], parsed.
 pub(super) struct Cors {
     origins: Vec<String>,
     methods: HeaderValue,
@@ -33,7 +33,7 @@ pub(super) fn is_preflight(request: &Parts) -> bool {
 }
 
 impl Cors {
-    pub(super) fn new(cors: &table::Cors) -> Result<Self, String> {
+    pub(super) fn new(cors: &route_table::Cors) -> Result<Self, String> {
         Ok(Self {
             origins: cors.origins.iter().map(|origin| origin.to_ascii_lowercase()).collect(),
             methods: parse_value(&cors.methods)?,

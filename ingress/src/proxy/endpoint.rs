@@ -34,7 +34,7 @@ use super::{
     small_writes::Joining,
     tls::Trust,
 };
-use crate::table::Protocol;
+use crate::route_table::Protocol;
 
 /// How long a connection may take while there is another endpoint to try.
 pub(super) const QUICK_CONNECT: Duration = Duration::from_millis(150);

@@ -30,7 +30,7 @@ use super::{
     tls::Connector,
     workers,
 };
-use crate::table::Protocol;
+use crate::route_table::Protocol;
 
 const ATTEMPTS_MAX: u32 = 5;
 /// The longest pause between two tests of an endpoint that is silent about a request.

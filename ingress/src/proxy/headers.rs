@@ -6,7 +6,7 @@ use http::{
 };
 
 use super::origin::Origin;
-use crate::table::HeaderChanges;
+use crate::route_table::HeaderChanges;
 
 pub(super) const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");

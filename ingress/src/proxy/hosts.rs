@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, collections::HashMap};
 
-use crate::table::Host;
+use crate::route_table::Host;
 
 const NAME_BYTES_MAX: usize = 255;
 

@@ -18,10 +18,7 @@ use super::{
     authentication::External, cors::Cors, endpoint::Service, headers::Changes, hosts::HostMap, metrics::Source,
     mirror::Mirror, origin::is_in, path, tls::Offer,
 };
-use crate::table::{
-    Protocol,
-    extension::{BackendTls, Port, Transport},
-};
+use crate::route_table::{BackendTls, ClientValidation, Protocol, Transport};
 
 #[derive(Default)]
 pub(super) struct Routes(pub(super) Vec<Listener>);
@@ -32,7 +29,9 @@ pub(super) struct Listener {
     /// The names of certificates.
     pub(super) certificates: HostMap<String>,
     pub(super) hosts: HostMap<VirtualHost>,
-    pub(super) settings: Port,
+    pub(super) transport: Transport,
+    pub(super) client_validation: Option<ClientValidation>,
+    pub(super) detects_misdirection: bool,
 }
 
 pub(super) struct VirtualHost {
@@ -166,7 +165,7 @@ impl Routes {
 
 impl Listener {
     pub(super) fn is_udp(&self) -> bool {
-        self.settings.transport == Transport::Udp
+        self.transport == Transport::Udp
     }
 
     /// The rule that takes the connections for a server name. A wildcard's never takes those of a more specific host.
@@ -176,13 +175,13 @@ impl Listener {
 
     pub(super) fn offer(&self, server_name: &str, is_http: bool) -> Offer {
         let certificate = self.certificates.matching(server_name).next().cloned();
-        Offer { certificate, is_http, clients: self.settings.clients.clone().filter(|_| is_http) }
+        Offer { certificate, is_http, clients: self.client_validation.clone().filter(|_| is_http) }
     }
 
     /// Whether a request is for another listener of the Gateway than its connection.
     pub(super) fn is_misdirected(&self, server_name: &str, host: &str) -> bool {
         let owner = |name| self.hosts.matching(name).find(|host| !host.fall_through).map(std::ptr::from_ref);
-        self.settings.detects_misdirection
+        self.detects_misdirection
             && !server_name.is_empty()
             && server_name != host
             && owner(host).is_some_and(|own| owner(server_name) != Some(own))

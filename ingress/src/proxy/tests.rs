@@ -35,8 +35,9 @@ use tokio::{
 };
 
 use super::*;
-use crate::table::{
-    Action, Backend, Forward, Host, Listener, Match, PathChange, PathMatch, Protocol, Rule, ServerName, VirtualHost,
+use crate::route_table::{
+    Action, Backend, Certificate, Forward, Host, Listener, Match, PathChange, PathMatch, Protocol, Rule, ServerName,
+    VirtualHost,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -66,7 +67,8 @@ struct Fixture {
     log: Log,
     endpoints: BTreeMap<String, Vec<SocketAddr>>,
     /// Each is for the host of its name.
-    certificates: Certificates,
+    certificates: BTreeMap<String, Certificate>,
+    users: BTreeMap<String, String>,
 }
 
 impl Fixture {
@@ -84,7 +86,16 @@ impl Fixture {
         };
         change(&mut options);
         let (proxy, http, https) = (Arc::new(Proxy::start(options).unwrap()), free_address(), free_address());
-        Self { proxy, http, https, admin, log, endpoints: BTreeMap::new(), certificates: Certificates::new() }
+        Self {
+            proxy,
+            http,
+            https,
+            admin,
+            log,
+            endpoints: BTreeMap::new(),
+            certificates: BTreeMap::new(),
+            users: BTreeMap::new(),
+        }
     }
 
     /// Starts a backend as the one endpoint of the Service of that name.
@@ -103,9 +114,17 @@ impl Fixture {
         let certificates = names.map(|name| ServerName { host: Host::Exact(name.into()), certificate: name.into() });
         let listeners = vec![
             Listener { port: self.http.port(), hosts: hosts.clone(), ..Listener::default() },
-            Listener { port: self.https.port(), tls: true, hosts, certificates: certificates.collect() },
+            Listener {
+                port: self.https.port(),
+                tls: true,
+                hosts,
+                certificates: certificates.collect(),
+                ..Listener::default()
+            },
         ];
-        self.proxy.apply(&Table { listeners, endpoints: self.endpoints.clone() }, &self.certificates);
+        let (certificates, users) = (self.certificates.clone(), self.users.clone());
+        let credentials = Credentials { certificates, users, ..Credentials::default() };
+        self.proxy.serve(&Table { listeners, endpoints: self.endpoints.clone() }, &credentials);
     }
 
     async fn get(&self, target: &str) -> Reply {

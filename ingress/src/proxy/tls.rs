@@ -24,12 +24,7 @@ use super::{
     Stream,
     verification::{AnyClient, BackendVerifier},
 };
-use crate::acme::CHALLENGES;
-use crate::table::{
-    Certificate, Certificates, Protocol,
-    extension::{AUTHORITIES, BackendTls, ClientValidation},
-    guard::USERS,
-};
+use crate::route_table::{BackendTls, Certificate, ClientValidation, Credentials, Protocol};
 
 type Failure = Box<dyn Error + Send + Sync>;
 /// A digest of what a peer is verified against. It stays the same for as long as that does.
@@ -52,8 +47,9 @@ pub(super) struct Tls {
 /// One version of the certificates, and what has been made from it on first use.
 #[derive(Default)]
 struct Loaded {
-    /// The key is `None` for CAs, and if the certificate is invalid.
+    /// The key is `None` if the certificate is invalid.
     certificates: BTreeMap<String, (Certificate, Option<Arc<CertifiedKey>>)>,
+    authorities: BTreeMap<String, String>,
     servers: Mutex<HashMap<Offer, Arc<Server>>>,
     /// For each protocol that is announced.
     connectors: Mutex<HashMap<BackendTls, [Option<Arc<Connector>>; 3]>>,
@@ -62,7 +58,7 @@ struct Loaded {
 /// What a handshake with a client depends on.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Offer {
-    /// A key of [`Certificates`].
+    /// A key of [`Credentials::certificates`].
     pub(super) certificate: Option<String>,
     pub(super) is_http: bool,
     pub(super) clients: Option<ClientValidation>,
@@ -104,17 +100,16 @@ impl Tls {
     }
 
     /// New handshakes use these certificates. Only those that have changed are parsed.
-    pub(super) fn update(&self, certificates: &Certificates, routes_changed: bool) {
+    pub(super) fn update(&self, credentials: &Credentials, routes_changed: bool) {
         let previous = self.loaded.load_full();
-        let wanted = certificates.iter().filter(|(name, _)| !name.starts_with(USERS) && !name.starts_with(CHALLENGES));
-        if !routes_changed && wanted.clone().eq(previous.certificates.iter().map(|(name, (known, _))| (name, known))) {
+        let known = previous.certificates.iter().map(|(name, (known, _))| (name, known));
+        if !routes_changed && known.eq(&credentials.certificates) && previous.authorities == credentials.authorities {
             return;
         }
-        let mut loaded = Loaded::default();
-        for (name, certificate) in wanted {
+        let mut loaded = Loaded { authorities: credentials.authorities.clone(), ..Loaded::default() };
+        for (name, certificate) in &credentials.certificates {
             let key = match previous.certificates.get(name) {
                 Some((known, key)) if known == certificate => key.clone(),
-                _ if name.starts_with(AUTHORITIES) => None,
                 _ => load(certificate, &self.provider)
                     .inspect_err(|error| tracing::warn!(secret = name, %error, "a certificate is invalid"))
                     .ok(),
@@ -159,7 +154,7 @@ impl Tls {
         let connector = Arc::new(Connector {
             connector: Arc::new(config).into(),
             name: how.hostname.clone().try_into()?,
-            trust: loaded.trust(how, how.authorities.iter().chain(&how.identity)),
+            trust: loaded.trust(how, &how.authorities, how.identity.as_ref()),
         });
         loaded.connectors.lock().entry(how.clone()).or_default()[slot] = Some(Arc::clone(&connector));
         Ok(connector)
@@ -191,7 +186,7 @@ impl Tls {
         if offer.is_http {
             config.alpn_protocols = vec![H2.to_vec(), HTTP1.to_vec(), b"http/1.0".to_vec()];
         }
-        let trust = loaded.trust(&offer.clients, offer.clients.iter().flat_map(|clients| &clients.authorities));
+        let trust = loaded.trust(&offer.clients, offer.clients.as_ref().map_or(&[], |it| &it.authorities), None);
         let server = Arc::new(Server { config: Arc::new(config), verifier, trust });
         loaded.servers.lock().insert(offer.clone(), Arc::clone(&server));
         Ok(server)
@@ -206,20 +201,21 @@ impl Loaded {
     fn roots(&self, names: &[String]) -> Result<RootCertStore, Failure> {
         let mut roots = RootCertStore::empty();
         for name in names {
-            let (bundle, _) = self.certificates.get(name).ok_or("a CA certificate is missing")?;
-            for certificate in CertificateDer::pem_slice_iter(bundle.chain.as_bytes()) {
+            let bundle = self.authorities.get(name).ok_or("a CA certificate is missing")?;
+            for certificate in CertificateDer::pem_slice_iter(bundle.as_bytes()) {
                 roots.add(certificate?)?;
             }
         }
         Ok(roots)
     }
 
-    fn trust<'a>(&self, settings: &dyn fmt::Debug, names: impl Iterator<Item = &'a String>) -> Trust {
+    fn trust(&self, settings: &dyn fmt::Debug, authorities: &[String], identity: Option<&String>) -> Trust {
         let mut context = Context::new(&SHA256);
         context.update(format!("{settings:?}").as_bytes());
-        for (certificate, _) in names.filter_map(|name| self.certificates.get(name)) {
-            context.update(&certificate.chain.len().to_le_bytes());
-            context.update(certificate.chain.as_bytes());
+        let own = identity.and_then(|name| self.certificates.get(name)).map(|(certificate, _)| &certificate.chain);
+        for chain in authorities.iter().filter_map(|name| self.authorities.get(name)).chain(own) {
+            context.update(&chain.len().to_le_bytes());
+            context.update(chain.as_bytes());
         }
         let mut trust = Trust::default();
         trust.copy_from_slice(context.finish().as_ref());

@@ -17,7 +17,7 @@ use rustls::{
 };
 use x509_parser::extensions::GeneralName;
 
-use crate::table::extension::BackendTls;
+use crate::route_table::BackendTls;
 
 /// Accepts a certificate that one of the CAs has signed, and that has one of several names.
 #[derive(Debug)]

@@ -5,9 +5,10 @@ use std::{net::IpAddr, num::NonZero, path::PathBuf};
 use anyhow::{Context as _, Result};
 use clap::{ArgAction, Args, builder::BoolishValueParser};
 use ingress::{
-    feed::{self, Snapshot},
     proxy::{Options, Proxy},
-    table::{ADMIN_PORT, Certificates, Table},
+    route_table::ADMIN_PORT,
+    table::{Certificates, Table},
+    table_watch::{self, Snapshot},
 };
 use ipnet::IpNet;
 use kontiki_host::{machine, shutdown};
@@ -89,15 +90,15 @@ async fn serve(args: &IngressProxyArgs, threads: usize) -> Result<()> {
     let (sender, mut snapshots) = watch::channel(None::<Snapshot>);
     let follow = async {
         match &args.table_secret {
-            Some(name) => feed::follow(name, sender).await,
+            Some(name) => table_watch::follow(name, sender).await,
             None => std::future::pending().await,
         }
     };
     let apply = async {
         while snapshots.changed().await.is_ok() {
             let snapshot = snapshots.borrow_and_update().clone();
-            if let Some(Snapshot { table, certificates }) = snapshot {
-                proxy.apply(&table, &certificates);
+            if let Some(snapshot) = snapshot {
+                proxy.serve(snapshot.table(), snapshot.credentials());
             }
         }
         std::future::pending::<()>().await;

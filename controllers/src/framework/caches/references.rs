@@ -1,8 +1,8 @@
 //! The index of Ingresses and Gateway API's objects by the objects that they refer to.
 
-use ::ingress::translate::Reference;
-use ::ingress::translate::gateway::{BackendTlsPolicy, GROUP, Gateway, ListenerSet, Route};
-use ::ingress::translate::ingress::Ingress;
+use ::ingress::translation::Reference;
+use ::ingress::translation::gateway::{BackendTlsPolicy, GROUP, Gateway, ListenerSet, Route};
+use ::ingress::translation::ingress::Ingress;
 use client::Resource;
 use client::cache::{Entry, Terms};
 

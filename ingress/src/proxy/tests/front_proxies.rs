@@ -1,7 +1,7 @@
 //! Who the client is behind a CDN or a load balancer.
 
 use super::*;
-use crate::table::Redirect;
+use crate::route_table::Redirect;
 
 const REQUEST: &str = "GET / HTTP/1.0\r\nHost: a.test\r\n\r\n";
 
@@ -46,7 +46,7 @@ async fn the_redirect_to_https_follows_the_scheme_that_a_trusted_proxy_reports()
             Listener { port: address.port(), tls, hosts, ..Listener::default() }
         };
         let listeners = vec![listener(fixture.http, false, redirect), listener(fixture.https, true, to("web"))];
-        fixture.proxy.apply(&Table { listeners, endpoints: fixture.endpoints.clone() }, &Certificates::new());
+        fixture.proxy.serve(&Table { listeners, endpoints: fixture.endpoints.clone() }, &Credentials::default());
         let request = |scheme| format!("GET / HTTP/1.0\r\nHost: a.test\r\nX-Forwarded-Proto: {scheme}\r\n\r\n");
         let statuses = [
             send(fixture.http, &request("https")).await.status,

@@ -1,13 +1,10 @@
 //! Passthrough, and guards whose users or Service change or are missing.
 
 use super::*;
-use crate::table::{
-    Certificate,
-    guard::{External, Guard},
-};
+use crate::route_table::guard::{External, Guard};
 
 fn guarded(path: &str, guard: &Guard, service: &str) -> Rule {
-    Rule { allow_sources: vec![guard.encode()], ..prefix(path, to(service)) }
+    Rule { guards: vec![guard.clone()], ..prefix(path, to(service)) }
 }
 
 #[tokio::test]
@@ -40,16 +37,15 @@ async fn passthrough_takes_the_connections_of_its_own_names_alone() {
 async fn a_changed_password_applies_at_once_and_a_guard_that_cannot_decide_refuses() {
     let mut fixture = Fixture::new();
     let web = fixture.backend("web");
-    let basic = Guard::Basic { challenge: "Basic".into(), users: "users:a/b".into() };
+    let basic = Guard::Basic { challenge: "Basic".into(), users: "a/b".into() };
     let (service, method, target) = ("absent".into(), "GET".into(), "/".into());
     let external = Guard::External(External { service, method, target, ..External::default() });
-    let unknown = Rule { allow_sources: vec![r#"{"Later":{}}"#.into()], ..prefix("/unknown", to("web")) };
+    let unknown = guarded("/unknown", &Guard::Unknown, "web");
     let rules = vec![guarded("/external", &external, "web"), unknown, guarded("", &basic, "web")];
     // ann:one
     let headers = "Host: a\r\nAuthorization: basic YW5uOm9uZQ==\r\n";
     for (file, status) in [(None, 503), (Some("ann:{PLAIN}one"), 200), (Some("ann:{PLAIN}two"), 401)] {
-        let entry = |file: &str| ("users:a/b".to_owned(), Certificate { key: file.into(), ..Certificate::default() });
-        fixture.certificates.extend(file.map(entry));
+        fixture.users.extend(file.map(|file| ("a/b".to_owned(), file.to_owned())));
         fixture.rules(rules.clone());
         assert_eq!(fixture.ask("GET /", headers, "").await.status, status);
     }

@@ -54,7 +54,7 @@ async fn ports_and_readiness_follow_the_table() {
     is_closed(fixture.http).await.unwrap();
     fixture.rules(Vec::new());
     assert_eq!((fixture.admin("/readyz").await.status, fixture.get("/").await.status), (200, 404));
-    fixture.proxy.apply(&Table::default(), &Certificates::new());
+    fixture.proxy.serve(&Table::default(), &Credentials::default());
     eventually(TIMEOUT, async || is_closed(fixture.http).await).await;
 }
 

@@ -8,7 +8,6 @@ use rustls::{
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::*;
-use crate::table::Certificate;
 
 fn leaf(certificate: &Certificate) -> CertificateDer<'static> {
     CertificateDer::from_pem_slice(certificate.chain.as_bytes()).unwrap()

@@ -1,7 +1,7 @@
 //! Matching, and what a rule does to a request.
 
 use super::*;
-use crate::table::{Cors, HeaderChanges, Redirect, ValueMatch};
+use crate::route_table::{Cors, HeaderChanges, Redirect, ValueMatch};
 
 fn matching(matches: Match, action: Action) -> Rule {
     Rule { matches, ..prefix("", action) }

@@ -1,0 +1,53 @@
+//! What users, the ACME controller and the proxies agree on: annotations, status lines, and the path of a challenge.
+
+use std::collections::BTreeMap;
+
+/// With the value `true`, an Ingress or a Gateway gets its certificates from the cluster's ACME CA.
+pub const ANNOTATION: &str = "kontiki.io/acme";
+/// A new value ends the wait after a failed order.
+pub const RETRY: &str = "kontiki.io/acme-retry";
+/// Written by the controller: a line `REASON: MESSAGE` for everything that is not settled.
+pub const STATUS: &str = "kontiki.io/acme-status";
+/// The reason while a certificate is on its way.
+pub const PENDING: &str = "CertificatePending";
+/// The reason for a Secret that somebody else manages.
+pub const SKIPPED: &str = "CertificateSkipped";
+/// The reason for what the CA is not asked for.
+pub const REFUSED: &str = "CertificateRefused";
+/// The reason after a failed order.
+pub const FAILED: &str = "CertificateFailed";
+/// The most hosts that are looked at in one namespace, whether or not they are permitted. A certificate without any counts as one.
+pub const NAMES_MAX: usize = 2000;
+/// Followed by a token, where a proxy responds to an HTTP-01 challenge. Its admin port does too.
+pub const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
+const CERT_MANAGER: [&str; 3] = ["cert-manager.io/cluster-issuer", "cert-manager.io/issuer", "kubernetes.io/tls-acme"];
+
+/// A certificate that an object names. Nothing in it has been checked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Wish {
+    /// The namespace of its Secret.
+    pub namespace: String,
+    /// The name of its Secret.
+    pub secret: String,
+    /// The names that it is for.
+    pub hosts: Vec<String>,
+}
+
+/// Whether these annotations ask for certificates, or why they cannot be followed.
+pub fn is_requested(annotations: &BTreeMap<String, String>) -> Result<bool, String> {
+    let rival = CERT_MANAGER.into_iter().find(|key| annotations.get(*key).is_some_and(|value| value != "false"));
+    match (annotations.get(ANNOTATION).map(|value| value.trim()), rival) {
+        (None | Some("false"), _) => Ok(false),
+        (Some("true"), None) => Ok(true),
+        (Some("true"), Some(key)) => {
+            Err(format!("the annotation {key} leaves its certificates to cert-manager: remove that or {ANNOTATION}"))
+        }
+        (Some(_), _) => Err(format!("the annotation {ANNOTATION} must be \"true\" or \"false\"")),
+    }
+}
+
+/// The token that the response to a challenge begins with.
+pub fn token(response: &str) -> &str {
+    response.split('.').next().unwrap_or_default()
+}
