@@ -14,11 +14,12 @@ use kontiki_pki::{
     keys::Keys,
     random, ranges,
 };
-use store::command::{FEATURE_LEVEL, FIRST_FEATURE_LEVEL};
+use store::command::FEATURE_LEVEL;
 
 use crate::{
     args::{self, MasterArgs, ServerArgs},
     certificates::issue_all,
+    compat::join::refuses_feature_level,
 };
 
 /// A new cluster, of this master alone.
@@ -132,16 +133,20 @@ pub(crate) async fn ask_admission(
     token: &Token,
     replaces: Option<u64>,
 ) -> Result<MasterResponse> {
-    let request = MasterRequest {
+    let request = |feature_level| MasterRequest {
         token: token.to_string(),
         name: master.name.clone(),
         member_id: master.member_id,
         peer_url: master.url(master.ports.peer),
         client_url: master.url(master.ports.client),
         replaces,
-        feature_level: Some(FEATURE_LEVEL).filter(|level| *level > FIRST_FEATURE_LEVEL),
+        feature_level,
     };
-    join::client::post(url, &format!("{MASTER_PATH}?{FOLLOWS_ROTATIONS}"), token, &request).await
+    let path = format!("{MASTER_PATH}?{FOLLOWS_ROTATIONS}");
+    match join::client::post(url, &path, token, &request(Some(FEATURE_LEVEL))).await {
+        Err(error) if refuses_feature_level(&error) => join::client::post(url, &path, token, &request(None)).await,
+        answer => answer,
+    }
 }
 
 /// Writes down what the answer makes of this master.

@@ -48,7 +48,7 @@ pub struct MasterRequest {
     /// The member that this master was before: its place is free.
     #[serde(default)]
     pub replaces: Option<u64>,
-    /// The store's feature level of its program. Absent at the first level, because release ed5e685 refuses the field.
+    /// The store's feature level of its program. Absent stands for the first; release ed5e685 refuses the field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feature_level: Option<u32>,
 }

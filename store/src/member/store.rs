@@ -293,7 +293,8 @@ impl Store {
         self.inner.cluster.members()
     }
 
-    /// Adds a member as a learner; it gets a vote by itself once it has caught up and the number of voters stays odd.
+    /// Adds a member as a learner; it gets a vote by itself once it has caught up and the number of voters stays odd. The caller
+    /// vouches that its program has this member's feature level.
     pub async fn member_add(
         &self,
         id: u64,
@@ -301,13 +302,13 @@ impl Store {
         peer_urls: Vec<String>,
         client_urls: Vec<String>,
     ) -> Result<(), Error> {
-        let info = MemberInfo { name, peer_urls, client_urls, ..MemberInfo::default() };
-        self.inner.cluster.manage(Request::Add { id, info }, TIMEOUT * 2).await.map(drop)
+        self.member_join(Member { id, name, peer_urls, client_urls, learner: true }, None).await
     }
 
-    /// Adds a member that takes the place of a silent one as soon as it has caught up, if one is named.
+    /// [`Store::member_add`] for a member that takes the place of a silent one as soon as it has caught up, if one is named.
     pub async fn member_join(&self, member: Member, replaces: Option<u64>) -> Result<(), Error> {
-        self.member_join_with(member, JoinOptions { replaces, ..JoinOptions::default() }).await
+        let feature_level = Some(self.inner.replica.features.level);
+        self.member_join_with(member, JoinOptions { replaces, feature_level }).await
     }
 
     /// [`Store::member_join`] with options. A member below the [cluster's feature level](Store::feature_level) is refused.

@@ -198,10 +198,11 @@ async fn a_member_below_the_clusters_level_neither_joins_nor_restarts() {
     cluster.until_level(2).await;
     let too_old = "has feature level 1, and the cluster uses level 2";
     assert!(cluster.join(4, 1).await.unwrap_err().to_string().contains(&format!("m4 {too_old}")));
-    let silent = cluster.members[&2].member_join(member(4), None).await;
+    let silent = cluster.members[&2].member_join_with(member(4), JoinOptions::default()).await;
     assert!(silent.unwrap_err().to_string().contains(too_old), "a member that names no level is at the first");
 
     cluster.join(4, 3).await.unwrap();
+    cluster.members[&2].member_join(member(5), None).await.expect("its program is taken to be the caller's");
     cluster.members[&1].member_update(3, Vec::new(), vec!["https://moved".into()]).await.unwrap();
     assert_eq!(cluster.members[&1].feature_level(), 2, "neither a newer member nor a new address changes the level");
 
