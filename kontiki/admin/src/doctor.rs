@@ -8,6 +8,7 @@ mod machine;
 mod masters;
 mod matrix;
 mod nodes;
+mod upgrade;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -131,6 +132,7 @@ async fn check_cluster(connection: &Connection, args: &DoctorArgs, report: &mut 
         let _stop_probing = stop.clone().drop_guard();
         let kube = access.client("kontiki-doctor", stop).await?;
         findings.extend(crashes::check(&kube, &store).await);
+        findings.push(upgrade::check(access.clone(), &store).await);
         hosts.extend(check_nodes(&kube, chosen, report).await?);
         if let Some(finder) = args.problems {
             report.cluster.0.extend(match Problems::find(finder, connection, PROBLEMS_TIMEOUT).await {

@@ -13,6 +13,7 @@ use kontiki_host::{
     flags::long_duration,
     text::{align, printable},
 };
+use kontiki_upgrade::summary::Verdict;
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -155,7 +156,8 @@ pub async fn show(args: &StatusArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
 
 async fn open_upgrade(connection: &Connection, report: &StoreReport) -> Option<String> {
     report.members.iter().find(|member| member.role == Role::Leader)?;
-    timeout(UPGRADE_TIMEOUT, upgrade::notice(connection.api().ok()?)).await.ok()?
+    let summary = upgrade::summary(connection.api().ok()?, &report.members, UPGRADE_TIMEOUT).await.ok()?;
+    (summary.verdict != Verdict::Closed).then(|| summary.line())
 }
 
 /// The first report in which every member is healthy, or the last one within the time.

@@ -8,11 +8,12 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Arg, ArgGroup, Args};
-use kontiki_access::api_access::ApiAccess;
+use kontiki_access::{api_access::ApiAccess, store_report::MemberReport};
 use kontiki_host::{flags::long_duration, text::printable};
 use kontiki_upgrade::{
     plan::Phase,
     protocol::{Digest, Request, Settings},
+    summary::Summary,
 };
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
@@ -112,11 +113,11 @@ pub async fn run(args: &UpgradeArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     progress::follow(&masters, say).await
 }
 
-/// What `kontiki status` says about an upgrade that is not over. Masters that do not know the route have none.
-pub(crate) async fn notice(access: ApiAccess) -> Option<String> {
-    let status = Masters::of(access).await.ok()?.status().await.ok()?;
-    let plan = status.plan.as_ref().filter(|plan| plan.phase.is_open())?;
-    Some(progress::summary(plan, status.feature_level).replace('\n', ". "))
+/// The state of the latest upgrade, for `kontiki status` and `kontiki doctor`. It needs a quorum.
+pub(crate) async fn summary(access: ApiAccess, masters: &[MemberReport], limit: Duration) -> Result<Summary> {
+    let status = tokio::time::timeout(limit, async { Masters::of(access).await?.status().await }).await;
+    let status = status.context("the masters do not respond")??;
+    Ok(Summary::of(status.plan.as_ref(), status.feature_level, masters))
 }
 
 fn unpack_all(packages: &[PathBuf], checksums: &[Digest], say: &mut dyn FnMut(&str)) -> Result<Vec<Binary>> {

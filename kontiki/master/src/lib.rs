@@ -9,6 +9,8 @@ mod args;
 mod backups;
 mod certificates;
 mod checks;
+mod cluster_status;
+mod compat;
 mod components;
 mod crashes;
 mod creation;

@@ -39,7 +39,7 @@ use crate::{
     backups,
     certificates::{self, store_tls},
     checks::check_flags,
-    components,
+    cluster_status, components,
     crashes::Crashes,
     creation::{self, check_unchanged},
     credentials::CredentialManager,
@@ -208,6 +208,7 @@ async fn serve(
     tasks.spawn(master_key::check(store.clone(), dir.clone(), master_key, parts.clone()));
     tasks.spawn(rejoin::remember_peers(dir.to_path_buf(), join_service.clone(), parts.clone()));
     tasks.spawn(systemd::report_master(api.clone(), stop.clone(), parts.clone()));
+    tasks.spawn(cluster_status::run(upgrades.clone(), parts.clone()));
     tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()));
     tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()));
     tasks.spawn(backups::run(backups, api.clone(), parts.clone()));

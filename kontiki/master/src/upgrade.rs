@@ -1,4 +1,7 @@
 //! A master's part in `kontiki upgrade`: it keeps the plan and the reports in the store, and advances the plan while it leads.
+//!
+//! The plan is a row and no API object, because masters of earlier releases read it and because it must work without the API. Every
+//! change of it is a compare-and-swap, so a deposed leader that is still running cannot undo a step of its successor.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -53,7 +56,8 @@ fn decode(row: &KeyValue) -> Result<Plan> {
 impl Upgrades {
     /// Follows this master's own orders, and leads the upgrade when this master leads the cluster.
     pub(crate) async fn run(self: Arc<Self>, restart: Restart, refuses: bool, stop: CancellationToken) -> Result<()> {
-        stop.run_until_cancelled(async { tokio::join!(follower::follow(&*self, restart, refuses), self.lead()) }).await;
+        let lead = self.service.api.while_leading(&stop, |_| self.lead());
+        stop.run_until_cancelled(async { tokio::join!(follower::follow(&*self, restart, refuses), lead) }).await;
         Ok(())
     }
 
@@ -61,11 +65,11 @@ impl Upgrades {
         &self.service.store
     }
 
-    fn plan_row(&self) -> Option<KeyValue> {
+    pub(crate) fn plan_row(&self) -> Option<KeyValue> {
         self.store().view().get(PLAN.as_bytes())
     }
 
-    fn plan(&self) -> Result<Option<Plan>> {
+    pub(crate) fn plan(&self) -> Result<Option<Plan>> {
         self.plan_row().as_ref().map(decode).transpose()
     }
 
@@ -98,25 +102,25 @@ impl Upgrades {
     }
 
     /// Asks every master how it is.
+    pub(crate) async fn store_report(&self) -> Result<StoreReport> {
+        StoreReport::gather(&Target::of_master(&self.dir, &self.master)?).await
+    }
+
     async fn problems(&self) -> Result<Vec<(Service, String)>> {
-        let report = StoreReport::gather(&Target::of_master(&self.dir, &self.master)?).await?;
+        let report = self.store_report().await?;
         Ok(report.members.iter().filter_map(|it| Some((Service::Master(it.name.clone()), it.problem()?))).collect())
     }
 
     async fn lead(&self) {
         let mut waiting = None;
         loop {
-            let leads = self.store().leadership().borrow().acting;
-            let moves = match self.plan_row().filter(|_| leads) {
+            let moves = match self.plan_row() {
                 Some(row) => self.advance(&row, &mut waiting).await.unwrap_or_else(|error| {
                     tracing::warn!(error = format!("{error:#}"), "cannot advance the upgrade now");
                     false
                 }),
                 None => false,
             };
-            if !leads {
-                waiting = None;
-            }
             sleep(if moves { MOVING_PAUSE } else { IDLE_PAUSE }).await;
         }
     }

@@ -9,3 +9,4 @@ pub mod plan;
 pub mod programs;
 pub mod protocol;
 mod state;
+pub mod summary;

@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, time::Duration};
 use anyhow::{Context as _, Result, bail};
 use jiff::Timestamp;
 use kontiki_host::text::{align, printable};
-use kontiki_upgrade::plan::{Phase, Plan, Status};
+use kontiki_upgrade::{
+    plan::{Phase, Status},
+    summary::Summary,
+};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -38,11 +41,12 @@ pub(super) async fn follow(masters: &Masters, say: &mut dyn FnMut(&str)) -> Resu
                         say(&printable(&format!("{seconds:>4} s  {service}: {state}{version}")));
                     }
                 }
+                let summary = Summary::of(Some(plan), status.feature_level, &[]).to_string();
                 if plan.stopped.is_some() {
-                    bail!(summary(plan, status.feature_level));
+                    bail!(summary);
                 }
                 if !plan.is_moving() {
-                    say(&summary(plan, status.feature_level));
+                    say(&summary);
                     return Ok(());
                 }
             }
@@ -91,13 +95,12 @@ impl<'a> Report<'a> {
         let skipped = plan.into_iter().flat_map(|plan| &plan.settings.skipped);
         let skipped =
             skipped.map(|name| ServiceRow { service: format!("node {name}"), version: None, state: "skipped" });
-        let never = || format!("`kontiki upgrade` has not upgraded this cluster. Its feature level is {level}.");
         Self {
             phase: plan.map(|plan| plan.phase),
             stopped: plan.and_then(|plan| plan.stopped.as_deref()),
             commit_at: plan.and_then(|plan| plan.commit_at),
             feature_level: level,
-            summary: plan.map_or_else(never, |plan| summary(plan, level)),
+            summary: Summary::of(plan, level, &[]).to_string(),
             items: services.chain(skipped).collect(),
         }
     }
@@ -110,29 +113,4 @@ pub(super) fn table(report: &Report<'_>) -> String {
     let mut rows = vec![["SERVICE", "VERSION", "STATE"].map(str::to_owned).to_vec()];
     rows.extend(report.items.iter().map(|row| vec![row.service.clone(), cell(row.version), row.state.to_owned()]));
     format!("{}\n{}", align(&rows), report.summary)
-}
-
-pub(super) fn summary(plan: &Plan, level: u32) -> String {
-    match (plan.phase, plan.stopped.as_deref().map(printable)) {
-        (Phase::RollingBack, Some(why)) => {
-            format!("the rollback has stopped: {why}\nFix that, and repeat `kontiki upgrade --rollback`.")
-        }
-        (Phase::Committing, Some(why)) => {
-            format!("the commit has stopped: {why}\nFix that, and repeat `kontiki upgrade --commit`.")
-        }
-        (_, Some(why)) => format!(
-            "the upgrade has stopped: {why}\nResume it with `kontiki upgrade PACKAGE`, or go back with `kontiki upgrade --rollback`."
-        ),
-        (Phase::Upgrading, None) => "The upgrade is in progress.".to_owned(),
-        (Phase::Trial, None) => format!(
-            "The cluster is upgraded. `kontiki upgrade --rollback` takes it back, until {}`kontiki upgrade --commit` makes it final.",
-            plan.commit_at.map(|at| format!("the trial ends at {at:.0} or ")).unwrap_or_default()
-        ),
-        (Phase::Committing, None) => "The upgrade is being committed.".to_owned(),
-        (Phase::Committed, None) => format!("The upgrade is committed. The cluster's feature level is {level}."),
-        (Phase::RollingBack, None) => "The rollback is in progress.".to_owned(),
-        (Phase::RolledBack, None) => {
-            "The upgrade is rolled back. A node that is down returns when it starts.".to_owned()
-        }
-    }
 }

@@ -1,0 +1,47 @@
+//! The check of the latest upgrade.
+
+use std::time::Duration;
+
+use kontiki_access::{api_access::ApiAccess, store_report::StoreReport};
+use kontiki_preflight::Finding;
+use kontiki_upgrade::summary::{Summary, Verdict};
+
+const NAME: &str = "upgrade";
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) async fn check(access: ApiAccess, store: &StoreReport) -> Finding {
+    match crate::upgrade::summary(access, &store.members, TIMEOUT).await {
+        Ok(summary) => judge(summary),
+        Err(error) => Finding::skipped(NAME, format!("{error:#}")),
+    }
+}
+
+fn judge(Summary { verdict, message, fix, .. }: Summary) -> Finding {
+    match fix {
+        Some(fix) if verdict == Verdict::Stopped => Finding::failed(NAME, message, fix),
+        Some(fix) => Finding::warning(NAME, message, fix),
+        None => Finding::ok(NAME, message),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_access::store_report::MemberReport;
+    use kontiki_preflight::Level;
+    use kontiki_upgrade::{
+        plan::{Facts, decide},
+        protocol::Request,
+    };
+
+    use super::*;
+
+    #[test]
+    fn a_stopped_upgrade_fails_and_one_that_was_never_committed_warns() {
+        let masters = [MemberReport { version: Some("99.0.0".into()), ..MemberReport::default() }];
+        judge(Summary::of(None, 1, &masters)).assert(Level::Warning, &["at feature level 1"]);
+        let mut plan = decide(Request::Commit, None, &Facts::default(), 1).unwrap();
+        judge(Summary::of(Some(&plan), 1, &masters)).assert(Level::Ok, &["being committed"]);
+        plan.stopped = Some("m1 is gone".to_owned());
+        judge(Summary::of(Some(&plan), 1, &masters)).assert(Level::Failed, &["m1 is gone"]);
+    }
+}
