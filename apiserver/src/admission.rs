@@ -25,6 +25,7 @@ mod external_ips;
 mod fence;
 mod ingress_hosts;
 mod kontiki_keys;
+mod kontiki_kinds;
 pub(crate) mod limit_ranger;
 pub(crate) mod namespace_lifecycle;
 mod no_effect;
@@ -190,6 +191,7 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
     policy_params::admit(change, object).await?;
     fence::admit(change, object)?;
     node_network::admit(change, object).await?;
+    kontiki_kinds::admit(change, object).await?;
     no_effect::warn(change, object);
     ingress_hosts::warn(change, object);
     kontiki_keys::warn(change, object);
@@ -200,5 +202,6 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
 /// Plugins that look at a deletion.
 pub(crate) async fn delete(change: &Change<'_>) -> Result<()> {
     namespace_lifecycle::admit(change).await?;
+    kontiki_kinds::warn_of_deletion(change);
     node_restriction::admit(change, None)
 }

@@ -14,6 +14,7 @@ mod api_server;
 mod audit;
 mod authentication;
 mod authorization;
+mod compat;
 mod config;
 mod controllers;
 mod conversion;

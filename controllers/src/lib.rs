@@ -58,6 +58,7 @@ mod address_pool;
 pub mod attach_detach;
 pub mod cidr;
 pub mod cluster_role_aggregation;
+mod compat;
 pub mod cron_job;
 pub mod csr_cleaner;
 pub mod daemon_set;

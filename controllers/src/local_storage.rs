@@ -5,8 +5,11 @@
 //! | a Node | all of its claims and volumes at once, so that no byte of its free space is promised twice |
 //! | a pending claim | says why it can never be provisioned, or sends it to the node of its data source |
 //! | a VolumeSnapshot, its content | binds the two, as Kubernetes' snapshot controller does |
+//! | a VolumeBackupPolicy | shows the backups of the claim of that name as objects |
 //! | a StorageClass, the CSIDriver | maintains the built-in classes |
 
+mod backup_objects;
+mod backup_settings;
 mod backups;
 mod capacity;
 mod claims;
@@ -19,23 +22,22 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::Key;
-use client::local_storage::{DELETE, DRIVER, REPORT, Report};
-use client::storage_tasks::{Outcome, REVISION, Task};
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use kontiki_api::local_storage::DRIVER;
+use kontiki_api::node_storage::{NodeStorageStatus, Outcome, Task};
+use serde_json::Value;
 
 use crate::framework::caches::local_volumes::{TERM, node_of, node_of_content};
 use crate::framework::caches::resources::{
-    CSI_DRIVERS, CSI_STORAGE_CAPACITIES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, SECRETS, STORAGE_CLASSES,
-    VOLUME_SNAPSHOT_CLASSES, VOLUME_SNAPSHOT_CONTENTS, VOLUME_SNAPSHOTS,
+    CSI_DRIVERS, CSI_STORAGE_CAPACITIES, NODE_STORAGES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, SECRETS,
+    STORAGE_CLASSES, VOLUME_BACKUP_POLICIES, VOLUME_BACKUPS, VOLUME_SNAPSHOT_CLASSES, VOLUME_SNAPSHOT_CONTENTS,
+    VOLUME_SNAPSHOTS,
 };
-use crate::framework::caches::{self, Cached, Caches, mentions};
-use crate::framework::plan::{Act, Action, Pace, Plan, key_of};
+use crate::framework::caches::{self, Caches, mentions};
+use crate::framework::plan::{Act, Pace, Plan, key_of};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
-use crate::shared::storage_objects::{
-    about, annotation, bytes, delete, is_block, json_of, patch, report_of, size, text,
-};
-use crate::shared::storage_tasks::{self, LOCAL_OWNER};
+use crate::shared::storage_objects::{about, annotation, bytes, delete, is_block, json_of, patch, size, text};
+use crate::shared::storage_tasks::{self, LOCAL_OWNER, is_reporting, report_of, reporting_nodes};
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -50,11 +52,15 @@ pub static CONTROLLER: Controller = Controller {
         Watch { resource: Some(CSI_DRIVERS), keys: of_driver },
         Watch { resource: Some(CSI_STORAGE_CAPACITIES), keys: of_capacity },
         Watch { resource: Some(SECRETS), keys: of_tasks },
+        Watch { resource: Some(NODE_STORAGES), keys: of_node_storage },
+        Watch { resource: Some(VOLUME_BACKUP_POLICIES), keys: of_policy },
+        Watch { resource: Some(VOLUME_BACKUPS), keys: of_backup },
         Watch { resource: None, keys: of_snapshot_api },
     ],
     reconcile: |context, item| match () {
         () if item.resource == NODES => reconcile_node(context, &item.key.name),
         () if item.resource == PERSISTENT_VOLUME_CLAIMS => claims::explain(context.caches, &item.key),
+        () if item.resource == VOLUME_BACKUP_POLICIES => backup_objects::reconcile(context, &item.key),
         () if item.resource == VOLUME_SNAPSHOTS => snapshots::reconcile(context, &item.key),
         () if item.resource == VOLUME_SNAPSHOT_CONTENTS => snapshots::reconcile_content(context, &item.key),
         () if item.resource == CSI_DRIVERS => classes::ensure_driver(context.caches),
@@ -75,7 +81,7 @@ struct NodePlan<'a> {
     name: &'a str,
     /// Null if the node does not exist.
     node: Value,
-    report: Option<Report>,
+    report: Option<NodeStorageStatus>,
     /// The bytes that no image has or has been promised.
     room: u64,
     /// The number of images, including those that the node has not created yet.
@@ -103,23 +109,15 @@ impl NodePlan<'_> {
         })
     }
 
-    /// Writes the tasks, and the annotations by which the node learns of them and of what to delete.
+    /// Writes the node's tasks, and what it must delete.
     fn instruct(&mut self, mut to_delete: BTreeSet<String>) {
         for task in self.tasks.values() {
-            if let Task::Copy { from, .. } = task {
-                to_delete.remove(from);
+            if let Task::Copy(copy) = task {
+                to_delete.remove(&copy.from);
             }
         }
-        self.acts.extend(storage_tasks::assign(self.caches, &self.node, LOCAL_OWNER, &self.tasks));
-        let secret = storage_tasks::secret_of(self.caches, self.name).unwrap_or_default();
-        let to_delete = Vec::from_iter(to_delete).join(",");
-        let wanted = [(DELETE, to_delete.as_str()), (REVISION, text(&secret["metadata"]["resourceVersion"]))];
-        let changed = wanted.into_iter().filter(|(name, value)| annotation(&self.node, name) != *value);
-        let changes = BTreeMap::from_iter(changed.map(|(name, value)| (name, Some(value).filter(|it| !it.is_empty()))));
-        if !changes.is_empty() {
-            let (key, patch) = (Key::new("", self.name), json!({"metadata": {"annotations": changes}}));
-            self.acts.push(Action::Patch { resource: NODES, key, subresource: "", patch }.into());
-        }
+        self.acts.extend(storage_tasks::assign(self.caches, self.name, LOCAL_OWNER, &self.tasks));
+        self.acts.extend(storage_tasks::request_deletions(self.caches, self.name, &to_delete));
     }
 }
 
@@ -128,7 +126,7 @@ fn reconcile_node(context: &Context<'_>, name: &str) -> Plan {
     let [volumes, claims, contents] = [PERSISTENT_VOLUMES, PERSISTENT_VOLUME_CLAIMS, VOLUME_SNAPSHOT_CONTENTS]
         .map(|resource| Vec::from_iter(caches.of(&resource).by_term(&[TERM, name].concat()).iter().map(json_of)));
     let node = caches.get(&NODES, &Key::new("", name)).as_ref().map(json_of).unwrap_or_default();
-    let report = report_of(&node);
+    let report = report_of(caches, name);
     let (room, images) = report.as_ref().map_or((0, 0), |report| (report.available, report.images.len()));
     let (tasks, now, acts, plan) = (BTreeMap::new(), context.now, Vec::new(), Plan::default());
     let mut work = NodePlan { caches, name, node, report, room, images, tasks, now, acts, plan };
@@ -151,32 +149,60 @@ fn node_item(name: impl Into<std::sync::Arc<str>>) -> Item {
     Item::new(NODES, Key::new("", name))
 }
 
-/// The nodes whose agents report local storage.
-fn reporting_nodes(caches: &Caches) -> impl Iterator<Item = Cached> + use<> {
-    caches.of(&NODES).list().into_iter().filter(|node| mentions(node, REPORT))
+fn wake_classes(wake: &mut dyn FnMut(Item)) {
+    wake(Item::new(CSI_DRIVERS, Key::new("", DRIVER)));
+    wake(Item::new(STORAGE_CLASSES, Key::new("", CREATE_CLASSES)));
 }
 
 fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    let name = &occurrence.key.name;
+    let (caches, name) = (occurrence.caches, &occurrence.key.name);
     let [reported, reports] =
-        [occurrence.before, occurrence.after].map(|node| node.is_some_and(|it| mentions(it, REPORT)));
+        [occurrence.before, occurrence.after].map(|node| node.is_some_and(|it| is_reporting(caches, it)));
     if reports && !reported {
-        wake(Item::new(CSI_DRIVERS, Key::new("", DRIVER)));
-        wake(Item::new(STORAGE_CLASSES, Key::new("", CREATE_CLASSES)));
+        wake_classes(wake);
     }
-    if reported || reports || occurrence.caches.of(&PERSISTENT_VOLUMES).count_by_term(&[TERM, &**name].concat()) > 0 {
+    if reported || reports || caches.of(&PERSISTENT_VOLUMES).count_by_term(&[TERM, &**name].concat()) > 0 {
         wake(node_item(name.clone()));
     }
 }
 
+fn of_node_storage(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    if occurrence.before.is_none() {
+        wake_classes(wake);
+    }
+    wake(node_item(occurrence.key.name.clone()));
+}
+
+/// Wakes the objects that show a claim's backups, and the node that makes them.
+fn wake_backups(caches: &Caches, claim: &Key, wake: &mut dyn FnMut(Item)) {
+    wake(Item::new(VOLUME_BACKUP_POLICIES, claim.clone()));
+    caches.volumes_claimed_by(claim).iter().filter_map(|volume| node_of(volume)).for_each(|node| wake(node_item(node)));
+}
+
+fn of_policy(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    wake_backups(occurrence.caches, occurrence.key, wake);
+}
+
+fn of_backup(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    for (claim, is_request) in occurrence.both().filter_map(|entry| caches::storage_tasks::claim_of_backup(entry)) {
+        match is_request {
+            true => wake_backups(occurrence.caches, &claim, wake),
+            false => wake(Item::new(VOLUME_BACKUP_POLICIES, claim)),
+        }
+    }
+}
+
 fn of_volume(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    for node in occurrence.both().filter_map(|entry| node_of(entry)) {
-        wake(node_item(node));
+    for entry in occurrence.both() {
+        node_of(entry).into_iter().for_each(|node| wake(node_item(node)));
+        let claim = Some(key_of(&json_of(entry)["spec"]["claimRef"])).filter(|claim| !claim.name.is_empty());
+        claim.into_iter().for_each(|claim| wake(Item::new(VOLUME_BACKUP_POLICIES, claim)));
     }
 }
 
 fn of_claim(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    of_volume(occurrence, wake);
+    occurrence.both().filter_map(|claim| node_of(claim)).for_each(|node| wake(node_item(node)));
+    wake(Item::new(VOLUME_BACKUP_POLICIES, occurrence.key.clone()));
     let claim = occurrence.after.or(occurrence.before).map(json_of).unwrap_or_default();
     match text(&claim["spec"]["volumeName"]) {
         "" => wake(Item::new(PERSISTENT_VOLUME_CLAIMS, occurrence.key.clone())),
@@ -195,8 +221,11 @@ fn of_class(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
         wake(Item::new(STORAGE_CLASSES, Key::new("", RESTORE_CLASSES)));
     }
     if occurrence.both().any(|class| mentions(class, DRIVER)) {
-        for node in reporting_nodes(occurrence.caches) {
-            wake(node_item(&*node.object.header().name));
+        reporting_nodes(occurrence.caches).into_iter().for_each(|node| wake(node_item(node)));
+    }
+    if occurrence.both().any(|class| mentions(class, kontiki_api::volume_backup::annotation::EVERY)) {
+        for claim in occurrence.caches.of(&PERSISTENT_VOLUME_CLAIMS).list() {
+            wake(Item::new(VOLUME_BACKUP_POLICIES, Key::of(&claim.object)));
         }
     }
 }

@@ -31,7 +31,7 @@ mod metrics;
 mod routes;
 mod worker;
 
-pub use crate::framework::options::Options;
+pub use crate::framework::options::{FeatureLevel, Options};
 pub use crate::framework::{Context, Controller, Failure, Item, Occurrence, Settings, Touched, Watch, caches, plan};
 pub use metrics::register_metrics;
 
@@ -125,12 +125,15 @@ async fn note_first_quorum(caches: Caches, mut quorum: watch::Receiver<bool>, sh
     }
 }
 
-/// Acts under `term`; returns only when a worker broke.
+/// Acts under `term`. It returns only when a worker has broken or the feature level has risen, and is then called again.
 async fn act(config: &Config, caches: &Caches, term: u64) {
     let mut began_at = None;
     if !config.surroundings.has(Planted::ActByOldCaches) {
         began_at = config.source.request_bookmarks();
         catch_up(caches, began_at).await;
+    }
+    if caches.options().allows_kontiki_api() {
+        caches.enable_kontiki_api();
     }
     tracing::info!(term, "controllers started on this leader");
     let client = (config.client_for)(term);
@@ -163,9 +166,21 @@ async fn act(config: &Config, caches: &Caches, term: u64) {
         queues.push((*controller, queue));
     }
     tasks.spawn(routes::run(caches.clone(), queues));
+    tasks.spawn(wait_for_higher_feature_level(caches.clone()));
     if let Some(Err(error)) = tasks.join_next().await {
         tracing::error!(%error, "a controller failed; restarting all controllers");
     }
+}
+
+/// Ends when an upgrade has been committed. The controllers then start again, and move their state as they look at every object.
+async fn wait_for_higher_feature_level(caches: Caches) {
+    while !caches.has_kontiki_api() {
+        if caches.options().allows_kontiki_api() {
+            return;
+        }
+        tokio::time::sleep(TICK).await;
+    }
+    std::future::pending().await
 }
 
 /// What the last leader did must be visible before anything is decided: else it would be done twice.

@@ -6,15 +6,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::Key;
-use client::local_storage::{Report, is_handle};
+use client::local_storage::is_handle;
 use client::matching::term_matches;
 use client::shared_storage::{DRIVER, Engine, GLUSTER_SERVER, SECRET_NAME, SECRET_NAMESPACE, Share};
 use client::storage::CsiVolume;
-use client::storage_tasks::{NAMESPACE, Outcome, SharedDirectory, Task, secret_name};
 use k8s_openapi::api::core::v1::{NodeSelectorTerm, Secret};
+use kontiki_api::build;
+use kontiki_api::node_storage::{NodeStorageStatus, Outcome, ProvideTask, SecretReference, SharedDirectory, Task};
 use serde_json::{Value, json};
 
-use crate::framework::caches::resources::{NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, SECRETS};
+use crate::framework::caches::resources::{
+    NODE_STORAGES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, SECRETS,
+};
 use crate::framework::caches::storage_tasks::{owners, shared_handle};
 use crate::framework::caches::{Cached, mentions};
 use crate::framework::plan::{Plan, normal, warning};
@@ -22,9 +25,9 @@ use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::meta::fnv1a;
 use crate::shared::storage_objects::{
     PROVISIONING_FAILED, about, bytes, capacity, claim_of, class_of_pending, create_volume, delete, get, handle,
-    is_block, is_deleting, json_of, let_go, new_volume, patch, report_of, requested, text,
+    is_block, is_deleting, json_of, let_go, new_volume, patch, requested, text,
 };
-use crate::shared::storage_tasks;
+use crate::shared::storage_tasks::{self, report_of, reporting_nodes};
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -35,6 +38,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch { resource: Some(PERSISTENT_VOLUME_CLAIMS), keys: of_claim },
         Watch { resource: Some(PERSISTENT_VOLUMES), keys: of_volume },
         Watch { resource: Some(SECRETS), keys: of_tasks },
+        Watch { resource: Some(NODE_STORAGES), keys: of_tasks },
         Watch { resource: Some(NODES), keys: of_node },
     ],
     reconcile: |context, item| reconcile(context, &item.key.name),
@@ -78,8 +82,7 @@ fn reconcile(context: &Context<'_>, handle: &str) -> Plan {
     let mut nodes = BTreeMap::from_iter(caches.nodes_with_task(handle).into_iter().map(|node| (node, BTreeMap::new())));
     nodes.extend(assigned.map(|(node, task)| (node, [(storage_tasks::key(handle, &task), task)].into())));
     for (node, tasks) in &nodes {
-        let act = get(caches, &NODES, "", node).and_then(|node| storage_tasks::assign(caches, &node, handle, tasks));
-        act.into_iter().for_each(|act| plan.act(act));
+        storage_tasks::assign(caches, node, handle, tasks).into_iter().for_each(|act| plan.act(act));
     }
     plan
 }
@@ -111,19 +114,21 @@ impl Work<'_> {
         let options: Vec<String> = serde_json::from_value(options.clone()).unwrap_or_default();
         let share = Share::parse(&serde_json::from_value(parameters.clone()).unwrap_or_default(), &options);
         let share = share.map_err(|why| format!("create the class again, and {why}"))?;
-        let key = (share.engine == Engine::CephFs).then(|| {
-            let key = Key::new(text(&parameters[SECRET_NAMESPACE]).trim(), text(&parameters[SECRET_NAME]).trim());
+        let [namespace, name] = [SECRET_NAMESPACE, SECRET_NAME].map(|name| text(&parameters[name]).trim().to_owned());
+        let secret_ref = (share.engine == Engine::CephFs).then(|| build!(SecretReference { namespace, name }));
+        let key = secret_ref.as_ref().map(|secret| {
+            let key = Key::new(secret.namespace.as_str(), secret.name.as_str());
             let value =
                 self.context.caches.typed::<Secret>(&SECRETS, &key).and_then(|secret| secret.data?.remove("key"));
             let missing = || format!("create the Secret {key} with the Ceph user's key as its entry \"key\"");
             value.map(|value| String::from_utf8_lossy(&value.0).into_owned()).ok_or_else(missing)
         });
-        Ok(SharedDirectory { share, key: key.transpose()?, handle: self.handle.to_owned() })
+        Ok(build!(SharedDirectory { share, secret_ref, key: key.transpose()?, handle: self.handle.to_owned() }))
     }
 
     /// Has a node carry the task out, and returns whether it is done.
     fn run(&mut self, task: Task) -> Result<bool, String> {
-        let (Task::Provide { directory, .. } | Task::Remove { directory }) = &task else { return Ok(false) };
+        let Some(directory) = task.directory() else { return Ok(false) };
         let (caches, engine) = (self.context.caches, directory.share.engine);
         let needs_server = engine == Engine::GlusterFs && directory.share.quota;
         let can = |name: &str| {
@@ -133,10 +138,10 @@ impl Work<'_> {
                 self.allowed.is_empty() || self.allowed.iter().any(|term| term_matches(term, name, &labels));
             let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
             let is_ready = conditions.any(|it| it["type"] == "Ready" && it["status"] == "True");
-            let has = |report: &Report| {
+            let has = |report: &NodeStorageStatus| {
                 report.engines.contains(engine.name()) && (!needs_server || report.engines.contains(GLUSTER_SERVER))
             };
-            report_of(&node).filter(|report| is_ready && is_allowed && has(report))
+            report_of(caches, name).filter(|report| is_ready && is_allowed && has(report))
         };
         let key = storage_tasks::key(self.handle, &task);
         let present = caches
@@ -151,9 +156,7 @@ impl Work<'_> {
             }
             None => None,
         };
-        let nodes = caches.of(&NODES).list().into_iter().filter(|node| mentions(node, engine.name()));
-        let able =
-            Vec::from_iter(nodes.map(|node| node.object.header().name.to_string()).filter(|node| can(node).is_some()));
+        let able = Vec::from_iter(reporting_nodes(caches).into_iter().filter(|node| can(node).is_some()));
         let turn =
             u64::from(fnv1a(&[self.handle.as_bytes()])) + self.context.now.as_second().unsigned_abs() / TURN_SECONDS;
         let Some(at) = turn.checked_rem(able.len() as u64).and_then(|at| usize::try_from(at).ok()) else {
@@ -170,9 +173,9 @@ impl Work<'_> {
         self.allowed =
             class["allowedTopologies"].as_array().into_iter().flatten().filter_map(node_selector_term).collect();
         let directory = check_claim(claim).and_then(|()| self.directory(parameters, &class["mountOptions"]));
-        match directory
-            .and_then(|directory| self.run(Task::Provide { directory, bytes: requested(claim), creates: true }))
-        {
+        match directory.and_then(|directory| {
+            self.run(Task::Provide(build!(ProvideTask { directory, bytes: requested(claim), creates: true })))
+        }) {
             Err(why) => self.warn(claim, PROVISIONING_FAILED, why),
             Ok(false) => {}
             Ok(true) => {
@@ -208,7 +211,7 @@ impl Work<'_> {
             return self.plan.act(patch(PERSISTENT_VOLUME_CLAIMS, claim, "status", change).say(done));
         }
         let raised = self.directory_of(volume).and_then(|directory| match directory.share.quota {
-            true => self.run(Task::Provide { directory, bytes: bytes(request), creates: false }),
+            true => self.run(Task::Provide(build!(ProvideTask { directory, bytes: bytes(request) }))),
             false => Ok(true),
         });
         match raised {
@@ -228,7 +231,7 @@ impl Work<'_> {
         let phase = text(&volume["status"]["phase"]);
         let is_due = phase == "Released" && volume["spec"]["persistentVolumeReclaimPolicy"] == "Delete";
         let is_settled = match is_due && !has_twin && is_handle(self.handle) {
-            true => self.directory_of(volume).and_then(|directory| self.run(Task::Remove { directory })),
+            true => self.directory_of(volume).and_then(|directory| self.run(Task::Remove(directory))),
             // The binder has yet to release a volume that is still Bound or Pending.
             false => Ok(matches!(phase, "Released" | "Available" | "Failed") && is_deleting(volume)),
         };
@@ -269,19 +272,16 @@ fn of_volume(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     occurrence.both().for_each(|volume| wake_volume(volume, wake));
 }
 
-fn wake_owners(secret: &Cached, wake: &mut dyn FnMut(Item)) {
-    owners(secret).iter().filter(|owner| *owner != storage_tasks::LOCAL_OWNER).for_each(|owner| wake(item(owner)));
+fn wake_owners(owners: &[String], wake: &mut dyn FnMut(Item)) {
+    owners.iter().filter(|owner| *owner != storage_tasks::LOCAL_OWNER).for_each(|owner| wake(item(owner)));
 }
 
 fn of_tasks(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    occurrence.both().for_each(|secret| wake_owners(secret, wake));
+    occurrence.both().for_each(|entry| wake_owners(&owners(entry), wake));
 }
 
 fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    let name = secret_name(&occurrence.key.name).unwrap_or_default();
-    if let Some(secret) = occurrence.caches.get(&SECRETS, &Key::new(NAMESPACE, name)) {
-        wake_owners(&secret, wake);
-    }
+    wake_owners(&occurrence.caches.owners_of_tasks(&occurrence.key.name), wake);
 }
 
 #[cfg(test)]

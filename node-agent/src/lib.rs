@@ -8,6 +8,7 @@
 
 mod api_errors;
 mod checkpoint;
+mod compat;
 mod config;
 mod contact;
 mod container_logs;

@@ -15,7 +15,9 @@ use crate::condition::{Condition, Time};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, CustomResource, KubeSchema)]
 #[kube(group = "kontiki.io", version = "v1", kind = "AcmeCertificate", namespaced)]
 #[kube(category = "kontiki", status = "AcmeCertificateStatus", derive = "PartialEq", derive = "Default")]
-#[kube(doc = "AcmeCertificate reports on the certificate in the Secret of the same name. The ACME controller writes it.")]
+#[kube(
+    doc = "AcmeCertificate reports on the certificate in the Secret of the same name. The ACME controller writes it."
+)]
 #[kube(printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"))]
 #[kube(printcolumn(name = "Reason", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].reason"))]
 #[kube(printcolumn(name = "Hosts", type_ = "string", json_path = ".status.hosts"))]

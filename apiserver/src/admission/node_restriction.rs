@@ -63,6 +63,12 @@ pub(super) fn admit(change: &Change<'_>, object: Option<&Object>) -> Result<()> 
             let own = name == node && change.namespace == LEASE_NAMESPACE;
             own.then_some(()).ok_or_else(|| refuse(change, "can only access its own lease"))
         }
+        (kontiki_api::GROUP, "nodestorages") => {
+            let is_own = object.map_or(change.name, Object::name) == node;
+            let has_work = |new: &Object| new.at("spec.tasks").is_some() || new.at("spec.delete").is_some();
+            let gives_work = change.subresource.is_empty() && object.is_some_and(has_work);
+            require(change, is_own && !gives_work, format_args!("can only create its own NodeStorage, without tasks"))
+        }
         ("storage.k8s.io", "csinodes") => {
             let own = object.map_or(change.name, Object::name) == node;
             own.then_some(())

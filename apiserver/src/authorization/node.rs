@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use api::stored::StoredObject;
 use apimachinery::{node_network, storage_tasks};
+use kontiki_api::{GROUP, node_storage::NodeStorage};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
@@ -38,6 +39,7 @@ const ALWAYS: &[(&str, &str, &[&str])] = &[
     ("", "pods/status", &["update", "patch"]),
     ("", "pods/eviction", &["create"]),
     ("certificates.k8s.io", "podcertificaterequests", &["create"]),
+    (GROUP, "nodestorages", &["create"]),
     ("resource.k8s.io", "resourceslices", &["create"]),
     ("storage.k8s.io", "csinodes", &["create"]),
     ("certificates.k8s.io", "certificatesigningrequests", &["create", "get", "list", "watch"]),
@@ -98,6 +100,8 @@ impl NodeAuthorizer {
         always
             || match (group, resource, subresource, verb) {
                 ("", "nodes", "", "get" | "list" | "watch")
+                | (GROUP, "nodestorages", "", "get" | "list" | "watch")
+                | (GROUP, "nodestorages", "status", "update")
                 | ("storage.k8s.io", "csinodes", "", "get" | "update" | "patch" | "delete") => name == node,
                 ("coordination.k8s.io", "leases", "", "create") => namespace == LEASE_NAMESPACE,
                 ("coordination.k8s.io", "leases", "", "get" | "update" | "patch" | "delete") => {
@@ -116,7 +120,9 @@ impl NodeAuthorizer {
                     true
                 }
                 ("", "secrets", "", "get" | "list" | "watch") => {
-                    is_referenced() || self.mounts_with(node, namespace, name)
+                    is_referenced()
+                        || self.mounts_with(node, namespace, name)
+                        || self.has_task_with(node, namespace, name)
                 }
                 ("", "configmaps", "", "get" | "list" | "watch")
                     if (namespace, name) == (node_network::NAMESPACE, node_network::CONFIG_MAP) =>
@@ -153,6 +159,14 @@ impl NodeAuthorizer {
     fn claims(&self, node: &str, volume: &Value) -> bool {
         let text = |field: &str| volume["spec"]["claimRef"][field].as_str().unwrap_or_default();
         self.is_referenced(node, "persistentvolumeclaims", text("namespace"), text("name"))
+    }
+
+    /// True when one of the node's storage tasks names the Secret.
+    fn has_task_with(&self, node: &str, namespace: &str, name: &str) -> bool {
+        let stored = self.storage.local(GROUP, "nodestorages", "", node);
+        let Some(Ok(storage)) = stored.map(|it| serde_json::from_slice::<NodeStorage>(it.json())) else { return false };
+        let mut secrets = storage.spec.tasks.values().filter_map(|task| task.directory()?.secret_ref.as_ref());
+        secrets.any(|secret| secret.namespace == namespace && secret.name == name)
     }
 
     /// True when the node needs the Secret to mount a PersistentVolume of one of its pods.

@@ -2,14 +2,14 @@
 //!
 //! Every master reads the CRDs from its replica ([`follow`]) and serves the established ones. The leader accepts names
 //! and deletes a CRD's objects before the CRD ([`super::crd`]). Otherwise, custom resources take the same pipeline as
-//! built-in ones.
+//! built-in ones. The kinds of `kontiki.io` are compiled in the same way, from definitions that are not stored.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, atomic::Ordering};
 
-use api::apiextensions::v1::custom_resource_definition::KIND;
+use api::apiextensions::v1::custom_resource_definition::{KIND, settle};
 use api::custom::{Compiler, Definition};
-use api::{Object, stored::StoredObject};
+use api::{Object, json, stored::StoredObject};
 use futures_util::StreamExt;
 
 use crate::{conversion::Converter, discovery::catalog::Custom, server::Server, watch::source::SourceEvent};
@@ -17,6 +17,7 @@ use crate::{conversion::Converter, discovery::catalog::Custom, server::Server, w
 /// The definitions with what was made of them. Only the task that follows the store has it.
 #[derive(Default)]
 struct Registry {
+    built_in: Vec<Custom>,
     compiler: Compiler,
     definitions: BTreeMap<String, Arc<Object>>,
     served: BTreeMap<String, Vec<Custom>>,
@@ -24,6 +25,16 @@ struct Registry {
 }
 
 impl Registry {
+    /// A registry that has only the kinds of `kontiki.io`.
+    fn new() -> Self {
+        let mut registry = Self::default();
+        for definition in built_in_definitions() {
+            let kinds = registry.compile(&Definition::new(&definition));
+            registry.built_in.extend(kinds);
+        }
+        registry
+    }
+
     fn apply(&mut self, server: &Server, stored: &StoredObject) {
         let name = stored.header().name.to_string();
         let object = match stored.to_object(KIND.ty) {
@@ -31,6 +42,12 @@ impl Registry {
             Err(error) => return tracing::error!(%error, name, "a CustomResourceDefinition cannot be read"),
         };
         let definition = Definition::new(&object);
+        // An earlier release has let users define such a kind.
+        let is_taken =
+            self.built_in.iter().any(|Custom { kind, .. }| name == format!("{}.{}", kind.plural, kind.group));
+        if is_taken {
+            return tracing::error!(name, "a CustomResourceDefinition has the name of a built-in kind: delete it");
+        }
         let same = self.definitions.get(&name).is_some_and(|old| {
             old.at("spec") == object.at("spec")
                 && old.at("status") == object.at("status")
@@ -78,7 +95,7 @@ impl Registry {
 
     /// Serves what there is now.
     fn publish(&self, server: &Server) {
-        let all: Vec<Custom> = self.served.values().flatten().cloned().collect();
+        let all: Vec<Custom> = self.built_in.iter().chain(self.served.values().flatten()).cloned().collect();
         let kinds: Vec<_> = all.iter().map(|custom| custom.kind).collect();
         // The documents are made before anything changes, and change first: whoever finds a resource served
         // (or gone) finds it told (or gone) in every document.
@@ -91,11 +108,26 @@ impl Registry {
     }
 }
 
-/// Keeps what is served as the local replica is, until shutdown.
-pub(crate) async fn follow(server: Arc<Server>) {
+/// The definitions of `kontiki.io`, as they would be stored once their names are accepted.
+fn built_in_definitions() -> impl Iterator<Item = Object> {
+    kontiki_api::definitions().into_iter().map(|definition| {
+        let text = serde_json::to_vec(&definition).expect("a definition is JSON");
+        let mut object = json::decode(KIND.ty, &text, json::Options::LENIENT).expect("it fits its own schema").object;
+        (KIND.defaults)(&mut object.body);
+        settle(&object, std::iter::empty(), std::iter::empty(), "")
+    })
+}
+
+/// Serves the built-in kinds at once. The result keeps what is served as the local replica is, until shutdown.
+pub(crate) fn follow(server: Arc<Server>) -> impl Future<Output = ()> {
+    let registry = Registry::new();
+    registry.publish(&server);
+    follow_stored(server, registry)
+}
+
+async fn follow_stored(server: Arc<Server>, mut registry: Registry) {
     let Some(events) = server.hubs.source(KIND.group, KIND.version, KIND.plural, Vec::new()) else { return };
     let mut events = std::pin::pin!(events.ready_chunks(128));
-    let mut registry = Registry::default();
     loop {
         let batch = tokio::select! {
             () = server.shutdown.cancelled() => return,
@@ -111,5 +143,23 @@ pub(crate) async fn follow(server: Arc<Server>) {
         }
         registry.publish(&server);
         server.readiness.definitions.store(true, Ordering::Release);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::validation::Errors;
+
+    use super::*;
+
+    #[test]
+    fn the_built_in_definitions_are_valid_and_capture_no_common_name() {
+        for definition in built_in_definitions() {
+            let mut errors = Errors::default();
+            (KIND.check)(&definition, &mut errors);
+            assert!(errors.is_empty(), "{}: {errors:?}", definition.name());
+            assert!(definition.body.items_at("spec.names.shortNames").is_empty());
+            assert!(!["certificates", "backups", "restores"].contains(&definition.str_at("spec.names.plural")));
+        }
     }
 }

@@ -23,6 +23,8 @@ pub(crate) const PRIORITIES: &[(&str, &str, i64, i64)] = &[
     ("events.k8s.io", "v1", 17750, 15),
     ("extensions", "v1beta1", 17150, 1),
     ("flowcontrol.apiserver.k8s.io", "v1", 16100, 21),
+    // After the groups of CRDs, so that it captures no name of theirs.
+    ("kontiki.io", "v1", 900, 15),
     ("metrics.k8s.io", "v1", 100, 100),
     ("metrics.k8s.io", "v1beta1", 100, 90),
     ("networking.k8s.io", "v1", 17200, 15),

@@ -144,7 +144,8 @@ async fn within(call: &Call, old: Option<&Object>) -> Result<[Option<Within>; 2]
         return Ok([None, None]);
     }
     let namespace = if kind.is_namespaced() { call.server.storage.within(call.namespace()).await? } else { None };
-    Ok([namespace, kind.custom.map(|_| definition(call)).transpose()?])
+    let has_definition = kind.custom.is_some() && !kontiki_api::is_built_in(kind.group, kind.plural);
+    Ok([namespace, has_definition.then(|| definition(call)).transpose()?])
 }
 
 /// The CRD of a custom resource, unless its deletion has begun: an object created after that would outlive it.

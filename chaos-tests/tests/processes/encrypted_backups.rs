@@ -17,6 +17,8 @@ use testing::eventually_blocking;
 use crate::program;
 
 pub(crate) const ADDRESS: &str = "192.0.2.1";
+/// Prints the status and the message of the cluster's first condition, which is Ready.
+const READY: &str = "get clusterstatus cluster -o jsonpath={.status.conditions[0]['status','message']}";
 const PASSWORD: &str = "aW4tcGxhaW4tc2lnaHQ=";
 
 /// A directory in a network namespace of its own, with at most one master at a time.
@@ -114,14 +116,25 @@ fn a_failing_backup_is_loud_and_a_good_one_needs_only_the_recovery_key() {
     let status = site.until(|| site.kontiki("status --dir old"), "BACKUPS ARE FAILING: on m1: cannot read");
     assert!(status.contains("none has arrived") && status.contains("create or mount the directory"), "{status}");
     assert!(status.contains("nobody has saved the recovery key"), "{status}");
+    site.until(|| site.kubectl(READY), "False Backups are failing. Failure: on m1: cannot read");
     let metrics = site.kubectl("get --raw /metrics").out;
-    for line in ["kontiki_backup_failing{location=\"remote\"} 1\n", "kontiki_backup_failing{location=\"local\"} 0\n"] {
+    for line in [
+        "kontiki_backup_failing{location=\"remote\"} 1\n",
+        "kontiki_backup_failing{location=\"local\"} 0\n",
+        "kontiki_cluster_failing{condition=\"BackedUp\"} 1\n",
+    ] {
         assert!(metrics.contains(line), "{line}");
     }
     let doctor = site.kontiki("doctor --dir old -o json");
     let report: serde_json::Value = serde_json::from_str(&doctor.out).expect("JSON");
     let mut findings = report["cluster"].as_array().expect("findings").iter();
     assert!(!doctor.success && findings.any(|it| it["check"] == "backups" && it["status"] == "failed"), "{report:#}");
+    assert_eq!(doctor.out.matches("on m1: cannot read").count(), 1, "it is reported once: {report:#}");
+    let other =
+        r#"{"apiVersion": "kontiki.io/v1", "kind": "ClusterStatus", "metadata": {"name": "other"}, "spec": {}}"#;
+    fs::write(dir.join("other.json"), other).expect("a file");
+    let refused = site.kubectl("create --validate=false -f other.json");
+    assert!(refused.err.contains("the only ClusterStatus is named cluster"), "{}", refused.all());
 
     fs::create_dir(&safe).expect("a directory");
     fs::write(dir.join("key"), site.ok("backup key --dir old")).expect("a file");
@@ -132,6 +145,7 @@ fn a_failing_backup_is_loud_and_a_good_one_needs_only_the_recovery_key() {
     let status = site.ok("status --dir old");
     assert!(status.contains(&format!(" old, in {}", safe.display())), "{status}");
     assert!(!status.contains("FAILING") && !status.contains("recovery key"), "{status}");
+    site.until(|| site.kubectl(READY), "True Backups are made");
     assert!(site.ok("backup verify --dir old").contains("whole and undamaged"));
     for kept in [&safe, &dir.join("old/backups")] {
         assert_eq!(fs::read_dir(kept).expect("a directory").count(), 1, "{}", kept.display());

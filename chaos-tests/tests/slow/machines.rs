@@ -1,14 +1,13 @@
 //! Three machines with default settings lose at most a second. Each test needs this machine's cores to itself.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{fs, path::Path, process::Command};
 
 use chaos_tests::{Cluster, chaos::is_whole, command::run};
 
-use crate::program;
+use crate::{
+    program,
+    released::{released, restored_cluster},
+};
 
 /// A run of this build, with the default limits.
 fn passes(cluster: &Cluster, flags: &str, upgrade_to: Option<&Path>) -> String {
@@ -50,10 +49,8 @@ fn busy_machines_on_a_lossy_network_are_not_avoided() {
 /// The network is an ordinary one, because the defaults of 0.2.0 do not work on a cloud's.
 #[test]
 fn new_nodes_keep_the_limit_beside_a_released_one_and_after_a_rollback() {
-    let released = std::env::var_os("KONTIKI_RELEASED").map(PathBuf::from);
-    let released = released.expect("KONTIKI_RELEASED must name the program of `tools/build-release 8b1dca0d`");
-    // That release cannot create such a cluster, so one agent goes back to it.
-    let cluster = Cluster::up(program(), &["--machines", "3"]);
+    // That release cannot create such a cluster, so one agent goes back to it. A master can too, at the feature level of its backup.
+    let (cluster, released) = (restored_cluster(program(), &["--machines", "3"]), released());
     let file = cluster.host_dir("m3", "agent").with_extension("program");
     fs::write(file, released.as_os_str().as_encoded_bytes()).expect("the program for the next start");
     cluster.reboot("m3");

@@ -24,6 +24,7 @@ mod move_from_k3s;
 mod nat_site;
 mod overload;
 mod real_software;
+mod released;
 mod rolling_upgrade;
 mod rotation;
 mod stack;

@@ -21,7 +21,11 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use testing::eventually_blocking;
 
-use crate::program;
+use crate::{
+    program,
+    released::{released, restored_cluster},
+    traffic::await_output,
+};
 
 /// Acknowledged writes that show that a writer makes progress.
 const WRITES: usize = 20;
@@ -91,27 +95,6 @@ struct Upgrade {
     _dir: tempfile::TempDir,
 }
 
-fn released() -> PathBuf {
-    let path = std::env::var_os("KONTIKI_RELEASED");
-    let path = path.expect("set KONTIKI_RELEASED to the released kontiki, which tools/build-release builds");
-    fs::canonicalize(path).expect("KONTIKI_RELEASED names a file")
-}
-
-/// A cluster that begins with a backup. Its log has no first entry, so a master without data needs a snapshot.
-fn restored_cluster(program: &Path, dir: &Path) -> Cluster {
-    let first = Cluster::up(program, &["--masters", "1", "--workers", "0"]);
-    first.kubectl("kubectl").ok("create secret generic kept --from-literal=password=in-plain-sight");
-    let (backup, keys) = (dir.join("backup"), dir.join("keys"));
-    succeed(Command::new(program).args(["snapshot", "save"]).arg(&backup).arg("--dir").arg(first.dir()));
-    fs::create_dir(&keys).expect("a directory for the keys");
-    for name in ["master.json", "master.key", "pki"] {
-        succeed(Command::new("cp").arg("-a").arg(first.host_dir("m1", "server").join(name)).arg(&keys));
-    }
-    drop(first);
-    let (backup, keys) = (backup.to_string_lossy(), keys.to_string_lossy());
-    Cluster::up(program, &["--workers", "1", "--restore", &backup, "--keys-from", &keys])
-}
-
 fn containers(cluster: &Cluster) -> String {
     let status = ".items[*].status.containerStatuses[0]";
     cluster
@@ -133,7 +116,7 @@ impl Upgrade {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let link = dir.path().join("kontiki");
         symlink(released(), &link).expect("a link");
-        let cluster = restored_cluster(&link, dir.path());
+        let cluster = restored_cluster(&link, &["--workers", "1"]);
         let kubectl = cluster.kubectl("kubectl");
         kubectl.ok("create deployment web --image=kontiki.io/demo:1 --replicas=2");
         kubectl.ok("rollout status deployment/web --timeout=60s");
@@ -253,7 +236,19 @@ impl Upgrade {
         });
     }
 
-    /// Upgrades the worker, and checks that nothing was lost or restarted.
+    /// Nothing raises the feature level after an upgrade by hand, until the administrator does.
+    fn commit(&self) {
+        let reminder = "the cluster is at feature level 1, although all masters know";
+        eventually_blocking(TIMEOUT, || {
+            let said = ["status", "doctor"].map(|command| self.cluster.kontiki_said(command, &[]).out);
+            said.iter().all(|out| out.contains(reminder)).then_some(()).ok_or(said.concat())
+        });
+        assert!(self.cluster.kontiki("upgrade", &["--commit"]).contains("The cluster's feature level is 2."));
+        assert!(!self.cluster.kontiki("status", &[]).contains("Upgrade:"));
+        await_output(&self.cluster.kubectl("kubectl"), "get clusterstatus cluster", "Committed");
+    }
+
+    /// Upgrades the worker, commits, and checks that nothing was lost or restarted.
     fn finish(self) {
         let kubectl = self.cluster.kubectl("kubectl");
         // The released agent works with upgraded masters.
@@ -263,6 +258,7 @@ impl Upgrade {
         self.restart("w1", "agent", program());
         kubectl.ok("run after-the-agent --image=kontiki.io/demo:1");
         kubectl.ok("wait pod/after-the-agent --for=condition=Ready --timeout=60s");
+        self.commit();
         assert_eq!(containers(&self.cluster), self.containers);
         self.hashes_agree();
 

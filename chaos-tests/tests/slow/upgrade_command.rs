@@ -1,6 +1,8 @@
 //! `kontiki upgrade` on real processes: forward and back under load, with bad packages, and with power lost at each step.
 
 mod load;
+mod migration;
+mod routes;
 
 use std::{
     fs,
@@ -22,6 +24,7 @@ use crate::{
     hosts::Host,
     packages::{Packages, VERSION, assert_run, newer_version, restarts, role},
     program,
+    traffic::await_output,
 };
 
 /// For a whole upgrade, or for the replacement of the ingress proxy's pods.
@@ -148,6 +151,8 @@ fn a_bad_package_changes_nothing_and_a_crashing_binary_is_given_up() {
     let half = packages.make("half", "perl -0777 -pe 's/shared-machine/shared-mistake/g' $PROGRAM >$OUT");
     assert_fails(&packages.upgrade(&cluster, &half, &[]), "node w1: the new binary ended before it was ready");
     assert_fails(&cluster.kontiki_said("upgrade", &["--commit"]), "not every machine");
+    await_output(&cluster.kubectl("kubectl"), "get clusterstatus cluster", "Stopped");
+    assert!(cluster.kontiki_said("doctor", &[]).out.contains("FAILED   upgrade       the upgrade has stopped"));
     assert_eq!(restarts(&cluster.kontiki("upgrade", &["--rollback"])).len(), 3);
     traffic.was_undisturbed(&cluster);
     writers.lost_nothing(&cluster);

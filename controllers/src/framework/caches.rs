@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use apimachinery::selector::LabelSelector;
@@ -131,6 +132,16 @@ pub mod resources {
     /// snapshot.storage.k8s.io/v1, once its CRD is installed
     pub const VOLUME_SNAPSHOT_CONTENTS: Resource =
         Resource::new("snapshot.storage.k8s.io", "v1", "volumesnapshotcontents");
+
+    pub(crate) const ACME_CERTIFICATES: Resource = of_kontiki("acmecertificates");
+    pub(crate) const HOST_CLAIMS: Resource = of_kontiki("hostclaims");
+    pub(crate) const NODE_STORAGES: Resource = of_kontiki("nodestorages");
+    pub(crate) const VOLUME_BACKUP_POLICIES: Resource = of_kontiki("volumebackuppolicies");
+    pub(crate) const VOLUME_BACKUPS: Resource = of_kontiki("volumebackups");
+
+    const fn of_kontiki(plural: &'static str) -> Resource {
+        Resource::new(kontiki_api::GROUP, kontiki_api::VERSION, plural)
+    }
 }
 
 use resources::{
@@ -185,6 +196,7 @@ struct Inner {
     /// Counts the changes of the set of caches.
     grown: watch::Sender<u64>,
     first_quorum: std::sync::OnceLock<tokio::time::Instant>,
+    has_kontiki_api: AtomicBool,
 }
 
 /// The tasks that fill the caches.
@@ -236,6 +248,7 @@ impl Caches {
             aggregated: RwLock::default(),
             grown: watch::channel(0).0,
             first_quorum: std::sync::OnceLock::new(),
+            has_kontiki_api: AtomicBool::new(false),
         };
         let caches = Self { inner: Arc::new(inner), options: Arc::default() };
         for resource in [
@@ -279,6 +292,11 @@ impl Caches {
             RESOURCE_CLAIMS,
             RESOURCE_CLAIM_TEMPLATES,
             RESOURCE_SLICES,
+            resources::ACME_CERTIFICATES,
+            resources::HOST_CLAIMS,
+            resources::NODE_STORAGES,
+            resources::VOLUME_BACKUP_POLICIES,
+            resources::VOLUME_BACKUPS,
         ] {
             caches.ensure(resource);
         }
@@ -399,6 +417,16 @@ impl Caches {
 
     pub(crate) fn options(&self) -> &Options {
         &self.options
+    }
+
+    /// Whether the controllers keep their state in objects of `kontiki.io/v1`. If not, an upgrade can still be rolled back, and
+    /// the state stays where 0.2.0 has it. This changes only from false to true, and only while no controller runs.
+    pub(crate) fn has_kontiki_api(&self) -> bool {
+        self.inner.has_kontiki_api.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn enable_kontiki_api(&self) {
+        self.inner.has_kontiki_api.store(true, Ordering::Release);
     }
 
     /// Whether `--disable` names this component.

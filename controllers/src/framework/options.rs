@@ -6,6 +6,8 @@
 //! A new setting is a field of [`Options`] whose default keeps the previous behaviour. [`super::Settings`] and [`super::Context`]
 //! cannot gain fields, because code outside this crate builds them with struct literals.
 
+use std::{fmt, sync::Arc};
+
 use client::built_in::Disabled;
 use tokio::sync::watch;
 
@@ -35,4 +37,30 @@ pub struct Options {
     pub renewals: Option<Renewals>,
     /// The CA of the Ingresses and Gateways that ask for certificates.
     pub acme: Option<acme::Options>,
+    /// Reads the cluster's feature level. Without it, the controllers write no object of `kontiki.io/v1`.
+    pub feature_level: Option<FeatureLevel>,
+}
+
+/// Reads the cluster's feature level from the local replica.
+#[derive(Clone)]
+pub struct FeatureLevel(Arc<dyn Fn() -> u32 + Send + Sync>);
+
+impl FeatureLevel {
+    /// A reader that calls `read`.
+    pub fn new(read: impl Fn() -> u32 + Send + Sync + 'static) -> Self {
+        Self(Arc::new(read))
+    }
+}
+
+impl fmt::Debug for FeatureLevel {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0().fmt(formatter)
+    }
+}
+
+impl Options {
+    /// Whether the cluster now accepts objects of `kontiki.io/v1`.
+    pub(crate) fn allows_kontiki_api(&self) -> bool {
+        self.feature_level.as_ref().is_some_and(|level| level.0() >= kontiki_api::FEATURE_LEVEL)
+    }
 }

@@ -86,10 +86,10 @@ pub(super) fn explain(caches: &Caches, key: &Key) -> Plan {
 fn lack_of_room(caches: &Caches, claim: &Value) -> Option<String> {
     let needed = image_size(requested(claim), is_block(claim));
     let (mut most, mut unavailable) = (None, None);
-    for node in reporting_nodes(caches).map(|node| json_of(&node)) {
-        let Some(report) = report_of(&node) else { continue };
+    for node in reporting_nodes(caches) {
+        let Some(report) = report_of(caches, &node) else { continue };
         match report.unavailable {
-            Some(why) => unavailable = Some(format!("on {}, {why}", text(&node["metadata"]["name"]))),
+            Some(why) => unavailable = Some(format!("on {node}, {why}")),
             None if report.available >= needed => return None,
             None => most = most.max(Some(report.available)),
         }

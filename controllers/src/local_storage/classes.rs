@@ -50,7 +50,7 @@ pub(super) fn ours(caches: &Caches) -> Vec<Value> {
 }
 
 fn is_wanted(caches: &Caches) -> bool {
-    !caches.is_disabled(Component::LocalStorage) && reporting_nodes(caches).next().is_some()
+    !caches.is_disabled(Component::LocalStorage) && !reporting_nodes(caches).is_empty()
 }
 
 fn is_default(class: &Value) -> bool {

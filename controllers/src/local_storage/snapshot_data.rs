@@ -2,10 +2,11 @@
 
 use client::local_storage::{DRIVER, Form, SNAPSHOT_PREFIX, is_handle};
 use client::storage::CsiVolume;
-use client::storage_tasks::{NewVolume, Outcome, Task};
+use kontiki_api::build;
+use kontiki_api::node_storage::{CopyTask, NewVolume, Outcome, Task};
 use serde_json::{Value, json};
 
-use super::backups::pause_seconds;
+use super::backup_settings::BackupSettings;
 use super::{NodePlan, annotation, json_of, patch, text};
 use crate::framework::caches::resources::{PERSISTENT_VOLUMES, VOLUME_SNAPSHOT_CONTENTS};
 use crate::shared::storage_objects::{claim_of, is_deleting, let_go};
@@ -60,13 +61,14 @@ impl NodePlan<'_> {
         let Some(from) = content["spec"]["source"]["volumeHandle"].as_str() else { return Some(Outcome::default()) };
         let name = CsiVolume { driver: DRIVER.to_owned(), handle: from.to_owned() }.unique_name();
         let volume = self.caches.naming_csi_volume(&PERSISTENT_VOLUMES, &name).first().map(json_of).unwrap_or_default();
-        let pause_seconds = match pause_seconds(self.caches, &claim_of(self.caches, &volume).unwrap_or_default()) {
+        let claim = claim_of(self.caches, &volume).unwrap_or_default();
+        let pause_seconds = match BackupSettings::of_json(self.caches, &claim).pause_seconds() {
             Ok(seconds) => seconds,
             Err(why) => return Some(Outcome { error: Some(why), ..Outcome::default() }),
         };
         let snapshot = &content["spec"]["volumeSnapshotRef"];
         let claim = format!("{}/{}", text(&snapshot["namespace"]), text(&snapshot["name"]));
         let to = NewVolume { handle: handle.to_owned(), form: form_of(content)?, capacity: 0, claim };
-        self.want(Task::Copy { from: from.to_owned(), to, pause_seconds })
+        self.want(Task::Copy(build!(CopyTask { from: from.to_owned(), to, pause_seconds })))
     }
 }

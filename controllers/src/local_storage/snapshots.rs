@@ -17,8 +17,8 @@ use crate::framework::Context;
 use crate::framework::caches::Caches;
 use crate::framework::caches::local_volumes::{SNAPSHOT_NODE, node_of};
 use crate::framework::caches::resources::{
-    NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES, VOLUME_SNAPSHOT_CLASSES,
-    VOLUME_SNAPSHOT_CONTENTS, VOLUME_SNAPSHOTS,
+    PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES, VOLUME_SNAPSHOT_CLASSES, VOLUME_SNAPSHOT_CONTENTS,
+    VOLUME_SNAPSHOTS,
 };
 use crate::framework::plan::{Action, Confirm, Plan, key_of, normal, warning};
 use crate::shared::storage_objects::{capacity, get, is_deleting, let_go};
@@ -191,7 +191,7 @@ pub(super) fn reconcile_content(context: &Context<'_>, key: &Key) -> Plan {
 /// The annotations that say where and what a content's data is.
 fn place(caches: &Caches, source: &Value) -> Option<Value> {
     if let Some((handle, node)) = text(&source["snapshotHandle"]).split_once('@') {
-        let form = report_of(&get(caches, &NODES, "", node)?)?.stored.get(handle)?.form;
+        let form = report_of(caches, node)?.stored.get(handle)?.form;
         return handle
             .starts_with(client::local_storage::SNAPSHOT_PREFIX)
             .then(|| json!({SNAPSHOT_NODE: node, FORM: form}));

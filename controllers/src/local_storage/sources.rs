@@ -2,18 +2,23 @@
 
 use client::Key;
 use client::local_storage::{DRIVER, Form};
-use client::storage_tasks::{NewVolume, Task};
-use client::volume_backup::{self, Repository, VERSION};
+use client::volume_backup as released;
+use kontiki_api::node_storage::{CopyTask, NewVolume, RestoreTask, Task};
+use kontiki_api::repository::Repository;
+use kontiki_api::volume_backup::{VolumeBackup, annotation::VERSION};
+use kontiki_api::{GROUP, build};
 use serde_json::Value;
 
-use super::backups::pause_seconds;
+use super::backup_settings::BackupSettings;
 use super::snapshot_data::{self, handle_of};
 use super::snapshots::bound_content;
 use super::volumes::{form_of, is_provisioned};
 use super::{annotation, is_block, json_of, size, text};
 use crate::framework::caches::Caches;
 use crate::framework::caches::local_volumes::{SNAPSHOT_NODE, node_of};
-use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_SNAPSHOTS};
+use crate::framework::caches::resources::{
+    PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_BACKUPS, VOLUME_SNAPSHOTS,
+};
 use crate::shared::storage_objects::{capacity, claim_of, get, handle, handle_for, is_deleting, requested};
 
 /// How a new volume gets its data.
@@ -47,19 +52,17 @@ pub(super) fn of(caches: &Caches, claim: &Value, kind: &str) -> Result<Option<Fi
     let data = match (text(&source["apiGroup"]), text(&source["kind"])) {
         ("", "PersistentVolumeClaim") => of_claim(caches, namespace, name)?,
         ("snapshot.storage.k8s.io", "VolumeSnapshot") => of_snapshot(caches, namespace, name)?,
-        (volume_backup::GROUP, volume_backup::KIND) => {
-            let repository = Repository { namespace: namespace.to_owned(), claim: name.to_owned() };
-            if !repository.is_valid() {
-                return Err("set dataSourceRef.name to the name of the claim that was backed up".to_owned());
-            }
-            let version = annotation(claim, VERSION).trim().chars().take(64).collect();
-            return Ok(Some(Fill { node: None, task: Task::Restore { repository, version, to } }));
+        (GROUP, "VolumeBackup") => {
+            let backup = caches.typed::<VolumeBackup>(&VOLUME_BACKUPS, &Key::new(namespace, name));
+            let backup =
+                backup.ok_or_else(|| format!("there is no VolumeBackup {name}: see `kubectl get volumebackups`"))?;
+            let id = backup.id().ok_or_else(|| format!("the VolumeBackup {name} is not saved yet: see its status"))?;
+            return restore(namespace, &backup.spec.claim_name, id, to).map(Some);
         }
+        (released::GROUP, released::KIND) => return restore(namespace, name, annotation(claim, VERSION), to).map(Some),
         _ => {
-            let backup = format!("{} of {}", volume_backup::KIND, volume_backup::GROUP);
-            return Err(format!(
-                "a local volume's data source is a PersistentVolumeClaim, a VolumeSnapshot or a {backup}"
-            ));
+            let kinds = "a PersistentVolumeClaim, a VolumeSnapshot or a VolumeBackup";
+            return Err(format!("a local volume's data source is {kinds} of the apiGroup {GROUP}"));
         }
     };
     if data.form != form {
@@ -74,8 +77,17 @@ pub(super) fn of(caches: &Caches, claim: &Value, kind: &str) -> Result<Option<Fi
     }
     Ok(Some(Fill {
         node: Some(data.node),
-        task: Task::Copy { from: data.handle, to, pause_seconds: data.pause_seconds },
+        task: Task::Copy(build!(CopyTask { from: data.handle, to, pause_seconds: data.pause_seconds })),
     }))
+}
+
+fn restore(namespace: &str, claim: &str, version: &str, to: NewVolume) -> Result<Fill, String> {
+    let repository = Repository { namespace: namespace.to_owned(), claim: claim.to_owned() };
+    if !repository.is_valid() {
+        return Err("set dataSourceRef.name to the name of the claim that was backed up".to_owned());
+    }
+    let version = version.trim().chars().take(64).collect();
+    Ok(Fill { node: None, task: Task::Restore(build!(RestoreTask { repository, version, to })) })
 }
 
 pub(super) fn of_claim(caches: &Caches, namespace: &str, name: &str) -> Result<Data, String> {
@@ -88,7 +100,8 @@ pub(super) fn of_claim(caches: &Caches, namespace: &str, name: &str) -> Result<D
     let volume = volume.ok_or_else(|| format!("the claim {name} is not bound yet: start a pod that uses it"))?;
     let node = entry.and_then(|entry| node_of(&entry)).filter(|_| is_provisioned(&volume));
     let node = node.ok_or_else(|| format!("the claim {name} has no volume of {DRIVER}: copy its files with a Job"))?;
-    let (handle, pause_seconds) = (handle(&volume).to_owned(), pause_seconds(caches, &claim)?);
+    let (handle, pause_seconds) =
+        (handle(&volume).to_owned(), BackupSettings::of_json(caches, &claim).pause_seconds()?);
     Ok(Data { node, handle, form: form_of(&volume), capacity: capacity(&volume), pause_seconds })
 }
 

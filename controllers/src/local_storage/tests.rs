@@ -1,10 +1,11 @@
 use client::built_in::Component;
-use client::local_storage::image_size;
-
+use client::local_storage::{DELETE, REPORT, image_size};
 use client::storage::SELECTED_NODE;
+use serde_json::json;
 
 use super::*;
 use crate::framework::caches::local_volumes::PROVISIONER;
+use crate::framework::plan::Action;
 use crate::testing::{caches, plan_for, see};
 
 const GIB: u64 = 1 << 30;

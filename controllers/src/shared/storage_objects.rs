@@ -2,7 +2,6 @@
 
 use apimachinery::quantity::Quantity;
 use client::Key;
-use client::local_storage::{REPORT, Report};
 use k8s_openapi::api::core::v1::ObjectReference;
 use serde_json::{Value, json};
 
@@ -36,10 +35,6 @@ pub(crate) fn size(bytes: u64) -> String {
 
 pub(crate) fn is_block(object: &Value) -> bool {
     object["spec"]["volumeMode"] == "Block"
-}
-
-pub(crate) fn report_of(node: &Value) -> Option<Report> {
-    serde_json::from_str(annotation(node, REPORT)).ok()
 }
 
 /// Events about an object refer to this.

@@ -1,51 +1,90 @@
-//! Writes the Secrets with the nodes' [tasks](client::storage_tasks). A key is `OWNER.DIGEST`, and each owner changes only its own.
+//! Reads the nodes' reports, and gives them [tasks](kontiki_api::node_storage).
+//!
+//! A task's key is `OWNER.DIGEST`, and each owner changes only its own. A node whose agent has no NodeStorage yet is served through
+//! `compat`. When it gets one, each task is added there before it is withdrawn from the former place, so that it goes on running.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::Key;
-use client::storage_tasks::{NAMESPACE, SECRET_TYPE, Task, secret_name};
-use k8s_openapi::ByteString;
-use serde_json::{Map, Value, json};
+use kontiki_api::node_storage::{NodeStorage, NodeStorageStatus, Task};
+use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::storage_objects::{get, text};
-use crate::framework::caches::Caches;
-use crate::framework::caches::resources::SECRETS;
+use crate::compat::node_storage as compat;
+use crate::framework::caches::resources::{NODE_STORAGES, NODES};
+use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::{Act, Action};
 
 /// The owner of the tasks for local volumes. Those of a shared volume belong to its handle.
 pub(crate) const LOCAL_OWNER: &str = "local";
 const DIGEST_CHARS: usize = 16;
 
+/// It is the same as in 0.2.0, so that a task survives an upgrade.
 pub(crate) fn key(owner: &str, task: &Task) -> String {
-    format!("{owner}.{:.DIGEST_CHARS$}", format!("{:x}", Sha256::digest(json!(task).to_string())))
+    format!("{owner}.{:.DIGEST_CHARS$}", format!("{:x}", Sha256::digest(compat::encode(task))))
 }
 
-pub(crate) fn secret_of(caches: &Caches, node: &str) -> Option<Value> {
-    get(caches, &SECRETS, NAMESPACE, &secret_name(node)?)
+fn storage_of(caches: &Caches, node: &str) -> Option<NodeStorage> {
+    caches.typed(&NODE_STORAGES, &Key::new("", node))
+}
+
+/// Whether the node's agent reports on its storage.
+pub(crate) fn is_reporting(caches: &Caches, node: &Cached) -> bool {
+    caches.get(&NODE_STORAGES, &Key::of(&node.object)).is_some() || compat::has_report(node)
+}
+
+pub(crate) fn reporting_nodes(caches: &Caches) -> Vec<String> {
+    let nodes = caches.of(&NODES).list().into_iter().filter(|node| is_reporting(caches, node));
+    nodes.map(|node| node.object.header().name.to_string()).collect()
+}
+
+/// `None` unless the node exists and has opened its pool.
+pub(crate) fn report_of(caches: &Caches, name: &str) -> Option<NodeStorageStatus> {
+    let node = caches.get(&NODES, &Key::new("", name))?;
+    match compat::has_report(&node) {
+        true => compat::report(&node),
+        false => storage_of(caches, name)?.status.filter(|status| !status.pool.is_empty()),
+    }
+}
+
+fn own_keys(keys: impl IntoIterator<Item = String>, owner: &str) -> BTreeSet<String> {
+    keys.into_iter().filter(|key| key.split_once('.').is_some_and(|(own, _)| own == owner)).collect()
 }
 
 /// The keys of an owner's tasks on a node.
 pub(crate) fn given(caches: &Caches, node: &str, owner: &str) -> BTreeSet<String> {
-    let secret = secret_of(caches, node).unwrap_or_default();
-    let keys = secret["data"].as_object().into_iter().flat_map(Map::keys);
-    keys.filter(|key| key.split_once('.').is_some_and(|(own, _)| own == owner)).cloned().collect()
+    let keys = storage_of(caches, node).into_iter().flat_map(|storage| storage.spec.tasks.into_keys());
+    own_keys(keys.chain(compat::keys(caches, node)), owner)
 }
 
-/// Makes these the owner's tasks on the node, unless they are.
-pub(crate) fn assign(caches: &Caches, node: &Value, owner: &str, tasks: &BTreeMap<String, Task>) -> Option<Act> {
-    let node_name = text(&node["metadata"]["name"]);
-    let (name, given) = (secret_name(node_name)?, given(caches, node_name, owner));
-    let withdrawn = given.iter().filter(|key| !tasks.contains_key(*key)).map(|key| (key.clone(), Value::Null));
-    let encoded = |task: &Task| json!(ByteString(json!(task).to_string().into_bytes()));
-    let new = tasks.iter().filter(|(key, _)| !given.contains(*key)).map(|(key, task)| (key.clone(), encoded(task)));
-    let data = Some(Map::from_iter(withdrawn.chain(new))).filter(|data| !data.is_empty())?;
-    if secret_of(caches, node_name).is_some() {
-        let (key, patch) = (Key::new(NAMESPACE, name), json!({"data": data}));
-        return Some(Action::Patch { resource: SECRETS, key, subresource: "", patch }.into());
+/// The merge patch that turns the tasks with the keys `given` into `wanted`.
+fn changes<'a>(given: &BTreeSet<String>, wanted: &'a BTreeMap<String, Task>) -> BTreeMap<String, Option<&'a Task>> {
+    let withdrawn = given.iter().filter(|key| !wanted.contains_key(*key)).map(|key| (key.clone(), None));
+    let new = wanted.iter().filter(|(key, _)| !given.contains(*key)).map(|(key, task)| (key.clone(), Some(task)));
+    withdrawn.chain(new).collect()
+}
+
+fn patch_spec(node: &str, spec: Value) -> Act {
+    Action::Patch { resource: NODE_STORAGES, key: Key::new("", node), subresource: "", patch: json!({"spec": spec}) }
+        .into()
+}
+
+/// The next write that makes these the owner's tasks on the node.
+pub(crate) fn assign(caches: &Caches, name: &str, owner: &str, tasks: &BTreeMap<String, Task>) -> Option<Act> {
+    let (node, storage, none) = (caches.get(&NODES, &Key::new("", name))?, storage_of(caches, name), BTreeMap::new());
+    let has_moved_on = storage.is_some() && !compat::has_report(&node);
+    let (in_object, in_secret) = if has_moved_on { (tasks, &none) } else { (&none, tasks) };
+    let given = own_keys(storage.into_iter().flat_map(|storage| storage.spec.tasks.into_keys()), owner);
+    match changes(&given, in_object) {
+        changed if !changed.is_empty() => Some(patch_spec(name, json!({"tasks": changed}))),
+        _ => compat::change_tasks(caches, &node, changes(&own_keys(compat::keys(caches, name), owner), in_secret)),
     }
-    let owner = json!({"apiVersion": "v1", "kind": "Node", "name": node_name, "uid": node["metadata"]["uid"]});
-    let metadata = json!({"name": name, "namespace": NAMESPACE, "ownerReferences": [owner]});
-    let body = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": SECRET_TYPE, "data": data});
-    Some(Action::Create { resource: SECRETS, body }.into())
+}
+
+/// The writes that have the node delete the data of these volumes and snapshots, and of no others.
+pub(crate) fn request_deletions(caches: &Caches, name: &str, handles: &BTreeSet<String>) -> Vec<Act> {
+    let outdated = storage_of(caches, name).filter(|storage| storage.spec.delete != *handles);
+    let in_object = outdated.map(|_| patch_spec(name, json!({"delete": handles})));
+    let on_node = caches.get(&NODES, &Key::new("", name)).and_then(|node| compat::instruct(caches, &node, handles));
+    in_object.into_iter().chain(on_node).collect()
 }

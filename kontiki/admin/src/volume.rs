@@ -121,7 +121,8 @@ pub async fn run(args: VolumeArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         }
         VolumeCommand::Backup(args) => {
             let (cluster, name) = (Cluster::of(&args.target).await?, name(&args.namespace, &args.claim)?);
-            say(&format!("Backing {name} up on node {}.", node_of(&cluster.local_claim(&name).await?.1)));
+            let place = cluster.local_claim(&name).await.map(|(_, volume)| format!(" on node {}", node_of(&volume)));
+            say(&format!("Backing {name} up{}.", place.unwrap_or_default()));
             let backup = backups::make(&cluster, &name).await?;
             say(&format!("Saved the backup {} of {:.0}.", backup.id, backup.time));
             Ok(())

@@ -31,6 +31,7 @@ mod helm;
 mod ingress;
 mod object;
 mod overview;
+mod own_kinds;
 mod pod;
 mod scheduling;
 mod service;
@@ -213,6 +214,7 @@ fn diagnose(world: &World, subject: &Subject, object: &Object) -> Finding {
         Object::Job(job) => workload::job(world, job),
         Object::CronJob(cron_job) => workload::cron_job(world, cron_job),
         Object::ApiService(service) => cluster::api_service(world, service),
+        Object::Other(other) if own_kinds::TYPES.contains(&&subject.r#type) => own_kinds::diagnose(subject, other),
         Object::Other(other) if subject.r#type == acme::CERTIFICATES => acme::diagnose(subject, other),
         Object::Other(other) if subject.r#type.group() == ::ingress::translate::gateway::GROUP => {
             gateway::diagnose(world, subject, other)

@@ -125,6 +125,8 @@ pub(crate) fn controllers_and_scheduler(
     options.load_balancer = load_balancer(master, args)?;
     options.helm = Some(helm(args));
     options.acme = args.acme.options()?;
+    let replica = store.clone();
+    options.feature_level = Some(controllers::runtime::FeatureLevel::new(move || replica.feature_level()));
     api.add_metrics(controllers::register_metrics);
     api.add_metrics(scheduler::register_metrics);
     api.add_counter(readable::METRIC, readable::METRIC_HELP, readable::METRIC_LABEL, readable::counts);

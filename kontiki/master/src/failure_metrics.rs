@@ -1,4 +1,4 @@
-//! Metrics for alerts on the claims whose backups fail, and on the certificates that the ACME CA does not issue.
+//! Metrics for alerts on whatever of Kontiki's own work fails, such as the backups of a claim or the renewal of a certificate.
 //!
 //! Each master follows the objects in its own replica, so all report the same, whichever leads. They read the state that
 //! `kontiki why` reads. A series ends with its object.
@@ -17,6 +17,7 @@ use prometheus_client::{
 use tokio_util::sync::CancellationToken;
 
 mod certificates;
+mod not_ready;
 mod volume_backups;
 
 /// A gauge's name and help text.
@@ -27,7 +28,7 @@ type Labels = Vec<(&'static str, String)>;
 /// Runs until told to end.
 pub(crate) async fn run(api: ApiServer, stop: CancellationToken) -> Result<()> {
     let work = async {
-        tokio::try_join!(volume_backups::run(&api), certificates::run(&api))?;
+        tokio::try_join!(volume_backups::run(&api), certificates::run(&api), not_ready::run(&api))?;
         // The sources end when the API shuts down, and a task that ends by itself stops the master.
         std::future::pending().await
     };

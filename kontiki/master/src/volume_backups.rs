@@ -14,11 +14,12 @@ use axum::{
     response::{IntoResponse as _, Response},
     routing::any,
 };
-use client::{
-    storage_tasks::{NAMESPACE, Task, secret_name},
-    volume_backup::{ACCESS, Access, ROUTE, Repository},
-};
+use client::storage_tasks::{NAMESPACE, secret_name, tasks_in};
 use k8s_openapi::api::core::v1::Secret;
+use kontiki_api::{
+    node_storage::{NodeStorage, Task},
+    repository::{ACCESS, Access, ROUTE, Repository},
+};
 use kontiki_backup::{
     key::RecoveryKey,
     location::{Storage, VOLUMES},
@@ -48,7 +49,7 @@ const LIST_TYPE: &str = "application/vnd.x.restic.rest.v2";
 
 struct Routes {
     service: Arc<JoinService>,
-    secrets: kube::Api<Secret>,
+    client: kube::Client,
     args: BackupArgs,
     key: RecoveryKey,
     storage: Mutex<Option<(Instant, Arc<Storage>)>>,
@@ -58,7 +59,7 @@ struct Routes {
 pub(crate) fn routes(service: &Arc<JoinService>, args: &BackupArgs) -> Result<Router> {
     let routes = Routes {
         service: service.clone(),
-        secrets: kube::Api::namespaced(crate::components::reader(&service.api), NAMESPACE),
+        client: crate::components::reader(&service.api),
         args: args.clone(),
         key: RecoveryKey::derive(&service.master_key)?,
         storage: Mutex::default(),
@@ -99,9 +100,9 @@ fn parse(path: &str) -> Option<(Repository, Target<'_>)> {
 
 fn allows(task: &Task, wanted: &Repository, method: &Method) -> bool {
     match task {
-        Task::Backup { repository, .. } => repository == wanted,
-        Task::Restore { repository, .. } => repository == wanted && matches!(*method, Method::GET | Method::HEAD),
-        Task::Copy { .. } | Task::Provide { .. } | Task::Remove { .. } => false,
+        Task::Backup(task) => task.repository == *wanted,
+        Task::Restore(task) => task.repository == *wanted && matches!(*method, Method::GET | Method::HEAD),
+        _ => false,
     }
 }
 
@@ -124,10 +125,13 @@ async fn serve(State(routes): State<Arc<Routes>>, Path(path): Path<String>, requ
 }
 
 impl Routes {
+    /// Those of its NodeStorage, and those that are still in the Secret of an earlier release.
     async fn tasks_of(&self, node: &str) -> Result<Vec<Task>> {
-        let secret = self.secrets.get_opt(&secret_name(node).context("the node's name is too long")?).await?;
-        let entries = secret.and_then(|secret| secret.data).unwrap_or_default().into_values();
-        Ok(entries.filter_map(|json| serde_json::from_slice(&json.0).ok()).collect())
+        let secrets = kube::Api::<Secret>::namespaced(self.client.clone(), NAMESPACE);
+        // A task moves from the Secret to the object, so this order finds it in one of them.
+        let secret = secrets.get_opt(&secret_name(node).context("the node's name is too long")?).await?;
+        let storage = kube::Api::<NodeStorage>::all(self.client.clone()).get_opt(node).await?.unwrap_or_default();
+        Ok(secret.map(tasks_in).unwrap_or_default().into_values().chain(storage.spec.tasks.into_values()).collect())
     }
 
     async fn storage(&self) -> Result<Arc<Storage>> {
@@ -226,7 +230,7 @@ async fn sha256(content: Bytes) -> Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use client::{local_storage::Form, storage_tasks::NewVolume};
+    use kontiki_api::{build, node_storage::RestoreTask};
 
     use super::*;
 
@@ -243,8 +247,7 @@ mod tests {
     #[test]
     fn a_restore_may_only_read_and_only_its_own_repository() {
         let repository = |claim: &str| Repository { namespace: "a".into(), claim: claim.into() };
-        let to = NewVolume { handle: "h".into(), form: Form::Block, capacity: 1, claim: String::new() };
-        let task = Task::Restore { repository: repository("own"), version: String::new(), to };
+        let task = Task::Restore(build!(RestoreTask { repository: repository("own") }));
         assert!(allows(&task, &repository("own"), &Method::GET));
         assert!(
             !allows(&task, &repository("own"), &Method::DELETE) && !allows(&task, &repository("other"), &Method::GET)

@@ -1,19 +1,25 @@
-//! Reports the node's pool and [`tasks`] in an annotation of its Node, and deletes the volumes that the controller lists in another.
+//! Keeps this node's NodeStorage: takes its [`tasks`] and deletions from it, and reports the pool and the outcomes in its status.
+//!
+//! The agent creates the object, and does so again if it is deleted. The API refuses that while an upgrade can be rolled back, and
+//! the report then goes to [`compat`]. It leaves that place only when the object is seen to have a status, so the controllers always
+//! find one. Nothing is started or withdrawn before both places have been read.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::EventRecorder;
 use client::event_recorder::{Note, Severity, node_reference};
-use client::local_storage::{self, DELETE, REPORT, Report};
-use client::storage_tasks;
+use client::{EventRecorder, HttpSource, Resource, Selection, Source as _, SourceEvent};
+use futures_util::stream::{BoxStream, StreamExt as _};
 use k8s_openapi::api::core::v1::Node;
-use kube::Api;
-use kube::api::{Patch, PatchParams};
+use kontiki_api::condition::{self, Condition, Status};
+use kontiki_api::local_storage::is_handle;
+use kontiki_api::node_storage::{NodeStorage, NodeStorageSpec, NodeStorageStatus};
+use kube::api::PostParams;
+use kube::{Api, Resource as _};
 use node_agent_runtime::runtime::Runtime;
-use serde_json::json;
 use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
 
 use super::plugins::device::MKFS_EXT4;
 use super::plugins::local::pool::Pool;
@@ -21,13 +27,19 @@ use super::plugins::{loop_device, on_thread, unmet};
 use super::tasks::{self, Node as TaskNode, Runner};
 use super::{VolumeError, VolumeManager};
 use crate::api_errors::ErrorLog;
+use crate::compat::{self, SecretTasks};
 use crate::config::Config;
 use crate::pod::table::PodTable;
 
+const FAILED: &str = "LocalStorageFailed";
 const INTERVAL: Duration = Duration::from_secs(10);
 /// While a volume to delete is still in use, or the report could not be sent.
 const RETRY: Duration = Duration::from_secs(1);
-/// What the list of stored volumes may take of the Node's 256 KiB of annotations.
+/// How often the API is asked whether it accepts the object by now.
+const REFUSED_RETRY: Duration = Duration::from_secs(20);
+/// A request that hangs must not hold up the tasks.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// What the list of stored volumes may take. A Node has 256 KiB for all annotations.
 const STORED_BYTES_MAX: usize = 112 << 10;
 
 /// What the report needs.
@@ -42,85 +54,171 @@ pub(crate) struct Inputs {
     pub(crate) pods: (Arc<VolumeManager>, Runtime, PodTable),
 }
 
+struct Reporter {
+    inputs: Arc<Inputs>,
+    api: Api<NodeStorage>,
+    runner: Runner,
+    secret_tasks: SecretTasks,
+    /// The changes of the object, from when it is known to be served.
+    watch: Option<BoxStream<'static, SourceEvent>>,
+    object: Option<NodeStorage>,
+    /// When the API last refused to create it.
+    refused: Option<Instant>,
+}
+
 /// Runs until it is dropped.
 pub(crate) async fn run(inputs: Inputs) {
-    let inputs = Arc::new(inputs);
-    let nodes: Api<Node> = Api::all(inputs.config.client.clone());
-    let mut own = inputs.node.clone();
+    let (mut own, config) = (inputs.node.clone(), inputs.config.clone());
     let mut errors = ErrorLog::new("report the node's local storage");
     let (manager, runtime, table) = inputs.pods.clone();
-    let mut runner = Runner::new(TaskNode { config: inputs.config.clone(), manager, runtime, table }).await;
+    let mut reporter = Reporter {
+        inputs: Arc::new(inputs),
+        api: Api::all(config.client.clone()),
+        runner: Runner::new(TaskNode { config, manager, runtime, table }).await,
+        secret_tasks: SecretTasks::default(),
+        watch: None,
+        object: None,
+        refused: None,
+    };
     loop {
-        let annotations = own.borrow_and_update().as_ref().map(|node| node.metadata.annotations.clone());
-        let mut pause = INTERVAL;
-        if let Some(annotations) = annotations.map(Option::unwrap_or_default) {
-            let requests = annotations.get(DELETE).cloned().unwrap_or_default();
-            let sent = annotations.get(REPORT).and_then(|report| serde_json::from_str::<Report>(report).ok());
-            if !runner.follow(annotations.get(storage_tasks::REVISION), sent.as_ref()).await {
-                pause = RETRY;
-            }
-            let outcomes = runner.outcomes();
-            match survey(&inputs, &requests).await {
-                Ok(mut report) => {
-                    report.outcomes = outcomes;
-                    if report.deleted.len() < local_storage::handles(&requests).len() {
-                        pause = RETRY;
-                    }
-                    if sent.is_none_or(|sent| differs(&sent, &report)) {
-                        let text = serde_json::to_string(&report).unwrap_or_default();
-                        let patch = Patch::Merge(json!({ "metadata": { "annotations": { REPORT: text } } }));
-                        match nodes.patch(&inputs.config.node_name, &PatchParams::default(), &patch).await {
-                            Ok(_) => errors.succeeded(),
-                            Err(error) => {
-                                errors.failed(&error);
-                                pause = RETRY;
-                            }
-                        }
-                    }
-                }
-                Err(error) => warn(&inputs, "LocalStorageFailed", error.to_string()),
-            }
+        let (node, mut pause) = (own.borrow_and_update().clone(), INTERVAL);
+        if let Some(node) = node {
+            let stepped = reporter.step(&node).await.inspect(|_| errors.succeeded());
+            pause = stepped.inspect_err(|error| errors.failed(error)).unwrap_or(RETRY);
         }
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             Ok(()) = own.changed() => {}
-            () = runner.attempt_ended() => {}
+            () = reporter.runner.attempt_ended() => {}
+            Some(object) = next_state(&mut reporter.watch) => reporter.object = object,
         }
     }
 }
 
-/// Serves the requests to delete, and describes the pool as it is then.
-async fn survey(inputs: &Arc<Inputs>, requests: &str) -> Result<Report, VolumeError> {
-    let (inputs, requests) = (inputs.clone(), requests.to_owned());
-    on_thread(move || {
-        let pool = Pool::of(&inputs.config.dir);
-        let failed = |error: std::io::Error| unmet(format!("cannot use the directory of local volumes: {error}"));
-        let mut report = Report::default();
-        report.pool = pool.open().map_err(failed)?;
-        report.deleted = delete(&inputs, &pool, &requests);
-        report.images = pool.reserve_images().map_err(failed)?;
-        report.available = pool.available(inputs.kept_free).map_err(failed)?;
-        report.unavailable = MKFS_EXT4.find().err().map(|error| error.to_string()).or_else(loop_device::unavailable);
-        (report.stored, report.takes_tasks, report.engines) = (pool.stored(), true, tasks::engines());
-        let mut bytes = 0;
-        report.stored.retain(|handle, stored| {
-            bytes += handle.len() + stored.claim.len() + 48;
-            bytes <= STORED_BYTES_MAX
-        });
-        Ok(report)
-    })
-    .await
+/// The object after its next change. The outer `None` is for a node that has no watch.
+async fn next_state(watch: &mut Option<BoxStream<'static, SourceEvent>>) -> Option<Option<NodeStorage>> {
+    loop {
+        let stored = match watch.as_mut()?.next().await? {
+            SourceEvent::Reset(mut objects, _) => objects.pop(),
+            SourceEvent::Applied(object) => Some(object),
+            SourceEvent::Deleted(..) => None,
+            SourceEvent::Bookmark(_) => continue,
+        };
+        return Some(stored.and_then(|stored| client::cache::decode(&stored).ok()));
+    }
 }
 
-fn delete(inputs: &Inputs, pool: &Pool, requests: &str) -> BTreeSet<String> {
-    let is_deleted = |handle: &&str| {
+async fn bounded<T>(request: impl Future<Output = kube::Result<T>>) -> kube::Result<T> {
+    timeout(STEP_TIMEOUT, request).await.map_err(|elapsed| kube::Error::Service(elapsed.into()))?
+}
+
+impl Reporter {
+    /// Follows the work that is given, reports, and returns the pause until the next step.
+    async fn step(&mut self, node: &Node) -> kube::Result<Duration> {
+        if self.object.is_none() && self.refused.is_none_or(|refused| refused.elapsed() >= REFUSED_RETRY) {
+            self.create(node).await?;
+            if self.refused.is_none() {
+                // The watch delivers the object.
+                return Ok(INTERVAL);
+            }
+        }
+        let (config, mut spec) = (self.inputs.config.clone(), self.object.clone().unwrap_or_default().spec);
+        bounded(self.secret_tasks.add_to(&mut spec, &config.client, node)).await?;
+        let (on_node, in_object) = (compat::report_in(node), self.object.as_ref().and_then(|it| it.status.clone()));
+        let sent = in_object.as_ref().or(on_node.as_ref());
+        self.runner.follow(spec.tasks, sent);
+        let status = self.survey(&spec.delete, sent).await;
+        let pause = if status.deleted.len() < spec.delete.len() { RETRY } else { INTERVAL };
+        match self.object.clone() {
+            Some(mut object) if in_object.as_ref().is_none_or(|sent| differs(sent, &status)) => {
+                object.status = Some(status);
+                match bounded(self.api.replace_status(&config.node_name, &PostParams::default(), &object)).await {
+                    // The watch is about to deliver a controller's change.
+                    Err(kube::Error::Api(refusal)) if refusal.code == 409 => return Ok(RETRY),
+                    written => drop(written?),
+                }
+            }
+            Some(_) if on_node.is_some() => {
+                bounded(compat::set_report(&config.client, &config.node_name, None)).await?
+            }
+            None if !status.pool.is_empty()
+                && on_node.is_none_or(|sent| differs(&sent, &without_conditions(&status))) =>
+            {
+                bounded(compat::set_report(&config.client, &config.node_name, Some(status))).await?;
+            }
+            Some(_) | None => {}
+        }
+        Ok(pause)
+    }
+
+    /// Creates the object unless it exists, and starts to watch it; or notes that the cluster does not have the kind yet.
+    async fn create(&mut self, node: &Node) -> kube::Result<()> {
+        let config = &self.inputs.config;
+        let mut object = NodeStorage::new(&config.node_name, NodeStorageSpec::default());
+        object.metadata.owner_references = node.owner_ref(&()).map(|owner| vec![owner]);
+        match bounded(self.api.create(&PostParams::default(), &object)).await {
+            Err(kube::Error::Api(refusal)) if matches!(refusal.code, 403 | 404) => {
+                self.refused = Some(Instant::now());
+                return Ok(());
+            }
+            Err(kube::Error::Api(refusal)) if refusal.code == 409 => {}
+            created => drop(created?),
+        }
+        let all = Selection::all(Resource::new(kontiki_api::GROUP, kontiki_api::VERSION, "nodestorages"));
+        let own = all.with_fields(format!("metadata.name={}", config.node_name));
+        self.watch.get_or_insert_with(|| HttpSource::new(config.client.clone()).list_and_watch(own));
+        self.refused = None;
+        Ok(())
+    }
+
+    /// The status as it is now. If the pool cannot be read, it is the last one with the reason.
+    async fn survey(&mut self, to_delete: &BTreeSet<String>, sent: Option<&NodeStorageStatus>) -> NodeStorageStatus {
+        let (sent, now) = (sent.cloned().unwrap_or_default(), apimachinery::clock::now());
+        let (inputs, to_delete) = (self.inputs.clone(), to_delete.clone());
+        let (mut status, ready) = match on_thread(move || survey_pool(&inputs, &to_delete)).await {
+            Ok(status) => {
+                (status, Condition::ready(Status::True, "PoolOpen", "the node can use its local volumes", now))
+            }
+            Err(error) => {
+                warn(&self.inputs, FAILED, error.to_string());
+                (sent.clone(), Condition::ready(Status::False, FAILED, &error.to_string(), now))
+            }
+        };
+        (status.conditions, status.outcomes) = (sent.conditions, self.runner.outcomes());
+        condition::set(&mut status.conditions, ready);
+        status
+    }
+}
+
+fn without_conditions(status: &NodeStorageStatus) -> NodeStorageStatus {
+    let mut status = status.clone();
+    status.conditions.clear();
+    status
+}
+
+/// Serves the requests to delete, and describes the pool as it is then. It blocks.
+fn survey_pool(inputs: &Inputs, to_delete: &BTreeSet<String>) -> Result<NodeStorageStatus, VolumeError> {
+    let pool = Pool::of(&inputs.config.dir);
+    let failed = |error: std::io::Error| unmet(format!("cannot use the directory of local volumes: {error}"));
+    let is_deleted = |handle: &&String| {
         pool.delete(handle).unwrap_or_else(|error| {
             warn(inputs, "VolumeFailedDelete", format!("cannot delete the local volume {handle}: {error}"));
             false
         })
     };
-    let handles = local_storage::handles(requests).into_iter().filter(|handle| local_storage::is_handle(handle));
-    handles.filter(is_deleted).map(str::to_owned).collect()
+    let mut status = NodeStorageStatus::default();
+    status.pool = pool.open().map_err(failed)?;
+    status.deleted = to_delete.iter().filter(|handle| is_handle(handle)).filter(is_deleted).cloned().collect();
+    status.images = pool.reserve_images().map_err(failed)?;
+    status.available = pool.available(inputs.kept_free).map_err(failed)?;
+    status.unavailable = MKFS_EXT4.find().err().map(|error| error.to_string()).or_else(loop_device::unavailable);
+    (status.stored, status.takes_tasks, status.engines) = (pool.stored(), true, tasks::engines());
+    let mut bytes = 0;
+    status.stored.retain(|handle, stored| {
+        bytes += handle.len() + stored.claim.len() + 48;
+        bytes <= STORED_BYTES_MAX
+    });
+    Ok(status)
 }
 
 fn warn(inputs: &Inputs, reason: &str, message: String) {
@@ -129,7 +227,7 @@ fn warn(inputs: &Inputs, reason: &str, message: String) {
 }
 
 /// Free space changes all the time, so only a change of 5% and 16 MiB is worth a write.
-fn differs(sent: &Report, now: &Report) -> bool {
+fn differs(sent: &NodeStorageStatus, now: &NodeStorageStatus) -> bool {
     let mut expected = now.clone();
     expected.available = sent.available;
     expected != *sent || sent.available.abs_diff(now.available) > (now.available / 20).max(16 << 20)

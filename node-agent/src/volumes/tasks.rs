@@ -1,4 +1,4 @@
-//! Carries out the [tasks](client::storage_tasks) that the controllers give this node, each on a thread of its own.
+//! Carries out the [tasks](kontiki_api::node_storage) that the controllers give this node, each on a thread of its own.
 //!
 //! A task writes only in its work directory, whose result gets its name in the pool when it is complete. So one that fails, is
 //! withdrawn or dies with the agent leaves nothing.
@@ -17,10 +17,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::local_storage::{Form, Report, is_handle};
-use client::storage_tasks::{NAMESPACE, Outcome, Task, secret_name};
-use k8s_openapi::api::core::v1::Secret;
-use kube::Api;
+use kontiki_api::local_storage::{Form, is_handle};
+use kontiki_api::node_storage::{NodeStorageStatus, Outcome, Task};
 use node_agent_host::{files::remove_all, mount_point};
 use node_agent_runtime::runtime::Runtime;
 use tokio::runtime::Handle;
@@ -32,7 +30,6 @@ pub(super) use self::shared::engines;
 use super::plugins::local::pool::{Pool, Volume};
 use super::plugins::{on_thread, unmet};
 use super::{VolumeError, VolumeManager};
-use crate::api_errors::ErrorLog;
 use crate::config::Config;
 use crate::pod::table::PodTable;
 
@@ -46,7 +43,6 @@ const RETRY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs
 /// After a failed attempt that has paused pods, the next waits this many times as long as that pause, up to an hour.
 const RETRY_FACTOR: u32 = 10;
 const RETRY_MAX: Duration = Duration::from_secs(3600);
-const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What tasks use of this node.
 pub(super) struct Node {
@@ -69,13 +65,12 @@ struct Work {
 impl Work {
     fn run(&self, task: &Task) -> Result<Outcome, VolumeError> {
         match task {
-            Task::Copy { from, to, pause_seconds } => {
-                copy::run(self, from, to, *pause_seconds).map(|()| Outcome::default())
-            }
-            Task::Backup { .. } => backup::save(self, task),
-            Task::Restore { repository, version, to } => backup::restore(self, repository, version, to),
-            Task::Provide { directory, bytes, creates } => shared::provide(self, directory, *bytes, *creates),
-            Task::Remove { directory } => shared::remove(self, directory),
+            Task::Copy(task) => copy::run(self, &task.from, &task.to, task.pause_seconds).map(|()| Outcome::default()),
+            Task::Backup(task) => backup::save(self, task),
+            Task::Restore(task) => backup::restore(self, &task.repository, &task.version, &task.to),
+            Task::Provide(task) => shared::provide(self, &task.directory, task.bytes, task.creates),
+            Task::Remove(directory) => shared::remove(self, directory),
+            _ => Err(unmet("this agent does not know the task: upgrade it")),
         }
     }
 
@@ -131,13 +126,10 @@ impl Drop for Entry {
 /// The tasks of this node.
 pub(super) struct Runner {
     node: Arc<Node>,
-    /// The revision of the Secret as it was last read.
-    revision: Option<String>,
     entries: BTreeMap<String, Entry>,
     /// The keys and tasks of the attempts that run, also of withdrawn ones.
     running: BTreeMap<String, Task>,
     attempts: JoinSet<(String, Duration, Outcome)>,
-    errors: ErrorLog,
 }
 
 impl Runner {
@@ -149,42 +141,18 @@ impl Runner {
             mount_point::unmount_below(&mounts).map_err(VolumeError::io(&mounts))
         };
         on_thread(clean).await.ok();
-        let (node, errors) = (Arc::new(node), ErrorLog::new("read the node's storage tasks"));
-        Self {
-            node,
-            revision: None,
-            entries: BTreeMap::new(),
-            running: BTreeMap::new(),
-            attempts: JoinSet::new(),
-            errors,
-        }
+        Self { node: Arc::new(node), entries: BTreeMap::new(), running: BTreeMap::new(), attempts: JoinSet::new() }
     }
 
-    /// Reads the tasks if they have changed, and starts what is due. `sent` is the last report, perhaps of an earlier agent.
-    /// Returns false if this is to be called again soon.
-    pub(super) async fn follow(&mut self, revision: Option<&String>, sent: Option<&Report>) -> bool {
-        if revision != self.revision.as_ref() {
-            let Ok(Some(tasks)) = tokio::time::timeout(READ_TIMEOUT, self.read()).await else { return false };
-            self.revision = revision.cloned();
-            self.entries.retain(|key, _| tasks.contains_key(key));
-            for (key, task) in tasks {
-                let outcome = sent.and_then(|sent| sent.outcomes.get(&key)).filter(|it| it.error.is_none()).cloned();
-                let (due, withdrawn) = (outcome.is_none().then(Instant::now), CancellationToken::new());
-                self.entries.entry(key).or_insert(Entry { task, outcome, due, pause: RETRY.0, withdrawn });
-            }
+    /// Makes these the node's tasks, and starts what is due. `sent` is the last report, perhaps of an earlier agent.
+    pub(super) fn follow(&mut self, tasks: BTreeMap<String, Task>, sent: Option<&NodeStorageStatus>) {
+        self.entries.retain(|key, _| tasks.contains_key(key));
+        for (key, task) in tasks {
+            let outcome = sent.and_then(|sent| sent.outcomes.get(&key)).filter(|it| it.error.is_none()).cloned();
+            let (due, withdrawn) = (outcome.is_none().then(Instant::now), CancellationToken::new());
+            self.entries.entry(key).or_insert(Entry { task, outcome, due, pause: RETRY.0, withdrawn });
         }
         self.start_due();
-        true
-    }
-
-    /// A task of a later version is left to that.
-    async fn read(&mut self) -> Option<BTreeMap<String, Task>> {
-        let secrets: Api<Secret> = Api::namespaced(self.node.config.client.clone(), NAMESPACE);
-        let read = secrets.get_opt(&secret_name(&self.node.config.node_name)?).await;
-        let secret = read.inspect_err(|error| self.errors.failed(error)).ok()?;
-        self.errors.succeeded();
-        let entries = secret.and_then(|secret| secret.data).unwrap_or_default().into_iter();
-        Some(entries.filter_map(|(key, json)| Some((key, serde_json::from_slice(&json.0).ok()?))).collect())
     }
 
     fn start_due(&mut self) {
@@ -248,11 +216,11 @@ impl Runner {
     }
 }
 
-/// Tasks with the same subject take turns.
+/// Tasks with the same subject take turns. All backups have the same.
 fn subject(task: &Task) -> &str {
     match task {
-        Task::Backup { .. } => "",
-        Task::Copy { to, .. } | Task::Restore { to, .. } => &to.handle,
-        Task::Provide { directory, .. } | Task::Remove { directory } => &directory.handle,
+        Task::Copy(task) => &task.to.handle,
+        Task::Restore(task) => &task.to.handle,
+        other => other.directory().map_or("", |directory| &directory.handle),
     }
 }

@@ -8,37 +8,39 @@ use crate::{complain, packages};
 const EDGES: &str = "
     api: apimachinery cel;
     apimachinery:;
-    apiserver: api apimachinery cel store tls-verifier;
+    apiserver: api apimachinery cel client-base kontiki-api store tls-verifier;
     base2histogram:;
     bench: kontiki proto test-cluster testing;
     cel: apimachinery;
     chaos-tests: bench kontiki test-cluster;
-    client: apimachinery;
-    controllers: apimachinery client ingress;
-    ingress: apimachinery client;
+    client: apimachinery client-base kontiki-api;
+    client-base: apimachinery;
+    controllers: apimachinery client ingress kontiki-api;
+    ingress: apimachinery client kontiki-api;
     kontiki: api client kontiki-access kontiki-admin kontiki-agent kontiki-allocator kontiki-chaos kontiki-config
         kontiki-host kontiki-inspect kontiki-local-cluster kontiki-master kontiki-pki kontiki-preflight kontiki-proxy
         kontiki-backup kontiki-simulate kontiki-upgrade node-agent;
-    kontiki-access: api apiserver client kontiki-host kontiki-pki proto store;
-    kontiki-admin: api apiserver client kontiki-access kontiki-agent kontiki-config kontiki-host kontiki-master
+    kontiki-access: api apiserver client client-base kontiki-host kontiki-pki proto store;
+    kontiki-admin: api apiserver client kontiki-access kontiki-agent kontiki-api kontiki-config kontiki-host kontiki-master
         kontiki-backup kontiki-pki kontiki-preflight kontiki-proxy kontiki-upgrade node-agent proto scheduler store;
     kontiki-agent: api apiserver client kontiki-access kontiki-host kontiki-pki kontiki-upgrade node-agent;
     kontiki-allocator:;
+    kontiki-api: apimachinery;
     kontiki-backup: kontiki-host kontiki-pki;
     kontiki-chaos: client kontiki-access kontiki-admin kontiki-host kontiki-local-cluster kontiki-proxy node-agent-host proto;
     kontiki-config: kontiki-agent kontiki-host kontiki-master;
     kontiki-host: apimachinery;
-    kontiki-inspect: api client ingress kontiki-access kontiki-admin kontiki-host scheduler store;
+    kontiki-inspect: api client ingress kontiki-access kontiki-admin kontiki-api kontiki-host scheduler store;
     kontiki-local-cluster: api apiserver client controllers kontiki-access kontiki-admin kontiki-agent kontiki-config
         kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-proxy node-agent node-agent-host;
     kontiki-master: api apiserver client controllers ingress kontiki-access kontiki-host kontiki-pki node-agent proto
-        scheduler store kontiki-backup kontiki-upgrade node-agent-host node-agent-sys;
+        scheduler store kontiki-api kontiki-backup kontiki-upgrade node-agent-host node-agent-sys;
     kontiki-pki: api apiserver client kontiki-host store;
     kontiki-preflight: apimachinery node-agent-host;
     kontiki-proxy: client ingress kontiki-access kontiki-host kontiki-pki;
     kontiki-simulate: api apimachinery client kontiki-host;
     kontiki-upgrade: kontiki-access kontiki-host store;
-    node-agent: apimachinery client node-agent-host node-agent-network node-agent-runtime node-agent-sys proto;
+    node-agent: apimachinery client kontiki-api node-agent-host node-agent-network node-agent-runtime node-agent-sys proto;
     node-agent-host:;
     node-agent-network: apimachinery client node-agent-host node-agent-sys node-agent-wireguard;
     node-agent-runtime: node-agent-host node-agent-sys tls-verifier;

@@ -8,8 +8,8 @@ use crate::{complain, root};
 const FIRST_LEVEL: &str = "
     apiserver/src/registry/storage/encryption.rs: const VERSION: u8 = 1;
     apiserver/src/registry/storage/revocation.rs: const FORMAT: u32 = 1;
-    controllers/src/acme/ledger.rs: const FORMAT: u32 = 8;
-    ingress/src/feed/last_table.rs: const FORMAT: u32 = 3;
+    controllers/src/compat/acme_ledger.rs: const FORMAT: u32 = 8;
+    ingress/src/table_watch/last_table.rs: const FORMAT: u32 = 3;
     kontiki/backup/src/archive.rs: const FORMAT: u32 = 4;
     kontiki/master/src/manifests/claims.rs: const FORMAT: u32 = 7;
     kontiki/pki/src/identity.rs: const FORMAT: u32 = 1;

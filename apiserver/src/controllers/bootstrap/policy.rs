@@ -77,6 +77,10 @@ const EDIT: &[Rule] = &[
     ("coordination.k8s.io", "leases", ALL),
 ];
 
+/// What `view` and `edit` get of Kontiki's own kinds.
+const KONTIKI_VIEW: &[Rule] = &[("kontiki.io", "acmecertificates volumebackuppolicies volumebackups", READ)];
+const KONTIKI_EDIT: &[Rule] = &[("kontiki.io", "volumebackuppolicies volumebackups", WRITE)];
+
 const ADMIN: &[Rule] = &[
     ("authorization.k8s.io", "localsubjectaccessreviews", "create"),
     ("rbac.authorization.k8s.io", "rolebindings roles", ALL),
@@ -125,6 +129,7 @@ const CONTROLLER_MANAGER: &[Rule] = &[
     ("batch", "jobs", "create patch update"),
     ("storage.k8s.io", "volumeattachments", "create"),
     ("resource.k8s.io", "resourceclaims", "create"),
+    ("kontiki.io", "*", "create"),
     // The provisioner of local volumes.
     ("core", "persistentvolumes", "create"),
     ("storage.k8s.io", "csidrivers csistoragecapacities storageclasses", "create"),
@@ -245,6 +250,8 @@ struct Role(&'static str, &'static [&'static [Rule]], &'static str);
 
 const ROLES: &[Role] = &[
     Role("cluster-admin", &[&[("*", "*", "*")]], "*"),
+    Role("kontiki:aggregate-to-edit", &[KONTIKI_EDIT], ""),
+    Role("kontiki:aggregate-to-view", &[KONTIKI_VIEW], ""),
     Role("system:aggregate-to-admin", &[ADMIN], ""),
     Role("system:aggregate-to-edit", &[EDIT], ""),
     Role("system:aggregate-to-view", &[VIEW], ""),
@@ -345,7 +352,8 @@ pub(crate) fn cluster_roles() -> Vec<Value> {
             rules.push(json!({ "nonResourceURLs": words(paths), "verbs": [verbs] }));
         }
         let mut metadata = metadata(name);
-        if let Some(to) = name.strip_prefix("system:aggregate-to-").or((*name == METRICS_READER).then_some("view")) {
+        let parent = name.split_once(":aggregate-to-").map(|(_, parent)| parent);
+        if let Some(to) = parent.or((*name == METRICS_READER).then_some("view")) {
             metadata["labels"][format!("{AGGREGATE}{to}")] = "true".into();
         }
         json!({

@@ -1,26 +1,54 @@
-//! Indexes of the nodes' storage tasks by their owners, and of the claims that wait for a shared volume.
+//! Indexes of the nodes' storage tasks by their owners, of VolumeBackups by their claims, and of the claims that wait for a shared volume.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::Key;
 use client::cache::Entry;
-use client::shared_storage::DRIVER;
 use client::storage_tasks::{NAMESPACE, secret_name};
-use serde_json::{Map, Value};
+use kontiki_api::shared_storage::DRIVER;
+use kontiki_api::volume_backup::VolumeBackup;
+use serde::{Deserialize, de::IgnoredAny};
 
-use super::resources::{PERSISTENT_VOLUME_CLAIMS, SECRETS};
+use super::resources::{NODE_STORAGES, PERSISTENT_VOLUME_CLAIMS, SECRETS, VOLUME_BACKUPS};
 use super::{Cached, Caches, Digest, mentions};
 
-/// The node whose tasks a Secret holds.
-pub(crate) fn node_of(secret: &Entry<Digest>) -> Option<&str> {
-    let header = secret.object.header();
-    (&*header.namespace == NAMESPACE).then(|| header.name.strip_prefix(&secret_name("")?)).flatten()
+/// The keys of a NodeStorage's tasks, or of a Secret's entries.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Keys {
+    spec: Option<Box<Keys>>,
+    #[serde(alias = "data")]
+    tasks: BTreeMap<String, IgnoredAny>,
 }
 
-/// The owners of the tasks in a Secret.
-pub(crate) fn owners(secret: &Entry<Digest>) -> Vec<String> {
-    let Some(Ok(secret)) = node_of(secret).map(|_| secret.decode::<Value>()) else { return Vec::new() };
-    let keys = secret["data"].as_object().into_iter().flat_map(Map::keys);
+/// The node whose tasks a NodeStorage or a Secret holds.
+pub(crate) fn node_of(entry: &Entry<Digest>) -> Option<&str> {
+    let header = entry.object.header();
+    match &*header.namespace {
+        "" => Some(&header.name),
+        NAMESPACE => header.name.strip_prefix(&secret_name("")?),
+        _ => None,
+    }
+}
+
+/// The owners of the tasks in a NodeStorage or a Secret.
+pub(crate) fn owners(entry: &Entry<Digest>) -> Vec<String> {
+    let Some(Ok(keys)) = node_of(entry).map(|_| entry.decode::<Keys>()) else { return Vec::new() };
+    let keys = keys.spec.map_or(keys.tasks, |spec| spec.tasks).into_keys();
     let mut owners = Vec::from_iter(keys.filter_map(|key| Some(key.split_once('.')?.0.to_owned())));
     owners.dedup();
     owners
+}
+
+/// The claim of a VolumeBackup, and whether it asks for a new backup.
+pub(crate) fn claim_of_backup(entry: &Entry<Digest>) -> Option<(Key, bool)> {
+    let backup = entry.decode::<VolumeBackup>().ok()?;
+    Some((Key::new(&*entry.object.header().namespace, backup.spec.claim_name.as_str()), backup.id().is_none()))
+}
+
+pub(crate) fn backup_terms(entry: &Entry<Digest>) -> Vec<String> {
+    let Some((claim, is_request)) = claim_of_backup(entry) else { return Vec::new() };
+    [claim.to_string()].into_iter().chain(is_request.then(|| format!("request {claim}"))).collect()
 }
 
 /// The handle of the volume that a claim gets or has from the shared provisioner.
@@ -30,8 +58,19 @@ pub(crate) fn shared_handle(claim: &Entry<Digest>) -> Option<String> {
 
 impl Caches {
     /// The nodes that have a task of this owner.
-    pub(crate) fn nodes_with_task(&self, owner: &str) -> Vec<String> {
-        self.of(&SECRETS).by_term(owner).iter().filter_map(|secret| node_of(secret).map(str::to_owned)).collect()
+    pub(crate) fn nodes_with_task(&self, owner: &str) -> BTreeSet<String> {
+        let entries = [NODE_STORAGES, SECRETS].into_iter().flat_map(|resource| self.of(&resource).by_term(owner));
+        entries.filter_map(|entry| node_of(&entry).map(str::to_owned)).collect()
+    }
+
+    /// The owners of a node's tasks.
+    pub(crate) fn owners_of_tasks(&self, node: &str) -> Vec<String> {
+        let secret = self.get(&SECRETS, &Key::new(NAMESPACE, secret_name(node).unwrap_or_default()));
+        self.get(&NODE_STORAGES, &Key::new("", node)).iter().chain(&secret).flat_map(|entry| owners(entry)).collect()
+    }
+
+    pub(crate) fn requests_for_backups(&self, claim: &Key) -> Vec<Cached> {
+        self.of(&VOLUME_BACKUPS).by_term(&format!("request {claim}"))
     }
 
     pub(crate) fn claim_of_shared_handle(&self, handle: &str) -> Option<Cached> {

@@ -1,15 +1,21 @@
 //! Asks for the backup of a claim, and lists its backups.
+//!
+//! Both work with the rights of a namespace's editor, through VolumeBackups. Before an upgrade is committed, there are none, and
+//! both need to read the claim's PersistentVolume.
 
 use anyhow::{Context as _, Result, bail};
-use client::volume_backup::{Backup, REQUEST, Repository, STATE, State};
 use jiff::Timestamp;
+use kontiki_api::repository::{Backup, Repository, STATE, State};
+use kontiki_api::volume_backup::{VolumeBackup, VolumeBackupPolicy, VolumeBackupSpec, annotation::REQUEST};
+use kontiki_api::{build, condition};
 use kontiki_host::text::{age, align, printable};
+use kube::Resource as _;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{
     annotation,
-    cluster::{Cluster, POLL, claim_path},
+    cluster::{Cluster, POLL, claim_path, has_code},
 };
 
 pub(super) fn state_of(volume: &Value) -> State {
@@ -20,8 +26,44 @@ pub(super) fn age_of(time: Timestamp) -> String {
     age(api::clock::now().duration_since(time).as_secs().try_into().unwrap_or(0))
 }
 
+fn saved(object: &VolumeBackup) -> Option<Backup> {
+    let status = object.status.as_ref()?;
+    Some(Backup { id: status.id.clone()?, time: status.time?.0 })
+}
+
 /// Waits for a backup that shows a moment after this call.
 pub(super) async fn make(cluster: &Cluster, name: &Repository) -> Result<Backup> {
+    cluster
+        .get(&claim_path(name))
+        .await?
+        .with_context(|| format!("there is no claim {name}: see `kubectl get pvc`"))?;
+    let prefix = format!("{:.220}", name.claim);
+    let own = format!("{}-{}", prefix.trim_end_matches(['.', '-']), api::clock::now().strftime("%Y%m%d-%H%M%S-%3f"));
+    let request = json!(VolumeBackup::new(&own, build!(VolumeBackupSpec { claim_name: name.claim.clone() })));
+    let all = VolumeBackup::url_path(&(), Some(&name.namespace));
+    match cluster.create(&all, &request).await {
+        Err(error) if has_code(&error, 403) || has_code(&error, 404) => return make_by_annotation(cluster, name).await,
+        created => created?,
+    };
+    let path = format!("{all}/{own}");
+    loop {
+        let json = cluster.get(&path).await?.with_context(|| format!("somebody has deleted the VolumeBackup {own}"))?;
+        let object: VolumeBackup = serde_json::from_value(json.clone())?;
+        if let Some(backup) = saved(&object) {
+            return Ok(backup);
+        }
+        let ready = object.status.as_ref().and_then(|status| condition::find(&status.conditions, condition::READY));
+        if let Some(ready) = ready.filter(|it| it.status == condition::Status::False || it.reason == "WaitingForVolume")
+        {
+            // Otherwise the node would keep trying.
+            cluster.delete(&path, &json).await?;
+            bail!("cannot back {name} up: {}", printable(&ready.message));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+async fn make_by_annotation(cluster: &Cluster, name: &Repository) -> Result<Backup> {
     let ask = async |request: Option<&str>| {
         cluster.patch(&claim_path(name), &json!({"metadata": {"annotations": {REQUEST: request}}})).await
     };
@@ -56,8 +98,23 @@ pub(super) struct Backups {
 }
 
 pub(super) async fn list(cluster: &Cluster, name: &Repository) -> Result<Backups> {
-    let state = state_of(&cluster.local_claim(name).await?.1);
-    Ok(Backups { claim: name.to_string(), items: state.backups, error: state.error })
+    let refusal = match cluster.local_claim(name).await.map(|(_, volume)| state_of(&volume)) {
+        Ok(state) => return Ok(Backups { claim: name.to_string(), items: state.backups, error: state.error }),
+        Err(refusal) => refusal,
+    };
+    // The claim may be gone, or its volume hidden from this user.
+    let (namespace, claim) = (Some(name.namespace.as_str()), &name.claim);
+    let path = format!("{}?fieldSelector=spec.claimName%3D{claim}", VolumeBackup::url_path(&(), namespace));
+    let mut items = Vec::from_iter(cluster.list_of(&path).await.unwrap_or_default().iter().filter_map(saved));
+    items.sort_by_key(|backup| backup.time);
+    let policy =
+        cluster.get(&format!("{}/{claim}", VolumeBackupPolicy::url_path(&(), namespace))).await.unwrap_or_default();
+    let status = policy.and_then(|policy| serde_json::from_value::<VolumeBackupPolicy>(policy).ok()?.status);
+    if items.is_empty() && status.is_none() {
+        return Err(refusal);
+    }
+    let error = status.and_then(|status| Some(condition::failure(&status.conditions)?.message.clone()));
+    Ok(Backups { claim: name.to_string(), items, error })
 }
 
 pub(super) fn table(Backups { claim, items, error }: &Backups) -> String {

@@ -3,11 +3,15 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use client::{
-    local_storage::{DRIVER, REPORT, Report},
-    volume_backup::Repository,
-};
+use client::local_storage::{REPORT, status_in};
 use http::Method;
+use kontiki_api::{
+    local_storage::DRIVER,
+    node_storage::{NodeStorage, NodeStorageStatus},
+    repository::Repository,
+};
+use kube::Resource as _;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{annotation, text};
@@ -24,7 +28,7 @@ pub(super) struct Node {
     pub(super) is_ready: bool,
     /// New pods can be placed on it without a toleration.
     pub(super) is_open: bool,
-    pub(super) report: Report,
+    pub(super) report: NodeStorageStatus,
 }
 
 pub(super) fn claims_path(namespace: &str) -> String {
@@ -66,8 +70,8 @@ impl Cluster {
         let bound = bound.with_context(|| format!("the claim {name} has no volume yet: see `kontiki why pvc`"))?;
         let volume = match self.get(&format!("{VOLUMES}/{bound}")).await {
             Err(error) if has_code(&error, 403) => bail!(
-                "you may not read PersistentVolumes, which hold the state of backups: ask an administrator, or see the Events \
-                 of the claim {name} with `kubectl describe`"
+                "you may not read PersistentVolumes: ask an administrator. `kubectl get volumebackups` lists the backups of {name}, \
+                 and a claim's dataSourceRef restores one"
             ),
             volume => volume?.unwrap_or_default(),
         };
@@ -79,19 +83,27 @@ impl Cluster {
         Ok((claim, volume))
     }
 
+    /// It is empty if the masters do not know the kind.
+    pub(super) async fn list_of<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<T>> {
+        Ok(serde_json::from_value(self.list(path).await?.into())?)
+    }
+
     pub(super) async fn local_volumes(&self) -> Result<Vec<Value>> {
         Ok(self.list(VOLUMES).await?.into_iter().filter(|volume| volume["spec"]["csi"]["driver"] == DRIVER).collect())
     }
 
     pub(super) async fn nodes(&self) -> Result<Vec<Node>> {
+        let storages: Vec<NodeStorage> = self.list_of(&NodeStorage::url_path(&(), None)).await?;
         let describe = |node: &Value| {
+            let name = text(&node["metadata"]["name"]);
+            let in_object = || storages.iter().find(|it| it.metadata.name.as_deref() == Some(name))?.status.clone();
             let (mut conditions, mut taints) = (items(&node["status"]["conditions"]), items(&node["spec"]["taints"]));
             Node {
-                name: text(&node["metadata"]["name"]).to_owned(),
+                name: name.to_owned(),
                 is_ready: conditions.any(|it| it["type"] == "Ready" && it["status"] == "True"),
                 is_open: node["spec"]["unschedulable"] != true
                     && taints.all(|taint| taint["effect"] == "PreferNoSchedule"),
-                report: serde_json::from_str(annotation(node, REPORT)).unwrap_or_default(),
+                report: status_in(annotation(node, REPORT)).or_else(in_object).unwrap_or_default(),
             }
         };
         Ok(self.list("/api/v1/nodes").await?.iter().map(describe).collect())

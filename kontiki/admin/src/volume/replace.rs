@@ -335,14 +335,14 @@ impl<'a> Replacement<'a> {
 
 #[cfg(test)]
 mod tests {
-    use client::local_storage::Report;
+    use kontiki_api::node_storage::NodeStorageStatus;
 
     use super::*;
 
     #[test]
     fn a_restore_stays_on_its_node_and_a_move_takes_the_one_with_most_room() {
         let node = |(name, available, is_ready, is_open): (&str, u64, bool, bool)| {
-            let mut report = Report::default();
+            let mut report = NodeStorageStatus::default();
             (report.available, report.takes_tasks) = (available, true);
             Node { name: name.to_owned(), is_ready, is_open, report }
         };

@@ -2,15 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ::ingress::translate::{
+use ::ingress::translate::ingress::{RECORD, RECORD_KEY};
+use ::ingress::translation::{
     Cluster, Reference,
-    ingress::{Claims, Ingress as Routes, RECORD, RECORD_KEY, translate_with},
+    ingress::{Claims, Ingress as Routes, translate},
 };
 use bytes::Bytes;
+use jiff::Timestamp;
 use k8s_openapi::api::{
     core::v1::{Secret, Service},
     networking::v1::{Ingress, IngressClass},
 };
+use kontiki_api::host_claim::HostClaim;
 use serde::Serialize;
 
 use super::{
@@ -19,8 +22,9 @@ use super::{
     follow,
     object::{CONFIG_MAPS, Kind, Object, SECRETS, SERVICES, subject},
 };
-use crate::any_kind::Subject;
+use crate::any_kind::{Subject, Type};
 
+static HOST_CLAIMS: Type = Type::new(kontiki_api::API_VERSION, "HostClaim", "hostclaims", false);
 const CONTROLLER: &str = "kontiki.io/ingress-controller";
 const DEFAULT_MARK: &str = "ingressclass.kubernetes.io/is-default-class";
 /// A controller gives an address well within this time.
@@ -114,7 +118,7 @@ pub(super) fn diagnose(world: &World, object: &Ingress) -> Finding {
         let proxy = world.get(&proxy).typed::<Service>().map(|service| super::service::diagnose(world, service));
         causes.extend(proxy.filter(|finding| !finding.is_healthy() && finding.cause != Cause::Unknown));
     }
-    super::acme::explain(&it, &object.metadata, &mut causes);
+    super::acme::explain(world, &it, &object.metadata, &mut causes);
     match addresses.first() {
         _ if !causes.is_empty() => Finding::because(&it, "cannot serve all of its routes", causes),
         Some(address) => Finding::new(
@@ -134,6 +138,22 @@ pub(super) fn diagnose(world: &World, object: &Ingress) -> Finding {
 
 fn hosts(ingress: &Ingress) -> impl Iterator<Item = &str> {
     ingress.spec.or_empty().rules.or_empty().iter().map(|rule| rule.host.or_empty())
+}
+
+/// The recorded claims that concern these Ingresses, as far as the user may read them.
+fn claims(world: &World, ingresses: &[Routes]) -> Claims {
+    if let Found::Object(Object::Other(record)) = world.get(&Subject::new(&CONFIG_MAPS, "kube-system", RECORD)) {
+        return Claims::parse(record.data[RECORD_KEY].as_str().unwrap_or_default());
+    }
+    let all = world.optional_objects(&HOST_CLAIMS, "").unwrap_or_default();
+    let subjects = ingresses.iter().flat_map(Routes::subjects).flat_map(|subject| [subject.wildcard(), Some(subject)]);
+    let objects = subjects.flatten().filter_map(|subject| {
+        let wanted = subject.object_name();
+        let found = all.binary_search_by(|it| name(it.metadata()).cmp(&wanted)).ok()?;
+        let Object::Other(claim) = &all[found] else { return None };
+        Some(HostClaim::new(&wanted, serde_json::from_value(claim.spec.clone()).ok()?))
+    });
+    Claims::of_objects(&objects.collect::<Vec<_>>())
 }
 
 /// What the proxy's controller objects to.
@@ -164,11 +184,7 @@ fn warnings(world: &World, it: &Subject, object: &Ingress, ingress: Routes) -> V
     let is_complete =
         is_listed && referenced.0.iter().all(|(to, found)| to.kind != "Service" || !matches!(found, Found::Unknown));
     together.push(ingress);
-    let claims = match world.get(&Subject::new(&CONFIG_MAPS, "kube-system", RECORD)) {
-        Found::Object(Object::Other(record)) => Claims::parse(record.data[RECORD_KEY].as_str().unwrap_or_default()),
-        _ => Claims::default(),
-    };
-    let warnings = translate_with(&together, &referenced, &claims, 0).warnings;
+    let warnings = translate(&together, &referenced, &claims(world, &together), Timestamp::UNIX_EPOCH).warnings;
     let own =
         warnings.into_iter().filter(|warning| warning.about.name == it.name && warning.about.namespace == it.namespace);
     let findings = own.filter(|warning| !referenced.explains(&it.namespace, &warning.message)).filter_map(|warning| {

@@ -7,14 +7,14 @@ use kontiki_admin::problems::{self as summary, Topic};
 use serde::Serialize;
 
 use super::{
-    Cause, Finding, World, annotations, cluster, diagnose,
+    Cause, Finding, World, acme, annotations, cluster, diagnose,
     fields::OrEmpty as _,
     for_terminal,
     object::{
         CLAIMS, CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, GATEWAYS, GRPC_ROUTES, HTTP_ROUTES, INGRESSES, JOBS, Kind as _,
         NAMESPACES, NODES, Object, PODS, REPLICA_SETS, SERVICES, STATEFUL_SETS, STORAGE_CLASSES,
     },
-    pod, storage,
+    own_kinds, pod, storage,
 };
 use crate::any_kind::{Subject, Type};
 
@@ -25,7 +25,7 @@ static PRIMARY: [&Type; 9] =
 /// These are left out if their causes are shown already.
 static SECONDARY: [&Type; 3] = [&CLAIMS, &SERVICES, &INGRESSES];
 /// So are these, which a user need not be allowed to list.
-static OPTIONAL: [&Type; 4] = [&GATEWAYS, &HTTP_ROUTES, &GRPC_ROUTES, &STORAGE_CLASSES];
+static OPTIONAL: [&Type; 5] = [&GATEWAYS, &HTTP_ROUTES, &GRPC_ROUTES, &STORAGE_CLASSES, &acme::CERTIFICATES];
 
 /// The response of `/ui/problems`, and the output of `kontiki why -o json`.
 #[derive(Serialize)]
@@ -66,17 +66,20 @@ pub(super) fn problems(world: &World, namespace: &str) -> Problems {
     Problems { problems, total, unreadable: world.unreadable() }
 }
 
-/// One line for each problem of the cluster. Those of nodes are left out, since `status` and `doctor` show nodes anyway.
+/// One line for each problem of the cluster. Those of nodes and of the ClusterStatus are left out, since `status` and `doctor`
+/// show these anyway, also when the API is down.
 pub(super) fn summarise(world: &World) -> summary::Problems {
     let mut all = summary::Problems::default();
     visit_problems(world, "", |finding| {
         let topic = |leaf: &Finding| match leaf.cause {
             Cause::Backup => Topic::VolumeBackup,
             Cause::Acme => Topic::Certificate,
+            _ if leaf.object.r#type == own_kinds::NODE_STORAGES => Topic::VolumeBackup,
             _ => Topic::Workload,
         };
         let leaves = finding.leaves().into_iter().filter(|leaf| leaf.needs_attention());
-        let Some(leaf) = leaves.min_by_key(|leaf| topic(leaf)).filter(|_| finding.object.r#type != NODES) else {
+        let is_shown_anyway = [&NODES, &own_kinds::CLUSTER_STATUSES].contains(&&finding.object.r#type);
+        let Some(leaf) = leaves.min_by_key(|leaf| topic(leaf)).filter(|_| !is_shown_anyway) else {
             return;
         };
         let culprit = (leaf.object != finding.object).then(|| leaf.object.label());
@@ -91,7 +94,8 @@ pub(super) fn summarise(world: &World) -> summary::Problems {
 
 fn visit_problems(world: &World, namespace: &str, mut visit: impl FnMut(Finding)) {
     let required = PRIMARY.iter().chain(&SECONDARY).map(|r#type| (*r#type, world.objects(r#type, namespace)));
-    let optional = OPTIONAL.iter().map(|r#type| (*r#type, world.optional_objects(r#type, namespace)));
+    let optional =
+        OPTIONAL.iter().chain(&own_kinds::TYPES).map(|r#type| (*r#type, world.optional_objects(r#type, namespace)));
     let lists = Vec::from_iter(required.chain(optional).map(|(r#type, objects)| (r#type, objects.unwrap_or_default())));
     let mut shown = BTreeSet::<(Subject, &str)>::new();
     for (r#type, objects) in lists {
@@ -118,13 +122,17 @@ fn examine(world: &World, namespace: &str, r#type: &Type, object: &Object) -> [O
         Object::PersistentVolumeClaim(_) => false,
         _ if is_covered_by_owner(object) => true,
         Object::Namespace(_) => !namespace.is_empty() && it.name != namespace,
-        Object::StorageClass(_) => !namespace.is_empty(),
+        Object::StorageClass(_) | Object::Other(_) if !r#type.namespaced => !namespace.is_empty(),
         // Suspending a Job is how a queue holds it.
         Object::Job(job) => job.spec.or_empty().suspend == Some(true),
         Object::CronJob(cron_job) => cron_job.spec.suspend == Some(true),
         _ => false,
     };
     let finding = match object {
+        // Work that is under way is no problem.
+        Object::Other(other) if own_kinds::TYPES.contains(&r#type) && !is_skipped => {
+            return [own_kinds::failure(&it, other), None];
+        }
         _ if is_skipped => return [None, None],
         Object::Pod(pod) if pod::is_fine(world, pod) => Finding::new(&it, Cause::Healthy, ""),
         _ => diagnose(world, &it, object),

@@ -10,7 +10,8 @@ use super::{
     Cause, Finding, Found, World, cluster,
     fields::{Conditions as _, OrEmpty as _, annotation, is_deleted, name, namespace},
     follow,
-    object::{CLAIMS, NODES, PODS, STORAGE_CLASSES, VOLUMES, subject},
+    object::{CLAIMS, NODES, Object, PODS, STORAGE_CLASSES, VOLUMES, subject},
+    own_kinds::{self, BACKUP_FIX, BACKUP_POLICIES},
     pod,
 };
 use crate::any_kind::Subject;
@@ -25,7 +26,6 @@ const PROVISIONER_SECONDS: i64 = 60;
 const WARNING_SECONDS: i64 = 360;
 const BACKED_UP: &str = "VolumeBackedUp";
 const BACKUP_EVENTS: [&str; 2] = ["VolumeBackupFailed", BACKED_UP];
-const BACKUP_FIX: &str = "correct that, and try it with `kontiki volume backup`";
 
 /// The names of the claims that a pod mounts.
 fn claims_of(pod: &Pod) -> impl Iterator<Item = String> {
@@ -171,8 +171,16 @@ fn lost_node(world: &World, claim: &Claim) -> Option<Finding> {
     Some(finding.detail(state).fix(format!("bring{fix}")))
 }
 
-/// The volume records a failure for exactly as long as it lasts. Only who may not list volumes depends on Events.
+/// The claim's policy reports a failure for exactly as long as it lasts. Before an upgrade is committed, there is none: the volume's
+/// record tells then, or the Events for a user who may not list volumes.
 pub(super) fn failing_backup(world: &World, claim: &Claim) -> Option<Finding> {
+    let it = subject(claim);
+    let policies = world.optional_objects(&BACKUP_POLICIES, &it.namespace).unwrap_or_default();
+    if let Ok(at) = policies.binary_search_by_key(&it.name.as_str(), |policy| name(policy.metadata()))
+        && let Object::Other(policy) = &policies[at]
+    {
+        return own_kinds::failure(&Subject::new(&BACKUP_POLICIES, &it.namespace, &it.name), policy);
+    }
     let why = match world.optional_objects(&VOLUMES, "") {
         Some(volumes) => {
             let volume = claim.spec.or_empty().volume_name.or_empty();
@@ -184,7 +192,7 @@ pub(super) fn failing_backup(world: &World, claim: &Claim) -> Option<Finding> {
             event.message.clone().filter(|_| event.reason.or_empty() != BACKED_UP)?
         }
     };
-    Some(Finding::new(&subject(claim), Cause::Backup, "is not being backed up as it asks").detail(why).fix(BACKUP_FIX))
+    Some(own_kinds::failing_backup(&it, why))
 }
 
 fn missing_class(world: &World, class: &Subject) -> Finding {

@@ -22,6 +22,7 @@ struct Case {
 
 fn types() -> Vec<Type> {
     let known = object::TYPED.iter().copied().chain([&object::CONFIG_MAPS, &object::VOLUMES, &acme::CERTIFICATES]);
+    let known = known.chain(own_kinds::TYPES);
     let gateway_api =
         [("Gateway", "gateways"), ("HTTPRoute", "httproutes"), ("BackendTLSPolicy", "backendtlspolicies")];
     let gateway_api = gateway_api.map(|(kind, plural)| Type::new("gateway.networking.k8s.io/v1", kind, plural, true));

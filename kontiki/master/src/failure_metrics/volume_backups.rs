@@ -1,12 +1,16 @@
 //! The gauges for the backups of claims.
+//!
+//! They follow a claim's VolumeBackupPolicy. Before an upgrade is committed there is none, and they follow the record on its volume.
 
 use std::{collections::BTreeMap, fmt};
 
 use anyhow::Result;
 use api::stored::StoredObject;
 use apiserver::ApiServer;
-use client::volume_backup::{Repository, STATE, State};
 use k8s_openapi::api::core::v1::ObjectReference;
+use kontiki_api::condition;
+use kontiki_api::repository::{Repository, STATE, State};
+use kontiki_api::volume_backup::VolumeBackupPolicy;
 use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
 use serde::Deserialize;
 
@@ -25,11 +29,21 @@ struct Backups {
 }
 
 #[derive(Clone, Debug)]
-struct Gauges(Summaries<Backups>);
+struct Gauges {
+    policies: Summaries<Backups>,
+    volumes: Summaries<Backups>,
+}
+
+impl Gauges {
+    fn new() -> Self {
+        Self { policies: Summaries::new(read_policy), volumes: Summaries::new(read_volume) }
+    }
+}
 
 impl Collector for Gauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let all = self.0.by_object.lock();
+        let (volumes, policies) = (self.volumes.by_object.lock(), self.policies.by_object.lock());
+        let all = BTreeMap::from_iter(volumes.values().chain(policies.values()).map(|it| (&it.labels, it)));
         encode_gauge(&mut encoder, FAILING, all.values().map(|it| (it.labels.clone(), it.is_failing.into())))?;
         encode_gauge(&mut encoder, LAST_SUCCESS, all.values().map(|it| (it.labels.clone(), it.newest)))
     }
@@ -37,9 +51,21 @@ impl Collector for Gauges {
 
 /// Registers the gauges, and keeps them up to date until the API shuts down.
 pub(super) async fn run(api: &ApiServer) -> Result<()> {
-    let gauges = Gauges(Summaries::new(read));
+    let gauges = Gauges::new();
     api.add_metrics(|registry| registry.register_collector(Box::new(gauges.clone())));
-    gauges.0.follow(api, "", "persistentvolumes").await
+    let policies = gauges.policies.follow(api, kontiki_api::GROUP, "volumebackuppolicies");
+    tokio::try_join!(policies, gauges.volumes.follow(api, "", "persistentvolumes")).map(drop)
+}
+
+fn labels(namespace: String, claim: String) -> Labels {
+    vec![("namespace", namespace), ("persistentvolumeclaim", claim)]
+}
+
+fn read_policy(stored: &StoredObject) -> Option<Backups> {
+    let VolumeBackupPolicy { metadata, status, .. } = serde_json::from_slice(stored.json()).ok()?;
+    let (labels, status) = (labels(metadata.namespace?, metadata.name?), status?);
+    let newest = status.last_backup_time.map_or(0, |time| time.0.as_second());
+    Some(Backups { labels, is_failing: condition::failure(&status.conditions).is_some(), newest })
 }
 
 #[derive(Default, Deserialize)]
@@ -68,13 +94,13 @@ struct Status {
     phase: String,
 }
 
-fn read(stored: &StoredObject) -> Option<Backups> {
+fn read_volume(stored: &StoredObject) -> Option<Backups> {
     let Object { metadata: Metadata { annotations }, spec, status } = serde_json::from_slice(stored.json()).ok()?;
     // A retained volume still names its former claim, which may have another volume by now.
     let state = State::parse(annotations.get(STATE).filter(|_| status.phase == "Bound")?);
     let claim = Repository { namespace: spec.claim_ref.namespace?, claim: spec.claim_ref.name? };
     let Repository { namespace, claim } = Some(claim).filter(Repository::is_valid)?;
-    let labels = vec![("namespace", namespace), ("persistentvolumeclaim", claim)];
+    let labels = labels(namespace, claim);
     let newest = state.backups.last().map_or(0, |backup| backup.time.as_second());
     Some(Backups { labels, is_failing: state.error.is_some(), newest })
 }
@@ -96,11 +122,15 @@ mod tests {
                 "spec": {"claimRef": {"namespace": "shop", "name": "data"}}, "status": {"phase": phase},
             }))
         };
-        let gauges = Gauges(Summaries::new(read));
-        gauges.0.apply(&SourceEvent::Reset(vec![volume("Bound")], 1));
+        let gauges = Gauges::new();
+        gauges.volumes.apply(&SourceEvent::Reset(vec![volume("Bound")], 1));
         let labels = r#"{namespace="shop",persistentvolumeclaim="data"}"#;
         assert_eq!(series(&gauges), [format!("{}{labels} 1", FAILING.0), format!("{}{labels} 60", LAST_SUCCESS.0)]);
-        gauges.0.apply(&SourceEvent::Applied(volume("Released")));
+        let policy = stored(&json!({"metadata": {"namespace": "shop", "name": "data"}, "spec": {}, "status": {}}));
+        gauges.policies.apply(&SourceEvent::Applied(policy.clone()));
+        assert_eq!(series(&gauges), [FAILING, LAST_SUCCESS].map(|(name, _)| format!("{name}{labels} 0")));
+        gauges.policies.apply(&SourceEvent::Deleted(policy, 2));
+        gauges.volumes.apply(&SourceEvent::Applied(volume("Released")));
         assert_eq!(series(&gauges), [""; 0]);
     }
 }

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use client::local_storage::{Form, image_size};
-use client::storage_tasks::{NewVolume, Outcome, Task};
 use client::volume_backup::{Backup, LISTED_MAX, Repository, VERSION};
+use kontiki_api::node_storage::{BackupTask, NewVolume, Outcome};
 use node_agent_host::mount_point;
 
 use super::restic::{Restic, Snapshot};
@@ -35,10 +35,8 @@ fn summary(snapshot: &Snapshot) -> Backup {
     Backup { id: snapshot.id.chars().take(SHORT_ID_CHARS).collect(), time: snapshot.time }
 }
 
-pub(super) fn save(work: &Work, task: &Task) -> Result<Outcome, VolumeError> {
-    let Task::Backup { handle, form, repository, claim_uid, keep, keep_daily, pause_seconds, .. } = task else {
-        return Err(unmet("the task is no backup"));
-    };
+pub(super) fn save(work: &Work, task: &BackupTask) -> Result<Outcome, VolumeError> {
+    let BackupTask { handle, form, repository, claim_uid, keep, keep_daily, pause_seconds, .. } = task;
     let volume = work.volume(handle, *form)?;
     let directory = work.directory(&volume)?;
     let mut restic = Restic::open(work, repository, directory.path())?;

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use client::local_storage::is_handle;
 use client::shared_storage::{Engine, GLUSTER_SERVER};
-use client::storage_tasks::{Outcome, SharedDirectory};
+use k8s_openapi::api::core::v1::Secret;
+use kontiki_api::node_storage::{Outcome, SecretReference, SharedDirectory};
 use node_agent_host::mount_point;
 
 use super::Work;
@@ -43,7 +44,9 @@ pub(super) fn mounts_dir(config: &Config) -> PathBuf {
 struct Mounted(PathBuf);
 
 impl Mounted {
-    fn of(work: &Work, SharedDirectory { share, key, handle }: &SharedDirectory) -> Result<Self, VolumeError> {
+    fn of(work: &Work, directory: &SharedDirectory) -> Result<Self, VolumeError> {
+        let SharedDirectory { share, handle, secret_ref, key, .. } = directory;
+        let key = secret_ref.as_ref().map(|secret| read_key(work, secret)).transpose()?.or_else(|| key.clone());
         if !is_handle(handle) {
             return Err(unmet(format!("the volume handle {handle:?} is not valid")));
         }
@@ -51,7 +54,7 @@ impl Mounted {
         fs::create_dir_all(&mounted.0).map_err(VolumeError::io(&mounted.0))?;
         // They are meant for the pods.
         let options = Vec::from_iter(share.options.iter().filter(|option| *option != "ro").cloned());
-        Source::of_share(share, share.path.clone(), key.clone()).mount(&work.node.config, &options, &mounted.0)?;
+        Source::of_share(share, share.path.clone(), key).mount(&work.node.config, &options, &mounted.0)?;
         Ok(mounted)
     }
 }
@@ -62,6 +65,14 @@ impl Drop for Mounted {
             fs::remove_dir(&self.0).ok();
         }
     }
+}
+
+fn read_key(work: &Work, SecretReference { namespace, name, .. }: &SecretReference) -> Result<String, VolumeError> {
+    let secrets = kube::Api::<Secret>::namespaced(work.node.config.client.clone(), namespace);
+    let read = work.tokio.block_on(async { tokio::time::timeout(BRIEF, secrets.get(name)).await });
+    let key = read.ok().and_then(|secret| secret.ok()?.data?.remove("key"));
+    let key = key.ok_or_else(|| unmet(format!("cannot read the entry \"key\" of the Secret {namespace}/{name}")))?;
+    Ok(String::from_utf8_lossy(&key.0).into_owned())
 }
 
 fn shell(work: &Work, script: &str, path: &Path, limit: Duration) -> Result<(), VolumeError> {

@@ -1,20 +1,10 @@
-//! What the local storage controller and the agents tell each other, through two annotations of each Node.
-//!
-//! The agent writes a [`Report`]. The controller lists the volumes to delete, and gives longer work as
-//! tasks. An agent can neither read nor change the volumes of other nodes.
+//! Local volumes: the names, forms and sizes on which the controller, the agents and the commands agree.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-use crate::volume_backup::Backup;
 
 /// The name of the provisioner, and of the CSIDriver object that describes it to the scheduler.
 pub const DRIVER: &str = "local.kontiki.io";
-/// The Node annotation that holds the agent's [`Report`], as JSON.
-pub const REPORT: &str = "local.kontiki.io/report";
-/// The Node annotation that lists the handles of the volumes to delete, separated by commas.
-pub const DELETE: &str = "local.kontiki.io/delete";
 
 /// The class parameter and volume attribute that is [`IMAGE`] or [`DIRECTORY`].
 pub const TYPE: &str = "type";
@@ -22,7 +12,7 @@ pub const TYPE: &str = "type";
 pub const IMAGE: &str = "image";
 /// A plain directory.
 pub const DIRECTORY: &str = "directory";
-/// The volume attribute that holds the [`Report::pool`] in which the volume was provisioned.
+/// The volume attribute that holds the ID of the pool in which the volume was provisioned.
 pub const POOL: &str = "pool";
 
 /// On a PersistentVolume: no further pod may mount it, since it is being moved.
@@ -30,62 +20,16 @@ pub const HOLD: &str = "local.kontiki.io/hold";
 /// The handles of snapshots begin with this.
 pub const SNAPSHOT_PREFIX: &str = "snapshot-";
 
-/// The most volumes of type [`IMAGE`] on one node. It bounds the size of a [`Report`].
+/// The most volumes of type [`IMAGE`] on one node. It bounds the size of a node's report.
 pub const IMAGES_MAX: usize = 1000;
 
-/// The state of a node's local storage.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct Report {
-    /// The random ID of the directory that holds the volumes. A node that has lost its disk reports another one.
-    pub pool: String,
-    /// The bytes that new images may take without causing disk pressure.
-    pub available: u64,
-    /// Why this node cannot have images, if it cannot.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unavailable: Option<String>,
-    /// The size of each image by its handle. These no longer count in `available`.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub images: BTreeMap<String, u64>,
-    /// The handles in [`DELETE`] whose data is gone.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub deleted: BTreeSet<String>,
-    /// The volumes and snapshots whose data is in the pool, by handle.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub stored: BTreeMap<String, Stored>,
-    /// Whether the agent carries out tasks.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub takes_tasks: bool,
-    /// The engines of shared volumes whose programs the node has.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub engines: BTreeSet<String>,
-    /// How its tasks have ended, by their keys.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub outcomes: BTreeMap<String, Outcome>,
-}
-
-/// How the last attempt at a task has ended.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Outcome {
-    /// Why it has failed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub error: Option<String>,
-    /// What has gone wrong without harm to the result.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub warning: Option<String>,
-    /// After a backup, the claim's newest ones; after a restore, the one that was restored. The newest is last.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub backups: Vec<Backup>,
-}
-
 /// What holds a volume's data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Form {
     /// An image with ext4.
     #[serde(rename = "ext4")]
+    #[default]
     FileSystem,
     /// An image that pods get as a device.
     Block,
@@ -110,7 +54,7 @@ impl Form {
 }
 
 /// Data in a pool.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Stored {
     /// What holds it.
     pub form: Form,
@@ -119,12 +63,7 @@ pub struct Stored {
     pub claim: String,
 }
 
-/// The handles in a [`DELETE`] annotation.
-pub fn handles(annotation: &str) -> BTreeSet<&str> {
-    annotation.split(',').filter(|handle| !handle.is_empty()).collect()
-}
-
-/// Whether a volume handle is safe as a file name and in a [`DELETE`] annotation.
+/// Whether a volume handle is safe as a file name and in a list with commas.
 pub fn is_handle(handle: &str) -> bool {
     (1..=63).contains(&handle.len()) && handle.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The provisioner of such a class, and the CSI driver of its volumes. The agent serves it without a socket.
@@ -15,10 +16,11 @@ pub const SECRET_NAMESPACE: &str = "secretNamespace";
 pub const GLUSTER_SERVER: &str = "glusterd";
 
 /// A kind of file server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Engine {
     /// NFS.
+    #[default]
     Nfs,
     /// GlusterFS.
     GlusterFs,
@@ -58,7 +60,7 @@ impl Engine {
 }
 
 /// The file system of a class.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Share {
     /// Its kind.

@@ -1,36 +1,13 @@
-//! Backups of local volumes: the annotations by which users ask for them, and their state (docs/reference/volume-backups.md).
+//! The repository that holds a claim's backups, how nodes reach it, and what a volume records of it.
 
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The API group of a claim's `dataSourceRef` that names the backups of a claim.
-pub const GROUP: &str = "backup.kontiki.io";
-/// The kind of such a reference.
-pub const KIND: &str = "VolumeBackup";
+use crate::condition::Time;
 
-/// On a claim or its class: the interval, or `off`.
-pub const EVERY: &str = "backup.kontiki.io/every";
-/// On a claim or its class: how many of the newest backups are kept.
-pub const KEEP: &str = "backup.kontiki.io/keep";
-/// On a claim or its class: for how many days the last backup is kept.
-pub const KEEP_DAILY: &str = "backup.kontiki.io/keep-daily";
-/// On a claim or its class: the longest that a backup, a snapshot or a clone may pause its pods.
-pub const MAX_PAUSE: &str = "backup.kontiki.io/max-pause";
-/// On a claim: each new value asks for one backup.
-pub const REQUEST: &str = "backup.kontiki.io/request";
-/// On a claim that is to be restored: which backup.
-pub const VERSION: &str = "backup.kontiki.io/version";
-/// On a pod: the command to run before its volume is copied.
-pub const BEFORE: &str = "backup.kontiki.io/before";
-/// On a pod: the command to run afterwards.
-pub const AFTER: &str = "backup.kontiki.io/after";
-/// On a pod: the container in which these run.
-pub const CONTAINER: &str = "backup.kontiki.io/container";
 /// On a PersistentVolume: its [`State`], as JSON.
 pub const STATE: &str = "backup.kontiki.io/state";
-/// On a PersistentVolume: the time of the backup that it was created from.
-pub const RESTORED_FROM: &str = "backup.kontiki.io/restored-from";
-
 /// The masters' route to the repositories, followed by `NAMESPACE/CLAIM/` and a path of restic's REST protocol or [`ACCESS`].
 pub const ROUTE: &str = "/kontiki-volumes/v1/";
 /// The path in a repository that gives its [`Access`].
@@ -39,7 +16,7 @@ pub const ACCESS: &str = "access";
 pub const LISTED_MAX: usize = 40;
 
 /// The restic repository of a claim.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Repository {
     /// The claim's namespace.
     pub namespace: String,
@@ -73,28 +50,32 @@ pub struct Access {
 }
 
 /// One backup, which restic calls a snapshot.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Backup {
     /// restic's short ID.
     pub id: String,
     /// The moment that it shows.
+    #[schemars(with = "Time")]
     pub time: Timestamp,
 }
 
-/// The backups of one volume.
+/// The record of one volume's backups, from which their schedule follows.
+///
+/// It is on the PersistentVolume, because one write must record a backup, and because no quota, webhook or deletion in the claim's
+/// namespace may stop or reset the schedule. The kinds of [`crate::volume_backup`] show it to that namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct State {
     /// When the last one ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended: Option<Timestamp>,
-    /// The last [`REQUEST`] that was carried out.
+    /// The last request by annotation that was carried out.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub request: String,
     /// Why the one that is due has not been made.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The [`REQUEST`] at the time of that error.
+    /// The request by annotation at the time of that error.
     #[serde(rename = "failedRequest", skip_serializing_if = "String::is_empty")]
     pub failed_request: String,
     /// The newest is last.

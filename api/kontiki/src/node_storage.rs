@@ -1,0 +1,237 @@
+//! A node's work on volumes, and its report: one [`NodeStorage`] for each node, under the node's name (docs/decisions/0088).
+//!
+//! The agent creates the object and writes its status. The controllers write its specification, and each changes only its own
+//! tasks. The agent repeats a task until that succeeds or is withdrawn, so every task is idempotent. A node can read no other
+//! node's object, and cannot give itself a task: a task is what lets it open a repository of backups or read a Secret.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kube::CustomResource;
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::condition::Condition;
+use crate::local_storage::{Form, Stored};
+use crate::repository::{Backup, Repository};
+use crate::shared_storage::Share;
+
+/// What the controllers ask of the node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, CustomResource, JsonSchema)]
+#[kube(group = "kontiki.io", version = "v1", kind = "NodeStorage")]
+#[kube(category = "kontiki", status = "NodeStorageStatus", derive = "PartialEq", derive = "Default")]
+#[kube(
+    doc = "NodeStorage holds the storage tasks of the node of the same name, and its report. Only Kontiki writes it."
+)]
+#[kube(printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"))]
+#[kube(printcolumn(name = "Available", type_ = "integer", json_path = ".status.available"))]
+#[kube(printcolumn(
+    name = "Message",
+    type_ = "string",
+    json_path = ".status.conditions[?(@.type==\"Ready\")].message"
+))]
+#[kube(printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"))]
+#[non_exhaustive]
+pub struct NodeStorageSpec {
+    /// The tasks, by a key of the form OWNER.DIGEST.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "known_tasks")]
+    pub tasks: BTreeMap<String, Task>,
+    /// The handles of the volumes and snapshots whose data the node must delete.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    #[schemars(with = "Vec<String>")]
+    pub delete: BTreeSet<String>,
+}
+
+/// Skips the tasks of a later release, so that they do not hold up the others.
+fn known_tasks<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, Task>, D::Error> {
+    let all = BTreeMap::<String, serde_json::Value>::deserialize(deserializer)?;
+    Ok(all.into_iter().filter_map(|(key, task)| Some((key, serde_json::from_value(task).ok()?))).collect())
+}
+
+/// The state of the node's local storage.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct NodeStorageStatus {
+    /// Ready is False while the node cannot use the directory of its local volumes. The other fields are then out of date.
+    #[serde(default)]
+    pub conditions: Vec<Condition>,
+    /// The random ID of the directory that holds the volumes. A node that has lost its disk reports another one.
+    #[serde(default)]
+    pub pool: String,
+    /// The bytes that new images may take without causing disk pressure.
+    #[serde(default)]
+    pub available: u64,
+    /// Why this node cannot have images, if it cannot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unavailable: Option<String>,
+    /// The size of each image by its handle. These no longer count as available.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
+    pub images: BTreeMap<String, u64>,
+    /// The handles in spec.delete whose data is gone.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    #[schemars(with = "Vec<String>")]
+    pub deleted: BTreeSet<String>,
+    /// The volumes and snapshots whose data is in the pool, by handle.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
+    pub stored: BTreeMap<String, Stored>,
+    /// Whether the agent carries out tasks.
+    #[serde(default)]
+    pub takes_tasks: bool,
+    /// The engines of shared volumes whose programs the node has.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    #[schemars(with = "Vec<String>")]
+    pub engines: BTreeSet<String>,
+    /// How the last attempt at each task has ended, by the task's key.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
+    pub outcomes: BTreeMap<String, Outcome>,
+}
+
+/// How the last attempt at a task has ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Outcome {
+    /// Why it has failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// What has gone wrong without harm to the result.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+    /// After a backup, the claim's newest ones; after a restore, the one that was restored. The newest is last.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub backups: Vec<Backup>,
+}
+
+/// One piece of work.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Task {
+    /// Copy a volume or a snapshot of the pool, as it is at one moment.
+    Copy(CopyTask),
+    /// Back up a volume of the pool, and delete the backups that have expired.
+    Backup(BackupTask),
+    /// Create a volume from a backup.
+    Restore(RestoreTask),
+    /// Create the directory of a shared volume, or change its quota.
+    Provide(ProvideTask),
+    /// Delete the directory of a shared volume.
+    Remove(SharedDirectory),
+}
+
+impl Task {
+    /// The shared directory that it is about.
+    pub fn directory(&self) -> Option<&SharedDirectory> {
+        match self {
+            Self::Provide(ProvideTask { directory, .. }) | Self::Remove(directory) => Some(directory),
+            Self::Copy(_) | Self::Backup(_) | Self::Restore(_) => None,
+        }
+    }
+}
+
+/// What to copy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct CopyTask {
+    /// The handle to read.
+    pub from: String,
+    /// What to create.
+    pub to: NewVolume,
+    /// The longest that the pods of the source may be paused.
+    pub pause_seconds: u32,
+}
+
+/// What to back up.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct BackupTask {
+    /// The volume.
+    pub handle: String,
+    /// What holds its data.
+    pub form: Form,
+    /// Where the backup goes.
+    pub repository: Repository,
+    /// The claim's UID. Only backups of the same claim expire.
+    #[serde(rename = "claimUID")]
+    pub claim_uid: String,
+    /// How many of the newest backups are kept.
+    pub keep: u32,
+    /// For how many days the last backup is kept.
+    pub keep_daily: u32,
+    /// The longest that its pods may be paused.
+    pub pause_seconds: u32,
+    /// Tells this backup from the next.
+    pub occasion: String,
+}
+
+/// What to restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct RestoreTask {
+    /// Where the backup is.
+    pub repository: Repository,
+    /// The backup's ID, or the UID of the claim whose newest is meant; empty for the newest of all.
+    pub version: String,
+    /// What to create.
+    pub to: NewVolume,
+}
+
+/// Which directory to provide.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ProvideTask {
+    /// The directory.
+    pub directory: SharedDirectory,
+    /// Its quota.
+    pub bytes: u64,
+    /// False if the directory must exist already.
+    pub creates: bool,
+}
+
+/// A volume or a snapshot that a task creates in the pool.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NewVolume {
+    /// Its handle.
+    pub handle: String,
+    /// What holds its data.
+    pub form: Form,
+    /// The size that its claim requests.
+    pub capacity: u64,
+    /// `NAMESPACE/NAME` of that claim.
+    pub claim: String,
+}
+
+/// The directory of a shared volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct SharedDirectory {
+    /// The file system.
+    pub share: Share,
+    /// The directory's name.
+    pub handle: String,
+    /// The Secret with the key for CephFS. The node may read it while it has the task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_ref: Option<SecretReference>,
+    /// That key, for whoever has read the Secret. It is never part of the object.
+    #[serde(skip)]
+    pub key: Option<String>,
+}
+
+/// Names a Secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct SecretReference {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+}

@@ -1,0 +1,74 @@
+//! The settings of a claim's backups. Each comes from its VolumeBackupPolicy, or else from the annotation of the claim, or else from
+//! that of its class. The API has checked the policy, so an error always names an annotation.
+
+use std::time::Duration;
+
+use client::Key;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim as Claim;
+use k8s_openapi::api::storage::v1::StorageClass;
+use kontiki_api::volume_backup::annotation::{EVERY, KEEP, KEEP_DAILY, MAX_PAUSE};
+use kontiki_api::volume_backup::{VolumeBackupPolicy, VolumeBackupPolicySpec, parse_every, parse_max_pause};
+use kube::ResourceExt as _;
+use serde::Deserialize as _;
+use serde_json::Value;
+
+use crate::framework::caches::Caches;
+use crate::framework::caches::resources::{STORAGE_CLASSES, VOLUME_BACKUP_POLICIES};
+
+const PAUSE_DEFAULT: u32 = 30;
+const KEEP_DEFAULT: u32 = 24;
+const KEEP_DAILY_DEFAULT: u32 = 14;
+const KEEP_MAX: u32 = 10_000;
+
+pub(super) struct BackupSettings {
+    policy: VolumeBackupPolicySpec,
+    pub(super) claim: Claim,
+    class: StorageClass,
+}
+
+impl BackupSettings {
+    pub(super) fn of(caches: &Caches, claim: Claim) -> Self {
+        let key = Key::new(claim.namespace().unwrap_or_default(), claim.name_any());
+        let policy = caches.typed::<VolumeBackupPolicy>(&VOLUME_BACKUP_POLICIES, &key).unwrap_or_default().spec;
+        let class = claim.spec.as_ref().and_then(|spec| spec.storage_class_name.as_deref()).unwrap_or_default();
+        Self { policy, class: caches.typed(&STORAGE_CLASSES, &Key::new("", class)).unwrap_or_default(), claim }
+    }
+
+    pub(super) fn of_json(caches: &Caches, claim: &Value) -> Self {
+        Self::of(caches, Claim::deserialize(claim).unwrap_or_default())
+    }
+
+    fn annotation(&self, name: &str) -> Option<&str> {
+        let values = [self.claim.annotations(), self.class.annotations()].into_iter().filter_map(|all| all.get(name));
+        values.map(|value| value.trim()).find(|value| !value.is_empty())
+    }
+
+    /// The interval as it was written.
+    pub(super) fn every(&self) -> &str {
+        self.policy.every.as_deref().or_else(|| self.annotation(EVERY)).unwrap_or("off")
+    }
+
+    pub(super) fn interval(&self) -> Result<Option<Duration>, String> {
+        parse_every(self.every()).map_err(|rule| format!("set {EVERY} to {rule}"))
+    }
+
+    pub(super) fn pause_seconds(&self) -> Result<u32, String> {
+        let text = self.policy.max_pause.as_deref().or_else(|| self.annotation(MAX_PAUSE));
+        text.map_or(Ok(PAUSE_DEFAULT), parse_max_pause).map_err(|rule| format!("set {MAX_PAUSE} to {rule}"))
+    }
+
+    pub(super) fn keep(&self) -> Result<u32, String> {
+        self.policy.keep.map_or_else(|| self.count(KEEP, KEEP_DEFAULT, 1), Ok)
+    }
+
+    pub(super) fn keep_daily(&self) -> Result<u32, String> {
+        self.policy.keep_daily.map_or_else(|| self.count(KEEP_DAILY, KEEP_DAILY_DEFAULT, 0), Ok)
+    }
+
+    fn count(&self, name: &str, default: u32, least: u32) -> Result<u32, String> {
+        let count = self.annotation(name).map_or(Some(default), |text| text.parse().ok());
+        count
+            .filter(|count| (least..=KEEP_MAX).contains(count))
+            .ok_or_else(|| format!("set {name} to a number from {least} to {KEEP_MAX}"))
+    }
+}
