@@ -276,4 +276,6 @@ fn of_capacity(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 }
 
 #[cfg(test)]
+mod backup_tests;
+#[cfg(test)]
 mod tests;

@@ -24,6 +24,7 @@ mod heartbeats;
 mod history;
 mod impersonation;
 mod kontiki_keys;
+mod kontiki_kinds;
 mod kubectl;
 mod kubectl_commands;
 mod kubectl_golden;

@@ -65,6 +65,10 @@ pub(crate) fn a_failing_backup_is_reported_everywhere_until_it_is_mended(cluster
     says(cluster, "why", 1, &[failure]);
     says(cluster, "status", 0, &[failure, "pod/db in namespace shop: "]);
     has_metric(cluster, 1);
+    kubectl.ok("-n shop wait volumebackuppolicy/data --for=condition=Ready=False");
+    let metrics = kubectl.ok("get --raw /metrics");
+    assert!(metrics.contains(r#"kontiki_object_failing{resource="volumebackuppolicies",namespace="shop",name="data""#));
+    assert!(kubectl.ok("explain volumebackuppolicy.spec.keep").contains("How many of the newest backups"));
     every_list_has_a_json_form(cluster);
 
     kubectl.ok("-n shop annotate pvc data backup.kontiki.io/request-");

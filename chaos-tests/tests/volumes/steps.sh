@@ -108,6 +108,20 @@ snapshots_and_clones() {
 }
 
 # backup_restore_and_move LOCATION: after snapshots_and_clones.
+backups_are_objects_of_the_tenant() {
+	local backup
+	kubectl create rolebinding tenant --clusterrole admin --user tenant >/dev/null
+	backup=$(eventually kubectl --as tenant get volumebackups && kubectl --as tenant get volumebackups -o 'jsonpath={.items[0].metadata.name}')
+	has "volumebackup/$backup" '.status.conditions[0].reason' Saved
+	eventually has volumebackuppolicy/files '.status.conditions[0].status' True
+	refused 'unknown field "spec.evry"' kubectl --as tenant apply -f - \
+		<<<$'---\n{apiVersion: kontiki.io/v1, kind: VolumeBackupPolicy, metadata: {name: tree}, spec: {evry: 1h}}'
+	claim copy local "dataSourceRef: {apiGroup: kontiki.io, kind: VolumeBackup, name: $backup}"
+	pod copy copy
+	eventually prints copy 'cat /v/note' later
+	kubectl delete pod/copy pvc/copy --wait=false >/dev/null
+}
+
 backup_restore_and_move() {
 	local node other count
 	mv "$1" "$1.away"
@@ -118,6 +132,7 @@ backup_restore_and_move() {
 	same "$(RESTIC_PASSWORD=$(kontiki volume password files) restic -r "$1/volumes/default/files" dump latest /data/note)" later
 
 	inside files-0 'echo spoiled >/v/note'
+	backups_are_objects_of_the_tenant
 	refused 'has no such backup' kontiki volume restore files --backup 00000000
 	prints files-0 'cat /v/note' spoiled
 	kontiki volume restore files

@@ -50,12 +50,12 @@ fn cluster() -> Caches {
     caches
 }
 
-fn object(caches: &Caches, resource: &client::Resource, name: &str) -> Value {
+pub(super) fn object(caches: &Caches, resource: &client::Resource, name: &str) -> Value {
     json_of(&caches.get(resource, &Key::new("", name)).unwrap())
 }
 
 /// Shows the caches a newer revision of an object.
-fn update(caches: &Caches, mut object: Value) {
+pub(super) fn update(caches: &Caches, mut object: Value) {
     static REVISION: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(11);
     object["metadata"]["resourceVersion"] =
         REVISION.fetch_add(1, std::sync::atomic::Ordering::Relaxed).to_string().into();
@@ -63,7 +63,7 @@ fn update(caches: &Caches, mut object: Value) {
 }
 
 /// A cluster with the claim `a/data` of 1 GiB, bound to the volume `pvc-data`.
-fn bound() -> (Caches, Value) {
+pub(super) fn bound() -> (Caches, Value) {
     let (caches, mut claim) = (cluster(), claim("data", "1Gi"));
     see(&caches, claim.clone());
     run(&caches, "nodes n1");
@@ -232,7 +232,7 @@ fn a_claim_says_that_its_node_or_disk_is_gone() {
 }
 
 /// The node reports this outcome for each of its tasks.
-fn finish_tasks(caches: &Caches, outcome: &Value) {
+pub(super) fn finish_tasks(caches: &Caches, outcome: &Value) {
     let outcomes =
         BTreeMap::from_iter(storage_tasks::given(caches, "n1", LOCAL_OWNER).into_iter().map(|key| (key, outcome)));
     update(caches, node(&json!({"pool": "p", "available": 9 * GIB, "takes_tasks": true, "outcomes": outcomes})));

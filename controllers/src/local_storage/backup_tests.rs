@@ -1,0 +1,151 @@
+//! Backups as objects, and the move of a node's work from the places of 0.2.0 to its NodeStorage.
+
+use client::local_storage::DELETE;
+use kontiki_api::repository::STATE;
+use kontiki_api::volume_backup::annotation::{EVERY, KEEP};
+use serde_json::json;
+
+use super::tests::{bound, finish_tasks, object, update};
+use super::*;
+use crate::framework::plan::Action;
+use crate::testing::plan_for;
+
+const CLAIM: &str = "volumebackuppolicies a/data";
+
+fn merge(target: &mut Value, patch: &Value) {
+    let (Value::Object(fields), Value::Object(changes)) = (&mut *target, patch) else { return *target = patch.clone() };
+    for (name, change) in changes {
+        match change {
+            Value::Null => drop(fields.remove(name)),
+            change => merge(fields.entry(name).or_insert_with(|| json!({})), change),
+        }
+    }
+}
+
+/// Carries out the plan for an item, and returns it as text.
+fn step(caches: &Caches, item: &str) -> String {
+    let plan = plan_for(caches, &CONTROLLER, item);
+    for act in plan.steps.iter().flat_map(|step| &step.acts) {
+        match &act.action {
+            Action::Create { body, .. } => {
+                let mut body = body.clone();
+                body["metadata"]["uid"] = body["metadata"]["name"].clone();
+                update(caches, body);
+            }
+            Action::Patch { resource, key, patch, .. } => {
+                let mut object = json_of(&caches.get(resource, key).unwrap());
+                merge(&mut object, patch);
+                update(caches, object);
+            }
+            Action::Delete { resource, key, .. } => {
+                let (cache, gone) = (caches.of(resource), caches.get(resource, key).unwrap().object.clone());
+                cache.apply(client::SourceEvent::Deleted(gone, cache.revision() + 1));
+            }
+            other => panic!("{other}"),
+        }
+    }
+    plan.to_string()
+}
+
+fn settle(caches: &Caches) {
+    let is_idle = || {
+        ["nodes n1", CLAIM].map(|item| step(caches, item)).iter().all(|plan| {
+            !plan.lines().any(|line| ["create", "patch", "delete"].iter().any(|verb| line.starts_with(verb)))
+        })
+    };
+    assert!((0..8).any(|_| is_idle()), "the plans do not come to rest");
+}
+
+fn own(kind: &str, name: &str, spec: &Value) -> Value {
+    json!({"apiVersion": "kontiki.io/v1", "kind": kind, "metadata": {"name": name, "namespace": "a", "uid": name}, "spec": spec})
+}
+
+fn listed(ids: &[&str]) -> Value {
+    ids.iter().map(|id| json!({"id": id, "time": "2026-01-01T00:00:00Z"})).collect()
+}
+
+/// The name, ID and reason of each object.
+fn shown(caches: &Caches, resource: &client::Resource) -> Vec<String> {
+    let line = |it: Value| {
+        [&it["metadata"]["name"], &it["status"]["id"], &it["status"]["conditions"][0]["reason"]].map(text).join(" ")
+    };
+    caches.of(resource).list().iter().map(json_of).map(line).collect()
+}
+
+/// A claim with a schedule, whose volume has two backups from before the commit.
+fn backed_up() -> Caches {
+    let (caches, mut claim) = bound();
+    let mut volume = object(&caches, &PERSISTENT_VOLUMES, "pvc-data");
+    let state = json!({"ended": "2026-01-01T00:00:00Z", "backups": listed(&["00000001", "00000002"])});
+    volume["metadata"]["annotations"][STATE] = state.to_string().into();
+    claim["metadata"]["annotations"] = json!({EVERY: "1h", KEEP: "5"});
+    [volume, claim].into_iter().for_each(|object| update(&caches, object));
+    finish_tasks(&caches, &Value::Null);
+    caches
+}
+
+#[test]
+fn the_objects_appear_at_the_commit_and_follow_the_repository() {
+    let caches = backed_up();
+    assert_eq!(step(&caches, CLAIM), "");
+    caches.enable_kontiki_api();
+    settle(&caches);
+    assert_eq!(shown(&caches, &VOLUME_BACKUP_POLICIES), ["data  BackedUp"]);
+    assert_eq!(shown(&caches, &VOLUME_BACKUPS), ["data-00000001 00000001 Saved", "data-00000002 00000002 Saved"]);
+
+    let mut of_earlier_claim = own("VolumeBackup", "old", &json!({"claimName": "data", "id": "0000000a"}));
+    of_earlier_claim["status"] = json!({"id": "0000000a", "claimUID": "earlier"});
+    [of_earlier_claim, own("VolumeBackup", "now", &json!({"claimName": "data"}))]
+        .into_iter()
+        .for_each(|it| update(&caches, it));
+    settle(&caches);
+    finish_tasks(&caches, &json!({"error": "the bucket is full"}));
+    settle(&caches);
+    assert_eq!(shown(&caches, &VOLUME_BACKUP_POLICIES), ["data  BackupFailed"]);
+    assert_eq!(shown(&caches, &VOLUME_BACKUPS)[2], "now  BackupFailed");
+    finish_tasks(&caches, &json!({"backups": listed(&["00000002", "00000003"])}));
+    settle(&caches);
+    assert_eq!(shown(&caches, &VOLUME_BACKUP_POLICIES), ["data  BackedUp"]);
+    assert_eq!(
+        shown(&caches, &VOLUME_BACKUPS),
+        ["data-00000002 00000002 Saved", "now 00000003 Saved", "old 0000000a NotListed"]
+    );
+    assert!(storage_tasks::given(&caches, "n1", LOCAL_OWNER).is_empty());
+}
+
+#[test]
+fn a_policy_wins_over_annotations_and_says_when_it_has_no_claim() {
+    let caches = backed_up();
+    caches.enable_kontiki_api();
+    update(&caches, own("VolumeBackupPolicy", "data", &json!({"every": "5m"})));
+    update(&caches, own("VolumeBackupPolicy", "daat", &json!({"every": "5m"})));
+    step(&caches, "volumebackuppolicies a/daat");
+    settle(&caches);
+    assert_eq!(shown(&caches, &VOLUME_BACKUP_POLICIES), ["daat  ClaimNotFound", "data  BackedUp"]);
+    assert_eq!(storage_tasks::given(&caches, "n1", LOCAL_OWNER).len(), 1);
+}
+
+#[test]
+fn a_task_is_never_missing_while_it_moves_to_the_node_storage() {
+    let caches = backed_up();
+    update(&caches, own("VolumeBackupPolicy", "data", &json!({"every": "5m"})));
+    settle(&caches);
+    let given = storage_tasks::given(&caches, "n1", LOCAL_OWNER);
+    caches.enable_kontiki_api();
+    let mut node = json_of(&caches.get(&NODES, &Key::new("", "n1")).unwrap());
+    merge(&mut node, &json!({"metadata": {"annotations": {client::local_storage::REPORT: null, DELETE: "pvc-old"}}}));
+    let status = json!({"pool": "p", "takesTasks": true});
+    update(
+        &caches,
+        json!({"apiVersion": "kontiki.io/v1", "kind": "NodeStorage", "metadata": {"name": "n1"}, "spec": {}, "status": status}),
+    );
+    update(&caches, node);
+    for _ in 0..5 {
+        step(&caches, "nodes n1");
+        assert_eq!(storage_tasks::given(&caches, "n1", LOCAL_OWNER), given);
+    }
+    let storage = json_of(&caches.get(&NODE_STORAGES, &Key::new("", "n1")).unwrap());
+    assert_eq!(storage["spec"]["tasks"][given.first().unwrap()]["backup"]["keep"], 5);
+    assert!(caches.of(&SECRETS).is_empty());
+    assert_eq!(json_of(&caches.get(&NODES, &Key::new("", "n1")).unwrap())["metadata"]["annotations"], json!({}));
+}
