@@ -114,6 +114,7 @@ fn built_in_definitions() -> impl Iterator<Item = Object> {
         let text = serde_json::to_vec(&definition).expect("a definition is JSON");
         let mut object = json::decode(KIND.ty, &text, json::Options::LENIENT).expect("it fits its own schema").object;
         (KIND.defaults)(&mut object.body);
+        (KIND.on_create)(&mut object);
         settle(&object, std::iter::empty(), std::iter::empty(), "")
     })
 }

@@ -87,7 +87,7 @@ fn backed_up() -> Caches {
 #[test]
 fn the_objects_appear_at_the_commit_and_follow_the_repository() {
     let caches = backed_up();
-    assert_eq!(step(&caches, CLAIM), "");
+    assert_eq!(step(&caches, CLAIM), "nothing to do\n");
     caches.enable_kontiki_api();
     settle(&caches);
     assert_eq!(shown(&caches, &VOLUME_BACKUP_POLICIES), ["data  BackedUp"]);

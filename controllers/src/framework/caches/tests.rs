@@ -184,7 +184,9 @@ fn every_object_that_the_api_accepts_can_be_read() {
         is_readable::<storage::v1::VolumeAttributesClass>(),
     ];
     checked.sort();
-    let watched: Vec<Resource> = Caches::new().all().into_iter().map(|(resource, _)| resource).collect();
+    let mut watched: Vec<Resource> = Caches::new().all().into_iter().map(|(resource, _)| resource).collect();
+    // The API derives their schemas from the very types that read them.
+    watched.retain(|resource| resource.group != kontiki_api::GROUP);
     assert_eq!(watched, checked, "every watched kind is checked");
     is_readable::<core::v1::Event>();
     is_readable::<resource::v1::DeviceClass>();
