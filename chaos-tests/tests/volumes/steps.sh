@@ -120,6 +120,18 @@ backups_are_objects_of_the_tenant() {
 	pod copy copy
 	eventually prints copy 'cat /v/note' later
 	kubectl delete pod/copy pvc/copy --wait=false >/dev/null
+	same "$(kubectl --as tenant get kontiki 2>&1 >/dev/null)" ''
+}
+
+# An attempt that fails after its upload leaves a snapshot without a tag.
+a_failed_attempt_expires_no_backup() {
+	local -x RESTIC_REPOSITORY=$1/volumes/default/files RESTIC_PASSWORD
+	RESTIC_PASSWORD=$(kontiki volume password files)
+	kubectl annotate pvc files backup.kontiki.io/keep=2 backup.kontiki.io/keep-daily=0 >/dev/null
+	restic --quiet --no-cache backup --host "$(field pvc/files .metadata.uid)" --stdin <<<failed
+	kontiki volume backup files
+	same "$(kontiki volume backups files | grep -cE '^[0-9a-f]{8} ')" 2
+	same "$(restic --quiet --no-cache list snapshots | wc -l)" 2
 }
 
 backup_restore_and_move() {
@@ -138,6 +150,7 @@ backup_restore_and_move() {
 	kontiki volume restore files
 	eventually prints files-0 'cat /v/note /v/hooks; stat -c %u:%g /v/note' 'later before 7:8'
 	eventually listed 'default/restore-.* Released'
+	a_failed_attempt_expires_no_backup "$1"
 
 	node=$(field pod/tree-0 .spec.nodeName) other=$(kubectl get nodes -o name | cut -d/ -f2 | grep -vx "$node")
 	count=$(inside tree-0 'wc -l </v/b')

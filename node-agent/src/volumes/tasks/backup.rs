@@ -6,9 +6,10 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use client::local_storage::{Form, image_size};
-use client::volume_backup::{Backup, LISTED_MAX, Repository, VERSION};
+use kontiki_api::local_storage::{Form, image_size};
 use kontiki_api::node_storage::{BackupTask, NewVolume, Outcome};
+use kontiki_api::repository::{Backup, LISTED_MAX, Repository};
+use kontiki_api::volume_backup::annotation::VERSION;
 use node_agent_host::mount_point;
 
 use super::restic::{Restic, Snapshot};
@@ -36,7 +37,7 @@ fn summary(snapshot: &Snapshot) -> Backup {
 }
 
 pub(super) fn save(work: &Work, task: &BackupTask) -> Result<Outcome, VolumeError> {
-    let BackupTask { handle, form, repository, claim_uid, keep, keep_daily, pause_seconds, .. } = task;
+    let BackupTask { handle, form, repository, claim_uid, pause_seconds, .. } = task;
     let volume = work.volume(handle, *form)?;
     let directory = work.directory(&volume)?;
     let mut restic = Restic::open(work, repository, directory.path())?;
@@ -64,20 +65,7 @@ pub(super) fn save(work: &Work, task: &BackupTask) -> Result<Outcome, VolumeErro
     // restic also keeps a backup in which it could not read every file.
     restic.run(&["tag", "--add", tag(*form), &id])?;
 
-    let (keep, keep_daily) = (keep.to_string(), keep_daily.to_string());
-    let expiry = [
-        "forget",
-        "--host",
-        claim_uid,
-        "--group-by",
-        "host",
-        "--keep-last",
-        &keep,
-        "--keep-daily",
-        &keep_daily,
-        "--prune",
-    ];
-    let warning = restic.run(&expiry).err().map(|error| format!("cannot delete the expired backups: {error}"));
+    let warning = expire(&restic, task).err().map(|error| format!("cannot delete the expired backups: {error}"));
     let mut own = Vec::from_iter(restic.snapshots()?.into_iter().filter(|it| it.hostname == *claim_uid));
     // The new one is last whatever the clocks have said.
     own.sort_by_key(|snapshot| snapshot.original.starts_with(&id));
@@ -87,6 +75,22 @@ pub(super) fn save(work: &Work, task: &BackupTask) -> Result<Outcome, VolumeErro
     let mut backups = Vec::from_iter(own.iter().map(summary));
     backups.drain(..backups.len().saturating_sub(LISTED_MAX));
     Ok(Outcome { error: None, warning, backups })
+}
+
+/// Deletes what the claim's failed attempts have left, and then the backups that have expired. Only complete ones count as kept,
+/// so that no number of failures can displace them.
+fn expire(restic: &Restic<'_>, task: &BackupTask) -> Result<(), VolumeError> {
+    let all = restic.attempts()?;
+    let failed =
+        Vec::from_iter(all.iter().filter(|it| it.hostname == task.claim_uid && !it.is_complete()).map(|it| &*it.id));
+    if !failed.is_empty() {
+        restic.run(&[&["forget"], &failed[..]].concat())?;
+    }
+    let (keep, keep_daily) = (task.keep.to_string(), task.keep_daily.to_string());
+    let own = ["--host", &task.claim_uid, "--tag", tag(task.form), "--group-by", "host"];
+    restic
+        .run(&[&["forget", "--prune", "--keep-last", &keep, "--keep-daily", &keep_daily], &own[..]].concat())
+        .map(drop)
 }
 
 fn mount(image: &Path, target: &Path, options: &[&str]) -> Result<(), VolumeError> {
@@ -105,7 +109,7 @@ fn choose<'a>(all: &'a [Snapshot], repository: &Repository, version: &str) -> Re
                 unmet(format!("the claim {repository} has no backup: check its name, and the masters' --backup-to"))
             }
             false => unmet(format!(
-                "the claim {repository} has no such backup: set {VERSION} to one like {}",
+                "the claim {repository} has no such backup: set spec.id of its VolumeBackup, or else {VERSION}, to one like {}",
                 newest.join(", ")
             )),
         }

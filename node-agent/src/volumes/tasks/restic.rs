@@ -4,8 +4,8 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use client::volume_backup::{ACCESS, Access, ROUTE, Repository};
 use jiff::Timestamp;
+use kontiki_api::repository::{ACCESS, Access, ROUTE, Repository};
 use serde::Deserialize;
 
 use super::Work;
@@ -42,6 +42,12 @@ pub(super) struct Snapshot {
     /// The volume's form, once the backup is known to be complete.
     #[serde(default)]
     pub(super) tags: Vec<String>,
+}
+
+impl Snapshot {
+    pub(super) fn is_complete(&self) -> bool {
+        !self.tags.is_empty()
+    }
 }
 
 impl<'a> Restic<'a> {
@@ -82,13 +88,17 @@ impl<'a> Restic<'a> {
         ended.map(|outcome| outcome.whole_output()).map_err(explain)
     }
 
-    /// The complete backups. The oldest is first.
-    pub(super) fn snapshots(&self) -> Result<Vec<Snapshot>, VolumeError> {
+    /// All of restic's snapshots, also those of attempts that have failed.
+    pub(super) fn attempts(&self) -> Result<Vec<Snapshot>, VolumeError> {
         let output = self.run(&["snapshots", "--json", "--no-lock"])?;
         let listed = output.lines().find_map(|line| serde_json::from_str::<Option<Vec<Snapshot>>>(line).ok());
-        let mut snapshots =
-            listed.ok_or_else(|| unmet("restic's list is not understood: install 0.14 or later"))?.unwrap_or_default();
-        snapshots.retain(|snapshot| !snapshot.tags.is_empty());
+        Ok(listed.ok_or_else(|| unmet("restic's list is not understood: install 0.14 or later"))?.unwrap_or_default())
+    }
+
+    /// The complete backups. The oldest is first.
+    pub(super) fn snapshots(&self) -> Result<Vec<Snapshot>, VolumeError> {
+        let mut snapshots = self.attempts()?;
+        snapshots.retain(Snapshot::is_complete);
         snapshots.sort_by_key(|snapshot| snapshot.time);
         Ok(snapshots)
     }
