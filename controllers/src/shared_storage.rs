@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::Key;
-use client::local_storage::is_handle;
 use client::matching::term_matches;
-use client::shared_storage::{DRIVER, Engine, GLUSTER_SERVER, SECRET_NAME, SECRET_NAMESPACE, Share};
 use client::storage::CsiVolume;
 use k8s_openapi::api::core::v1::{NodeSelectorTerm, Secret};
 use kontiki_api::build;
+use kontiki_api::local_storage::is_handle;
 use kontiki_api::node_storage::{NodeStorageStatus, Outcome, ProvideTask, SecretReference, SharedDirectory, Task};
+use kontiki_api::shared_storage::{DRIVER, Engine, GLUSTER_SERVER, SECRET_NAME, SECRET_NAMESPACE, Share};
 use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{

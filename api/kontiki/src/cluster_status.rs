@@ -19,7 +19,7 @@ pub const UPGRADED: &str = "Upgraded";
 /// There is nothing to set: backups follow the masters' flags, and upgrades follow `kontiki upgrade`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, CustomResource, KubeSchema)]
 #[kube(group = "kontiki.io", version = "v1", kind = "ClusterStatus", plural = "clusterstatuses")]
-#[kube(category = "kontiki", status = "ClusterState", derive = "PartialEq", derive = "Default")]
+#[kube(status = "ClusterState", derive = "PartialEq", derive = "Default")]
 #[kube(
     doc = "ClusterStatus reports on the cluster's backups and upgrades. The leader writes it, under the name cluster."
 )]

@@ -21,7 +21,7 @@ const HASH_DIGITS: usize = 20;
 /// What is claimed, and by which namespaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, CustomResource, KubeSchema)]
 #[kube(group = "kontiki.io", version = "v1", kind = "HostClaim")]
-#[kube(category = "kontiki", status = "HostClaimStatus", derive = "PartialEq", derive = "Default")]
+#[kube(status = "HostClaimStatus", derive = "PartialEq", derive = "Default")]
 #[kube(
     doc = "HostClaim records which namespaces may serve a host with Ingresses. Edit it to give the host to another namespace."
 )]
@@ -63,6 +63,7 @@ pub enum ClaimType {
 #[non_exhaustive]
 pub struct Claimant {
     /// The name of the namespace.
+    #[schemars(regex(pattern = "^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$"))]
     pub namespace: String,
     /// A Holder owns the host. A Guest is served while a holder shares the host by an annotation, and a PermanentGuest without
     /// that. One that is Waiting is not served, and gets the host when the others have left.

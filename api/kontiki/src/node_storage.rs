@@ -18,7 +18,7 @@ use crate::shared_storage::Share;
 /// What the controllers ask of the node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, CustomResource, JsonSchema)]
 #[kube(group = "kontiki.io", version = "v1", kind = "NodeStorage")]
-#[kube(category = "kontiki", status = "NodeStorageStatus", derive = "PartialEq", derive = "Default")]
+#[kube(status = "NodeStorageStatus", derive = "PartialEq", derive = "Default")]
 #[kube(
     doc = "NodeStorage holds the storage tasks of the node of the same name, and its report. Only Kontiki writes it."
 )]

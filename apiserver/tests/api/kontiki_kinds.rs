@@ -11,6 +11,7 @@ use crate::harness::{Answer, Fixture};
 
 const GROUP: &str = "/apis/kontiki.io/v1";
 const BACKUPS: &str = "/apis/kontiki.io/v1/namespaces/default/volumebackups";
+const HOST_CLAIMS: &str = "/apis/kontiki.io/v1/hostclaims";
 const POLICIES: &str = "/apis/kontiki.io/v1/namespaces/default/volumebackuppolicies";
 const STORAGES: &str = "/apis/kontiki.io/v1/nodestorages";
 
@@ -59,6 +60,13 @@ async fn a_mistake_is_refused_with_its_fix() {
         (BACKUPS, "VolumeBackup", json!({}), 422, "spec.claimName: Required"),
         (BACKUPS, "VolumeBackup", json!({"claimName": "../other"}), 422, "name of a PersistentVolumeClaim"),
         (BACKUPS, "VolumeBackup", json!({"claimName": "data", "id": "latest"}), 422, "spec.id"),
+        (
+            HOST_CLAIMS,
+            "HostClaim",
+            json!({"type": "Host", "host": "data", "claimants": [{"namespace": "A b", "role": "Holder"}]}),
+            422,
+            "namespace",
+        ),
     ] {
         let refusal =
             api.post(&format!("{path}?fieldValidation=Strict"), &object(kind, "data", &spec)).await.refusal(code);

@@ -2,7 +2,7 @@
 
 use apimachinery::quantity::Quantity;
 use client::cache::Entry;
-use client::local_storage::{DIRECTORY, DRIVER, IMAGES_MAX, largest_volume};
+use kontiki_api::local_storage::{DIRECTORY, DRIVER, IMAGES_MAX, largest_volume};
 use serde_json::json;
 
 use super::{NodePlan, bytes, classes, delete, json_of, patch, text};

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use client::Key;
-use client::local_storage::{DIRECTORY, DRIVER, POOL, TYPE, image_size, largest_volume};
 use client::storage::SELECTED_NODE;
-use client::storage_tasks::Outcome;
-use client::volume_backup::RESTORED_FROM;
+use kontiki_api::local_storage::{DIRECTORY, DRIVER, POOL, TYPE, image_size, largest_volume};
+use kontiki_api::node_storage::Outcome;
+use kontiki_api::volume_backup::annotation::RESTORED_FROM;
 use serde_json::{Value, json};
 
 use super::sources::{self, Fill};

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use client::Key;
 use client::built_in::Component;
-use client::local_storage::{DIRECTORY, DRIVER, IMAGE, TYPE};
 use client::storage::WAIT_FOR_FIRST_CONSUMER;
+use kontiki_api::local_storage::{DIRECTORY, DRIVER, IMAGE, TYPE};
 use serde_json::{Value, json};
 
 use super::{annotation, delete, json_of, patch, reporting_nodes, text};

@@ -1,8 +1,8 @@
 //! The data of a node's snapshots: has it copied, and deleted.
 
-use client::local_storage::{DRIVER, Form, SNAPSHOT_PREFIX, is_handle};
 use client::storage::CsiVolume;
 use kontiki_api::build;
+use kontiki_api::local_storage::{DRIVER, Form, SNAPSHOT_PREFIX, is_handle};
 use kontiki_api::node_storage::{CopyTask, NewVolume, Outcome, Task};
 use serde_json::{Value, json};
 

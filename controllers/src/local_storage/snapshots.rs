@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use client::Key;
-use client::local_storage::DRIVER;
 use client::storage::CsiVolume;
 use jiff::Timestamp;
+use kontiki_api::local_storage::DRIVER;
 use serde_json::{Value, json};
 
 use super::snapshot_data::{FINALIZER, FORM, SIZE};
@@ -114,7 +114,7 @@ fn new_content(caches: &Caches, snapshot: &Value) -> Result<Option<Value>, Strin
         None => classes.iter().find(|class| class["driver"] == DRIVER && annotation(class, IS_DEFAULT) == "true"),
     };
     match (provisioner(caches, namespace, claim).as_deref(), class) {
-        (Some(client::shared_storage::DRIVER), _) => {
+        (Some(kontiki_api::shared_storage::DRIVER), _) => {
             return Err("a shared claim has no snapshots: use those of its server".to_owned());
         }
         (Some(DRIVER), Some(class)) if class["driver"] == DRIVER => {}
@@ -136,7 +136,7 @@ fn new_content(caches: &Caches, snapshot: &Value) -> Result<Option<Value>, Strin
         "spec": {
             "driver": DRIVER, "deletionPolicy": class["deletionPolicy"], "volumeSnapshotClassName": class["metadata"]["name"],
             "source": {"volumeHandle": data.handle},
-            "sourceVolumeMode": if data.form == client::local_storage::Form::Block { "Block" } else { "Filesystem" },
+            "sourceVolumeMode": if data.form == kontiki_api::local_storage::Form::Block { "Block" } else { "Filesystem" },
             "volumeSnapshotRef": {
                 "apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshot", "namespace": namespace,
                 "name": metadata["name"], "uid": metadata["uid"],
@@ -193,7 +193,7 @@ fn place(caches: &Caches, source: &Value) -> Option<Value> {
     if let Some((handle, node)) = text(&source["snapshotHandle"]).split_once('@') {
         let form = report_of(caches, node)?.stored.get(handle)?.form;
         return handle
-            .starts_with(client::local_storage::SNAPSHOT_PREFIX)
+            .starts_with(kontiki_api::local_storage::SNAPSHOT_PREFIX)
             .then(|| json!({SNAPSHOT_NODE: node, FORM: form}));
     }
     let name = CsiVolume { driver: DRIVER.to_owned(), handle: text(&source["volumeHandle"]).to_owned() }.unique_name();

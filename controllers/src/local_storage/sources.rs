@@ -1,8 +1,8 @@
 //! A claim's `dataSource`: another claim, a VolumeSnapshot, or a backup.
 
 use client::Key;
-use client::local_storage::{DRIVER, Form};
 use client::volume_backup as released;
+use kontiki_api::local_storage::{DRIVER, Form};
 use kontiki_api::node_storage::{CopyTask, NewVolume, RestoreTask, Task};
 use kontiki_api::repository::Repository;
 use kontiki_api::volume_backup::{VolumeBackup, annotation::VERSION};

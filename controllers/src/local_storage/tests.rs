@@ -1,6 +1,7 @@
 use client::built_in::Component;
-use client::local_storage::{DELETE, REPORT, image_size};
+use client::local_storage::{DELETE, REPORT};
 use client::storage::SELECTED_NODE;
+use kontiki_api::local_storage::image_size;
 use serde_json::json;
 
 use super::*;
@@ -259,7 +260,8 @@ fn a_claim_with_a_data_source_gets_its_volume_only_when_that_is_filled() {
 
 #[test]
 fn a_backup_is_made_when_it_is_due_or_requested() {
-    use client::volume_backup::{EVERY, REQUEST, STATE};
+    use kontiki_api::repository::STATE;
+    use kontiki_api::volume_backup::annotation::{EVERY, REQUEST};
     for (annotations, ended, expected) in [
         (json!({EVERY: "1h"}), "2026-01-01T00:00:00Z", "wake after 3000s"),
         (json!({EVERY: "10m"}), "2026-01-01T00:00:00Z", "create secrets"),

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use client::local_storage::{DIRECTORY, DRIVER, Form, POOL, SNAPSHOT_PREFIX, TYPE, image_size, is_handle};
-use client::volume_backup::{STATE, State};
+use kontiki_api::local_storage::{DIRECTORY, DRIVER, Form, POOL, SNAPSHOT_PREFIX, TYPE, image_size, is_handle};
+use kontiki_api::repository::{STATE, State};
 use serde_json::{Value, json};
 
 use super::claims::REPEAT;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use client::volume_backup::Repository;
+use kontiki_api::repository::Repository;
 use kontiki_backup::key::RecoveryKey;
 
 use self::cluster::Cluster;

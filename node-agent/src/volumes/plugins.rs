@@ -14,8 +14,8 @@ mod static_local;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use client::shared_storage::Engine;
 use k8s_openapi::api::core::v1::{Pod, Secret, SecretReference};
+use kontiki_api::shared_storage::Engine;
 use kube::Api;
 
 pub use loop_device::detach_loop_devices;

@@ -182,7 +182,7 @@ impl Site {
             let refusal = self.kubectl.fails(&format!("create -f {}", file.display()));
             refusal.contains("kontiki upgrade --commit").then_some(()).ok_or(refusal)
         });
-        assert_eq!(self.kubectl.ok("get kontiki -A -o name"), "");
+        assert_eq!(self.kubectl.ok("get kontiki,clusterstatuses,hostclaims,nodestorages -A -o name"), "");
         await_output(&self.kubectl, HOST_RECORD, SHARED_HOST);
     }
 

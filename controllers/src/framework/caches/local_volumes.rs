@@ -1,8 +1,8 @@
 //! The index of local volumes, their claims and their snapshots by node.
 
 use client::cache::Entry;
-use client::local_storage::DRIVER;
 use client::storage::SELECTED_NODE;
+use kontiki_api::local_storage::DRIVER;
 use serde_json::Value;
 
 use super::{Digest, mentions};

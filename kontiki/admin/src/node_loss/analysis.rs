@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use client::{local_storage, volume_backup};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use kontiki_access::store_report::{MemberReport, Role};
+use kontiki_api::{local_storage, repository};
 use kontiki_host::text::age;
 use kube::ResourceExt as _;
 
@@ -78,7 +78,7 @@ fn missing_backup(volume: &PersistentVolume, now: Timestamp) -> Option<String> {
         let is_on_disk = spec.local.is_some() || spec.host_path.is_some();
         return is_on_disk.then(|| "is on this node's disk, in a volume that Kontiki cannot back up".to_owned());
     }
-    let state = volume_backup::State::parse(volume.annotations().get(volume_backup::STATE).map_or("", String::as_str));
+    let state = repository::State::parse(volume.annotations().get(repository::STATE).map_or("", String::as_str));
     match state.backups.last().map(|backup| now.duration_since(backup.time)) {
         None => Some("has no backup".to_owned()),
         Some(since) => {

@@ -1,10 +1,10 @@
 //! What a restore of the cluster means for its volumes.
 
 use api::stored::FORMAT_JSON;
-use client::{
+use client::storage::RESTORED;
+use kontiki_api::{
     local_storage::DRIVER,
-    storage::RESTORED,
-    volume_backup::{Repository, STATE, State},
+    repository::{Repository, STATE, State},
 };
 use kontiki_backup::location::{Storage, VOLUMES};
 use kontiki_host::text::align;

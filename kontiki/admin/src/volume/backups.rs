@@ -98,15 +98,27 @@ pub(super) struct Backups {
 }
 
 pub(super) async fn list(cluster: &Cluster, name: &Repository) -> Result<Backups> {
-    let refusal = match cluster.local_claim(name).await.map(|(_, volume)| state_of(&volume)) {
-        Ok(state) => return Ok(Backups { claim: name.to_string(), items: state.backups, error: state.error }),
-        Err(refusal) => refusal,
-    };
-    // The claim may be gone, or its volume hidden from this user.
     let (namespace, claim) = (Some(name.namespace.as_str()), &name.claim);
     let path = format!("{}?fieldSelector=spec.claimName%3D{claim}", VolumeBackup::url_path(&(), namespace));
-    let mut items = Vec::from_iter(cluster.list_of(&path).await.unwrap_or_default().iter().filter_map(saved));
-    items.sort_by_key(|backup| backup.time);
+    let mut objects: Vec<VolumeBackup> = cluster.list_of(&path).await.unwrap_or_default();
+    objects.sort_by_key(|object| saved(object).map(|backup| backup.time));
+    let refusal = match cluster.local_claim(name).await {
+        Ok((own, volume)) => {
+            // The record is ahead of the objects, but lacks the backups of earlier claims with this name.
+            objects.retain(|it| {
+                it.status.as_ref().and_then(|it| it.claim_uid.as_deref()) != own["metadata"]["uid"].as_str()
+            });
+            let State { backups, error, .. } = state_of(&volume);
+            return Ok(Backups {
+                claim: name.to_string(),
+                items: objects.iter().filter_map(saved).chain(backups).collect(),
+                error,
+            });
+        }
+        // The claim may be gone, or its volume hidden from this user.
+        Err(refusal) => refusal,
+    };
+    let items = Vec::from_iter(objects.iter().filter_map(saved));
     let policy =
         cluster.get(&format!("{}/{claim}", VolumeBackupPolicy::url_path(&(), namespace))).await.unwrap_or_default();
     let status = policy.and_then(|policy| serde_json::from_value::<VolumeBackupPolicy>(policy).ok()?.status);

@@ -1,11 +1,9 @@
 //! Lists what the nodes' pools hold, and gives data without a PersistentVolume one.
 
 use anyhow::{Context as _, Result, ensure};
-use client::{
-    local_storage::{DRIVER, Form, POOL, SNAPSHOT_PREFIX, Stored, TYPE, largest_volume},
-    storage::size_text,
-};
+use client::storage::size_text;
 use jiff::Timestamp;
+use kontiki_api::local_storage::{DRIVER, Form, POOL, SNAPSHOT_PREFIX, Stored, TYPE, largest_volume};
 use kontiki_host::text::{align, printable};
 use serde::Serialize;
 use serde_json::{Value, json};

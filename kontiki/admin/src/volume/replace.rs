@@ -7,11 +7,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use client::{
-    local_storage::HOLD,
     storage::SELECTED_NODE,
-    volume_backup::{EVERY, GROUP, KIND, RESTORED_FROM, Repository, VERSION},
+    volume_backup::{GROUP, KIND},
 };
 use http::Method;
+use kontiki_api::{
+    local_storage::HOLD,
+    repository::Repository,
+    volume_backup::annotation::{EVERY, RESTORED_FROM, VERSION},
+};
 use kontiki_host::{shutdown, text::printable};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -227,7 +231,7 @@ impl<'a> Replacement<'a> {
         let name = text(&self.volume["spec"]["storageClassName"]);
         let class =
             self.cluster.get(&format!("/apis/storage.k8s.io/v1/storageclasses/{name}")).await?.unwrap_or_default();
-        let is_local = class["provisioner"] == client::local_storage::DRIVER;
+        let is_local = class["provisioner"] == kontiki_api::local_storage::DRIVER;
         ensure!(is_local, "the volume's class {name:?} is gone: create it again");
         Ok(name)
     }

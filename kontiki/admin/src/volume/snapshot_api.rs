@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use client::local_storage::DRIVER;
+use kontiki_api::local_storage::DRIVER;
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep};
 

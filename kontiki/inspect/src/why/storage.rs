@@ -1,10 +1,11 @@
 //! Why a claim is not bound, or does not go.
 
-use client::volume_backup::{STATE, State};
 use k8s_openapi::api::{
-    core::v1::{Event, Node, PersistentVolumeClaim as Claim, Pod},
+    core::v1::{Event, Node, PersistentVolumeClaim as Claim, PersistentVolumeSpec, Pod},
     storage::v1::StorageClass,
 };
+use kontiki_api::repository::{STATE, State};
+use serde::Deserialize as _;
 
 use super::{
     Cause, Finding, Found, World, cluster,
@@ -157,10 +158,29 @@ fn recent_warning<'a>(world: &'a World, claim: &Claim, reasons: &[&str]) -> Opti
     (event.type_.or_empty() == "Warning" && world.age(&event.last_timestamp) < WARNING_SECONDS).then_some(event)
 }
 
-/// The fix gives up data, so the Event alone is not enough: the node may have returned since.
+/// The claim's volume, for a user who may list volumes.
+fn volume_of<'a>(world: &'a World, claim: &Claim) -> Option<&'a Object> {
+    let (volumes, own) = (world.optional_objects(&VOLUMES, "")?, claim.spec.or_empty().volume_name.or_empty());
+    Some(&volumes[volumes.binary_search_by_key(&own, |it| name(it.metadata())).ok()?])
+}
+
+/// Whether the claim's volume is known to be on another node than this one.
+fn has_left(world: &World, claim: &Claim, node: &str) -> bool {
+    let Some(Object::Other(volume)) = volume_of(world, claim) else { return false };
+    let affinity = PersistentVolumeSpec::deserialize(&volume.spec).ok().and_then(|spec| spec.node_affinity?.required);
+    let terms = affinity.into_iter().flat_map(|selector| selector.node_selector_terms);
+    let nodes =
+        Vec::from_iter(terms.flat_map(|term| term.match_expressions).flatten().flat_map(|it| it.values).flatten());
+    !nodes.is_empty() && nodes.iter().all(|own| own != node)
+}
+
+/// The fix gives up data, so the Event alone is not enough: the node may have returned, or the volume been restored elsewhere.
 fn lost_node(world: &World, claim: &Claim) -> Option<Finding> {
     let event = recent_warning(world, claim, &["VolumeNodeGone", "VolumeNodeUnreachable"])?;
     let (state, fix) = event.message.or_empty().split_once(". Bring").unwrap_or_default();
+    if state.split(' ').nth(1).is_some_and(|node| has_left(world, claim, node)) {
+        return None;
+    }
     let unreachable = state.strip_prefix("node ").and_then(|rest| rest.split_once(" is unreachable"));
     let node = unreachable.and_then(|(node, _)| world.get(&Subject::new(&NODES, "", node)).typed::<Node>());
     if node.is_some_and(|node| node.condition("Ready").is_true()) || users(world, claim).into_iter().any(pod::is_ready)
@@ -182,11 +202,7 @@ pub(super) fn failing_backup(world: &World, claim: &Claim) -> Option<Finding> {
         return own_kinds::failure(&Subject::new(&BACKUP_POLICIES, &it.namespace, &it.name), policy);
     }
     let why = match world.optional_objects(&VOLUMES, "") {
-        Some(volumes) => {
-            let volume = claim.spec.or_empty().volume_name.or_empty();
-            let at = volumes.binary_search_by_key(&volume, |it| name(it.metadata())).ok()?;
-            State::parse(annotation(volumes[at].metadata(), STATE)?).error?
-        }
+        Some(_) => State::parse(annotation(volume_of(world, claim)?.metadata(), STATE)?).error?,
         None => {
             let event = recent_warning(world, claim, &BACKUP_EVENTS)?;
             event.message.clone().filter(|_| event.reason.or_empty() != BACKED_UP)?

@@ -34,14 +34,14 @@ pub(crate) fn entry(pod: &Pod, volume: &Volume) -> String {
 /// Whether the volume may be mounted without asking a master: no other node can have it, or several may.
 pub(super) fn is_safe_alone(spec: &VolumeSpec) -> bool {
     let source = &spec.source;
-    let is_built_in = source.csi.as_ref().is_some_and(|csi| csi.driver == client::local_storage::DRIVER);
+    let is_built_in = source.csi.as_ref().is_some_and(|csi| csi.driver == kontiki_api::local_storage::DRIVER);
     let is_local = is_built_in || source.local.is_some() || source.host_path.is_some() || spec.git_repo.is_some();
     let is_shared =
         spec.inline_in.is_some() || ["ReadWriteMany", "ReadOnlyMany"].iter().any(|it| spec.has_access_mode(it));
     let is_provisioned_share = source
         .csi
         .as_ref()
-        .is_some_and(|csi| csi.driver == client::shared_storage::DRIVER && csi.node_stage_secret_ref.is_none());
+        .is_some_and(|csi| csi.driver == kontiki_api::shared_storage::DRIVER && csi.node_stage_secret_ref.is_none());
     is_local || ((source.nfs.is_some() || is_provisioned_share) && is_shared)
 }
 
@@ -110,7 +110,7 @@ pub(super) async fn of_claim(client: &kube::Client, claim: &PersistentVolumeClai
 fn of_persistent_volume(name: &str, volume: PersistentVolume) -> VolumeSpec {
     let mut annotations = volume.metadata.annotations.unwrap_or_default();
     annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
-    annotations.remove(client::volume_backup::STATE);
+    annotations.remove(kontiki_api::repository::STATE);
     let source = volume.spec.unwrap_or_default();
     VolumeSpec { name: name.to_owned(), annotations, source, ..VolumeSpec::default() }
 }
@@ -174,7 +174,7 @@ pub(super) fn check_mode(pod: &Pod, volume: &Volume, spec: &VolumeSpec) -> Resul
 }
 
 pub(super) fn check_not_held(spec: &VolumeSpec) -> Result<(), VolumeError> {
-    use client::local_storage::HOLD;
+    use kontiki_api::local_storage::HOLD;
     if !spec.annotations.contains_key(HOLD) {
         return Ok(());
     }
@@ -274,7 +274,8 @@ mod tests {
         let csi =
             |driver| json!({ "csi": { "driver": driver, "volumeHandle": "a" }, "accessModes": ["ReadWriteMany"] });
         let iscsi = json!({ "iscsi": { "iqn": "a", "lun": 0, "targetPortal": "disks" } });
-        let safe = [nfs("ReadWriteMany"), csi(client::local_storage::DRIVER), json!({ "local": { "path": "/data" } })];
+        let safe =
+            [nfs("ReadWriteMany"), csi(kontiki_api::local_storage::DRIVER), json!({ "local": { "path": "/data" } })];
         let is_safe = |source| {
             is_safe_alone(&VolumeSpec { source: serde_json::from_value(source).unwrap(), ..VolumeSpec::default() })
         };

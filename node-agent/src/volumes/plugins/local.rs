@@ -11,8 +11,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use apimachinery::quantity::Quantity;
-use client::local_storage::{self, DRIVER, Form};
 use k8s_openapi::api::core::v1::Pod;
+use kontiki_api::local_storage::{self, DRIVER, Form};
 use node_agent_host::mount_point;
 
 use pool::{Pool, Volume};

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use client::shared_storage::Engine;
 use k8s_openapi::api::core::v1::{Endpoints, GlusterfsPersistentVolumeSource, Pod, SecretReference};
+use kontiki_api::shared_storage::Engine;
 use kube::Api;
 
 use super::network_mount::{self, Source};

@@ -8,8 +8,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use client::shared_storage::{Engine, Share};
 use k8s_openapi::api::core::v1::{CephFSPersistentVolumeSource, GlusterfsPersistentVolumeSource, NFSVolumeSource};
+use kontiki_api::shared_storage::{Engine, Share};
 use node_agent_host::mount_point;
 
 use super::program::Program;

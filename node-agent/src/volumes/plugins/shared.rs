@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use client::local_storage::is_handle;
-use client::shared_storage::{DRIVER, Engine, Share};
 use k8s_openapi::api::core::v1::Pod;
+use kontiki_api::local_storage::is_handle;
+use kontiki_api::shared_storage::{DRIVER, Engine, Share};
 
 use super::network_file_system::ceph_key;
 use super::network_mount::{self, Source};

@@ -7,8 +7,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use client::local_storage::{DRIVER, Form, SNAPSHOT_PREFIX, image_size};
-use client::storage_tasks::NewVolume;
+use kontiki_api::local_storage::{DRIVER, Form, SNAPSHOT_PREFIX, image_size};
+use kontiki_api::node_storage::NewVolume;
 use node_agent_host::{disk_usage, mount_point};
 use node_agent_runtime::runtime::ContainerState;
 use rustix::fs::SeekFrom;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use client::local_storage::DRIVER;
 use client::storage::annotation;
-use client::volume_backup::{AFTER, BEFORE, CONTAINER};
+use kontiki_api::local_storage::DRIVER;
+use kontiki_api::volume_backup::annotation::{AFTER, BEFORE, CONTAINER};
 use node_agent_runtime::runtime::{ContainerState, ContainerStatus};
 
 use super::Work;

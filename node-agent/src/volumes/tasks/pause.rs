@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use client::volume_backup::MAX_PAUSE;
+use kontiki_api::volume_backup::annotation::MAX_PAUSE;
 
 use crate::volumes::VolumeError;
 use crate::volumes::plugins::program::Program;

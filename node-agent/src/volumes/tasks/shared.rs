@@ -7,10 +7,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use client::local_storage::is_handle;
-use client::shared_storage::{Engine, GLUSTER_SERVER};
 use k8s_openapi::api::core::v1::Secret;
+use kontiki_api::local_storage::is_handle;
 use kontiki_api::node_storage::{Outcome, SecretReference, SharedDirectory};
+use kontiki_api::shared_storage::{Engine, GLUSTER_SERVER};
 use node_agent_host::mount_point;
 
 use super::Work;

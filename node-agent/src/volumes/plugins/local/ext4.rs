@@ -19,7 +19,7 @@ const HAS_ERRORS: u8 = 2;
 
 /// Formats a new file of zeros. The layout is fixed, because `image_size` allows for it and the host's defaults vary.
 pub(in crate::volumes) fn format(image: &Path, capacity: u64) -> Result<(), VolumeError> {
-    let journal = format!("size={}", client::local_storage::journal_size(capacity) >> 20);
+    let journal = format!("size={}", kontiki_api::local_storage::journal_size(capacity) >> 20);
     let mut command = MKFS_EXT4.command()?;
     command.args(["-q", "-F", "-b", "4096", "-I", "256", "-i", "16384", "-m", "0", "-J", journal.as_str()]);
     command.args(["-E", "nodiscard,lazy_itable_init=1,lazy_journal_init=1"]).arg(image);

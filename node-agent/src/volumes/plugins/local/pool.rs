@@ -18,7 +18,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 
 use apimachinery::quantity::Quantity;
-use client::local_storage::{Form, SNAPSHOT_PREFIX, Stored, image_size};
+use kontiki_api::local_storage::{Form, SNAPSHOT_PREFIX, Stored, image_size};
 use node_agent_host::files::remove_all;
 use ring::rand::SystemRandom;
 use rustix::fs::FallocateFlags;
