@@ -230,7 +230,8 @@ fn only_administrators_upgrade_a_node_may_refuse_and_an_installed_package_takes_
     let [new, old] = [newer_version(), VERSION.to_owned()].map(|version| format!("kontiki {version}\n"));
     assert_eq!([runs(&m1, "server"), runs(&m1, "agent"), runs(&w1, "agent")], [&*new, &new, &old]);
     assert_eq!(m1.ok("kontiki --version"), old, "the installed binary is not touched");
-    w1.ok("test ! -e /var/lib/kontiki/agent/upgrade");
+    // It may have noted the cluster's feature level.
+    assert_eq!(w1.ok("find /var/lib/kontiki/agent -path '*/upgrade/*' ! -name 'state.json*'"), "");
 
     let executable = || m1.ok(&format!("readlink /proc/{}/exe", m1.pid("server")));
     m1.ok("kontiki uninstall; kontiki install server");
