@@ -15,6 +15,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::CustomResourceExt as _;
 
 pub mod acme_certificate;
+pub mod backup_rehearsal;
 pub mod cluster_status;
 pub mod condition;
 pub mod host_claim;
@@ -22,7 +23,9 @@ pub mod local_storage;
 pub mod node_storage;
 pub mod repository;
 pub mod shared_storage;
+pub mod snapshot;
 pub mod volume_backup;
+pub mod volume_restore;
 
 /// The API group.
 pub const GROUP: &str = "kontiki.io";
@@ -34,18 +37,28 @@ pub const API_VERSION: &str = "kontiki.io/v1";
 pub const FEATURE_LEVEL: u32 = 2;
 
 /// The resources, in the order of the [`definitions`].
-pub const PLURALS: [&str; 6] =
-    ["acmecertificates", "clusterstatuses", "hostclaims", "nodestorages", "volumebackups", "volumebackuppolicies"];
+pub const PLURALS: [&str; 8] = [
+    "acmecertificates",
+    "backuprehearsals",
+    "clusterstatuses",
+    "hostclaims",
+    "nodestorages",
+    "volumebackups",
+    "volumebackuppolicies",
+    "volumerestores",
+];
 
 /// The definition of every kind.
 pub fn definitions() -> Vec<CustomResourceDefinition> {
     vec![
         acme_certificate::AcmeCertificate::crd(),
+        backup_rehearsal::BackupRehearsal::crd(),
         cluster_status::ClusterStatus::crd(),
         host_claim::HostClaim::crd(),
         node_storage::NodeStorage::crd(),
         volume_backup::VolumeBackup::crd(),
         volume_backup::VolumeBackupPolicy::crd(),
+        volume_restore::VolumeRestore::crd(),
     ]
 }
 

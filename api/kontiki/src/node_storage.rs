@@ -10,7 +10,7 @@ use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::condition::Condition;
+use crate::condition::{Condition, Time};
 use crate::local_storage::{Form, Stored};
 use crate::repository::{Backup, Repository};
 use crate::shared_storage::Share;
@@ -87,6 +87,27 @@ pub struct NodeStorageStatus {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
     pub outcomes: BTreeMap<String, Outcome>,
+    /// What each task is doing or waiting for, and what it has found, by the task's key.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
+    pub progress: BTreeMap<String, Progress>,
+}
+
+/// How far a task has come. It stays beside the outcome once the task has succeeded.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Progress {
+    /// What the task does or waits for, as the rest of a sentence that begins with "Node NAME is".
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub activity: String,
+    /// The bytes that the attempt has sent to the repository and received from it.
+    pub transferred_bytes: u64,
+    /// How long the attempt has worked, without the time in which it waited for its turn.
+    pub seconds: u64,
+    /// The damage that a backup has found in the repository, and what was done about it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub damage: Option<String>,
 }
 
 /// How the last attempt at a task has ended.
@@ -119,6 +140,8 @@ pub enum Task {
     Provide(ProvideTask),
     /// Delete the directory of a shared volume.
     Remove(SharedDirectory),
+    /// Restore a backup to scratch space, verify it, and delete it again.
+    Rehearse(RestoreTask),
 }
 
 impl Task {
@@ -126,7 +149,19 @@ impl Task {
     pub fn directory(&self) -> Option<&SharedDirectory> {
         match self {
             Self::Provide(ProvideTask { directory, .. }) | Self::Remove(directory) => Some(directory),
-            Self::Copy(_) | Self::Backup(_) | Self::Restore(_) => None,
+            Self::Copy(_) | Self::Backup(_) | Self::Restore(_) | Self::Rehearse(_) => None,
+        }
+    }
+
+    /// The namespace for which it works. Namespaces take turns, and the tasks of shared volumes count as one with an empty name.
+    pub fn namespace(&self) -> &str {
+        match self {
+            Self::Backup(task) => &task.repository.namespace,
+            Self::Copy(CopyTask { to, .. }) | Self::Restore(RestoreTask { to, .. }) => {
+                to.claim.split_once('/').map_or("", |(namespace, _)| namespace)
+            }
+            Self::Rehearse(task) => &task.repository.namespace,
+            Self::Provide(_) | Self::Remove(_) => "",
         }
     }
 }
@@ -166,6 +201,12 @@ pub struct BackupTask {
     pub pause_seconds: u32,
     /// Tells this backup from the next.
     pub occasion: String,
+    /// The UID of the claim's namespace, which the backup records as its owner.
+    #[serde(default, rename = "namespaceUID", skip_serializing_if = "String::is_empty")]
+    pub namespace_uid: String,
+    /// The volume's capacity in bytes, which the backup records.
+    #[serde(default)]
+    pub capacity: u64,
 }
 
 /// What to restore.
@@ -179,6 +220,21 @@ pub struct RestoreTask {
     pub version: String,
     /// What to create.
     pub to: NewVolume,
+    /// Only the backups of this namespace may be chosen. It is left out when an administrator asks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
+}
+
+/// One namespace, as distinct from earlier ones with the same name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Owner {
+    /// Its UID.
+    pub uid: String,
+    /// When it was created. This decides for a backup that records no owner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<Time>,
 }
 
 /// Which directory to provide.

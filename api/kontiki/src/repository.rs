@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::condition::Time;
+use crate::snapshot::Snapshot;
 
 /// On a PersistentVolume: its [`State`], as JSON.
 pub const STATE: &str = "backup.kontiki.io/state";
@@ -12,6 +13,10 @@ pub const STATE: &str = "backup.kontiki.io/state";
 pub const ROUTE: &str = "/kontiki-volumes/v1/";
 /// The path in a repository that gives its [`Access`].
 pub const ACCESS: &str = "access";
+/// The path in a repository that gives a [`Session`]: by GET for reading, and by POST for a backup, which creates the repository.
+pub const SESSION: &str = "session";
+/// The masters' route that gives administrators the [`Catalog`]. The parameters `namespace` and `claim` narrow it.
+pub const CATALOG: &str = "/kontiki-volume-backups/v1";
 /// How many backups a [`State`] lists.
 pub const LISTED_MAX: usize = 40;
 
@@ -47,6 +52,46 @@ pub struct Access {
     pub password: String,
     /// Whether it has been created.
     pub exists: bool,
+}
+
+/// What a node needs for one task on a repository. Masters of 0.2.0 give only an [`Access`].
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Session {
+    /// The repository's password.
+    pub password: String,
+    /// Whether the repository has been created.
+    pub exists: bool,
+    /// The ID of the key that restic should try first, since it opens quickly; empty if there is none.
+    pub key_hint: String,
+    /// This cluster's ID, as 16 hexadecimal digits.
+    pub cluster: String,
+    /// The IDs of the clusters that this one has succeeded. Their backups count as its own.
+    pub predecessors: Vec<String>,
+    /// Whether some node is restoring from the repository, so that nothing in it may be deleted.
+    pub is_being_read: bool,
+}
+
+/// What the masters' `--backup-to` holds of volumes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Catalog {
+    /// The repositories, by namespace and claim.
+    pub items: Vec<Listed>,
+}
+
+/// One repository of a [`Catalog`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Listed {
+    /// Whose it is.
+    pub repository: Repository,
+    /// Its good backups. The newest is last.
+    pub backups: Vec<Snapshot>,
+    /// Why it cannot be read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }
 
 /// One backup, which restic calls a snapshot.
