@@ -161,6 +161,8 @@ fn table() -> Vec<(Resource, &'static str)> {
         (known::NODE_STORAGES, "NodeStorage"),
         (known::VOLUME_BACKUP_POLICIES, "VolumeBackupPolicy"),
         (known::VOLUME_BACKUPS, "VolumeBackup"),
+        (known::VOLUME_RESTORES, "VolumeRestore"),
+        (known::BACKUP_REHEARSALS, "BackupRehearsal"),
         (known::CSI_STORAGE_CAPACITIES, "CSIStorageCapacity"),
         (known::STORAGE_CLASSES, "StorageClass"),
         (known::VOLUME_ATTACHMENTS, "VolumeAttachment"),

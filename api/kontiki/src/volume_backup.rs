@@ -35,6 +35,8 @@ pub mod annotation {
     pub const CONTAINER: &str = "backup.kontiki.io/container";
     /// On a PersistentVolume: the time of the backup that it was created from.
     pub const RESTORED_FROM: &str = "backup.kontiki.io/restored-from";
+    /// On a PersistentVolume: the time at which damage was found in its repository, a space, and what was done about it.
+    pub const DAMAGE: &str = "backup.kontiki.io/damage";
 }
 
 /// What an interval must be.
@@ -93,7 +95,7 @@ pub struct VolumeBackupPolicySpec {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct VolumeBackupPolicyStatus {
-    /// Ready is False while the backup that is due cannot be made.
+    /// Ready is False while the backup that is due cannot be made, and for a day after damage was found in the repository.
     #[serde(default)]
     pub conditions: Vec<Condition>,
     /// The interval that is in effect.
@@ -102,6 +104,26 @@ pub struct VolumeBackupPolicyStatus {
     /// The moment that the newest backup shows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_backup_time: Option<Time>,
+    /// How far the backup has come that is under way. It changes at most every ten seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<BackupProgress>,
+}
+
+/// How far a backup has come.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct BackupProgress {
+    /// The key of its task in the node's NodeStorage.
+    pub task: String,
+    /// What the node does or waits for.
+    pub activity: String,
+    /// The bytes that the attempt has transferred, in whole MiB.
+    pub transferred_bytes: u64,
+    /// When this was written.
+    pub update_time: Time,
+    /// When it last moved data, or else when it became due.
+    pub last_movement_time: Time,
 }
 
 /// Which backup is meant. It cannot be changed.
@@ -146,6 +168,9 @@ pub struct VolumeBackupStatus {
     /// The UID of the claim that was backed up. Only a later backup of that very claim makes this one expire.
     #[serde(default, rename = "claimUID", skip_serializing_if = "Option::is_none")]
     pub claim_uid: Option<String>,
+    /// Requests with the same value are served by one backup, which begins after all of them were created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub batch: Option<String>,
 }
 
 impl VolumeBackup {

@@ -69,7 +69,10 @@ pub(super) const SET_BY_USERS: &[Setting] = &[
 /// Annotations and labels: the keys, separated by spaces, the objects that have them, and what they record.
 #[rustfmt::skip]
 pub(super) const WRITTEN_BY_KONTIKI: &[(&str, &str, &str)] = &[
+    ("backup.kontiki.io/damage", "PersistentVolume", "Damage that a backup has found in its repository; remove it to acknowledge that"),
     ("backup.kontiki.io/restored-from", "PersistentVolume", "The time of the backup that it was created from"),
+    ("backup.kontiki.io/restored-namespace", "Namespace", "The UID of the namespace that was [restored](../how-to/restore-a-namespace.md) into it"),
+    ("backup.kontiki.io/restoring", "Namespace, its objects", "The restore of the namespace is unfinished"),
     ("backup.kontiki.io/state", "PersistentVolume", "Its last backups, and the error of a failing one"),
     ("kontiki.io/acme-directory kontiki.io/issued-by", "Secret", "The CA of its certificate, and the label that lets Kontiki renew it"),
     ("kontiki.io/acme-status", "Ingress, Gateway", "Why a certificate is missing or is not renewed"),
@@ -92,7 +95,9 @@ pub(super) const WRITTEN_BY_KONTIKI: &[(&str, &str, &str)] = &[
     ("kontiki.io/table-format", "Pod", "A label of a proxy's pods with the newest format of tables that they read"),
     ("kontiki.io/volume", "VolumeAttachment", "The unique name of its volume"),
     ("local.kontiki.io/built-in local.kontiki.io/yielded-default", "StorageClass", "Kontiki has created it; another class is the default"),
+    ("local.kontiki.io/candidate-nodes", "PersistentVolume", "The nodes that could have its new data. The scheduler takes them in place of its node affinity"),
     ("local.kontiki.io/delete local.kontiki.io/report storage.kontiki.io/tasks", "Node", "Its local volumes, and the tasks for them"),
     ("local.kontiki.io/form local.kontiki.io/node local.kontiki.io/size", "VolumeSnapshotContent", "The form, node and size of its data"),
-    ("local.kontiki.io/hold", "PersistentVolume", "It is being moved, so no further pod may mount it"),
+    ("local.kontiki.io/hold", "PersistentVolume", "It is being moved or restored, so no further pod may mount it"),
+    ("local.kontiki.io/restoring", "PersistentVolume", "The backup that a VolumeRestore writes into it"),
 ];

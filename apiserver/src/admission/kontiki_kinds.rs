@@ -3,19 +3,25 @@
 //! No object of the group is created while an upgrade can be rolled back. An earlier release would not see it, so it would outlive
 //! its namespace, and a later owner of that name would find it.
 
+use std::collections::BTreeSet;
+
 use api::{
     Object,
     status::{Grouped, Status},
     validation::{Errors, Path},
 };
+use apimachinery::quantity::Quantity;
 use kontiki_api::{
     FEATURE_LEVEL, GROUP, is_built_in,
+    local_storage::is_handle,
     repository::Repository,
     volume_backup::{parse_every, parse_max_pause},
 };
 
 use super::{Change, Operation};
 use crate::error::Result;
+
+const RESTORED_CLAIMS_MAX: usize = 500;
 
 pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     let mut errors = Errors::default();
@@ -67,6 +73,59 @@ fn check(change: &Change<'_>, object: &Object, errors: &mut Errors) {
         }
         if change.old.is_some_and(|old| old.at("spec") != object.at("spec")) {
             errors.forbidden(&spec, "cannot be changed: create another VolumeBackup");
+        }
+    } else if change.is(GROUP, "backuprehearsals") {
+        if let Some((value, rule)) = text("every").and_then(|value| Some((value, parse_every(value).err()?))) {
+            errors.invalid(&spec.field("every"), value, format!("must be {rule}"));
+        }
+    } else if change.is(GROUP, "volumerestores") {
+        if change.old.is_some_and(|old| old.at("spec") != object.at("spec")) {
+            errors.forbidden(&spec, "cannot be changed: create another VolumeRestore");
+        }
+        check_restore(object, errors);
+    }
+}
+
+fn check_restore(object: &Object, errors: &mut Errors) {
+    let spec = Path::Root.field("spec");
+    let is_name = |name: &str| Repository { namespace: name.to_owned(), claim: name.to_owned() }.is_valid();
+    let text = |field: &str| object.at("spec")?.get(field)?.as_str();
+    for field in ["namespace", "sourceNamespace", "node"] {
+        if let Some(name) = text(field).filter(|name| !is_name(name)) {
+            errors.invalid(&spec.field(field), name, "must be the name of an object");
+        }
+    }
+    let (is_move, of_move) = (text("mode") == Some("Move"), "a move takes the claim's present data: leave this out");
+    if is_move && text("sourceNamespace").is_some() {
+        errors.forbidden(&spec.field("sourceNamespace"), of_move);
+    }
+    let claims = object.at("spec").map_or(&[][..], |spec| spec.items_at("claims"));
+    let (path, mut names) = (spec.field("claims"), BTreeSet::new());
+    if !(1..=RESTORED_CLAIMS_MAX).contains(&claims.len()) {
+        return errors.forbidden(&path, format!("must name from 1 to {RESTORED_CLAIMS_MAX} claims"));
+    }
+    for (index, claim) in claims.iter().enumerate() {
+        let (path, name) = (path.index(index), claim.str_at("name"));
+        if !is_name(name) || !names.insert(name) {
+            errors.invalid(
+                &path.field("name"),
+                name,
+                "must be the name of a PersistentVolumeClaim, and be listed once",
+            );
+        }
+        match claim.get("backup").and_then(|it| it.as_str()) {
+            Some(_) if is_move => errors.forbidden(&path.field("backup"), of_move),
+            Some(backup) if !is_handle(backup) => {
+                errors.invalid(&path.field("backup"), backup, "must be the ID of a backup, or the UID of a claim");
+            }
+            _ => {}
+        }
+        if let Some(size) = claim
+            .get("size")
+            .and_then(|it| it.as_str())
+            .filter(|size| !size.parse::<Quantity>().is_ok_and(|it| it.value() > 0))
+        {
+            errors.invalid(&path.field("size"), size, "must be a size such as 20Gi");
         }
     }
 }

@@ -2,8 +2,10 @@
 
 use apiserver::UserInfo;
 use http::Method;
+use kontiki_api::backup_rehearsal::BackupRehearsal;
 use kontiki_api::node_storage::NodeStorage;
 use kontiki_api::volume_backup::{VolumeBackup, VolumeBackupPolicy};
+use kontiki_api::volume_restore::VolumeRestore;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
@@ -13,6 +15,8 @@ const GROUP: &str = "/apis/kontiki.io/v1";
 const BACKUPS: &str = "/apis/kontiki.io/v1/namespaces/default/volumebackups";
 const HOST_CLAIMS: &str = "/apis/kontiki.io/v1/hostclaims";
 const POLICIES: &str = "/apis/kontiki.io/v1/namespaces/default/volumebackuppolicies";
+const REHEARSALS: &str = "/apis/kontiki.io/v1/backuprehearsals";
+const RESTORES: &str = "/apis/kontiki.io/v1/volumerestores";
 const STORAGES: &str = "/apis/kontiki.io/v1/nodestorages";
 
 async fn start() -> Fixture {
@@ -36,9 +40,16 @@ fn through<T: Serialize + DeserializeOwned>(object: &Value) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_of_format_15_keep_every_field_in_the_api_and_in_their_types() {
     let api = start().await;
-    let types: [fn(&Value) -> Value; 3] =
-        [through::<VolumeBackupPolicy>, through::<VolumeBackup>, through::<NodeStorage>];
-    for ((mut given, path), through) in fixtures().into_iter().zip([POLICIES, BACKUPS, STORAGES]).zip(types) {
+    let types: [fn(&Value) -> Value; 5] = [
+        through::<VolumeBackupPolicy>,
+        through::<VolumeBackup>,
+        through::<NodeStorage>,
+        through::<BackupRehearsal>,
+        through::<VolumeRestore>,
+    ];
+    for ((mut given, path), through) in
+        fixtures().into_iter().zip([POLICIES, BACKUPS, STORAGES, REHEARSALS, RESTORES]).zip(types)
+    {
         given["metadata"] = json!({"name": given["metadata"]["name"]});
         given["metadata"] =
             api.post(&format!("{path}?fieldValidation=Strict"), &given).await.expect(201)["metadata"].take();
@@ -79,6 +90,27 @@ async fn a_mistake_is_refused_with_its_fix() {
     assert_eq!(api.get(GROUP).await.expect(200)["resources"].as_array().unwrap().len(), 2 * kontiki_api::PLURALS.len());
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rehearsal_and_a_restore_are_checked() {
+    let api = start().await;
+    let of = |mode: &str, claims: Value| json!({"namespace": "shop", "mode": mode, "claims": claims});
+    for (path, kind, spec, fix) in [
+        (REHEARSALS, "BackupRehearsal", json!({"every": "weekly"}), "like 30m, 6h or 1d"),
+        (REHEARSALS, "BackupRehearsal", json!({"namespace": "A/b"}), "spec.namespace"),
+        (RESTORES, "VolumeRestore", of("Replace", json!([])), "from 1 to 500 claims"),
+        (RESTORES, "VolumeRestore", of("Replace", json!([{"name": "a"}, {"name": "a"}])), "listed once"),
+        (RESTORES, "VolumeRestore", of("Fill", json!([{"name": "a", "size": "big"}])), "such as 20Gi"),
+        (RESTORES, "VolumeRestore", of("Fill", json!([{"name": "a", "backup": "../x"}])), "ID of a backup"),
+        (RESTORES, "VolumeRestore", of("Move", json!([{"name": "a", "backup": "0123abcd"}])), "present data"),
+    ] {
+        let refusal = api.post(path, &object(kind, "one", &spec)).await.refusal(422);
+        assert!(refusal.contains(fix), "{spec}: {refusal}");
+    }
+    api.post(RESTORES, &object("VolumeRestore", "one", &of("Replace", json!([{"name": "a"}])))).await.expect(201);
+    let changed = api.merge(&format!("{RESTORES}/one"), &json!({"spec": {"namespace": "other"}})).await;
+    assert!(changed.refusal(422).contains("cannot be changed"));
+}
+
 async fn as_node(api: &Fixture, method: Method, path: &str, body: &Value) -> Answer {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     api.send_as(Some(UserInfo::new("system:node:one", ["system:nodes"])), method, path, "application/json", body).await
@@ -96,7 +128,7 @@ async fn a_node_reports_for_itself_and_cannot_give_itself_a_task() {
     as_node(&api, Method::PUT, &own, &created).await.expect(403);
     let reported = as_node(&api, Method::PUT, &format!("{own}/status"), &created).await.expect(200);
     assert_eq!((&reported["spec"], &reported["status"]["pool"]), (&json!({}), &json!("p")));
-    for path in [STORAGES, &format!("{STORAGES}/two"), secret] {
+    for path in [STORAGES, &format!("{STORAGES}/two"), REHEARSALS, RESTORES, secret] {
         as_node(&api, Method::GET, path, &Value::Null).await.expect(403);
     }
     api.merge(&own, &json!({"spec": work})).await.expect(200);

@@ -134,10 +134,12 @@ pub mod resources {
         Resource::new("snapshot.storage.k8s.io", "v1", "volumesnapshotcontents");
 
     pub(crate) const ACME_CERTIFICATES: Resource = of_kontiki("acmecertificates");
+    pub(crate) const BACKUP_REHEARSALS: Resource = of_kontiki("backuprehearsals");
     pub(crate) const HOST_CLAIMS: Resource = of_kontiki("hostclaims");
     pub(crate) const NODE_STORAGES: Resource = of_kontiki("nodestorages");
     pub(crate) const VOLUME_BACKUP_POLICIES: Resource = of_kontiki("volumebackuppolicies");
     pub(crate) const VOLUME_BACKUPS: Resource = of_kontiki("volumebackups");
+    pub(crate) const VOLUME_RESTORES: Resource = of_kontiki("volumerestores");
 
     const fn of_kontiki(plural: &'static str) -> Resource {
         Resource::new(kontiki_api::GROUP, kontiki_api::VERSION, plural)
@@ -293,10 +295,12 @@ impl Caches {
             RESOURCE_CLAIM_TEMPLATES,
             RESOURCE_SLICES,
             resources::ACME_CERTIFICATES,
+            resources::BACKUP_REHEARSALS,
             resources::HOST_CLAIMS,
             resources::NODE_STORAGES,
             resources::VOLUME_BACKUP_POLICIES,
             resources::VOLUME_BACKUPS,
+            resources::VOLUME_RESTORES,
         ] {
             caches.ensure(resource);
         }

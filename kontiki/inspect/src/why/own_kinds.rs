@@ -15,7 +15,10 @@ pub(super) static CLUSTER_STATUSES: Type = Type::new(API_VERSION, "ClusterStatus
 static BACKUPS: Type = Type::new(API_VERSION, "VolumeBackup", "volumebackups", true);
 static HOST_CLAIMS: Type = Type::new(API_VERSION, "HostClaim", "hostclaims", false);
 pub(super) static NODE_STORAGES: Type = Type::new(API_VERSION, "NodeStorage", "nodestorages", false);
-pub(super) static TYPES: [&Type; 5] = [&CLUSTER_STATUSES, &NODE_STORAGES, &BACKUP_POLICIES, &BACKUPS, &HOST_CLAIMS];
+static REHEARSALS: Type = Type::new(API_VERSION, "BackupRehearsal", "backuprehearsals", false);
+pub(super) static RESTORES: Type = Type::new(API_VERSION, "VolumeRestore", "volumerestores", false);
+pub(super) static TYPES: [&Type; 7] =
+    [&CLUSTER_STATUSES, &NODE_STORAGES, &BACKUP_POLICIES, &BACKUPS, &REHEARSALS, &RESTORES, &HOST_CLAIMS];
 
 pub(super) const BACKUP_FIX: &str = "correct that, and try it with `kontiki volume backup`";
 
@@ -42,12 +45,23 @@ pub(super) fn failing_backup(claim: &Subject, why: String) -> Finding {
 /// The failure that the object reports.
 pub(super) fn failure(it: &Subject, object: &Generic) -> Option<Finding> {
     let Condition { reason, message, .. } = ready(object).filter(|ready| ready.status == Status::False)?;
+    if it.r#type == REHEARSALS {
+        let fix = "correct that, and repeat `kontiki backup rehearse`; or delete this object";
+        return Some(Finding::new(it, Cause::Backup, "has failed").detail(message).fix(fix));
+    }
     if ![&BACKUP_POLICIES, &BACKUPS].contains(&&it.r#type) {
         return Some(Finding::new(it, Cause::Condition, "is not ready").detail(format!("{reason}: {message}")));
     }
     let claim = BackupSpec::deserialize(&object.spec).map_or_else(|_| it.name.clone(), |spec| spec.claim_name);
     Some(match reason.as_str() {
         "ClaimNotFound" => Finding::new(it, Cause::Backup, format!("has no claim {claim} to back up")).detail(message),
+        "RepositoryDamaged" => Finding::new(
+            &Subject::new(&CLAIMS, &it.namespace, &claim),
+            Cause::Backup,
+            "has had damaged backups",
+        )
+        .detail(message)
+        .fix("see which backups are left with `kontiki volume backups`, and try them with `kontiki backup rehearse`"),
         _ => failing_backup(&Subject::new(&CLAIMS, &it.namespace, &claim), message),
     })
 }
