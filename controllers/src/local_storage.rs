@@ -6,17 +6,23 @@
 //! | a pending claim | says why it can never be provisioned, or sends it to the node of its data source |
 //! | a VolumeSnapshot, its content | binds the two, as Kubernetes' snapshot controller does |
 //! | a VolumeBackupPolicy | shows the backups of the claim of that name as objects |
+//! | a BackupRehearsal | chooses the backups to restore and their nodes, and collects the results |
 //! | a StorageClass, the CSIDriver | maintains the built-in classes |
 
+mod backup_damage;
 mod backup_objects;
+mod backup_progress;
 mod backup_settings;
 mod backups;
 mod capacity;
 mod claims;
 mod classes;
+mod rehearsals;
+pub mod restores;
 mod snapshot_data;
 mod snapshots;
 mod sources;
+mod turns;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,11 +33,12 @@ use kontiki_api::local_storage::DRIVER;
 use kontiki_api::node_storage::{NodeStorageStatus, Outcome, Task};
 use serde_json::Value;
 
+use self::turns::Turns;
 use crate::framework::caches::local_volumes::{TERM, node_of, node_of_content};
 use crate::framework::caches::resources::{
-    CSI_DRIVERS, CSI_STORAGE_CAPACITIES, NODE_STORAGES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, SECRETS,
-    STORAGE_CLASSES, VOLUME_BACKUP_POLICIES, VOLUME_BACKUPS, VOLUME_SNAPSHOT_CLASSES, VOLUME_SNAPSHOT_CONTENTS,
-    VOLUME_SNAPSHOTS,
+    BACKUP_REHEARSALS, CSI_DRIVERS, CSI_STORAGE_CAPACITIES, NODE_STORAGES, NODES, PERSISTENT_VOLUME_CLAIMS,
+    PERSISTENT_VOLUMES, SECRETS, STORAGE_CLASSES, VOLUME_BACKUP_POLICIES, VOLUME_BACKUPS, VOLUME_SNAPSHOT_CLASSES,
+    VOLUME_SNAPSHOT_CONTENTS, VOLUME_SNAPSHOTS,
 };
 use crate::framework::caches::{self, Caches, mentions};
 use crate::framework::plan::{Act, Pace, Plan, key_of};
@@ -55,12 +62,14 @@ pub static CONTROLLER: Controller = Controller {
         Watch { resource: Some(NODE_STORAGES), keys: of_node_storage },
         Watch { resource: Some(VOLUME_BACKUP_POLICIES), keys: of_policy },
         Watch { resource: Some(VOLUME_BACKUPS), keys: of_backup },
+        Watch { resource: Some(BACKUP_REHEARSALS), keys: of_rehearsal },
         Watch { resource: None, keys: of_snapshot_api },
     ],
     reconcile: |context, item| match () {
         () if item.resource == NODES => reconcile_node(context, &item.key.name),
         () if item.resource == PERSISTENT_VOLUME_CLAIMS => claims::explain(context.caches, &item.key),
         () if item.resource == VOLUME_BACKUP_POLICIES => backup_objects::reconcile(context, &item.key),
+        () if item.resource == BACKUP_REHEARSALS => rehearsals::reconcile(context, &item.key),
         () if item.resource == VOLUME_SNAPSHOTS => snapshots::reconcile(context, &item.key),
         () if item.resource == VOLUME_SNAPSHOT_CONTENTS => snapshots::reconcile_content(context, &item.key),
         () if item.resource == CSI_DRIVERS => classes::ensure_driver(context.caches),
@@ -88,6 +97,7 @@ struct NodePlan<'a> {
     images: usize,
     /// What the node is to do, by key.
     tasks: BTreeMap<String, Task>,
+    turns: Turns,
     now: Timestamp,
     /// These do not depend on each other.
     acts: Vec<Act>,
@@ -95,41 +105,52 @@ struct NodePlan<'a> {
 }
 
 impl NodePlan<'_> {
-    /// Gives the node a task, and returns how its last attempt has ended.
+    /// Gives the node a task when it is its namespace's turn, and returns how its last attempt has ended.
     fn want(&mut self, task: Task) -> Option<Outcome> {
         let failure = |error: String| Some(Outcome { error: Some(error), ..Outcome::default() });
         let Some(report) = self.report.as_ref().filter(|report| report.takes_tasks) else {
             return failure(format!("node {} is gone, or its agent is too old for this: upgrade it", self.name));
         };
         let key = storage_tasks::key(LOCAL_OWNER, &task);
-        let outcome = report.outcomes.get(&key).cloned();
-        self.tasks.insert(key, task);
+        let mut outcome = None;
+        if self.turns.admit(&key, &task) {
+            outcome = report.outcomes.get(&key).cloned();
+            self.tasks.insert(key, task);
+        }
         outcome.or_else(|| {
             self.is_unreachable().then(|| failure(format!("node {} is unreachable: bring it back", self.name)))?
         })
     }
 
+    /// Whether a task that was wanted waits for its namespace's turn.
+    fn is_waiting(&self, task: &Task) -> bool {
+        !self.turns.has_place(&storage_tasks::key(LOCAL_OWNER, task))
+    }
+
     /// Writes the node's tasks, and what it must delete.
     fn instruct(&mut self, mut to_delete: BTreeSet<String>) {
-        for task in self.tasks.values() {
+        for task in self.tasks.values().chain(self.turns.waiting()) {
             if let Task::Copy(copy) = task {
                 to_delete.remove(&copy.from);
             }
         }
-        self.acts.extend(storage_tasks::assign(self.caches, self.name, LOCAL_OWNER, &self.tasks));
+        // It comes first, because a plan ends where one namespace's writes are throttled.
+        self.acts.splice(0..0, storage_tasks::assign(self.caches, self.name, LOCAL_OWNER, &self.tasks));
         self.acts.extend(storage_tasks::request_deletions(self.caches, self.name, &to_delete));
     }
 }
 
 fn reconcile_node(context: &Context<'_>, name: &str) -> Plan {
     let caches = context.caches;
-    let [volumes, claims, contents] = [PERSISTENT_VOLUMES, PERSISTENT_VOLUME_CLAIMS, VOLUME_SNAPSHOT_CONTENTS]
+    let [mut volumes, claims, contents] = [PERSISTENT_VOLUMES, PERSISTENT_VOLUME_CLAIMS, VOLUME_SNAPSHOT_CONTENTS]
         .map(|resource| Vec::from_iter(caches.of(&resource).by_term(&[TERM, name].concat()).iter().map(json_of)));
     let node = caches.get(&NODES, &Key::new("", name)).as_ref().map(json_of).unwrap_or_default();
     let report = report_of(caches, name);
     let (room, images) = report.as_ref().map_or((0, 0), |report| (report.available, report.images.len()));
     let (tasks, now, acts, plan) = (BTreeMap::new(), context.now, Vec::new(), Plan::default());
-    let mut work = NodePlan { caches, name, node, report, room, images, tasks, now, acts, plan };
+    let turns = Turns::new(storage_tasks::given_tasks(caches, name, LOCAL_OWNER), report.as_ref());
+    volumes.sort_by_cached_key(backups::last_ended);
+    let mut work = NodePlan { caches, name, node, report, room, images, tasks, turns, now, acts, plan };
     work.count_promises(&volumes);
     for claim in &claims {
         work.provision(claim);
@@ -137,6 +158,8 @@ fn reconcile_node(context: &Context<'_>, name: &str) -> Plan {
     let mut to_delete = BTreeSet::from_iter(contents.iter().filter_map(|content| work.tend_snapshot(content)));
     to_delete.extend(work.tend_volumes(&volumes));
     work.warn_of_orphans(&volumes, &claims);
+    work.rehearse();
+    work.tell_waiting();
     work.publish_capacity();
     if !work.node.is_null() {
         work.instruct(to_delete);
@@ -171,6 +194,14 @@ fn of_node_storage(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
         wake_classes(wake);
     }
     wake(node_item(occurrence.key.name.clone()));
+    for rehearsal in occurrence.caches.of(&BACKUP_REHEARSALS).list() {
+        wake(Item::new(BACKUP_REHEARSALS, Key::of(&rehearsal.object)));
+    }
+}
+
+fn of_rehearsal(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    wake(Item::new(BACKUP_REHEARSALS, occurrence.key.clone()));
+    occurrence.both().flat_map(|entry| rehearsals::running(entry)).for_each(|trial| wake(node_item(trial.node)));
 }
 
 /// Wakes the objects that show a claim's backups, and the node that makes them.
@@ -278,4 +309,8 @@ fn of_capacity(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 #[cfg(test)]
 mod backup_tests;
 #[cfg(test)]
+mod rehearsal_tests;
+#[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod turn_tests;

@@ -50,6 +50,8 @@ const FINALIZER: &str = "shared.kontiki.io/delete-data";
 const RETRY: Duration = Duration::from_secs(10);
 /// A task that fails goes to the next node after this many seconds.
 const TURN_SECONDS: u64 = 60;
+/// On one node. More would take the room of its backups.
+const TASKS_MAX: usize = 200;
 
 /// The work for one volume.
 struct Work<'a> {
@@ -163,6 +165,9 @@ impl Work<'_> {
             let package = if needs_server { "glusterfs-server" } else { engine.package() };
             return Err(format!("no ready node can use {}: install the package {package} on the nodes", engine.name()));
         };
+        if error.is_none() && caches.owners_of_tasks(&able[at]).len() >= TASKS_MAX {
+            return Err(format!("node {} has {TASKS_MAX} tasks for shared volumes, so this one waits", able[at]));
+        }
         self.assigned = Some((able[at].clone(), task));
         error.map_or(Ok(false), Err)
     }

@@ -41,6 +41,11 @@ pub(crate) fn keys(caches: &Caches, node: &str) -> Vec<String> {
     secret.and_then(|secret| secret.data).unwrap_or_default().into_keys().collect()
 }
 
+/// The tasks in a node's Secret.
+pub(crate) fn tasks(caches: &Caches, node: &str) -> BTreeMap<String, Task> {
+    caches.typed::<Secret>(&SECRETS, &secret_key(node)).map(released::tasks_in).unwrap_or_default()
+}
+
 /// Adds the tasks that have a value to the Secret, and removes the others.
 pub(crate) fn change_tasks(caches: &Caches, node: &Cached, changes: BTreeMap<String, Option<&Task>>) -> Option<Act> {
     let header = node.object.header();

@@ -1,8 +1,10 @@
 //! Shows a claim's backups to its namespace: as a VolumeBackupPolicy with their health, and a VolumeBackup for each.
 //!
 //! Everything here follows from the volume's record, so the objects appear by themselves when an upgrade is committed, and return
-//! when they are deleted. No backup waits for this module. The VolumeBackups of an earlier claim of the same name are left alone,
+//! when they are deleted. No scheduled backup waits for this module. The VolumeBackups of an earlier claim of the same name are left alone,
 //! since its backups never expire. A policy has no owner, because a restore replaces the claim and must not take its settings along.
+
+use std::time::Duration;
 
 use client::Key;
 use jiff::Timestamp;
@@ -12,26 +14,35 @@ use kontiki_api::condition::{self, Condition, READY, Status, Time};
 use kontiki_api::local_storage::DRIVER;
 use kontiki_api::repository::{Backup, STATE, State};
 use kontiki_api::volume_backup::{
-    VolumeBackup, VolumeBackupPolicy, VolumeBackupPolicySpec, VolumeBackupSpec, VolumeBackupStatus,
+    VolumeBackup, VolumeBackupPolicy, VolumeBackupPolicySpec, VolumeBackupSpec, VolumeBackupStatus, annotation::DAMAGE,
 };
 use kube::ResourceExt;
 use serde::Serialize;
 use serde_json::json;
 
+use super::backup_progress::{LATE, describe};
 use super::backup_settings::BackupSettings;
+use super::{about, backup_damage};
 use crate::framework::Context;
 use crate::framework::caches::resources::{
     NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_BACKUP_POLICIES, VOLUME_BACKUPS,
 };
 use crate::framework::caches::{Caches, decode};
-use crate::framework::plan::{Act, Action, Pace, Plan, merge_diff};
+use crate::framework::plan::{Act, Action, Pace, Plan, merge_diff, warning};
 use crate::meta::at_revision;
 
+pub(super) const FAILED_EVENT: &str = "VolumeBackupFailed";
 pub(super) const FAILED_REASON: &str = "BackupFailed";
 /// The label of the objects that no user has created.
 const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "kontiki");
 /// It leaves room for an ID in an object's name.
 const PREFIX_BYTES_MAX: usize = 244;
+/// A batch is formed when no request has come for the first time, or its oldest has waited for the second.
+const GATHER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// So many requests of a batch show its progress.
+const SHOWING_MAX: usize = 8;
+/// Events expire after an hour.
+const UNSUPPORTED_REPEAT: Duration = Duration::from_secs(1800);
 
 /// The status, reason and message of the condition Ready.
 type Readiness<'a> = (Status, &'a str, &'a str);
@@ -45,49 +56,121 @@ const NOT_LOCAL: Readiness<'_> = (
     "only volumes of local.kontiki.io are backed up: use the tools of the claim's storage",
 );
 const PENDING: Readiness<'_> = (Status::Unknown, "Pending", "the backup has not been made yet");
+const QUEUED: Readiness<'_> = (Status::Unknown, "Pending", "it waits for the backup of an earlier request");
 const NOT_LISTED: Readiness<'_> =
     (Status::Unknown, "NotListed", "the claim's volume lists no such backup; a restore looks for it in the repository");
+
+/// What a volume records of its backups.
+struct Record {
+    state: State,
+    damage: Option<String>,
+}
 
 fn backups_of(caches: &Caches, claim: &Key) -> Vec<VolumeBackup> {
     caches.of(&VOLUME_BACKUPS).by_term(&claim.to_string()).iter().filter_map(|it| decode(&VOLUME_BACKUPS, it)).collect()
 }
 
-/// The oldest VolumeBackup that asks for a new backup of the claim.
-pub(super) fn next_request(caches: &Caches, claim: &Key) -> Option<VolumeBackup> {
-    let requests =
-        caches.requests_for_backups(claim).into_iter().filter_map(|it| decode::<VolumeBackup>(&VOLUME_BACKUPS, &it));
-    requests.min_by_key(|request| (request.creation_timestamp(), request.name_any()))
+/// The oldest batch of VolumeBackups that ask for a new backup of the claim, and its name.
+pub(super) fn next_requests(caches: &Caches, claim: &Key) -> Option<(String, Vec<VolumeBackup>)> {
+    let mut requests: Vec<VolumeBackup> =
+        caches.requests_for_backups(claim).iter().filter_map(|it| decode(&VOLUME_BACKUPS, it)).collect();
+    let batch = requests.iter().filter_map(batch_of).min()?.to_owned();
+    requests.retain(|request| batch_of(request) == Some(&batch));
+    Some((batch, requests))
+}
+
+fn batch_of(request: &VolumeBackup) -> Option<&str> {
+    request.status.as_ref()?.batch.as_deref()
+}
+
+fn ready_of(object: &VolumeBackup) -> Option<&Condition> {
+    condition::find(&object.status.as_ref()?.conditions, READY)
+}
+
+fn has_failed(request: &VolumeBackup) -> bool {
+    ready_of(request).is_some_and(|ready| ready.reason == FAILED_REASON)
+}
+
+/// Puts requests into a batch, and tells them how far it has come.
+///
+/// A batch gets its name after all of its requests exist, and a backup begins only when it sees that name. Requests that come later
+/// wait for the next batch, unless this one fails: then all begin again together.
+fn tend_requests(
+    context: &Context<'_>,
+    key: &Key,
+    requests: &[&VolumeBackup],
+    record: &Record,
+    plan: &mut Plan,
+) -> Vec<Act> {
+    let (batched, new): (Vec<&VolumeBackup>, Vec<_>) = requests.iter().partition(|it| batch_of(it).is_some());
+    if !new.is_empty() && (batched.is_empty() || batched.iter().any(|it| has_failed(it))) {
+        let entries = context.caches.requests_for_backups(key);
+        let ages = || entries.iter().map(|entry| context.instant.saturating_duration_since(entry.received));
+        if ages().min() < Some(GATHER.0) && ages().max() < Some(GATHER.1) {
+            plan.wake(GATHER.0);
+            return Vec::new();
+        }
+        let batch = format!("{} {}", context.now.as_millisecond(), new[0].uid().unwrap_or_default());
+        let join = |request: &&VolumeBackup| {
+            let mut after = request.status.clone().unwrap_or_default();
+            condition::set(&mut after.conditions, Condition::ready(PENDING.0, PENDING.1, PENDING.2, context.now));
+            after.batch = Some(batch.clone());
+            patch_status(VOLUME_BACKUPS, *request, &request.status, &Some(after))
+        };
+        return requests.iter().filter_map(join).collect();
+    }
+    let activity = activity_of(context.caches, key);
+    let has_recovered = |it: &VolumeBackup| {
+        record.state.error.is_none() && ready_of(it).is_some_and(|ready| ready.message.starts_with(LATE))
+    };
+    let shown = batched.into_iter().filter(|it| !has_failed(it) || has_recovered(it)).take(SHOWING_MAX);
+    let running = (PENDING.0, PENDING.1, activity.as_deref().unwrap_or(PENDING.2));
+    let shown = shown.filter_map(|request| set_ready(request, running, context.now));
+    shown.chain(new.into_iter().filter_map(|request| set_ready(request, QUEUED, context.now))).collect()
+}
+
+/// What the node does for the backup that is under way.
+fn activity_of(caches: &Caches, claim: &Key) -> Option<String> {
+    Some(describe(&caches.typed::<VolumeBackupPolicy>(&VOLUME_BACKUP_POLICIES, claim)?.status?.progress?))
 }
 
 pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
     let (caches, mut plan) = (context.caches, Plan::default());
     let namespace = caches.get(&NAMESPACES, &Key::new("", key.namespace.clone()));
-    if !caches.has_kontiki_api() || namespace.is_some_and(|namespace| namespace.object.header().deleting) {
+    if namespace.is_some_and(|namespace| namespace.object.header().deleting) {
         return plan;
     }
     let claim = caches.typed::<Claim>(&PERSISTENT_VOLUME_CLAIMS, key);
-    let record = claim.as_ref().ok_or(NO_CLAIM).and_then(|claim| record_of(caches, claim));
+    let record = claim.as_ref().ok_or(NO_CLAIM).and_then(|claim| record_of(context, claim));
     let settings = claim.map(|claim| BackupSettings::of(caches, claim));
+    if let Some(settings) =
+        settings.as_ref().filter(|it| it.every() != "off" && record.as_ref().err() == Some(&NOT_LOCAL))
+    {
+        plan.notes.push(warning(&about(&json!(settings.claim)), FAILED_EVENT, NOT_LOCAL.2));
+        plan.wake(UNSUPPORTED_REPEAT);
+    }
+    if !caches.has_kontiki_api() {
+        return plan;
+    }
     let claim_uid = settings.as_ref().and_then(|settings| settings.claim.uid());
-    let mut acts = Vec::from_iter(tend_policy(context, key, settings.as_ref(), &record));
-    let (objects, listed) = (backups_of(caches, key), record.as_ref().map_or(&[][..], |record| &record.backups));
-    for object in &objects {
-        let ready = object.status.as_ref().and_then(|status| condition::find(&status.conditions, READY));
+    let (objects, listed) = (backups_of(caches, key), record.as_ref().map_or(&[][..], |record| &record.state.backups));
+    let requests = Vec::from_iter(objects.iter().filter(|object| object.id().is_none()));
+    let mut acts = Vec::from_iter(tend_policy(context, key, settings.as_ref(), &record, !requests.is_empty()));
+    match &record {
+        Ok(record) => acts.extend(tend_requests(context, key, &requests, record, &mut plan)),
+        Err(obstacle) => acts.extend(requests.iter().filter_map(|request| set_ready(request, *obstacle, context.now))),
+    }
+    for (id, object) in objects.iter().filter_map(|object| Some((object.id()?, object))) {
         let is_of_claim = object.status.as_ref().is_some_and(|status| status.claim_uid == claim_uid);
-        acts.extend(match (object.id(), &record) {
-            (None, Err(obstacle)) => set_ready(object, *obstacle, context.now),
-            (None, Ok(_)) if ready.is_some_and(|ready| ready.reason == FAILED_REASON) => None,
-            (None, Ok(_)) => set_ready(object, PENDING, context.now),
-            (Some(id), _) => match listed.iter().find(|backup| backup.id == id) {
-                Some(backup) => set_saved(object, backup, claim_uid.clone(), context.now),
-                None if is_of_claim && !listed.is_empty() => Some(delete(VOLUME_BACKUPS, object)),
-                None if ready.is_none() => set_ready(object, NOT_LISTED, context.now),
-                None => None,
-            },
+        acts.extend(match listed.iter().find(|backup| backup.id == id) {
+            Some(backup) => set_saved(object, backup, claim_uid.clone(), context.now),
+            None if is_of_claim && !listed.is_empty() => Some(delete(VOLUME_BACKUPS, object)),
+            None if ready_of(object).is_none() => set_ready(object, NOT_LISTED, context.now),
+            None => None,
         });
     }
     // The newest may be the answer to a request, which is about to get its ID.
-    let unclaimed = listed.len().saturating_sub(objects.iter().any(|object| object.id().is_none()).into());
+    let unclaimed = listed.len().saturating_sub(usize::from(!requests.is_empty()));
     let missing = listed[..unclaimed].iter().filter(|backup| objects.iter().all(|it| it.id() != Some(&backup.id)));
     for Backup { id, .. } in missing {
         let name = format!("{}-{id}", format!("{:.PREFIX_BYTES_MAX$}", key.name).trim_end_matches(['.', '-']));
@@ -99,25 +182,30 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
 }
 
 /// The record of the claim's volume, or why the claim cannot be backed up.
-fn record_of(caches: &Caches, claim: &Claim) -> Result<State, Readiness<'static>> {
+fn record_of(context: &Context<'_>, claim: &Claim) -> Result<Record, Readiness<'static>> {
+    let caches = context.caches;
     let name = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).ok_or(NO_VOLUME)?;
     let volume = caches.typed::<PersistentVolume>(&PERSISTENT_VOLUMES, &Key::new("", name)).ok_or(NO_VOLUME)?;
     let spec = volume.spec.as_ref().ok_or(NO_VOLUME)?;
     spec.claim_ref.as_ref().filter(|reference| reference.uid == claim.uid()).ok_or(NO_VOLUME)?;
     spec.csi.as_ref().filter(|csi| csi.driver == DRIVER).ok_or(NOT_LOCAL)?;
-    Ok(State::parse(volume.annotations().get(STATE).map_or("", String::as_str)))
+    let annotation = |name: &str| volume.annotations().get(name).map_or("", String::as_str);
+    let damage = backup_damage::message(name, annotation(DAMAGE), context.now);
+    Ok(Record { state: State::parse(annotation(STATE)), damage })
 }
 
-/// A claim gets a policy when it asks for backups by annotation, or has had one. That policy goes again unless a user has filled it in.
+/// A claim gets a policy when it asks for backups by annotation, or has had or requested one. That policy goes again unless a user has filled it in.
 fn tend_policy(
     context: &Context<'_>,
     key: &Key,
     settings: Option<&BackupSettings>,
-    record: &Result<State, Readiness<'_>>,
+    record: &Result<Record, Readiness<'_>>,
+    has_requests: bool,
 ) -> Option<Act> {
     let every = settings.map(BackupSettings::every);
     let is_scheduled = every.is_some_and(|every| every != "off");
-    let is_needed = is_scheduled || record.as_ref().is_ok_and(|record| *record != State::default());
+    let is_needed =
+        is_scheduled || record.as_ref().is_ok_and(|record| has_requests || record.state != State::default());
     let Some(policy) = context.caches.typed::<VolumeBackupPolicy>(&VOLUME_BACKUP_POLICIES, key) else {
         let empty = VolumeBackupPolicy::new(&key.name, VolumeBackupPolicySpec::default());
         return is_needed.then(|| create(VOLUME_BACKUP_POLICIES, key, empty));
@@ -126,16 +214,21 @@ fn tend_policy(
     if !is_needed && is_automatic && policy.spec == VolumeBackupPolicySpec::default() {
         return Some(delete(VOLUME_BACKUP_POLICIES, &policy));
     }
-    let newest = record.as_ref().ok().and_then(|record| record.backups.last());
+    let newest = record.as_ref().ok().and_then(|record| record.state.backups.last());
     let (status, reason, message) = match record {
         Err(obstacle) => *obstacle,
-        Ok(State { error: Some(error), .. }) => (Status::False, FAILED_REASON, error.as_str()),
+        Ok(Record { state: State { error: Some(error), .. }, .. }) => (Status::False, FAILED_REASON, error.as_str()),
+        Ok(Record { damage: Some(damage), .. }) => (Status::False, backup_damage::REASON, damage.as_str()),
         Ok(_) if !is_scheduled => (Status::True, "NotScheduled", "backups are made only on request"),
         Ok(_) if newest.is_some() => (Status::True, "BackedUp", "the last backup has succeeded"),
         Ok(_) => PENDING,
     };
     let mut after = policy.status.clone().unwrap_or_default();
-    let mut ready = Condition::ready(status, reason, message, context.now);
+    let message = match after.progress.as_ref().filter(|_| record.is_ok() && status != Status::False) {
+        Some(progress) => format!("{message}; {}", describe(progress)),
+        None => message.to_owned(),
+    };
+    let mut ready = Condition::ready(status, reason, &message, context.now);
     ready.observed_generation = policy.metadata.generation;
     condition::set(&mut after.conditions, ready);
     (after.every, after.last_backup_time) =
@@ -174,7 +267,7 @@ fn key_of(object: &impl ResourceExt) -> Key {
     Key::new(object.namespace().unwrap_or_default(), object.name_any())
 }
 
-fn patch_status<S: Serialize>(
+pub(super) fn patch_status<S: Serialize>(
     resource: client::Resource,
     object: &impl ResourceExt,
     before: &S,

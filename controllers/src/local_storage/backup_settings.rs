@@ -38,6 +38,10 @@ impl BackupSettings {
         Self::of(caches, Claim::deserialize(claim).unwrap_or_default())
     }
 
+    pub(super) fn key(&self) -> Key {
+        Key::new(self.claim.namespace().unwrap_or_default(), self.claim.name_any())
+    }
+
     fn annotation(&self, name: &str) -> Option<&str> {
         let values = [self.claim.annotations(), self.class.annotations()].into_iter().filter_map(|all| all.get(name));
         values.map(|value| value.trim()).find(|value| !value.is_empty())

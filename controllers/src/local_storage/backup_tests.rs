@@ -8,11 +8,11 @@ use serde_json::json;
 use super::tests::{bound, finish_tasks, object, update};
 use super::*;
 use crate::framework::plan::Action;
-use crate::testing::plan_for;
+use crate::testing::plan_after;
 
-const CLAIM: &str = "volumebackuppolicies a/data";
+pub(super) const CLAIM: &str = "volumebackuppolicies a/data";
 
-fn merge(target: &mut Value, patch: &Value) {
+pub(super) fn merge(target: &mut Value, patch: &Value) {
     let (Value::Object(fields), Value::Object(changes)) = (&mut *target, patch) else { return *target = patch.clone() };
     for (name, change) in changes {
         match change {
@@ -23,8 +23,8 @@ fn merge(target: &mut Value, patch: &Value) {
 }
 
 /// Carries out the plan for an item, and returns it as text.
-fn step(caches: &Caches, item: &str) -> String {
-    let plan = plan_for(caches, &CONTROLLER, item);
+pub(super) fn step(caches: &Caches, item: &str) -> String {
+    let plan = plan_after(1, caches, &CONTROLLER, item);
     for act in plan.steps.iter().flat_map(|step| &step.acts) {
         match &act.action {
             Action::Create { body, .. } => {
@@ -47,25 +47,25 @@ fn step(caches: &Caches, item: &str) -> String {
     plan.to_string()
 }
 
-fn settle(caches: &Caches) {
+pub(super) fn settle(caches: &Caches) {
     let is_idle = || {
         ["nodes n1", CLAIM].map(|item| step(caches, item)).iter().all(|plan| {
             !plan.lines().any(|line| ["create", "patch", "delete"].iter().any(|verb| line.starts_with(verb)))
         })
     };
-    assert!((0..8).any(|_| is_idle()), "the plans do not come to rest");
+    assert!((0..12).any(|_| is_idle()), "the plans do not come to rest");
 }
 
-fn own(kind: &str, name: &str, spec: &Value) -> Value {
+pub(super) fn own(kind: &str, name: &str, spec: &Value) -> Value {
     json!({"apiVersion": "kontiki.io/v1", "kind": kind, "metadata": {"name": name, "namespace": "a", "uid": name}, "spec": spec})
 }
 
-fn listed(ids: &[&str]) -> Value {
+pub(super) fn listed(ids: &[&str]) -> Value {
     ids.iter().map(|id| json!({"id": id, "time": "2026-01-01T00:00:00Z"})).collect()
 }
 
 /// The name, ID and reason of each object.
-fn shown(caches: &Caches, resource: &client::Resource) -> Vec<String> {
+pub(super) fn shown(caches: &Caches, resource: &client::Resource) -> Vec<String> {
     let line = |it: Value| {
         [&it["metadata"]["name"], &it["status"]["id"], &it["status"]["conditions"][0]["reason"]].map(text).join(" ")
     };
@@ -73,7 +73,7 @@ fn shown(caches: &Caches, resource: &client::Resource) -> Vec<String> {
 }
 
 /// A claim with a schedule, whose volume has two backups from before the commit.
-fn backed_up() -> Caches {
+pub(super) fn backed_up() -> Caches {
     let (caches, mut claim) = bound();
     let mut volume = object(&caches, &PERSISTENT_VOLUMES, "pvc-data");
     let state = json!({"ended": "2026-01-01T00:00:00Z", "backups": listed(&["00000001", "00000002"])});
@@ -82,6 +82,22 @@ fn backed_up() -> Caches {
     [volume, claim].into_iter().for_each(|object| update(&caches, object));
     finish_tasks(&caches, &Value::Null);
     caches
+}
+
+/// A ready node whose agent has a NodeStorage.
+pub(super) fn with_node_storage(caches: &Caches, name: &str) {
+    caches.enable_kontiki_api();
+    let (metadata, ready) =
+        (json!({"name": name, "uid": format!("{name}-uid")}), json!({"type": "Ready", "status": "True"}));
+    update(
+        caches,
+        json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata, "status": {"conditions": [ready]}}),
+    );
+    let status = json!({"pool": "p", "takesTasks": true, "available": 1_u64 << 40});
+    update(
+        caches,
+        json!({"apiVersion": "kontiki.io/v1", "kind": "NodeStorage", "metadata": metadata, "spec": {}, "status": status}),
+    );
 }
 
 #[test]

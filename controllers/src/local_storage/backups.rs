@@ -12,74 +12,91 @@ use kontiki_api::build;
 use kontiki_api::condition::Status;
 use kontiki_api::node_storage::{BackupTask, Outcome, Task};
 use kontiki_api::repository::{LISTED_MAX, Repository, STATE, State};
-use kontiki_api::volume_backup::annotation::{EVERY, REQUEST};
+use kontiki_api::volume_backup::annotation::{DAMAGE, REQUEST};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::backup_objects::{FAILED_REASON, next_request, set_ready, set_saved};
+use super::backup_objects::{FAILED_EVENT, FAILED_REASON, next_requests, set_ready, set_saved};
+use super::backup_progress::{Headway, LATE, Schedule, age};
 use super::backup_settings::BackupSettings;
 use super::volumes::form_of;
-use super::{NodePlan, about, annotation, patch, text};
-use crate::framework::caches::resources::PERSISTENT_VOLUMES;
+use super::{NodePlan, about, annotation, backup_damage, patch, text};
+use crate::framework::caches::resources::{NAMESPACES, PERSISTENT_VOLUMES};
 use crate::framework::plan::{normal, warning};
-use crate::shared::storage_objects::handle;
+use crate::shared::storage_objects::{capacity, handle};
+use crate::shared::storage_tasks::{self, LOCAL_OWNER};
 
-const FAILED: &str = "VolumeBackupFailed";
 const SAVED: &str = "VolumeBackedUp";
 /// A new volume's first backup waits at most this long, so that its pod has written something.
 const FIRST_DELAY: Duration = Duration::from_secs(300);
-/// A backup is late after two intervals, and after this time at the earliest.
-const LATE_AFTER: Duration = Duration::from_secs(1800);
 const REQUEST_CHARS_MAX: usize = 100;
+/// So many VolumeBackups of a claim are answered in one plan, so that the node's other work goes on in between.
+const ANSWERS_MAX: usize = 32;
 
 enum Progress {
     NotDue,
-    Running,
-    Saved(Outcome),
+    Running(Headway),
+    /// With the damage that it has found.
+    Saved(Outcome, Option<String>),
+}
+
+/// When the volume was last backed up. Those that have waited longest get their turns first.
+pub(super) fn last_ended(volume: &Value) -> Option<Timestamp> {
+    State::parse(annotation(volume, STATE)).ended
 }
 
 impl NodePlan<'_> {
     pub(super) fn back_up(&mut self, volume: &Value, claim: &Value) {
+        self.tend_damage(volume, claim);
         let (before, settings) = (State::parse(annotation(volume, STATE)), BackupSettings::of_json(self.caches, claim));
         let annotated: String = annotation(claim, REQUEST).chars().take(REQUEST_CHARS_MAX).collect();
-        let key = Key::new(settings.claim.namespace().unwrap_or_default(), settings.claim.name_any());
-        let request = next_request(self.caches, &key);
-        let progress = match &request {
-            Some(request) => self.run_backup(volume, &settings, request.uid().unwrap_or_default()),
-            None => self.run_backup_if_due(volume, &settings, &before, &annotated),
+        let (occasion, requests) = next_requests(self.caches, &settings.key()).unwrap_or_default();
+        let mut progress = match requests.is_empty() {
+            false => self.run_backup(volume, &settings, occasion, None),
+            true => self.run_backup_if_due(volume, &settings, &before, &annotated),
         };
-        let (mut state, mut note) = (State { error: None, failed_request: String::new(), ..before.clone() }, None);
+        match &progress {
+            Ok(Progress::Running(Headway::Late(error))) => progress = Err(error.clone()),
+            Ok(Progress::Running(_)) => {}
+            _ => self.forget_progress(&settings.key()),
+        }
+        let (mut state, now) = (State { error: None, failed_request: String::new(), ..before.clone() }, self.now);
+        let (mut changes, mut note) = (json!({}), None);
         match progress {
             Ok(Progress::NotDue) => {}
-            // An error stays until an attempt has succeeded.
-            Ok(Progress::Running) => return,
-            Ok(Progress::Saved(Outcome { mut backups, warning: problem, .. })) => {
+            Ok(Progress::Running(Headway::Moving)) if before.error.as_ref().is_some_and(|it| it.starts_with(LATE)) => {}
+            // Any other error stays until an attempt has succeeded.
+            Ok(Progress::Running(_)) => return,
+            Ok(Progress::Saved(Outcome { mut backups, warning: problem, .. }, damage)) => {
                 backups.truncate(LISTED_MAX);
-                if let Some((request, saved)) =
-                    request.as_ref().zip(backups.last()).filter(|_| backups == before.backups)
-                {
-                    return self.acts.extend(set_saved(request, saved, settings.claim.uid(), self.now));
+                if let Some(saved) = backups.last().filter(|_| !requests.is_empty() && backups == before.backups) {
+                    let answers = requests.iter().filter_map(|it| set_saved(it, saved, settings.claim.uid(), now));
+                    return self.acts.extend(answers.take(ANSWERS_MAX));
                 }
                 let saved = format!("Saved the backup {}", backups.last().map_or("", |backup| &backup.id));
                 note = Some(match problem {
                     Some(problem) => warning(&about(claim), SAVED, format!("{saved}, but {problem}")),
                     None => normal(&about(claim), SAVED, saved),
                 });
-                (state.ended, state.backups) = (Some(self.now), backups);
-                if request.is_none() {
+                if let Some(damage) = damage {
+                    changes[DAMAGE] = backup_damage::record(&damage, now).into();
+                }
+                (state.ended, state.backups) = (Some(now), backups);
+                if requests.is_empty() {
                     state.request = annotated;
                 }
             }
             Err(error) => {
-                self.warn(claim, FAILED, error.clone());
-                self.acts
-                    .extend(request.and_then(|it| set_ready(&it, (Status::False, FAILED_REASON, &error), self.now)));
+                self.warn(claim, FAILED_EVENT, error.clone());
+                let answers =
+                    requests.iter().filter_map(|it| set_ready(it, (Status::False, FAILED_REASON, &error), now));
+                self.acts.extend(answers.take(ANSWERS_MAX));
                 (state.error, state.failed_request) = (Some(error), annotated);
             }
         }
         if state != before {
-            let change = json!({"metadata": {"annotations": {STATE: (json!(state).to_string())}}});
-            let mut act = patch(PERSISTENT_VOLUMES, volume, "", change);
+            changes[STATE] = json!(state).to_string().into();
+            let mut act = patch(PERSISTENT_VOLUMES, volume, "", json!({"metadata": {"annotations": changes}}));
             act.on_success = note;
             self.acts.push(act);
         }
@@ -92,54 +109,58 @@ impl NodePlan<'_> {
         state: &State,
         request: &str,
     ) -> Result<Progress, String> {
-        // A wrong clock may have dated the last backup ahead.
-        let (every, now) = (settings.interval()?, self.now);
-        let age = move |since: Timestamp| now.duration_since(since).unsigned_abs();
+        let every = settings.interval()?;
         let wait = every.map(|every| {
             let created = text(&volume["metadata"]["creationTimestamp"]).parse().unwrap_or(Timestamp::UNIX_EPOCH);
-            state
-                .ended
-                .map_or(every.min(FIRST_DELAY).saturating_sub(age(created)), |ended| every.saturating_sub(age(ended)))
+            let (wait, since) = state.ended.map_or((every.min(FIRST_DELAY), created), |ended| (every, ended));
+            wait.saturating_sub(age(self.now, since))
         });
         if (request.is_empty() || request == state.request) && wait != Some(Duration::ZERO) {
             wait.into_iter().for_each(|wait| self.plan.wake(wait));
             return Ok(Progress::NotDue);
         }
         let occasion = format!("{} {request}", state.ended.map_or(0, Timestamp::as_millisecond));
-        let progress = self.run_backup(volume, settings, occasion)?;
-        let is_waiting = matches!(progress, Progress::Running) && request == state.request;
-        if let Some((every, ended)) = every.zip(state.ended).filter(|_| is_waiting) {
-            let late =
-                || format!("the backup is late: node {} is still at it, or at others; lengthen {EVERY}", self.name);
-            let left =
-                (2 * every).max(LATE_AFTER).checked_sub(age(ended)).filter(|left| !left.is_zero()).ok_or_else(late)?;
-            self.plan.wake(left);
-        }
-        Ok(progress)
+        // Whoever waits for a request would take an old delay for its failure.
+        let is_scheduled = request.is_empty() || request == state.request;
+        let schedule = every.filter(|_| is_scheduled).map(|every| Schedule { every, ended: state.ended });
+        self.run_backup(volume, settings, occasion, schedule)
     }
 
-    fn run_backup(&mut self, volume: &Value, settings: &BackupSettings, occasion: String) -> Result<Progress, String> {
+    fn run_backup(
+        &mut self,
+        volume: &Value,
+        settings: &BackupSettings,
+        occasion: String,
+        schedule: Option<Schedule>,
+    ) -> Result<Progress, String> {
         if let Some(loss) = self.loss_of(volume) {
             return Err(loss);
         }
-        let claim = &settings.claim;
-        let task = build!(BackupTask {
+        let claim = settings.key();
+        let namespace = self.caches.get(&NAMESPACES, &Key::new("", claim.namespace.clone()));
+        let task = Task::Backup(build!(BackupTask {
             handle: handle(volume).to_owned(),
             form: form_of(volume),
-            repository: Repository { namespace: claim.namespace().unwrap_or_default(), claim: claim.name_any() },
-            claim_uid: claim.uid().unwrap_or_default(),
+            repository: Repository { namespace: claim.namespace.to_string(), claim: claim.name.to_string() },
+            claim_uid: settings.claim.uid().unwrap_or_default(),
             keep: settings.keep()?,
             keep_daily: settings.keep_daily()?,
             pause_seconds: settings.pause_seconds()?,
             occasion,
-        });
-        match self.want(Task::Backup(task)) {
-            None => Ok(Progress::Running),
+            namespace_uid: namespace.map(|it| it.object.header().uid.to_string()).unwrap_or_default(),
+            capacity: capacity(volume),
+        }));
+        let key = storage_tasks::key(LOCAL_OWNER, &task);
+        match self.want(task) {
+            None => Ok(Progress::Running(self.follow_backup(&claim, &key, schedule))),
             Some(Outcome { error: Some(error), .. }) => Err(error),
             Some(outcome) if outcome.backups.is_empty() => {
                 Err(format!("node {} reports no backup: read its log", self.name))
             }
-            Some(outcome) => Ok(Progress::Saved(outcome)),
+            Some(outcome) => {
+                let damage = self.report.as_ref().and_then(|report| report.progress.get(&key)?.damage.clone());
+                Ok(Progress::Saved(outcome, damage))
+            }
         }
     }
 }

@@ -33,6 +33,13 @@ pub(crate) fn is_reporting(caches: &Caches, node: &Cached) -> bool {
     caches.get(&NODE_STORAGES, &Key::of(&node.object)).is_some() || compat::has_report(node)
 }
 
+/// Whether the node's agent takes its tasks from a NodeStorage.
+pub(crate) fn has_storage(caches: &Caches, node: &str) -> bool {
+    let key = Key::new("", node);
+    caches.get(&NODE_STORAGES, &key).is_some()
+        && caches.get(&NODES, &key).is_some_and(|node| !compat::has_report(&node))
+}
+
 pub(crate) fn reporting_nodes(caches: &Caches) -> Vec<String> {
     let nodes = caches.of(&NODES).list().into_iter().filter(|node| is_reporting(caches, node));
     nodes.map(|node| node.object.header().name.to_string()).collect()
@@ -47,14 +54,26 @@ pub(crate) fn report_of(caches: &Caches, name: &str) -> Option<NodeStorageStatus
     }
 }
 
+fn is_own(key: &str, owner: &str) -> bool {
+    key.split_once('.').is_some_and(|(own, _)| own == owner)
+}
+
 fn own_keys(keys: impl IntoIterator<Item = String>, owner: &str) -> BTreeSet<String> {
-    keys.into_iter().filter(|key| key.split_once('.').is_some_and(|(own, _)| own == owner)).collect()
+    keys.into_iter().filter(|key| is_own(key, owner)).collect()
 }
 
 /// The keys of an owner's tasks on a node.
+#[cfg(test)]
 pub(crate) fn given(caches: &Caches, node: &str, owner: &str) -> BTreeSet<String> {
     let keys = storage_of(caches, node).into_iter().flat_map(|storage| storage.spec.tasks.into_keys());
     own_keys(keys.chain(compat::keys(caches, node)), owner)
+}
+
+/// An owner's tasks on a node, by key.
+pub(crate) fn given_tasks(caches: &Caches, node: &str, owner: &str) -> BTreeMap<String, Task> {
+    let all =
+        storage_of(caches, node).into_iter().flat_map(|storage| storage.spec.tasks).chain(compat::tasks(caches, node));
+    all.filter(|(key, _)| is_own(key, owner)).collect()
 }
 
 /// The merge patch that turns the tasks with the keys `given` into `wanted`.

@@ -1,0 +1,49 @@
+//! The damage that a backup has found in its repository. An annotation of the volume keeps it for a day, unless it is removed.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use kontiki_api::volume_backup::annotation::DAMAGE;
+use serde_json::{Value, json};
+
+use super::backup_progress::age;
+use super::{NodePlan, annotation, patch, text};
+use crate::framework::caches::resources::PERSISTENT_VOLUMES;
+
+pub(super) const REASON: &str = "RepositoryDamaged";
+const LOUD_FOR: Duration = Duration::from_secs(24 * 3600);
+const CHARS_MAX: usize = 1000;
+
+/// The annotation's value for what a node reports.
+pub(super) fn record(damage: &str, now: Timestamp) -> String {
+    format!("{now:.0} {damage:.CHARS_MAX$}")
+}
+
+/// What to tell of a volume that has this value in the annotation. It is `None` once that has expired.
+pub(super) fn message(volume: &str, recorded: &str, now: Timestamp) -> Option<String> {
+    let (time, damage) = recorded.split_once(' ')?;
+    (age(now, time.parse().ok()?) < LOUD_FOR).then(|| {
+        format!(
+            "the backup of {time} has found its repository damaged: {damage:.CHARS_MAX$}. Find out what deletes or changes files \
+             there, such as a lifecycle rule. This warning ends after a day, or with `kubectl annotate pv {volume} {DAMAGE}-`"
+        )
+    })
+}
+
+impl NodePlan<'_> {
+    /// Warns of the volume's damage, or removes the annotation when it has expired.
+    pub(super) fn tend_damage(&mut self, volume: &Value, claim: &Value) {
+        match message(text(&volume["metadata"]["name"]), annotation(volume, DAMAGE), self.now) {
+            Some(message) => self.warn(claim, REASON, message),
+            None if annotation(volume, DAMAGE).is_empty() => {}
+            None => {
+                self.acts.push(patch(
+                    PERSISTENT_VOLUMES,
+                    volume,
+                    "",
+                    json!({"metadata": {"annotations": {DAMAGE: null}}}),
+                ));
+            }
+        }
+    }
+}
