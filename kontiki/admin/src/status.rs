@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    backup::rehearse,
     connection::{Connection, TargetArgs, is_denied, kontiki_version},
     memory_budget,
     output::Output,
@@ -32,7 +33,7 @@ mod restart;
 use restart::Restart;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Asking for the state of an upgrade needs a quorum, and the rest of the output does not.
+/// Asking for the state of an upgrade or a rehearsal needs a quorum, and the rest of the output does not.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(10);
 const WAIT_PAUSE: Duration = Duration::from_millis(250);
@@ -67,6 +68,8 @@ struct Status {
     warnings: Vec<String>,
     #[serde(flatten)]
     workload: Workload,
+    /// When a rehearsal of the backups last succeeded; `None` if that is not known.
+    rehearsal: Option<String>,
     /// `None` if they are not known.
     problems: Option<Problems>,
     /// Why the command fails.
@@ -113,7 +116,8 @@ pub async fn show(args: &StatusArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         may_restart: restart::may_restart(&report, member),
     };
     let memory = async { memory_budget::ask(&connection.api().ok()?).await };
-    let (memory, upgrade) = tokio::join!(memory, open_upgrade(&connection, &report));
+    let (memory, upgrade, rehearsal) =
+        tokio::join!(memory, open_upgrade(&connection, &report), last_rehearsal(&connection, &report));
     let mut status = Status {
         masters: report.members.iter().map(row).collect(),
         restart: Restart::of(&report, VERSION),
@@ -123,6 +127,7 @@ pub async fn show(args: &StatusArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         upgrade,
         warnings: report.warnings.clone(),
         workload: Workload::default(),
+        rehearsal,
         problems: None,
         error: None,
     };
@@ -158,6 +163,11 @@ async fn open_upgrade(connection: &Connection, report: &StoreReport) -> Option<S
     report.members.iter().find(|member| member.role == Role::Leader)?;
     let summary = upgrade::summary(connection.api().ok()?, &report.members, UPGRADE_TIMEOUT).await.ok()?;
     (summary.verdict != Verdict::Closed).then(|| summary.line())
+}
+
+async fn last_rehearsal(connection: &Connection, report: &StoreReport) -> Option<String> {
+    report.members.iter().find(|member| member.role == Role::Leader)?;
+    timeout(UPGRADE_TIMEOUT, rehearse::last_success(connection)).await.ok()?.ok()
 }
 
 /// The first report in which every member is healthy, or the last one within the time.
@@ -271,6 +281,7 @@ fn master_table(status: &Status) -> String {
             lines.push(format!("{label}: {}; {}", problem.message, problem.fix));
         }
     }
+    lines.extend(status.rehearsal.iter().map(|when| format!("Last good rehearsal: {when}")));
     if let Some(memory) = &status.memory {
         lines.push(format!("Memory: {}", memory.summary()));
         lines.extend(memory.problems.iter().map(|(message, fix)| format!("Memory warning: {message}; {fix}")));

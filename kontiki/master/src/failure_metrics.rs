@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 mod certificates;
 mod not_ready;
+mod rehearsals;
 mod volume_backups;
 
 /// A gauge's name and help text.
@@ -28,7 +29,12 @@ type Labels = Vec<(&'static str, String)>;
 /// Runs until told to end.
 pub(crate) async fn run(api: ApiServer, stop: CancellationToken) -> Result<()> {
     let work = async {
-        tokio::try_join!(volume_backups::run(&api), certificates::run(&api), not_ready::run(&api))?;
+        tokio::try_join!(
+            volume_backups::run(&api),
+            certificates::run(&api),
+            not_ready::run(&api),
+            rehearsals::run(&api)
+        )?;
         // The sources end when the API shuts down, and a task that ends by itself stops the master.
         std::future::pending().await
     };

@@ -1,0 +1,53 @@
+//! A rehearsal restores real backups on another node, and one that fails is loud until the next succeeds.
+
+use chaos_tests::offline::close_network;
+
+use crate::{
+    hosts::Host,
+    volume_steps::{install, steps},
+};
+
+const SUCCEEDS: &str = r#"
+says() { local output; output=$("${@:2}" 2>&1 || true); grep -E -- "$1" <<<"$output" || { echo "no '$1' in: $output" && false; }; }
+claim data local; claim bare local-path
+pod data data "$(on w1)"; pod bare bare "$(on w1)"
+up data bare
+inside data 'head -c 2000000 /dev/urandom >/v/file'
+kubectl create -f - >/dev/null <<<"$(for n in 1 2 3 4 5 6; do
+    printf -- '---\n{apiVersion: kontiki.io/v1, kind: VolumeBackup, metadata: {name: r%s}, spec: {claimName: data}}\n' $n; done)"
+kubectl wait volumebackup/r{1..6} --for=condition=Ready --timeout=120s
+test "$(ls $SAFE/volumes/default/data/snapshots | wc -l)" -le 2
+kontiki backup save
+says 'Last good rehearsal: never' kontiki status
+refused 'no namespace shpo' kontiki backup rehearse -n shpo
+refused Forbidden kubectl --as tenant get backuprehearsals
+kontiki backup rehearse --every 7d | tee printed
+grep -E '^default/data +[0-9a-f]{8} .* m1 +[0-9]+ +[0-9]{7} +verified' printed
+grep -F "The cluster's newest backup is verified" printed
+grep -F 'NO backup (1): default/bare' printed
+says 'Last good rehearsal: [0-9]+[sm] ago' kontiki status
+says 'rehearsal_last_success_timestamp_seconds.name="all". [1-9]' kubectl get --raw /metrics
+unlisted rehearsal
+"#;
+
+const FAILS: &str = r#"
+pack=$(find $SAFE/volumes/default/data/data -type f -size +1000k)
+mv "$pack" pack
+refused 'the backup of default/data was not restored' kontiki backup rehearse
+says 'FAILED +volumes +backuprehearsal/all' kontiki doctor
+says 'backuprehearsal/all: has failed' kontiki status
+refused default/data kontiki why
+says 'kontiki_object_failing.resource="backuprehearsals"' kubectl get --raw /metrics
+mv pack "$pack"
+kontiki backup rehearse | grep -F 'again every 7d'
+says 'ok +volumes' kontiki doctor
+"#;
+
+#[test]
+fn a_rehearsal_restores_on_another_node_and_its_failure_is_loud() {
+    close_network();
+    let (m1, w1, safe) = (Host::boot("m1", 0, 1), Host::boot("w1", 0, 11), tempfile::tempdir().expect("a directory"));
+    let safe = safe.path().display();
+    install(&[&m1, &w1], &format!("--backup-to {safe}"), &["busybox"]);
+    steps(&m1, &format!("SAFE={safe}{SUCCEEDS}{FAILS}"));
+}

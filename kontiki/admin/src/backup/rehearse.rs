@@ -1,0 +1,187 @@
+//! `kontiki backup rehearse`: verifies the newest backup of the cluster, and has the nodes restore the newest of each claim.
+//!
+//! The command only asks and watches. There is one BackupRehearsal for all namespaces and one for each single namespace, so a run
+//! by hand that succeeds also ends the alarm of a scheduled one.
+
+use std::{collections::BTreeSet, path::PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use kontiki_api::{
+    backup_rehearsal::{BackupRehearsal, BackupRehearsalSpec, BackupRehearsalStatus, Run, Trial},
+    build,
+    condition::{self, Condition, READY, Status},
+    repository::Repository,
+    volume_backup::parse_every,
+};
+use kontiki_backup::key::RecoveryKey;
+use kontiki_host::text::{age, align, printable};
+use kontiki_master::BucketArgs;
+use kube::Resource as _;
+use serde_json::json;
+use tokio::time::{sleep, timeout};
+
+use super::{POLL, SourceArgs, WRITE_TIMEOUT, own_master, report};
+use crate::{
+    cluster::Cluster,
+    connection::{Connection, TargetArgs},
+    master_dir::AdminArgs,
+    restore::Backup,
+};
+
+#[derive(Args, Clone, Debug)]
+pub(super) struct RehearseArgs {
+    /// Repeat the claims' part this long after each run, such as 7d; `off` ends that [default: as it was]
+    #[arg(long, value_name = "DURATION", value_parser = interval)]
+    every: Option<String>,
+    /// Rehearse only the claims of this namespace [default: all]
+    #[arg(short, long)]
+    namespace: Option<String>,
+    /// The file with the recovery key, or - for the standard input [default: the key of this machine's master]
+    #[arg(long, value_name = "FILE")]
+    recovery_key: Option<PathBuf>,
+    #[command(flatten)]
+    bucket: BucketArgs,
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+fn interval(text: &str) -> Result<String, String> {
+    parse_every(text).map(|_| text.to_owned()).map_err(|rule| format!("it must be {rule}"))
+}
+
+pub(super) async fn run(args: &RehearseArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let connection = Connection::find(&args.target)?;
+    let dir = match &connection {
+        Connection::Local(cluster, _) => Some(cluster.dir.clone()),
+        Connection::Master(dir, ..) => Some(dir.clone()),
+        Connection::Remote(_) => None,
+    };
+    ensure!(
+        dir.is_some() || args.recovery_key.is_none(),
+        "--recovery-key works only with a master's --dir: elsewhere, give it to `kontiki backup verify URL`"
+    );
+    let cluster = Cluster::connect(&connection, "kontiki-backup").await?;
+    let (path, generation) = ask(&cluster, args).await?;
+    let verified = verify(args, dir).await;
+    say(&match &verified {
+        Ok(Ok(description)) => format!("The cluster's newest backup is verified.\n{description}"),
+        Ok(Err(why)) => format!("The cluster's own backup is NOT verified, because {why}."),
+        Err(error) => printable(&format!("The cluster's newest backup has FAILED: {error:#}")),
+    });
+    let (spec, run, ready) = follow(&cluster, &path, generation, say).await?;
+    say(&table(&run));
+    if let Some(every) = spec.every.filter(|every| every != "off") {
+        say(&format!("The claims are rehearsed again every {}; `--every off` ends that.", printable(&every)));
+    }
+    ensure!(ready.status == Status::True, "the rehearsal has failed: {}", printable(&ready.message));
+    let verified = verified.context("the cluster's newest backup cannot be restored")?;
+    ensure!(verified.is_ok() || run.restored > 0, "nothing was rehearsed: make a backup with `kontiki volume backup`");
+    Ok(())
+}
+
+/// Begins a run, and returns the object's path and the generation that asks for it.
+async fn ask(cluster: &Cluster, args: &RehearseArgs) -> Result<(String, i64)> {
+    if let Some(namespace) = &args.namespace {
+        let is_name = Repository { namespace: namespace.clone(), claim: namespace.clone() }.is_valid();
+        let exists = is_name && cluster.get(&format!("/api/v1/namespaces/{namespace}")).await?.is_some();
+        ensure!(exists, "there is no namespace {}: see `kubectl get namespaces`", printable(namespace));
+    }
+    let name = args.namespace.as_ref().map_or_else(|| "all".to_owned(), |namespace| format!("namespace-{namespace}"));
+    let request = Some(api::clock::now().to_string());
+    let spec = build!(BackupRehearsalSpec { every: args.every.clone(), namespace: args.namespace.clone(), request });
+    let (all, mut change) = (BackupRehearsal::url_path(&(), None), json!({"spec": spec}));
+    change["spec"]["namespace"] = json!(args.namespace);
+    let path = format!("{all}/{name}");
+    let created = cluster.create(&all, &json!(BackupRehearsal::new(&name, spec))).await;
+    created.context("cannot create a BackupRehearsal, which needs an administrator and masters of this release")?;
+    let object = cluster.patch(&path, &change).await?;
+    Ok((path, object["metadata"]["generation"].as_i64().unwrap_or_default()))
+}
+
+/// The description of the newest backup of the cluster, or why this machine cannot open it.
+async fn verify(args: &RehearseArgs, dir: Option<PathBuf>) -> Result<Result<String, &'static str>> {
+    if dir.is_none() {
+        return Ok(Err("this needs a master's directory: run the command there, or use `kontiki backup verify URL`"));
+    }
+    let source = SourceArgs { url: None, bucket: args.bucket.clone(), admin: AdminArgs { dir } };
+    let key = match &args.recovery_key {
+        Some(file) => file.clone(),
+        None => {
+            let record = timeout(WRITE_TIMEOUT, async { report(&source.admin.connect().await?).await }).await;
+            if matches!(record, Ok(Ok(Some(record))) if record.has_recipients) {
+                return Ok(Err("it is encrypted to --backup-recipient: give that private key as --recovery-key"));
+            }
+            own_master(&source.admin)?.dir
+        }
+    };
+    let (location, access) = source.resolve().await?;
+    Ok(Ok(Backup::fetch(&location, &access, RecoveryKey::read(&key)?).await?.describe()))
+}
+
+/// Tells how the run is going until it has ended.
+async fn follow(
+    cluster: &Cluster,
+    path: &str,
+    generation: i64,
+    say: &mut dyn FnMut(&str),
+) -> Result<(BackupRehearsalSpec, Run, Condition)> {
+    say("The nodes restore the claims' newest backups to scratch space. They go on if you end this command.");
+    let mut told = BTreeSet::new();
+    loop {
+        let Some(object) = cluster.get(path).await? else { bail!("somebody has deleted the BackupRehearsal") };
+        let BackupRehearsal { spec, status, .. } = serde_json::from_value(object)?;
+        let BackupRehearsalStatus { conditions, run, .. } = status.unwrap_or_default();
+        let run = run.filter(|run| run.generation >= generation);
+        if let Some((run, ready)) = run.zip(condition::find(&conditions, READY)) {
+            if run.end_time.is_some() {
+                return Ok((spec, run, ready.clone()));
+            }
+            let started = run.running.iter().map(|trial| format!("Restoring {} on node {}", trial.claim, trial.node));
+            let waits =
+                ready.message.split("; ").filter(|it| ready.status == Status::Unknown && it.contains(" waiting "));
+            for line in started.chain(waits.map(str::to_owned)).filter(|line| told.insert(line.clone())) {
+                say(&printable(&line));
+            }
+        }
+        sleep(POLL).await;
+    }
+}
+
+fn table(run: &Run) -> String {
+    let mut rows = vec![["CLAIM", "BACKUP", "MADE", "NODE", "SECONDS", "BYTES", "RESULT"].map(str::to_owned).to_vec()];
+    for Trial { claim, backup, backup_time, node, seconds, transferred_bytes, error, .. } in &run.results {
+        let or_dash = |text: Option<String>| text.filter(|it| !it.is_empty()).unwrap_or_else(|| "-".to_owned());
+        rows.push(vec![
+            claim.clone(),
+            or_dash(backup_time.map(|_| backup.clone())),
+            or_dash(backup_time.map(|time| time.0.to_string())),
+            or_dash(Some(node.clone())),
+            seconds.to_string(),
+            transferred_bytes.to_string(),
+            error.as_ref().map_or_else(|| "verified".to_owned(), |error| format!("FAILED: {error}")),
+        ]);
+    }
+    let mut text = if run.results.is_empty() { String::new() } else { align(&rows) };
+    let seconds = run.end_time.map_or(0, |ended| ended.0.duration_since(run.start_time.0).as_secs().unsigned_abs());
+    let (restored, all) = (run.restored, u64::from(run.restored) + u64::from(run.failed));
+    text += &format!("Restored and verified the backups of {restored} of {all} claims in {seconds} s.");
+    if run.without_backup > 0 {
+        let names = printable(&run.claims_without_backup.join(", "));
+        text += &format!("\nClaims that have NO backup ({}): {names}", run.without_backup);
+    }
+    text
+}
+
+/// For `status`: when a rehearsal last succeeded.
+pub(crate) async fn last_success(connection: &Connection) -> Result<String> {
+    let all = Cluster::connect(connection, "kontiki-status").await?.list(&BackupRehearsal::url_path(&(), None)).await?;
+    let all: Vec<BackupRehearsal> = serde_json::from_value(all.into())?;
+    let successes = all.into_iter().filter_map(|it| Some((it.status?.last_success_time?.0, it.spec.namespace)));
+    let Some((time, namespace)) = successes.max_by_key(|(time, namespace)| (namespace.is_none(), *time)) else {
+        return Ok("never; `kontiki backup rehearse` tries the backups".to_owned());
+    };
+    let scope = namespace.map(|namespace| format!(", of namespace {} only", printable(&namespace)));
+    let seconds = api::clock::now().duration_since(time).as_secs().try_into().unwrap_or(0);
+    Ok(format!("{} ago{}", age(seconds), scope.unwrap_or_default()))
+}
