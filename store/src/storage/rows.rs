@@ -194,7 +194,19 @@ pub(crate) struct Collector {
     bytes: u64,
     /// Rows are counted and not kept.
     pub(crate) only_counts: bool,
+    /// Only the records whose keys it accepts are kept.
+    pub(crate) filter: Option<KeyFilter>,
     pub(crate) rows: u64,
+}
+
+type Accepts = dyn Fn(&[u8]) -> bool + Send + Sync;
+
+pub(crate) struct KeyFilter(pub(crate) Box<Accepts>);
+
+impl std::fmt::Debug for KeyFilter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("KeyFilter")
+    }
 }
 
 impl Collector {
@@ -212,6 +224,9 @@ impl Collector {
         match Tag::ALL.into_iter().find(|known| known.byte() == tag) {
             Some(Tag::Record) => {
                 let mut record = decode_record(row)?;
+                if self.filter.as_ref().is_some_and(|filter| !filter.0(&record.kv.key)) {
+                    return Ok(());
+                }
                 let known = self.at_hand.as_ref().and_then(|at_hand| at_hand.find(&record)).cloned();
                 self.records.push(known.unwrap_or_else(|| {
                     // Copied, so that no row keeps the block alive that it came in.
@@ -239,14 +254,14 @@ impl Collector {
 
     /// The state, if its records add up to the hash they had.
     pub(crate) fn finish(self, meta: Meta) -> Result<State, Damage> {
-        let Self { mut records, leases, sessions, at_hand, .. } = self;
+        let Self { mut records, leases, sessions, at_hand, filter, .. } = self;
         records.sort_unstable_by(|a, b| a.place().cmp(&b.place()));
         if records.windows(2).any(|pair| pair[0].place() == pair[1].place()) {
             return Err(Damage::new("two records have one place"));
         }
         let mvcc =
             Mvcc::rebuild(records, meta.revision, meta.compacted, meta.history_start, &at_hand.unwrap_or_default());
-        if mvcc.hash != meta.hash {
+        if filter.is_none() && mvcc.hash != meta.hash {
             return Err(Damage::new("the records do not add up to the hash of the state"));
         }
         Ok(State {

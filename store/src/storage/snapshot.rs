@@ -27,7 +27,7 @@ use crate::{
     env::{Disk, DiskReader, GrowingFile, Released, Threads, throttle::Pace},
     error::storage::Damage,
     state_machine::{Position, State, StateMachine, View},
-    storage::rows::{Collector, Meta, RowCursor},
+    storage::rows::{Collector, KeyFilter, Meta, RowCursor},
 };
 
 const MAGIC: &[u8; 8] = b"KONTIKI\0";
@@ -213,6 +213,13 @@ impl SnapshotSink {
     #[must_use]
     pub fn sharing(mut self, at_hand: &View) -> Self {
         self.collector.share(at_hand.state().mvcc.clone());
+        self
+    }
+
+    /// Keeps only these keys, to read a part of a backup in little memory. No member may run on such a state.
+    #[must_use]
+    pub fn only(mut self, is_wanted: impl Fn(&[u8]) -> bool + Send + Sync + 'static) -> Self {
+        self.collector.filter = Some(KeyFilter(Box::new(is_wanted)));
         self
     }
 

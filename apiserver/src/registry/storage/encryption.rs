@@ -176,6 +176,11 @@ impl Reencryption {
         Ok((Keyring::storage_key(id), self.0.create(id)?))
     }
 
+    /// A stored value without its encryption, if it has any.
+    pub fn open(&self, storage_key: &str, value: &Bytes) -> Result<Bytes, EncryptionError> {
+        self.0.open(storage_key, value)
+    }
+
     /// The value under the newest data key; `None` if it is already.
     pub fn reencrypt(&self, storage_key: &str, value: &Bytes) -> Result<Option<Bytes>, EncryptionError> {
         if sealed_under(storage_key, value).is_ok_and(|id| Some(id) == self.0.newest()) {
