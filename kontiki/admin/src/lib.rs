@@ -17,6 +17,7 @@ mod pod_traffic;
 pub mod problems;
 pub mod recover;
 pub mod restore;
+mod restore_namespace;
 pub mod revoke;
 pub mod rotate;
 pub mod snapshot;

@@ -2,9 +2,12 @@
 
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use kontiki_access::admin::Admin;
+use kontiki_access::{
+    admin::{Admin, MasterDir},
+    cluster::Cluster,
+};
 use kontiki_config::Config;
 use kontiki_host::flags::CONFIG_VARIABLE;
 
@@ -42,4 +45,17 @@ impl AdminArgs {
     pub(crate) async fn connect(&self) -> Result<Admin> {
         Admin::connect(&self.dirs().iter().map(PathBuf::as_path).collect::<Vec<_>>()).await
     }
+}
+
+pub(crate) fn own_master(args: &AdminArgs) -> Result<MasterDir> {
+    let dirs = args.dirs();
+    for dir in &dirs {
+        let local = || Ok(Cluster::load(dir)?.and_then(|cluster| MasterDir::all_of(&cluster).into_iter().next()));
+        let found = MasterDir::load(dir).and_then(|master| master.map_or_else(local, |master| Ok(Some(master))));
+        if let Some(master) = found.context("run this as root")? {
+            return Ok(master);
+        }
+    }
+    let dirs: Vec<_> = dirs.iter().map(|dir| dir.display().to_string()).collect();
+    bail!("{} holds no master: run this on one, with its --dir", dirs.join(" or "))
 }

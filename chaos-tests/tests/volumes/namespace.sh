@@ -1,0 +1,111 @@
+# shellcheck shell=bash
+# The steps of the tests of `kontiki backup restore-namespace`. They need those of steps.sh.
+
+kubectl() { command kubectl --namespace "${NS:-shop}" "$@"; }
+restore() { timeout 150 kontiki backup restore-namespace shop "$@"; }
+
+# says TEXT COMMAND...
+says() {
+	local output
+	if output=$("${@:2}" 2>&1) && grep -qF -- "$1" <<<"$output"; then return; fi
+	echo "a failure, or no '$1' in: $output" && false
+}
+
+define_widgets() {
+	create <<<'{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: widgets.example.com}, spec: {
+    group: example.com, scope: Namespaced, names: {plural: widgets, kind: Widget}, versions: [{name: v1, served: true, storage: true,
+    schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}}'
+	eventually kubectl get widgets
+}
+
+# apply_settings VALUE
+apply_settings() {
+	kubectl apply --server-side --validate=false --field-manager helm -f - \
+		<<<"{\"apiVersion\": \"v1\", \"kind\": \"ConfigMap\", \"metadata\": {\"name\": \"settings\"}, \"data\": {\"a\": \"$1\"}}"
+}
+
+# The claim `kept` has no backup, and its volume is retained.
+open_the_shop() {
+	kubectl create namespace shop
+	define_widgets
+	create <<<'{apiVersion: example.com/v1, kind: Widget, metadata: {name: blue}, spec: {size: 3}}'
+	create <<<"{apiVersion: v1, kind: Secret, stringData: {password: hunter2}, metadata: {name: db,
+    ownerReferences: [{apiVersion: example.com/v1, kind: Widget, name: blue, uid: $(field widget/blue .metadata.uid)}]}}"
+	create <<<'{apiVersion: v1, kind: Service, metadata: {name: db},
+    spec: {type: NodePort, selector: {app: db}, ports: [{port: 80, nodePort: 30080}]}}'
+	apply_settings 1
+	eventually kubectl patch serviceaccount default -p '{"imagePullSecrets": [{"name": "registry"}]}'
+	create <<<'{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db}, spec: {selector: {matchLabels: {app: db}},
+    persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete},
+    volumeClaimTemplates: [{metadata: {name: v}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 32Mi}}}}],
+    template: {metadata: {labels: {app: db}}, spec: {terminationGracePeriodSeconds: 0, containers: [{name: c, image: "busybox:1",
+      command: [sleep, "9999"], envFrom: [{secretRef: {name: db}}], volumeMounts: [{name: v, mountPath: /v}]}]}}}}'
+	claim kept local-path
+	pod bare kept
+	up db-0 bare
+	inside db-0 'echo orders >/v/note'
+	kubectl patch pv "$(field pvc/kept .spec.volumeName)" -p '{"spec": {"persistentVolumeReclaimPolicy": "Retain"}}'
+	kontiki volume backup -n shop v-db-0
+	kontiki backup save
+}
+
+the_shop_is_open() {
+	# shellcheck disable=SC2016 # for the container's shell
+	eventually prints db-0 'cat /v/note; echo $password' 'orders hunter2'
+	has widget/blue .spec.size 3
+	has secret/db '.metadata.ownerReferences[*].uid' "$(field widget/blue .metadata.uid)"
+	has pvc/v-db-0 '.metadata.ownerReferences[*].uid' "$(field statefulset/db .metadata.uid)"
+	has serviceaccount/default '.imagePullSecrets[0].name' registry
+	apply_settings 2
+}
+
+a_deleted_namespace_returns() {
+	local address
+	address=$(field service/db .spec.clusterIP)
+	inside bare 'echo newer >/v/note'
+	kubectl delete namespace shop
+	kontiki backup save
+	refused 'holds a namespace shoq' kontiki backup restore-namespace shoq
+	says 'Data of the claim v-db-0: the backup' restore --dry-run
+	refused 'give --empty kept' restore --as copy
+	refused NotFound kubectl get namespace shop
+	refused NotFound kubectl get namespace copy
+
+	restore
+	the_shop_is_open
+	eventually prints bare 'cat /v/note' newer
+	same "$(field service/db '.spec.clusterIP}:{.spec.ports[0].nodePort')" "$address:30080"
+	says 'Created 0 objects' restore
+	has configmap/settings .data.a 2
+
+	says 'cannot have its' restore --as copy --empty kept --exclude pods/bare
+	NS=copy the_shop_is_open
+}
+
+a_later_namespace_inherits_nothing() {
+	kubectl delete namespace shop
+	kubectl create namespace shop
+	eventually kubectl get serviceaccount default
+	claim stolen local 'dataSourceRef: {apiGroup: backup.kontiki.io, kind: VolumeBackup, name: v-db-0}'
+	pod stolen stolen
+	eventually told stolen 'earlier namespace'
+	has pvc/stolen .status.phase Pending
+	refused 'another namespace has the name shop' restore
+	kontiki backup save
+	refused 'was created again' restore
+}
+
+# the_shop_returns_to_a_new_cluster RECOVERY_KEY
+the_shop_returns_to_a_new_cluster() {
+	kontiki backup save
+	refused 'encrypted to another key' restore
+	refused 'give --empty kept' restore --recovery-key "$1"
+	set -- --recovery-key "$1" --empty kept
+	says 'Data of the claim v-db-0: the backup' restore "$@" --dry-run
+	refused 'does not serve widgets.example.com' restore "$@"
+	define_widgets
+	kontiki backup save
+	restore "$@"
+	the_shop_is_open
+	kontiki volume backup -n shop v-db-0
+}

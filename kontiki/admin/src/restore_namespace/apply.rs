@@ -1,0 +1,259 @@
+//! Carries a plan out through the API. Every step can be repeated, so the same command finishes an interrupted restore.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use http::Method;
+use kontiki_access::api_access::Refusal;
+use kontiki_api::{GROUP, volume_restore::VolumeRestore};
+use kontiki_host::text::printable;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    claims::Data,
+    object::{CLAIMS, Names, Object, RESTORED, RESTORING, give_up_taken, items, own_metadata, remove},
+    plan::{Action, Plan, Step, is_filling},
+    saved::Saved,
+};
+use crate::{
+    cluster::{Cluster, has_code},
+    volume_objects::{annotation, text},
+};
+
+pub(super) const NAMESPACES: &str = "/api/v1/namespaces";
+pub(super) const VOLUMES: &str = "/api/v1/persistentvolumes";
+pub(super) const RESTORES: &str = "/apis/kontiki.io/v1/volumerestores";
+const POLL: Duration = Duration::from_millis(500);
+/// Between two lines on the progress of the volumes.
+const REPORT_PAUSE: Duration = Duration::from_secs(5);
+const CONFLICTS_MAX: usize = 20;
+/// The fields of the account `default` that its users set.
+const ACCOUNT_FIELDS: [&str; 2] = ["imagePullSecrets", "automountServiceAccountToken"];
+
+pub(super) struct Restore<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) names: Names<'a>,
+    pub(super) say: &'a mut dyn FnMut(&str),
+}
+
+impl Restore<'_> {
+    /// Creates or marks the namespace, and returns its UID.
+    pub(super) async fn begin(&self, saved: &Saved, present: Option<&Value>) -> Result<String> {
+        let (target, file) = (self.names.target, saved.file.split().1.unwrap_or_default());
+        let path = format!("{NAMESPACES}/{target}");
+        let mut metadata = match present {
+            Some(present) => json!({"uid": present["metadata"]["uid"]}),
+            None => own_metadata(&saved.namespace),
+        };
+        metadata["name"] = target.into();
+        metadata["annotations"][RESTORING] = file.into();
+        metadata["annotations"][RESTORED] = saved.uid().into();
+        let body = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata});
+        if present.is_some() {
+            self.cluster.patch(&path, &body).await?;
+        } else {
+            self.cluster.create(NAMESPACES, &body).await?;
+        }
+        let own = self.cluster.get(&path).await?.filter(|namespace| annotation(namespace, RESTORED) == saved.uid());
+        let own = own.with_context(|| format!("somebody has just created or deleted {target}: repeat the command"))?;
+        Ok(text(&own["metadata"]["uid"]).to_owned())
+    }
+
+    /// Returns how many objects it has created. It fails unless all of the plan's objects exist.
+    pub(super) async fn create_objects(&mut self, plan: &Plan<'_>, namespace_uid: &str) -> Result<usize> {
+        let restore = plan.volume_restore(self.names, namespace_uid);
+        if let Some(restore) = &restore {
+            self.request_volumes(restore).await?;
+        }
+        // The new UID of each object by its saved one; `None` until it exists.
+        let mut uids: BTreeMap<&str, Option<Value>> = plan.steps.iter().map(|step| (step.object.uid(), None)).collect();
+        let (mut unfinished, mut failures, mut created, mut is_blocked) = (Vec::new(), Vec::new(), 0, false);
+        for step @ Step { object, .. } in &plan.steps {
+            if is_blocked && !object.is_prerequisite() {
+                failures.push("No workload was created, since it might start without these.".to_owned());
+                break;
+            }
+            match self.provide(step, restore.as_ref()).await {
+                Ok(live) => {
+                    created += usize::from(matches!(step.action, Action::Create(_)));
+                    // An owner that is being deleted would take its dependents along.
+                    match live["metadata"]["deletionTimestamp"].is_null() {
+                        true => uids.insert(object.uid(), Some(live["metadata"]["uid"].clone())),
+                        false => uids.remove(object.uid()),
+                    };
+                    unfinished.extend((!annotation(&live, RESTORING).is_empty()).then_some(*object));
+                }
+                Err(error) if error.downcast_ref::<Refusal>().is_some_and(|it| it.code.is_client_error()) => {
+                    is_blocked |= object.is_prerequisite();
+                    failures.push(printable(&format!("{}: {error:#}", object.title())));
+                }
+                Err(error) => {
+                    bail!("cannot create {}: {error:#}\nRepeat the command to go on.", printable(&object.title()))
+                }
+            }
+            let has_owners = |it: &mut &Object| it.owners().all(|owner| uids.get(text(&owner["uid"])) != Some(&None));
+            for object in unfinished.extract_if(.., has_owners).collect::<Vec<_>>() {
+                self.finish(object, &uids).await.with_context(|| {
+                    format!("cannot give {} its owners and managers; repeat the command", printable(&object.title()))
+                })?;
+            }
+        }
+        ensure!(
+            failures.is_empty(),
+            "{created} objects were created, but not these:\n  {}\nRemove the cause or give --exclude RESOURCE[/NAME], and repeat \
+             the command.",
+            failures.join("\n  ")
+        );
+        let done = json!({"metadata": {"annotations": {RESTORING: null}}});
+        self.cluster.patch(&format!("{NAMESPACES}/{}", self.names.target), &done).await?;
+        Ok(created)
+    }
+
+    /// Returns the object as the cluster has it.
+    async fn provide(&mut self, step: &Step<'_>, restore: Option<&Value>) -> Result<Value> {
+        let (object, target) = (step.object, self.names.target);
+        let mut body = match &step.action {
+            Action::Create(body) => body.clone(),
+            Action::Leave(live) => return self.complete_account(object, live.clone()).await,
+            Action::Postpone => bail!(Refusal::new(http::StatusCode::NOT_FOUND, "the cluster does not serve its kind")),
+        };
+        match (&step.data, restore) {
+            (Some(Data::Backup(_)), Some(restore)) => {
+                body["spec"]["dataSourceRef"] =
+                    json!({"apiGroup": GROUP, "kind": restore["kind"], "name": restore["metadata"]["name"]});
+            }
+            (Some(Data::Volume(volume)), _) => {
+                let holder = json!({"namespace": target, "name": object.name(), "uid": null, "resourceVersion": null});
+                let unchanged = json!({"resourceVersion": volume["metadata"]["resourceVersion"]});
+                let path = format!("{VOLUMES}/{}", text(&volume["metadata"]["name"]));
+                self.cluster.patch(&path, &json!({"metadata": unchanged, "spec": {"claimRef": holder}})).await?;
+            }
+            _ => {}
+        }
+        loop {
+            let error = match self.cluster.send(Method::POST, &object.collection(target), Some(&body)).await {
+                Ok(live) => return Ok(live),
+                Err(error) => error,
+            };
+            if has_code(&error, 409) {
+                let live = self.cluster.get(&object.path(target)).await?;
+                let is_alike = |live: &Value| match &step.data {
+                    Some(Data::Backup(_)) => live["spec"]["dataSourceRef"] == body["spec"]["dataSourceRef"],
+                    Some(Data::Volume(_)) => live["spec"]["volumeName"] == body["spec"]["volumeName"],
+                    _ => true,
+                };
+                return self.complete_account(object, live.filter(is_alike).ok_or(error)?).await;
+            }
+            let is_service = object.is("services") && has_code(&error, 422);
+            let lost = if is_service { give_up_taken(&mut body, &error.to_string()) } else { Vec::new() };
+            if lost.is_empty() {
+                return Err(error);
+            }
+            (self.say)(&format!(
+                "note: {} cannot have its {} here, and gets another",
+                object.title(),
+                lost.join(" and ")
+            ));
+        }
+    }
+
+    /// A controller creates the account `default` at once. While that is blank, it gets what the saved one had.
+    async fn complete_account(&self, object: &Object, live: Value) -> Result<Value> {
+        let settings = |account: &Value| {
+            let mut metadata = own_metadata(account);
+            remove(&mut metadata, &["finalizers"]);
+            let mut settings = json!({"metadata": metadata});
+            ACCOUNT_FIELDS.iter().for_each(|field| settings[field] = account[field].clone());
+            settings
+        };
+        let blank = settings(&json!({"metadata": {"name": "default"}}));
+        if !object.is("serviceaccounts") || settings(&live) != blank || settings(&object.json) == blank {
+            return Ok(live);
+        }
+        self.cluster.patch(&object.path(self.names.target), &settings(&object.json)).await
+    }
+
+    /// Gives an object those of its owners that exist again, and its managers.
+    async fn finish(&self, object: &Object, uids: &BTreeMap<&str, Option<Value>>) -> Result<()> {
+        let path = object.path(self.names.target);
+        for _ in 0..CONFLICTS_MAX {
+            let Some(live) = self.cluster.get(&path).await? else { return Ok(()) };
+            let mut owners = Vec::from_iter(items(&live["metadata"]["ownerReferences"]).cloned());
+            for mut owner in object.owners().cloned() {
+                let Some(Some(uid)) = uids.get(text(&owner["uid"])) else { continue };
+                owner["uid"] = uid.clone();
+                let is_rival =
+                    |it: &Value| it["uid"] == *uid || (it["controller"] == true && owner["controller"] == true);
+                if !owners.iter().any(is_rival) {
+                    owners.push(owner);
+                }
+            }
+            let mut metadata = json!({
+                "resourceVersion": live["metadata"]["resourceVersion"], "annotations": {RESTORING: null}, "ownerReferences": owners,
+            });
+            if let Some(managers) = object.managers() {
+                metadata["managedFields"] = json!(managers);
+            }
+            match self.cluster.patch(&path, &json!({"metadata": metadata})).await {
+                Err(error) if has_code(&error, 409) => {}
+                patched => return patched.map(drop),
+            }
+        }
+        bail!("something else keeps changing it")
+    }
+
+    /// One that has ended serves no further claim, so it is replaced.
+    async fn request_volumes(&self, restore: &Value) -> Result<()> {
+        let name = text(&restore["metadata"]["name"]);
+        let present = self.cluster.get(&format!("{RESTORES}/{name}")).await?;
+        if present.map(serde_json::from_value::<VolumeRestore>).transpose()?.is_some_and(|it| it.has_ended()) {
+            self.withdraw(name).await?;
+        }
+        self.cluster.create(RESTORES, restore).await.map(drop)
+    }
+
+    async fn withdraw(&self, restore: &str) -> Result<()> {
+        match self.cluster.send(Method::DELETE, &format!("{RESTORES}/{restore}"), None).await {
+            Err(error) if has_code(&error, 404) => Ok(()),
+            deleted => deleted.map(drop),
+        }
+    }
+
+    /// Waits for the claims that are being filled, and deletes the requests for them.
+    pub(super) async fn await_volumes(&mut self, namespace_uid: &str) -> Result<()> {
+        let path = format!("{NAMESPACES}/{}", self.names.target);
+        let (mut last_report, mut reported) = (String::new(), None::<Instant>);
+        loop {
+            let mut restores = self.cluster.list(RESTORES).await?;
+            restores.retain(|it| items(&it["metadata"]["ownerReferences"]).any(|owner| owner["uid"] == namespace_uid));
+            let mut claims = self.cluster.list(&format!("{path}/{CLAIMS}")).await?;
+            claims.retain(is_filling);
+            let namespace = self.cluster.get(&path).await?.unwrap_or_default();
+            let is_there = namespace["metadata"]["uid"] == namespace_uid && namespace["status"]["phase"] == "Active";
+            ensure!(is_there, "the namespace {} was deleted meanwhile", self.names.target);
+            if claims.is_empty() {
+                for restore in &restores {
+                    self.withdraw(text(&restore["metadata"]["name"])).await?;
+                }
+                return Ok(());
+            }
+            let names = Vec::from_iter(claims.iter().map(|claim| text(&claim["metadata"]["name"]))).join(", ");
+            ensure!(
+                !restores.is_empty(),
+                "no VolumeRestore fills {names}: delete these claims, and repeat the command"
+            );
+            let states = restores.iter().flat_map(|restore| items(&restore["status"]["conditions"]));
+            let states = Vec::from_iter(states.filter(|it| it["status"] != "True").map(|it| text(&it["message"])));
+            let report = printable(format!("Waiting for {names}. {}", states.join("; ")).trim_end());
+            if reported.is_none() {
+                (self.say)("The cluster fills the volumes, and goes on if this command is interrupted.");
+            }
+            if report != last_report && reported.is_none_or(|time| time.elapsed() >= REPORT_PAUSE) {
+                (self.say)(&report);
+                (last_report, reported) = (report, Some(Instant::now()));
+            }
+            sleep(POLL).await;
+        }
+    }
+}

@@ -1,0 +1,333 @@
+//! Compares a saved namespace with the cluster, and decides all that a restore does. It has no I/O.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+};
+
+use kontiki_api::{
+    GROUP, build,
+    volume_restore::{Mode, RestoredClaim, VolumeRestore, VolumeRestoreSpec},
+};
+use kontiki_host::text::{align, printable};
+use serde_json::{Value, json};
+
+use super::{
+    claims::{Data, Obstacle, Storage, size_for, when},
+    object::{CLAIMS, Names, Object, RESTORED, items, mentions, segment},
+    saved::Saved,
+};
+use crate::volume_objects::{annotation, text};
+
+/// The fields that name a class, and the API group and resource of each.
+const CLASSES: [(&str, &str, &str); 5] = [
+    ("gatewayClassName", "gateway.networking.k8s.io", "gatewayclasses"),
+    ("ingressClassName", "networking.k8s.io", "ingressclasses"),
+    ("priorityClassName", "scheduling.k8s.io", "priorityclasses"),
+    ("runtimeClassName", "node.k8s.io", "runtimeclasses"),
+    ("storageClassName", "storage.k8s.io", "storageclasses"),
+];
+
+/// What the user has asked for.
+#[derive(Clone, Copy)]
+pub(super) struct Request<'a> {
+    pub(super) names: Names<'a>,
+    pub(super) merges: bool,
+    pub(super) empty: &'a [String],
+    pub(super) excluded: &'a [String],
+}
+
+/// What the cluster has.
+pub(super) struct Live {
+    pub(super) namespace: Option<Value>,
+    /// The objects in that namespace, by the path of their resource and their name. A resource that is not served has no entry.
+    pub(super) objects: BTreeMap<String, BTreeMap<String, Value>>,
+    /// The paths of the saved namespace's [`needs`] and referrers that do not exist.
+    pub(super) absent: BTreeSet<String>,
+    pub(super) storage: Storage,
+}
+
+pub(super) enum Action {
+    Create(Value),
+    /// It exists, as this.
+    Leave(Value),
+    /// The cluster does not serve its kind.
+    Postpone,
+}
+
+pub(super) struct Step<'a> {
+    pub(super) object: &'a Object,
+    pub(super) action: Action,
+    /// Only for a claim that is to be created.
+    pub(super) data: Option<Data>,
+}
+
+#[derive(Default)]
+pub(super) struct Plan<'a> {
+    pub(super) steps: Vec<Step<'a>>,
+    /// How many objects of each resource are left out, by the reason.
+    omitted: BTreeMap<&'static str, BTreeMap<String, usize>>,
+    pub(super) notes: Vec<String>,
+    /// With any of these, nothing is changed.
+    pub(super) obstacles: Vec<String>,
+}
+
+impl Request<'_> {
+    pub(super) fn reason_to_omit(&self, object: &Object) -> Option<&'static str> {
+        let is_excluded = self.excluded.iter().any(|pattern| object.matches(pattern));
+        if is_excluded { Some("--exclude names them") } else { object.reason_to_omit(self.names) }
+    }
+}
+
+/// The path and the title of each class and ClusterRole that an object names.
+pub(super) fn needs(object: &Object) -> BTreeMap<String, String> {
+    fn walk<'a>(value: &'a Value, found: &mut Vec<(&'static str, &'static str, &'a str)>) {
+        found.extend(CLASSES.iter().map(|(field, group, plural)| (*group, *plural, text(&value[field]))));
+        found.retain(|(_, _, name)| !name.is_empty());
+        let fields = value.as_object().into_iter().flat_map(|fields| fields.values());
+        fields.chain(items(value)).for_each(|value| walk(value, found));
+    }
+    let (mut found, role) = (Vec::new(), &object.json["roleRef"]);
+    // In a custom resource, such a field may mean anything.
+    if object.group == "gateway.networking.k8s.io" || api::kind::KINDS.iter().any(|kind| kind.group == object.group) {
+        walk(&object.json["spec"], &mut found);
+        if role["kind"] == "ClusterRole" {
+            found.push(("rbac.authorization.k8s.io", "clusterroles", text(&role["name"])));
+        }
+    }
+    let entry =
+        |(group, plural, name)| (format!("/apis/{group}/v1/{plural}/{}", segment(name)), format!("{plural}/{name}"));
+    found.into_iter().map(entry).collect()
+}
+
+pub(super) fn referrer_path(object: &Object) -> String {
+    object.path(text(&object.json["metadata"]["namespace"]))
+}
+
+/// Whether a claim waits for the data of a VolumeRestore.
+pub(super) fn is_filling(claim: &Value) -> bool {
+    let source = &claim["spec"]["dataSourceRef"];
+    source["apiGroup"] == GROUP && source["kind"] == "VolumeRestore" && claim["status"]["phase"] != "Bound"
+}
+
+impl<'a> Plan<'a> {
+    pub(super) fn new(saved: &'a Saved, live: &Live, request: Request<'_>) -> Self {
+        let mut plan = Self::default();
+        plan.check_request(saved, live, request);
+        let mut objects: Vec<&Object> = saved.objects.iter().collect();
+        objects.sort_by_cached_key(|object| object.rank());
+        let mut lost = Vec::new();
+        for object in objects {
+            if let Some(reason) = request.reason_to_omit(object) {
+                *plan.omitted.entry(reason).or_default().entry(object.plural.clone()).or_default() += 1;
+                continue;
+            }
+            let action = match live.objects.get(&object.collection(request.names.target)) {
+                None => Action::Postpone,
+                Some(present) => present
+                    .get(object.name())
+                    .cloned()
+                    .map_or_else(|| Action::Create(object.body(request.names)), Action::Leave),
+            };
+            let mut step = Step { object, action, data: None };
+            if object.is(CLAIMS) && !plan.supply(&mut step, &live.storage, request) {
+                lost.push(object.name());
+            }
+            plan.steps.push(step);
+        }
+        if !lost.is_empty() {
+            plan.obstacles.push(format!("to create these claims without their data, give --empty {}", lost.join(",")));
+        }
+        plan.note_objects(live, request.names);
+        plan.note_surroundings(saved, live, request.names);
+        plan
+    }
+
+    fn check_request(&mut self, saved: &Saved, live: &Live, request: Request<'_>) {
+        let target = request.names.target;
+        match &live.namespace {
+            Some(present) if !present["metadata"]["deletionTimestamp"].is_null() => {
+                self.obstacles.push(format!("the namespace {target} is still being deleted: wait for that, or give --as"));
+            }
+            Some(present) if request.merges || present["metadata"]["uid"] == saved.uid() => {}
+            Some(present) if annotation(present, RESTORED) != saved.uid() => self.obstacles.push(format!(
+                "another namespace has the name {target}: give --as a free name, or --merge to add what that one lacks. Its users \
+                 could then read the restored Secrets and volumes"
+            )),
+            Some(_) | None => {}
+        }
+        let has = |pattern: &str| saved.objects.iter().any(|object| object.matches(pattern));
+        for claim in request.empty.iter().filter(|claim| !has(&format!("{CLAIMS}/{claim}"))) {
+            self.obstacles.push(format!("the backup has no claim {claim}: remove it from --empty"));
+        }
+        for pattern in request.excluded.iter().filter(|pattern| !has(pattern)) {
+            self.obstacles
+                .push(format!("the backup has no {pattern}: give --exclude a resource as --dry-run shows it"));
+        }
+    }
+
+    /// Gives a claim's step its data. False if there is none to be had.
+    fn supply(&mut self, step: &mut Step<'_>, storage: &Storage, request: Request<'_>) -> bool {
+        let (claim, name, names) = (&step.object.json, step.object.name(), request.names);
+        let body = match &mut step.action {
+            Action::Create(body) => body,
+            Action::Leave(present) if !is_filling(present) => {
+                let is_restored = present["spec"]["dataSourceRef"]["kind"] == "VolumeRestore";
+                let fix = match storage.backup_of(claim).filter(|_| !is_restored) {
+                    None => return true,
+                    Some(backup) if present["status"]["phase"] == "Bound" && !names.differ() => format!(
+                        "for the backup of {}, run `kontiki volume restore -n {} {name} --backup {}`",
+                        when(backup.time),
+                        names.target,
+                        backup.summary().id
+                    ),
+                    Some(_) => "for the backup, delete the claim and repeat this command".to_owned(),
+                };
+                self.notes.push(format!("the claim {name} exists, and does not get the saved data: {fix}"));
+                return true;
+            }
+            Action::Leave(_) | Action::Postpone => return true,
+        };
+        let is_unwanted = request.empty.iter().any(|it| it == name);
+        match if is_unwanted { Ok(Data::Empty) } else { storage.data_for(claim, names) } {
+            Ok(data) => {
+                match &data {
+                    Data::Backup(backup) => body["spec"]["resources"]["requests"]["storage"] = size_for(claim, backup),
+                    Data::Volume(volume) => {
+                        body["spec"]["volumeName"] = volume["metadata"]["name"].clone();
+                        body["spec"]["resources"]["requests"]["storage"] =
+                            volume["spec"]["capacity"]["storage"].clone();
+                    }
+                    Data::Unused => body["spec"]["selector"] = claim["spec"]["selector"].clone(),
+                    Data::Empty => {}
+                }
+                step.data = Some(data);
+            }
+            Err(Obstacle::Class(class)) => self.obstacles.push(format!(
+                "the claim {name} needs a StorageClass {class} of {}: create it",
+                kontiki_api::local_storage::DRIVER
+            )),
+            Err(Obstacle::NoData(why)) => {
+                self.obstacles.push(format!("the data of the claim {name} cannot be restored: {why}"));
+                return false;
+            }
+        }
+        true
+    }
+
+    fn note_objects(&mut self, live: &Live, Names { source, target }: Names<'_>) {
+        let (mut unserved, mut missing, mut stale) = (BTreeSet::new(), BTreeMap::new(), Vec::new());
+        for Step { object, action, .. } in &self.steps {
+            let title = object.title();
+            let body = match action {
+                Action::Create(body) => body,
+                Action::Postpone => {
+                    unserved.insert(format!("{} in {}", object.resource(), text(&object.json["apiVersion"])));
+                    continue;
+                }
+                Action::Leave(_) => continue,
+            };
+            for (_, need) in needs(object).into_iter().filter(|(path, _)| live.absent.contains(path)) {
+                missing.entry(need).or_insert_with(|| title.clone());
+            }
+            if source != target && mentions(body, source) {
+                stale.push(title.clone());
+            }
+            if object.is("jobs.batch") && object.json["spec"]["suspend"] != true {
+                self.notes.push(format!(
+                    "{title} was running and may have finished since, so it is suspended. To run it: kubectl -n {target} patch \
+                     {title} -p '{{\"spec\":{{\"suspend\":false}}}}'"
+                ));
+            } else if object.is("deployments.apps") && body["spec"]["paused"] == true {
+                self.notes.push(format!(
+                    "{title} is paused, and has no pods until: kubectl -n {target} rollout resume {title}"
+                ));
+            }
+        }
+        self.notes.extend(unserved.into_iter().map(|resource| {
+            format!(
+                "the cluster does not serve {resource}: install its CustomResourceDefinition, and repeat this command"
+            )
+        }));
+        self.notes.extend(missing.into_iter().map(|(need, user)| format!("{user} needs {need}: create that")));
+        if !stale.is_empty() {
+            self.notes.push(format!("these still refer to the namespace {source}: {}", stale.join(", ")));
+        }
+    }
+
+    fn note_surroundings(&mut self, saved: &Saved, live: &Live, names: Names<'_>) {
+        let Names { source, target } = names;
+        for referrer in &saved.referrers {
+            let (title, home) = (referrer.title(), text(&referrer.json["metadata"]["namespace"]));
+            let title = if home.is_empty() { title } else { format!("{title} in {home}") };
+            if live.absent.contains(&referrer_path(referrer)) {
+                self.notes.push(format!("{title} referred to {source} and is gone: apply its manifest again"));
+            } else if names.differ() {
+                self.notes.push(format!("{title} refers to {source}: add {target} to it if the copy needs that"));
+            }
+        }
+        let is_known = |uid: &str| saved.objects.iter().any(|object| object.is(CLAIMS) && object.uid() == uid);
+        for listed in live.storage.repositories() {
+            if let Some(error) = listed.error.as_ref().filter(|_| !listed.backups.is_empty()) {
+                self.notes.push(format!("{} may have a newer backup that cannot be read: {error}", listed.repository));
+            }
+            let own = listed.backups.iter().rfind(|backup| backup.namespace_uid() == Some(saved.uid()));
+            if let Some(backup) = own.filter(|backup| backup.time > saved.made && !is_known(&backup.hostname)) {
+                let (claim, id) = (&listed.repository.claim, backup.summary().id);
+                self.notes.push(format!(
+                    "a claim {claim} was created after the objects were saved, and its backup {id} is not restored: once the claim \
+                     is bound, run `kontiki volume restore -n {source} {claim} --backup {id}`"
+                ));
+            }
+        }
+    }
+
+    /// The request for the claims that start from backups. It goes with the namespace, so that no later one inherits it.
+    pub(super) fn volume_restore(&self, names: Names<'_>, namespace_uid: &str) -> Option<Value> {
+        let claim = |step: &Step<'_>| match &step.data {
+            Some(Data::Backup(backup)) => {
+                Some(build!(RestoredClaim { name: step.object.name().to_owned(), backup: Some(backup.summary().id) }))
+            }
+            _ => None,
+        };
+        let claims = Some(Vec::from_iter(self.steps.iter().filter_map(claim))).filter(|all| !all.is_empty())?;
+        let (namespace, source_namespace) = (names.target.to_owned(), Some(names.source.to_owned()));
+        let spec = build!(VolumeRestoreSpec { namespace, source_namespace, claims, mode: Mode::Fill });
+        // A repeated command finds its own request again.
+        let mut hasher = DefaultHasher::new();
+        (namespace_uid, json!(spec).to_string()).hash(&mut hasher);
+        let mut restore = json!(VolumeRestore::new(&format!("{}-{:012x}", names.target, hasher.finish() >> 16), spec));
+        restore["metadata"]["ownerReferences"] =
+            json!([{"apiVersion": "v1", "kind": "Namespace", "name": names.target, "uid": namespace_uid}]);
+        Some(restore)
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let mut groups: Vec<(&str, String, Vec<&str>)> = Vec::new();
+        for Step { object, action, .. } in &self.steps {
+            let verb = match action {
+                Action::Create(_) => "create",
+                Action::Leave(_) => "exists",
+                Action::Postpone => "not served",
+            };
+            let resource = object.resource();
+            match groups.iter_mut().find(|group| group.0 == verb && group.1 == resource) {
+                Some(group) => group.2.push(object.name()),
+                None => groups.push((verb, resource, vec![object.name()])),
+            }
+        }
+        let row =
+            |(verb, resource, names): (&str, String, Vec<&str>)| vec![verb.to_owned(), resource, names.join(", ")];
+        let mut lines = vec![align(&Vec::from_iter(groups.into_iter().map(row))).trim_end().to_owned()];
+        let mut add = |line: String| lines.push(printable(&line));
+        for (reason, counts) in &self.omitted {
+            let counts = Vec::from_iter(counts.iter().map(|(plural, count)| format!("{plural} ({count})")));
+            add(format!("Left out: {}: {reason}.", counts.join(", ")));
+        }
+        for (step, data) in self.steps.iter().filter_map(|step| Some((step, step.data.as_ref()?))) {
+            add(format!("Data of the claim {}: {}.", step.object.name(), data.describe()));
+        }
+        self.notes.iter().for_each(|note| add(format!("note: {note}")));
+        lines.join("\n")
+    }
+}

@@ -1,0 +1,248 @@
+//! Finds the backup that holds a namespace, and reads that namespace alone from it.
+
+use std::{collections::BTreeSet, fs::File, io};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use apiserver::{DATA_KEYS, Reencryption};
+use jiff::Timestamp;
+use kontiki_backup::{
+    archive::{self, Head, OpenError},
+    key::RecoveryKey,
+    location::{Access, Location, Storage},
+    retention::newest_first,
+};
+use kontiki_host::text::printable;
+use serde_json::Value;
+use store::{View, snapshot::SnapshotSink, state_machine::StateMachine};
+
+use super::object::{Object, RESTORED, RESTORING};
+use crate::volume_objects::{annotation, text};
+
+const ROOT: &str = "/registry/";
+/// The resources whose objects may depend on a namespace that they are not in.
+const REFERRERS: [&str; 6] = [
+    "apiservices",
+    "clusterrolebindings",
+    "helmcharts",
+    "mutatingwebhookconfigurations",
+    "validatingadmissionpolicybindings",
+    "validatingwebhookconfigurations",
+];
+
+/// A namespace as one backup has it.
+pub(super) struct Saved {
+    pub(super) file: Location,
+    pub(super) made: Timestamp,
+    /// The key of that cluster's volume backups.
+    pub(super) key: RecoveryKey,
+    pub(super) namespace: Value,
+    pub(super) objects: Vec<Object>,
+    /// The objects elsewhere that name it.
+    pub(super) referrers: Vec<Object>,
+}
+
+/// Where backups are, and the key that opens them.
+pub(crate) struct Source {
+    pub(crate) url: Location,
+    pub(crate) access: Access,
+    pub(crate) key: RecoveryKey,
+}
+
+/// Reads the backup that the URL names, or the one that an unfinished restore began with, or else the newest that holds the
+/// namespace whole.
+pub(super) async fn find(source: &Source, name: &str, unfinished: Option<&str>) -> Result<Saved> {
+    let (location, named) = source.url.split();
+    let reader = Reader { storage: location.open(&source.access)?, location, key: &source.key, name };
+    let absent = |file: &str| {
+        let file = reader.location.join(file);
+        format!("{file} does not hold the namespace {name}, or was made during its deletion: give --from another")
+    };
+    match (named, unfinished) {
+        (Some(file), _) => reader.read(&file).await?.with_context(|| absent(&file)),
+        (None, Some(file)) => {
+            let mut entries = reader.storage.list().await?.into_iter();
+            ensure!(
+                entries.any(|entry| entry.name.to_string() == file),
+                "an unfinished restore began with {}, which is not in {}: give --from that backup or another",
+                printable(file),
+                reader.location
+            );
+            reader.read(file).await?.with_context(|| absent(file))
+        }
+        (None, None) => reader.newest().await,
+    }
+}
+
+struct Reader<'a> {
+    location: Location,
+    storage: Storage,
+    key: &'a RecoveryKey,
+    name: &'a str,
+}
+
+impl Reader<'_> {
+    /// If the backups hold two namespaces of the name, the later one may be an empty replacement. Then the user must choose.
+    async fn newest(&self) -> Result<Saved> {
+        let (name, location) = (self.name, &self.location);
+        let mut entries = self.storage.list().await?;
+        ensure!(!entries.is_empty(), "there is no backup in {location}: give --from the masters' --backup-to");
+        newest_first(&mut entries, api::clock::now());
+        let (mut locked, mut newest) = (BTreeSet::new(), None::<Saved>);
+        for entry in entries.iter().map(|entry| &entry.name) {
+            if locked.contains(&entry.cluster_id) || newest.as_ref().is_some_and(|it| entry.time > it.began()) {
+                continue;
+            }
+            match (self.read(&entry.to_string()).await, &newest) {
+                (Err(error), _) if matches!(error.downcast_ref(), Some(OpenError::WrongKey)) => {
+                    locked.insert(entry.cluster_id);
+                }
+                (Err(error), None) => bail!("{error:#}\n`kontiki backup list` shows the others, for --from."),
+                (Ok(Some(saved)), None) => {
+                    let origin = annotation(&saved.namespace, RESTORING);
+                    ensure!(
+                        origin.is_empty(),
+                        "the newest backup with {name} holds an unfinished restore of it. Give --from one of these:\n  \
+                         {}  (which that restore began with)\n  {}",
+                        location.join(&printable(origin)),
+                        saved.file
+                    );
+                    if !annotation(&saved.namespace, RESTORED).is_empty() {
+                        return Ok(saved);
+                    }
+                    newest = Some(saved);
+                }
+                (Ok(Some(earlier)), Some(later)) if earlier.uid() != later.uid() => bail!(
+                    "{name} was deleted, and was created again at {:.0}. Give --from one of these:\n  {}  (the deleted one)\n  \
+                     {}  (the later one)",
+                    later.began(),
+                    earlier.file,
+                    later.file
+                ),
+                (Ok(_), _) | (Err(_), Some(_)) => {}
+            }
+        }
+        newest.with_context(|| match locked.is_empty() {
+            true => format!("no backup in {location} holds a namespace {name}: check the name, or give --from"),
+            false => format!(
+                "no backup in {location} that this key opens holds a namespace {name}, and some are encrypted to another key: \
+                 give --recovery-key the file that `kontiki backup key` printed on that cluster"
+            ),
+        })
+    }
+
+    /// `None` if the backup lacks the namespace, or was made during its deletion.
+    async fn read(&self, file: &str) -> Result<Option<Saved>> {
+        let (encrypted, file) = (self.storage.get(file).await?, self.location.join(file));
+        let (key, name) = (self.key.clone(), self.name.to_owned());
+        let read = move || {
+            let (head, view) = excerpt(&encrypted, &key, &name).with_context(|| file.to_string())?;
+            Saved::of(&head, &view, &name, file)
+        };
+        tokio::task::spawn_blocking(read).await?
+    }
+}
+
+struct Sink(SnapshotSink);
+
+impl io::Write for Sink {
+    fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
+        self.0.push(piece).map(|()| piece.len()).map_err(io::Error::other)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Checks the whole backup, and keeps the rows that a restore of the namespace needs.
+fn excerpt(encrypted: &File, key: &RecoveryKey, namespace: &str) -> Result<(Head, View)> {
+    let namespace = namespace.to_owned();
+    let is_wanted = move |key: &[u8]| {
+        key.starts_with(DATA_KEYS.as_bytes()) || Place::of(key).is_some_and(|place| place.concerns(&namespace))
+    };
+    let mut sink = Sink(SnapshotSink::of_any_cluster().only(is_wanted));
+    let head = archive::read(encrypted, key, &mut sink)?;
+    let machine = StateMachine::new();
+    machine.install(sink.0.finish().map_err(|damage| anyhow!("its state is unusable: {damage}"))?);
+    Ok((head, machine.view()))
+}
+
+/// What the storage key of an object says.
+#[derive(Debug, PartialEq)]
+struct Place<'a> {
+    group: &'a str,
+    plural: &'a str,
+    namespace: &'a str,
+    name: &'a str,
+}
+
+impl<'a> Place<'a> {
+    fn of(key: &'a [u8]) -> Option<Self> {
+        let (first, rest) = str::from_utf8(key).ok()?.strip_prefix(ROOT)?.split_once('/')?;
+        let (group, (plural, rest)) = match api::kind::lookup("", "v1", first) {
+            Some(_) => ("", (first, rest)),
+            None => (first, rest.split_once('/')?),
+        };
+        let (namespace, name) = rest.split_once('/').unwrap_or(("", rest));
+        Some(Self { group, plural, namespace, name })
+    }
+
+    fn is_namespace(&self, name: &str) -> bool {
+        (self.group, self.plural, self.name) == ("", "namespaces", name)
+    }
+
+    fn concerns(&self, namespace: &str) -> bool {
+        let is_inside = self.namespace == namespace && (self.group, self.plural) != ("", "events");
+        is_inside || self.is_namespace(namespace) || REFERRERS.contains(&self.plural)
+    }
+}
+
+impl Saved {
+    fn of(head: &Head, view: &View, name: &str, file: Location) -> Result<Option<Self>> {
+        let rows = |prefix: &str| view.prefix(prefix.as_bytes(), b"", usize::MAX, 0).map(|page| page.kvs);
+        let keys = Reencryption::new(&head.master_key, &rows(DATA_KEYS)?)?;
+        let (mut namespace, mut objects, mut referrers) = (Value::Null, Vec::new(), Vec::new());
+        for row in rows(ROOT)? {
+            let Some(place) = Place::of(&row.key) else { continue };
+            let key = String::from_utf8_lossy(&row.key);
+            let decode = || anyhow::Ok(serde_json::from_slice(&api::stored::text(&keys.open(&key, &row.value)?)?)?);
+            let json = decode().with_context(|| format!("cannot read {} in {file}", printable(&key)))?;
+            let object = Object { group: place.group.to_owned(), plural: place.plural.to_owned(), json };
+            if place.is_namespace(name) {
+                namespace = object.json;
+            } else if place.namespace == name {
+                objects.push(object);
+            } else if object.names_namespace(name) {
+                referrers.push(object);
+            }
+        }
+        let is_whole = namespace.is_object() && namespace["metadata"]["deletionTimestamp"].is_null();
+        let (made, key) = (head.manifest.created, RecoveryKey::derive(&head.master_key)?);
+        Ok(is_whole.then_some(Self { file, made, key, namespace, objects, referrers }))
+    }
+
+    pub(super) fn uid(&self) -> &str {
+        text(&self.namespace["metadata"]["uid"])
+    }
+
+    /// When the namespace was created.
+    fn began(&self) -> Timestamp {
+        text(&self.namespace["metadata"]["creationTimestamp"]).parse().unwrap_or(Timestamp::MIN)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_or_an_object_with_the_name_of_the_namespace_is_not_in_it() {
+        let concerns = |key: &str| Place::of(key.as_bytes()).is_some_and(|place| place.concerns("deployments"));
+        for key in ["secrets/deployments/a", "apps/deployments/deployments/a", "namespaces/deployments"] {
+            assert!(concerns(&format!("{ROOT}{key}")), "{key}");
+        }
+        for key in ["apps/deployments/a/b", "nodes/deployments", "a.io/bs/deployments", "events/deployments/a"] {
+            assert!(!concerns(&format!("{ROOT}{key}")), "{key}");
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! Plans for small namespaces.
+
+use kontiki_api::{build, local_storage::DRIVER, repository::Repository};
+use kontiki_backup::key::RecoveryKey;
+use serde_json::json;
+
+use super::{
+    claims::Data,
+    object::{Object, RESTORED, give_up_taken},
+    plan::Action,
+    *,
+};
+
+const SAME: Request<'static> =
+    Request { names: Names { source: "shop", target: "shop" }, merges: false, empty: &[], excluded: &[] };
+const COPY: Request<'static> = Request { names: Names { source: "shop", target: "copy" }, ..SAME };
+const CLAIM: &str =
+    "v1 persistentvolumeclaims/data {metadata: {annotations: {pv.kubernetes.io/bind-completed: 'yes', a: b}},
+    spec: {storageClassName: local, volumeName: pv, dataSource: {name: old}, resources: {requests: {storage: 1Gi}}}}";
+const CONTROLLED: &str = "{metadata: {ownerReferences: [{kind: Any, uid: u, controller: true}]}}";
+
+/// From `API_VERSION PLURAL/NAME YAML`. The UID is `uid-NAME`.
+fn object(line: &str) -> Object {
+    let [version, title, yaml] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
+    let (plural, name) = title.split_once('/').unwrap();
+    let mut json: Value = serde_saphyr::from_str(&yaml.replace('\n', " ")).unwrap();
+    json["apiVersion"] = version.into();
+    for (field, value) in [("name", name), ("namespace", "shop"), ("uid", &format!("uid-{name}"))] {
+        json["metadata"][field] = value.into();
+    }
+    Object { group: version.split_once('/').unwrap_or_default().0.to_owned(), plural: plural.to_owned(), json }
+}
+
+fn saved(lines: &[&str]) -> Saved {
+    Saved {
+        file: "/backups/a.tar.age".parse().unwrap(),
+        made: jiff::Timestamp::from_second(100).unwrap(),
+        key: RecoveryKey::derive(&[1; 32]).unwrap(),
+        namespace: json!({"metadata": {"name": "shop", "uid": "uid-shop"}}),
+        objects: lines.iter().copied().map(object).collect(),
+        referrers: Vec::new(),
+    }
+}
+
+/// A cluster that serves every kind, lacks the namespace, and has these backups of `data`: the ID, the claim's UID and the time.
+fn live(saved: &Saved, request: Request<'_>, backups: &[(&str, &str, i64)]) -> Live {
+    let backup = |(id, host, second): &(&str, &str, i64)| {
+        let tags = ["files", "namespace=uid-shop", "capacity=2147483648"].map(str::to_owned).to_vec();
+        let time = jiff::Timestamp::from_second(*second).unwrap();
+        build!(Snapshot { id: (*id).to_owned(), hostname: (*host).to_owned(), time, tags })
+    };
+    let repository = Repository { namespace: "shop".into(), claim: "data".into() };
+    let listed = build!(Listed { repository, backups: backups.iter().map(backup).collect() });
+    Live {
+        namespace: None,
+        objects: saved.objects.iter().map(|it| (it.collection(request.names.target), BTreeMap::new())).collect(),
+        absent: BTreeSet::new(),
+        storage: Storage {
+            volumes: Vec::new(),
+            classes: vec![json!({"metadata": {"name": "local"}, "provisioner": DRIVER})],
+            nodes: vec!["n1".to_owned()],
+            catalog: Ok(build!(Catalog { items: vec![listed] })),
+        },
+    }
+}
+
+fn created(lines: &[&str], request: Request<'_>) -> Vec<Value> {
+    let saved = saved(lines);
+    let steps = Plan::new(&saved, &live(&saved, request, &[("a", "uid-data", 1)]), request).steps.into_iter();
+    steps.filter_map(|step| if let Action::Create(body) = step.action { Some(body) } else { None }).collect()
+}
+
+fn names(bodies: &[Value]) -> String {
+    Vec::from_iter(bodies.iter().map(|body| text(&body["metadata"]["name"]))).join(" ")
+}
+
+#[test]
+fn what_workloads_need_comes_first_and_what_is_derived_or_finished_not_at_all() {
+    let lines = [
+        "helm.cattle.io/v1 helmcharts/chart {}",
+        "a.io/v1 pods/custom {}",
+        "apps/v1 statefulsets/set {}",
+        "v1 pods/bare {}",
+        CLAIM,
+        &format!("v1 secrets/owned {CONTROLLED}"),
+        "v1 resourcequotas/quota {}",
+        "v1 endpoints/manual {}",
+        "kontiki.io/v1 volumebackuppolicies/policy {spec: {every: 1h}}",
+        &format!("v1 pods/replica {CONTROLLED}"),
+        &format!("apps/v1 replicasets/revision {CONTROLLED}"),
+        "v1 pods/done {status: {phase: Succeeded}}",
+        "batch/v1 jobs/migration {status: {conditions: [{type: Complete, status: 'True'}]}}",
+        "v1 endpoints/web {metadata: {labels: {endpoints.kubernetes.io/managed-by: endpoint-controller}}}",
+        "v1 configmaps/kube-root-ca.crt {}",
+        "v1 configmaps/leaving {metadata: {deletionTimestamp: now}}",
+        "v1 services/proxy {metadata: {labels: {app.kubernetes.io/managed-by: kontiki, kontiki.io/proxy: a}}}",
+        "kontiki.io/v1 volumebackups/request {}",
+        "coordination.k8s.io/v1 leases/lock {}",
+    ];
+    assert_eq!(names(&created(&lines, SAME)), "quota owned policy data bare manual set custom chart");
+    let excluded = ["statefulsets".to_owned(), "pods.a.io/custom".to_owned()];
+    let rest = created(&lines, Request { excluded: &excluded, ..SAME });
+    assert_eq!(names(&rest), "quota owned policy data bare manual chart");
+}
+
+#[test]
+fn fields_that_the_old_cluster_has_set_are_dropped() {
+    let bodies = created(
+        &[
+            "v1 secrets/token {type: kubernetes.io/service-account-token, data: {token: a},
+                metadata: {annotations: {kubernetes.io/service-account.uid: u, kubernetes.io/service-account.name: bot}}}",
+            "v1 pods/bare {spec: {nodeName: n1, priority: 0, hostname: a}, status: {phase: Running},
+                metadata: {generation: 1, ownerReferences: [{uid: u}], finalizers: [a.io/b, batch.kubernetes.io/job-tracking]}}",
+            "batch/v1 jobs/running {spec: {selector: {}, template: {metadata: {labels: {controller-uid: u, a: b}}}}}",
+        ],
+        SAME,
+    );
+    assert_eq!(bodies[0]["metadata"]["annotations"], json!({"kubernetes.io/service-account.name": "bot"}));
+    assert!(bodies[0]["data"].is_null());
+    let metadata = json!({"name": "bare", "namespace": "shop", "labels": {}, "annotations": {RESTORING: "true"}, "finalizers": ["a.io/b"]});
+    assert_eq!(bodies[1], json!({"apiVersion": "v1", "metadata": metadata, "spec": {"hostname": "a"}}));
+    assert_eq!(bodies[2]["spec"], json!({"suspend": true, "template": {"metadata": {"labels": {"a": "b"}}}}));
+}
+
+#[test]
+fn a_copy_neither_grants_the_original_its_rights_nor_takes_its_releases() {
+    let lines = [
+        "v1 secrets/release {metadata: {labels: {owner: helm}}}",
+        "v1 configmaps/settings {metadata: {annotations: {meta.helm.sh/release-namespace: shop}}, data: {url: db.shop.svc}}",
+        "rbac.authorization.k8s.io/v1 rolebindings/read {subjects: [{name: a, namespace: shop}, {name: b, namespace: other},
+            {name: 'system:serviceaccount:shop:c'}, {name: 'system:serviceaccounts:shop'}]}",
+        "helm.cattle.io/v1 helmcharts/here {spec: {targetNamespace: shop}}",
+        "helm.cattle.io/v1 helmcharts/there {spec: {targetNamespace: other}}",
+    ];
+    assert_eq!(names(&created(&lines, SAME)), "release settings read here there");
+    let bodies = created(&lines, COPY);
+    assert_eq!(names(&bodies), "settings read here");
+    assert_eq!(annotation(&bodies[0], "meta.helm.sh/release-namespace"), "copy");
+    let subjects = json!([
+        {"name": "a", "namespace": "copy"}, {"name": "b", "namespace": "other"}, {"name": "system:serviceaccount:copy:c"},
+        {"name": "system:serviceaccounts:copy"},
+    ]);
+    assert_eq!((&bodies[1]["subjects"], text(&bodies[2]["spec"]["targetNamespace"])), (&subjects, "copy"));
+    let saved = saved(&lines);
+    let notes = Plan::new(&saved, &live(&saved, COPY, &[]), COPY).notes;
+    assert_eq!(notes, ["these still refer to the namespace shop: configmaps/settings"]);
+}
+
+#[test]
+fn a_claim_gets_its_own_newest_backup_and_room_for_it() {
+    let saved = saved(&[CLAIM]);
+    let live = live(&saved, COPY, &[("old", "uid-data", 1), ("new", "uid-data", 200), ("empty", "successor", 300)]);
+    let plan = Plan::new(&saved, &live, COPY);
+    let Action::Create(body) = &plan.steps[0].action else { panic!("it is not created") };
+    assert_eq!(body["spec"], json!({"storageClassName": "local", "resources": {"requests": {"storage": "2Gi"}}}));
+    assert_eq!(body["metadata"]["annotations"], json!({"a": "b"}));
+    let restore = plan.volume_restore(COPY.names, "u").unwrap();
+    let claims = json!([{"name": "data", "backup": "new"}]);
+    assert_eq!(
+        restore["spec"],
+        json!({"namespace": "copy", "sourceNamespace": "shop", "mode": "Fill", "claims": claims})
+    );
+    assert_ne!(restore["metadata"]["name"], plan.volume_restore(COPY.names, "later").unwrap()["metadata"]["name"]);
+    assert!(plan.notes[0].contains("its backup empty is not restored"), "{:?}", plan.notes);
+}
+
+#[test]
+fn a_claim_comes_back_empty_only_on_request() {
+    let saved = saved(&[
+        CLAIM,
+        "v1 persistentvolumeclaims/unused {spec: {storageClassName: local}}",
+        "v1 persistentvolumeclaims/clone {spec: {storageClassName: local, dataSource: {name: data}}}",
+        "v1 persistentvolumeclaims/shared {spec: {accessModes: [ReadWriteMany], volumeName: nfs}}",
+    ]);
+    let mut live = live(&saved, SAME, &[("a", "predecessor", 1)]);
+    let obstacles = Plan::new(&saved, &live, SAME).obstacles;
+    assert!(obstacles[0].contains("only another claim") && obstacles[2].contains("PersistentVolume nfs"));
+    assert!(obstacles[3].ends_with("--empty data,clone,shared"), "{obstacles:?}");
+    let empty = ["data", "clone", "shared", "typo"].map(str::to_owned);
+    let plan = Plan::new(&saved, &live, Request { empty: &empty, ..SAME });
+    assert_eq!(plan.obstacles, ["the backup has no claim typo: remove it from --empty"]);
+    assert!(plan.volume_restore(SAME.names, "u").is_none());
+    live.storage.catalog = Err("no bucket".to_owned());
+    assert!(Plan::new(&saved, &live, SAME).obstacles[0].ends_with("cannot be listed: no bucket"));
+}
+
+#[test]
+fn a_retained_volume_wins_over_a_backup_unless_it_is_lost_or_taken_or_a_copy_is_made() {
+    let saved = saved(&[CLAIM]);
+    let is_bound_again = |request, policy: &str, node: &str, holder: Value| {
+        let mut live = live(&saved, request, &[("a", "uid-data", 1)]);
+        let place = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [{"values": [node]}]}]}});
+        let spec = json!({"persistentVolumeReclaimPolicy": policy, "claimRef": holder, "csi": {"driver": DRIVER}, "nodeAffinity": place});
+        live.storage.volumes.push(json!({"metadata": {"name": "pv"}, "spec": spec}));
+        matches!(Plan::new(&saved, &live, request).steps[0].data, Some(Data::Volume(_)))
+    };
+    let holder = |uid: &str| json!({"namespace": "shop", "name": "data", "uid": uid});
+    assert!(is_bound_again(SAME, "Retain", "n1", holder("uid-data")));
+    assert!(is_bound_again(SAME, "Retain", "n1", holder("")), "an interrupted restore has reserved it");
+    assert!(!is_bound_again(SAME, "Retain", "n1", holder("another")));
+    assert!(!is_bound_again(SAME, "Delete", "n1", holder("uid-data")));
+    assert!(!is_bound_again(SAME, "Retain", "gone", holder("uid-data")));
+    assert!(!is_bound_again(COPY, "Retain", "n1", holder("uid-data")));
+}
+
+#[test]
+fn another_namespace_of_the_name_needs_a_flag_and_keeps_its_claims() {
+    let saved = saved(&[CLAIM]);
+    let mut live = live(&saved, SAME, &[("abc", "uid-data", 1)]);
+    let mut is_refused = |metadata: Value, merges| {
+        live.namespace = Some(json!({"metadata": metadata}));
+        !Plan::new(&saved, &live, Request { merges, ..SAME }).obstacles.is_empty()
+    };
+    assert!(is_refused(json!({"uid": "later"}), false) && !is_refused(json!({"uid": "later"}), true));
+    assert!(is_refused(json!({"uid": "uid-shop", "deletionTimestamp": "now"}), true));
+    assert!(!is_refused(json!({"uid": "uid-shop"}), false));
+    assert!(!is_refused(json!({"uid": "later", "annotations": {RESTORED: "uid-shop"}}), false));
+    live.objects
+        .values_mut()
+        .for_each(|all| drop(all.insert("data".to_owned(), json!({"status": {"phase": "Bound"}}))));
+    let plan = Plan::new(&saved, &live, SAME);
+    assert!(matches!(plan.steps[0].action, Action::Leave(_)) && plan.volume_restore(SAME.names, "u").is_none());
+    assert!(plan.notes[0].ends_with("`kontiki volume restore -n shop data --backup abc`"), "{:?}", plan.notes);
+}
+
+#[test]
+fn what_the_cluster_lacks_is_named() {
+    let mut saved = saved(&[
+        CLAIM,
+        "a.io/v1 widgets/w {}",
+        "apps/v1 deployments/d {spec: {template: {spec: {priorityClassName: high}}}}",
+    ]);
+    saved.referrers.push(object("rbac.authorization.k8s.io/v1 clusterrolebindings/a?b {}"));
+    saved.referrers[0].json["metadata"]["namespace"] = Value::Null;
+    let mut live = live(&saved, SAME, &[("a", "uid-data", 1)]);
+    live.objects.remove("/apis/a.io/v1/namespaces/shop/widgets").unwrap();
+    live.absent.insert("/apis/scheduling.k8s.io/v1/priorityclasses/high".to_owned());
+    live.absent.insert("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/a%3Fb".to_owned());
+    live.storage.classes.clear();
+    let plan = Plan::new(&saved, &live, SAME);
+    let printed = plan.describe();
+    for part in
+        ["does not serve widgets.a.io in a.io/v1", "d needs priorityclasses/high", "a?b referred to shop and is gone"]
+    {
+        assert!(printed.contains(part), "{printed}");
+    }
+    assert_eq!(plan.obstacles, [format!("the claim data needs a StorageClass local of {DRIVER}: create it")]);
+}
+
+#[test]
+fn a_service_gives_up_only_what_is_refused() {
+    let mut service = json!({"spec": {"clusterIP": "10.0.0.9", "ports": [{"nodePort": 30000}, {"nodePort": 30001}]}});
+    assert_eq!(give_up_taken(&mut service, "spec.ports[1].nodePort: taken"), ["node port 30001"]);
+    assert_eq!(give_up_taken(&mut service, "spec.clusterIPs: taken"), ["address 10.0.0.9"]);
+    assert!(give_up_taken(&mut service, "spec.clusterIPs: wrong").is_empty());
+    assert_eq!(service, json!({"spec": {"ports": [{"nodePort": 30000}, {}]}}));
+}
