@@ -54,7 +54,8 @@ impl RecoveryKey {
         Self::parse(&String::from_utf8_lossy(&bytes)).with_context(|| format!("{} is no recovery key", path.display()))
     }
 
-    fn parse(text: &str) -> Result<Self> {
+    /// Parses an age identity file.
+    pub fn parse(text: &str) -> Result<Self> {
         let mut identities = Vec::new();
         for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim)) {
             if line.is_empty() || line.starts_with('#') {
@@ -80,6 +81,21 @@ impl RecoveryKey {
     pub fn repository_password(&self, repository: &str) -> String {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.text().as_bytes()), repository.as_bytes());
         tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    /// Each private key by itself.
+    pub fn each(&self) -> impl Iterator<Item = Self> {
+        self.0.iter().map(|identity| Self(vec![identity.clone()]))
+    }
+
+    /// Encrypts this key, so that only `own` opens it.
+    pub fn seal(&self, own: &Self) -> Result<Vec<u8>> {
+        Ok(age::encrypt(&own.0.first().context("there is no key")?.to_public(), self.text().as_bytes())?)
+    }
+
+    /// Opens what [`Self::seal`] has encrypted to this key.
+    pub fn unseal(&self, sealed: &[u8]) -> Result<Self> {
+        Self::parse(&String::from_utf8(age::decrypt(self.0.first().context("there is no key")?, sealed)?)?)
     }
 
     /// The public keys.

@@ -4,4 +4,5 @@ pub mod archive;
 pub mod key;
 pub mod location;
 pub mod name;
+pub mod restic;
 pub mod retention;

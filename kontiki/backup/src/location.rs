@@ -10,14 +10,17 @@ use std::{
 
 use anyhow::Result;
 use bytes::Bytes;
+use futures_util::{TryStreamExt as _, stream::BoxStream};
 use jiff::Timestamp;
 
+pub use self::link::Bandwidth;
 use self::s3::{Address, Bucket};
 use crate::name::{Entry, Name, SUFFIX};
 
 mod credentials;
 pub mod directory;
 mod http_client;
+mod link;
 mod s3;
 mod tree;
 
@@ -25,6 +28,22 @@ mod tree;
 pub const VOLUMES: &str = "volumes";
 /// The file that [`Storage::check`] writes and deletes.
 const PROBE: &str = "kontiki-write-check";
+
+/// A part of a file, as it arrives.
+pub type Pieces = BoxStream<'static, Result<Bytes>>;
+
+/// A failure that waiting does not mend, such as a missing bucket or refused credentials.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+#[non_exhaustive]
+pub struct Lasting(pub(crate) String);
+
+impl Lasting {
+    /// The text names the cause and the fix.
+    pub fn new(text: impl Into<String>) -> Self {
+        Self(text.into())
+    }
+}
 
 /// A directory, or `s3://BUCKET/PREFIX?endpoint=URL&region=NAME`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,10 +123,19 @@ impl Location {
 
     /// Reads the credentials. Nothing is sent yet.
     pub fn open(&self, access: &Access) -> Result<Storage> {
-        Ok(Storage(match &self.0 {
+        self.open_limited(access, &Bandwidth::default())
+    }
+
+    /// The same, with a limit on what is sent and received.
+    pub fn open_limited(&self, access: &Access, bandwidth: &Bandwidth) -> Result<Storage> {
+        let backend = match &self.0 {
             Kind::Directory(path) => Backend::Directory(path.clone()),
-            Kind::S3(address) => Backend::S3(Box::new(Bucket::open(address, access)?)),
-        }))
+            Kind::S3(address) => {
+                let bucket = Bucket::open(address, access, bandwidth.clone());
+                Backend::S3(Box::new(bucket.map_err(|error| Lasting(format!("{error:#}")))?))
+            }
+        };
+        Ok(Storage(backend, bandwidth.clone()))
     }
 }
 
@@ -122,8 +150,8 @@ pub struct Stat {
     pub modified: Timestamp,
 }
 
-/// A location that is ready for use. Every call has a timeout, and every error names the location and a fix.
-pub struct Storage(Backend);
+/// A location that is ready for use. A call fails when it stalls, and every error names the location and a fix.
+pub struct Storage(Backend, Bandwidth);
 
 enum Backend {
     Directory(PathBuf),
@@ -146,11 +174,14 @@ impl Storage {
         self.put_as(name.to_string(), file).await
     }
 
-    async fn put_as(&self, name: String, mut file: File) -> Result<()> {
+    async fn put_as(&self, name: String, file: File) -> Result<()> {
         match &self.0 {
             Backend::Directory(dir) => {
-                let copy = move |out: &mut File| Ok(std::io::copy(&mut file, out).map(drop)?);
-                directory::detached(dir, directory::LONG, move |dir| directory::write(dir, &name, copy).map(drop)).await
+                let pace = self.1.up.clone();
+                directory::watched(dir, tree::TIMEOUT, move |dir, watchdog| {
+                    directory::write(dir, &name, |out| directory::copy(file, out, &pace, watchdog)).map(drop)
+                })
+                .await
             }
             Backend::S3(bucket) => bucket.put(&name, file).await,
         }
@@ -192,14 +223,33 @@ impl Storage {
         }
     }
 
-    /// The size of a file, and the part of it in `range`; `None` if it does not exist.
-    pub async fn read(&self, path: &str, range: Range<u64>) -> Result<Option<(u64, Bytes)>> {
+    /// The names of the directories in a directory of the location.
+    pub async fn directories(&self, path: &str) -> Result<Vec<String>> {
         let path = path.to_owned();
         match &self.0 {
             Backend::Directory(dir) => {
-                directory::detached(dir, tree::TIMEOUT, move |dir| tree::read(dir, &path, range)).await
+                directory::detached(dir, tree::TIMEOUT, move |dir| tree::directories(dir, &path)).await
             }
-            Backend::S3(bucket) => bucket.read(&path, range).await,
+            Backend::S3(bucket) => bucket.directories(&path).await,
+        }
+    }
+
+    /// The size of a file, and the part of it in `range`; `None` if it does not exist.
+    pub async fn read(&self, path: &str, range: Range<u64>) -> Result<Option<(u64, Bytes)>> {
+        let Some((size, pieces)) = self.stream(path, range).await? else { return Ok(None) };
+        Ok(Some((size, pieces.try_collect::<Vec<_>>().await?.concat().into())))
+    }
+
+    /// The same, without waiting for the content.
+    pub async fn stream(&self, path: &str, range: Range<u64>) -> Result<Option<(u64, Pieces)>> {
+        match &self.0 {
+            Backend::Directory(dir) => {
+                let (own, pace) = (path.to_owned(), self.1.down.clone());
+                let opened = directory::detached(dir, tree::TIMEOUT, move |dir| tree::open(dir, &own)).await?;
+                let part = |size: u64| range.start..range.end.min(size);
+                Ok(opened.map(|(size, file)| (size, tree::pieces(dir.join(path), file, part(size), pace))))
+            }
+            Backend::S3(bucket) => bucket.stream(path, range).await,
         }
     }
 
@@ -208,7 +258,11 @@ impl Storage {
         let path = path.to_owned();
         match &self.0 {
             Backend::Directory(dir) => {
-                directory::detached(dir, tree::TIMEOUT, move |dir| tree::write(dir, &path, &content)).await
+                let pace = self.1.up.clone();
+                directory::watched(dir, tree::TIMEOUT, move |dir, watchdog| {
+                    tree::write(dir, &path, |out| directory::copy(&content[..], out, &pace, watchdog))
+                })
+                .await
             }
             Backend::S3(bucket) => bucket.write(&path, content).await,
         }

@@ -6,15 +6,20 @@ use std::{
     fs,
     io::{Read as _, Seek as _, Write as _},
     path::Path,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use axum::{Router, http::StatusCode};
+use axum::{
+    Router,
+    body::{Body, Bytes},
+    http::{HeaderMap, StatusCode, header},
+};
+use futures_util::{StreamExt as _, stream};
 use jiff::Timestamp;
 use tokio::net::TcpListener;
 
 use kontiki_backup::{
-    location::{Access, Location, directory},
+    location::{Access, Lasting, Location, Storage, directory},
     name::{Entry, Name},
 };
 
@@ -114,4 +119,67 @@ async fn each_refusal_of_a_bucket_names_its_fix() {
     assert!(web_page.contains("is an S3 server") && web_page.len() < 500 && !web_page.contains('\x1b'), "{web_page}");
     let closed = failure(None).await;
     assert!(closed.contains("is not reachable") && closed.contains("check the URL's endpoint"), "{closed}");
+}
+
+/// A bucket whose server runs until the test ends.
+async fn bucket(server: Router, bandwidth: &str) -> Storage {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let location: Location = format!("s3://b?endpoint=http://{}", listener.local_addr().unwrap()).parse().unwrap();
+    tokio::spawn(async move { axum::serve(listener, server).await });
+    let mut credentials = tempfile::NamedTempFile::new().unwrap();
+    credentials.write_all(b"AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n").unwrap();
+    let access = Access { credentials: Some(credentials.path().to_owned()), ca_file: None };
+    location.open_limited(&access, &bandwidth.parse().unwrap()).unwrap()
+}
+
+#[tokio::test]
+async fn a_failure_has_the_servers_message_and_says_whether_waiting_may_help() {
+    for (status, code, lasts) in [
+        (StatusCode::FORBIDDEN, "AccessDenied", true),
+        (StatusCode::NOT_FOUND, "NoSuchBucket", true),
+        (StatusCode::BAD_REQUEST, "RequestTimeout", false),
+        (StatusCode::SERVICE_UNAVAILABLE, "SlowDown", false),
+    ] {
+        let said = format!("<Error><Code>{code}</Code><Message>It&apos;s \x1bso</Message></Error>");
+        let storage = bucket(Router::new().fallback(async move || (status, said)), "off").await;
+        let error = storage.read("file", 0..9).await.unwrap_err();
+        let text = error.to_string();
+        assert!(text.contains(&format!("{code} (It's ")) && !text.contains('\x1b'), "{text}");
+        assert_eq!(error.is::<Lasting>(), lasts, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn an_upload_has_the_checksum_for_object_lock_and_keeps_to_the_limit() {
+    let accept = async |headers: HeaderMap, body: Bytes| {
+        let is_good = headers.contains_key("x-amz-checksum-sha256") && body.len() == 500_000;
+        (if is_good { StatusCode::OK } else { StatusCode::BAD_REQUEST }, [(header::ETAG, "1")])
+    };
+    let started = Instant::now();
+    bucket(Router::new().fallback(accept), "8Mbit").await.write("file", vec![7; 500_000].into()).await.unwrap();
+    assert!(started.elapsed() >= Duration::from_millis(500));
+}
+
+#[tokio::test]
+async fn a_download_is_passed_on_as_it_arrives_and_survives_many_breaks() {
+    const CONTENT: &str = "0123456789";
+    // Every response breaks off after one byte.
+    let serve = async |headers: HeaderMap| {
+        let range = headers.get(header::RANGE).and_then(|it| it.to_str().ok()?.strip_prefix("bytes=")?.split_once('-'));
+        let start: usize = range.map_or(0, |(start, _)| start.parse().unwrap());
+        let broken = stream::once(tokio::time::sleep(Duration::from_millis(50))).map(|()| Err("broken"));
+        let headers = [
+            (header::CONTENT_LENGTH, (CONTENT.len() - start).to_string()),
+            (header::CONTENT_RANGE, format!("bytes {start}-9/10")),
+            (header::LAST_MODIFIED, "Thu, 01 Jan 2026 00:00:00 GMT".to_owned()),
+        ];
+        let body = Body::from_stream(stream::iter([Ok(&CONTENT[start..=start])]).chain(broken));
+        (if range.is_some() { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK }, headers, body)
+    };
+    let storage = bucket(Router::new().fallback(serve), "off").await;
+    let (size, mut pieces) = storage.stream("file", 3..10).await.unwrap().unwrap();
+    assert_eq!((size, pieces.next().await.unwrap().unwrap()), (10, "3".into()));
+    let mut text = String::new();
+    storage.get("file").await.unwrap().read_to_string(&mut text).unwrap();
+    assert_eq!(text, CONTENT);
 }

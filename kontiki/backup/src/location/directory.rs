@@ -3,7 +3,7 @@
 
 use std::{
     fs::{self, File},
-    io::{self, ErrorKind},
+    io::{self, ErrorKind, Read, Write as _},
     os::unix::fs::OpenOptionsExt as _,
     path::Path,
     time::Duration,
@@ -12,16 +12,19 @@ use std::{
 use anyhow::{Context as _, Result, anyhow};
 use tokio::sync::{Semaphore, oneshot};
 
+use super::{
+    Lasting,
+    link::{PIECE_BYTES, Pace, Watchdog},
+};
 use crate::name::{Entry, Name};
 
 pub(super) const BRIEF: Duration = Duration::from_secs(30);
-pub(super) const LONG: Duration = Duration::from_secs(3600);
 const UNFINISHED: &str = ".unfinished";
 /// Another master may still be writing a younger file.
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 /// Bounds the threads that a dead mount can hold.
-static THREADS: Semaphore = Semaphore::const_new(8);
+static THREADS: Semaphore = Semaphore::const_new(32);
 
 /// Runs `work` on a thread that neither the caller nor the end of the process waits for beyond `limit`.
 pub(super) async fn detached<T: Send + 'static>(
@@ -29,16 +32,47 @@ pub(super) async fn detached<T: Send + 'static>(
     limit: Duration,
     work: impl FnOnce(&Path) -> Result<T> + Send + 'static,
 ) -> Result<T> {
+    watched(dir, limit, |dir, _| work(dir)).await
+}
+
+/// The same for work that reports its progress, from which `limit` then runs.
+pub(super) async fn watched<T: Send + 'static>(
+    dir: &Path,
+    limit: Duration,
+    work: impl FnOnce(&Path, &Watchdog) -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let watchdog = Watchdog::new(limit);
     let run = async {
         let (permit, own, (sender, receiver)) = (THREADS.acquire().await?, dir.to_owned(), oneshot::channel());
+        let watchdog = watchdog.clone();
         std::thread::Builder::new().name("backup".into()).spawn(move || {
             let _held = permit;
-            drop(sender.send(work(&own)));
+            drop(sender.send(work(&own, &watchdog)));
         })?;
         receiver.await?
     };
     let late = |_| anyhow!("{} does not respond: check its mount and the server behind it", dir.display());
-    tokio::time::timeout(limit, run).await.map_err(late)?
+    watchdog.watch(run).await.map_err(late)?
+}
+
+/// Copies at the given pace, and reports its progress. It blocks.
+pub(super) fn copy(mut from: impl Read, to: &mut File, pace: &Pace, watchdog: &Watchdog) -> Result<()> {
+    let (mut piece, mut copied) = (vec![0; PIECE_BYTES], 0);
+    loop {
+        let length = from.read(&mut piece)?;
+        if length == 0 {
+            return Ok(());
+        }
+        copied += length as u64;
+        watchdog.note(copied);
+        #[allow(clippy::disallowed_methods, reason = "this is a thread of its own")]
+        std::thread::sleep(pace.book(length));
+        to.write_all(&piece[..length])?;
+        // The page cache would send everything at once.
+        if pace.is_limited() {
+            to.sync_data()?;
+        }
+    }
 }
 
 pub(super) fn explain(verb: &str, path: &Path, error: &io::Error) -> anyhow::Error {
@@ -46,9 +80,9 @@ pub(super) fn explain(verb: &str, path: &Path, error: &io::Error) -> anyhow::Err
         ErrorKind::NotFound | ErrorKind::NotADirectory => "check the path, and create or mount the directory",
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => "run as root, and check the mount's options",
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "free space there, or lower --backup-keep",
-        _ => "check the disk or the mount",
+        _ => return anyhow!("cannot {verb} {}: {error}; check the disk or the mount", path.display()),
     };
-    anyhow!("cannot {verb} {}: {error}; {fix}", path.display())
+    anyhow!(Lasting(format!("cannot {verb} {}: {error}; {fix}", path.display())))
 }
 
 /// The backups, in no order. It blocks.

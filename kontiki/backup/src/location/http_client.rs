@@ -3,7 +3,11 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use http_body_util::BodyExt as _;
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use http::header::CONTENT_LENGTH;
+use http_body::Frame;
+use http_body_util::{BodyExt as _, StreamBody};
 use object_store::{
     ClientOptions,
     client::{
@@ -16,17 +20,24 @@ use rustls::{
 };
 use url::{Host, Url};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// For a response's headers, and for each piece of its body.
-pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// A request's body gets the time that it needs at this speed.
-const BYTES_A_SECOND_MIN: u64 = 16 << 10;
+use super::link::{Bandwidth, Watchdog};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// For a response's headers, and for each piece of either body.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The kernel ends a connection on which nothing is acknowledged for this long. It alone sees the progress of buffered bytes.
+const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(90);
+/// How much of a request the buffers on its way may hold.
+const BUFFERED_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Clone, Debug)]
-pub(super) struct Client(reqwest::Client);
+pub(super) struct Client {
+    http: reqwest::Client,
+    bandwidth: Bandwidth,
+}
 
 impl Client {
-    pub(super) fn new(endpoint: &Url, ca_file: Option<&Path>) -> Result<Self> {
+    pub(super) fn new(endpoint: &Url, ca_file: Option<&Path>, bandwidth: Bandwidth) -> Result<Self> {
         let roots = if endpoint.scheme() == "https" { roots(ca_file)? } else { RootCertStore::empty() };
         let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
@@ -34,13 +45,14 @@ impl Client {
             .tls_backend_preconfigured(tls)
             .user_agent(concat!("kontiki/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(CONNECT_TIMEOUT)
+            .tcp_user_timeout(UNACKNOWLEDGED_TIMEOUT)
             .redirect(reqwest::redirect::Policy::none());
         let is_loopback = match endpoint.host() {
             Some(Host::Ipv4(address)) => address.is_loopback(),
             Some(Host::Ipv6(address)) => address.is_loopback(),
             host => host == Some(Host::Domain("localhost")),
         };
-        Ok(Self(if is_loopback { builder.no_proxy() } else { builder }.build()?))
+        Ok(Self { http: if is_loopback { builder.no_proxy() } else { builder }.build()?, bandwidth })
     }
 }
 
@@ -65,13 +77,38 @@ impl HttpConnector for Client {
 #[async_trait::async_trait]
 impl HttpService for Client {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let limit = STALL_TIMEOUT + Duration::from_secs(request.body().content_length() as u64 / BYTES_A_SECOND_MIN);
-        let (parts, body) = request.into_parts();
-        let request = http::Request::from_parts(parts, body.collect().await?.to_bytes());
-        let sent = tokio::time::timeout(limit, self.0.execute(request.try_into().map_err(failure)?)).await;
-        let response = sent.map_err(|late| HttpError::new(HttpErrorKind::Timeout, late))?.map_err(failure)?;
-        Ok(http::Response::from(response).map(|body| HttpResponseBody::new(body.map_err(failure))))
+        let ((mut parts, body), watchdog) = (request.into_parts(), Watchdog::new(STALL_TIMEOUT));
+        let content = body.collect().await?.to_bytes();
+        let body = if content.is_empty() {
+            content.into()
+        } else {
+            parts.headers.insert(CONTENT_LENGTH, content.len().into());
+            let (watchdog, mut sent) = (watchdog.clone(), 0);
+            let pieces = self.bandwidth.up.clone().apply(stream::iter([Ok::<_, HttpError>(content)]));
+            reqwest::Body::wrap(StreamBody::new(pieces.map_ok(move |piece| {
+                sent += piece.len() as u64;
+                watchdog.note(sent.min(BUFFERED_BYTES_MAX));
+                Frame::data(piece)
+            })))
+        };
+        let request = http::Request::from_parts(parts, body).try_into().map_err(failure)?;
+        let response = watchdog.watch(self.http.execute(request)).await.map_err(stalled)?.map_err(failure)?;
+        Ok(http::Response::from(response).map(|body| {
+            HttpResponseBody::new(StreamBody::new(self.bandwidth.down.clone().apply(pieces(body)).map_ok(Frame::data)))
+        }))
     }
+}
+
+/// The pieces of a response. The time in which nobody asks for one is no stall.
+fn pieces(body: reqwest::Body) -> impl Stream<Item = Result<Bytes, HttpError>> {
+    stream::try_unfold(body.into_data_stream(), |mut rest| async move {
+        let next = tokio::time::timeout(STALL_TIMEOUT, rest.next()).await.map_err(stalled)?;
+        Ok(next.transpose().map_err(failure)?.map(|piece| (piece, rest)))
+    })
+}
+
+fn stalled(_: tokio::time::error::Elapsed) -> HttpError {
+    HttpError::new(HttpErrorKind::Timeout, std::io::Error::other("the transfer has stalled"))
 }
 
 /// The kind decides whether the request is sent again.

@@ -1,29 +1,23 @@
 //! Backups in an S3 bucket, through `object_store`.
 
-use std::{error::Error, fmt, fs::File, io::Seek as _, ops::Range, sync::Arc, time::Duration};
+use std::{error::Error, fmt, fs::File, io::Seek as _, ops::Range, sync::Arc};
 
 use anyhow::{Context as _, Result, anyhow};
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
 use kontiki_host::text::printable;
 use object_store::{
-    GetOptions, MultipartUpload, ObjectMeta, ObjectStore as _, ObjectStoreExt as _, RetryConfig,
+    GetOptions, GetRange, MultipartUpload, ObjectMeta, ObjectStore as _, ObjectStoreExt as _, RetryConfig,
     StaticCredentialProvider,
-    aws::{AmazonS3, AmazonS3Builder},
+    aws::{AmazonS3, AmazonS3Builder, Checksum},
     client::HttpError,
     path::Path,
 };
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    time::timeout,
-};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use url::Url;
 
-use super::{
-    Access, Stat, credentials,
-    http_client::{Client, STALL_TIMEOUT},
-};
+use super::{Access, Bandwidth, Lasting, Pieces, Stat, credentials, http_client::Client};
 use crate::name::{Entry, Name};
 
 pub(super) const SYNTAX: &str = "s3://BUCKET/PREFIX?endpoint=https://HOST&region=NAME";
@@ -31,10 +25,9 @@ const DEFAULT_REGION: &str = "us-east-1";
 /// One part is in memory at a time. S3 allows 10,000 of them, of at least 5 MiB.
 const PART_BYTES: u64 = 8 << 20;
 const RETRIES: usize = 3;
-/// For a listing or a deletion, with its retries.
-const BRIEF: Duration = Duration::from_secs(120);
-/// For an upload, with its retries.
-const LONG: Duration = Duration::from_secs(6 * 3600);
+/// Refusals with these codes come from a broken transfer, whatever their status.
+const PASSING_CODES: [&str; 4] = ["RequestTimeout", "IncompleteBody", "BadDigest", "XAmzContentSHA256Mismatch"];
+const NO_BUCKET: &str = "NoSuchBucket";
 
 /// The parts of an `s3://` URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,15 +107,17 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    pub(super) fn open(address: &Address, access: &Access) -> Result<Self> {
+    pub(super) fn open(address: &Address, access: &Access, bandwidth: Bandwidth) -> Result<Self> {
         // Always given: without credentials, the library would ask the cloud's metadata service.
         let credentials = StaticCredentialProvider::new(credentials::load(access.credentials.as_deref())?);
         let endpoint = address.endpoint();
         let builder = AmazonS3Builder::new()
             .with_credentials(Arc::new(credentials))
-            .with_http_connector(Client::new(&endpoint.parse()?, access.ca_file.as_deref())?)
+            .with_http_connector(Client::new(&endpoint.parse()?, access.ca_file.as_deref(), bandwidth)?)
             .with_endpoint(endpoint)
             .with_region(address.region())
+            // A bucket with Object Lock accepts no upload without a checksum.
+            .with_checksum_algorithm(Checksum::SHA256)
             .with_disable_bulk_delete(true)
             .with_bucket_name(&address.bucket)
             .with_retry(RetryConfig { max_retries: RETRIES, ..RetryConfig::default() });
@@ -133,15 +128,14 @@ impl Bucket {
         name.split('/').fold(self.address.prefix.clone(), Path::join)
     }
 
-    /// Runs one step within a time limit, and explains its failure.
-    async fn step<T>(&self, verb: &str, limit: Duration, step: impl Future<Output = Result<T>>) -> Result<T> {
-        let done = timeout(limit, step).await.map_err(anyhow::Error::from).flatten();
-        done.map_err(|error| anyhow!("cannot {verb} {}: {}", self.address, explain(&error, &self.address)))
+    /// Runs one step, and explains its failure. The HTTP client ends a step that stalls.
+    async fn step<T>(&self, verb: &str, step: impl Future<Output = Result<T>>) -> Result<T> {
+        step.await.map_err(|error| failure(verb, &self.address, &error))
     }
 
     pub(super) async fn list(&self) -> Result<Vec<Entry>> {
         let list = async { Ok(self.store.list_with_delimiter(Some(&self.address.prefix)).await?.objects) };
-        let objects = self.step("list", BRIEF, list).await?.into_iter();
+        let objects = self.step("list", list).await?.into_iter();
         Ok(objects
             .filter_map(|it| Some(Entry { name: Name::parse(it.location.filename()?)?, bytes: it.size }))
             .collect())
@@ -162,17 +156,28 @@ impl Bucket {
             }
             sent
         };
-        self.step("write to", LONG, put).await
+        self.step("write to", put).await
     }
 
+    /// A download that breaks goes on where it was, as long as each attempt brings something.
     pub(super) async fn get(&self, name: &str) -> Result<File> {
         let (verb, full) =
             (format!("read {name} in"), "cannot store the download: set TMPDIR to a directory with space");
-        let mut file = tokio::fs::File::from_std(tempfile::tempfile().context(full)?);
-        let mut pieces =
-            self.step(&verb, BRIEF, async { Ok(self.store.get(&self.path(name)).await?) }).await?.into_stream();
-        while let Some(piece) = self.step(&verb, STALL_TIMEOUT, async { Ok(pieces.next().await.transpose()?) }).await? {
-            file.write_all(&piece).await.context(full)?;
+        let (mut file, mut received) = (tokio::fs::File::from_std(tempfile::tempfile().context(full)?), 0);
+        'attempts: loop {
+            let (start, path) = (received, self.path(name));
+            let options = GetOptions { range: (start > 0).then_some(GetRange::Offset(start)), ..GetOptions::default() };
+            let found = self.step(&verb, async { Ok(self.store.get_opts(&path, options).await?) }).await?;
+            let mut pieces = found.into_stream();
+            while let Some(piece) = pieces.next().await {
+                let piece = match piece {
+                    Err(_) if received > start => continue 'attempts,
+                    piece => piece.map_err(|error| failure(&verb, &self.address, &error.into()))?,
+                };
+                file.write_all(&piece).await.context(full)?;
+                received += piece.len() as u64;
+            }
+            break;
         }
         file.flush().await.context(full)?;
         let mut file = file.into_std().await;
@@ -186,40 +191,38 @@ impl Bucket {
             bytes: it.size,
             modified: Timestamp::from_second(it.last_modified.timestamp()).unwrap_or_default(),
         };
-        self.step("list", BRIEF, async {
-            Ok(self.store.list(Some(&self.path(path))).map_ok(stat).try_collect().await?)
-        })
-        .await
+        self.step("list", async { Ok(self.store.list(Some(&self.path(path))).map_ok(stat).try_collect().await?) }).await
     }
 
-    pub(super) async fn read(&self, path: &str, range: Range<u64>) -> Result<Option<(u64, Bytes)>> {
+    pub(super) async fn directories(&self, path: &str) -> Result<Vec<String>> {
+        let list = async { Ok(self.store.list_with_delimiter(Some(&self.path(path))).await?.common_prefixes) };
+        Ok(self.step("list", list).await?.iter().filter_map(|it| Some(it.filename()?.to_owned())).collect())
+    }
+
+    pub(super) async fn stream(&self, path: &str, range: Range<u64>) -> Result<Option<(u64, Pieces)>> {
         let (head, range) = (range.is_empty(), Some(range).filter(|range| !range.is_empty()).map(Into::into));
-        let read = async {
-            match self.store.get_opts(&self.path(path), GetOptions { head, range, ..GetOptions::default() }).await {
-                Err(object_store::Error::NotFound { .. }) => Ok(None),
-                Ok(found) if head => Ok(Some((found.meta.size, Bytes::new()))),
-                Ok(found) => Ok(Some((found.meta.size, found.bytes().await?))),
-                Err(error) => Err(error.into()),
-            }
-        };
-        self.step("read", BRIEF, read).await
+        let address = self.address.clone();
+        let failed = move |error: object_store::Error| failure("read", &address, &error.into());
+        match self.store.get_opts(&self.path(path), GetOptions { head, range, ..GetOptions::default() }).await {
+            Err(error) if is_missing_file(&error) => Ok(None),
+            Ok(found) if head => Ok(Some((found.meta.size, stream::empty().boxed()))),
+            Ok(found) => Ok(Some((found.meta.size, found.into_stream().map_err(failed).boxed()))),
+            Err(error) => Err(failed(error)),
+        }
     }
 
     pub(super) async fn write(&self, path: &str, content: Bytes) -> Result<()> {
-        self.step("write to", 2 * BRIEF, async {
-            Ok(self.store.put(&self.path(path), content.into()).await.map(drop)?)
-        })
-        .await
+        self.step("write to", async { Ok(self.store.put(&self.path(path), content.into()).await.map(drop)?) }).await
     }
 
     pub(super) async fn delete(&self, name: &str) -> Result<()> {
         let delete = async {
             match self.store.delete(&self.path(name)).await {
-                Err(object_store::Error::NotFound { .. }) => Ok(()),
+                Err(error) if is_missing_file(&error) => Ok(()),
                 deleted => Ok(deleted?),
             }
         };
-        self.step("delete in", BRIEF, delete).await
+        self.step("delete in", delete).await
     }
 }
 
@@ -239,13 +242,37 @@ async fn send_parts(upload: &mut dyn MultipartUpload, file: &mut tokio::fs::File
     }
 }
 
+fn is_missing_file(error: &object_store::Error) -> bool {
+    matches!(error, object_store::Error::NotFound { .. }) && element(&error.to_string(), "Code") != Some(NO_BUCKET)
+}
+
+/// The text of an element of the server's response, which the library's errors quote.
+fn element<'a>(error: &'a str, name: &str) -> Option<&'a str> {
+    Some(error.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
+}
+
+fn failure(verb: &str, address: &Address, error: &anyhow::Error) -> anyhow::Error {
+    let (text, whole) = (format!("cannot {verb} {address}: {}", explain(error, address)), format!("{error:#}"));
+    let status = whole.split_once("status code: ").and_then(|(_, rest)| rest.get(..3)?.parse::<u16>().ok());
+    let is_lasting = match status {
+        Some(408 | 409 | 429) => false,
+        Some(300..=499 | 501 | 507) => element(&whole, "Code").is_none_or(|code| !PASSING_CODES.contains(&code)),
+        Some(_) => false,
+        None => error.root_cause().to_string().contains("certificate"),
+    };
+    if is_lasting { anyhow!(Lasting(text)) } else { anyhow!(text) }
+}
+
+fn brief(text: &str) -> String {
+    printable(text).chars().take(200).collect()
+}
+
 /// The cause in a few words, and the fix.
 fn explain(error: &anyhow::Error, address: &Address) -> String {
     let (whole, endpoint) = (format!("{error:#}"), address.endpoint());
-    let cause: String = printable(&error.root_cause().to_string()).chars().take(200).collect();
-    let code = whole.split_once("<Code>").and_then(|(_, rest)| rest.split_once('<')).map(|(code, _)| code);
+    let (cause, code) = (brief(&error.root_cause().to_string()), element(&whole, "Code"));
     let Some(code) = code.filter(|code| code.len() < 64) else {
-        let is_transport = |it: &(dyn Error + 'static)| it.is::<HttpError>() || it.is::<tokio::time::error::Elapsed>();
+        let is_transport = |it: &(dyn Error + 'static)| it.is::<HttpError>();
         return match error.chain().any(is_transport) {
             true if cause.contains("certificate") => {
                 format!("{cause}; if {endpoint} has a private CA, give it with --backup-ca-file")
@@ -257,7 +284,7 @@ fn explain(error: &anyhow::Error, address: &Address) -> String {
         };
     };
     let fix = match code {
-        "NoSuchBucket" => "create the bucket, or correct its name",
+        NO_BUCKET => "create the bucket, or correct its name",
         "NoSuchKey" => "`kontiki backup list` shows the backups that are there",
         "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "ExpiredToken" | "InvalidToken" => {
             "correct the access key in the file of --backup-credentials"
@@ -265,7 +292,11 @@ fn explain(error: &anyhow::Error, address: &Address) -> String {
         "AccessDenied" => "let the access key of --backup-credentials list the bucket, and get, put and delete objects",
         "RequestTimeTooSkewed" => "set this machine's clock",
         "PermanentRedirect" | "AuthorizationHeaderMalformed" => "give the bucket's region in the URL, as region=NAME",
-        _ => "see the server's log, and check the bucket's quota",
+        _ => "see the server's log, and check the bucket's settings and quota",
     };
-    format!("the server responds {}; {fix}", printable(code))
+    let entities = [("&quot;", "\""), ("&#34;", "\""), ("&apos;", "'"), ("&#39;", "'"), ("&amp;", "&")];
+    let said = element(&whole, "Message").filter(|message| !message.is_empty()).map(|message| {
+        format!(" ({})", brief(&entities.iter().fold(message.to_owned(), |text, (from, to)| text.replace(from, to))))
+    });
+    format!("the server responds {}{}; {fix}", printable(code), said.unwrap_or_default())
 }
