@@ -11,6 +11,7 @@ pub mod balancer;
 pub mod built_in;
 pub mod cache;
 pub mod changes;
+pub mod claim_users;
 mod compat;
 mod connection;
 pub mod csi_translation;

@@ -18,6 +18,10 @@ pub const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 /// On a claim: the node that the scheduler has chosen for its first pod.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+/// On a local volume that is about to get new data: the nodes that could have it, separated by commas.
+pub const CANDIDATE_NODES: &str = "local.kontiki.io/candidate-nodes";
+/// The condition that a claim has for as long as its volume's node is gone or unreachable.
+pub const NODE_LOST: &str = "VolumeNodeLost";
 /// The provisioner of a class whose volumes are all created by hand.
 pub const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 /// The `volumeBindingMode` of a class whose claims are bound when their first pod is scheduled.

@@ -24,6 +24,7 @@
 //! | [`job`] | jobs, their pods | pods, job status |
 //! | [`load_balancer`] | services, nodes, slices | the addresses in the status of services |
 //! | [`local_storage`] | nodes, their claims and volumes, storage classes | local volumes, their snapshots and backups, capacities, the built-in classes |
+//! | [`local_storage::restores`] | VolumeRestores, their claims, volumes and pods | holds and exchanges the data of volumes, restarts their pods |
 //! | [`shared_storage`] | claims and volumes of shared classes, nodes | shared volumes, the nodes' tasks |
 //! | [`namespace`] | namespaces, deletions inside a terminating one | deletes contents, finalizes |
 //! | [`node_ipam`] | nodes | `spec.podCIDR(s)` |

@@ -50,4 +50,5 @@ pub static ALL: &[&Controller] = &[
     &stateful_set::CONTROLLER,
     &ttl_after_finished::CONTROLLER,
     &vac_protection::CONTROLLER,
+    &local_storage::restores::CONTROLLER,
 ];

@@ -4,30 +4,31 @@ use std::time::Duration;
 
 use client::Key;
 use client::storage::SELECTED_NODE;
-use kontiki_api::local_storage::{DIRECTORY, DRIVER, POOL, TYPE, image_size, largest_volume};
-use kontiki_api::node_storage::Outcome;
+use kontiki_api::local_storage::{DIRECTORY, DRIVER, POOL, TYPE, WRAP, image_size, largest_volume};
+use kontiki_api::node_storage::{Outcome, Task};
 use kontiki_api::volume_backup::annotation::RESTORED_FROM;
 use serde_json::{Value, json};
 
-use super::sources::{self, Fill};
-use super::volumes::FINALIZER;
+use super::sources::{self, Fill, activity};
+use super::volumes::{FINALIZER, on_node};
 use super::{NodePlan, about, annotation, classes, is_block, json_of, patch, report_of, reporting_nodes, size, text};
 use crate::framework::caches::Caches;
-use crate::framework::caches::local_volumes::HOSTNAME;
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use crate::framework::plan::{Plan, normal, warning};
 use crate::shared::storage_objects::{
-    PROVISIONING_FAILED as FAILED, class_of_pending, create_volume, handle_for, new_volume, requested,
+    PROVISIONING_FAILED as FAILED, class_of_pending, create_volume, handle_for, new_volume, requested, storage_of_size,
 };
 use crate::shared::storage_tasks::{self, LOCAL_OWNER};
 
 /// How often a data source is looked at until it can be used.
 const SOURCE_WAIT: Duration = Duration::from_secs(2);
+/// A claim is told this often how far its volume is filled.
+const PROGRESS_SECONDS: i64 = 10;
 /// Events expire, so a warning is repeated while it holds.
 pub(super) const REPEAT: Duration = Duration::from_secs(60);
 
 /// The type of the claim's volume. The error says why it can have none.
-fn volume_type<'a>(claim: &Value, class: &'a Value) -> Result<&'a str, String> {
+pub(super) fn volume_type<'a>(claim: &Value, class: &'a Value) -> Result<&'a str, String> {
     let (kind, spec) = (classes::volume_type(class)?, &claim["spec"]);
     let mut modes = spec["accessModes"].as_array().into_iter().flatten().map(text);
     let why = if modes.any(|mode| mode.ends_with("Many")) {
@@ -114,24 +115,30 @@ impl NodePlan<'_> {
         if self.caches.get(&PERSISTENT_VOLUMES, &Key::new("", handle_for(claim))).is_some() {
             return;
         }
-        let fill = match sources::of(self.caches, claim, kind) {
+        let mut fill = match sources::of(self.caches, claim, kind) {
             Ok(fill) if fill.as_ref().and_then(|fill| fill.node.as_deref()).is_none_or(|node| node == self.name) => {
                 fill
             }
             // `explain` says why.
             Ok(_) | Err(_) => return self.plan.wake(SOURCE_WAIT),
         };
+        let is_unwrapped = class["parameters"][WRAP] == "false";
+        match fill.as_mut().map(|fill| &mut fill.task) {
+            Some(Task::Copy(task)) => task.unwrapped = is_unwrapped,
+            Some(Task::Restore(task)) => task.unwrapped = is_unwrapped,
+            _ => {}
+        }
         // A task that has begun has taken its room.
-        let given = || storage_tasks::given(self.caches, self.name, LOCAL_OWNER);
         let has_begun =
-            fill.as_ref().is_some_and(|fill| given().contains(&storage_tasks::key(LOCAL_OWNER, &fill.task)));
-        let pool = match (self.reserve(claim, if has_begun { DIRECTORY } else { kind }), &fill) {
+            fill.as_ref().is_some_and(|it| self.turns.has_place(&storage_tasks::key(LOCAL_OWNER, &it.task)));
+        let capacity = fill.as_ref().map_or_else(|| requested(claim), |fill| fill.capacity);
+        let pool = match (self.reserve(claim, capacity, if has_begun { DIRECTORY } else { kind }), &fill) {
             (Ok(pool), _) => pool,
             (Err(why), Some(Fill { node: Some(node), .. })) => {
                 return self.warn(
                     claim,
                     FAILED,
-                    format!("the data source is on node {node}, and {why}: free some disk space there"),
+                    format!("the data source ties the claim to node {node}, and {why}: free some disk space there"),
                 );
             }
             (Err(why), _) => {
@@ -145,24 +152,43 @@ impl NodePlan<'_> {
             }
         };
         let mut body = new_volume(claim, &class, FINALIZER, &json!({TYPE: kind, POOL: pool}));
-        let on_node = json!({"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [self.name]}]});
-        body["spec"]["nodeAffinity"] = json!({"required": {"nodeSelectorTerms": [on_node]}});
-        match fill.map(|fill| self.want(fill.task)) {
-            Some(None) => {
-                let message = format!("Node {} is filling the volume from its data source", self.name);
-                return self.plan.notes.push(normal(&about(claim), "Provisioning", message));
+        body["spec"]["nodeAffinity"] = on_node(self.name);
+        if is_unwrapped {
+            body["spec"]["csi"]["volumeAttributes"][WRAP] = "false".into();
+        }
+        if capacity > requested(claim) {
+            body["spec"]["capacity"] = storage_of_size(capacity);
+        }
+        if let Some(Fill { task, .. }) = fill {
+            match self.want(task.clone()) {
+                None => return self.tell_progress(claim, &task),
+                Some(Outcome { error: Some(why), .. }) => return self.warn(claim, FAILED, why),
+                Some(Outcome { ref backups, .. }) if let Some(backup) = backups.last() => {
+                    body["metadata"]["annotations"][RESTORED_FROM] =
+                        json!(format!("{} of {:.0}", backup.id, backup.time));
+                }
+                Some(_) => {}
             }
-            Some(Some(Outcome { error: Some(why), .. })) => return self.warn(claim, FAILED, why),
-            Some(Some(Outcome { ref backups, .. })) if let Some(backup) = backups.last() => {
-                body["metadata"]["annotations"][RESTORED_FROM] = json!(format!("{} of {:.0}", backup.id, backup.time));
-            }
-            Some(Some(_)) | None => {}
         }
         self.acts.push(create_volume(claim, body));
     }
 
+    /// Any change on the node leads here, so the clock decides when progress is worth an Event.
+    fn tell_progress(&mut self, claim: &Value, task: &Task) {
+        let key = storage_tasks::key(LOCAL_OWNER, task);
+        let (progress, past) =
+            (self.report.as_ref().and_then(|it| it.progress.get(&key)), self.now.as_second() % PROGRESS_SECONDS);
+        if progress.is_some() {
+            self.plan.wake(Duration::from_secs((PROGRESS_SECONDS - past).unsigned_abs()));
+        }
+        if !self.is_waiting(task) && (progress.is_none() || past == 0) {
+            let message = format!("Node {} is {}", self.name, activity(progress));
+            self.plan.notes.push(normal(&about(claim), "Provisioning", message));
+        }
+    }
+
     /// Takes the claim's share of the node's room, and returns the pool's ID.
-    fn reserve(&mut self, claim: &Value, kind: &str) -> Result<String, String> {
+    fn reserve(&mut self, claim: &Value, capacity: u64, kind: &str) -> Result<String, String> {
         let pool = self.report.as_ref().map(|report| report.pool.clone()).ok_or("it reports no local storage")?;
         if kind == DIRECTORY {
             return Ok(pool);
@@ -170,7 +196,7 @@ impl NodePlan<'_> {
         if let Some(why) = self.refusal_of_images() {
             return Err(why);
         }
-        let left = self.room.checked_sub(image_size(requested(claim), is_block(claim)));
+        let left = self.room.checked_sub(image_size(capacity, is_block(claim)));
         self.room = left.ok_or_else(|| format!("it has room for {}", size(largest_volume(self.room))))?;
         self.images += 1;
         Ok(pool)

@@ -1,31 +1,37 @@
-//! A claim's `dataSource`: another claim, a VolumeSnapshot, or a backup.
+//! A claim's `dataSource`: another claim, a VolumeSnapshot, a backup, or a VolumeRestore.
 
 use client::Key;
 use client::volume_backup as released;
+use kontiki_api::condition::Time;
 use kontiki_api::local_storage::{DRIVER, Form};
-use kontiki_api::node_storage::{CopyTask, NewVolume, RestoreTask, Task};
+use kontiki_api::node_storage::{CopyTask, NewVolume, Owner, Progress, RestoreTask, Task};
 use kontiki_api::repository::Repository;
 use kontiki_api::volume_backup::{VolumeBackup, annotation::VERSION};
+use kontiki_api::volume_restore::{Mode, VolumeRestore};
 use kontiki_api::{GROUP, build};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::backup_settings::BackupSettings;
 use super::snapshot_data::{self, handle_of};
 use super::snapshots::bound_content;
 use super::volumes::{form_of, is_provisioned};
-use super::{annotation, is_block, json_of, size, text};
+use super::{annotation, bytes, is_block, json_of, size, text};
 use crate::framework::caches::Caches;
 use crate::framework::caches::local_volumes::{SNAPSHOT_NODE, node_of};
 use crate::framework::caches::resources::{
-    PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_BACKUPS, VOLUME_SNAPSHOTS,
+    NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_BACKUPS, VOLUME_RESTORES, VOLUME_SNAPSHOTS,
 };
 use crate::shared::storage_objects::{capacity, claim_of, get, handle, handle_for, is_deleting, requested};
+
+pub(super) const RESTORE_KIND: &str = "VolumeRestore";
 
 /// How a new volume gets its data.
 pub(super) struct Fill {
     /// The only node that can do it.
     pub(super) node: Option<String>,
     pub(super) task: Task,
+    /// That of the new volume.
+    pub(super) capacity: u64,
 }
 
 /// A volume or a snapshot in a node's pool.
@@ -57,11 +63,14 @@ pub(super) fn of(caches: &Caches, claim: &Value, kind: &str) -> Result<Option<Fi
             let backup =
                 backup.ok_or_else(|| format!("there is no VolumeBackup {name}: see `kubectl get volumebackups`"))?;
             let id = backup.id().ok_or_else(|| format!("the VolumeBackup {name} is not saved yet: see its status"))?;
-            return restore(namespace, &backup.spec.claim_name, id, to).map(Some);
+            return restore(caches, namespace, &backup.spec.claim_name, id, to).map(Some);
         }
-        (released::GROUP, released::KIND) => return restore(namespace, name, annotation(claim, VERSION), to).map(Some),
+        (GROUP, RESTORE_KIND) => return of_restore(caches, name, claim, to).map(Some),
+        (released::GROUP, released::KIND) => {
+            return restore(caches, namespace, name, annotation(claim, VERSION), to).map(Some);
+        }
         _ => {
-            let kinds = "a PersistentVolumeClaim, a VolumeSnapshot or a VolumeBackup";
+            let kinds = "a PersistentVolumeClaim, a VolumeSnapshot, or a VolumeBackup or VolumeRestore";
             return Err(format!("a local volume's data source is {kinds} of the apiGroup {GROUP}"));
         }
     };
@@ -77,17 +86,49 @@ pub(super) fn of(caches: &Caches, claim: &Value, kind: &str) -> Result<Option<Fi
     }
     Ok(Some(Fill {
         node: Some(data.node),
+        capacity: to.capacity,
         task: Task::Copy(build!(CopyTask { from: data.handle, to, pause_seconds: data.pause_seconds })),
     }))
 }
 
-fn restore(namespace: &str, claim: &str, version: &str, to: NewVolume) -> Result<Fill, String> {
+/// What a node does for a task, as the rest of a sentence that begins with "Node NAME is".
+pub(super) fn activity(progress: Option<&Progress>) -> String {
+    let activity = progress.map(|it| it.activity.as_str()).filter(|activity| !activity.is_empty());
+    let bytes = progress.map(|it| it.transferred_bytes).filter(|bytes| *bytes > 0);
+    let transferred = bytes.map(|bytes| format!(" ({:.1} MiB transferred)", bytes as f64 / f64::from(1 << 20)));
+    format!("{}{}", activity.unwrap_or("filling the volume from its data source"), transferred.unwrap_or_default())
+}
+
+/// An administrator has named the claim, so the backups of any namespace may be read.
+fn of_restore(caches: &Caches, name: &str, claim: &Value, mut to: NewVolume) -> Result<Fill, String> {
+    let [namespace, own] = ["namespace", "name"].map(|field| text(&claim["metadata"][field]));
+    let uid = caches.get(&NAMESPACES, &Key::new("", namespace)).map(|it| it.object.header().uid.to_string());
+    let serves = |it: &VolumeRestore| {
+        let is_for_namespace = uid.is_some() && it.status.as_ref().is_some_and(|status| status.namespace_uid == uid);
+        it.spec.mode == Mode::Fill && is_for_namespace && !it.has_ended() && it.metadata.deletion_timestamp.is_none()
+    };
+    let spec = caches.typed(&VOLUME_RESTORES, &Key::new("", name)).filter(serves).unwrap_or_default().spec;
+    let asked = spec.claims.into_iter().find(|asked| asked.name == own).ok_or_else(|| {
+        format!("no unfinished VolumeRestore {name} with the mode Fill names this claim: ask an administrator for one")
+    })?;
+    to.capacity = to.capacity.max(bytes(&json!(asked.size)));
+    let repository = Repository { namespace: spec.source_namespace.unwrap_or(spec.namespace), claim: asked.name };
+    let (capacity, version) = (to.capacity, asked.backup.unwrap_or_default());
+    Ok(Fill { node: spec.node, capacity, task: Task::Restore(build!(RestoreTask { repository, version, to })) })
+}
+
+/// A tenant asks, so the backups of an earlier namespace with the same name are out of reach.
+fn restore(caches: &Caches, namespace: &str, claim: &str, version: &str, to: NewVolume) -> Result<Fill, String> {
     let repository = Repository { namespace: namespace.to_owned(), claim: claim.to_owned() };
     if !repository.is_valid() {
         return Err("set dataSourceRef.name to the name of the claim that was backed up".to_owned());
     }
     let version = version.trim().chars().take(64).collect();
-    Ok(Fill { node: None, task: Task::Restore(build!(RestoreTask { repository, version, to })) })
+    let metadata =
+        get(caches, &NAMESPACES, "", namespace).ok_or("the claim's namespace is not known yet")?["metadata"].take();
+    let since = text(&metadata["creationTimestamp"]).parse().ok().map(Time);
+    let (owner, capacity) = (Some(build!(Owner { uid: text(&metadata["uid"]).to_owned(), since })), to.capacity);
+    Ok(Fill { node: None, capacity, task: Task::Restore(build!(RestoreTask { repository, version, to, owner })) })
 }
 
 pub(super) fn of_claim(caches: &Caches, namespace: &str, name: &str) -> Result<Data, String> {

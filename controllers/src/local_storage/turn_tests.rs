@@ -14,7 +14,8 @@ fn tasks(caches: &Caches) -> BTreeMap<String, Task> {
     storage_tasks::given_tasks(caches, "n1", LOCAL_OWNER)
 }
 
-fn pending_restore(namespace: &str, name: &str) -> Value {
+fn pending_restore(caches: &Caches, namespace: &str, name: &str) -> Value {
+    update(caches, json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "uid": namespace}}));
     json!({
         "apiVersion": "v1", "kind": "PersistentVolumeClaim",
         "metadata": {"name": name, "namespace": namespace, "uid": format!("{namespace}-{name}"),
@@ -50,14 +51,14 @@ fn a_namespace_with_1600_pending_restores_leaves_room_for_the_others() {
         if has_node_storage {
             with_node_storage(&caches, "n1");
         }
-        (0..1600).for_each(|number| update(&caches, pending_restore("flood", &format!("c{number}"))));
+        (0..1600).for_each(|number| update(&caches, pending_restore(&caches, "flood", &format!("c{number}"))));
         let plan = step(&caches, "nodes n1");
         assert_eq!(plan.matches("WaitingForTurn").count(), 32);
         assert!(plan.lines().count() < 50, "{plan}");
         let first = tasks(&caches);
         assert_eq!(first.len(), 8);
 
-        [pending_restore("flood", "a-first"), pending_restore("other", "c")]
+        [pending_restore(&caches, "flood", "a-first"), pending_restore(&caches, "other", "c")]
             .into_iter()
             .for_each(|it| update(&caches, it));
         annotate(&caches, &json!({REQUEST: "now"}));
@@ -70,7 +71,7 @@ fn a_namespace_with_1600_pending_restores_leaves_room_for_the_others() {
 #[test]
 fn failing_tasks_make_way_but_cannot_fill_the_report() {
     let caches = backed_up();
-    (0..40).for_each(|number| update(&caches, pending_restore("flood", &format!("c{number}"))));
+    (0..40).for_each(|number| update(&caches, pending_restore(&caches, "flood", &format!("c{number}"))));
     let counts = [(); 3].map(|()| {
         finish_tasks(&caches, &json!({"error": "there is no such backup"}));
         step(&caches, "nodes n1");
@@ -82,7 +83,7 @@ fn failing_tasks_make_way_but_cannot_fill_the_report() {
 #[test]
 fn the_restores_of_many_namespaces_leave_room_for_a_backup() {
     let caches = backed_up();
-    (0..500).for_each(|number| update(&caches, pending_restore(&format!("n{number}"), "c")));
+    (0..500).for_each(|number| update(&caches, pending_restore(&caches, &format!("n{number}"), "c")));
     step(&caches, "nodes n1");
     annotate(&caches, &json!({REQUEST: "now"}));
     step(&caches, "nodes n1");

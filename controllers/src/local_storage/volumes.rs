@@ -2,18 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use kontiki_api::local_storage::{DIRECTORY, DRIVER, Form, POOL, SNAPSHOT_PREFIX, TYPE, image_size, is_handle};
+use client::storage::NODE_LOST;
+use kontiki_api::local_storage::{DIRECTORY, DRIVER, Form, HOLD, POOL, SNAPSHOT_PREFIX, TYPE, image_size, is_handle};
+use kontiki_api::node_storage::{NodeStorageStatus, Task};
 use kontiki_api::repository::{STATE, State};
 use serde_json::{Value, json};
 
 use super::claims::REPEAT;
 use super::{NodePlan, about, annotation, bytes, delete, is_block, patch, size, text};
+use crate::framework::caches::local_volumes::HOSTNAME;
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use crate::framework::plan::{normal, warning};
 use crate::shared::storage_objects::{capacity, claim_of, handle, handle_for, is_deleting, let_go};
 
 /// Keeps a volume that is deleted before its claim until its data is gone.
 pub(super) const FINALIZER: &str = "local.kontiki.io/delete-data";
+/// On the volume for the new data of a VolumeRestore: the task that fills it, as JSON.
+pub(super) const RESTORING: &str = "local.kontiki.io/restoring";
 const ORPHAN_REPEAT: std::time::Duration = std::time::Duration::from_secs(1800);
 const RESIZE_PENDING: &str = "FileSystemResizePending";
 
@@ -25,21 +30,40 @@ pub(super) fn is_provisioned(volume: &Value) -> bool {
     volume["spec"]["csi"]["driver"] == DRIVER
 }
 
-fn is_image(volume: &Value) -> bool {
+pub(super) fn is_image(volume: &Value) -> bool {
     is_provisioned(volume) && volume["spec"]["csi"]["volumeAttributes"][TYPE] != DIRECTORY
+}
+
+/// The node affinity of a volume on this node.
+pub(super) fn on_node(node: &str) -> Value {
+    let term = json!({"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [node]}]});
+    json!({"required": {"nodeSelectorTerms": [term]}})
+}
+
+/// Whether a node's report shows another disk than that of the volume.
+pub(super) fn has_lost(report: &NodeStorageStatus, volume: &Value) -> bool {
+    let pool = volume["spec"]["csi"]["volumeAttributes"][POOL].as_str();
+    pool.is_some_and(|pool| report.pool != pool) && !report.images.contains_key(handle(volume))
+}
+
+/// A node's room and its number of images, once it has created and grown all its volumes.
+pub(super) fn room_after_promises(report: &NodeStorageStatus, volumes: &[Value]) -> (u64, usize) {
+    let (mut room, mut images) = (report.available, report.images.len());
+    for volume in
+        volumes.iter().filter(|it| is_image(it) && !report.deleted.contains(handle(it)) && !has_lost(report, it))
+    {
+        let present = report.images.get(handle(volume)).copied();
+        room = room.saturating_sub(image_size(capacity(volume), is_block(volume)).saturating_sub(present.unwrap_or(0)));
+        images += usize::from(present.is_none());
+    }
+    (room, images)
 }
 
 impl NodePlan<'_> {
     /// Takes from the node's room what it has not created or grown yet.
     pub(super) fn count_promises(&mut self, volumes: &[Value]) {
-        let Some(report) = &self.report else { return };
-        for volume in volumes.iter().filter(|volume| is_image(volume) && !report.deleted.contains(handle(volume))) {
-            if self.loss_of(volume).is_none() {
-                let present = report.images.get(handle(volume)).copied();
-                let promised = image_size(capacity(volume), is_block(volume)).saturating_sub(present.unwrap_or(0));
-                self.room = self.room.saturating_sub(promised);
-                self.images += usize::from(present.is_none());
-            }
+        if let Some(report) = &self.report {
+            (self.room, self.images) = room_after_promises(report, volumes);
         }
     }
 
@@ -53,6 +77,9 @@ impl NodePlan<'_> {
                     self.expand(volume, &claim, &self.now.strftime("%FT%TZ").to_string());
                     self.back_up(volume, &claim);
                 }
+            } else if let Ok(task) = serde_json::from_str(annotation(volume, RESTORING)) {
+                // The VolumeRestore reads the outcome.
+                self.want(Task::Restore(task));
             } else if is_provisioned(volume) && self.reclaim(volume, volumes) {
                 to_delete.insert(handle(volume).to_owned());
             }
@@ -92,9 +119,7 @@ impl NodePlan<'_> {
         if self.node.is_null() {
             return Some(format!("node {name} no longer exists"));
         }
-        let pool = volume["spec"]["csi"]["volumeAttributes"][POOL].as_str()?;
-        let report = self.report.as_ref()?;
-        (report.pool != pool && !report.images.contains_key(handle(volume)))
+        has_lost(self.report.as_ref()?, volume)
             .then(|| format!("node {name} has been reinstalled, or its disk is not mounted"))
     }
 
@@ -105,9 +130,11 @@ impl NodePlan<'_> {
 
     fn warn_of_loss(&mut self, volume: &Value, claim: &Value) {
         let (reason, state) = match self.loss_of(volume) {
+            // A restore is at work.
+            _ if !annotation(volume, HOLD).is_empty() => return self.record_loss(claim, None),
             Some(loss) => ("VolumeNodeGone", loss),
             None if self.is_unreachable() => ("VolumeNodeUnreachable", format!("node {} is unreachable", self.name)),
-            None => return,
+            None => return self.record_loss(claim, None),
         };
         let restore = State::parse(annotation(volume, STATE)).backups.last().map(|backup| {
             let (namespace, name) = (text(&claim["metadata"]["namespace"]), text(&claim["metadata"]["name"]));
@@ -121,8 +148,26 @@ impl NodePlan<'_> {
             "{state}, and this claim's data is only there, so its pods cannot run elsewhere. Bring the node back with its disk, \
              {restore}or give up the data: delete this claim and then its pods, which a StatefulSet recreates with an empty volume"
         );
-        self.plan.notes.push(warning(&about(claim), reason, message));
-        self.plan.wake(REPEAT);
+        self.record_loss(claim, Some((reason, &message)));
+        self.warn(claim, reason, message);
+    }
+
+    /// Unlike an Event, the claim's condition goes when the loss has ended.
+    fn record_loss(&mut self, claim: &Value, loss: Option<(&str, &str)>) {
+        let all = claim["status"]["conditions"].as_array().into_iter().flatten().cloned();
+        let (own, mut conditions): (Vec<_>, Vec<_>) = all.partition(|condition| condition["type"] == NODE_LOST);
+        if own.first().map(|own| (text(&own["reason"]), text(&own["message"]))) != loss {
+            let now = self.now.strftime("%FT%TZ").to_string();
+            conditions.extend(loss.map(|(reason, message)| {
+                json!({"type": NODE_LOST, "status": "True", "reason": reason, "message": message, "lastTransitionTime": now})
+            }));
+            self.acts.push(patch(
+                PERSISTENT_VOLUME_CLAIMS,
+                claim,
+                "status",
+                json!({"status": {"conditions": conditions}}),
+            ));
+        }
     }
 
     /// Takes the next step for a volume without a claim, and returns whether the node must delete its data.

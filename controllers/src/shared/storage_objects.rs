@@ -28,6 +28,11 @@ pub(crate) fn bytes(quantity: &Value) -> u64 {
     text(quantity).parse::<Quantity>().map_or(0, |quantity| quantity.value().unsigned_abs())
 }
 
+/// The capacity of a volume or a claim of this size.
+pub(crate) fn storage_of_size(bytes: u64) -> Value {
+    json!({"storage": Quantity::from_bytes(i64::try_from(bytes).unwrap_or(i64::MAX)).to_string()})
+}
+
 /// A size for a message.
 pub(crate) fn size(bytes: u64) -> String {
     client::storage::size_text(i64::try_from(bytes).unwrap_or(i64::MAX))

@@ -7,8 +7,9 @@ mod report;
 #[cfg(test)]
 mod tests;
 
-use std::{fmt::Debug, time::Duration};
+use std::{collections::BTreeSet, fmt::Debug, time::Duration};
 
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kontiki_access::store_report::MemberReport;
 use kube::api::{Api, ListParams};
 use serde::de::DeserializeOwned;
@@ -30,6 +31,20 @@ pub async fn analyse(kube: &kube::Client, masters: &[MemberReport], chosen: &[St
         analysis::analyse(&cluster, &chosen, now, placement::BUDGET)
     };
     tokio::task::spawn_blocking(work).await.map_err(|error| kube::Error::Service(error.into()))
+}
+
+/// Whether the scheduler would find a node for each running pod with one of these UIDs, among those that `is_target` accepts.
+pub(crate) fn check_move(
+    nodes: Vec<Node>,
+    pods: Vec<Pod>,
+    moving: &BTreeSet<&str>,
+    is_target: impl Fn(&str) -> bool,
+) -> Result<(), String> {
+    let (moving, others): (Vec<_>, _) = pods.into_iter().partition(|pod| moving.contains(client::pod::uid(pod)));
+    let cluster = cluster::Cluster::new(nodes, others, Vec::new(), Vec::new());
+    let targets = BTreeSet::from_iter(cluster.nodes.keys().filter(|name| is_target(name)).cloned());
+    let placement = placement::Placement::new(&cluster, placement::BUDGET);
+    moving.iter().filter(|_| !targets.is_empty()).try_for_each(|pod| placement.check(pod, &targets))
 }
 
 async fn list<K>(kube: &kube::Client, params: ListParams) -> Result<Vec<K>, kube::Error>

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use kontiki_api::repository::Repository;
 use kontiki_backup::key::RecoveryKey;
 
-use self::cluster::Cluster;
+use self::{cluster::Cluster, replace::Wishes};
 use crate::{
     connection::TargetArgs,
     master_dir::AdminArgs,
@@ -16,8 +16,11 @@ use crate::{
 };
 
 mod backups;
+pub(crate) mod catalog;
 mod cluster;
+mod compat;
 mod inventory;
+mod listing;
 mod replace;
 mod snapshot_api;
 
@@ -39,22 +42,20 @@ enum VolumeCommand {
     },
     /// Back a claim up now, and wait for it
     Backup(ClaimArgs),
-    /// List the backups of a claim
-    Backups {
-        #[command(flatten)]
-        claim: ClaimArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    /// List the backups of a claim, of a namespace or of all, also of those that are gone
+    Backups(listing::ListingArgs),
     /// Give a claim the data of a backup, on any node, and restart its pods. Its former data is retained
     Restore(RestoreArgs),
-    /// Move a claim's data to another node through a backup. Its pods are stopped meanwhile
+    /// Move a claim's data to another node through a backup, with the other claims of its pods. The pods are stopped meanwhile
     Move {
         #[command(flatten)]
         claim: ClaimArgs,
-        /// The node to move it to [default: the one with most room]
+        /// The node to move it to, which may be its own [default: another one, which the scheduler chooses]
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
+        /// The size that it is to have, such as 20Gi, if that is more than it has
+        #[arg(long, value_name = "SIZE")]
+        size: Option<String>,
     },
     /// Create a PersistentVolume for data that has none
     Adopt {
@@ -93,19 +94,22 @@ struct ClaimArgs {
 
 #[derive(Args, Clone, Debug)]
 struct RestoreArgs {
-    /// The claim's name
+    /// The claim's name. Several claims go to one node
     #[arg(required_unless_present = "lost")]
-    claim: Option<String>,
+    claim: Vec<String>,
     /// Its namespace
     #[arg(short, long, default_value = "default")]
     namespace: String,
     /// Restore every claim whose Node was deleted or has lost its disk
-    #[arg(long, conflicts_with_all = ["claim", "namespace", "backup"])]
+    #[arg(long, conflicts_with_all = ["claim", "namespace", "backup", "size"])]
     lost: bool,
     /// The backup, as `kontiki volume backups` shows it [default: the newest]
     #[arg(long, value_name = "ID")]
     backup: Option<String>,
-    /// The node to restore it on [default: its own if that is ready, or else the one with most room]
+    /// The size that it is to have, such as 20Gi, if that is more than it has [default: that of the backup's volume]
+    #[arg(long, value_name = "SIZE")]
+    size: Option<String>,
+    /// The node to restore it on [default: its own if its pods can run there, or else the one that the scheduler chooses]
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
     #[command(flatten)]
@@ -127,31 +131,23 @@ pub async fn run(args: VolumeArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
             say(&format!("Saved the backup {} of {:.0}.", backup.id, backup.time));
             Ok(())
         }
-        VolumeCommand::Backups { claim: args, output } => {
-            let found = backups::list(&Cluster::of(&args.target).await?, &name(&args.namespace, &args.claim)?).await?;
-            output.render(&found, backups::table).map(|text| say(&text))
-        }
+        VolumeCommand::Backups(args) => listing::run(&args).await.map(|text| say(&text)),
         VolumeCommand::Restore(args) => {
-            let (cluster, to) = (Cluster::of(&args.target).await?, args.to.as_deref());
-            match &args.claim {
-                Some(claim) => {
-                    replace::restore(&cluster, &name(&args.namespace, claim)?, args.backup.as_deref(), to, say).await
-                }
-                None => replace::restore_lost(&cluster, to, say).await,
+            let names = args.claim.iter().map(|claim| name(&args.namespace, claim)).collect::<Result<Vec<_>>>()?;
+            let wishes = Wishes { backup: args.backup.as_deref(), size: args.size.as_deref(), to: args.to.as_deref() };
+            match args.lost {
+                true => replace::restore_lost(&Cluster::of(&args.target).await?, wishes, say).await,
+                false => replace::restore(&Cluster::of(&args.target).await?, &names, wishes, say).await,
             }
         }
-        VolumeCommand::Move { claim: args, to } => {
-            replace::relocate(
-                &Cluster::of(&args.target).await?,
-                &name(&args.namespace, &args.claim)?,
-                to.as_deref(),
-                say,
-            )
-            .await
+        VolumeCommand::Move { claim: args, to, size } => {
+            let wishes = Wishes { backup: None, size: size.as_deref(), to: to.as_deref() };
+            replace::relocate(&Cluster::of(&args.target).await?, &name(&args.namespace, &args.claim)?, wishes, say)
+                .await
         }
         VolumeCommand::Adopt { volume, target } => inventory::adopt(&Cluster::of(&target).await?, &volume, say).await,
         VolumeCommand::Password { claim, namespace, recovery_key, admin } => {
-            let own = || crate::backup::own_master(&admin).context("give --recovery-key").map(|master| master.dir);
+            let own = || crate::master_dir::own_master(&admin).context("give --recovery-key").map(|master| master.dir);
             say(&RecoveryKey::read(&recovery_key.map_or_else(own, Ok)?)?
                 .repository_password(&name(&namespace, &claim)?.to_string()));
             Ok(())

@@ -103,7 +103,16 @@ pub(crate) fn claim(object: &StoredObject) -> Option<Arc<Claim>> {
 }
 
 pub(crate) fn volume(object: &StoredObject) -> Option<Arc<Volume>> {
-    Some(Arc::new(Volume::new(&decode(object, decoders::persistent_volume)?)))
+    let object = decode(object, decoders::persistent_volume)?;
+    let mut volume = Volume::new(&object);
+    // A restore brings the data to wherever the pod is placed.
+    if let Some(nodes) = storage::annotation(&object.metadata, storage::CANDIDATE_NODES) {
+        let (key, operator) = ("kubernetes.io/hostname".to_owned(), "In".to_owned());
+        let values = Some(nodes.split(',').map(str::to_owned).collect());
+        let match_expressions = Some(vec![core::NodeSelectorRequirement { key, operator, values }]);
+        volume.node_affinity = Some(vec![core::NodeSelectorTerm { match_expressions, match_fields: None }]);
+    }
+    Some(Arc::new(volume))
 }
 
 pub(crate) fn class(object: &StoredObject) -> Option<Arc<Class>> {

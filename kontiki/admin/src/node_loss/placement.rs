@@ -83,6 +83,19 @@ impl<'a> Placement<'a> {
         stranded.into_iter().map(describe).collect()
     }
 
+    /// Whether a pod that has a node would fit on one of these. One that may preempt, or has another scheduler, is not judged.
+    pub(super) fn check(&self, pod: &Pod, nodes: &BTreeSet<String>) -> Result<(), String> {
+        let mut spec = pod.spec.clone().unwrap_or_default();
+        let is_ours = spec.scheduler_name.as_deref().is_none_or(|name| name == "default-scheduler");
+        if spec.node_name.take().is_none() || spec.priority > Some(0) || !is_ours {
+            return Ok(());
+        }
+        restrict(&mut spec, nodes);
+        let candidate = Candidate { uid: uid(pod), placed: placed(pod, &spec), spec: &spec };
+        let refusal = |why| format!("the pod {} could not run after the move: {why}", pod.name_any());
+        schedule(&candidate, &self.snapshot, 0).map(drop).map_err(refusal)
+    }
+
     fn relocate(&mut self, pod: &Pod, spec: &PodSpec, from: &str) -> Result<(), String> {
         let mut spec = PodSpec { node_name: None, ..spec.clone() };
         if let Some(nodes) = self.cluster.nodes_for_volumes(pod) {

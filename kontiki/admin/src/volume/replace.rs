@@ -1,362 +1,365 @@
-//! Replaces the data of a claim with a backup's: `restore` and `move`.
-//!
-//! The backup is restored into a claim of its own. When that is complete, one patch gives its data to the original volume, and the
-//! former data to the other, which is then released. Until that patch, nothing has changed for the original's pods.
+//! `restore` and `move`: they create VolumeRestores, and show how far the controller has come with them.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use client::{
-    storage::SELECTED_NODE,
-    volume_backup::{GROUP, KIND},
-};
+use anyhow::{Context as _, Result, bail, ensure};
+use client::claim_users::{User, WORKLOADS};
 use http::Method;
-use kontiki_api::{
-    local_storage::HOLD,
-    repository::Repository,
-    volume_backup::annotation::{EVERY, RESTORED_FROM, VERSION},
-};
+use kontiki_api::build;
+use kontiki_api::condition::{self, READY};
+use kontiki_api::repository::Repository;
+use kontiki_api::snapshot::Snapshot;
+use kontiki_api::volume_restore::{Mode, RestoredClaim, Step, VolumeRestore, VolumeRestoreSpec};
 use kontiki_host::{shutdown, text::printable};
+use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use super::{
-    annotation, backups,
-    cluster::{Cluster, Node, POLL, claim_path, claims_path, has_code, items, volume_path},
-    inventory::is_lost,
-    node_of, text,
-};
+use super::cluster::{Cluster, POLL, has_code};
+use super::inventory::is_lost;
+use super::{catalog, compat, node_of, text};
 
-/// Added to the pods' own grace periods.
-const STOP_MARGIN: Duration = Duration::from_secs(120);
+/// A refusal lists so many backups.
+const LISTED_MAX: usize = 10;
 
-const UNFINISHED: &str = "the claim has its new data, and its pods still have the former: delete them";
-
-/// One replacement.
-struct Replacement<'a> {
-    cluster: &'a Cluster,
-    name: &'a Repository,
-    claim: Value,
-    volume: Value,
-    node: String,
-    /// The claim that is restored into.
-    other: Repository,
-    /// The value of [`HOLD`] for a move. It tells this command from another.
-    hold: Option<String>,
+/// What the flags ask for.
+#[derive(Clone, Copy)]
+pub(super) struct Wishes<'a> {
+    pub(super) backup: Option<&'a str>,
+    pub(super) size: Option<&'a str>,
+    pub(super) to: Option<&'a str>,
 }
 
-pub(super) async fn restore_lost(cluster: &Cluster, to: Option<&str>, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let (nodes, mut failures, mut count) = (cluster.nodes().await?, 0, 0);
-    for volume in
-        cluster.local_volumes().await?.iter().filter(|it| it["status"]["phase"] == "Bound" && is_lost(it, &nodes))
-    {
-        let [namespace, claim] = ["namespace", "name"].map(|field| text(&volume["spec"]["claimRef"][field]).to_owned());
-        count += 1;
-        if let Err(error) = restore(cluster, &Repository { namespace, claim }, None, to, say).await {
-            say(&format!("error: {error:#}"));
-            failures += 1;
-        }
+fn collection() -> String {
+    VolumeRestore::url_path(&(), None)
+}
+
+fn request(namespace: &str, mode: Mode, claims: Vec<RestoredClaim>, to: Option<&str>) -> VolumeRestore {
+    let prefix = format!("{namespace}-{:.150}", claims.first().map_or("", |claim| &claim.name));
+    let name = format!("{}-{}", prefix.trim_end_matches(['.', '-']), api::clock::now().strftime("%Y%m%d-%H%M%S-%3f"));
+    VolumeRestore::new(
+        &name,
+        build!(VolumeRestoreSpec { namespace: namespace.to_owned(), mode, claims, node: to.map(str::to_owned) }),
+    )
+}
+
+/// Whether this user can create VolumeRestores in this cluster. If not, the command does the work itself.
+async fn has_controller(cluster: &Cluster, wishes: Wishes<'_>) -> Result<bool> {
+    let probe = json!(request("default", Mode::Replace, vec![build!(RestoredClaim { name: "any".to_owned() })], None));
+    match cluster.create(&format!("{}?dryRun=All", collection()), &probe).await {
+        Err(error) if has_code(&error, 403) || has_code(&error, 404) => match wishes.size {
+            Some(_) => Err(error.context("--size needs an administrator, and a committed upgrade of the masters")),
+            None => Ok(false),
+        },
+        created => created.map(|_| true),
     }
-    ensure!(count > 0, "no volume is lost. If a node will not return, delete it first with `kubectl delete node NAME`");
-    ensure!(failures == 0, "{failures} of {count} claims were not restored");
-    Ok(())
 }
 
 pub(super) async fn restore(
     cluster: &Cluster,
-    name: &Repository,
-    backup: Option<&str>,
-    to: Option<&str>,
+    names: &[Repository],
+    wishes: Wishes<'_>,
     say: &mut dyn FnMut(&str),
 ) -> Result<()> {
-    let work = Replacement::plan(cluster, name, to, false).await?;
-    let restored = work.unless_failed(work.fill(backup.unwrap_or(text(&work.claim["metadata"]["uid"])), say)).await?;
-    let former = work.finish(&restored, "Retain", say).await.context(UNFINISHED)?;
-    say(&format!("{name} has its backup {}, on node {}.", printable(annotation(&restored, RESTORED_FROM)), work.node));
-    let policy = r#"{"spec": {"persistentVolumeReclaimPolicy": "Delete"}}"#;
-    say(&format!(
-        "Its former data stays on node {}. To delete it, run:\n  kubectl patch pv {former} -p '{policy}'",
-        node_of(&work.volume)
-    ));
+    let is_for_one = wishes.backup.is_some() || wishes.size.is_some();
+    ensure!(
+        names.len() == 1 || !is_for_one,
+        "--backup and --size are for one claim: restore each by itself, with the same --to"
+    );
+    if !has_controller(cluster, wishes).await? {
+        for name in names {
+            compat::restore(cluster, name, wishes.backup, wishes.to, say).await?;
+        }
+        return Ok(());
+    }
+    let mut claims = Vec::new();
+    for name in names {
+        claims.push(choose(cluster, name, wishes, true).await?);
+    }
+    let namespace = names.first().map_or("", |name| &name.namespace);
+    carry_out(cluster, vec![request(namespace, Mode::Replace, claims, wishes.to)], say).await
+}
+
+pub(super) async fn restore_lost(cluster: &Cluster, wishes: Wishes<'_>, say: &mut dyn FnMut(&str)) -> Result<()> {
+    if !has_controller(cluster, wishes).await? {
+        return compat::restore_lost(cluster, wishes.to, say).await;
+    }
+    let (nodes, volumes) = (cluster.nodes().await?, cluster.local_volumes().await?);
+    let lost = volumes.iter().filter(|volume| volume["status"]["phase"] == "Bound" && is_lost(volume, &nodes));
+    let mut lost =
+        BTreeSet::from_iter(lost.map(|it| ["namespace", "name"].map(|field| text(&it["spec"]["claimRef"][field]))));
+    ensure!(
+        !lost.is_empty(),
+        "no volume is lost. If a node will not return, delete it first with `kubectl delete node NAME`"
+    );
+    let (mut requests, mut failures) = (Vec::new(), 0);
+    while let Some([namespace, first]) = lost.pop_first() {
+        let group =
+            together(&users(cluster, namespace).await?, first, |other| lost.iter().any(|it| *it == [namespace, other]));
+        lost.retain(|[own, claim]| *own != namespace || !group.iter().any(|it| it == claim));
+        let (count, mut claims) = (group.len(), Vec::new());
+        for claim in group {
+            match choose(cluster, &Repository { namespace: namespace.to_owned(), claim }, wishes, false).await {
+                Ok(claim) => claims.push(claim),
+                Err(error) => say(&format!("error: {error:#}")),
+            }
+        }
+        failures += count - claims.len();
+        // If one of a pod's claims is left out, the controller says what to do about the others.
+        requests.extend((!claims.is_empty()).then(|| request(namespace, Mode::Replace, claims, wishes.to)));
+    }
+    carry_out(cluster, requests, say).await?;
+    ensure!(failures == 0, "{failures} of the lost claims cannot be restored");
     Ok(())
 }
 
 pub(super) async fn relocate(
     cluster: &Cluster,
     name: &Repository,
-    to: Option<&str>,
+    wishes: Wishes<'_>,
     say: &mut dyn FnMut(&str),
 ) -> Result<()> {
-    let work = Replacement::plan(cluster, name, to, true).await?;
-    if let Some(pod) = work.pods().await?.iter().find(|pod| !has_controller(pod)) {
-        bail!(
-            "no controller would create the pod {} again: delete it first; nothing was changed",
-            text(&pod["metadata"]["name"])
-        );
+    if !has_controller(cluster, wishes).await? {
+        return compat::relocate(cluster, name, wishes.to, say).await;
     }
-    let restored = work.unless_failed(async {
-        say("Backing the volume up while its pods run.");
-        backups::make(cluster, name).await?;
-        work.set_hold(work.hold.as_deref()).await?;
-        say("Stopping its pods, and backing up the rest.");
-        work.stop_pods().await?;
-        work.fill(&backups::make(cluster, name).await?.id, say).await
-    });
-    let restored = restored.await?;
-    work.finish(&restored, text(&work.volume["spec"]["persistentVolumeReclaimPolicy"]), say)
-        .await
-        .context(UNFINISHED)?;
-    say(&format!("{name} is on node {}.", work.node));
+    let (volume, volumes) = (cluster.local_claim(name).await?.1, cluster.local_volumes().await?);
+    let (own, users) = (node_of(&volume), users(cluster, &name.namespace).await?);
+    let is_left_behind = |other: &str| {
+        let is_its = |it: &&Value| {
+            it["spec"]["claimRef"]["namespace"] == *name.namespace && it["spec"]["claimRef"]["name"] == other
+        };
+        wishes.to != Some(own)
+            && volumes.iter().filter(is_its).any(|it| it["status"]["phase"] == "Bound" && node_of(it) == own)
+    };
+    let group = together(&users, &name.claim, is_left_behind);
+    let size = |claim: &str| wishes.size.filter(|_| claim == name.claim).map(str::to_owned);
+    let claims = group.iter().map(|claim| build!(RestoredClaim { name: claim.clone(), size: size(claim) })).collect();
+    let request = request(&name.namespace, Mode::Move, claims, wishes.to);
+    if begun(cluster, &request).await?.is_none() {
+        let moving = users.iter().filter(|it| group.iter().any(|claim| User::of(it, claim).is_some()));
+        let moving = BTreeSet::from_iter(moving.map(|it| text(&it["metadata"]["uid"])));
+        let pods =
+            cluster.list_of("/api/v1/pods?fieldSelector=status.phase!%3DSucceeded,status.phase!%3DFailed").await?;
+        let is_target = |node: &str| wishes.to.map_or(node != own, |to| to == node);
+        if let Err(why) =
+            crate::node_loss::check_move(cluster.list_of("/api/v1/nodes").await?, pods, &moving, is_target)
+        {
+            bail!("{}\nThe data of {name} is unchanged.", printable(&why));
+        }
+    }
+    carry_out(cluster, vec![request], say).await
+}
+
+/// The pods and the workloads of a namespace.
+async fn users(cluster: &Cluster, namespace: &str) -> Result<Vec<Value>> {
+    let mut all = cluster.list(&format!("/api/v1/namespaces/{namespace}/pods")).await?;
+    for client::Resource { group, version, plural } in WORKLOADS {
+        all.extend(cluster.list(&format!("/apis/{group}/{version}/namespaces/{namespace}/{plural}")).await?);
+    }
+    Ok(all)
+}
+
+/// A claim, and those of the claims which `counts` accepts that must be on the same node.
+fn together(users: &[Value], first: &str, counts: impl Fn(&str) -> bool) -> Vec<String> {
+    let (mut group, mut done) = (vec![first.to_owned()], 0);
+    while let Some(claim) = group.get(done).cloned() {
+        for other in users.iter().filter_map(|user| User::of(user, &claim)).flat_map(|user| user.claims) {
+            if !group.contains(&other) && counts(&other) {
+                group.push(other);
+            }
+        }
+        done += 1;
+    }
+    group
+}
+
+/// Checks that the repository has the backup, and finds the size that it needs.
+async fn choose(cluster: &Cluster, name: &Repository, wishes: Wishes<'_>, asks: bool) -> Result<RestoredClaim> {
+    let (claim, volume) = cluster.local_claim(name).await?;
+    let listed =
+        catalog::fetch(cluster, Some(&name.namespace), Some(&name.claim)).await?.items.pop().unwrap_or_default();
+    let recorded = match meant(&listed.backups, text(&claim["metadata"]["uid"]), wishes.backup, asks) {
+        Ok(backup) => backup.capacity().and_then(|bytes| i64::try_from(bytes).ok()),
+        // The node may be able to read what the masters could not.
+        Err(_) if listed.error.is_some() && listed.backups.is_empty() => None,
+        Err(why) => bail!("the claim {name} {why}"),
+    };
+    let present = client::storage::bytes(&serde_json::from_value(volume["spec"]["capacity"]["storage"].clone())?);
+    let size = wishes
+        .size
+        .map(str::to_owned)
+        .or_else(|| recorded.filter(|bytes| *bytes > present).map(|bytes| bytes.to_string()));
+    Ok(build!(RestoredClaim { name: name.claim.clone(), backup: wishes.backup.map(str::to_owned), size }))
+}
+
+/// The backup to restore. With `asks`, there is no default if several claims have had the name.
+fn meant<'a>(backups: &'a [Snapshot], uid: &str, asked: Option<&str>, asks: bool) -> Result<&'a Snapshot, String> {
+    let version = asked.unwrap_or(uid);
+    let why = match backups.iter().rfind(|it| it.hostname == version || it.id.starts_with(version)) {
+        _ if backups.is_empty() => {
+            return Err(
+                "has no backup: check the masters' --backup-to, or delete the claim and its pods to start empty"
+                    .to_owned(),
+            );
+        }
+        None if asked.is_some() => "has no such backup",
+        None => "has no backup, but an earlier claim with its name has",
+        Some(_) if asks && asked.is_none() && backups.iter().any(|it| it.hostname != uid) => {
+            "was created again, and the earlier claim has backups too"
+        }
+        Some(backup) => return Ok(backup),
+    };
+    let mut seen = BTreeSet::new();
+    let newest =
+        backups.iter().rev().filter(|it| asked.is_some() || seen.insert(&it.hostname)).take(LISTED_MAX).map(|it| {
+            let whose = if it.hostname == uid { "this claim" } else { "an earlier claim" };
+            format!("\n  --backup {}    of {:.0}, from {whose}", printable(&it.summary().id), it.time)
+        });
+    Err(format!("{why}. `kontiki volume backups` lists all; choose one like:{}", String::from_iter(newest)))
+}
+
+/// The same request of an earlier command, if that is unfinished.
+async fn begun(cluster: &Cluster, request: &VolumeRestore) -> Result<Option<VolumeRestore>> {
+    let all: Vec<VolumeRestore> = cluster.list_of(&collection()).await?;
+    Ok(all
+        .into_iter()
+        .find(|it| it.spec == request.spec && !it.has_ended() && it.metadata.deletion_timestamp.is_none()))
+}
+
+/// A VolumeRestore that the command waits for.
+struct Followed {
+    path: String,
+    /// Its claims, for a message.
+    claims: String,
+    said: String,
+    /// As it was last seen.
+    object: VolumeRestore,
+}
+
+async fn carry_out(cluster: &Cluster, requests: Vec<VolumeRestore>, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let (interrupted, mut open, mut errors) = (shutdown::on_signal(), Vec::new(), Vec::new());
+    for request in requests {
+        let object = match begun(cluster, &request).await? {
+            Some(earlier) => earlier,
+            None => cluster.create(&collection(), &json!(request)).await.map(|_| request)?,
+        };
+        let (name, spec) = (object.name_any(), &object.spec);
+        let claims =
+            Vec::from_iter(spec.claims.iter().map(|it| format!("{}/{}", spec.namespace, it.name))).join(" and ");
+        let verb = if spec.mode == Mode::Move { "Moving" } else { "Restoring" };
+        say(&format!("{verb} {claims}. The VolumeRestore {name} goes on if this terminal closes; Ctrl-C cancels it."));
+        open.push(Followed { path: format!("{}/{name}", collection()), claims, said: String::new(), object });
+    }
+    let lost_sight = "cannot follow the work, which goes on: see `kubectl get volumerestores`";
+    if let Some(ended) = interrupted.run_until_cancelled(follow(cluster, &mut open, &mut errors, say)).await {
+        ended.context(lost_sight)?;
+    } else {
+        say("Cancelling.");
+        for followed in &open {
+            remove(cluster, &followed.path).await.context(lost_sight)?;
+        }
+        let undone = shutdown::on_signal().run_until_cancelled(follow(cluster, &mut open, &mut errors, say)).await;
+        undone.context("interrupted again; the cancellation goes on")?.context(lost_sight)?;
+    }
+    ensure!(errors.is_empty(), "{}", errors.join("\n"));
     Ok(())
 }
 
-fn data_of(volume: &Value) -> Value {
-    json!({"spec": {"csi": volume["spec"]["csi"], "nodeAffinity": volume["spec"]["nodeAffinity"]}})
-}
-
-fn has_controller(pod: &Value) -> bool {
-    items(&pod["metadata"]["ownerReferences"]).any(|owner| owner["controller"] == true)
-}
-
-fn choose_node(nodes: &[Node], own: &str, asked: Option<&str>, moves: bool) -> Result<String> {
-    let able = || nodes.iter().filter(|node| node.is_ready && node.report.takes_tasks);
-    if let Some(name) = asked {
-        ensure!(!moves || name != own, "the volume is on node {name} already");
-        return able().find(|node| node.name == name).map(|node| node.name.clone()).ok_or_else(|| {
-            anyhow!("node {name} does not exist, is not ready, or is too old for this: give another with --to")
-        });
+async fn remove(cluster: &Cluster, path: &str) -> Result<()> {
+    match cluster.send(Method::DELETE, path, None).await {
+        Err(error) if !has_code(&error, 404) => Err(error),
+        _ => Ok(()),
     }
-    let open = able().filter(|node| node.is_open && !(moves && node.name == own));
-    let best = open.max_by_key(|node| (node.name == own, node.report.available));
-    best.map(|node| node.name.clone()).context("no other node is ready and free of taints: name one with --to")
 }
 
-impl<'a> Replacement<'a> {
-    async fn plan(cluster: &'a Cluster, name: &'a Repository, to: Option<&str>, moves: bool) -> Result<Self> {
-        let (claim, volume) = cluster.local_claim(name).await?;
-        let is_ephemeral = items(&claim["metadata"]["ownerReferences"]).any(|owner| owner["kind"] == "Pod");
-        ensure!(!is_ephemeral, "{name} would be deleted with its pod: restore its backup into a new claim instead");
-        let node = choose_node(&cluster.nodes().await?, node_of(&volume), to, moves)?;
-        let other = Repository {
-            namespace: name.namespace.clone(),
-            claim: format!("restore-{}", text(&claim["metadata"]["uid"])),
-        };
-        Ok(Self { cluster, name, claim, volume, node, other, hold: moves.then(|| api::clock::now().to_string()) })
-    }
-
-    /// Undoes what `work` has done if it fails or is interrupted.
-    async fn unless_failed(&self, work: impl Future<Output = Result<Value>>) -> Result<Value> {
-        let error = match shutdown::on_signal().run_until_cancelled(work).await {
-            Some(Ok(done)) => return Ok(done),
-            Some(Err(error)) => error,
-            None => anyhow!("interrupted"),
-        };
-        let undo = async {
-            let volume = self.cluster.local_claim(self.name).await?.1;
-            ensure!(
-                volume["spec"]["csi"] == self.volume["spec"]["csi"],
-                "its data has been exchanged: delete its pods"
-            );
-            if self.hold.as_deref() == Some(annotation(&volume, HOLD)) {
-                self.set_hold(None).await?;
+/// Returns when all have ended or are gone.
+async fn follow(
+    cluster: &Cluster,
+    open: &mut Vec<Followed>,
+    errors: &mut Vec<String>,
+    say: &mut dyn FnMut(&str),
+) -> Result<()> {
+    let mut index = 0;
+    while let Some(followed) = open.get_mut(index) {
+        let found: Option<VolumeRestore> =
+            cluster.get(&followed.path).await?.map(serde_json::from_value).transpose()?;
+        let is_gone = found.is_none();
+        followed.object = found.unwrap_or_else(|| followed.object.clone());
+        let status = followed.object.status.clone().unwrap_or_default();
+        let message =
+            condition::find(&status.conditions, READY).map(|ready| printable(&ready.message)).unwrap_or_default();
+        if is_gone || followed.object.has_ended() {
+            match status.step {
+                Some(Step::Succeeded) => say(&success(followed, &message)),
+                // A failure that was reported here should not stay in `kontiki status`.
+                Some(Step::Failed) => {
+                    remove(cluster, &followed.path).await?;
+                    errors.push(format!("{message}\nThe data of {} is unchanged.", followed.claims));
+                }
+                _ => errors.push(after_cancellation(cluster, followed).await?),
             }
-            self.discard_other().await
-        };
-        match undo.await {
-            Ok(()) => bail!("{error:#}\nThe data of {} is unchanged.", self.name),
-            Err(why) => bail!("{error:#}\nCleaning up {} has failed: {why:#}", self.name),
+            open.remove(index);
+        } else {
+            if !message.is_empty() && message != followed.said {
+                say(&format!("{}: {message}", followed.claims));
+                followed.said = message;
+            }
+            index += 1;
         }
-    }
-
-    async fn set_hold(&self, value: Option<&str>) -> Result<()> {
-        self.cluster
-            .patch(&volume_path(&self.volume), &json!({"metadata": {"annotations": {HOLD: value}}}))
-            .await
-            .map(drop)
-    }
-
-    /// Deletes the other claim, and waits until it has gone.
-    async fn discard_other(&self) -> Result<()> {
-        let deadline = Instant::now() + STOP_MARGIN;
-        while let Some(claim) = self.cluster.get(&claim_path(&self.other)).await? {
-            ensure!(Instant::now() < deadline, "the claim {} is not deleted: see `kontiki why`", self.other);
-            self.cluster.delete(&claim_path(&self.other), &claim).await?;
-            sleep(POLL).await;
-        }
-        Ok(())
-    }
-
-    /// Restores a backup into the other claim, gives its data to this one, and returns its volume.
-    async fn fill(&self, version: &str, say: &mut dyn FnMut(&str)) -> Result<Value> {
-        self.discard_other().await?;
-        say(&format!("Restoring {} on node {}.", self.name, self.node));
-        let (spec, path) = (&self.claim["spec"], claims_path(&self.name.namespace));
-        let annotations = json!({SELECTED_NODE: self.node, VERSION: version, EVERY: "off"});
-        let claim = json!({
-            "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": self.other.claim, "annotations": annotations},
-            "spec": {
-                "accessModes": spec["accessModes"], "volumeMode": spec["volumeMode"], "storageClassName": self.class().await?,
-                "resources": {"requests": self.volume["spec"]["capacity"]},
-                "dataSourceRef": {"apiGroup": GROUP, "kind": KIND, "name": self.name.claim},
-            },
-        });
-        let created = self.cluster.send(Method::POST, &path, Some(&claim)).await;
-        let uid = created.context("cannot create a second claim for the restored data")?["metadata"]["uid"].take();
-        loop {
-            let claim =
-                self.cluster.get(&claim_path(&self.other)).await?.filter(|claim| claim["metadata"]["uid"] == uid);
-            let claim = claim.context("the claim for the restored data was deleted, perhaps by a second command")?;
-            if claim["status"]["phase"] == "Bound" {
-                let volume = self.cluster.local_claim(&self.other).await?.1;
-                let name = text(&volume["metadata"]["name"]);
-                ensure!(
-                    name == format!("pvc-{}", text(&uid)),
-                    "the volume {name} has been bound instead: delete or reserve it"
-                );
-                self.exchange(&volume).await?;
-                return Ok(volume);
-            }
-            let selector =
-                format!("involvedObject.uid%3D{},reason%3DProvisioningFailed", text(&claim["metadata"]["uid"]));
-            let events = format!("/api/v1/namespaces/{}/events?fieldSelector={selector}", self.name.namespace);
-            if let Some(event) = self.cluster.list(&events).await?.last() {
-                bail!("cannot restore {}: {}", self.name, printable(text(&event["message"])));
-            }
+        if index >= open.len() && !open.is_empty() {
+            index = 0;
             sleep(POLL).await;
         }
     }
+    Ok(())
+}
 
-    /// The volume's class, which must still provision local volumes.
-    async fn class(&self) -> Result<&str> {
-        let name = text(&self.volume["spec"]["storageClassName"]);
-        let class =
-            self.cluster.get(&format!("/apis/storage.k8s.io/v1/storageclasses/{name}")).await?.unwrap_or_default();
-        let is_local = class["provisioner"] == kontiki_api::local_storage::DRIVER;
-        ensure!(is_local, "the volume's class {name:?} is gone: create it again");
-        Ok(name)
+fn success(Followed { claims, object, .. }: &Followed, message: &str) -> String {
+    let mut text = format!("{claims}: {message}.");
+    let policy = r#"{"spec": {"persistentVolumeReclaimPolicy": "Delete"}}"#;
+    for volume in object.status.iter().flat_map(|status| &status.volumes).filter(|_| object.spec.mode == Mode::Replace)
+    {
+        let [from, node, other] = [&volume.restored_from, &volume.former_node, &volume.other].map(|it| printable(it));
+        text += &format!(
+            "\n{}/{} has its backup {from}. Its former data stays on node {node}. To delete that, run:\n  kubectl patch pv {other} -p '{policy}'",
+            object.spec.namespace, volume.claim
+        );
     }
+    text
+}
 
-    /// The pods that have the claim, or are about to mount it.
-    async fn pods(&self) -> Result<Vec<Value>> {
-        let mut pods = self.cluster.list(&format!("/api/v1/namespaces/{}/pods", self.name.namespace)).await?;
-        pods.retain(|pod| {
-            let names = |it: &Value| match it["ephemeral"].is_object() {
-                true => self.name.claim == format!("{}-{}", text(&pod["metadata"]["name"]), text(&it["name"])),
-                false => it["persistentVolumeClaim"]["claimName"] == *self.name.claim,
-            };
-            let is_placed = !text(&pod["spec"]["nodeName"]).is_empty()
-                && !["Succeeded", "Failed"].contains(&text(&pod["status"]["phase"]));
-            is_placed && items(&pod["spec"]["volumes"]).any(names)
-        });
-        Ok(pods)
-    }
-
-    async fn delete(&self, pod: &Value) -> Result<()> {
-        self.cluster
-            .delete(&format!("/api/v1/namespaces/{}/pods/{}", self.name.namespace, text(&pod["metadata"]["name"])), pod)
-            .await
-    }
-
-    /// Their replacements cannot mount the volume while it is held.
-    async fn stop_pods(&self) -> Result<()> {
-        let pods = self.pods().await?;
-        let grace =
-            pods.iter().filter_map(|pod| pod["spec"]["terminationGracePeriodSeconds"].as_u64()).max().unwrap_or(0);
-        let deadline = Instant::now() + Duration::from_secs(grace) + STOP_MARGIN;
-        for pod in &pods {
-            self.delete(pod).await?;
+/// The object is gone, so only the volume tells whether it was undone.
+async fn after_cancellation(cluster: &Cluster, Followed { claims, object, .. }: &Followed) -> Result<String> {
+    let Some(first) = object.status.as_ref().and_then(|status| status.volumes.first()) else {
+        return Ok(format!("it was cancelled\nThe data of {claims} is unchanged."));
+    };
+    let volume = cluster.get(&format!("{}/{}", super::cluster::VOLUMES, first.name)).await?.unwrap_or_default();
+    Ok(match volume["spec"]["csi"]["volumeHandle"] == first.other {
+        true => {
+            format!("it was too late to cancel: the data of {claims} has been exchanged, see `kontiki volume list`")
         }
-        let is_old = |pod: &Value| pods.iter().any(|old| old["metadata"]["uid"] == pod["metadata"]["uid"]);
-        while let Some(pod) = self.pods().await?.into_iter().find(is_old) {
-            ensure!(
-                Instant::now() < deadline,
-                "the pod {} does not stop: see `kontiki why`",
-                text(&pod["metadata"]["name"])
-            );
-            sleep(POLL).await;
-        }
-        Ok(())
-    }
-
-    /// The one step that changes the claim's data.
-    async fn exchange(&self, restored: &Value) -> Result<()> {
-        let mut new = data_of(restored);
-        loop {
-            let own = self.cluster.local_claim(self.name).await?.1;
-            if own["spec"]["csi"] == restored["spec"]["csi"] {
-                return Ok(());
-            }
-            let is_held = self.hold.as_ref().is_none_or(|hold| annotation(&own, HOLD) == hold);
-            ensure!(
-                is_held && own["spec"]["csi"] == self.volume["spec"]["csi"],
-                "the volume was changed meanwhile: repeat the command"
-            );
-            let annotations = json!({HOLD: null, RESTORED_FROM: annotation(restored, RESTORED_FROM)});
-            new["metadata"] =
-                json!({"resourceVersion": own["metadata"]["resourceVersion"], "annotations": annotations});
-            // For a moment both volumes name the new data.
-            self.cluster
-                .patch(&volume_path(restored), &json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}}))
-                .await?;
-            match self.cluster.patch(&volume_path(&own), &new).await {
-                Err(error) if has_code(&error, 409) => {}
-                patched => return patched.map(drop),
-            }
-        }
-    }
-
-    /// Gives the former data to the other volume, whose name it returns, and restarts the pods.
-    async fn finish(&self, restored: &Value, policy: &str, say: &mut dyn FnMut(&str)) -> Result<String> {
-        let other = volume_path(restored);
-        let mut former = data_of(&self.volume);
-        former["spec"]["persistentVolumeReclaimPolicy"] = policy.into();
-        former["metadata"] = json!({"annotations": {RESTORED_FROM: null}});
-        self.cluster.patch(&other, &former).await?;
-        let nodes = self.cluster.nodes().await?;
-        for pod in self.pods().await? {
-            let (name, node) = (text(&pod["metadata"]["name"]), text(&pod["spec"]["nodeName"]));
-            // The scheduler has placed this one for the new data.
-            if node == self.node && node != node_of(&self.volume) {
-                continue;
-            }
-            if !has_controller(&pod) {
-                say(&format!(
-                    "The pod {name} has no controller, and keeps the former data: delete it, and create it again."
-                ));
-                continue;
-            }
-            self.delete(&pod).await?;
-            if nodes.iter().any(|it| it.name == node && !it.is_ready) {
-                say(&format!(
-                    "The pod {name} may still run on node {node}. If that is off for good, run: kubectl delete node {node}"
-                ));
-            }
-        }
-        self.discard_other().await?;
-        Ok(text(&restored["metadata"]["name"]).to_owned())
-    }
+        false => format!("it was cancelled\nThe data of {claims} is unchanged."),
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use kontiki_api::node_storage::NodeStorageStatus;
-
     use super::*;
 
     #[test]
-    fn a_restore_stays_on_its_node_and_a_move_takes_the_one_with_most_room() {
-        let node = |(name, available, is_ready, is_open): (&str, u64, bool, bool)| {
-            let mut report = NodeStorageStatus::default();
-            (report.available, report.takes_tasks) = (available, true);
-            Node { name: name.to_owned(), is_ready, is_open, report }
-        };
-        let nodes =
-            [("own", 1, true, true), ("large", 5, true, true), ("down", 9, false, true), ("tainted", 9, true, false)]
-                .map(node);
-        let choose = |own, asked, moves| choose_node(&nodes, own, asked, moves).ok();
-        assert_eq!(choose("own", None, false).unwrap(), "own");
-        assert_eq!([choose("own", None, true).unwrap(), choose("down", None, false).unwrap()], ["large"; 2]);
-        assert_eq!(choose("own", Some("tainted"), true).unwrap(), "tainted");
-        assert_eq!([choose("own", Some("down"), true), choose("own", Some("own"), true)], [None, None]);
+    fn the_backups_of_an_earlier_claim_are_offered_and_never_chosen_unasked() {
+        let backup = |id: &str, claim: &str| build!(Snapshot { id: id.to_owned(), hostname: claim.to_owned() });
+        let all = [backup("aa", "old"), backup("bb", "old"), backup("cc", "new")];
+        let choose = |backups, asked, asks| meant(backups, "new", asked, asks).map(|it| it.id.as_str());
+        let refusal = choose(&all, None, true).unwrap_err();
+        assert!(
+            refusal.contains("--backup bb") && refusal.contains("--backup cc") && !refusal.contains("--backup aa"),
+            "{refusal}"
+        );
+        assert!(choose(&all[..2], None, false).unwrap_err().contains("but an earlier claim with its name has"));
+        assert_eq!(
+            [choose(&all, None, false), choose(&all[2..], None, true), choose(&all, Some("a"), true)],
+            ["cc", "cc", "aa"].map(Ok)
+        );
     }
 }

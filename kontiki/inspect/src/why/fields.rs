@@ -134,6 +134,6 @@ macro_rules! conditions {
 }
 
 conditions! {
-    core::Pod, core::Node, core::Namespace, core::Service, core::ReplicationController,
+    core::Pod, core::Node, core::Namespace, core::Service, core::ReplicationController, core::PersistentVolumeClaim,
     apps::Deployment, apps::ReplicaSet, batch::Job, aggregator::APIService,
 }

@@ -1,5 +1,6 @@
 //! Why a claim is not bound, or does not go.
 
+use client::storage::NODE_LOST;
 use k8s_openapi::api::{
     core::v1::{Event, Node, PersistentVolumeClaim as Claim, PersistentVolumeSpec, Pod},
     storage::v1::StorageClass,
@@ -113,13 +114,15 @@ pub(super) fn claim(world: &World, claim: &Claim) -> Finding {
         || !said(&["WaitForFirstConsumer", "WaitForPodScheduled"]).is_empty();
     let failure = said(&["ProvisioningFailed"]);
     // A class that did not exist at first leaves such an event too.
-    let failure = if failure.starts_with("storageclass.") { "" } else { failure };
+    let has_passed = failure.starts_with("storageclass.") || is_being_filled(claim, &events);
+    let failure = if has_passed { "" } else { failure };
     if waits && failure.is_empty() && annotation(&claim.metadata, SELECTED_NODE).is_none() {
         return consumer(world, claim);
     }
     let provisioner = class.map_or("of its class", |class| &class.provisioner);
     if failure.is_empty() && !said(&["Provisioning"]).is_empty() && claim.spec.or_empty().data_source_ref.is_some() {
-        return Finding::new(&it, Cause::InProgress, "is being filled from its data source");
+        return Finding::new(&it, Cause::InProgress, "is being filled from its data source")
+            .detail(said(&["Provisioning"]));
     }
     let is_late = world.age(&claim.metadata.creation_timestamp) >= PROVISIONER_SECONDS
         && events.first().is_none_or(|event| world.age(&event.first_timestamp) >= PROVISIONER_SECONDS);
@@ -136,6 +139,15 @@ pub(super) fn claim(world: &World, claim: &Claim) -> Finding {
                 .fix("correct that in the claim or its class; a claim must be created again to change it")
         }
     }
+}
+
+/// Whether a node has reported progress with the claim's data after the last failure.
+fn is_being_filled(claim: &Claim, events: &[&Event]) -> bool {
+    let last = |reason: &str| events.iter().find(|event| event.reason.or_empty() == reason);
+    let progress = last("Provisioning").filter(|event| event.message.or_empty().starts_with("Node "));
+    let times =
+        progress.zip(last("ProvisioningFailed")).map(|(it, failure)| (&it.last_timestamp, &failure.last_timestamp));
+    claim.spec.or_empty().data_source_ref.is_some() && times.is_some_and(|(progress, failure)| progress > failure)
 }
 
 fn bound(world: &World, claim: &Claim) -> Finding {
@@ -174,16 +186,25 @@ fn has_left(world: &World, claim: &Claim, node: &str) -> bool {
     !nodes.is_empty() && nodes.iter().all(|own| own != node)
 }
 
-/// The fix gives up data, so the Event alone is not enough: the node may have returned, or the volume been restored elsewhere.
+/// The fix gives up data, so it rests on the claim's condition, which goes when the loss has ended. Masters of 0.2.0 write only an
+/// Event, which counts if the Node and the volume confirm it.
 fn lost_node(world: &World, claim: &Claim) -> Option<Finding> {
-    let event = recent_warning(world, claim, &["VolumeNodeGone", "VolumeNodeUnreachable"])?;
-    let (state, fix) = event.message.or_empty().split_once(". Bring").unwrap_or_default();
-    if state.split(' ').nth(1).is_some_and(|node| has_left(world, claim, node)) {
-        return None;
-    }
-    let unreachable = state.strip_prefix("node ").and_then(|rest| rest.split_once(" is unreachable"));
-    let node = unreachable.and_then(|(node, _)| world.get(&Subject::new(&NODES, "", node)).typed::<Node>());
-    if node.is_some_and(|node| node.condition("Ready").is_true()) || users(world, claim).into_iter().any(pod::is_ready)
+    let condition = claim.condition(NODE_LOST);
+    let message = match condition.is_true() {
+        true => condition.message,
+        false => recent_warning(world, claim, &["VolumeNodeGone", "VolumeNodeUnreachable"])?.message.or_empty(),
+    };
+    let (state, fix) = message.split_once(". Bring")?;
+    let own = state.split(' ').nth(1)?;
+    let node = world.get(&Subject::new(&NODES, "", own));
+    let is_missing = matches!(node, Found::Missing);
+    let is_ready = node.typed::<Node>().map(|node| node.condition("Ready").is_true());
+    let is_confirmed = (is_missing || is_ready == Some(false)) && volume_of(world, claim).is_some();
+    let has_returned = is_ready == Some(true) && !state.contains("reinstalled");
+    if !(condition.is_true() || is_confirmed)
+        || has_returned
+        || has_left(world, claim, own)
+        || users(world, claim).into_iter().any(pod::is_ready)
     {
         return None;
     }

@@ -89,8 +89,8 @@ impl Job {
         let placement = manager.operations.place(Publication { pod_uid: uid(pod).to_owned(), spec, read_only }).await?;
         let spec = &placement.publication.spec;
         if !*was_recorded.get_or_insert_with(|| manager.operations.is_recorded(&placement)) {
-            source::check_affinity(spec, manager.node.borrow().as_ref())?;
             source::check_not_held(spec)?;
+            source::check_affinity(spec, manager.node.borrow().as_ref())?;
             manager.check_no_orphan(&placement.staging, spec)?;
         }
         self.update(|progress| {

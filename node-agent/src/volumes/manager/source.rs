@@ -179,7 +179,7 @@ pub(super) fn check_not_held(spec: &VolumeSpec) -> Result<(), VolumeError> {
         return Ok(());
     }
     Err(VolumeError::Waiting(format!(
-        "the volume is being moved. If `kontiki volume move` has been interrupted, repeat it, or run: kubectl annotate pv {} {HOLD}-",
+        "the volume is being moved or restored: see `kubectl get volumerestores`. If none is at work, run: kubectl annotate pv {} {HOLD}-",
         spec.name
     )))
 }

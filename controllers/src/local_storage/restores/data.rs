@@ -1,0 +1,204 @@
+//! Makes a move's backups, has the chosen node restore them, and exchanges the data.
+//!
+//! The new data belongs to a second PersistentVolume, which is Released and retained. So it counts against the node's room, is no
+//! orphan, and is deleted like any other data. One write gives it to the claim's volume, and the next gives the former data to the
+//! second volume.
+
+use client::Key;
+use client::storage::CANDIDATE_NODES;
+use kontiki_api::build;
+use kontiki_api::condition;
+use kontiki_api::local_storage::{DRIVER, POOL};
+use kontiki_api::node_storage::{NewVolume, Outcome, RestoreTask, Task};
+use kontiki_api::repository::{Repository, STATE, State};
+use kontiki_api::volume_backup::{VolumeBackup, VolumeBackupSpec, annotation::RESTORED_FROM};
+use kontiki_api::volume_restore::{RestoredVolume, Step};
+use serde_json::{Value, json};
+
+use super::super::sources::activity;
+use super::super::volumes::{FINALIZER, RESTORING, form_of, on_node};
+use super::{Restore, Turn};
+use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_BACKUPS};
+use crate::framework::plan::Action;
+use crate::shared::storage_objects::{
+    annotation, bytes, claim_of, delete, get, handle, is_deleting, patch, storage_of_size,
+};
+use crate::shared::storage_tasks::{self, LOCAL_OWNER, report_of};
+
+const POLICY: &str = "persistentVolumeReclaimPolicy";
+
+/// The fields of a volume's specification that say which data it has.
+fn data(node: &str, handle: &str, pool: &str, capacity: u64) -> Value {
+    let csi = json!({"volumeHandle": handle, "volumeAttributes": {POOL: Some(pool).filter(|pool| !pool.is_empty())}});
+    json!({"csi": csi, "nodeAffinity": on_node(node), "capacity": storage_of_size(capacity)})
+}
+
+/// The name of the VolumeBackup that a move makes while the pods run, or after they have stopped.
+fn request_name(record: &RestoredVolume, is_last: bool) -> String {
+    format!("{}-{}", record.other.replacen("restore", "move", 1), if is_last { "last" } else { "first" })
+}
+
+impl Restore<'_> {
+    fn node(&self) -> &str {
+        self.status.node.as_deref().unwrap_or_default()
+    }
+
+    pub(super) fn back_up(&mut self, volumes: &[Value]) -> Result<Turn, String> {
+        let (is_last, namespace, mut ids) = (self.status.stopped_pods.is_some(), &self.spec.namespace, Vec::new());
+        for (record, volume) in self.status.volumes.iter().zip(volumes) {
+            let name = request_name(record, is_last);
+            let Some(request) = self.caches.typed::<VolumeBackup>(&VOLUME_BACKUPS, &Key::new(&**namespace, &*name))
+            else {
+                let mut body =
+                    json!(VolumeBackup::new(&name, build!(VolumeBackupSpec { claim_name: record.claim.clone() })));
+                body["metadata"]["namespace"] = json!(namespace);
+                self.acts.push(Action::Create { resource: VOLUME_BACKUPS, body }.into());
+                continue;
+            };
+            if request.spec.id.is_some() || request.spec.claim_name != record.claim {
+                return Err(format!("somebody else has created the VolumeBackup {name}"));
+            }
+            if let Some(failure) = request.status.as_ref().and_then(|status| condition::failure(&status.conditions)) {
+                return Err(format!("cannot back {namespace}/{} up: {}", record.claim, failure.message));
+            }
+            let listed = State::parse(annotation(volume, STATE)).backups;
+            ids.extend(listed.into_iter().map(|backup| backup.id).find(|id| request.id() == Some(id)));
+        }
+        if ids.len() < volumes.len() || !self.acts.is_empty() {
+            let what = if is_last { "the rest of the data" } else { "the data while the pods run" };
+            return Ok(Turn::Busy(format!("backing up {what}")));
+        }
+        self.status.volumes.iter_mut().zip(ids).for_each(|(record, id)| record.backup = id);
+        Ok(Turn::Next(if is_last { Step::Restoring } else { Step::Stopping }))
+    }
+
+    /// Creates the second volumes that are missing.
+    pub(super) fn create_others(&mut self, volumes: &[Value]) -> Result<(), String> {
+        for (record, volume) in self.status.volumes.iter().zip(volumes) {
+            if self.volume(&record.other).is_some() {
+                continue;
+            }
+            let report = report_of(self.caches, self.node());
+            let pool = report.ok_or_else(|| format!("node {} reports no local storage", self.node()))?.pool;
+            let mut spec = volume["spec"].clone();
+            (spec["nodeAffinity"], spec["capacity"]) = (on_node(self.node()), storage_of_size(record.capacity));
+            spec["csi"]["volumeHandle"] = json!(record.other);
+            spec["csi"]["volumeAttributes"][POOL] = json!(pool);
+            spec[POLICY] = json!("Retain");
+            // No claim has this UID, so none is ever bound to it.
+            let claim = format!("restore-{:.240}", record.claim);
+            spec["claimRef"] = json!({"namespace": self.spec.namespace, "name": claim, "uid": self.uid});
+            let annotations = json!({"pv.kubernetes.io/provisioned-by": DRIVER});
+            let metadata = json!({"name": record.other, "annotations": annotations, "finalizers": [FINALIZER]});
+            let body = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": metadata, "spec": spec});
+            self.acts.push(Action::Create { resource: PERSISTENT_VOLUMES, body }.into());
+        }
+        Ok(())
+    }
+
+    fn task(&self, record: &RestoredVolume, volume: &Value) -> RestoreTask {
+        let (namespace, claim) = (&self.spec.namespace, record.claim.clone());
+        let (handle, form) = (record.other.clone(), form_of(volume));
+        build!(RestoreTask {
+            to: NewVolume { handle, form, capacity: record.capacity, claim: format!("{namespace}/{claim}") },
+            repository: Repository {
+                namespace: self.spec.source_namespace.as_ref().unwrap_or(namespace).clone(),
+                claim
+            },
+            version: record.backup.clone(),
+            unwrapped: volume["spec"]["csi"]["volumeAttributes"][kontiki_api::local_storage::WRAP] == "false",
+        })
+    }
+
+    pub(super) fn restore(&mut self, volumes: &[Value]) -> Result<Turn, String> {
+        self.create_others(volumes)?;
+        let (node, mut restored, mut busy) = (self.node().to_owned(), Vec::new(), Vec::new());
+        let report = report_of(self.caches, &node).unwrap_or_default();
+        for (record, volume) in self.status.volumes.iter().zip(volumes) {
+            let Some(other) = self.volume(&record.other) else { continue };
+            if is_deleting(&other) || other["spec"][POLICY] != "Retain" {
+                return Err(format!("somebody has deleted the volume {} for the new data", record.other));
+            }
+            let task = self.task(record, volume);
+            let (order, key) = (json!(task).to_string(), storage_tasks::key(LOCAL_OWNER, &Task::Restore(task)));
+            if annotation(&other, RESTORING) != order {
+                self.acts.push(patch(
+                    PERSISTENT_VOLUMES,
+                    &other,
+                    "",
+                    json!({"metadata": {"annotations": {RESTORING: order}}}),
+                ));
+            }
+            match report.outcomes.get(&key) {
+                Some(Outcome { error: Some(error), .. }) => {
+                    return Err(format!("cannot restore {}/{}: {error}", self.spec.namespace, record.claim));
+                }
+                Some(outcome) => restored.push(outcome.backups.last().map(|it| format!("{} of {:.0}", it.id, it.time))),
+                None => busy.push(format!("{}: node {node} is {}", record.claim, activity(report.progress.get(&key)))),
+            }
+        }
+        if restored.len() < volumes.len() || !self.acts.is_empty() {
+            return Ok(Turn::Busy(busy.join("; ")));
+        }
+        self.status
+            .volumes
+            .iter_mut()
+            .zip(restored)
+            .for_each(|(record, from)| record.restored_from = from.unwrap_or_default());
+        Ok(Turn::Next(if self.status.stopped_pods.is_some() { Step::Exchanging } else { Step::Stopping }))
+    }
+
+    pub(super) fn exchange(&mut self) -> Turn {
+        let pool = report_of(self.caches, self.node()).map(|report| report.pool).unwrap_or_default();
+        for record in self.status.volumes.clone() {
+            let (own, other) =
+                (self.volume(&record.name), self.volume(&record.other).filter(|it| handle(it) == record.other));
+            let Some(own) = own else {
+                // The claim was deleted, and the new data stays with the second volume.
+                let change = json!({"metadata": {"annotations": {RESTORING: null}}});
+                let other = other.filter(|other| !annotation(other, RESTORING).is_empty());
+                self.acts.extend(other.map(|other| patch(PERSISTENT_VOLUMES, &other, "", change)));
+                continue;
+            };
+            if handle(&own) == record.former_handle {
+                let pool =
+                    other.as_ref().and_then(|it| it["spec"]["csi"]["volumeAttributes"][POOL].as_str()).unwrap_or(&pool);
+                let from = Some(&record.restored_from).filter(|from| !from.is_empty());
+                let metadata = json!({"annotations": {CANDIDATE_NODES: null, RESTORED_FROM: from}});
+                let spec = data(self.node(), &record.other, pool, record.capacity);
+                self.acts.push(patch(PERSISTENT_VOLUMES, &own, "", json!({"metadata": metadata, "spec": spec})));
+            } else if let Some(other) = other {
+                let mut spec =
+                    data(&record.former_node, &record.former_handle, &record.former_pool, record.former_capacity);
+                spec[POLICY] = if self.is_move() { own["spec"][POLICY].clone() } else { json!("Retain") };
+                let change = json!({"metadata": {"annotations": {RESTORING: null}}, "spec": spec});
+                self.acts.push(patch(PERSISTENT_VOLUMES, &other, "", change));
+            } else if let Some(claim) = claim_of(self.caches, &own).filter(|_| record.capacity > record.former_capacity)
+                && bytes(&claim["status"]["capacity"]["storage"]) < record.capacity
+            {
+                let change = json!({"status": {"capacity": storage_of_size(record.capacity)}});
+                self.acts.push(patch(PERSISTENT_VOLUME_CLAIMS, &claim, "status", change));
+            }
+        }
+        if self.acts.is_empty() && self.release() { Turn::Next(Step::Succeeded) } else { Turn::Busy(String::new()) }
+    }
+
+    /// Withdraws the requests for backups, and has the new data deleted.
+    pub(super) fn discard(&mut self) {
+        for record in &self.status.volumes {
+            let names = [false, true].map(|is_last| request_name(record, is_last));
+            let requests =
+                names.iter().filter_map(|name| get(self.caches, &VOLUME_BACKUPS, &self.spec.namespace, name));
+            let unsaved = requests.filter(|request| request["status"]["id"].is_null() && !is_deleting(request));
+            self.acts.extend(unsaved.map(|request| delete(VOLUME_BACKUPS, &request)));
+            let is_in_use = self.volume(&record.name).is_some_and(|own| handle(&own) == record.other);
+            let other = self.volume(&record.other).filter(|other| handle(other) == record.other && !is_in_use);
+            if let Some(other) =
+                other.filter(|it| it["spec"][POLICY] != "Delete" || !annotation(it, RESTORING).is_empty())
+            {
+                let change = json!({"metadata": {"annotations": {RESTORING: null}}, "spec": {POLICY: "Delete"}});
+                self.acts.push(patch(PERSISTENT_VOLUMES, &other, "", change));
+            }
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! Runs the controller against caches that show its writes, with a node, a scheduler and a StatefulSet that do what it asks.
+
+use client::storage::CANDIDATE_NODES;
+use client::{Resource, SourceEvent};
+use kontiki_api::local_storage::HOLD;
+use kontiki_api::node_storage::Task;
+use kontiki_api::repository::STATE;
+
+use super::super::backup_tests::merge;
+use super::super::sources;
+use super::super::tests::update;
+use super::super::volumes::{RESTORING, on_node};
+use super::*;
+use crate::framework::plan::Action;
+use crate::shared::storage_objects::{annotation, handle, json_of};
+use crate::shared::storage_tasks::{self, LOCAL_OWNER};
+use crate::testing::{caches, plan_for};
+
+const CLAIMS: [&str; 2] = ["data", "log"];
+const EARLIER: &str = "2026-01-01T00:09:40Z";
+
+struct World {
+    caches: Caches,
+    /// The node that the scheduler likes, if it is offered.
+    preferred: &'static str,
+    /// How the nodes' restores end.
+    outcome: Value,
+    pods: usize,
+}
+
+impl World {
+    /// The pod `db` runs on n1 with both claims.
+    fn new(spec: &Value) -> Self {
+        let mut world = Self { caches: caches(""), preferred: "n2", outcome: json!({}), pods: 0 };
+        world.add("v1", "Namespace", json!({"metadata": {"name": "a", "uid": "a-uid", "creationTimestamp": EARLIER}}));
+        for (node, available) in [("n1", 9_u64), ("n2", 3), ("n3", 9)] {
+            world.add(
+                "v1",
+                "Node",
+                json!({"metadata": {"name": node}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}}),
+            );
+            let status = json!({"pool": node, "available": available << 30, "takesTasks": true});
+            world.add(
+                "kontiki.io/v1",
+                "NodeStorage",
+                json!({"metadata": {"name": node}, "spec": {}, "status": status}),
+            );
+        }
+        for claim in CLAIMS {
+            let metadata = json!({"name": claim, "namespace": "a", "uid": claim});
+            world.add("v1", "PersistentVolumeClaim", json!({"metadata": metadata, "spec": {"volumeName": claim}}));
+            let spec = json!({
+                "capacity": {"storage": "1Gi"}, "claimRef": metadata, "nodeAffinity": on_node("n1"), "persistentVolumeReclaimPolicy": "Delete",
+                "csi": {"driver": DRIVER, "volumeHandle": claim, "volumeAttributes": {"pool": "n1"}},
+            });
+            let state = json!({"backups": [{"id": "saved", "time": EARLIER}]}).to_string();
+            world.add(
+                "v1",
+                "PersistentVolume",
+                json!({"metadata": {"name": claim, "annotations": {STATE: state}}, "spec": spec}),
+            );
+        }
+        world.add_pod("n1");
+        let mut whole = json!({"namespace": "a", "claims": CLAIMS.map(|name| json!({"name": name}))});
+        merge(&mut whole, spec);
+        world.add("kontiki.io/v1", "VolumeRestore", json!({"metadata": {"name": "r", "uid": "r"}, "spec": whole}));
+        world
+    }
+
+    fn add(&self, version: &str, kind: &str, mut object: Value) {
+        (object["apiVersion"], object["kind"]) = (version.into(), kind.into());
+        update(&self.caches, object);
+    }
+
+    fn add_pod(&mut self, node: &str) {
+        self.pods += 1;
+        let owner =
+            json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "db", "controller": true});
+        let uid = format!("pod-{}", self.pods);
+        let metadata = json!({"name": "db", "namespace": "a", "uid": uid, "creationTimestamp": EARLIER, "ownerReferences": [owner]});
+        let volumes = CLAIMS.map(|claim| json!({"name": claim, "persistentVolumeClaim": {"claimName": claim}}));
+        let refused = json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": "no CPU"}]});
+        let status = if node.is_empty() { refused } else { json!({}) };
+        self.add("v1", "Pod", json!({"metadata": metadata, "spec": {"nodeName": node, "containers": [], "volumes": volumes}, "status": status}));
+    }
+
+    fn all(&self, resource: &Resource) -> Vec<Value> {
+        self.caches.of(resource).list().iter().map(json_of).collect()
+    }
+
+    fn change(&self, resource: &Resource, key: &Key, patch: &Value) {
+        let mut object = json_of(&self.caches.get(resource, key).unwrap());
+        merge(&mut object, patch);
+        update(&self.caches, object);
+    }
+
+    fn restore(&self) -> VolumeRestore {
+        self.caches.typed(&VOLUME_RESTORES, &Key::new("", "r")).unwrap()
+    }
+
+    /// One reconcile, and what the rest of the cluster does after it.
+    fn step(&mut self) {
+        for act in plan_for(&self.caches, &CONTROLLER, "volumerestores r").steps.into_iter().flat_map(|step| step.acts)
+        {
+            match act.action {
+                Action::Patch { resource, key, patch, .. } => self.change(&resource, &key, &patch),
+                Action::Create { mut body, .. } if body["kind"] == "VolumeBackup" => {
+                    body["status"] = json!({"id": "saved"});
+                    update(&self.caches, body);
+                }
+                Action::Create { body, .. } => update(&self.caches, body),
+                Action::Delete { resource, .. } => self.caches.of(&resource).apply(SourceEvent::Reset(Vec::new(), 1)),
+                other => panic!("{other}"),
+            }
+        }
+        self.change(&VOLUME_RESTORES, &Key::new("", "r"), &json!({"status": {"stepTime": EARLIER}}));
+        let volumes = self.all(&PERSISTENT_VOLUMES);
+        for volume in &volumes {
+            let Ok(task) = serde_json::from_str(annotation(volume, RESTORING)) else { continue };
+            let outcomes =
+                json!({"status": {"outcomes": {storage_tasks::key(LOCAL_OWNER, &Task::Restore(task)): self.outcome}}});
+            self.change(
+                &NODE_STORAGES,
+                &Key::new("", text(&volume["spec"]["csi"]["volumeAttributes"]["pool"])),
+                &outcomes,
+            );
+        }
+        if self.all(&PODS).iter().all(|pod| pod["spec"]["nodeName"] == "") {
+            let offered = annotation(&volumes[0], CANDIDATE_NODES);
+            self.add_pod(match offered {
+                "" => text(&volumes[0]["spec"]["csi"]["volumeAttributes"]["pool"]),
+                _ if offered.contains(',') => self.preferred,
+                only => only,
+            });
+        }
+    }
+
+    /// Runs to the end, and says where the pod and the data are, and which data is to be deleted.
+    fn finish(&mut self) -> String {
+        (0..40).for_each(|_| self.step());
+        assert!(self.restore().finalizers().is_empty(), "{:?}", self.restore());
+        let describe = |volume: &Value| {
+            assert!(
+                [HOLD, CANDIDATE_NODES, RESTORING].iter().all(|name| annotation(volume, name).is_empty()),
+                "{volume}"
+            );
+            let node = text(&volume["spec"]["csi"]["volumeAttributes"]["pool"]);
+            assert_eq!(volume["spec"]["nodeAffinity"], on_node(node));
+            let fate = if volume["spec"]["claimRef"]["uid"] == "r" {
+                text(&volume["spec"]["persistentVolumeReclaimPolicy"])
+            } else {
+                "Use"
+            };
+            format!("{fate} {} on {node}", handle(volume))
+        };
+        let volumes = Vec::from_iter(self.all(&PERSISTENT_VOLUMES).iter().map(describe));
+        format!("pod on {}; {}", text(&self.all(&PODS)[0]["spec"]["nodeName"]), volumes.join("; "))
+    }
+
+    fn message(&self) -> String {
+        self.restore().status.unwrap().conditions.remove(0).message
+    }
+}
+
+const UNCHANGED: &str = "pod on n1; Use data on n1; Use log on n1";
+const DISCARDED: [&str; 2] =
+    ["; Delete restore-r-0 on n2; Delete restore-r-1 on n2", "; Delete restore-r-0 on n1; Delete restore-r-1 on n1"];
+const MOVED: &str = "pod on n2; Use restore-r-0 on n2; Use restore-r-1 on n2; Delete data on n1; Delete log on n1";
+const REPLACED: &str = "pod on n1; Use restore-r-0 on n1; Use restore-r-1 on n1; Retain data on n1; Retain log on n1";
+
+#[test]
+fn a_deletion_at_any_moment_undoes_all_of_it_or_none() {
+    for (mode, done, discarded) in [("Move", MOVED, DISCARDED[0]), ("Replace", REPLACED, DISCARDED[1])] {
+        let mut ends = Vec::from_iter((0..30).map(|steps| {
+            let mut world = World::new(&json!({"mode": mode}));
+            (0..steps).for_each(|_| world.step());
+            world.change(&VOLUME_RESTORES, &Key::new("", "r"), &json!({"metadata": {"deletionTimestamp": EARLIER}}));
+            world.finish()
+        }));
+        ends.dedup();
+        assert_eq!(ends, [UNCHANGED, &format!("{UNCHANGED}{discarded}"), done]);
+    }
+}
+
+#[test]
+fn a_failing_restore_leaves_the_pod_running() {
+    let mut world = World { outcome: json!({"error": "request at least 2Gi"}), ..World::new(&json!({})) };
+    assert_eq!((world.finish(), world.pods), (format!("{UNCHANGED}{}", DISCARDED[1]), 1));
+    assert_eq!(world.message(), "cannot restore a/data: request at least 2Gi");
+}
+
+#[test]
+fn a_move_is_refused_before_its_pod_stops_or_else_undone() {
+    for (spec, why) in [
+        (json!({"claims": [{"name": "data"}]}), "cannot reach the claim log"),
+        (json!({"node": "n2", "claims": [{"name": "data", "size": "2Gi"}, {"name": "log"}]}), "node n2 has room for"),
+    ] {
+        let mut world = World::new(&spec);
+        world.change(&VOLUME_RESTORES, &Key::new("", "r"), &json!({"spec": {"mode": "Move"}}));
+        assert_eq!((world.finish().as_str(), world.pods), (UNCHANGED, 1));
+        assert!(world.message().contains(why), "{}", world.message());
+    }
+    let mut world = World { preferred: "", ..World::new(&json!({"mode": "Move"})) };
+    assert_eq!(world.finish(), UNCHANGED);
+    assert!(world.message().ends_with("no CPU"), "{}", world.message());
+}
+
+#[test]
+fn only_an_administrators_request_reaches_the_backups_of_another_namespace() {
+    let mut world = World::new(&json!({"mode": "Fill", "sourceNamespace": "gone"}));
+    (0..2).for_each(|_| world.step());
+    let source = |claim: &str, group: &str, kind: &str| {
+        let spec = json!({"dataSourceRef": {"apiGroup": group, "kind": kind, "name": "r"}});
+        let claim = json!({"metadata": {"namespace": "a", "name": claim}, "spec": spec});
+        match sources::of(&world.caches, &claim, "image").ok()??.task {
+            Task::Restore(task) => Some((task.repository.to_string(), task.owner.map(|owner| owner.uid))),
+            _ => None,
+        }
+    };
+    assert_eq!(source("new", "backup.kontiki.io", "VolumeBackup"), Some(("a/r".into(), Some("a-uid".into()))));
+    assert_eq!(source("data", "kontiki.io", "VolumeRestore"), Some(("gone/data".into(), None)));
+    assert_eq!(source("new", "kontiki.io", "VolumeRestore"), None);
+    world.add("v1", "Namespace", json!({"metadata": {"name": "a", "uid": "later"}}));
+    assert_eq!(source("data", "kontiki.io", "VolumeRestore"), None);
+}
