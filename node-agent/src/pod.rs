@@ -10,6 +10,7 @@ pub(crate) mod field_ref;
 pub(crate) mod fixture;
 pub(crate) mod host_files;
 pub(crate) mod lifecycle;
+pub(crate) mod pauses;
 pub(crate) mod plan;
 pub(crate) mod probes;
 pub(crate) mod resize;

@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::pauses::Pauses;
 use super::worker_state::ProbeState;
 use crate::metrics::ProbeCounter;
 use check::Outcome;
@@ -69,6 +70,8 @@ pub(crate) struct Probes {
     running: BTreeMap<String, DropGuard>,
     tasks: JoinSet<()>,
     programs: Programs,
+    /// The node's pauses, and the pod's UID.
+    pauses: (Pauses, String),
     terminating: CancellationToken,
     sender: mpsc::Sender<Change>,
     pub(crate) changes: mpsc::Receiver<Change>,
@@ -76,12 +79,13 @@ pub(crate) struct Probes {
 
 impl Probes {
     /// Probes of a pod, whose containers run programs by `programs`.
-    pub(crate) fn new(programs: Programs) -> Self {
+    pub(crate) fn new(programs: Programs, pauses: (Pauses, String)) -> Self {
         let (sender, changes) = mpsc::channel(CHANGES_MAX);
         Self {
             running: BTreeMap::new(),
             tasks: JoinSet::new(),
             programs,
+            pauses,
             terminating: CancellationToken::new(),
             sender,
             changes,
@@ -114,6 +118,7 @@ impl Probes {
             since: Instant::now(),
             age,
             programs: self.programs.clone(),
+            pauses: self.pauses.clone(),
             terminating: self.terminating.clone(),
             sender: self.sender.clone(),
         };
@@ -148,6 +153,8 @@ struct ContainerProbes {
     since: Instant,
     age: Duration,
     programs: Programs,
+    /// The node's pauses, and the pod's UID.
+    pauses: (Pauses, String),
     terminating: CancellationToken,
     sender: mpsc::Sender<Change>,
 }
@@ -196,6 +203,9 @@ impl ContainerProbes {
             next = began + period;
             let target = check::Target { container: &self.container, id: &self.id, address: self.address };
             let outcome = check::check(probe, &target, &self.programs, limit).await;
+            if !matches!(outcome, Outcome::Success) && self.pauses.0.has_held_up(&self.pauses.1, began) {
+                continue;
+            }
             let result = match outcome {
                 Outcome::Success | Outcome::Warning(_) => "successful",
                 Outcome::Failure(_) => "failed",
@@ -286,10 +296,11 @@ mod tests {
     async fn checks(container: serde_json::Value, age: u64, known: ProbeState, terminating: bool) -> (Vec<u64>, u64) {
         let (begun, times) = (Instant::now(), std::sync::Arc::new(parking_lot::Mutex::new(Vec::new())));
         let seen = times.clone();
-        let mut probes = Probes::new(std::sync::Arc::new(move |_, _, _| {
+        let programs: Programs = std::sync::Arc::new(move |_, _, _| {
             seen.lock().push(begun.elapsed().as_secs());
             Box::pin(async { Ok(node_agent_runtime::runtime::Ran { code: Some(1), output: String::new() }) })
-        }));
+        });
+        let mut probes = Probes::new(programs, Default::default());
         probes.watch("id", &serde_json::from_value(container).unwrap(), None, Duration::from_secs(age), known);
         if terminating {
             probes.terminating();
@@ -318,6 +329,26 @@ mod tests {
         assert_eq!(checks(with("readinessProbe", 0), 500, started, true).await, (vec![0, 20, 40], 0));
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn no_failure_counts_while_the_node_pauses_the_pod() {
+        let probe = serde_json::json!({ "exec": { "command": ["x"] }, "periodSeconds": 1, "failureThreshold": 1 });
+        let container = serde_json::json!({ "name": "a", "livenessProbe": probe, "readinessProbe": probe });
+        let pauses = Pauses::default();
+        let [first, second] = [(); 2].map(|()| pauses.begin(&["pod".to_owned()].into()));
+        let fails: Programs = std::sync::Arc::new(|_, _, _| {
+            Box::pin(async { Ok(node_agent_runtime::runtime::Ran { code: Some(1), output: String::new() }) })
+        });
+        let mut probes = Probes::new(fails, (pauses.clone(), "pod".to_owned()));
+        probes.watch("id", &serde_json::from_value(container).unwrap(), None, Duration::from_secs(60), UNKNOWN);
+        drop(first);
+        assert!(tokio::time::timeout(Duration::from_secs(30), probes.changes.recv()).await.is_err());
+        assert!(!pauses.has_held_up("other", Instant::now()));
+        drop(second);
+        let ended = Instant::now();
+        assert!(matches!(probes.changes.recv().await.unwrap().news, News::Failed(_)));
+        assert!((2..=3).contains(&ended.elapsed().as_secs()));
+    }
+
     #[test]
     fn thresholds_decide() {
         let probe = Probe { success_threshold: Some(2), failure_threshold: Some(3), ..Probe::default() };
@@ -342,7 +373,7 @@ mod tests {
             "livenessProbe": { "tcpSocket": { "port": 1 }, "periodSeconds": 1, "failureThreshold": 1 },
         }))
         .unwrap();
-        let mut probes = Probes::new(check::no_programs());
+        let mut probes = Probes::new(check::no_programs(), Default::default());
         let state =
             probes.watch("id", &container, Some("127.0.0.1".parse().unwrap()), Duration::ZERO, UNKNOWN).unwrap();
         assert_eq!(state, ProbeState { started: true, ready: false });

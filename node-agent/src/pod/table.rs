@@ -7,6 +7,8 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodStatus};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
+use super::pauses::Pauses;
+
 /// All pods of this node, by uid. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PodTable {
@@ -15,6 +17,7 @@ pub(crate) struct PodTable {
     evictions: Arc<Mutex<BTreeMap<String, Eviction>>>,
     evicting: Arc<Notify>,
     changed: Arc<Notify>,
+    pauses: Pauses,
 }
 
 /// Why the node ends a pod, which then fails with the reason `Evicted`.
@@ -68,6 +71,10 @@ impl PodTable {
     pub(crate) async fn evictions(&self) -> BTreeMap<String, Eviction> {
         self.evicting.notified().await;
         std::mem::take(&mut self.evictions.lock())
+    }
+
+    pub(crate) fn pauses(&self) -> &Pauses {
+        &self.pauses
     }
 
     pub(crate) fn remove(&self, uid: &str) {

@@ -201,7 +201,7 @@ impl Worker {
             fence: FenceMemory::default(),
             reporter: Reporter::new(&context, &pod, reported),
             status,
-            probes: Probes::new(programs),
+            probes: Probes::new(programs, (context.table.pauses().clone(), crate::pod::uid(&pod).to_owned())),
             stopping: JoinSet::new(),
             turns: BTreeMap::new(),
             volumes: volumes::VolumeState::default(),
