@@ -11,7 +11,7 @@ use crate::{
     host::Host,
     kernel, modules,
     plan::Plan,
-    ports,
+    ports, restic,
 };
 
 /// Checks whether this machine can do what `plan` says.
@@ -21,6 +21,7 @@ pub fn machine(plan: &Plan) -> Findings {
     if plan.pods {
         findings.extend(for_pods(&host));
         findings.push(ports::default_route(&host));
+        findings.extend(restic::check(&host));
     }
     findings.extend(plan.address.map(ports::address));
     findings.extend(ports::check(&host, &plan.ports));

@@ -10,6 +10,7 @@ mod kernel;
 mod modules;
 mod plan;
 mod ports;
+mod restic;
 
 pub use checks::{check, free_port, load_modules, machine};
 pub use findings::{Finding, Findings, Level};
