@@ -12,6 +12,8 @@ pub const TYPE: &str = "type";
 pub const IMAGE: &str = "image";
 /// A plain directory.
 pub const DIRECTORY: &str = "directory";
+/// The class parameter and volume attribute that is "false" if large images get no wrapper, which shortens the pause of a backup.
+pub const WRAP: &str = "wrap";
 /// The volume attribute that holds the ID of the pool in which the volume was provisioned.
 pub const POOL: &str = "pool";
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use client::Key;
 use client::built_in::Component;
 use client::storage::WAIT_FOR_FIRST_CONSUMER;
-use kontiki_api::local_storage::{DIRECTORY, DRIVER, IMAGE, TYPE};
+use kontiki_api::local_storage::{DIRECTORY, DRIVER, IMAGE, TYPE, WRAP};
 use serde_json::{Value, json};
 
 use super::{annotation, delete, json_of, patch, reporting_nodes, text};
@@ -35,11 +35,17 @@ pub(super) fn volume_type(class: &Value) -> Result<&str, String> {
         return Err(format!("the class {name} must have the volumeBindingMode {WAIT_FOR_FIRST_CONSUMER}"));
     }
     for (key, value) in class["parameters"].as_object().into_iter().flatten() {
-        if !matches!((key.as_str(), text(value)), (TYPE, IMAGE | DIRECTORY) | ("csi.storage.k8s.io/fstype", "ext4")) {
+        if !matches!(
+            (key.as_str(), text(value)),
+            (TYPE, IMAGE | DIRECTORY) | (WRAP, "true" | "false") | ("csi.storage.k8s.io/fstype", "ext4")
+        ) {
             return Err(format!(
-                "the class {name} has the unknown parameter {key}={value}: use {TYPE}={IMAGE} or {DIRECTORY}"
+                "the class {name} has the unknown parameter {key}={value}: use {TYPE}={IMAGE} or {DIRECTORY}, and {WRAP}=true or false"
             ));
         }
+    }
+    if class["parameters"][TYPE] == DIRECTORY && !class["parameters"][WRAP].is_null() {
+        return Err(format!("the class {name} has directories, which have no wrapper: remove the parameter {WRAP}"));
     }
     Ok(class["parameters"][TYPE].as_str().unwrap_or(IMAGE))
 }

@@ -34,6 +34,11 @@ pub fn of_tree(path: &Path) -> DiskUsage {
     scan(path, ENTRIES_MAX)
 }
 
+/// As [`of_tree`], but the scan ends after so many entries.
+pub fn of_tree_up_to(path: &Path, entries: u64) -> DiskUsage {
+    scan(path, i64::try_from(entries).unwrap_or(i64::MAX))
+}
+
 fn scan(path: &Path, entries_left: i64) -> DiskUsage {
     let mut scan = Scan { usage: DiskUsage::default(), linked: HashSet::new(), entries_left };
     if let Err(error) = scan.walk(path) {

@@ -4,6 +4,7 @@ mod allocator;
 pub mod bpf;
 pub mod child;
 pub mod clock;
+pub mod extents;
 pub mod loop_device;
 pub mod mapped_file;
 pub mod name_service;

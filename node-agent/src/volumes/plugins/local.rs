@@ -4,8 +4,10 @@
 //! deleted when the controller asks for it through the Node object.
 
 pub(in crate::volumes) mod ext4;
+pub(in crate::volumes) mod image;
 pub(in crate::volumes) mod pool;
 mod tombstones;
+pub(in crate::volumes) mod wrapper;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -50,7 +52,8 @@ impl Local {
             (local_storage::DIRECTORY, false) => Form::Directory,
             (other, _) => return Err(unmet(format!("the type {other:?} is not valid for this volume: use \"image\""))),
         };
-        Ok(Volume { pool: self.pool.clone(), handle, form })
+        let pool = self.pool.clone().wrapping(attribute(spec, local_storage::WRAP) != Some("false"));
+        Ok(Volume { pool, handle, form })
     }
 }
 
@@ -118,13 +121,19 @@ fn capacity(spec: &VolumeSpec) -> u64 {
 }
 
 fn attach(volume: &Volume) -> Result<LoopDevice, VolumeError> {
-    let path = volume.path();
-    LoopDevice::attach(&path, volume.form == Form::Block)
+    let (path, image) = (volume.path(), volume.image()?);
+    LoopDevice::attach(&image.path, volume.form == Form::Block)
         .map_err(|error| unmet(format!("cannot attach {} to a loop device: {error}", path.display())))
 }
 
 fn stage(volume: &Volume, spec: &VolumeSpec, staging: &Path) -> Result<(), VolumeError> {
     volume.create_if_new(attribute(spec, local_storage::POOL), capacity(spec))?;
+    // Keeps a wrapper mounted from one step to the next.
+    let image = volume.image()?;
+    if volume.end_reading()? && volume.form == Form::FileSystem {
+        device::wait_until_unused(&attach(volume)?.path);
+    }
+    volume.give_back(&image);
     // Without room to grow, the volume still works at its old size, and `expand` reports why.
     if let Err(error) = volume.grow(capacity(spec)) {
         tracing::warn!(volume = volume.handle, %error, "cannot grow a local volume");
@@ -179,10 +188,11 @@ fn release(device: &LoopDevice, staging: &Path) -> Result<(), VolumeError> {
 fn unstage(volume: Option<&Volume>, staging: &Path) -> Result<(), VolumeError> {
     mount_point::unmount(staging).map_err(VolumeError::io(staging))?;
     let block = volume.filter(|volume| volume.form == Form::Block);
-    let Some(image) = block.map(Volume::path).filter(|image| image.exists()) else { return Ok(()) };
-    LoopDevice::find(&image)
+    let Some(volume) = block.filter(|volume| volume.path().exists()) else { return Ok(()) };
+    let image = volume.image()?;
+    LoopDevice::find(&image.path)
         .and_then(|device| device.map_or(Ok(()), LoopDevice::detach))
-        .map_err(VolumeError::io(&image))
+        .map_err(VolumeError::io(&volume.path()))
 }
 
 fn expand(volume: &Volume, capacity: u64) -> Result<(), VolumeError> {
@@ -206,5 +216,7 @@ fn finish_growing(volume: &Volume, device: &LoopDevice) -> Result<(), VolumeErro
     volume.mark_grown()
 }
 
+#[cfg(test)]
+pub(in crate::volumes) mod test_disk;
 #[cfg(test)]
 mod tests;

@@ -38,12 +38,20 @@ impl LoopDevice {
     /// Attaches `image` unless it is attached: two devices for one file system would destroy it. The device of a file system
     /// is detached when that is unmounted; that of a block volume stays until [`Self::detach`].
     pub(in crate::volumes) fn attach(image: &Path, is_block: bool) -> io::Result<Self> {
+        if is_block { Self::attach_with(image, 512, 0) } else { Self::attach_with(image, 4096, sys::AUTOCLEAR) }
+    }
+
+    /// As [`Self::attach`] for a file system. Its sectors are small, since a block volume in it has such.
+    pub(in crate::volumes) fn attach_wrapper(file: &Path) -> io::Result<Self> {
+        Self::attach_with(file, 512, sys::AUTOCLEAR)
+    }
+
+    fn attach_with(image: &Path, block_size: u32, flags: u32) -> io::Result<Self> {
         if let Some(device) = Self::find(image)? {
             return Ok(device);
         }
         let file = File::options().read(true).write(true).open(image)?;
         let control = File::open(CONTROL)?;
-        let (block_size, flags) = if is_block { (512, 0) } else { (4096, sys::AUTOCLEAR) };
         for _ in 0..ATTEMPTS {
             let device = Self::open(&format!("loop{}", sys::free_number(&control)?));
             let attach = |it: Self| sys::attach(&it.file, &file, block_size, flags | sys::DIRECT_IO).map(|()| it);
@@ -110,9 +118,20 @@ fn attached() -> io::Result<Vec<(String, PathBuf)>> {
 /// Detaches the loop devices of all local volumes below `directory`, whose pods must have ended. The volumes keep their data.
 pub fn detach_loop_devices(directory: &Path) -> io::Result<()> {
     let (Ok(directory), Ok(attached)) = (directory.canonicalize(), attached()) else { return Ok(()) };
-    for (_, image) in attached.into_iter().filter(|(_, file)| file.starts_with(&directory)) {
+    let detach_with_content = |device: LoopDevice| {
+        // The image in a wrapper has no path.
+        let number = device.file.metadata()?.rdev();
+        let others = attached.iter().filter(|(_, file)| file.parent() == Some(Path::new("/")));
+        let is_inside = |it: &LoopDevice| sys::attached_file(&it.file).is_ok_and(|(disk, _)| disk == number);
+        others
+            .filter_map(|(name, _)| LoopDevice::open(name).ok())
+            .filter(is_inside)
+            .try_for_each(LoopDevice::detach)?;
+        device.detach()
+    };
+    for (_, image) in attached.iter().filter(|(_, file)| file.starts_with(&directory)) {
         // Looked up again by its file: the device's number may belong to somebody else by now.
-        match LoopDevice::find(&image).and_then(|device| device.map_or(Ok(()), LoopDevice::detach)) {
+        match LoopDevice::find(image).and_then(|device| device.map_or(Ok(()), detach_with_content)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound && !is_detached(&error) => return Err(error),
             Ok(()) | Err(_) => {}
         }

@@ -1,118 +1,243 @@
 //! Copies a volume as it is at one moment: for a snapshot, a clone or a backup. All functions block.
 
+mod merge;
+pub(super) mod reflink;
+
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io::{self, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use kontiki_api::local_storage::{DRIVER, Form, SNAPSHOT_PREFIX, image_size};
 use kontiki_api::node_storage::NewVolume;
+use kontiki_api::volume_backup::annotation::MAX_PAUSE;
 use node_agent_host::{disk_usage, mount_point};
 use node_agent_runtime::runtime::ContainerState;
 use rustix::fs::SeekFrom;
 use rustix::io::Errno;
 
+use self::reflink::Reflink;
 use super::Work;
 use super::pause::Pause;
 use crate::volumes::VolumeError;
 use crate::volumes::manager::Held;
+use crate::volumes::plugins::local::image::create_file;
 use crate::volumes::plugins::local::pool::Volume;
+use crate::volumes::plugins::local::wrapper;
 use crate::volumes::plugins::loop_device::LoopDevice;
 use crate::volumes::plugins::program::Program;
 use crate::volumes::plugins::unmet;
 
 const CP: Program = Program { name: "cp", package: "coreutils" };
+const FSTRIM: Program = Program { name: "fstrim", package: "util-linux" };
 const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Between two of these, a copy checks whether it may go on.
 const PIECE_BYTES: u64 = 16 << 20;
+/// An image that holds more than this of deleted files is trimmed before it is copied.
+const DELETED_BYTES_MAX: u64 = 128 << 20;
+/// Before a pause, the volume is flushed until that takes no longer than this, or so many times.
+const FLUSH_QUICK: Duration = Duration::from_millis(100);
+const FLUSHES_MAX: usize = 8;
+
+type Check<'a> = &'a dyn Fn() -> Result<(), VolumeError>;
 
 pub(super) fn run(work: &Work, from: &str, to: &NewVolume, pause_seconds: u32) -> Result<(), VolumeError> {
-    let (source, new) = (work.volume(from, to.form)?, work.volume(&to.handle, to.form)?);
+    let (volume, new) = (work.volume(from, to.form)?, work.volume(&to.handle, to.form)?);
     if new.path().exists() {
         return Ok(());
     }
-    let is_snapshot = to.handle.starts_with(SNAPSHOT_PREFIX);
-    if !is_snapshot && to.form != Form::Directory {
-        work.pool.require_room(image_size(to.capacity, to.form == Form::Block))?;
+    let size = image_size(to.capacity, to.form == Form::Block);
+    let is_new_image = !to.handle.starts_with(SNAPSHOT_PREFIX) && to.form != Form::Directory;
+    if is_new_image {
+        work.pool.require_room(size)?;
     }
     let directory = work.directory(&new)?;
-    let data = directory.path().join("data");
-    let shared_bytes = capture(work, &source, &data, pause_seconds)?;
-    flush(directory.path())?;
+    let (data, bytes) = (directory.path().join("data"), written_bytes(&volume)?);
+    let wrapped = is_new_image.then(|| new.create_wrapped(&data, size)).flatten();
+    let copy = wrapped.as_ref().map_or(&data, |image| &image.path);
+    let source = Source::hold(work, &volume, pause_seconds)?;
+    let shares_blocks = if to.form == Form::Directory {
+        require_room(work, bytes)?;
+        source.copy_directory(copy).map(|()| false)?
+    } else if volume.is_wrapped() && source.is_used {
+        require_room(work, if copy.exists() { 0 } else { bytes })?;
+        let reflink = source.reflink(directory.path())?;
+        drop(source);
+        copy_file(&reflink.path, copy, &|| work.check().and_then(|()| reflink.check()))?
+    } else {
+        source.copy_image(copy)?
+    };
+    flush(copy)?;
     work.check()?;
-    if let Some(bytes) = shared_bytes {
+    if shares_blocks {
         let marker = work.pool.file(&to.handle, "shares");
         fs::write(&marker, bytes.to_string()).map_err(VolumeError::io(&marker))?;
     }
-    new.adopt(&data, &to.claim, !is_snapshot && to.form == Form::FileSystem)
+    new.adopt(&data, wrapped.is_some(), &to.claim, is_new_image && to.form == Form::FileSystem)
 }
 
-/// Flushes the pool's file system.
-pub(super) fn flush(directory: &Path) -> Result<(), VolumeError> {
-    File::open(directory).and_then(|it| Ok(rustix::fs::syncfs(it)?)).map_err(VolumeError::io(directory))
+fn require_room(work: &Work, bytes: u64) -> Result<(), VolumeError> {
+    work.pool.require_room(bytes).map_err(|error| unmet(format!("for a copy, {error}")))
+}
+
+/// Flushes the file system that this is in.
+pub(super) fn flush(path: &Path) -> Result<(), VolumeError> {
+    File::open(path).and_then(|it| Ok(rustix::fs::syncfs(it)?)).map_err(VolumeError::io(path))
+}
+
+fn require_data(volume: &Volume) -> Result<(), VolumeError> {
+    let missing = || unmet("the volume has no data on its node: a volume gets it when a pod first uses it");
+    volume.path().exists().then_some(()).ok_or_else(missing)
 }
 
 pub(super) fn written_bytes(volume: &Volume) -> Result<u64, VolumeError> {
-    let path = volume.path();
-    if !path.exists() {
-        return Err(unmet("the volume has no data on its node: a volume gets it when a pod first uses it"));
-    }
+    require_data(volume)?;
     if volume.form == Form::Directory {
-        return Ok(disk_usage::of_tree(&path).bytes.unsigned_abs());
+        return Ok(disk_usage::of_tree(&volume.path()).bytes.unsigned_abs());
     }
-    let extents = File::open(&path).and_then(|image| extents(&image)).map_err(VolumeError::io(&path))?;
+    let image = volume.image()?;
+    let extents = File::open(&image.path).and_then(|file| extents(&file)).map_err(VolumeError::io(&volume.path()))?;
     Ok(extents.iter().map(|(start, end)| end - start).sum())
 }
 
-/// Makes `copy`. Returns the bytes that it shares with the volume, if it is a reflink of an image.
-pub(super) fn capture(
-    work: &Work,
-    volume: &Volume,
-    copy: &Path,
-    pause_seconds: u32,
-) -> Result<Option<u64>, VolumeError> {
-    let (path, bytes) = (volume.path(), written_bytes(volume)?);
-    work.pool.require_room(bytes).map_err(|error| unmet(format!("for a copy, {error}")))?;
-    let held = work.tokio.block_on(work.node.manager.hold(DRIVER, &volume.handle));
-    let started = started_containers(work, &held);
-    let (pause, began) = (pause(work, volume, &held, pause_seconds)?, Instant::now());
-    let mut check = || {
-        work.check()?;
-        pause.as_ref().inspect(|_| work.paused.set(began.elapsed())).map_or(Ok(()), Pause::check)
-    };
-    let is_reflink = match volume.form {
-        Form::Directory => {
-            let mut command = CP.tied_command()?;
-            command
-                .args(["--archive", "--reflink=auto", "--sparse=auto", "--no-target-directory"])
-                .arg(&path)
-                .arg(copy);
-            CP.supervise(&mut command, COPY_TIMEOUT, &mut check)?.require(&[0]).map(|_| false)?
-        }
-        Form::FileSystem | Form::Block => copy_image(&path, copy, &check)?,
-    };
-    check()?;
-    // It has not been paused, so it may have written, or put a link in place of a directory.
-    if volume.form != Form::FileSystem && !started_containers(work, &held).is_subset(&started) {
-        return Err(unmet("a container has started during the copy"));
+/// What would shorten the pause for a copy of this volume.
+pub(super) fn advice(work: &Work, volume: &Volume) -> String {
+    const CONVERT: &str = "convert the volume with `kontiki volume move CLAIM --to ITS_NODE`";
+    let is_small = fs::metadata(volume.path()).is_ok_and(|image| image.len() < wrapper::IMAGE_LEAST);
+    match wrapper::unavailable() {
+        _ if volume.form == Form::Directory => "use the class `local`, whose volumes need no copy".to_owned(),
+        _ if volume.is_wrapped() || work.pool.has_reflinks() => "look for what slows the node's disk down".to_owned(),
+        _ if is_small => format!("request at least 1Gi, and then {CONVERT}"),
+        Some(why) => format!("{why}, and then {CONVERT}"),
+        None => CONVERT.to_owned(),
     }
-    Ok(is_reflink.then_some(bytes))
 }
 
-/// `None` if nothing can write to the volume.
-fn pause(work: &Work, volume: &Volume, held: &Held, seconds: u32) -> Result<Option<Pause>, VolumeError> {
-    if volume.form == Form::FileSystem {
-        let is_mounted = mount_point::is_mounted(&held.staging).map_err(VolumeError::io(&held.staging))?;
-        return is_mounted.then(|| Pause::of_file_system(&held.staging, seconds)).transpose();
+/// A volume that no pod can mount or unmount while this lives.
+pub(super) struct Source<'a> {
+    pub(super) work: &'a Work,
+    pub(super) volume: &'a Volume,
+    pub(super) pause_seconds: u32,
+    /// Whether anything can write to it.
+    pub(super) is_used: bool,
+    held: Held,
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn hold(work: &'a Work, volume: &'a Volume, pause_seconds: u32) -> Result<Self, VolumeError> {
+        require_data(volume)?;
+        let held = work.tokio.block_on(work.node.manager.hold(DRIVER, &volume.handle));
+        let is_used = match volume.form {
+            Form::FileSystem => mount_point::is_mounted(&held.staging).map_err(VolumeError::io(&held.staging))?,
+            Form::Block | Form::Directory => !held.pods.is_empty(),
+        };
+        let source = Self { work, volume, pause_seconds, is_used, held };
+        if !is_used {
+            source.flush_image()?;
+        }
+        Ok(source)
     }
-    let pause = (!held.pods.is_empty()).then(|| Pause::of_containers(&freezers(work, held)?, seconds)).transpose()?;
-    if volume.form == Form::Block {
-        let device = LoopDevice::find(&volume.path()).map_err(VolumeError::io(&volume.path()))?;
-        device.map_or(Ok(()), |it| File::open(&it.path)?.sync_all()).map_err(VolumeError::io(&volume.path()))?;
+
+    /// `directory` is that of the task.
+    pub(super) fn reflink(&self, directory: &Path) -> Result<Reflink, VolumeError> {
+        let mut reflink = Reflink::prepare(self.volume, directory, self.work.node.kept_free)?;
+        self.paused(|_| reflink.take())?;
+        Ok(reflink)
     }
-    Ok(pause)
+
+    pub(super) fn copy_directory(&self, copy: &Path) -> Result<(), VolumeError> {
+        let mut command = CP.tied_command()?;
+        command.args(["--archive", "--reflink=auto", "--sparse=auto", "--no-target-directory"]);
+        command.arg(self.volume.path()).arg(copy);
+        self.paused(|check| CP.supervise(&mut command, COPY_TIMEOUT, &mut || check())?.require(&[0]).map(drop))
+    }
+
+    /// `copy` is a new file, or an image of zeros. Returns whether it has become a reflink.
+    pub(super) fn copy_image(&self, copy: &Path) -> Result<bool, VolumeError> {
+        if let Err(error) = self.trim() {
+            tracing::warn!(volume = self.volume.handle, %error, "cannot trim a local volume");
+        }
+        if !copy.exists() {
+            require_room(self.work, written_bytes(self.volume)?)
+                .map_err(|error| unmet(format!("{error}, or {}", advice(self.work, self.volume))))?;
+        }
+        let image = self.volume.image()?;
+        self.paused(|check| copy_file(&image.path, copy, check))
+    }
+
+    /// Makes the blocks of deleted files count as never written. They are not reserved for a moment, so a full disk rules it out.
+    fn trim(&self) -> Result<(), VolumeError> {
+        let (pool, staging, path) = (&self.work.pool, &self.held.staging, self.volume.path());
+        if self.volume.form != Form::FileSystem || !self.is_used || pool.has_reflinks() {
+            return Ok(());
+        }
+        flush(staging)?;
+        let disk = rustix::fs::statvfs(staging).map_err(|error| VolumeError::io(staging)(error.into()))?;
+        let used = (disk.f_blocks - disk.f_bfree) * disk.f_frsize;
+        if written_bytes(self.volume)? < used + DELETED_BYTES_MAX || pool.require_room(used).is_err() {
+            return Ok(());
+        }
+        let trimmed = FSTRIM.run(FSTRIM.command()?.arg(staging), COPY_TIMEOUT);
+        let image = File::options().write(true).open(&path);
+        image.and_then(|image| wrapper::reserve(&image, 0..image.metadata()?.len())).map_err(VolumeError::io(&path))?;
+        trimmed?.require(&[0]).map(drop)
+    }
+
+    /// Writes to the image what the node has cached for it.
+    fn flush_image(&self) -> Result<(), VolumeError> {
+        match self.volume.form {
+            Form::FileSystem if self.is_used => flush(&self.held.staging),
+            Form::Block => {
+                let image = self.volume.image()?;
+                LoopDevice::find(&image.path)
+                    .and_then(|device| device.map_or(Ok(()), |it| File::open(&it.path)?.sync_all()))
+                    .map_err(VolumeError::io(&self.volume.path()))
+            }
+            Form::FileSystem | Form::Directory => Ok(()),
+        }
+    }
+
+    /// Runs `action` while nothing changes the volume. Its argument fails once that is not sure any more.
+    fn paused<T>(&self, action: impl FnOnce(Check<'_>) -> Result<T, VolumeError>) -> Result<T, VolumeError> {
+        let (work, form) = (self.work, self.volume.form);
+        if !self.is_used {
+            return action(&|| work.check());
+        }
+        // What this writes need not be written during the pause.
+        for _ in 0..FLUSHES_MAX {
+            let began = Instant::now();
+            self.flush_image()?;
+            if began.elapsed() < FLUSH_QUICK {
+                break;
+            }
+        }
+        let started = started_containers(work, &self.held);
+        let (_excused, began) = (work.node.table.pauses().begin(&self.held.pods), Instant::now());
+        let pause = match form {
+            Form::FileSystem => Pause::of_file_system(&self.held.staging, self.pause_seconds)?,
+            Form::Block | Form::Directory => Pause::of_containers(&freezers(work, &self.held)?, self.pause_seconds)?,
+        };
+        if form == Form::Block {
+            self.flush_image()?;
+        }
+        let check = || {
+            work.paused.set(began.elapsed());
+            work.check()?;
+            pause.check().map_err(|error| {
+                unmet(format!("{error}: {}, or raise the claim's annotation {MAX_PAUSE}", advice(work, self.volume)))
+            })
+        };
+        let result = action(&check)?;
+        check()?;
+        // It has not been paused, so it may have written, or put a link in place of a directory.
+        if form != Form::FileSystem && !started_containers(work, &self.held).is_subset(&started) {
+            return Err(unmet("a container has started during the copy"));
+        }
+        drop(pause);
+        tracing::info!(volume = self.volume.handle, time = ?began.elapsed(), "paused the pods of a volume");
+        Ok(result)
+    }
 }
 
 /// The IDs of the containers of the volume's pods that run or have run.
@@ -146,28 +271,33 @@ fn extents(file: &File) -> io::Result<Vec<(u64, u64)>> {
     }
 }
 
-/// Returns whether the copy is a reflink.
-fn copy_image(from: &Path, to: &Path, check: &dyn Fn() -> Result<(), VolumeError>) -> Result<bool, VolumeError> {
+/// `to` is a new file, or an image of zeros. Returns whether it has become a reflink.
+fn copy_file(from: &Path, to: &Path, check: Check<'_>) -> Result<bool, VolumeError> {
     let source = File::open(from).map_err(VolumeError::io(from))?;
-    let copy = File::options().write(true).create_new(true).mode(0o600).open(to).map_err(VolumeError::io(to))?;
+    let copy = if to.exists() { File::options().write(true).open(to) } else { create_file(to, Some(&source)) };
+    let copy = copy.map_err(VolumeError::io(to))?;
     if rustix::fs::ioctl_ficlone(&copy, &source).is_ok() {
         return Ok(true);
     }
-    source.metadata().and_then(|it| copy.set_len(it.len())).map_err(VolumeError::io(to))?;
+    let lengthen = || copy.set_len(source.metadata()?.len().max(copy.metadata()?.len()));
+    lengthen().map_err(VolumeError::io(to))?;
     // Reading ahead would put reserved blocks into the cache, where they pass for written ones.
     rustix::fs::fadvise(&source, 0, None, rustix::fs::Advice::Random).ok();
-    for (mut read, end) in extents(&source).map_err(VolumeError::io(from))? {
-        while read < end {
+    let copy_piece = |start: u64, length: u64| {
+        (&source).seek(io::SeekFrom::Start(start))?;
+        (&copy).seek(io::SeekFrom::Start(start))?;
+        let mut piece = io::BufReader::with_capacity(1 << 20, (&source).take(length));
+        if io::copy(&mut piece, &mut &copy)? == length { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+    };
+    for (mut start, end) in extents(&source).map_err(VolumeError::io(from))? {
+        while start < end {
             check()?;
-            let (mut written, length) = (read, usize::try_from((end - read).min(PIECE_BYTES)).unwrap_or(0));
-            match rustix::fs::copy_file_range(&source, Some(&mut read), &copy, Some(&mut written), length) {
-                Ok(0) => return Err(VolumeError::io(from)(io::ErrorKind::UnexpectedEof.into())),
-                result => drop(result.map_err(io::Error::from).map_err(VolumeError::io(to))?),
-            }
+            copy_piece(start, (end - start).min(PIECE_BYTES)).map_err(VolumeError::io(to))?;
+            start += PIECE_BYTES;
         }
     }
     rustix::fs::fadvise(&source, 0, None, rustix::fs::Advice::DontNeed).ok();
-    Ok(false)
+    check().map(|()| false)
 }
 
 #[cfg(test)]
@@ -185,7 +315,7 @@ mod tests {
         for offset in [0, 5 << 20] {
             image.write_all_at(b"written", offset).unwrap();
         }
-        copy_image(&from, &to, &|| Ok(())).unwrap();
+        copy_file(&from, &to, &|| Ok(())).unwrap();
         assert!(fs::read(&from).unwrap() == fs::read(&to).unwrap());
         assert!(fs::metadata(&to).unwrap().blocks() * 512 < 8 << 20);
     }

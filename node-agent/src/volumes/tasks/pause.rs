@@ -9,8 +9,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use kontiki_api::volume_backup::annotation::MAX_PAUSE;
-
 use crate::volumes::VolumeError;
 use crate::volumes::plugins::program::Program;
 use crate::volumes::plugins::unmet;
@@ -49,8 +47,6 @@ impl Pause {
     /// Flushes a file system, and holds up every write to it.
     pub(super) fn of_file_system(mount: &Path, seconds: u32) -> Result<Self, VolumeError> {
         FSFREEZE.find()?;
-        // What this writes need not be written during the pause.
-        fs::File::open(mount).and_then(|root| Ok(rustix::fs::syncfs(root)?)).map_err(VolumeError::io(mount))?;
         Self::begin(FILE_SYSTEM, &[mount.to_owned()], seconds)
     }
 
@@ -86,11 +82,7 @@ impl Pause {
         if Instant::now() < self.end {
             return Ok(());
         }
-        Err(unmet(format!(
-            "copying the volume would pause its pods for more than {} s: keep the node's volumes on XFS or Btrfs, where an \
-             image is copied at once, or raise the claim's annotation {MAX_PAUSE}",
-            self.seconds
-        )))
+        Err(unmet(format!("copying the volume would pause its pods for more than {} s", self.seconds)))
     }
 }
 
@@ -128,7 +120,7 @@ mod tests {
 
         let pause = Pause::begin(CGROUPS, &file, 1).unwrap();
         eventually_blocking(Duration::from_secs(60), || (!is_frozen(&file[0])).then_some(()).ok_or("it is frozen"));
-        assert!(pause.check().unwrap_err().to_string().contains(MAX_PAUSE));
+        assert!(pause.check().unwrap_err().to_string().contains("more than 1 s"));
     }
 
     /// On cgroup v1, about one attempt in a hundred meets a fork.

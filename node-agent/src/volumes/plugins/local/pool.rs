@@ -4,6 +4,10 @@
 //! |---|---|
 //! | `pool` | the pool's random ID |
 //! | `HANDLE.ext4`, `HANDLE.block`, `HANDLE.dir` | a volume's data; it gets this name only when it is complete |
+//! | `HANDLE.ext4-xfs`, `HANDLE.block-xfs` | in their place, a [`wrapper`] with the image in it: format 17 |
+//! | `wraps` | says that the cluster cannot be rolled back to a release that does not know wrappers |
+//! | `HANDLE.borrows` | says that a wrapper may have room to give back |
+//! | `HANDLE.reading` | says that a backup reads the volume in place. Mounting the volume removes it |
 //! | `HANDLE.new` | a volume that is being created. It is the only file that is ever formatted |
 //! | `HANDLE.used` | says that pods may have written to the volume, so it is never created again. It holds the claim's name |
 //! | `HANDLE.grow` | says that the image may be larger than its device or file system |
@@ -14,22 +18,24 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use apimachinery::quantity::Quantity;
 use kontiki_api::local_storage::{Form, SNAPSHOT_PREFIX, Stored, image_size};
 use node_agent_host::files::remove_all;
 use ring::rand::SystemRandom;
-use rustix::fs::FallocateFlags;
-use rustix::io::Errno;
+use rustix::fs::{Mode, OFlags};
 
 use super::super::loop_device::LoopDevice;
 use super::super::unmet;
+use super::image::{self, Image};
+use super::wrapper::{self, Wrapper, reserve};
 use super::{ROOT_MODE, ext4, tombstones};
 use crate::volumes::VolumeError;
 
 const ID: &str = "pool";
+const WRAPS: &str = "wraps";
 const TOMBSTONES: &str = "deleted";
 /// Images leave 15% of the disk free, or this much if that is less. Both are above the default eviction threshold.
 const KEPT_FREE_MAX: u64 = 6 << 30;
@@ -37,6 +43,8 @@ const KEPT_FREE_MAX: u64 = 6 << 30;
 #[derive(Debug, Clone)]
 pub(in crate::volumes) struct Pool {
     directory: PathBuf,
+    /// Whether the class of a new volume allows a wrapper.
+    wraps: bool,
 }
 
 const FORMS: [Form; 3] = [Form::FileSystem, Form::Block, Form::Directory];
@@ -49,9 +57,17 @@ fn extension(form: Form) -> &'static str {
     }
 }
 
+fn wrapped_extension(form: Form) -> String {
+    format!("{}-xfs", extension(form))
+}
+
 impl Pool {
     pub(in crate::volumes) fn of(state_dir: &Path) -> Self {
-        Self { directory: state_dir.join("local-volumes") }
+        Self { directory: state_dir.join("local-volumes"), wraps: true }
+    }
+
+    pub(in crate::volumes) fn wrapping(self, wraps: bool) -> Self {
+        Self { wraps, ..self }
     }
 
     pub(in crate::volumes) fn file(&self, handle: &str, extension: &str) -> PathBuf {
@@ -68,12 +84,34 @@ impl Pool {
     /// The volumes and snapshots.
     pub(in crate::volumes) fn stored(&self) -> BTreeMap<String, Stored> {
         let of_form = |form: Form| {
-            self.files(extension(form)).into_iter().map(move |(handle, _)| {
-                let claim = fs::read_to_string(self.file(&handle, "used")).unwrap_or_default();
-                (handle, Stored { form, claim })
-            })
+            self.files(extension(form)).into_iter().chain(self.files(&wrapped_extension(form))).map(
+                move |(handle, _)| {
+                    let claim = fs::read_to_string(self.file(&handle, "used")).unwrap_or_default();
+                    (handle, Stored { form, claim })
+                },
+            )
         };
         FORMS.into_iter().flat_map(of_form).collect()
+    }
+
+    fn volume(&self, handle: &str, form: Form) -> Volume {
+        Volume { pool: self.clone(), handle: handle.to_owned(), form }
+    }
+
+    /// Says whether the cluster's feature level allows wrappers.
+    pub(in crate::volumes) fn allow_wrappers(&self, is_allowed: bool) -> io::Result<()> {
+        let marker = self.directory.join(WRAPS);
+        match (is_allowed, marker.exists()) {
+            (true, false) => fs::write(marker, ""),
+            (false, true) => fs::remove_file(marker),
+            _ => Ok(()),
+        }
+    }
+
+    pub(in crate::volumes) fn has_reflinks(&self) -> bool {
+        let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
+        let file = || rustix::fs::open(&self.directory, flags, Mode::empty());
+        file().and_then(|one| rustix::fs::ioctl_ficlone(one, file()?)).is_ok()
     }
 
     /// The bytes that volumes may yet need for overwriting what they share with snapshots.
@@ -124,6 +162,15 @@ impl Pool {
 
     /// The bytes that new images may take, if the pool's own margin stays free, and `kept_free` of the agent's disk.
     pub(in crate::volumes) fn available(&self, kept_free: u64) -> io::Result<u64> {
+        self.free(kept_free, |usable| (usable / 100 * 15).min(KEPT_FREE_MAX))
+    }
+
+    /// The bytes that a task may take for a while. They include the pool's margin, since images may have taken all else.
+    pub(in crate::volumes) fn lendable(&self, kept_free: u64) -> io::Result<u64> {
+        self.free(kept_free, |_| 0)
+    }
+
+    fn free(&self, kept_free: u64, margin_of: fn(u64) -> u64) -> io::Result<u64> {
         let disk = rustix::fs::statvfs(&self.directory)?;
         // The subvolumes of one Btrfs differ in their device, and not in their size.
         let is_own_disk =
@@ -131,11 +178,11 @@ impl Pool {
         let kept_free = if is_own_disk { 0 } else { kept_free };
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         let usable = bytes(disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail);
-        let margin = (usable / 100 * 15).min(KEPT_FREE_MAX).max(kept_free);
-        Ok(bytes(disk.f_bavail).saturating_sub(margin).saturating_sub(self.shared_bytes()))
+        Ok(bytes(disk.f_bavail).saturating_sub(margin_of(usable).max(kept_free)).saturating_sub(self.shared_bytes()))
     }
 
-    /// The size of each image by its handle. Space that an image has given back through discards is reserved again.
+    /// The size of each image by its handle. Space that an image has given back through discards is reserved again,
+    /// and a wrapper gives back what it has borrowed for an earlier agent. A wrapper counts with all that it takes of the disk.
     pub(in crate::volumes) fn reserve_images(&self) -> io::Result<BTreeMap<String, u64>> {
         let mut images = BTreeMap::new();
         for entry in fs::read_dir(&self.directory)?.flatten() {
@@ -148,11 +195,23 @@ impl Pool {
             }
             if image.blocks() * 512 < image.len() {
                 let file = File::options().write(true).open(entry.path());
-                if let Err(error) = file.and_then(|file| reserve(&file, image.len())) {
+                if let Err(error) = file.and_then(|file| reserve(&file, 0..image.len())) {
                     tracing::debug!(image = name, %error, "cannot reserve the space of a local volume");
                 }
             }
             images.insert(handle.to_owned(), image.len());
+        }
+        for form in [Form::FileSystem, Form::Block] {
+            for (handle, path) in self.files(&wrapped_extension(form)) {
+                let volume = self.volume(&handle, form);
+                if volume.file("borrows").exists()
+                    && !volume.file("work").exists()
+                    && let Ok(image) = volume.image()
+                {
+                    volume.give_back(&image);
+                }
+                images.insert(handle, fs::metadata(path).map_or(0, |file| (file.blocks() * 512) >> 20 << 20));
+            }
         }
         Ok(images)
     }
@@ -163,7 +222,7 @@ impl Pool {
             return Ok(false);
         }
         for form in FORMS {
-            let path = self.file(handle, extension(form));
+            let path = self.volume(handle, form).path();
             let is_used = match form {
                 _ if !path.try_exists()? => false,
                 Form::Directory => is_bind_mounted(&format!("/{handle}.{}", extension(form)))?,
@@ -173,7 +232,8 @@ impl Pool {
                 return Ok(false);
             }
         }
-        for extension in FORMS.map(extension).into_iter().chain(["new", "grow", "shares"]) {
+        FORMS.into_iter().try_for_each(|form| remove_all(&self.file(handle, &wrapped_extension(form))))?;
+        for extension in FORMS.map(extension).into_iter().chain(["new", "grow", "shares", "borrows", "reading"]) {
             remove_all(&self.file(handle, extension))?;
         }
         // After the data, since the disk may be full.
@@ -191,17 +251,8 @@ fn is_bind_mounted(name: &str) -> io::Result<bool> {
     Ok(node_agent_host::mountinfo::read()?.iter().any(|mount| mount.root.to_string_lossy().contains(name)))
 }
 
-/// Allocates the first `bytes` of a file, and changes neither its length nor its content. Where the file system cannot do
-/// that, the file stays sparse.
-fn reserve(file: &File, bytes: u64) -> io::Result<()> {
-    match rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, 0, bytes) {
-        Ok(()) | Err(Errno::OPNOTSUPP) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
-}
-
 /// One volume of a pool. It need not exist.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(in crate::volumes) struct Volume {
     pub(in crate::volumes) pool: Pool,
     pub(in crate::volumes) handle: String,
@@ -209,9 +260,53 @@ pub(in crate::volumes) struct Volume {
 }
 
 impl Volume {
-    /// Its image or directory.
+    /// Its image, wrapper or directory.
     pub(in crate::volumes) fn path(&self) -> PathBuf {
-        self.file(extension(self.form))
+        self.path_if(self.is_wrapped())
+    }
+
+    fn path_if(&self, is_wrapped: bool) -> PathBuf {
+        if is_wrapped { self.file(&wrapped_extension(self.form)) } else { self.file(extension(self.form)) }
+    }
+
+    pub(in crate::volumes) fn is_wrapped(&self) -> bool {
+        self.path_if(true).exists()
+    }
+
+    fn image_name(&self) -> String {
+        format!("{}.{}", self.handle, extension(self.form))
+    }
+
+    pub(in crate::volumes) fn image(&self) -> Result<Image, VolumeError> {
+        match self.is_wrapped() {
+            true => Wrapper::open(&self.path(), &self.image_name()).map(Image::inside),
+            false => Ok(Image::plain(&self.path())),
+        }
+    }
+
+    pub(in crate::volumes) fn mark_borrowing(&self) -> Result<(), VolumeError> {
+        self.mark("borrows")
+    }
+
+    /// Makes its wrapper, if it has one, take no more of the disk than it needs.
+    pub(in crate::volumes) fn give_back(&self, image: &Image) {
+        match image.wrapper.as_ref().map(Wrapper::give_back) {
+            Some(Ok(true)) => drop(fs::remove_file(self.file("borrows"))),
+            Some(Err(error)) => tracing::warn!(volume = self.handle, %error, "cannot settle a local volume's room"),
+            Some(Ok(false)) | None => {}
+        }
+    }
+
+    /// Returns a file that exists until the volume is next mounted.
+    pub(in crate::volumes) fn begin_reading(&self) -> Result<PathBuf, VolumeError> {
+        self.mark("reading").map(|()| self.file("reading"))
+    }
+
+    /// Tells a backup that reads the volume in place to end. Returns whether there may be one.
+    pub(super) fn end_reading(&self) -> Result<bool, VolumeError> {
+        let marker = self.file("reading");
+        let existed = marker.exists();
+        remove_all(&marker).map(|()| existed).map_err(VolumeError::io(&marker))
     }
 
     fn file(&self, extension: &str) -> PathBuf {
@@ -246,26 +341,47 @@ impl Volume {
         let new = self.file("new");
         remove_all(&new).map_err(VolumeError::io(&new))?;
         let created = match self.form {
-            Form::Directory => create_directory(&new).map_err(VolumeError::io(&new)),
-            Form::FileSystem | Form::Block => self.create_image(&new, capacity),
+            Form::Directory => create_directory(&new).map(|()| false).map_err(VolumeError::io(&new)),
+            Form::FileSystem | Form::Block => self.create_image(&new, capacity).map(|image| image.wrapper.is_some()),
         };
         if created.is_err() {
             remove_all(&new).ok();
         }
-        created?;
+        let path = self.path_if(created?);
         // `mark_used` makes the name durable.
         fs::rename(&new, &path).map_err(VolumeError::io(&path))
     }
 
-    pub(in crate::volumes) fn create_image(&self, new: &Path, capacity: u64) -> Result<(), VolumeError> {
+    /// Makes `new` an image, or a wrapper with one.
+    pub(in crate::volumes) fn create_image(&self, new: &Path, capacity: u64) -> Result<Image, VolumeError> {
         let size = image_size(capacity, self.form == Form::Block);
         self.pool.require_room(size)?;
-        let file = File::options().write(true).create_new(true).mode(0o600).open(new).map_err(VolumeError::io(new))?;
-        file.set_len(size).map_err(VolumeError::io(new))?;
+        let create_plain = || image::create_file(new, None)?.set_len(size).map(|()| Image::plain(new));
+        let image = self.create_wrapped(new, size).map_or_else(create_plain, Ok).map_err(VolumeError::io(new))?;
         if self.form == Form::FileSystem {
-            ext4::format(new, capacity)?;
+            ext4::format(&image.path, capacity)?;
         }
-        reserve(&file, size).and_then(|()| file.sync_all()).map_err(VolumeError::io(new))
+        let file = File::options().write(true).open(&image.path).map_err(VolumeError::io(new))?;
+        let unreserved = if image.wrapper.is_some() { 0 } else { size };
+        reserve(&file, 0..unreserved).and_then(|()| file.sync_all()).map_err(VolumeError::io(new))?;
+        Ok(image)
+    }
+
+    /// Makes `new` a wrapper with an image of zeros, if the volume needs one and can have it.
+    pub(in crate::volumes) fn create_wrapped(&self, new: &Path, size: u64) -> Option<Image> {
+        let is_allowed = self.pool.wraps && self.pool.directory.join(WRAPS).exists();
+        if !is_allowed || size < wrapper::IMAGE_LEAST || self.pool.has_reflinks() {
+            return None;
+        }
+        let created = match wrapper::unavailable() {
+            Some(why) => Err(unmet(why)),
+            None => self.pool.require_room(wrapper::size_for(size)),
+        };
+        let created = created.and_then(|()| Wrapper::create(new, &self.image_name(), size)).inspect_err(|error| {
+            tracing::warn!(volume = self.handle, %error, "a local volume gets no wrapper, so its backups will copy it");
+            remove_all(new).ok();
+        });
+        created.ok().map(Image::inside)
     }
 
     /// Grows the image for this capacity. It never shrinks.
@@ -274,14 +390,18 @@ impl Volume {
             return Ok(());
         }
         let (path, size) = (self.path(), image_size(capacity, self.form == Form::Block));
-        let old = fs::metadata(&path).map_err(VolumeError::io(&path))?.len();
+        let image = self.image()?;
+        let old = fs::metadata(&image.path).map_err(VolumeError::io(&path))?.len();
         if size <= old {
             return Ok(());
         }
         self.pool.require_room(size - old)?;
         self.mark("grow")?;
+        if let Some(wrapper) = &image.wrapper {
+            return wrapper.grow_image(size).map_err(VolumeError::io(&path));
+        }
         let file = File::options().write(true).open(&path).map_err(VolumeError::io(&path))?;
-        let reserved = reserve(&file, size);
+        let reserved = reserve(&file, 0..size);
         // Setting the old length frees what a failed reservation has taken.
         let resized = file.set_len(if reserved.is_ok() { size } else { old });
         reserved.and(resized).and_then(|()| file.sync_all()).map_err(VolumeError::io(&path))
@@ -311,12 +431,18 @@ impl Volume {
     }
 
     /// Makes complete and flushed data this volume. An image may be larger than the file system in it.
-    pub(in crate::volumes) fn adopt(&self, data: &Path, claim: &str, may_be_larger: bool) -> Result<(), VolumeError> {
+    pub(in crate::volumes) fn adopt(
+        &self,
+        data: &Path,
+        is_wrapper: bool,
+        claim: &str,
+        may_be_larger: bool,
+    ) -> Result<(), VolumeError> {
         self.mark_used(claim)?;
         if may_be_larger {
             self.mark("grow")?;
         }
-        fs::rename(data, self.path()).and_then(|()| self.pool.sync()).map_err(VolumeError::io(data))
+        fs::rename(data, self.path_if(is_wrapper)).and_then(|()| self.pool.sync()).map_err(VolumeError::io(data))
     }
 
     fn mark(&self, extension: &str) -> Result<(), VolumeError> {

@@ -8,9 +8,8 @@ use serde_json::json;
 use testing::eventually_blocking;
 
 use super::super::detach_loop_devices;
+use super::test_disk::{Disk, MIB};
 use super::*;
-
-const MIB: u64 = 1 << 20;
 
 /// A pool, which is unmounted and detached when it is dropped.
 struct Node {
@@ -173,4 +172,102 @@ fn bad_volumes_are_refused_and_leave_nothing() {
         assert!(error.contains(fix), "{error}");
     }
     assert_eq!(node.files(), ["pool"]);
+}
+
+fn node_on(disk: &Disk) -> Node {
+    let pool = disk.pool.clone();
+    Node { id: pool.open().unwrap(), plugin: Local { pool }, dir: tempfile::tempdir().unwrap() }
+}
+
+fn overwrite(path: &Path, mebibytes: usize) {
+    let mut file = File::options().write(true).create(true).truncate(false).open(path).unwrap();
+    file.write_all(&vec![7; mebibytes << 20]).and_then(|()| file.sync_all()).unwrap();
+}
+
+#[test]
+fn a_wrapped_volume_keeps_its_room_on_a_full_disk_and_grows_and_is_deleted() {
+    let disk = Disk::new("mkfs.ext4 -m0", 2500);
+    let (node, empty) = (node_on(&disk), disk.free());
+    let spec = node.spec("w", "image", "Filesystem", "1Gi");
+    let (root, volume) = (node.stage(&spec).unwrap(), node.plugin.volume(&spec).unwrap());
+    assert!(volume.is_wrapped() && disk.pool.stored()["w"].form == Form::FileSystem);
+    assert!((1100..1250).contains(&((empty - disk.free()) / MIB)));
+    disk.fill(0);
+    overwrite(&root.join("table"), 40);
+    overwrite(&root.join("table"), 40);
+    assert!(expand(&volume, 1300 * MIB).unwrap_err().to_string().contains("free some space"));
+    disk.empty();
+    assert!(!disk.pool.delete("w").unwrap());
+    node.unstage(&spec);
+
+    let root = node.stage(&node.spec("w", "image", "Filesystem", "1300Mi")).unwrap();
+    assert!(crate::volumes::statistics::of_volume(&root, false).unwrap().bytes.capacity > 1300 * MIB);
+    assert_eq!(fs::read(root.join("table")).unwrap(), vec![7; 40 << 20]);
+    assert!((1350..1550).contains(&(disk.pool.reserve_images().unwrap()["w"] / MIB)));
+    node.unstage(&spec);
+    assert!(disk.pool.delete("w").unwrap() && disk.pool.stored().is_empty());
+}
+
+#[test]
+fn a_wrapped_block_volume_has_one_device_which_grows_and_is_detached_with_the_others() {
+    let disk = Disk::new("mkfs.ext4 -m0", 2500);
+    let node = node_on(&disk);
+    let spec = node.spec("b", "image", "Block", "1Gi");
+    node.stage(&spec).unwrap();
+    let volume = node.plugin.volume(&spec).unwrap();
+    let device = attach(&volume).unwrap().path;
+    expand(&volume, 1100 * MIB).unwrap();
+    assert!(volume.is_wrapped() && attach(&volume).unwrap().path == device);
+    assert_eq!(crate::volumes::statistics::of_volume(&device, true).unwrap().bytes.capacity, 1100 * MIB);
+    assert!(!disk.pool.delete("b").unwrap());
+    detach_loop_devices(&disk.root()).unwrap();
+    eventually_blocking(Duration::from_secs(60), || disk.pool.delete("b").unwrap().then_some(()).ok_or("attached"));
+}
+
+#[test]
+fn an_image_gets_no_wrapper_if_it_is_small_or_its_class_or_cluster_or_room_forbids_it() {
+    let disk = Disk::new("mkfs.ext4 -m0", 2500);
+    let node = node_on(&disk);
+    let is_wrapped = |spec: VolumeSpec| {
+        let volume = node.plugin.volume(&spec).unwrap();
+        volume.create_if_new(Some(&node.id), capacity(&spec)).unwrap();
+        let is_wrapped = volume.is_wrapped();
+        fs::remove_file(volume.path()).unwrap();
+        is_wrapped
+    };
+    let large = || node.spec("a", "image", "Block", "1Gi");
+    assert!(!is_wrapped(node.spec("a", "image", "Block", "1023Mi")));
+    let mut refusing = large();
+    let attributes = refusing.source.csi.as_mut().unwrap().volume_attributes.as_mut().unwrap();
+    attributes.insert(local_storage::WRAP.to_owned(), "false".to_owned());
+    assert!(!is_wrapped(refusing));
+    disk.pool.allow_wrappers(false).unwrap();
+    assert!(!is_wrapped(large()));
+    disk.pool.allow_wrappers(true).unwrap();
+    disk.fill(disk.free() - disk.pool.available(0).unwrap() + 1050 * MIB);
+    assert!(!is_wrapped(large()));
+    disk.empty();
+    assert!(is_wrapped(large()));
+}
+
+#[test]
+fn a_volume_of_format_17_is_mounted() {
+    let disk = Disk::new("mkfs.ext4 -m0", 2500);
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/fixtures/format-17/volume.tar.xz");
+    assert!(Command::new("tar").args(["-xf", fixture]).current_dir(disk.root()).status().unwrap().success());
+    let node = node_on(&disk);
+    let root = node.stage(&node.spec("kept", "image", "Filesystem", "1Gi")).unwrap();
+    assert_eq!(fs::read_to_string(root.join("note")).unwrap(), "kept\n");
+    assert!(disk.pool.reserve_images().unwrap()["kept"] > 1100 * MIB, "the sparse copy is reserved again");
+}
+
+#[test]
+fn a_volume_on_btrfs_overwrites_its_data_on_a_full_disk() {
+    let disk = Disk::new("mkfs.btrfs", 500);
+    let node = node_on(&disk);
+    let root = node.stage(&node.spec("a", "image", "Filesystem", "100Mi")).unwrap();
+    overwrite(&root.join("table"), 60);
+    disk.free();
+    disk.fill(0);
+    overwrite(&root.join("table"), 60);
 }

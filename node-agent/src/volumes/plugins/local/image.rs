@@ -1,0 +1,48 @@
+//! The image of a local volume, which is a file of the pool or is in a [`Wrapper`]. All functions block.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use node_agent_host::mount_point;
+use rustix::fs::IFlags;
+
+use super::wrapper::Wrapper;
+
+pub(in crate::volumes) struct Image {
+    /// It leads to the image while this value lives.
+    pub(in crate::volumes) path: PathBuf,
+    pub(in crate::volumes) wrapper: Option<Wrapper>,
+}
+
+impl Image {
+    pub(in crate::volumes) fn plain(path: &Path) -> Self {
+        Self { path: path.to_owned(), wrapper: None }
+    }
+
+    pub(super) fn inside(wrapper: Wrapper) -> Self {
+        Self { path: wrapper.image(), wrapper: Some(wrapper) }
+    }
+
+    /// Mounts `file` at `target`. It is the image, or a reflink of it.
+    pub(in crate::volumes) fn bind(&self, file: &Path, target: &Path) -> io::Result<()> {
+        match &self.wrapper {
+            Some(wrapper) => wrapper.bind(file.file_name().unwrap_or_default(), target),
+            None => mount_point::bind(file, target),
+        }
+    }
+}
+
+/// Creates an empty file for an image. Btrfs is told to overwrite it in place, or its reserved blocks would last for one write.
+/// It makes reflinks only between files that agree in this, so a copy does as its `original`.
+pub(in crate::volumes) fn create_file(path: &Path, original: Option<&File>) -> io::Result<File> {
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path)?;
+    let is_in_place = |file: &File| rustix::fs::ioctl_getflags(file).is_ok_and(|it| it.contains(IFlags::NOCOW));
+    if let Ok(mut flags) = rustix::fs::ioctl_getflags(&file) {
+        flags.set(IFlags::NOCOW, original.is_none_or(is_in_place));
+        // Other file systems refuse the flag.
+        rustix::fs::ioctl_setflags(&file, flags).ok();
+    }
+    Ok(file)
+}

@@ -1,0 +1,172 @@
+//! Shows a volume to restic (docs/decisions/0112). All functions block.
+//!
+//! | the volume | is read |
+//! |---|---|
+//! | an image that can have a reflink | from one |
+//! | else, one that no pod uses | in place, until a pod wants it |
+//! | else, an image, or a directory that is copied quickly | from a copy |
+//! | else | in place, file by file |
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use kontiki_api::local_storage::Form;
+use kontiki_api::volume_backup::annotation::MAX_PAUSE;
+use node_agent_host::{disk_usage, mount_point};
+use rustix::mount::MountFlags;
+
+use super::Work;
+use super::copy::reflink::Reflink;
+use super::copy::{self, Source};
+use super::target::{DATA, mount};
+use crate::volumes::VolumeError;
+use crate::volumes::plugins::local::image::Image;
+use crate::volumes::plugins::local::pool::Volume;
+use crate::volumes::plugins::unmet;
+
+const READ_ONLY: [&str; 5] = ["ro", "nodev", "nosuid", "noexec", "errors=continue"];
+/// What a slow node copies in a second.
+const FILES_A_SECOND: u64 = 4000;
+const BYTES_A_SECOND: u64 = 100 << 20;
+/// A directory is copied if that would take at most this part of the longest pause.
+const PAUSE_DIVISOR: u64 = 3;
+/// A longer pause for the copy of an image is worth a warning.
+const PAUSE_HARMLESS: Duration = Duration::from_secs(2);
+
+enum Way {
+    Reflink(Box<Reflink>),
+    /// The file that the volume's next mount removes.
+    InPlace(PathBuf),
+    Copy,
+    Live,
+}
+
+/// What a backup reads. Drop it before the work directory.
+pub(super) struct Captured {
+    data: PathBuf,
+    form: Form,
+    way: Way,
+    warning: Option<String>,
+}
+
+/// Makes `directory/data` the volume's root directory, or the image of a block volume.
+pub(super) fn for_backup(
+    work: &Work,
+    volume: &Volume,
+    directory: &Path,
+    pause_seconds: u32,
+) -> Result<Captured, VolumeError> {
+    let source = Source::hold(work, volume, pause_seconds)?;
+    let mut captured = Captured { data: directory.join(DATA), form: volume.form, way: Way::Copy, warning: None };
+    match volume.form {
+        Form::Directory => captured.show_directory(&source)?,
+        Form::FileSystem | Form::Block => captured.show_image(&source, directory)?,
+    }
+    Ok(captured)
+}
+
+impl Captured {
+    fn show_image(&mut self, source: &Source<'_>, directory: &Path) -> Result<(), VolumeError> {
+        let (work, volume) = (source.work, source.volume);
+        if volume.is_wrapped() || work.pool.has_reflinks() {
+            match source.reflink(directory) {
+                Ok(reflink) => {
+                    let shown = self.show(&reflink.image, &reflink.path);
+                    self.way = Way::Reflink(Box::new(reflink));
+                    return shown;
+                }
+                Err(error) if source.is_used => return Err(error),
+                Err(_) => {}
+            }
+        }
+        if !source.is_used {
+            let image = volume.image()?;
+            self.way = Way::InPlace(volume.begin_reading()?);
+            return self.show(&image, &image.path);
+        }
+        let copy = directory.join("image");
+        source.copy_image(&copy)?;
+        self.warning = (work.paused.get() > PAUSE_HARMLESS).then(|| {
+            let seconds = work.paused.get().as_secs();
+            format!("the volume's pods were paused for {seconds} s: {}", copy::advice(work, volume))
+        });
+        self.show(&Image::plain(&copy), &copy)
+    }
+
+    fn show(&self, image: &Image, file: &Path) -> Result<(), VolumeError> {
+        match self.form {
+            Form::FileSystem => mount(file, &self.data, &READ_ONLY),
+            _ => image.bind(file, &self.data).map_err(VolumeError::io(&self.data)),
+        }
+    }
+
+    fn show_directory(&mut self, source: &Source<'_>) -> Result<(), VolumeError> {
+        let (pool, path) = (&source.work.pool, source.volume.path());
+        if !source.is_used {
+            self.way = Way::InPlace(source.volume.begin_reading()?);
+            return self.bind_directory(&path);
+        }
+        let seconds = u64::from(source.pause_seconds);
+        let usage = disk_usage::of_tree_up_to(&path, seconds * FILES_A_SECOND / PAUSE_DIVISOR + 1);
+        let (files, bytes) = (usage.inodes.unsigned_abs(), usage.bytes.unsigned_abs());
+        let copied = if pool.has_reflinks() { 0 } else { bytes };
+        let milliseconds = files * 1000 / FILES_A_SECOND + copied / (BYTES_A_SECOND / 1000);
+        let why = match pool.require_room(bytes) {
+            _ if milliseconds * PAUSE_DIVISOR >= seconds * 1000 => {
+                format!(
+                    "a copy would pause its pods for long. Raise {MAX_PAUSE} to allow that, or use the class `local`"
+                )
+            }
+            Err(error) => format!("for a copy, {error}"),
+            Ok(()) => return source.copy_directory(&self.data),
+        };
+        self.way = Way::Live;
+        self.warning = Some(format!(
+            "the files were read one after the other while pods could change them, which does not save a database, since {why}"
+        ));
+        self.bind_directory(&path)
+    }
+
+    /// A pod can put a link in place of a directory that restic is about to open, and it would lead to the node's files.
+    fn bind_directory(&self, path: &Path) -> Result<(), VolumeError> {
+        let flags = MountFlags::BIND | MountFlags::RDONLY | MountFlags::NODEV | MountFlags::NOSYMFOLLOW;
+        mount_point::bind(path, &self.data)
+            .and_then(|()| Ok(rustix::mount::mount_remount(&self.data, flags, "")?))
+            .map_err(VolumeError::io(path))
+    }
+
+    /// Fails if the backup must be given up. Call it while restic runs, and once more when it has ended.
+    pub(super) fn check(&self) -> Result<(), VolumeError> {
+        match &self.way {
+            Way::Reflink(reflink) => reflink.check(),
+            Way::InPlace(marker) if !marker.exists() => {
+                Err(unmet("a pod has begun to use the volume while it was read"))
+            }
+            Way::InPlace(_) | Way::Copy | Way::Live => Ok(()),
+        }
+    }
+
+    /// Whether the inodes and times of the files prove nothing about their content.
+    pub(super) fn has_new_inodes(&self) -> bool {
+        self.form == Form::Block || self.form == Form::Directory && matches!(self.way, Way::Copy)
+    }
+
+    /// Whether files may change or vanish while they are read.
+    pub(super) fn is_live(&self) -> bool {
+        matches!(self.way, Way::Live)
+    }
+
+    pub(super) fn warning(&self) -> Option<String> {
+        self.warning.clone()
+    }
+}
+
+impl Drop for Captured {
+    fn drop(&mut self) {
+        if mount_point::is_mounted(&self.data).unwrap_or(false) && mount_point::detach(&self.data).is_ok() {
+            mount_point::end_copies(&self.data);
+            fs::remove_file(&self.data).ok();
+        }
+    }
+}
