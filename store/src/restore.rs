@@ -270,6 +270,18 @@ pub fn plant_revised(
     skip: i64,
     revise: &dyn Fn(&KeyValue) -> Option<Vec<u8>>,
 ) -> Result<Contents, RestoreError> {
+    plant_with_row(dir, view, heir, skip, revise, None)
+}
+
+/// The same, and a key has the given value whether or not the state has it.
+pub fn plant_with_row(
+    dir: &Path,
+    view: &View,
+    heir: &Heir,
+    skip: i64,
+    revise: &dyn Fn(&KeyValue) -> Option<Vec<u8>>,
+    row: Option<(&[u8], &[u8])>,
+) -> Result<Contents, RestoreError> {
     let at = |path: &Path| {
         let path = path.to_path_buf();
         move |source| RestoreError::Io { path, source }
@@ -279,7 +291,9 @@ pub fn plant_revised(
         return Err(RestoreError::NotEmpty { path: dir.to_path_buf() });
     }
     let owner = Owner { cluster_id: heir.cluster_id, member_id: heir.member_id };
-    let machine = StateMachine::with_state(inherited(view.state(), heir, skip, revise)?);
+    let revise = |kv: &KeyValue| row.filter(|(key, _)| kv.key == key).map(|it| it.1.to_vec()).or_else(|| revise(kv));
+    let added = row.filter(|(key, _)| view.get(key).is_none());
+    let machine = StateMachine::with_state(inherited(view.state(), heir, skip, &revise, added)?);
     let file = dir.join("state.snapshot");
     snapshot::save(&RealDisk, &file, machine.view(), owner).map_err(at(&file))?;
     // Last: without it the directory holds no member.
@@ -293,6 +307,7 @@ fn inherited(
     heir: &Heir,
     skip: i64,
     revise: &dyn Fn(&KeyValue) -> Option<Vec<u8>>,
+    added: Option<(&[u8], &[u8])>,
 ) -> Result<State, RestoreError> {
     let mvcc = &state.mvcc;
     let refused = RestoreError::Skip { skipped: skip, revision: mvcc.revision };
@@ -309,6 +324,13 @@ fn inherited(
         None => record.clone(),
     };
     let mut records: Vec<_> = mvcc.current.iter().map(|current| revised(&current.0)).chain(past).collect();
+    // A new key needs a revision that the saved state has not used.
+    let revision = revision.max(mvcc.revision + i64::from(added.is_some()));
+    records.extend(added.map(|(key, value)| {
+        let (key, value) = (key.to_vec().into(), value.to_vec().into());
+        let kv = KeyValue { key, value, create_revision: revision, mod_revision: revision, version: 1, lease: 0 };
+        Arc::new(Record { kv, sub: 0, tombstone: false })
+    }));
     records.sort_unstable_by(|a, b| a.place().cmp(&b.place()));
     let mvcc = Mvcc::rebuild(records, revision, compacted, history_start, mvcc);
     // Term 0 is before every election, so whoever is elected first may go on from here.
@@ -428,12 +450,24 @@ mod tests {
     }
 
     #[test]
+    fn a_given_row_is_added_or_replaced() {
+        for (key, skip, keys, revision) in [(b"a", 0, 2, 4), (b"c", 0, 3, 5), (b"c", 9, 3, 13)] {
+            let dir = tempfile::tempdir().unwrap();
+            let row = Some((&key[..], &b"given"[..]));
+            let after = plant_with_row(dir.path(), &state().view(), &heir(), skip, &|_| None, row).unwrap();
+            assert_eq!((after.keys, after.revision), (keys, revision));
+            let (machine, _) = Persistence::open(World::unreachable(), dir.path(), after.owner).unwrap();
+            assert_eq!(machine.view().get(key).unwrap().value, "given");
+        }
+    }
+
+    #[test]
     fn a_restore_keeps_the_feature_level() {
         let mut old = state().view().state().clone();
         let nodes = BTreeMap::from([(1, MemberInfo::default().at_feature_level(7))]);
         let stored = StoredMembership::new(None, Membership::new(vec![[1].into()], nodes).unwrap());
         old.membership = serde_json::to_vec(&stored).unwrap().into();
-        assert_eq!(feature_level(&inherited(&old, &heir(), 0, &|_| None).unwrap()).unwrap(), 7);
+        assert_eq!(feature_level(&inherited(&old, &heir(), 0, &|_| None, None).unwrap()).unwrap(), 7);
     }
 
     #[test]

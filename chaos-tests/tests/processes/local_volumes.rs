@@ -32,6 +32,9 @@ fn a_destroyed_machine_and_its_volume_come_back_from_s3() {
     add_images(&m2, &["busybox"]);
     m2.ok(&format!("kontiki install server --restore {bucket} --recovery-key {safe}/key"));
     steps(&m2, "restore_the_note m1");
+    let refused = m2.run("kontiki volume backup notes");
+    assert!(!refused.success && refused.err.contains("kontiki backup take-over"), "{}", refused.all());
+    m2.ok("kontiki backup take-over; kontiki volume backup notes");
 }
 
 #[test]

@@ -60,7 +60,7 @@ fn a_lost_site_is_rebuilt_from_s3_and_the_recovery_key() {
         format!("kontiki install server --restore {url} --recovery-key {safe}/key --backup-credentials {safe}/s3");
     mistakes_change_nothing(&new, &restore, &safe);
     let started = Instant::now();
-    let printed = new.ok(&restore);
+    let printed = new.ok(&format!("{restore} --take-over"));
     let served = started.elapsed();
     assert_eq!(new.ok(OBJECTS), objects);
     // A Node's status is the backup's at first. Only a worker that is back registers a new pod.
@@ -147,7 +147,7 @@ fn a_surviving_worker_becomes_the_master_with_the_operators_own_key() {
     assert!(m1.run("kontiki backup key").err.contains("encrypts to --backup-recipient"));
     drop(m1);
 
-    w1.ok(&format!("kontiki install server --restore {safe} --recovery-key {key}"));
+    w1.ok(&format!("kontiki install server --restore {safe} --recovery-key {key} --take-over"));
     w1.ok("kubectl run new --image=kontiki.io/demo:1; kubectl wait --for=condition=Ready pod/new --timeout=2m");
     assert_eq!(w1.ok(CONTAINERS), containers, "no pod was restarted");
     until(&w1, &format!("kontiki backup verify --recovery-key {key} | grep 'written by w1'"));

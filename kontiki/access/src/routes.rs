@@ -6,6 +6,12 @@ pub const STATUS_PATH: &str = "/kontiki/v1/store/status";
 pub const SNAPSHOT_PATH: &str = "/kontiki/v1/store/snapshot";
 /// `POST` makes a backup, and returns the encrypted file.
 pub const BACKUP_PATH: &str = "/kontiki/v1/store/backup";
+/// `POST` makes a restored copy the successor of its original.
+pub const TAKE_OVER_PATH: &str = "/kontiki/v1/backups/take-over";
+/// `POST` adds another cluster's recovery key, for its backups of volumes. `DELETE` removes all such keys.
+pub const RECOVERY_KEYS_PATH: &str = "/kontiki/v1/backups/recovery-keys";
+/// What the routes for the backups of volumes say on a master without `--backup-to`.
+pub const NO_BACKUP_PLACE: &str = "volume backups need a place: give every master --backup-to";
 
 /// The query that asks a master for its own state only. An older one ignores it, and reports on all.
 pub const OWN_QUERY: &str = "own";

@@ -7,10 +7,11 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
+use http::Method;
 use kontiki_access::{
-    admin::{Admin, MasterDir},
+    admin::Admin,
     backup_record::{KEY_EXPORTED, MASTERS, Place, REQUESTS, Record, row},
-    cluster::Cluster,
+    routes::{RECOVERY_KEYS_PATH, TAKE_OVER_PATH},
 };
 use kontiki_backup::{
     key::RecoveryKey,
@@ -23,10 +24,15 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    master_dir::{self, AdminArgs},
+    connection::{Connection, TargetArgs},
+    master_dir::{self, AdminArgs, own_master},
     output::OutputArgs,
     restore::{self, Backup},
+    restore_namespace::{self, NamespaceArgs, Source},
+    volume::catalog,
 };
+
+pub(crate) mod rehearse;
 
 const POLL: Duration = Duration::from_millis(200);
 /// For a master that has just started to write its first report.
@@ -62,8 +68,23 @@ enum BackupCommand {
         #[arg(long, value_name = "FILE")]
         recovery_key: Option<PathBuf>,
     },
+    /// Verify the newest backup, restore the newest of each claim to scratch space, and report the time
+    Rehearse(rehearse::RehearseArgs),
     /// Create a new master's directory from a backup; `kontiki install server --restore` also starts it
     Restore(RestoreArgs),
+    /// Bring a deleted namespace back from a backup, with its volumes, into this cluster or a new one
+    RestoreNamespace(NamespaceArgs),
+    /// Make a restored copy the successor of its original, so that it writes and deletes backups in the same place
+    TakeOver(TargetArgs),
+    /// Let this cluster use the volume backups of another, by that one's recovery key
+    AddKey {
+        /// The file that `kontiki backup key` wrote there, or - for the standard input
+        file: PathBuf,
+        #[command(flatten)]
+        target: TargetArgs,
+    },
+    /// Forget all keys that `kontiki backup add-key` has added
+    RemoveKeys(TargetArgs),
 }
 
 #[derive(Args, Clone, Debug)]
@@ -88,6 +109,9 @@ struct RestoreArgs {
     /// The new master's directory, which must be empty
     #[arg(long, default_value = "/var/lib/kontiki/server", env = "KONTIKI_SERVER_DIR")]
     dir: PathBuf,
+    /// The saved cluster is gone for good: let this one write and delete its backups [default: only read them]
+    #[arg(long)]
+    take_over: bool,
     #[command(flatten)]
     master: MasterArgs,
 }
@@ -105,21 +129,35 @@ pub async fn run(args: BackupArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
             say(&Backup::fetch(&location, &access, key).await?.describe());
             Ok(())
         }
+        BackupCommand::Rehearse(args) => rehearse::run(&args, say).await,
         BackupCommand::Restore(args) => restore(&args, say).await,
+        BackupCommand::RestoreNamespace(args) => restore_namespace(&args, say).await,
+        BackupCommand::TakeOver(target) => take_over(&connect(&target).await?).await.map(say),
+        BackupCommand::AddKey { file, target } => {
+            let key = RecoveryKey::read(&file)?;
+            catalog::add_key(&connect(&target).await?, &key).await?;
+            say("Added the key. `kontiki volume backups -A` lists the backups that this cluster can open.");
+            Ok(())
+        }
+        BackupCommand::RemoveKeys(target) => {
+            catalog::call(&connect(&target).await?, Method::DELETE, RECOVERY_KEYS_PATH, None).await?;
+            say("The cluster has only its own recovery key now.");
+            Ok(())
+        }
     }
 }
 
-pub(crate) fn own_master(args: &AdminArgs) -> Result<MasterDir> {
-    let dirs = args.dirs();
-    for dir in &dirs {
-        let local = || Ok(Cluster::load(dir)?.and_then(|cluster| MasterDir::all_of(&cluster).into_iter().next()));
-        let found = MasterDir::load(dir).and_then(|master| master.map_or_else(local, |master| Ok(Some(master))));
-        if let Some(master) = found.context("run this as root")? {
-            return Ok(master);
+async fn connect(target: &TargetArgs) -> Result<crate::cluster::Cluster> {
+    crate::cluster::Cluster::connect(&Connection::find(target)?, "kontiki-backup").await
+}
+
+async fn take_over(cluster: &crate::cluster::Cluster) -> Result<&'static str> {
+    Ok(match catalog::call(cluster, Method::POST, TAKE_OVER_PATH, None).await?["wasCopy"] == true {
+        true => {
+            "This cluster has taken over: its backups now go to --backup-to, and expire those of the original's volumes."
         }
-    }
-    let dirs: Vec<_> = dirs.iter().map(|dir| dir.display().to_string()).collect();
-    bail!("{} holds no master: run this on one, with its --dir", dirs.join(" or "))
+        false => "This cluster is no copy, or has taken over already. Nothing was changed.",
+    })
 }
 
 /// It works on a master that is down, too.
@@ -243,9 +281,24 @@ fn table(Backups { location, items }: &Backups) -> String {
     format!("In {location}:\n{}", align(&rows))
 }
 
+async fn restore_namespace(args: &NamespaceArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let connection = Connection::find(&args.target)?;
+    let dir = match &connection {
+        Connection::Local(cluster, _) => Some(cluster.dir.clone()),
+        Connection::Master(dir, ..) => Some(dir.clone()),
+        Connection::Remote(_) => None,
+    };
+    let source = SourceArgs { url: args.from.clone(), bucket: args.bucket.clone(), admin: AdminArgs { dir } };
+    let own = || own_master(&source.admin).context("give --recovery-key and --from").map(|master| master.dir);
+    let key = RecoveryKey::read(&args.recovery_key.clone().map_or_else(own, Ok)?)?;
+    let (url, access) = source.resolve().await.context("give --from")?;
+    restore_namespace::run(args, &connection, &Source { url, access, key }, say).await
+}
+
 async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     kontiki_master::ensure_empty(&args.dir)?;
-    let backup = Backup::fetch(&args.url, &args.bucket.access(), RecoveryKey::read(&args.recovery_key)?).await?;
+    let mut backup = Backup::fetch(&args.url, &args.bucket.access(), RecoveryKey::read(&args.recovery_key)?).await?;
+    backup.saved.set_takes_over(args.take_over);
     say(&backup.describe());
     backup.volumes(&args.bucket.access()).await.inspect(|text| say(text));
     let master = backup.saved.plant(&args.dir, &args.master, None, say).await?;

@@ -34,6 +34,9 @@ mod volumes;
 
 /// The directory for the files that a backup's flags name.
 pub const FILES_DIR: &str = "restored";
+/// What a restore without `--take-over` says.
+pub const COPY_NOTE: &str = "This cluster is a copy: it reads the original's --backup-to, but makes no backups there. If the original \
+                             is gone for good, run `kontiki backup take-over`.";
 /// A backup that is dated further ahead may be older than others.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(300);
 /// Where a cluster says which authority its pods are to trust. Only administrators write in that namespace.
@@ -44,6 +47,18 @@ pub(crate) async fn inspect(file: &Path) -> Result<(View, Contents)> {
     ensure!(!archive::is_backup(file), "{} is an encrypted backup: use `kontiki backup verify`", file.display());
     let file = file.to_path_buf();
     Ok(tokio::task::spawn_blocking(move || restore::inspect(&file)).await??)
+}
+
+/// Refuses what only `--restore` of `kontiki install server` takes, before the keys get the blame.
+fn check_is_file(file: &Path) -> Result<()> {
+    ensure!(
+        !file.to_string_lossy().starts_with("s3://"),
+        "this command restores a file, not a bucket: download the backup that `kontiki backup list URL` shows, or use \
+         `kontiki install server --restore URL`"
+    );
+    let found = fs::metadata(file).with_context(|| format!("cannot read {}", file.display()))?;
+    ensure!(!found.is_dir(), "{} is a directory: name the backup or the snapshot in it", file.display());
+    Ok(())
 }
 
 /// The lines that say what a state holds.
@@ -123,11 +138,23 @@ pub struct Saved {
     keys: Keys,
     view: View,
     contents: Contents,
+    takes_over: bool,
 }
 
 impl Saved {
+    /// Whether the restored cluster is the successor of the saved one. By default it is a copy, which only reads that one's backups.
+    pub fn set_takes_over(&mut self, takes_over: bool) {
+        self.takes_over = takes_over;
+    }
+
+    /// What [`Self::set_takes_over`] was given.
+    pub fn takes_over(&self) -> bool {
+        self.takes_over
+    }
+
     /// A snapshot with the keys in a master's directory, or a backup with its recovery key.
     pub(crate) async fn read(file: &Path, keys_from: &Path) -> Result<Self> {
+        check_is_file(file)?;
         if archive::is_backup(file) {
             let key = RecoveryKey::read(keys_from)?;
             return Ok(Backup::fetch(&Location::of_directory(file), &Access::default(), key).await?.saved);
@@ -144,7 +171,7 @@ impl Saved {
         }
         keys.check(&view, &contents)?;
         rotated.transpose()?;
-        Ok(Self { keys, view, contents })
+        Ok(Self { keys, view, contents, takes_over: false })
     }
 
     /// The saved cluster's CA, PEM.
@@ -166,7 +193,7 @@ impl Saved {
         skip: Option<i64>,
         say: &mut dyn FnMut(&str),
     ) -> Result<Master> {
-        let Self { keys, view, contents } = self;
+        let Self { keys, view, contents, takes_over } = self;
         kontiki_master::ensure_empty(dir)?;
         let mut settings = keys.settings.succeeded(random::random_id()?);
         if !settings.predecessors.contains(&contents.owner.cluster_id) {
@@ -175,18 +202,23 @@ impl Saved {
         let master = kontiki_master::describe(args, settings, random::random_id()?, true)?;
         let (data, heir) = (dir.join("data"), heir(&master));
         let skip = skip.unwrap_or_else(|| restore::revisions_to_skip(contents.revision, api::clock::system_time()));
+        let (key, origin) = kontiki_master::origin_row(view, &master.settings, *takes_over)?;
         files::private_folder(dir)?;
         // Not on another thread: a caller that is interrupted removes the directory next.
         let made = tokio::task::block_in_place(|| {
-            let planted = restore::plant_revised(&data, view, &heir, skip, &volumes::without_attached)?;
+            let row = Some((key.as_bytes(), &origin[..]));
+            let planted = restore::plant_with_row(&data, view, &heir, skip, &volumes::without_attached, row)?;
             kontiki_master::save(dir, &master, &keys.shared, &keys.master_key).map(|()| planted)
         });
         // So that the same command works once the reason is gone. The reason is worth telling, not what could not be removed.
         let planted = made.inspect_err(|_| drop(fs::remove_dir_all(&data)))?;
         say(&format!(
             "Restored {} keys at revision {} as {}; the new cluster is {:016x}, and masters of {:016x} are refused.",
-            planted.keys, contents.revision, planted.revision, planted.owner.cluster_id, contents.owner.cluster_id
+            contents.keys, contents.revision, planted.revision, planted.owner.cluster_id, contents.owner.cluster_id
         ));
+        if !takes_over {
+            say(COPY_NOTE);
+        }
         if self.has_worker(&master.name) {
             say(&format!(
                 "warning: {} is the name of a worker. Unless this machine is that worker, its agent would take over the Node and \

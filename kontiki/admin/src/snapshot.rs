@@ -42,7 +42,13 @@ pub(crate) enum SnapshotCommand {
         file: PathBuf,
     },
     /// Create a new master from a snapshot
-    Restore(RestoreArgs),
+    Restore {
+        #[command(flatten)]
+        args: RestoreArgs,
+        /// The saved cluster is gone for good: let this one write and delete its backups [default: only read them]
+        #[arg(long)]
+        take_over: bool,
+    },
 }
 
 /// Flags of `kontiki snapshot save`.
@@ -83,8 +89,8 @@ pub async fn run(args: SnapshotArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
             say(&describe(&file, &contents)?);
             Ok(())
         }
-        SnapshotCommand::Restore(args) => {
-            let master = restore(&args, say).await?;
+        SnapshotCommand::Restore { args, take_over } => {
+            let master = restore_as(&args, take_over, say).await?;
             say(&format!(
                 "{} holds the new master {}. Start it with `kontiki install server --dir {}`; further masters \
                  join it with a token.",
@@ -156,8 +162,15 @@ fn describe(file: &Path, contents: &Contents) -> Result<String> {
     Ok(format!("{}: {size} bytes, whole and undamaged\n{}", file.display(), crate::restore::describe(contents)))
 }
 
-/// Makes the directory of a new master that begins with a snapshot or a backup.
+/// Makes the directory of a new master that begins with a snapshot or a backup. Its cluster is a copy.
 pub async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Result<Master> {
+    restore_as(args, false, say).await
+}
+
+/// The same, and `takes_over` is as `--take-over`.
+pub async fn restore_as(args: &RestoreArgs, takes_over: bool, say: &mut dyn FnMut(&str)) -> Result<Master> {
     kontiki_master::ensure_empty(&args.dir)?;
-    Saved::read(&args.file, &args.keys_from).await?.plant(&args.dir, &args.master, args.skip_revisions, say).await
+    let mut saved = Saved::read(&args.file, &args.keys_from).await?;
+    saved.set_takes_over(takes_over);
+    saved.plant(&args.dir, &args.master, args.skip_revisions, say).await
 }

@@ -104,7 +104,11 @@ async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> R
         }
         None => plan(&args, dir, &settings, &prepared)?,
     };
-    let restore = args.restore.zip(args.keys_from).map(|(file, keys_from)| Restore { file, keys_from });
+    let restore = args.restore.zip(args.keys_from).map(|(file, keys_from)| Restore {
+        file,
+        keys_from,
+        takes_over: args.take_over,
+    });
     let held_back = if fresh { Vec::new() } else { rejoin::without_identity(&cluster) };
     let mut up = Up { cluster, settings, children: BTreeMap::new(), held_back, start };
     match up.bring_up(fresh, restore, say).await {
@@ -294,9 +298,10 @@ impl Up {
         connect(&self.cluster, &self.settings, say)?;
         if self.is_missing(first, "server") {
             if fresh && let Some(restore) = restore {
+                let takes_over = restore.takes_over;
                 let args = restore.for_host(first, self.cluster.host_dir(&first.name).join("server"));
                 files::private_folder(&self.cluster.host_dir(&first.name))?;
-                snapshot::restore(&args, say).await?;
+                snapshot::restore_as(&args, takes_over, say).await?;
             }
             self.start(first, "server", fresh)?;
         }
@@ -403,6 +408,7 @@ impl Up {
 struct Restore {
     file: PathBuf,
     keys_from: PathBuf,
+    takes_over: bool,
 }
 
 impl Restore {

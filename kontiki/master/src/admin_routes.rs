@@ -109,7 +109,7 @@ pub(crate) fn failure(status: &Status) -> Response {
 
 /// A body that takes up a turn until it is sent, or until its receiver has read nothing for a while.
 pub(crate) fn body_holding<E: Into<BoxError> + Send>(
-    turn: OwnedSemaphorePermit,
+    turn: impl Send + 'static,
     pieces: impl Stream<Item = Result<Bytes, E>> + Send + 'static,
 ) -> Body {
     let (sender, mut receiver) = mpsc::channel(1);

@@ -30,10 +30,11 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::local::Local;
-use self::metrics::Metrics;
+use self::{metrics::Metrics, origin::Origin};
 
 mod local;
 mod metrics;
+pub(crate) mod origin;
 
 /// The directory for backups in a master's directory.
 pub const BACKUPS_DIR: &str = "backups";
@@ -128,6 +129,8 @@ struct Schedule {
     publish_due: Option<Instant>,
     /// Whether this process has made a backup. An earlier one may have other settings, and other recipients.
     has_saved: bool,
+    /// Whether the cluster was a restored copy at the last turn.
+    is_copy: bool,
 }
 
 impl Schedule {
@@ -146,7 +149,16 @@ impl Schedule {
             local_timer.owe();
             remote_timer.owe();
         }
-        Self { local, record, local_timer, remote_timer, answered: 0, publish_due: None, has_saved: false }
+        Self {
+            local,
+            record,
+            local_timer,
+            remote_timer,
+            answered: 0,
+            publish_due: None,
+            has_saved: false,
+            is_copy: false,
+        }
     }
 
     async fn turn(&mut self, metrics: &Metrics) {
@@ -156,6 +168,10 @@ impl Schedule {
         if request.is_some() {
             self.local_timer.owe();
             self.remote_timer.owe();
+        }
+        let is_copy = Origin::of(&store.view()).is_ok_and(|origin| origin.is_copy());
+        if std::mem::replace(&mut self.is_copy, is_copy) && !is_copy {
+            self.remote_timer.due = Some(Instant::now());
         }
         let saves = self.local_timer.is_due();
         let sends = self.record.remote.is_some() && self.remote_timer.is_due() && !are_uploads_held(&self.local.dir());
@@ -213,8 +229,9 @@ impl Schedule {
     async fn send(&mut self, place: &mut Place, is_owed: bool) -> Result<Option<Duration>> {
         let local = self.local.clone();
         let Some(location) = local.args.destination() else { return Ok(None) };
-        let storage = location.open(&local.args.bucket.access())?;
+        let storage = local.args.open(location)?;
         let mut entries = storage.list().await?;
+        Origin::of(&local.store.view())?.check(location, &entries)?;
         entries.retain(|entry| entry.name.cluster_id == local.master.settings.cluster_id);
         newest_first(&mut entries, api::clock::now() + FOLLOWER_DELAY_MAX);
         place.last_good = entries.first().map(|entry| saved(location, entry));

@@ -34,7 +34,7 @@ mod volume_backups;
 pub use address::current_address;
 pub use api_vip::check as check_api_vip;
 pub use args::{BackupArgs, BucketArgs, CLUSTER_CIDR, MasterArgs, SERVICE_CIDR, SavedFlags, ServerArgs};
-pub use backups::{BACKUPS_DIR, hold_uploads};
+pub use backups::{BACKUPS_DIR, hold_uploads, origin::origin_row};
 pub use certificates::renew_authorities;
 pub use checks::{check_access_flags, check_flags, check_pool};
 pub use creation::{check_unchanged, describe, ensure_empty, save};

@@ -8,64 +8,77 @@ use anyhow::{Context as _, Result, ensure};
 use api::status::{Reason, Status};
 use axum::{
     Json, Router,
-    body::{Body, Bytes, to_bytes},
+    body::Body,
     extract::{Path, Request, State},
-    http::{HeaderMap, Method, StatusCode, header},
+    http::{Method, StatusCode, header, request::Parts},
     response::{IntoResponse as _, Response},
     routing::any,
 };
 use client::storage_tasks::{NAMESPACE, secret_name, tasks_in};
 use k8s_openapi::api::core::v1::Secret;
+use kontiki_access::routes::NO_BACKUP_PLACE;
 use kontiki_api::{
+    build,
     node_storage::{NodeStorage, Task},
-    repository::{ACCESS, Access, ROUTE, Repository},
+    repository::{ACCESS, Access, ROUTE, Repository, SESSION, Session},
 };
 use kontiki_backup::{
     key::RecoveryKey,
-    location::{Storage, VOLUMES},
+    location::{Lasting, Location, Storage},
+    restic::{self, CONFIG, is_id},
 };
 use kontiki_pki::join::service::JoinService;
+use kube::api::ListParams;
+use parking_lot::Mutex;
 use serde_json::json;
-use tokio::{
-    sync::{Mutex, Semaphore},
-    time::{Instant, timeout},
-};
+use tokio::time::Instant;
 
+use self::{repositories::Repositories, transfers::Transfers};
 use crate::{
-    admin_routes::{body_holding, failure, respond},
+    admin_routes::{self, failure},
     args::BackupArgs,
+    backups::origin::{Origin, id_text},
 };
 
-/// These routes are outside flow control, so they have their own limits. Each transfer has one file in memory.
-const TRANSFERS_MAX: usize = 6;
-const FILE_BYTES_MAX: usize = 64 << 20;
-const BODY_TIMEOUT: Duration = Duration::from_secs(240);
-const PIECE_BYTES: usize = 256 << 10;
-/// The credentials are read again after this time.
+mod administration;
+mod repositories;
+mod transfers;
+
+/// The credentials are read again after this time, and a copy looks again whose the location is.
 const REOPEN_AFTER: Duration = Duration::from_secs(30);
 const KINDS: [&str; 5] = ["data", "index", "keys", "locks", "snapshots"];
-const CONFIG: &str = "config";
 const LIST_TYPE: &str = "application/vnd.x.restic.rest.v2";
 
 struct Routes {
     service: Arc<JoinService>,
     client: kube::Client,
     args: BackupArgs,
-    key: RecoveryKey,
     storage: Mutex<Option<(Instant, Arc<Storage>)>>,
-    transfers: Arc<Semaphore>,
+    /// When this cluster, as a copy, last found that the location is not its original's.
+    found_own: Mutex<Option<Instant>>,
+    repositories: Repositories,
+    transfers: Transfers,
 }
 
 pub(crate) fn routes(service: &Arc<JoinService>, args: &BackupArgs) -> Result<Router> {
-    let routes = Routes {
+    let routes = Arc::new(Routes {
         service: service.clone(),
         client: crate::components::reader(&service.api),
         args: args.clone(),
-        key: RecoveryKey::derive(&service.master_key)?,
         storage: Mutex::default(),
-        transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)),
-    };
-    Ok(Router::new().route(&format!("{ROUTE}{{*path}}"), any(serve)).with_state(Arc::new(routes)))
+        found_own: Mutex::default(),
+        repositories: Repositories::new(service.store.clone(), RecoveryKey::derive(&service.master_key)?),
+        transfers: Transfers::new(),
+    });
+    Ok(administration::routes(&routes).route(&format!("{ROUTE}{{*path}}"), any(serve)).with_state(routes))
+}
+
+/// A node repeats a request after 503, and gives up after 409.
+fn respond(result: Result<Response>) -> Response {
+    match result {
+        Err(error) if error.is::<Lasting>() => failure(&Status::failure(Reason::Conflict, format!("{error:#}"))),
+        result => admin_routes::respond(result),
+    }
 }
 
 /// What a path in a repository names.
@@ -73,13 +86,10 @@ pub(crate) fn routes(service: &Arc<JoinService>, args: &BackupArgs) -> Result<Ro
 enum Target<'a> {
     Repository,
     Access,
+    Session,
     Directory(&'a str),
     /// Its path in the repository, and the SHA-256 of its content unless it is the configuration.
     File(String, Option<&'a str>),
-}
-
-fn is_digest(name: &str) -> bool {
-    name.len() == 64 && name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 fn parse(path: &str) -> Option<(Repository, Target<'_>)> {
@@ -88,22 +98,32 @@ fn parse(path: &str) -> Option<(Repository, Target<'_>)> {
     let target = match *rest {
         [""] => Target::Repository,
         [ACCESS] => Target::Access,
+        [SESSION] => Target::Session,
         [CONFIG] => Target::File(CONFIG.to_owned(), None),
         [kind, ""] if KINDS.contains(&kind) => Target::Directory(kind),
-        ["data", name] if is_digest(name) => Target::File(format!("data/{}/{name}", &name[..2]), Some(name)),
-        [kind, name] if KINDS.contains(&kind) && is_digest(name) => Target::File(format!("{kind}/{name}"), Some(name)),
+        ["data", name] if is_id(name) => Target::File(format!("data/{}/{name}", &name[..2]), Some(name)),
+        [kind, name] if KINDS.contains(&kind) && is_id(name) => Target::File(format!("{kind}/{name}"), Some(name)),
         _ => return None,
     };
     Some((Repository { namespace: (*namespace).to_owned(), claim: (*claim).to_owned() }, target))
         .filter(|it| it.0.is_valid())
 }
 
-fn allows(task: &Task, wanted: &Repository, method: &Method) -> bool {
+/// The repository from which a task restores.
+fn read_by(task: &Task) -> Option<&Repository> {
     match task {
-        Task::Backup(task) => task.repository == *wanted,
-        Task::Restore(task) => task.repository == *wanted && matches!(*method, Method::GET | Method::HEAD),
-        _ => false,
+        Task::Restore(task) | Task::Rehearse(task) => Some(&task.repository),
+        _ => None,
     }
+}
+
+fn only_reads(method: &Method) -> bool {
+    matches!(*method, Method::GET | Method::HEAD)
+}
+
+fn allows(task: &Task, wanted: &Repository, method: &Method) -> bool {
+    matches!(task, Task::Backup(task) if task.repository == *wanted)
+        || (read_by(task) == Some(wanted) && only_reads(method))
 }
 
 async fn serve(State(routes): State<Arc<Routes>>, Path(path): Path<String>, request: Request) -> Response {
@@ -116,7 +136,7 @@ async fn serve(State(routes): State<Arc<Routes>>, Path(path): Path<String>, requ
         return failure(&Status::failure(Reason::BadRequest, "this is no path of a restic repository"));
     };
     match routes.tasks_of(&node).await.map(|tasks| tasks.iter().any(|task| allows(task, &repository, &parts.method))) {
-        Ok(true) => respond(routes.carry_out(&repository, target, &parts.method, &parts.headers, body).await),
+        Ok(true) => respond(routes.carry_out(&node, &repository, target, &parts, body).await),
         Ok(false) => {
             failure(&Status::failure(Reason::Forbidden, format!("node {node} has no such task for {repository}")))
         }
@@ -134,103 +154,118 @@ impl Routes {
         Ok(secret.map(tasks_in).unwrap_or_default().into_values().chain(storage.spec.tasks.into_values()).collect())
     }
 
-    async fn storage(&self) -> Result<Arc<Storage>> {
-        let mut cached = self.storage.lock().await;
-        if let Some((_, storage)) = cached.as_ref().filter(|(opened, _)| opened.elapsed() < REOPEN_AFTER) {
+    async fn is_being_read(&self, name: &Repository) -> Result<bool> {
+        let all = ListParams::default();
+        let secrets = kube::Api::<Secret>::namespaced(self.client.clone(), NAMESPACE).list(&all).await?.items;
+        let storages = match kube::Api::<NodeStorage>::all(self.client.clone()).list(&all).await {
+            Err(kube::Error::Api(status)) if status.code == StatusCode::NOT_FOUND => Vec::new(),
+            listed => listed?.items,
+        };
+        let mut tasks = secrets.into_iter().flat_map(tasks_in).chain(storages.into_iter().flat_map(|it| it.spec.tasks));
+        Ok(tasks.any(|(_, task)| read_by(&task) == Some(name)))
+    }
+
+    fn location(&self) -> Result<&Location> {
+        Ok(self.args.destination().ok_or_else(|| Lasting::new(NO_BACKUP_PLACE))?)
+    }
+
+    fn storage(&self) -> Result<Arc<Storage>> {
+        if let Some((_, storage)) = self.storage.lock().as_ref().filter(|(opened, _)| opened.elapsed() < REOPEN_AFTER) {
             return Ok(storage.clone());
         }
-        let location = self.args.destination().context("volume backups need a place: give every master --backup-to")?;
-        let storage = Arc::new(location.open(&self.args.bucket.access())?);
-        Ok(cached.insert((Instant::now(), storage)).1.clone())
+        let storage = Arc::new(self.args.open(self.location()?)?);
+        *self.storage.lock() = Some((Instant::now(), storage.clone()));
+        Ok(storage)
+    }
+
+    /// Fails if this cluster is a copy, and the location is its original's.
+    async fn check_writable(&self, storage: &Storage) -> Result<()> {
+        let origin = Origin::of(&self.service.store.view())?;
+        if origin.is_copy() && self.found_own.lock().is_none_or(|found| found.elapsed() > REOPEN_AFTER) {
+            origin.check(self.location()?, &storage.list().await?)?;
+            *self.found_own.lock() = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    async fn session(&self, storage: &Storage, name: &Repository, is_for_backup: bool) -> Result<Session> {
+        let key = match is_for_backup {
+            true => Some(self.repositories.prepare(storage, name).await?),
+            false => self.repositories.open(storage, name).await?,
+        };
+        let settings = &self.service.settings;
+        Ok(build!(Session {
+            password: key
+                .as_ref()
+                .map_or_else(|| self.repositories.own_password(name), |key| key.password().to_owned()),
+            exists: key.is_some(),
+            key_hint: key.as_ref().and_then(restic::Key::quick_id).unwrap_or_default().to_owned(),
+            cluster: id_text(settings.cluster_id),
+            predecessors: Origin::of(&self.service.store.view())?.succeeded(settings),
+            is_being_read: self.is_being_read(name).await?,
+        }))
     }
 
     async fn carry_out(
         &self,
-        repository: &Repository,
+        node: &str,
+        name: &Repository,
         target: Target<'_>,
-        method: &Method,
-        headers: &HeaderMap,
+        request: &Parts,
         body: Body,
     ) -> Result<Response> {
-        let (storage, path) = (self.storage().await?, |inside: &str| format!("{VOLUMES}/{repository}/{inside}"));
-        let exists = async || Ok::<_, anyhow::Error>(storage.read(&path(CONFIG), 0..0).await?.is_some());
-        Ok(match (target, method.as_str()) {
+        let storage = self.storage()?;
+        if !only_reads(&request.method) {
+            self.check_writable(&storage).await?;
+        }
+        let (repository, done) = (restic::Repository::new(&storage, &name.to_string()), StatusCode::OK.into_response());
+        Ok(match (target, request.method.as_str()) {
             (Target::Access, "GET") => {
-                // Only a listing tells a missing bucket from a missing file.
-                let exists = !storage.files(&path("keys")).await?.is_empty() && exists().await?;
-                let is_damaged = !exists && !storage.files(&path("data")).await?.is_empty();
-                ensure!(!is_damaged, "{} has lost its config or its keys: put them back, or move it aside", path(""));
-                Json(Access { password: self.key.repository_password(&repository.to_string()), exists }).into_response()
+                let Session { password, exists, .. } = self.session(&storage, name, false).await?;
+                Json(Access { password, exists }).into_response()
+            }
+            (Target::Session, method @ ("GET" | "POST")) => {
+                Json(self.session(&storage, name, method == "POST").await?).into_response()
             }
             // restic refuses to create a repository where an interrupted attempt has left a key.
             (Target::Repository, "POST") => {
-                ensure!(
-                    !exists().await? && storage.files(&path("data")).await?.is_empty(),
-                    "the repository exists already"
-                );
-                for key in storage.files(&path("keys")).await?.iter().filter(|key| is_digest(&key.name)) {
-                    storage.remove(&path(&format!("keys/{}", key.name))).await?;
+                ensure!(repository.header().await?.is_none(), Lasting::new("the repository exists already"));
+                for id in repository.ids("keys").await? {
+                    storage.remove(&repository.path(&format!("keys/{id}"))).await?;
                 }
-                StatusCode::OK.into_response()
+                done
             }
             (Target::Directory(kind), "GET") => {
-                let files = storage.files(&path(kind)).await?.into_iter().filter(|file| is_digest(&file.name));
+                let files = storage.files(&repository.path(kind)).await?.into_iter().filter(|file| is_id(&file.name));
                 let list = Vec::from_iter(files.map(|file| json!({"name": file.name, "size": file.bytes})));
                 ([(header::CONTENT_TYPE, LIST_TYPE)], serde_json::to_vec(&list)?).into_response()
             }
-            (Target::File(file, _), "HEAD") => match storage.read(&path(&file), 0..0).await? {
-                Some((size, _)) => [(header::CONTENT_LENGTH, size.to_string())].into_response(),
-                None => StatusCode::NOT_FOUND.into_response(),
-            },
-            (Target::File(file, _), "GET") => self.send(&storage, &path(&file), headers).await?,
-            (Target::File(file, digest), "POST") => {
-                let _turn = self.transfers.acquire().await?;
-                let content =
-                    timeout(BODY_TIMEOUT, to_bytes(body, FILE_BYTES_MAX)).await.context("the upload is too slow")??;
-                // So nothing is ever replaced by other content.
-                match digest {
-                    Some(digest) => ensure!(sha256(content.clone()).await? == digest, "the upload is damaged"),
-                    None => ensure!(!exists().await?, "the repository exists already"),
+            (Target::File(file, _), "HEAD") => {
+                self.transfers.settled(&repository.path(&file)).await?;
+                match storage.read(&repository.path(&file), 0..0).await? {
+                    Some((size, _)) => [(header::CONTENT_LENGTH, size.to_string())].into_response(),
+                    None => StatusCode::NOT_FOUND.into_response(),
                 }
-                storage.write(&path(&file), content).await.map(|()| StatusCode::OK.into_response())?
+            }
+            (Target::File(file, _), "GET") => {
+                self.transfers.send(node, &storage, &repository.path(&file), &request.headers).await?
+            }
+            (Target::File(file, id), "POST") => {
+                let (path, id) = (repository.path(&file), id.map(str::to_owned));
+                self.transfers.receive(node, storage.clone(), path, id, body).await.map(|()| done)?
             }
             (Target::File(file, Some(_)), "DELETE") if !file.starts_with("keys/") => {
-                storage.remove(&path(&file)).await.map(|()| StatusCode::OK.into_response())?
+                self.transfers.settled(&repository.path(&file)).await?;
+                storage.remove(&repository.path(&file)).await.map(|()| done)?
             }
             _ => StatusCode::METHOD_NOT_ALLOWED.into_response(),
         })
     }
-
-    async fn send(&self, storage: &Storage, path: &str, headers: &HeaderMap) -> Result<Response> {
-        let asked = headers.get(header::RANGE).and_then(|it| it.to_str().ok()?.strip_prefix("bytes=")?.split_once('-'));
-        let start = asked.map_or(Ok(0), |(start, _)| start.parse::<u64>())?;
-        let limit = start.saturating_add(FILE_BYTES_MAX as u64);
-        let end = asked.and_then(|(_, last)| last.parse::<u64>().ok()).map(|last| last.saturating_add(1));
-        let turn = self.transfers.clone().acquire_owned().await?;
-        let Some((size, part)) = storage.read(path, start..end.unwrap_or(limit).min(limit)).await? else {
-            return Ok(StatusCode::NOT_FOUND.into_response());
-        };
-        let (length, last) = (part.len(), (start + part.len() as u64).saturating_sub(1));
-        ensure!(end.unwrap_or(size).min(size) <= limit, "a file of the repository is larger than 64 MiB");
-        let pieces = (0..length).step_by(PIECE_BYTES).map(move |at| part.slice(at..(at + PIECE_BYTES).min(length)));
-        let body = body_holding(turn, futures_util::stream::iter(pieces.map(Ok::<_, std::io::Error>)));
-        let mut response = ([(header::CONTENT_LENGTH, length.to_string())], body).into_response();
-        if asked.is_some() {
-            *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-            response.headers_mut().insert(header::CONTENT_RANGE, format!("bytes {start}-{last}/{size}").try_into()?);
-        }
-        Ok(response)
-    }
-}
-
-async fn sha256(content: Bytes) -> Result<String> {
-    let digest = tokio::task::spawn_blocking(move || ring::digest::digest(&ring::digest::SHA256, &content)).await?;
-    Ok(digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 #[cfg(test)]
 mod tests {
-    use kontiki_api::{build, node_storage::RestoreTask};
+    use kontiki_api::node_storage::RestoreTask;
 
     use super::*;
 
@@ -247,10 +282,11 @@ mod tests {
     #[test]
     fn a_restore_may_only_read_and_only_its_own_repository() {
         let repository = |claim: &str| Repository { namespace: "a".into(), claim: claim.into() };
-        let task = Task::Restore(build!(RestoreTask { repository: repository("own") }));
-        assert!(allows(&task, &repository("own"), &Method::GET));
-        assert!(
-            !allows(&task, &repository("own"), &Method::DELETE) && !allows(&task, &repository("other"), &Method::GET)
-        );
+        let task = build!(RestoreTask { repository: repository("own") });
+        for task in [Task::Restore(task.clone()), Task::Rehearse(task)] {
+            assert!(allows(&task, &repository("own"), &Method::GET));
+            assert!(!allows(&task, &repository("own"), &Method::POST));
+            assert!(!allows(&task, &repository("other"), &Method::GET));
+        }
     }
 }

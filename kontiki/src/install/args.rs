@@ -32,6 +32,9 @@ pub(crate) struct RestoreArgs {
     /// Do not take over the saved masters' flags, such as --api-vip and --backup-to
     #[arg(long = "ignore-saved-settings", requires = "url")]
     pub(super) ignores_settings: bool,
+    /// The saved cluster is gone for good: let this one write and delete its backups [default: only read them]
+    #[arg(long, requires = "url")]
+    pub(super) take_over: bool,
 }
 
 /// Flags of `kontiki uninstall`.

@@ -15,7 +15,11 @@ pub(super) async fn check(plan: &Plan, say: &mut dyn FnMut(&str)) -> Result<()> 
             "the service does not get this shell's variables: give --backup-credentials a file with the lines \
              AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=..."
         );
-        location.open(&args.bucket.access())?.check().await
+        let storage = location.open(&args.bucket.access())?;
+        match plan.backup.as_ref().is_some_and(|backup| !backup.saved.takes_over()) {
+            true => storage.list().await.map(drop),
+            false => storage.check().await,
+        }
     };
     match checked.await {
         Err(error) if plan.sets_backups && plan.backup.is_none() => {
@@ -42,6 +46,9 @@ pub(super) async fn advice(plan: &Plan, args: &ServerArgs) -> Option<String> {
             advice.push_str(
                 "\nYour key will not open new backups. Keep theirs:\n  sudo kontiki backup key > recovery.key",
             );
+        }
+        if !backup.saved.takes_over() {
+            advice.push_str(&format!("\n{}", kontiki_admin::restore::COPY_NOTE));
         }
         return Some(advice);
     }

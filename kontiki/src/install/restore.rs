@@ -62,7 +62,8 @@ pub(super) async fn plan(mut args: InstallArgs, say: &mut dyn FnMut(&str)) -> Re
     let fetch = async {
         Backup::fetch(&source.url, &server.backup.bucket.access(), RecoveryKey::read(&source.recovery_key)?).await
     };
-    let backup = fetch.await.map_err(|error| anyhow::anyhow!("{error:#}\nNothing was installed or changed."))?;
+    let mut backup = fetch.await.map_err(|error| anyhow::anyhow!("{error:#}\nNothing was installed or changed."))?;
+    backup.saved.set_takes_over(source.take_over);
     if let Some(trusted) =
         given.agent.as_ref().and_then(|it| fs::read_to_string(it.dir.join("pki/cluster-ca.crt")).ok())
     {

@@ -8,9 +8,10 @@ use kontiki_config::{Config, Service};
 use kontiki_master::{SavedFlags, ServerArgs};
 
 /// The keys of a master's settings that further masters need too, besides those with one of [`PREFIXES`].
-const OF_MASTERS: [&str; 21] = [
+const OF_MASTERS: [&str; 22] = [
     "api-vip",
     "auto-compaction-retention",
+    "backup-bandwidth",
     "backup-ca-file",
     "backup-credentials",
     "backup-every",

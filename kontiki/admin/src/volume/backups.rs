@@ -8,9 +8,8 @@ use jiff::Timestamp;
 use kontiki_api::repository::{Backup, Repository, STATE, State};
 use kontiki_api::volume_backup::{VolumeBackup, VolumeBackupPolicy, VolumeBackupSpec, annotation::REQUEST};
 use kontiki_api::{build, condition};
-use kontiki_host::text::{age, align, printable};
+use kontiki_host::text::{age, printable};
 use kube::Resource as _;
-use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{
@@ -45,7 +44,7 @@ pub(super) async fn make(cluster: &Cluster, name: &Repository) -> Result<Backup>
         Err(error) if has_code(&error, 403) || has_code(&error, 404) => return make_by_annotation(cluster, name).await,
         created => created?,
     };
-    let path = format!("{all}/{own}");
+    let (path, mut shown) = (format!("{all}/{own}"), String::new());
     loop {
         let json = cluster.get(&path).await?.with_context(|| format!("somebody has deleted the VolumeBackup {own}"))?;
         let object: VolumeBackup = serde_json::from_value(json.clone())?;
@@ -58,6 +57,10 @@ pub(super) async fn make(cluster: &Cluster, name: &Repository) -> Result<Backup>
             // Otherwise the node would keep trying.
             cluster.delete(&path, &json).await?;
             bail!("cannot back {name} up: {}", printable(&ready.message));
+        }
+        if let Some(ready) = ready.filter(|it| it.message != shown && it.message.starts_with("node ")) {
+            shown.clone_from(&ready.message);
+            eprintln!("{}", printable(&shown));
         }
         tokio::time::sleep(POLL).await;
     }
@@ -88,16 +91,8 @@ async fn make_by_annotation(cluster: &Cluster, name: &Repository) -> Result<Back
     }
 }
 
-#[derive(Serialize)]
-pub(super) struct Backups {
-    claim: String,
-    /// The newest is last.
-    items: Vec<Backup>,
-    /// Why the backup that is due has not been made.
-    error: Option<String>,
-}
-
-pub(super) async fn list(cluster: &Cluster, name: &Repository) -> Result<Backups> {
+/// What the cluster has recorded of a claim: its backups, with the newest last, and why the one that is due has not been made.
+pub(super) async fn list(cluster: &Cluster, name: &Repository) -> Result<(Vec<Backup>, Option<String>)> {
     let (namespace, claim) = (Some(name.namespace.as_str()), &name.claim);
     let path = format!("{}?fieldSelector=spec.claimName%3D{claim}", VolumeBackup::url_path(&(), namespace));
     let mut objects: Vec<VolumeBackup> = cluster.list_of(&path).await.unwrap_or_default();
@@ -109,11 +104,7 @@ pub(super) async fn list(cluster: &Cluster, name: &Repository) -> Result<Backups
                 it.status.as_ref().and_then(|it| it.claim_uid.as_deref()) != own["metadata"]["uid"].as_str()
             });
             let State { backups, error, .. } = state_of(&volume);
-            return Ok(Backups {
-                claim: name.to_string(),
-                items: objects.iter().filter_map(saved).chain(backups).collect(),
-                error,
-            });
+            return Ok((objects.iter().filter_map(saved).chain(backups).collect(), error));
         }
         // The claim may be gone, or its volume hidden from this user.
         Err(refusal) => refusal,
@@ -126,15 +117,5 @@ pub(super) async fn list(cluster: &Cluster, name: &Repository) -> Result<Backups
         return Err(refusal);
     }
     let error = status.and_then(|status| Some(condition::failure(&status.conditions)?.message.clone()));
-    Ok(Backups { claim: name.to_string(), items, error })
-}
-
-pub(super) fn table(Backups { claim, items, error }: &Backups) -> String {
-    let mut rows = vec![["ID", "TIME", "AGE"].map(str::to_owned).to_vec()];
-    rows.extend(items.iter().map(|it| vec![it.id.clone(), format!("{:.0}", it.time), age_of(it.time)]));
-    let text = match items.is_empty() {
-        true => format!("{claim} has no backup; `kontiki volume backup` makes one.\n"),
-        false => align(&rows),
-    };
-    text + &error.as_ref().map(|why| format!("BACKUPS ARE FAILING: {}", printable(why))).unwrap_or_default()
+    Ok((items, error))
 }

@@ -1,5 +1,7 @@
 //! Lists what the nodes' pools hold, and gives data without a PersistentVolume one.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, Result, ensure};
 use client::storage::size_text;
 use jiff::Timestamp;
@@ -10,13 +12,16 @@ use serde_json::{Value, json};
 
 use super::{
     backups::{age_of, state_of},
-    cluster::{Cluster, Node, VOLUMES},
+    catalog,
+    cluster::{Cluster, Node, VOLUMES, has_code},
     node_of, text,
 };
 use crate::output::{List, cell};
 
 /// A directory has no size of its own.
 const DIRECTORY_CAPACITY: u64 = 1 << 30;
+/// The list is also wanted while `--backup-to` does not respond.
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn handle(volume: &Value) -> &str {
     text(&volume["spec"]["csi"]["volumeHandle"])
@@ -56,6 +61,10 @@ pub(super) struct Listed {
     name: String,
     last_backup: Option<Timestamp>,
     backup_error: Option<String>,
+    /// Without a last backup: when an earlier claim with this name was last backed up.
+    earlier_backup: Option<Timestamp>,
+    /// Without a last backup: the repository could not be read.
+    backups_unknown: bool,
 }
 
 const SNAPSHOT: &str = "snapshot";
@@ -78,8 +87,11 @@ pub(super) async fn list(cluster: &Cluster) -> Result<List<Listed>> {
             name: text(&volume["metadata"]["name"]).to_owned(),
             last_backup: state.backups.last().map(|backup| backup.time),
             backup_error: state.error,
+            earlier_backup: None,
+            backups_unknown: false,
         });
     }
+    complete_from_repositories(cluster, &mut items, &volumes).await;
     for (node, handle, stored) in others(&nodes, &volumes) {
         let (status, name) = match handle.starts_with(SNAPSHOT_PREFIX) {
             true => (SNAPSHOT, format!("{handle}@{}", node.name)),
@@ -94,19 +106,45 @@ pub(super) async fn list(cluster: &Cluster) -> Result<List<Listed>> {
             name,
             last_backup: None,
             backup_error: None,
+            earlier_backup: None,
+            backups_unknown: false,
         });
     }
     items.sort();
     Ok(List { items })
 }
 
+/// A volume records no backup that was made after the cluster's own, or before the volume was restored.
+async fn complete_from_repositories(cluster: &Cluster, items: &mut [Listed], volumes: &[Value]) {
+    if items.iter().all(|item| item.last_backup.is_some()) {
+        return;
+    }
+    let catalog = match tokio::time::timeout(CATALOG_TIMEOUT, catalog::fetch(cluster, None, None)).await {
+        // Only the records count for those who may not list, and without a place for backups.
+        Ok(Err(error)) if has_code(&error, 403) || has_code(&error, 404) || catalog::lacks_place(&error) => return,
+        listed => listed.ok().and_then(Result::ok),
+    };
+    for (item, volume) in items.iter_mut().zip(volumes).filter(|(item, _)| item.last_backup.is_none()) {
+        let listed = catalog.iter().flat_map(|all| &all.items).find(|it| it.repository.to_string() == item.claim);
+        let backups = listed.map_or(&[][..], |it| &it.backups);
+        item.last_backup =
+            backups.iter().rfind(|it| volume["spec"]["claimRef"]["uid"] == it.hostname).map(|it| it.time);
+        item.earlier_backup = backups.last().map(|it| it.time).filter(|_| item.last_backup.is_none());
+        item.backups_unknown = backups.is_empty() && (catalog.is_none() || listed.is_some_and(|it| it.error.is_some()));
+    }
+}
+
 pub(super) fn table(volumes: &List<Listed>) -> String {
     let mut rows = vec![["CLAIM", "NODE", "SIZE", "STATUS", "BACKED UP", "VOLUME"].map(str::to_owned).to_vec()];
     let mut problems = String::new();
-    for Listed { claim, node, size, status, name, last_backup, backup_error } in &volumes.items {
+    for Listed { claim, node, size, status, name, last_backup, backup_error, earlier_backup, backups_unknown } in
+        &volumes.items
+    {
         let last = match last_backup {
             Some(time) => format!("{} ago", age_of(*time)),
             None if [SNAPSHOT, ORPHANED].contains(&status.as_str()) => "-".to_owned(),
+            None if let Some(time) = earlier_backup => format!("{} ago, as an earlier claim", age_of(*time)),
+            None if *backups_unknown => "unknown".to_owned(),
             None => "never".to_owned(),
         };
         rows.push(vec![claim.clone(), node.clone(), cell(size.as_ref()), status.clone(), last, name.clone()]);

@@ -38,6 +38,9 @@ pub struct UpArgs {
     /// With --restore: a backup's recovery key, or a master directory of the saved cluster
     #[arg(long, requires = "restore")]
     pub(crate) keys_from: Option<PathBuf>,
+    /// With --restore: the saved cluster is gone for good, so let this one write and delete its backups
+    #[arg(long, requires = "restore")]
+    pub(crate) take_over: bool,
     /// Enable or disable API versions, as with kube-apiserver: api/beta=true, batch/v1/cronjobs=false
     #[arg(long, value_name = "API=BOOL", value_delimiter = ',')]
     pub(crate) runtime_config: Vec<String>,

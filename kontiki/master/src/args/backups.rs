@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use kontiki_backup::{
     key::{self, Recipient},
-    location::{Access, Location},
+    location::{Access, Bandwidth, Location, Storage},
     retention::Retention,
 };
 use kontiki_host::flags;
@@ -22,6 +22,9 @@ pub struct BackupArgs {
     /// The credentials and the CA for S3.
     #[command(flatten)]
     pub bucket: BucketArgs,
+    /// The most that this master sends to --backup-to each second, and receives, such as 10Mbit; give every master the same
+    #[arg(long, value_name = "RATE|off", default_value = "off")]
+    backup_bandwidth: Bandwidth,
     /// How often a backup is made
     #[arg(long, value_name = "DURATION|off", default_value = "1h", value_parser = interval)]
     backup_every: Interval,
@@ -78,6 +81,11 @@ impl BackupArgs {
         self.backup_to.as_ref()?.0.as_ref()
     }
 
+    /// Opens a location with these credentials. All that is opened so shares one limit on its bandwidth.
+    pub(crate) fn open(&self, location: &Location) -> Result<Storage> {
+        location.open_limited(&self.bucket.access(), &self.backup_bandwidth)
+    }
+
     pub(crate) fn every(&self) -> Option<Duration> {
         self.backup_every.0
     }
@@ -92,6 +100,10 @@ impl BackupArgs {
         ensure!(
             self.backup_to.is_some() || (backup_credentials.is_none() && backup_ca_file.is_none()),
             "--backup-credentials and --backup-ca-file need --backup-to: name the bucket, or give --backup-to off"
+        );
+        ensure!(
+            self.backup_to.is_some() || !self.backup_bandwidth.is_limited(),
+            "--backup-bandwidth needs --backup-to: name the location, or give --backup-to off"
         );
         Ok(())
     }
@@ -134,9 +146,13 @@ mod tests {
         assert_eq!(parse("").unwrap().every(), Some(Duration::from_secs(3600)));
         let off = parse("--backup-every off --backup-to off --backup-credentials /c").unwrap();
         assert_eq!((off.every(), off.destination()), (None, None));
-        for line in
-            ["--backup-every 1s", "--backup-to bucket/prefix", "--backup-credentials /c", "--backup-recipient age1"]
-        {
+        for line in [
+            "--backup-every 1s",
+            "--backup-to bucket/prefix",
+            "--backup-credentials /c",
+            "--backup-recipient age1",
+            "--backup-bandwidth 1Mbit",
+        ] {
             assert!(parse(line).is_err(), "{line}");
         }
     }
