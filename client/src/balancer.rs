@@ -33,6 +33,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// connections, so they do not show that TCP still backs off after a long outage, or that a firewall has forgotten this one.
 const PING_AFTER: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
+/// On a slow link, a ping waits behind the data that is queued.
+const BULK_PING_TIMEOUT: Duration = Duration::from_secs(60);
 /// Each attempt needs a master that looked ready; more failures in a row than this are not bad luck.
 const ATTEMPTS_MAX: usize = 8;
 
@@ -56,6 +58,12 @@ pub enum Error {
     Target(#[from] http::Error),
 }
 
+/// A request with this extension moves a large file. Such requests have a connection of their own, so that on a slow link no
+/// heartbeat or watch waits behind them.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Bulk;
+
 /// Sends each request to a ready master. Cheap to clone; clones share connections.
 #[derive(Clone)]
 pub struct Balancer {
@@ -65,7 +73,8 @@ pub struct Balancer {
 
 #[derive(Default)]
 struct Pool {
-    slots: Mutex<BTreeMap<SocketAddr, Arc<Slot>>>,
+    /// By master, and by whether it is for [`Bulk`].
+    slots: Mutex<BTreeMap<(SocketAddr, bool), Arc<Slot>>>,
 }
 
 /// One per master. The lock is held while connecting, so that a burst of requests opens one connection.
@@ -94,11 +103,11 @@ impl Balancer {
     async fn send(self, mut request: Request<Body>) -> Result<Response<Incoming>, Error> {
         *request.uri_mut() = absolute(request.uri())?;
         let deadline = Instant::now() + WAIT_FOR_MASTER;
-        let mut attempts = 0;
+        let (mut attempts, is_bulk) = (0, request.extensions().get::<Bulk>().is_some());
         loop {
             attempts += 1;
             let choice = self.masters.pick(deadline).await?;
-            let Some(mut sender) = self.connection(&choice).await else {
+            let Some(mut sender) = self.connection(&choice, is_bulk).await else {
                 if Instant::now() >= deadline {
                     return Err(self.masters.none().into());
                 }
@@ -120,14 +129,14 @@ impl Balancer {
     }
 
     /// The open connection to a master, or a new one. `None`: the master is suspect now, pick again.
-    async fn connection(&self, choice: &Choice) -> Option<http2::SendRequest<Body>> {
-        let slot = self.pool.slots.lock().entry(choice.address).or_default().clone();
+    async fn connection(&self, choice: &Choice, is_bulk: bool) -> Option<http2::SendRequest<Body>> {
+        let slot = self.pool.slots.lock().entry((choice.address, is_bulk)).or_default().clone();
         let mut open = slot.open.lock().await;
         if let Some(open) = open.as_ref().filter(|open| !open.sender.is_closed() && !open.life.is_cancelled()) {
             return Some(open.sender.clone());
         }
         *open = None;
-        match timeout(CONNECT_TIMEOUT, self.connect(choice)).await {
+        match timeout(CONNECT_TIMEOUT, self.connect(choice, is_bulk)).await {
             Ok(Ok(sender)) => {
                 *open = Some(Open { sender: sender.clone(), life: choice.life.clone() });
                 Some(sender)
@@ -144,7 +153,7 @@ impl Balancer {
         }
     }
 
-    async fn connect(&self, choice: &Choice) -> Result<http2::SendRequest<Body>, connection::Error> {
+    async fn connect(&self, choice: &Choice, is_bulk: bool) -> Result<http2::SendRequest<Body>, connection::Error> {
         let tls = tls::speaking(&self.masters.tls(), b"h2");
         let address = choice.address;
         let life = choice.life.clone();
@@ -161,7 +170,7 @@ impl Balancer {
             .timer(TokioTimer::new())
             .adaptive_window(true)
             .keep_alive_interval(PING_AFTER)
-            .keep_alive_timeout(PING_TIMEOUT)
+            .keep_alive_timeout(if is_bulk { BULK_PING_TIMEOUT } else { PING_TIMEOUT })
             .handshake::<_, Body>(TokioIo::new(stream))
             .await?;
         let masters = self.masters.clone();

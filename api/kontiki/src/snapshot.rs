@@ -3,7 +3,7 @@
 //! | field | holds |
 //! |---|---|
 //! | host | the claim's UID |
-//! | tag `files` or `block` | the volume's mode. Only a complete and undamaged backup has it |
+//! | tag `files` or `block` | the volume's mode. Only a complete backup has it |
 //! | tag `cluster=ID` | the cluster that made it |
 //! | tag `namespace=UID` | the namespace that owns it |
 //! | tag `capacity=BYTES` | the volume's size |
@@ -16,7 +16,7 @@ use crate::local_storage::Form;
 use crate::node_storage::{BackupTask, Owner};
 use crate::repository::Backup;
 
-/// The tag that takes the place of the volume's mode when a backup has lost data.
+/// The tag of a backup that has lost data.
 pub const DAMAGED: &str = "damaged";
 const BLOCK: &str = "block";
 const FILES: &str = "files";

@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout};
 use super::plugins::device::MKFS_EXT4;
 use super::plugins::local::pool::Pool;
 use super::plugins::{loop_device, on_thread, unmet};
-use super::tasks::{self, Node as TaskNode, Runner};
+use super::tasks::{self, Node as TaskNode, runner::Runner};
 use super::{VolumeError, VolumeManager};
 use crate::api_errors::ErrorLog;
 use crate::compat::{self, SecretTasks};
@@ -70,11 +70,11 @@ struct Reporter {
 pub(crate) async fn run(inputs: Inputs) {
     let (mut own, config) = (inputs.node.clone(), inputs.config.clone());
     let mut errors = ErrorLog::new("report the node's local storage");
-    let (manager, runtime, table) = inputs.pods.clone();
+    let ((manager, runtime, table), kept_free) = (inputs.pods.clone(), inputs.kept_free);
     let mut reporter = Reporter {
         inputs: Arc::new(inputs),
         api: Api::all(config.client.clone()),
-        runner: Runner::new(TaskNode { config, manager, runtime, table }).await,
+        runner: Runner::new(TaskNode { config, manager, runtime, table, kept_free }).await,
         secret_tasks: SecretTasks::default(),
         watch: None,
         object: None,
@@ -142,7 +142,7 @@ impl Reporter {
                 bounded(compat::set_report(&config.client, &config.node_name, None)).await?
             }
             None if !status.pool.is_empty()
-                && on_node.is_none_or(|sent| differs(&sent, &without_conditions(&status))) =>
+                && on_node.is_none_or(|sent| differs(&sent, &as_on_node(&status))) =>
             {
                 bounded(compat::set_report(&config.client, &config.node_name, Some(status))).await?;
             }
@@ -174,8 +174,8 @@ impl Reporter {
     /// The status as it is now. If the pool cannot be read, it is the last one with the reason.
     async fn survey(&mut self, to_delete: &BTreeSet<String>, sent: Option<&NodeStorageStatus>) -> NodeStorageStatus {
         let (sent, now) = (sent.cloned().unwrap_or_default(), apimachinery::clock::now());
-        let (inputs, to_delete) = (self.inputs.clone(), to_delete.clone());
-        let (mut status, ready) = match on_thread(move || survey_pool(&inputs, &to_delete)).await {
+        let (inputs, to_delete, is_final) = (self.inputs.clone(), to_delete.clone(), self.object.is_some());
+        let (mut status, ready) = match on_thread(move || survey_pool(&inputs, &to_delete, is_final)).await {
             Ok(status) => {
                 (status, Condition::ready(Status::True, "PoolOpen", "the node can use its local volumes", now))
             }
@@ -185,19 +185,23 @@ impl Reporter {
             }
         };
         (status.conditions, status.outcomes) = (sent.conditions, self.runner.outcomes());
+        status.progress = self.runner.progress();
         condition::set(&mut status.conditions, ready);
         status
     }
 }
 
-fn without_conditions(status: &NodeStorageStatus) -> NodeStorageStatus {
+/// What the annotation of 0.2.0 can hold of it.
+fn as_on_node(status: &NodeStorageStatus) -> NodeStorageStatus {
     let mut status = status.clone();
     status.conditions.clear();
+    status.progress.clear();
     status
 }
 
-/// Serves the requests to delete, and describes the pool as it is then. It blocks.
-fn survey_pool(inputs: &Inputs, to_delete: &BTreeSet<String>) -> Result<NodeStorageStatus, VolumeError> {
+/// Serves the requests to delete, and describes the pool as it is then. It blocks. `is_final` says that the cluster cannot be
+/// rolled back to 0.2.0.
+fn survey_pool(inputs: &Inputs, to_delete: &BTreeSet<String>, is_final: bool) -> Result<NodeStorageStatus, VolumeError> {
     let pool = Pool::of(&inputs.config.dir);
     let failed = |error: std::io::Error| unmet(format!("cannot use the directory of local volumes: {error}"));
     let is_deleted = |handle: &&String| {
@@ -208,6 +212,8 @@ fn survey_pool(inputs: &Inputs, to_delete: &BTreeSet<String>) -> Result<NodeStor
     };
     let mut status = NodeStorageStatus::default();
     status.pool = pool.open().map_err(failed)?;
+    // On a full disk, the deletions must still be served.
+    pool.allow_wrappers(is_final).ok();
     status.deleted = to_delete.iter().filter(|handle| is_handle(handle)).filter(is_deleted).cloned().collect();
     status.images = pool.reserve_images().map_err(failed)?;
     status.available = pool.available(inputs.kept_free).map_err(failed)?;

@@ -19,21 +19,25 @@ pub(super) fn is_running(container: &ContainerStatus) -> bool {
 }
 
 /// Runs `copy` between the hooks of the volume's pods. Each pod that was asked before is asked afterwards, whatever fails.
-pub(super) fn around(
+///
+/// A hook gives the attempt's turn away. `copy` does not wait for another, since the application may be waiting for it.
+pub(super) fn around<T>(
     work: &Work,
     handle: &str,
-    copy: impl FnOnce() -> Result<(), VolumeError>,
-) -> Result<(), VolumeError> {
+    copy: impl FnOnce() -> Result<T, VolumeError>,
+) -> Result<T, VolumeError> {
     let uids = work.tokio.block_on(work.node.manager.hold(DRIVER, handle)).pods;
     let pods = uids.iter().filter_map(|uid| work.node.table.by_uid(uid)).filter(|entry| !entry.is_finished());
     let mut asked = Vec::new();
     let before = pods.into_iter().try_for_each(|entry| {
+        work.check()?;
         let result = run(work, &entry, BEFORE);
         asked.push(entry);
         result
     });
     let copied = before.and_then(|()| copy());
-    asked.iter().map(|entry| run(work, entry, AFTER)).fold(copied, Result::and)
+    let after = asked.iter().map(|entry| run(work, entry, AFTER)).fold(Ok(()), Result::and);
+    copied.and_then(|copied| after.map(|()| copied))
 }
 
 /// A JSON array is the program and its arguments; other text is for the container's shell.
@@ -54,6 +58,8 @@ fn run(work: &Work, entry: &Entry, hook: &str) -> Result<(), VolumeError> {
     // A container that does not run has nothing to flush.
     let mut present = runtime.pod(uid(pod)).into_iter().flat_map(|sandbox| sandbox.containers);
     let Some(running) = present.find(|it| it.name == container && is_running(it)) else { return Ok(()) };
+    work.attempt.give_way();
+    work.attempt.report.set_activity(&format!("running {hook} of pod {}", name(pod)));
     let ran = work.tokio.block_on(runtime.exec_sync(uid(pod), &running.id, words(command), TIMEOUT));
     let ran = ran.map_err(|error| failed(&format!("cannot run: {error}")))?;
     match ran.code {
