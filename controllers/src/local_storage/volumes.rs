@@ -77,7 +77,10 @@ impl NodePlan<'_> {
                     self.expand(volume, &claim, &self.now.strftime("%FT%TZ").to_string());
                     self.back_up(volume, &claim);
                 }
-            } else if let Ok(task) = serde_json::from_str(annotation(volume, RESTORING)) {
+            } else if let Ok(task) = serde_json::from_str(annotation(volume, RESTORING))
+                && volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain"
+                && !is_deleting(volume)
+            {
                 // The VolumeRestore reads the outcome.
                 self.want(Task::Restore(task));
             } else if is_provisioned(volume) && self.reclaim(volume, volumes) {
