@@ -32,8 +32,13 @@ impl S3 {
         assert!(weed.exists(), "SeaweedFS is missing: run `tools/bootstrap test`");
         fs::write(dir.join("s3.json"), IDENTITIES).expect("a file");
         write_private(&dir.join("s3"), "AWS_ACCESS_KEY_ID=test-key\nAWS_SECRET_ACCESS_KEY=test-secret\n");
-        let mut server = Command::new(weed);
-        server.current_dir(dir).env_clear().args(["server", "-dir=.", "-ip=10.0.0.254", "-master.telemetry=false"]);
+        // It names its sockets in /tmp after its ports, so two servers in different networks would take each other's.
+        let own_tmp =
+            "exec 3<\"$0\" && mount --no-canonicalize --bind . /tmp && cd /tmp && exec /proc/self/fd/3 \"$@\"";
+        let mut server = Command::new("unshare");
+        server.args(["--mount", "sh", "-c", own_tmp]).arg(weed);
+        server.current_dir(dir).env_clear().env("PATH", "/usr/bin:/bin");
+        server.args(["server", "-dir=.", "-ip=10.0.0.254", "-master.telemetry=false"]);
         server.args(["-master.volumeSizeLimitMB=64", "-volume.max=32", "-volume.minFreeSpace=0"]);
         server.args(["-s3", "-s3.config=s3.json", "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock"]);
         let log = fs::File::create(dir.join("weed.log")).expect("a log file");
