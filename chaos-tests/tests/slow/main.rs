@@ -25,11 +25,14 @@ mod nat_site;
 mod overload;
 mod real_software;
 mod released;
+mod restore_namespace;
 mod rolling_upgrade;
 mod rotation;
+mod slow_links;
 mod stack;
 mod upgrade;
 mod upgrade_command;
+mod volume_restores;
 #[path = "../volumes/steps.rs"]
 mod volume_steps;
 mod volumes;
