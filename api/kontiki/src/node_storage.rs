@@ -14,6 +14,7 @@ use crate::condition::{Condition, Time};
 use crate::local_storage::{Form, Stored};
 use crate::repository::{Backup, Repository};
 use crate::shared_storage::Share;
+use crate::snapshot::Snapshot;
 
 /// What the controllers ask of the node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, CustomResource, JsonSchema)]
@@ -153,6 +154,11 @@ impl Task {
         }
     }
 
+    /// Whether an image that it creates may get a wrapper. One for a rehearsal needs none.
+    pub fn may_wrap(&self) -> bool {
+        matches!(self, Self::Copy(CopyTask { unwrapped: false, .. }) | Self::Restore(RestoreTask { unwrapped: false, .. }))
+    }
+
     /// The namespace for which it works. Namespaces take turns, and the tasks of shared volumes count as one with an empty name.
     pub fn namespace(&self) -> &str {
         match self {
@@ -175,6 +181,9 @@ pub struct CopyTask {
     pub from: String,
     /// What to create.
     pub to: NewVolume,
+    /// Whether the new volume's class forbids a wrapper around its image.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unwrapped: bool,
     /// The longest that the pods of the source may be paused.
     pub pause_seconds: u32,
 }
@@ -220,6 +229,9 @@ pub struct RestoreTask {
     pub version: String,
     /// What to create.
     pub to: NewVolume,
+    /// Whether the new volume's class forbids a wrapper around its image.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unwrapped: bool,
     /// Only the backups of this namespace may be chosen. It is left out when an administrator asks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
@@ -235,6 +247,16 @@ pub struct Owner {
     /// When it was created. This decides for a backup that records no owner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
+}
+
+impl Snapshot {
+    /// Whether it was made in this namespace, and not in an earlier one with the same name.
+    pub fn belongs_to(&self, owner: &Owner) -> bool {
+        match self.namespace_uid() {
+            Some(uid) => uid == owner.uid,
+            None => owner.since.is_some_and(|since| self.time >= since.0),
+        }
+    }
 }
 
 /// Which directory to provide.

@@ -19,6 +19,7 @@ pub const SESSION: &str = "session";
 pub const CATALOG: &str = "/kontiki-volume-backups/v1";
 /// How many backups a [`State`] lists.
 pub const LISTED_MAX: usize = 40;
+const SHORT_ID_CHARS: usize = 8;
 
 /// The restic repository of a claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -102,6 +103,13 @@ pub struct Backup {
     /// The moment that it shows.
     #[schemars(with = "Time")]
     pub time: Timestamp,
+}
+
+impl Snapshot {
+    /// Its short ID and its time.
+    pub fn summary(&self) -> Backup {
+        Backup { id: self.id.chars().take(SHORT_ID_CHARS).collect(), time: self.time }
+    }
 }
 
 /// The record of one volume's backups, from which their schedule follows.

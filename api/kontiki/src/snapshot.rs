@@ -13,14 +13,11 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::local_storage::Form;
-use crate::node_storage::{BackupTask, Owner};
-use crate::repository::Backup;
 
 /// The tag of a backup that has lost data.
 pub const DAMAGED: &str = "damaged";
 const BLOCK: &str = "block";
 const FILES: &str = "files";
-const SHORT_ID_CHARS: usize = 8;
 
 /// One of restic's snapshots, as `restic snapshots --json` prints it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,18 +36,13 @@ pub struct Snapshot {
     pub tags: Vec<String>,
 }
 
-/// The tag for the mode of a volume of this form.
-pub fn mode_tag(form: Form) -> &'static str {
-    if form == Form::Block { BLOCK } else { FILES }
-}
-
-/// The tags of the backup that a task makes in this cluster. What is not known is left out.
-pub fn tags_for(task: &BackupTask, cluster: &str) -> Vec<String> {
-    let capacity = if task.capacity == 0 { String::new() } else { task.capacity.to_string() };
-    let values = [("cluster", cluster), ("namespace", &task.namespace_uid), ("capacity", &capacity)];
+/// The tags of a new backup. What is not known, and so empty or 0, is left out.
+pub fn tags(form: Form, cluster: &str, namespace_uid: &str, capacity: u64) -> Vec<String> {
+    let capacity = if capacity == 0 { String::new() } else { capacity.to_string() };
+    let values = [("cluster", cluster), ("namespace", namespace_uid), ("capacity", &capacity)];
     let known =
         values.into_iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| format!("{name}={value}"));
-    std::iter::once(mode_tag(task.form).to_owned()).chain(known).collect()
+    std::iter::once(if form == Form::Block { BLOCK } else { FILES }.to_owned()).chain(known).collect()
 }
 
 impl Snapshot {
@@ -86,18 +78,5 @@ impl Snapshot {
     /// The volume's capacity in bytes, unless 0.2.0 made it.
     pub fn capacity(&self) -> Option<u64> {
         self.value("capacity")?.parse().ok()
-    }
-
-    /// Whether it was made in this namespace, and not in an earlier one with the same name.
-    pub fn belongs_to(&self, owner: &Owner) -> bool {
-        match self.namespace_uid() {
-            Some(uid) => uid == owner.uid,
-            None => owner.since.is_some_and(|since| self.time >= since.0),
-        }
-    }
-
-    /// Its short ID and its time.
-    pub fn summary(&self) -> Backup {
-        Backup { id: self.id.chars().take(SHORT_ID_CHARS).collect(), time: self.time }
     }
 }

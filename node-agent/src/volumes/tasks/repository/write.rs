@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use kontiki_api::build;
 use kontiki_api::node_storage::{BackupTask, Outcome};
 use kontiki_api::repository::LISTED_MAX;
-use kontiki_api::snapshot::{DAMAGED, Snapshot, tags_for};
+use kontiki_api::snapshot::{self, DAMAGED, Snapshot};
 use serde::{Deserialize, Serialize};
 
 use super::repair::{self, Cursor, Finding};
@@ -121,7 +121,8 @@ impl<'a> Writer<'a> {
         self.save_notes();
         let (restic, task) = (&self.restic, self.task);
         restic.attempt.report.set_activity("uploading");
-        let (tags, time) = (tags_for(task, &restic.session.cluster), source.time.strftime("%F %T").to_string());
+        let tags = snapshot::tags(task.form, &restic.session.cluster, &task.namespace_uid, task.capacity);
+        let time = source.time.strftime("%F %T").to_string();
         let mut arguments = vec!["backup", "--host", &task.claim_uid, "--time", &time, DATA];
         arguments.extend(tags.iter().flat_map(|tag| ["--tag", tag]));
         let parent = self.earlier.iter().rfind(|it| it.is_good() && retention::is_own(it, task, &restic.session));
