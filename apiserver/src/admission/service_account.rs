@@ -7,13 +7,15 @@ use api::{
 
 use super::{Change, Operation, json_of};
 use crate::{
-    authorization::node::references::{self, MIRROR},
+    authorization::node::references::{self, MIRROR, items},
     error::{Error, Result},
 };
 
 const MOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const VOLUME: &str = "kube-api-access-";
 const TOKEN_SECONDS: i64 = 3607;
+/// On an account whose pods may use only the Secrets that it lists.
+const LIMIT: &str = "kubernetes.io/enforce-mountable-secrets";
 
 pub(super) async fn admit(change: &Change<'_>, pod: &mut Object) -> Result<()> {
     if !change.is("", "pods") || change.operation != Operation::Create {
@@ -48,6 +50,36 @@ pub(super) async fn admit(change: &Change<'_>, pod: &mut Object) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Keeps a new pod, and the ephemeral containers that join one, to the Secrets of an account that asks for that.
+pub(super) fn limit_secrets(change: &Change<'_>, pod: &Object) -> Result<()> {
+    let is_new = change.is("", "pods") && change.operation == Operation::Create;
+    if !is_new && !change.is_part("pods", "ephemeralcontainers") {
+        return Ok(());
+    }
+    let name = pod.str_at("spec.serviceAccountName");
+    let account = change.storage.local_json("", "serviceaccounts", change.namespace, name).unwrap_or_default();
+    if !matches!(account["metadata"]["annotations"][LIMIT].as_str(), Some("1" | "t" | "T" | "true" | "True" | "TRUE")) {
+        return Ok(());
+    }
+    let mut pod = json_of(pod)?;
+    let pulls = pod["spec"]["imagePullSecrets"].take();
+    let before = change.old.map(json_of).transpose()?.map(|mut old| {
+        old["spec"]["imagePullSecrets"].take();
+        references::of_pod(&old, "secrets")
+    });
+    let mounted = references::of_pod(&pod, "secrets");
+    let mounted = mounted.iter().filter(|it| before.as_ref().is_none_or(|before| !before.contains(it)));
+    let pulled = items(&pulls).filter(|_| is_new).filter_map(|it| Some(("imagePullSecrets", it["name"].as_str()?)));
+    let mut used = mounted.map(|secret| ("secrets", secret.as_str())).chain(pulled);
+    let Some((list, secret)) = used.find(|(list, secret)| !items(&account[*list]).any(|it| it["name"] == *secret))
+    else {
+        return Ok(());
+    };
+    let why =
+        format!("service account {name} has {LIMIT} and does not list the secret {secret:?}: add it to its {list}");
+    Err(Status::forbidden(Grouped::new("", "pods"), change.name, &why).into())
 }
 
 /// A mirror pod runs as no account and has no credentials, whoever creates it.

@@ -45,12 +45,7 @@ pub(crate) async fn serve(
         Some(answer) => answer?,
         None => return Err(unavailable(backend, "it stopped being available during the request")),
     };
-    // The client would follow it with its credentials.
-    if answer.status().is_redirection() && answer.headers().contains_key(header::LOCATION) {
-        let mut status = Status::unknown("the backend attempted to redirect this request, which is not permitted");
-        status.code = 502;
-        return Err(status.into());
-    }
+    relay::refuse_redirect(&answer)?;
     let mut response = relay::answer_to(server, &parts, answer)?;
     if info.verb == "watch" && response.status().is_success() {
         // Clients open a watch again that has ended, but report one that has broken.

@@ -142,7 +142,8 @@ async fn callers(api: &Fixture) {
     );
 
     let stranger =
-        api.call(Request::get(SECRETS).header("authorization", "Bearer x").body(Body::empty()).unwrap()).await;
+        api.call(Request::get(SECRETS).header("authorization", "Bearer marker").body(Body::empty()).unwrap()).await;
+    assert!(!format!("{}{}", stranger.text(), last(api, &stranger)).contains("marker"));
     assert_eq!(stages(api, stranger.header("audit-id")), "ResponseStarted");
     let event = last(api, &stranger);
     assert_eq!((&event["user"], &event["responseStatus"]["code"]), (&json!({}), &json!(401)));

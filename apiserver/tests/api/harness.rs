@@ -52,8 +52,8 @@ impl Authority {
     }
 }
 
-/// Agents that answer every request with its own path and query, and refuse what holds the word "refuse". The node
-/// `measured` responds with its usage instead.
+/// Agents that answer every request with its own path and query, refuse what holds the word "refuse", and redirect what
+/// holds "redirect". The node `measured` responds with its usage instead.
 struct Echo;
 
 const USAGE: &str = r#"{"node": {"memory": {"workingSetBytes": 3145728},
@@ -68,7 +68,11 @@ impl NodeDialer for Echo {
             let uri = request.uri().to_string();
             let code = if uri.contains("refuse") { 400 } else { 200 };
             let body = if place.starts_with("measured ") { USAGE.to_owned() } else { format!("{place} {uri}\n") };
-            let response = Response::builder().status(code).body(body);
+            let mut response = Response::builder().status(code);
+            if uri.contains("redirect") {
+                response = response.status(307).header(header::LOCATION, "/marker");
+            }
+            let response = response.body(body);
             async move { response }
         });
         let io = hyper_util::rt::TokioIo::new(far);

@@ -333,6 +333,9 @@ async fn a_mirror_pod_belongs_to_its_node_and_refers_to_nothing() {
         let refusal = api.post(PODS, &mirror(json!([]), volume)).await.refusal(403);
         assert!(refusal.contains("a mirror pod may not"), "{refusal}");
     }
+    let mut with_devices = mirror(json!([owner]), empty.clone());
+    with_devices["spec"]["resourceClaims"] = json!([{ "name": "c", "resourceClaimName": "theirs" }]);
+    check(&api, Method::POST, PODS, &with_devices, 403).await;
     check(&api, Method::POST, PODS, &mirror(json!([owner]), empty), 201).await;
 
     let mut made = mirror(json!([]), json!({ "name": "v", "configMap": { "name": "settings" } }));
@@ -347,6 +350,7 @@ async fn a_node_writes_only_its_own_part() {
     let claim = format!("{CORE}/persistentvolumeclaims/mine/status");
     let source = json!({ "configMap": { "namespace": "a", "name": "b", "kubeletConfigKey": "c" } });
     let status = |status: Value| json!({ "status": status });
+    let owner = json!({ "apiVersion": "v1", "kind": "Namespace", "name": "gone", "uid": "u" });
     for (path, patch, code) in [
         (claim.as_str(), status(json!({ "capacity": { "storage": "2Gi" } })), 200),
         (&claim, status(json!({ "phase": "Lost" })), 403),
@@ -359,6 +363,7 @@ async fn a_node_writes_only_its_own_part() {
         ),
         (&format!("{PODS}/theirs/status"), status(json!({ "phase": "Running" })), 403),
         ("/api/v1/nodes/one", json!({ "spec": { "configSource": source } }), 403),
+        ("/api/v1/nodes/one", json!({ "metadata": { "ownerReferences": [owner] } }), 403),
     ] {
         check(&api, Method::PATCH, path, &patch, code).await;
     }

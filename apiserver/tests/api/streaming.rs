@@ -8,7 +8,7 @@ use crate::harness::Fixture;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
-async fn with_pods() -> Fixture {
+pub(crate) async fn with_pods() -> Fixture {
     let api = Fixture::start().await;
     let account = json!({ "metadata": { "name": "default" } });
     api.post("/api/v1/namespaces/default/serviceaccounts", &account).await.expect(201);

@@ -82,6 +82,34 @@ async fn a_broken_webhook_is_called_once_and_can_be_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_webhooks_redirect_is_not_followed() {
+    let (api, server) = (Fixture::start().await, Server::start(&Certificate::new(false)).await);
+    validate_with(&api, &[("check", json!({}))], &|path| server.config(path)).await;
+    fails_with(&api, &json!({ "check": { "http": 307 } }), "failed calling webhook").await;
+    assert!(server.take().iter().all(|(path, _)| path == "check"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_webhook_sees_a_node_as_it_was_before_the_update() {
+    let (api, server) = (Fixture::start().await, Server::start(&Certificate::new(false)).await);
+    let node = |value: &str| json!({ "metadata": { "name": "one", "labels": { "hooked": value } } });
+    api.post("/api/v1/nodes", &node("old")).await.expect(201);
+    let rule =
+        json!({ "apiGroups": [""], "apiVersions": ["v1"], "resources": ["*", "nodes/status"], "operations": ["*"] });
+    validate_with(&api, &[("check", json!({ "rules": [rule] }))], &|path| server.config(path)).await;
+    is_called(&api).await;
+    for (path, before, after) in [("/api/v1/nodes/one", "old", "new"), ("/api/v1/nodes/one/status", "new", "newer")] {
+        let mut patch = node(after);
+        patch["status"] = json!({ "nodeInfo": { "bootID": after } });
+        api.merge(path, &patch).await.expect(200);
+        let (_, review) = server.take().pop().unwrap();
+        let old = &review["request"]["oldObject"];
+        assert_eq!(old["metadata"]["labels"]["hooked"], before);
+        assert_ne!(old["status"]["nodeInfo"]["bootID"], after);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_certificate_is_verified() {
     let (api, server) = (Fixture::start().await, Server::start(&Certificate::new(true)).await);
     let with = |field: &'static str, value: Value| {

@@ -71,7 +71,9 @@ async fn node(call: &Call, path: &str, body: Body) -> Result<Response> {
     match port {
         None | Some(agent::PORT) => {
             let request = request(call, path, name.object, body)?;
-            relay::answer(call, agent.ask(request).await?)
+            let answer = agent.ask(request).await?;
+            relay::refuse_redirect(&answer)?;
+            relay::answer(call, answer)
         }
         Some(port) => {
             name.check_direct()?;
@@ -93,6 +95,7 @@ async fn to(call: &Call, target: &Target, path: &str, body: Body) -> Result<Resp
     let request = request(call, path, &authority, body)?;
     let answer = match target {
         Target::Direct { address, port } => {
+            target::check_address(*address)?;
             let io = direct(*address, *port).await.map_err(|error| unreachable(&error))?;
             agent::send(call, io, request).await
         }

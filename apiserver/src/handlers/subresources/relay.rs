@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::status::Status;
 use axum::{body::Body, response::Response};
-use http::{StatusCode, request::Parts};
+use http::{StatusCode, header, request::Parts};
 use http_body_util::{BodyExt, Limited};
 use hyper::{
     body::Incoming,
@@ -16,7 +16,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{error::Result, rest::call::Call, server::Server};
+use crate::{error::Result, request::upgrade, rest::call::Call, server::Server};
 
 /// Headers that concern one connection only.
 pub(crate) const HOP_BY_HOP: [&str; 7] =
@@ -35,6 +35,9 @@ pub(super) fn answer(call: &Call, answer: http::Response<Incoming>) -> Result<Re
 /// The same for a request that is not for one of this server's resources.
 pub(crate) fn answer_to(server: &Server, request: &Parts, answer: http::Response<Incoming>) -> Result<Response> {
     if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
+        if upgrade::is_upgrade(&request.headers) {
+            refuse_redirect(&answer)?;
+        }
         let mut answer = answer.map(Body::new);
         for name in HOP_BY_HOP {
             answer.headers_mut().remove(name);
@@ -55,6 +58,16 @@ pub(crate) fn answer_to(server: &Server, request: &Parts, answer: http::Response
         }
     });
     Ok(switched)
+}
+
+/// The client would follow a redirect with its credentials, to another pod or another server.
+pub(crate) fn refuse_redirect(answer: &http::Response<Incoming>) -> Result<()> {
+    if !answer.status().is_redirection() || !answer.headers().contains_key(header::LOCATION) {
+        return Ok(());
+    }
+    let mut status = Status::unknown("the backend attempted to redirect this request, which is not permitted");
+    status.code = 502;
+    Err(status.into())
 }
 
 /// A refusal in the other side's own words.

@@ -148,7 +148,9 @@ async fn serve(state: Arc<State>, request: Request<Incoming>) -> Result<Response
     };
     let code = u16::try_from(script["http"].as_u64().unwrap_or(200)).unwrap();
     let content_type = if code == 200 { "application/json" } else { "text/plain" };
-    Ok(Response::builder().status(code).header("content-type", content_type).body(body).unwrap())
+    let response = Response::builder().status(code).header("content-type", content_type);
+    let response = if code == 307 { response.header("location", "/marker") } else { response };
+    Ok(response.body(body).unwrap())
 }
 
 fn set(target: &mut Value, members: &Value) {

@@ -77,6 +77,14 @@ impl<'a> Name<'a> {
     }
 }
 
+/// Refuses an address that would lead to this master's own loopback or link. A node can report any address as its own.
+pub(super) fn check_address(address: IpAddr) -> Result<()> {
+    match api::names::endpoint_ip(&address.to_string()).first() {
+        Some(why) => Err(Status::bad_request(format!("address not allowed: {address} {why}")).into()),
+        None => Ok(()),
+    }
+}
+
 /// A pod, by default at the first port that it names.
 pub(super) async fn pod(call: &Call) -> Result<Target> {
     let name = Name::parse(&call.info.name)?;
@@ -180,6 +188,15 @@ mod tests {
         assert_eq!(parsed(":80"), None);
         assert_eq!(Name::parse("web:8080").unwrap().number().unwrap(), Some(8080));
         assert!(Name::parse("web:http").unwrap().number().is_err());
+    }
+
+    #[test]
+    fn loopback_and_link_local_addresses_are_refused_in_every_form() {
+        let is_allowed = |text: &str| check_address(text.parse().unwrap()).is_ok();
+        for text in ["127.0.0.2", "::1", "::ffff:127.0.0.1", "0.0.0.0", "::", "169.254.0.1", "fe80::1"] {
+            assert!(!is_allowed(text), "{text}");
+        }
+        assert!(is_allowed("192.0.2.1") && is_allowed("2001:db8::1"));
     }
 
     #[test]
