@@ -38,6 +38,7 @@ pub(crate) mod pod_security;
 pub(crate) mod pod_topology_labels;
 mod policy_params;
 pub(crate) mod priority;
+mod proxy_class;
 mod resource_claim_status;
 pub(crate) mod resource_quota;
 pub(crate) mod role_escalation;
@@ -177,6 +178,7 @@ pub(crate) async fn complete(change: &Change<'_>, object: &mut Object) -> Result
 /// Plugins that look at the object as it is about to be stored.
 pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
     limit_ranger::validate(change, object)?;
+    service_account::limit_secrets(change, object)?;
     pod_security::admit(change, object)?;
     priority::validate(change, object)?;
     persistent_volume_claim_resize::admit(change, object).await?;
@@ -192,6 +194,7 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
     fence::admit(change, object)?;
     node_network::admit(change, object).await?;
     kontiki_kinds::admit(change, object).await?;
+    proxy_class::admit(change, object).await?;
     no_effect::warn(change, object);
     ingress_hosts::warn(change, object);
     kontiki_keys::warn(change, object);

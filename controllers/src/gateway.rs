@@ -25,7 +25,7 @@ use crate::framework::plan::{Act, Action, Pace, Plan, Step};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::ingress::challenges;
 use crate::ingress::class::NAME as CLASS;
-use crate::ingress::manifests::{MANAGED_BY_LABEL, Spec};
+use crate::ingress::manifests::{MANAGED_BY_LABEL, NODES_ANNOTATION, Spec};
 use crate::ingress::proxy::{Proxy, changes_format, changes_release, deletion, event_subject};
 use crate::ingress::references::{CachedCluster, touched_terms};
 use crate::meta::{at_revision, fnv1a};
@@ -476,7 +476,7 @@ fn serve(
         plan.step(Pace::Together, proxy.removal());
     } else {
         let about = event_subject(&resource.api_version(), "Gateway", &gateway.metadata);
-        let spec = spec(proxy, resource, gateway, &output);
+        let spec = spec(proxy, resource, gateway, class, &output);
         if let Err(why) = proxy.ensure(&mut plan, &spec, std::mem::take(&mut output.configuration), Some(&about)) {
             output = translate(&ProxyState { why_unavailable: Some(why), ..state });
         }
@@ -499,7 +499,7 @@ fn serve(
     plan
 }
 
-fn spec(proxy: &Proxy<'_>, resource: &Resource, gateway: &Gateway, output: &Translation) -> Spec {
+fn spec(proxy: &Proxy<'_>, resource: &Resource, gateway: &Gateway, class: &GatewayClass, output: &Translation) -> Spec {
     let Metadata { name, uid, .. } = &gateway.metadata;
     let mut labels = gateway.infrastructure().labels.clone();
     if name.len() <= LABEL_BYTES_MAX {
@@ -516,5 +516,7 @@ fn spec(proxy: &Proxy<'_>, resource: &Resource, gateway: &Gateway, output: &Tran
         udp_ports: output.udp_ports.clone(),
         addresses: output.addresses.clone(),
         critical: false,
+        has_node_ports: true,
+        nodes: class.metadata.annotations.get(NODES_ANNOTATION).cloned(),
     }
 }

@@ -1,6 +1,7 @@
-//! The Ingress controller: keeps the built-in class, one proxy for all its Ingresses, and their addresses.
+//! The Ingress controller: keeps the built-in class, the proxies of the Ingresses, and their addresses.
 //!
-//! The proxy exists only while an Ingress uses it.
+//! The shared proxy exists only while an Ingress uses it. That of a separate class exists as long as the class, which owns it, so
+//! that it keeps its address and the operator's restrictions. One item reconciles all proxies, since they share the claims.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,14 +9,14 @@ use std::time::Duration;
 
 use ::ingress::route_table::parts::Kind;
 use ::ingress::translation::Metadata;
-use ::ingress::translation::ingress::{Claims, HTTP_PORT, HTTPS_PORT, Ingress, Translation, Warning, translate};
+use ::ingress::translation::ingress::{Claims, HTTP_PORT, HTTPS_PORT, Ingress, Translation, Warning, translate_some};
 use client::Key;
 use client::built_in::Component;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kontiki_api::host_claim::HostClaim;
 use serde_json::{Value, json};
 
-use self::class::Classes;
+use self::class::{Class, Classes};
 use self::hosts::{Record, Writes};
 use self::manifests::Spec;
 use self::proxy::{Proxy, changes_format, changes_release, event_subject};
@@ -154,13 +155,12 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
         return hosts::reconcile_status(context.caches, &item.key, context.now).unwrap_or_default();
     }
     let classes = Classes::of(context.caches);
-    let proxy = Proxy { caches: context.caches, key: proxy_key() };
     if classes.is_incomplete() {
         Plan::default()
     } else if item.resource == INGRESSES {
-        reconcile_status(&proxy, &classes, &item.key).unwrap_or_default()
+        reconcile_status(context.caches, &classes, &item.key).unwrap_or_default()
     } else {
-        reconcile_proxy(context, &proxy, &classes)
+        reconcile_proxies(context, &classes)
     }
 }
 
@@ -168,59 +168,101 @@ fn subject(ingress: &Metadata) -> ObjectReference {
     event_subject(&INGRESSES.api_version(), "Ingress", ingress)
 }
 
-fn reconcile_proxy(context: &Context<'_>, proxy: &Proxy<'_>, classes: &Classes) -> Plan {
-    let mut plan = Plan::default();
-    let entries = context.caches.of(&INGRESSES).list();
+fn reconcile_proxies(context: &Context<'_>, classes: &Classes) -> Plan {
+    let (mut plan, caches) = (Plan::default(), context.caches);
+    let entries = caches.of(&INGRESSES).list();
     let ingresses = entries.iter().filter_map(|entry| entry.decode::<Ingress>().ok());
-    let ingresses: Vec<Ingress> = ingresses.filter(|ingress| classes.serves(ingress)).collect();
-    let table = context.caches.get(&SECRETS, &proxy.secret_key(Kind::Routes, 0));
-    let record = Record::of(proxy, &ingresses);
-    if ingresses.is_empty() && (table.is_none() || context.caches.is_disabled(Component::Ingress)) {
-        plan.step(Pace::Together, proxy.removal());
+    let ingresses: Vec<Ingress> = ingresses.filter(|ingress| classes.proxy_of(ingress).is_some()).collect();
+    let shared = Proxy { caches, key: proxy_key() };
+    let table = caches.get(&SECRETS, &shared.secret_key(Kind::Routes, 0));
+    let record = Record::of(&shared, &ingresses);
+    let is_idle = ingresses.is_empty() && table.is_none() && classes.separate().next().is_none();
+    if is_idle || caches.is_disabled(Component::Ingress) {
+        let separate = classes.separate().flat_map(|class| Proxy { caches, key: class.proxy() }.removal());
+        plan.step(Pace::Together, shared.removal().into_iter().chain(separate).collect());
         let Writes { before_table, after_table } = record.update(&Claims::default());
         plan.step(Pace::Together, before_table.into_iter().chain(after_table).collect());
         return plan;
     }
-    let Translation { configuration, warnings, claims, .. } =
-        translate(&ingresses, &CachedCluster::new(context.caches), &record.claims, context.now);
-    let spec = Spec {
-        key: proxy_key(),
-        owners: Vec::new(),
+    let cluster = CachedCluster::new(caches);
+    let is_at = |proxy: &Key, ingress: &Ingress| classes.proxy_of(ingress).as_ref() == Some(proxy);
+    let translate =
+        |proxy: &Key| translate_some(&ingresses, &|it| is_at(proxy, it), &cluster, &record.claims, context.now);
+    let mut translation = translate(&shared.key);
+    translation.warnings.extend(classes.sharing(&ingresses));
+    let complaint =
+        newest(ingresses.iter()).map(|about| warning(&about, "ProxyFailed", "The claims of hosts cannot be stored: "));
+    let complain = |act: Act| {
+        // It may conflict with the write of that claim's status, and is then simply repeated.
+        let may_conflict = matches!(&act.action, Action::Patch { resource, .. } if *resource == HOST_CLAIMS);
+        Act { on_failure: complaint.clone().filter(|_| !may_conflict), ..act }
+    };
+    let Writes { before_table, after_table } = record.update(&translation.claims);
+    plan.step(Pace::SlowStart, before_table.into_iter().map(complain).collect());
+    if translation.claims.has_releases() {
+        plan.wake(RELEASE_PERIOD);
+    }
+    let user = newest(ingresses.iter().filter(|it| is_at(&shared.key, it)));
+    if user.is_some() || table.is_some() {
+        serve(&mut plan, context, &spec(classes, None), translation, user.as_ref());
+    } else {
+        plan.step(Pace::Together, shared.removal());
+    }
+    // Once the table is empty, its age is the time for which the proxy has been unused.
+    if let Some(table) = table.filter(|_| user.is_none() && plan.steps.is_empty()) {
+        let unused = context.instant.saturating_duration_since(table.received);
+        match UNUSED_FOR.checked_sub(unused).filter(|left| !left.is_zero()) {
+            Some(left) => plan.wake(left),
+            None => plan.step(Pace::Together, shared.removal()),
+        }
+    }
+    for class in classes.separate() {
+        let spec = spec(classes, Some(class));
+        let user = newest(ingresses.iter().filter(|it| is_at(&spec.key, it)));
+        serve(&mut plan, context, &spec, translate(&spec.key), user.as_ref());
+    }
+    plan.step(Pace::SlowStart, after_table.into_iter().map(complain).collect());
+    plan
+}
+
+/// The Ingress that hears of a failure.
+fn newest<'a>(ingresses: impl Iterator<Item = &'a Ingress>) -> Option<ObjectReference> {
+    ingresses.map(|ingress| &ingress.metadata).max_by_key(|&metadata| &metadata.creation_timestamp).map(subject)
+}
+
+/// The proxy of a separate class, or else the shared one.
+fn spec(classes: &Classes, separate: Option<&Class>) -> Spec {
+    let owner = |Class { metadata, .. }: &Class| {
+        let api_version = INGRESS_CLASSES.api_version();
+        json!({"apiVersion": api_version, "kind": "IngressClass", "name": metadata.name, "uid": metadata.uid})
+    };
+    Spec {
+        key: separate.map_or_else(proxy_key, Class::proxy),
+        owners: separate.into_iter().map(owner).collect(),
         labels: Strings::new(),
         annotations: Strings::new(),
         ports: BTreeSet::from([HTTP_PORT, HTTPS_PORT]),
         udp_ports: BTreeSet::new(),
         addresses: Vec::new(),
         critical: true,
-    };
-    let newest =
-        ingresses.iter().max_by(|one, other| one.metadata.creation_timestamp.cmp(&other.metadata.creation_timestamp));
-    let about = newest.map(|ingress| subject(&ingress.metadata));
-    let complaint = about.as_ref().map(|about| warning(about, "ProxyFailed", "The claims of hosts cannot be stored: "));
-    let complain = |act: Act| {
-        // It may conflict with the write of that claim's status, and is then simply repeated.
-        let may_conflict = matches!(&act.action, Action::Patch { resource, .. } if *resource == HOST_CLAIMS);
-        Act { on_failure: complaint.clone().filter(|_| !may_conflict), ..act }
-    };
-    let Writes { before_table, after_table } = record.update(&claims);
-    plan.step(Pace::SlowStart, before_table.into_iter().map(complain).collect());
-    if claims.has_releases() {
-        plan.wake(RELEASE_PERIOD);
+        // A node's address may be the public one.
+        has_node_ports: separate.is_none(),
+        nodes: classes.nodes(separate),
     }
-    match proxy.ensure(&mut plan, &spec, configuration, about.as_ref()) {
-        Ok(()) => report(&mut plan, context, proxy, &warnings),
-        Err(why) => plan.notes.extend(about.map(|about| warning(&about, "ProxyFailed", format!("Not served: {why}")))),
+}
+
+fn serve(
+    plan: &mut Plan,
+    context: &Context<'_>,
+    spec: &Spec,
+    translation: Translation<'_>,
+    about: Option<&ObjectReference>,
+) {
+    let proxy = Proxy { caches: context.caches, key: spec.key.clone() };
+    match proxy.ensure(plan, spec, translation.configuration, about) {
+        Ok(()) => report(plan, context, &proxy, &translation.warnings),
+        Err(why) => plan.notes.extend(about.map(|about| warning(about, "ProxyFailed", format!("Not served: {why}")))),
     }
-    plan.step(Pace::SlowStart, after_table.into_iter().map(complain).collect());
-    // Once the table is empty, its age is the time for which the proxy has been unused.
-    if let Some(table) = table.filter(|_| ingresses.is_empty() && plan.steps.is_empty()) {
-        let unused = context.instant.saturating_duration_since(table.received);
-        match UNUSED_FOR.checked_sub(unused).filter(|left| !left.is_zero()) {
-            Some(left) => plan.wake(left),
-            None => plan.step(Pace::Together, proxy.removal()),
-        }
-    }
-    plan
 }
 
 /// Every change of an endpoint brings all warnings again. Each gets an Event when it is new, and once in a period.
@@ -255,9 +297,9 @@ fn report(plan: &mut Plan, context: &Context<'_>, proxy: &Proxy<'_>, warnings: &
 }
 
 /// The status of another controller's Ingress is only cleared of what this one wrote.
-fn reconcile_status(proxy: &Proxy<'_>, classes: &Classes, key: &Key) -> Option<Plan> {
+fn reconcile_status(caches: &Caches, classes: &Classes, key: &Key) -> Option<Plan> {
     let mut plan = Plan::default();
-    let entry = proxy.caches.get(&INGRESSES, key)?;
+    let entry = caches.get(&INGRESSES, key)?;
     let (ingress, whole): (Ingress, Value) = (entry.decode().ok()?, entry.decode().ok()?);
     let mut managers = whole["metadata"]["managedFields"].as_array().into_iter().flatten();
     let wrote_status = managers
@@ -267,12 +309,12 @@ fn reconcile_status(proxy: &Proxy<'_>, classes: &Classes, key: &Key) -> Option<P
     if let Some(why) = classes.why_unserved(&ingress, has_foreign_address) {
         plan.notes.push(warning(&subject(&ingress.metadata), "NotServed", why));
     }
-    let addresses = match (classes.serves(&ingress), wrote_status) {
+    let addresses = match (classes.proxy_of(&ingress).map(|key| Proxy { caches, key }), wrote_status) {
         // Scripts wait for the address, so it first appears when it serves.
-        (true, _) if present.is_null() && proxy.state().why_unavailable.is_some() => return Some(plan),
-        (true, _) => proxy.addresses(),
-        (false, true) => Vec::new(),
-        (false, false) => return Some(plan),
+        (Some(proxy), _) if present.is_null() && proxy.state().why_unavailable.is_some() => return Some(plan),
+        (Some(proxy), _) => proxy.addresses(),
+        (None, true) => Vec::new(),
+        (None, false) => return Some(plan),
     };
     let entry = |address: String| match address.parse::<IpAddr>() {
         Ok(_) => json!({"ip": address}),

@@ -13,6 +13,8 @@ pub mod translation;
 
 pub use compat::{acme, feed, table, translate};
 
+/// The controller of an IngressClass that has a proxy and an address of its own. Release 0.2.0 leaves such a class alone.
+pub const SEPARATE_CONTROLLER: &str = "kontiki.io/separate-ingress-controller";
 /// The image of the proxy's pods. Each agent makes it from its own executable.
 pub const IMAGE: &str = "kontiki.io/kontiki:builtin";
 /// A label of the nodes whose agent can make [`IMAGE`]. Its value is the agent's release.

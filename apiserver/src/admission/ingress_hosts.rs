@@ -10,10 +10,10 @@ use kontiki_api::host_claim::{Claimant, HostClaim, Role, Subject};
 use serde_json::Value;
 
 use super::Change;
+use super::proxy_class::{CONTROLLER, SEPARATE_CONTROLLER};
 use crate::compat::ingress_hosts as text_record;
 
 const GROUP: &str = "networking.k8s.io";
-const CONTROLLER: &str = "kontiki.io/ingress-controller";
 const SHARE: &str = "kontiki.io/share-hosts-with";
 /// More warnings have no room in a response.
 const WARNINGS_MAX: usize = 16;
@@ -74,7 +74,7 @@ fn is_built_in(change: &Change<'_>, ingress: &Value) -> bool {
             super::default_class::find(change, GROUP, "ingressclasses", &[super::default_ingress_class::MARK])
         });
     let class = class.and_then(|name| change.storage.local_json(GROUP, "ingressclasses", "", &name));
-    class.is_some_and(|class| class["spec"]["controller"] == CONTROLLER)
+    class.is_some_and(|class| [CONTROLLER, SEPARATE_CONTROLLER].iter().any(|it| class["spec"]["controller"] == *it))
 }
 
 /// The hosts of the rules, with `*` for none, and those of the certificates that are no wildcards.

@@ -44,13 +44,18 @@ pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     }
 }
 
-async fn require_feature_level(change: &Change<'_>) -> Result<()> {
+/// Whether the cluster is past a rollback to 0.2.0.
+pub(super) async fn is_committed(change: &Change<'_>) -> Result<bool> {
     let is_reached = || change.storage.store().feature_level() >= FEATURE_LEVEL;
     if !is_reached() {
         change.storage.barrier().await?;
     }
+    Ok(is_reached())
+}
+
+async fn require_feature_level(change: &Change<'_>) -> Result<()> {
     let why = "the cluster's upgrade can still be rolled back to a release without this kind: run `kontiki upgrade --commit` first";
-    if is_reached() {
+    if is_committed(change).await? {
         Ok(())
     } else {
         Err(Status::forbidden(Grouped::new(GROUP, change.kind.plural), change.name, why).into())

@@ -4,6 +4,7 @@
 
 mod access;
 mod access_webhooks;
+mod advisories;
 mod answers;
 mod audit;
 mod beside_kubernetes;

@@ -182,7 +182,7 @@ fn named_certificates(caches: &Caches, kind: &str, entry: &Cached) -> Result<(Ke
     match kind {
         INGRESS => {
             let ingress: Ingress = entry.decode().map_err(unreadable)?;
-            let proxy = Classes::of(caches).serves(&ingress).then(crate::ingress::proxy_key).ok_or(foreign)?;
+            let proxy = Classes::of(caches).proxy_of(&ingress).ok_or(foreign)?;
             Ok((proxy, ingress.wishes()))
         }
         GATEWAY => {

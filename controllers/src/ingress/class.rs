@@ -1,16 +1,23 @@
-//! The built-in IngressClass, and which Ingresses the built-in controller serves.
+//! The built-in IngressClass, and which proxy serves an Ingress.
+//!
+//! A separate class has a proxy of its own. It is marked by its controller's name, which cannot be changed and which 0.2.0 does not
+//! know. So neither an edit nor an older leader brings its hosts to the shared proxy.
 //!
 //! The class is the default only while that takes nothing away from a user's own controller.
 
+use std::collections::BTreeMap;
+
+use ::ingress::SEPARATE_CONTROLLER;
 use ::ingress::translation::Metadata;
-use ::ingress::translation::ingress::Ingress;
+use ::ingress::translation::ingress::{Ingress, Warning};
 use client::Key;
 use client::built_in::Component;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::manifests::MANAGED_BY_LABEL;
+use super::manifests::{MANAGED_BY_LABEL, NODES_ANNOTATION};
 use super::proxy::deletion;
+use super::{NAMESPACE, PROXY, proxy_key};
 use crate::framework::caches::Caches;
 use crate::framework::caches::resources::INGRESS_CLASSES;
 use crate::framework::plan::{Action, Plan};
@@ -20,11 +27,13 @@ use crate::meta::at_revision;
 pub(crate) const NAME: &str = "kontiki";
 const CONTROLLER_NAME: &str = "kontiki.io/ingress-controller";
 const DEFAULT_MARK: &str = "ingressclass.kubernetes.io/is-default-class";
+/// On a class that is meant to share the proxy.
+const SHARED_MARK: &str = "kontiki.io/shared-address";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Class {
-    metadata: Metadata,
+    pub(super) metadata: Metadata,
     spec: Spec,
 }
 
@@ -37,7 +46,15 @@ struct Spec {
 
 impl Class {
     fn is_built_in(&self) -> bool {
-        self.spec.controller == CONTROLLER_NAME
+        self.spec.controller == CONTROLLER_NAME || self.is_separate()
+    }
+
+    fn is_separate(&self) -> bool {
+        self.spec.controller == SEPARATE_CONTROLLER
+    }
+
+    pub(super) fn proxy(&self) -> Key {
+        if self.is_separate() { Key::new(NAMESPACE, format!("{PROXY}-{}", self.metadata.name)) } else { proxy_key() }
     }
 
     fn is_default(&self) -> bool {
@@ -49,12 +66,14 @@ impl Class {
 pub(crate) struct Classes {
     all: Vec<Class>,
     disabled: bool,
+    /// Whether the cluster cannot return to 0.2.0, which would leave a separate proxy with its last table.
+    is_committed: bool,
 }
 
 impl Classes {
     pub(crate) fn of(caches: &Caches) -> Self {
         let all = caches.of(&INGRESS_CLASSES).list().iter().filter_map(|entry| entry.decode().ok()).collect();
-        Self { all, disabled: caches.is_disabled(Component::Ingress) }
+        Self { all, disabled: caches.is_disabled(Component::Ingress), is_committed: caches.has_kontiki_api() }
     }
 
     fn named(&self, name: &str) -> Option<&Class> {
@@ -66,15 +85,68 @@ impl Classes {
         !self.disabled && self.named(NAME).is_none()
     }
 
-    /// An Ingress without a class is served if the default class is a built-in one.
-    pub(crate) fn serves(&self, ingress: &Ingress) -> bool {
-        let usable = |class: &Class| class.is_built_in() && class.spec.parameters.is_null();
-        let defaults = || self.all.iter().filter(|class| class.is_default());
-        !self.disabled
-            && match ingress.class() {
-                Some(name) => self.named(name).is_some_and(usable),
-                None => defaults().next().is_some() && defaults().all(usable),
+    fn why_no_proxy(&self, class: &Class) -> Option<&'static str> {
+        if !class.is_separate() {
+            None
+        } else if !self.is_committed {
+            Some("gets its proxy once the upgrade cannot be rolled back: run `kontiki upgrade --commit`")
+        } else if apimachinery::names::dns1035_label(&class.proxy().name).is_empty() {
+            None
+        } else {
+            Some("cannot give its name to a Service: create one whose name has at most 47 characters and no dot")
+        }
+    }
+
+    /// The classes that have a proxy of their own.
+    pub(super) fn separate(&self) -> impl Iterator<Item = &Class> {
+        self.all.iter().filter(|class| class.is_separate() && self.why_no_proxy(class).is_none())
+    }
+
+    /// An Ingress without a class is served if all default classes have the same proxy.
+    fn serving(&self, ingress: &Ingress) -> Option<&Class> {
+        let usable = |class: &Class| {
+            class.is_built_in() && class.spec.parameters.is_null() && self.why_no_proxy(class).is_none()
+        };
+        let mut defaults = self.all.iter().filter(|class| class.is_default());
+        let class = match ingress.class() {
+            Some(name) => self.named(name),
+            None => defaults.next().filter(|first| defaults.all(|it| usable(it) && it.proxy() == first.proxy())),
+        };
+        class.filter(|class| !self.disabled && usable(class))
+    }
+
+    /// The proxy of an Ingress that is served.
+    pub(crate) fn proxy_of(&self, ingress: &Ingress) -> Option<Key> {
+        self.serving(ingress).map(Class::proxy)
+    }
+
+    /// The label of the nodes that may run the proxy of a separate class, or else the shared one.
+    pub(super) fn nodes(&self, separate: Option<&Class>) -> Option<String> {
+        separate
+            .into_iter()
+            .chain(self.named(NAME))
+            .find_map(|it| it.metadata.annotations.get(NODES_ANNOTATION))
+            .cloned()
+    }
+
+    /// While several classes have Ingresses on the shared proxy, a warning for the first Ingress of each that may not expect it.
+    pub(super) fn sharing<'a>(&self, ingresses: &'a [Ingress]) -> Vec<Warning<'a>> {
+        let mut firsts = BTreeMap::new();
+        for ingress in ingresses {
+            if let Some(class) = self.serving(ingress).filter(|class| !class.is_separate()) {
+                firsts.entry(class.metadata.name.as_str()).or_insert((class, &ingress.metadata));
             }
+        }
+        let warning = |(name, (class, about)): (&&str, &(&Class, &'a Metadata))| {
+            let is_meant = class.metadata.annotations.get(SHARED_MARK).is_some_and(|mark| mark == "true");
+            let other = firsts.keys().find(|other| *other != name).filter(|_| *name != NAME && !is_meant)?;
+            let message = format!(
+                "The hosts of IngressClass {name} also answer at the address of IngressClass {other}: create the class again \
+                 with the controller {SEPARATE_CONTROLLER}, or annotate it with {SHARED_MARK}=true"
+            );
+            Some(Warning { about, reason: "SharedAddress", message })
+        };
+        firsts.iter().filter_map(warning).collect()
     }
 
     /// Why no controller at all serves an Ingress, where that is certain enough to say.
@@ -94,7 +166,8 @@ impl Classes {
             Some(class) if class.is_built_in() && !class.spec.parameters.is_null() => {
                 Some(format!("IngressClass {name} has parameters, but its controller takes none: remove them"))
             }
-            _ => None,
+            Some(class) => self.why_no_proxy(class).map(|why| format!("IngressClass {name} {why}")),
+            None => None,
         }
     }
 }

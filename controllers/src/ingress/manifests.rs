@@ -17,6 +17,8 @@ pub(crate) const PROXY_LABEL: &str = "kontiki.io/proxy";
 /// With the value `kontiki`, marks what Kontiki has created.
 pub(crate) const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
 const ADDRESSES_ANNOTATION: &str = "kontiki.io/load-balancer-ips";
+/// On a class: the label, as `KEY=VALUE`, of the nodes that may run its proxies.
+pub(crate) const NODES_ANNOTATION: &str = "kontiki.io/proxy-nodes";
 pub(super) const RELEASE_ANNOTATION: &str = "kontiki.io/release";
 /// On the pods of a proxy that cannot be of 0.2.0 or earlier. Its value is the newest format of tables that they read.
 pub(super) const FORMAT_LABEL: &str = "kontiki.io/table-format";
@@ -37,6 +39,10 @@ pub(crate) struct Spec {
     pub(crate) addresses: Vec<IpAddr>,
     /// Whether it is a component of the cluster, and not of a tenant.
     pub(crate) critical: bool,
+    /// Whether it also answers at node ports.
+    pub(crate) has_node_ports: bool,
+    /// The value of [`NODES_ANNOTATION`].
+    pub(crate) nodes: Option<String>,
 }
 
 impl Spec {
@@ -86,6 +92,9 @@ impl Spec {
             "selector": {PROXY_LABEL: &*self.key.name}, "ports": ports,
         });
         let (resource, mut service) = self.object(SERVICES, "Service", json!({"spec": spec}));
+        if !self.has_node_ports {
+            service["spec"]["allocateLoadBalancerNodePorts"] = false.into();
+        }
         match self.addresses.as_slice() {
             [] => {}
             [address] => service["spec"]["loadBalancerIP"] = address.to_string().into(),
@@ -120,6 +129,10 @@ impl Spec {
         });
         if self.critical {
             pod["priorityClassName"] = "system-cluster-critical".into();
+        }
+        if let Some(label) = &self.nodes {
+            let (key, value) = label.split_once('=').unwrap_or((label, ""));
+            pod["nodeSelector"] = json!({key: value});
         }
         let mut annotations = self.annotations.clone();
         annotations.insert(RELEASE_ANNOTATION.to_owned(), release.to_owned());

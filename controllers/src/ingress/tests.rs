@@ -6,6 +6,7 @@ use super::*;
 use crate::testing::{caches, check, check_after, plan_for, see};
 
 mod migration;
+mod separate;
 
 const CLASS: &str = "ingressclasses kontiki";
 const TABLE: &str = "deployments kube-system/kontiki-ingress";

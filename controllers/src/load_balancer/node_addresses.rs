@@ -76,6 +76,10 @@ fn outcome<'a>(
     offers: &[(&str, IpAddr)],
     caches: &Caches,
 ) -> Outcome {
+    if service.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "IngressClass") {
+        let why = "The nodes' addresses are those of the shared proxy, so a separate IngressClass gets none of them";
+        return Outcome::pending("NoPool", format!("{why}: start the masters with --load-balancer-pool"));
+    }
     let unmet = match unmet_request(service) {
         Ok(unmet) => unmet,
         Err((reason, message)) => return Outcome::pending(reason, message),

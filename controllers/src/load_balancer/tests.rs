@@ -276,3 +276,16 @@ fn an_assigned_address_stays_with_a_warning_while_a_node_reports_it() {
     report("12", "10.0.0.1");
     assert_eq!(cluster.shown("web"), assigned);
 }
+
+#[test]
+fn a_separate_ingress_class_never_gets_the_addresses_of_the_nodes() {
+    let mut cluster = Cluster::new("10.0.0.240-10.0.0.240");
+    configure(&mut cluster.0, |options| options.load_balancer = Options::default());
+    let mut service = cluster.stored("lan");
+    service["metadata"]["ownerReferences"] =
+        json!([{"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "name": "lan", "uid": "u"}]);
+    cluster.store(service);
+    assert!(cluster.shown("lan").starts_with("[] NoPool"), "{}", cluster.shown("lan"));
+    cluster.set_pool("10.0.0.240-10.0.0.240");
+    assert!(cluster.shown("lan").starts_with("[10.0.0.240]"), "{}", cluster.shown("lan"));
+}

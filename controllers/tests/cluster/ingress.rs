@@ -341,3 +341,50 @@ async fn the_proxy_spreads_to_a_new_node_and_its_daemon_set_follows_its_deployme
     let owner = cluster.get(DEPLOYMENT).await["metadata"]["uid"].clone();
     shows(&cluster, DAEMON_SET, "/metadata/ownerReferences/0/uid", owner).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_proxies_of_a_class_run_on_its_nodes_and_a_separate_one_goes_with_its_class() {
+    const CLASSES: &str = "/apis/networking.k8s.io/v1/ingressclasses";
+    const EDGE: &str = "node-restriction.kubernetes.io/edge";
+    let (level, mut options) = (Arc::new(AtomicU32::new(1)), controllers::Options::default());
+    let read = Arc::clone(&level);
+    options.feature_level = Some(FeatureLevel::new(move || read.load(Ordering::Relaxed)));
+    let cluster = Fixture::start_with(options, NODE_GRACE_LONG, &["n1", "n2"]).await;
+    level.store(cluster.store.commit_feature_level().await.unwrap(), Ordering::Relaxed);
+    for (node, edge) in [("n1", "false"), ("n2", "true")] {
+        let labels = json!({ingress::IMAGE_NODE_LABEL: "0.3.0", EDGE: edge});
+        cluster.patch(&format!("/api/v1/nodes/{node}"), &json!({"metadata": {"labels": labels}})).await;
+    }
+    define_gateway_api(&cluster).await;
+    let on_edge = json!({"metadata": {"annotations": {"kontiki.io/proxy-nodes": format!("{EDGE}=true")}}});
+    for class in [format!("{CLASSES}/kontiki"), format!("{GATEWAY_API}/gatewayclasses/kontiki")] {
+        cluster.exists(&class).await;
+        cluster.patch(&class, &on_edge).await;
+    }
+    let class = json!({"metadata": {"name": "lan"}, "spec": {"controller": ingress::SEPARATE_CONTROLLER}});
+    cluster.post(CLASSES, &class).await;
+    runs_on(&cluster, "kontiki.io/proxy=kontiki-ingress-lan", &["n2", "n2"]).await;
+    for class in ["kontiki", "lan"] {
+        let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
+        let http = json!({"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]});
+        let spec = json!({"ingressClassName": class, "rules": [{"host": format!("{class}.test"), "http": http}]});
+        let ingress = json!({"metadata": {"name": class}, "spec": spec});
+        cluster.post("/apis/networking.k8s.io/v1/namespaces/default/ingresses", &ingress).await;
+    }
+    let spec = json!({"gatewayClassName": "kontiki", "listeners": [{"name": "a", "port": 81, "protocol": "HTTP"}]});
+    let gateways = format!("{GATEWAY_API}/namespaces/kube-system/gateways");
+    cluster.post(&gateways, &json!({"metadata": {"name": "gw"}, "spec": spec})).await;
+    for labels in ["kontiki.io/proxy=kontiki-ingress", "kontiki.io/proxy=gw-kontiki"] {
+        runs_on(&cluster, labels, &["n2", "n2", "n2"]).await;
+    }
+
+    let proxy = cluster.client_of("system:serviceaccount:kube-system:kontiki-ingress-lan");
+    receives(&follow(proxy, "kube-system", "kontiki-ingress-lan"), "Ingress/default/lan").await;
+    let public = cluster.client_of("system:serviceaccount:kube-system:kontiki-ingress");
+    let keys = "/api/v1/namespaces/kube-system/secrets/kontiki-ingress-lan-certificates-0";
+    let refusal = public.request_text(http::Request::get(keys).body(Vec::new()).unwrap()).await;
+    assert!(matches!(&refusal, Err(kube::Error::Api(status)) if status.code == 403), "{refusal:?}");
+    cluster.delete(&format!("{CLASSES}/lan")).await;
+    cluster.gone(keys).await;
+    cluster.gone("/api/v1/namespaces/kube-system/services/kontiki-ingress-lan").await;
+}

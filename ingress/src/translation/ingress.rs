@@ -1,4 +1,4 @@
-//! Translates all Ingresses of the built-in class to the table of their shared proxy.
+//! Translates the Ingresses of the built-in classes to the tables of their proxies.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,11 +70,23 @@ pub fn translate<'a>(
     recorded: &Claims,
     now: Timestamp,
 ) -> Translation<'a> {
+    translate_some(ingresses, &|_| true, cluster, recorded, now)
+}
+
+/// The same for a proxy that serves only some of them. The others add to the claims, but no route, endpoint or key to the table.
+pub fn translate_some<'a>(
+    ingresses: &'a [Ingress],
+    is_served: &dyn Fn(&Ingress) -> bool,
+    cluster: &dyn Cluster,
+    recorded: &Claims,
+    now: Timestamp,
+) -> Translation<'a> {
     let all = bounds::with_options(ingresses);
     let owners = Owners::settle(recorded, &all, now);
+    let served: Vec<_> = all.iter().filter(|(ingress, _)| is_served(ingress)).collect();
     let build = |budget: &mut Budget| {
         // A host without rules must not be left to the rules of other namespaces.
-        let held = owners.hosts().filter(|_| !all.is_empty());
+        let held = owners.hosts().filter(|_| !served.is_empty());
         let mut builder = Builder {
             resolver: Resolver::new(cluster),
             owners: &owners,
@@ -85,7 +97,7 @@ pub fn translate<'a>(
             secured: None,
             warnings: Vec::new(),
         };
-        for (ingress, options) in &all {
+        for (ingress, options) in &served {
             builder.add_or_set_aside(ingress, options);
         }
         builder.finish()

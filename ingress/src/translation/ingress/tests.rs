@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::translation::testing::{Given, Served};
 
+mod advisories;
 mod bounds;
 mod challenges;
 mod guards;

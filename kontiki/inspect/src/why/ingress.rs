@@ -84,8 +84,9 @@ pub(super) fn diagnose(world: &World, object: &Ingress) -> Finding {
         None => annotation(&class.metadata, DEFAULT_MARK) == Some("true"),
     };
     let class = classes.iter().flatten().copied().find(is_wanted);
+    let separate = class.filter(|class| class.spec.or_empty().controller.or_empty() == ::ingress::SEPARATE_CONTROLLER);
     let is_built_in = match class {
-        Some(class) => class.spec.or_empty().controller.or_empty() == CONTROLLER,
+        Some(class) => separate.is_some() || class.spec.or_empty().controller.or_empty() == CONTROLLER,
         None => classes.is_none() && ingress.class() == Some("kontiki"),
     };
     let addresses = object.status.or_empty().load_balancer.or_empty().ingress.or_empty();
@@ -114,7 +115,8 @@ pub(super) fn diagnose(world: &World, object: &Ingress) -> Finding {
     causes.extend(backends.filter(|finding| !finding.is_healthy()));
     if is_built_in {
         causes.extend(warnings(world, &it, object, ingress));
-        let proxy = Subject::new(&SERVICES, "kube-system", "kontiki-ingress");
+        let suffix = separate.map(|class| format!("-{}", name(&class.metadata))).unwrap_or_default();
+        let proxy = Subject::new(&SERVICES, "kube-system", &format!("kontiki-ingress{suffix}"));
         let proxy = world.get(&proxy).typed::<Service>().map(|service| super::service::diagnose(world, service));
         causes.extend(proxy.filter(|finding| !finding.is_healthy() && finding.cause != Cause::Unknown));
     }

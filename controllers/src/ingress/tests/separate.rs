@@ -1,0 +1,108 @@
+//! Classes with a proxy of their own, classes that share one, and the nodes that get the keys.
+
+use ::ingress::SEPARATE_CONTROLLER;
+use ::ingress::route_table::parts::{self, Data};
+
+use super::*;
+
+const SHARED: &str = "kontiki.io/ingress-controller";
+
+fn class(name: &str, controller: &str, annotations: &str) -> String {
+    let metadata = format!("name: {name}, uid: of-{name}, annotations: {{{annotations}}}");
+    format!("{{kind: IngressClass, metadata: {{{metadata}}}, spec: {{controller: {controller}}}}}\n---\n")
+}
+
+/// An Ingress with the name of its class.
+fn site(namespace: &str, class: &str, host: &str) -> String {
+    let rules = format!("[{{host: {host}, http: {{paths: [{{path: /, pathType: Prefix, backend: {{}}}}]}}}}]");
+    let spec = format!("ingressClassName: {class}, rules: {rules}");
+    format!("{{kind: Ingress, metadata: {{namespace: {namespace}, name: {class}}}, spec: {{{spec}}}}}\n---\n")
+}
+
+fn committed(given: &str) -> Caches {
+    let caches = caches(given);
+    caches.enable_kontiki_api();
+    caches
+}
+
+fn served(given: &str) -> Caches {
+    let caches = committed(given);
+    carry_out(&caches, plan_for(&caches, &CONTROLLER, TABLE));
+    caches
+}
+
+fn object(caches: &Caches, resource: &client::Resource, name: &str) -> Value {
+    caches.typed(resource, &Key::new(NAMESPACE, name)).unwrap_or_default()
+}
+
+fn routes(caches: &Caches, proxy: &str) -> String {
+    let data: Data =
+        serde_json::from_value(object(caches, &SECRETS, &format!("{proxy}-routes-0"))["data"].take()).unwrap();
+    parts::join::<Value>(&[data]).unwrap().to_string()
+}
+
+#[test]
+fn a_separate_class_has_its_own_table_and_no_node_ports() {
+    let classes = own_class(DEFAULT) + &class("lan", SEPARATE_CONTROLLER, "");
+    let sites = site("a", "kontiki", "www.test") + &site("a", "lan", "admin.test") + &site("b", "lan", "www.test");
+    let mut caches = served(&(classes.clone() + &sites));
+    let [public, internal] = [PROXY, "kontiki-ingress-lan"].map(|proxy| routes(&caches, proxy));
+    assert!(public.contains("Ingress/a/kontiki") && !public.contains("/lan"), "{public}");
+    assert!(internal.contains("Ingress/a/lan") && !internal.contains("Ingress/a/kontiki"), "{internal}");
+    assert!(!internal.contains("Ingress/b/lan"), "a host has one holder for all classes");
+    let service = object(&caches, &SERVICES, "kontiki-ingress-lan");
+    assert_eq!(service["spec"]["allocateLoadBalancerNodePorts"], false);
+    assert_eq!(service["metadata"]["ownerReferences"][0]["uid"], "of-lan");
+    assert!(plan_for(&caches, &CONTROLLER, TABLE).steps.is_empty());
+
+    crate::testing::configure(&mut caches, |options| options.disabled = Component::Ingress.into());
+    let plan = plan_for(&caches, &CONTROLLER, TABLE).to_string();
+    assert!(plan.contains("delete deployments.apps kube-system/kontiki-ingress-lan\n"), "{plan}");
+
+    let unused = served(&classes);
+    assert!(object(&unused, &SERVICES, "kontiki-ingress-lan").is_object());
+    assert!(object(&unused, &SERVICES, PROXY).is_null());
+}
+
+#[test]
+fn a_separate_class_that_cannot_have_its_proxy_is_served_by_none() {
+    let given = |name: &str| own_class(DEFAULT) + &class(name, SEPARATE_CONTROLLER, "") + &site("a", name, "a.test");
+    for (caches, name, fix) in
+        [(caches(&given("lan")), "lan", "upgrade --commit"), (committed(&given("l.an")), "l.an", "no dot")]
+    {
+        assert!(plan_for(&caches, &CONTROLLER, TABLE).steps.is_empty());
+        let plan = plan_for(&caches, &CONTROLLER, &format!("ingresses a/{name}")).to_string();
+        assert!(plan.contains("NotServed") && plan.contains(fix), "{plan}");
+    }
+    let undecided = served(&(own_class(DEFAULT) + &class("lan", SEPARATE_CONTROLLER, DEFAULT) + &ingress("", "", "")));
+    assert!(object(&undecided, &SERVICES, PROXY).is_null(), "the default classes have different proxies");
+}
+
+#[test]
+fn classes_that_share_the_proxy_keep_serving_and_are_told_so() {
+    let given =
+        |annotations: &str| own_class(DEFAULT) + &class("lan", SHARED, annotations) + &site("a", "lan", "a.test");
+    let warnings = |given: &str| {
+        let notes = plan_for(&caches(given), &CONTROLLER, TABLE).notes;
+        notes.iter().filter(|note| note.reason == "SharedAddress").map(|note| note.message.clone()).collect::<String>()
+    };
+    let public = site("a", "kontiki", "www.test");
+    let expected = expect![
+        "The hosts of IngressClass lan also answer at the address of IngressClass kontiki: create the class again with the controller kontiki.io/separate-ingress-controller, or annotate it with kontiki.io/shared-address=true"
+    ];
+    expected.assert_eq(&warnings(&(given("") + &public)));
+    assert!(routes(&served(&(given("") + &public)), PROXY).contains("Ingress/a/lan"));
+    assert_eq!(warnings(&given("")), "");
+    assert_eq!(warnings(&(given("kontiki.io/shared-address: 'true'") + &public)), "");
+}
+
+#[test]
+fn a_proxy_is_created_for_the_nodes_that_its_class_names() {
+    let on = |name: &str| format!("kontiki.io/proxy-nodes: node-restriction.kubernetes.io/{name}=true");
+    let separate = class("lan", SEPARATE_CONTROLLER, &on("inner")) + &class("other", SEPARATE_CONTROLLER, "");
+    let caches = served(&(own_class(&on("edge")) + &separate + &site("a", "kontiki", "a.test")));
+    for (proxy, name) in [(PROXY, "edge"), ("kontiki-ingress-lan", "inner"), ("kontiki-ingress-other", "edge")] {
+        let pod = object(&caches, &DEPLOYMENTS, proxy)["spec"]["template"]["spec"].take();
+        assert_eq!(pod["nodeSelector"], json!({format!("node-restriction.kubernetes.io/{name}"): "true"}), "{proxy}");
+    }
+}
