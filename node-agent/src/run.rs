@@ -112,6 +112,9 @@ async fn open(
     for path in [config.pods_dir(), config.run_dir.clone()] {
         std::fs::create_dir_all(&path).map_err(|source| RunError::Directory { path, source })?;
     }
+    // Containers write to files in there, which are not for the node's users.
+    let private = std::os::unix::fs::PermissionsExt::from_mode(0o750);
+    std::fs::set_permissions(config.pods_dir(), private).map_err(failed(&config.pods_dir()))?;
     layout::create_root(&config.log_dir).map_err(failed(&config.log_dir))?;
     if let Some(Err(error)) = options.var_log.as_deref().map(layout::create_root) {
         tracing::warn!(%error, "log shippers will find no logs: make /var/log writable");

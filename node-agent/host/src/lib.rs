@@ -2,6 +2,7 @@
 
 pub mod capacity;
 pub mod cgroup_limit;
+pub mod deleted_files;
 pub mod disk_usage;
 pub mod files;
 pub mod mount_point;

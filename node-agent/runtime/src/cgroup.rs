@@ -237,6 +237,21 @@ impl Cgroups {
         kill_frozen(&folder).map_err(Error::at(folder))
     }
 
+    /// The processes in the group and the groups below it.
+    pub(crate) fn processes(&self, group: &Path) -> Vec<u32> {
+        let mut pids = Vec::new();
+        let mut list = |folder: &Path| {
+            let text = fs::read_to_string(folder.join("cgroup.procs"))?;
+            pids.extend(text.lines().filter_map(|line| line.parse::<u32>().ok()));
+            Ok(())
+        };
+        if let Some((folder, _)) = self.controller("memory", group) {
+            // A group that is gone has none.
+            each_group(&folder, &mut list).ok();
+        }
+        pids
+    }
+
     /// The file that freezes the group: `cgroup.freeze`, or `freezer.state` on cgroup v1.
     pub(crate) fn freezer(&self, group: &Path) -> Option<PathBuf> {
         let v1 = self.mounts.folder_of("freezer", group).map(|folder| folder.join("freezer.state"));

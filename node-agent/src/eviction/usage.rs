@@ -8,7 +8,9 @@ use std::sync::Arc;
 use apimachinery::quantity::Quantity;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
+use node_agent_host::deleted_files::DeletedFiles;
 use node_agent_host::disk_usage::{self, DiskUsage};
+use node_agent_host::mountinfo::Mount;
 use node_agent_runtime::image::volumes::DECLARED_DIR;
 use node_agent_runtime::runtime::{ContainerState, ContainerStatus, Runtime};
 
@@ -24,6 +26,9 @@ const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 const HOST_FILES: [&str; 3] = ["hosts", "resolv.conf", "hostname"];
 /// In a pod's directory: the termination logs, the ingress proxy's tables, and the copies for images' `VOLUME`s.
 const WRITABLE_DIRS: [&str; 3] = ["messages", "ingress-tables", DECLARED_DIR];
+/// In the kubelet's directory: where a pod's `gitRepo` volumes are mounted, and where all of them are stored.
+const GIT_REPOS: &str = "volumes/kubernetes.io~git-repo";
+const GIT_CLONES: &str = "/plugins/kubernetes.io/git-repo/";
 
 /// How much of one resource a pod uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -143,8 +148,36 @@ fn in_pod_dir(pod_dir: &Path) -> DiskUsage {
     files.chain(WRITABLE_DIRS.iter().map(|name| disk_usage::of_tree(&pod_dir.join(name)))).sum()
 }
 
+/// The deleted files that are open, by the name of the container and its mount.
+fn deleted_files(runtime: &Runtime, uid: &str, running: &[ContainerStatus]) -> Vec<(String, Mount, DiskUsage)> {
+    let (mut scan, mut found) = (DeletedFiles::default(), Vec::new());
+    for container in running {
+        let ContainerState::Running { pid, .. } = container.state else { continue };
+        let mounts = scan.by_mount(pid, &runtime.processes(uid, &container.id));
+        found.extend(mounts.into_iter().map(|(mount, used)| (container.name.clone(), mount, used)));
+    }
+    found
+}
+
+/// Adds deleted files that `container` holds open on one of its mounts, if what is written there counts.
+fn add_deleted(usage: &mut PodDiskUsage, uid: &str, container: &str, mount: &Mount, used: i64) {
+    // The source is a path within its file system, so only its end is the agent's.
+    let source = format!("{}/", mount.root.display());
+    let is_below = |path: &Path| source.contains(&format!("/{}/", path.display()));
+    if mount.point == Path::new("/") || is_below(&Path::new(uid).join(DECLARED_DIR)) {
+        usage.containers.entry(container.to_owned()).and_modify(|own| own.written += used);
+    } else if let Some((_, size)) =
+        usage.volumes.iter_mut().find(|(name, _)| is_below(&volumes::empty_dir_path(Path::new(uid), name)))
+    {
+        *size += used;
+    } else if !source.contains(GIT_CLONES) && !is_below(&Path::new(uid).join("ingress-tables")) {
+        return;
+    }
+    usage.total += used;
+}
+
 /// A container uses its writable layer, its image's volumes and its logs. A pod also uses its `emptyDir` volumes on
-/// disk and all that [`in_pod_dir`] counts.
+/// disk, its `gitRepo` volumes and all that [`in_pod_dir`] counts. Deleted files count while they are open.
 async fn on_disk(
     config: &Config,
     runtime: &Runtime,
@@ -152,7 +185,8 @@ async fn on_disk(
     running: &[ContainerStatus],
     pick: fn(DiskUsage) -> i64,
 ) -> PodDiskUsage {
-    let pod_dir = config.pod_dir(pod::uid(pod));
+    let (uid, pod_dir) = (pod::uid(pod).to_owned(), config.pod_dir(pod::uid(pod)));
+    let git_repos = config.dir.join("kubelet/pods").join(&uid).join(GIT_REPOS);
     // It may be a link, which the scan follows only with the dot.
     let log_dir = config.pod_log_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod)).join(".");
     let containers = Vec::from_iter(running.iter().map(|container| {
@@ -165,9 +199,13 @@ async fn on_disk(
         .filter(|volume| volume.empty_dir.as_ref().is_some_and(|source| is_on_disk(&source.medium)))
         .map(|volume| (volume.name.clone(), volumes::empty_dir_path(&pod_dir, &volume.name)))
         .collect();
+    let (runtime, running) = (runtime.clone(), running.to_vec());
     let scan = move || {
         let time = apimachinery::clock::now();
-        let total = pick(disk_usage::of_tree(&log_dir)) + pick(in_pod_dir(&pod_dir));
+        // First, so that a file that is deleted during the scan does not count twice.
+        let deleted = deleted_files(&runtime, &uid, &running);
+        let total =
+            pick(disk_usage::of_tree(&log_dir)) + pick(in_pod_dir(&pod_dir)) + pick(disk_usage::of_tree(&git_repos));
         let mut usage = PodDiskUsage { time, total, ..PodDiskUsage::default() };
         for (name, own) in containers {
             let [layer, declared] = own.map(|path| pick(disk_usage::of_tree(&path)));
@@ -180,6 +218,9 @@ async fn on_disk(
             let used = pick(disk_usage::of_tree(&path));
             usage.total += used;
             usage.volumes.insert(name, used);
+        }
+        for (container, mount, used) in deleted {
+            add_deleted(&mut usage, &uid, &container, &mount, pick(used));
         }
         usage
     };
@@ -200,6 +241,25 @@ mod tests {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, vec![1; 1 << 20]).unwrap();
             assert_eq!(in_pod_dir(dir.path()).bytes >> 20, mebibytes, "{file}");
+        }
+    }
+
+    #[test]
+    fn deleted_files_count_only_where_files_do() {
+        for (root, point, expected) in [
+            ("/", "/", [1, 1, 0]),
+            ("/lib/pods/u/container-volumes/a/0", "/data", [1, 1, 0]),
+            ("/lib/pods/u/volumes/empty-dir/v/part", "/data", [1, 0, 1]),
+            ("/lib/kubelet/plugins/kubernetes.io/git-repo/0/globalmount/volume", "/data", [1, 0, 0]),
+            ("/lib/pods/other/volumes/empty-dir/v", "/data", [0; 3]),
+            ("/lib/claims/u", "/data", [0; 3]),
+            ("/", "/dev/shm", [0; 3]),
+        ] {
+            let mounts = node_agent_host::mountinfo::parse(format!("1 0 8:1 {root} {point} rw - ext4 a rw").as_bytes());
+            let mut usage = PodDiskUsage { volumes: [("v".to_owned(), 0)].into(), ..PodDiskUsage::default() };
+            usage.containers.insert("a".to_owned(), ContainerDiskUsage { written: 0, logs: 0 });
+            add_deleted(&mut usage, "u", "a", &mounts[0], 1);
+            assert_eq!([usage.total, usage.containers["a"].written, usage.volumes["v"]], expected, "{root}");
         }
     }
 }

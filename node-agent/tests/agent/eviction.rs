@@ -1,7 +1,12 @@
 //! A node under pressure. Thresholds and a small tmpfs stand in for a machine that runs out.
 
 use std::fs;
-use std::path::PathBuf;
+use std::io::Write;
+use std::net::TcpListener;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use nix::mount::{MntFlags, MsFlags};
 use node_agent::Options;
@@ -95,6 +100,62 @@ fn a_full_disk_costs_only_the_pod_that_filled_it() {
         host.stop().await;
         node_agent::clean_up(&host.config()).await.unwrap();
         host.ended = true;
+    });
+}
+
+/// Serves a repository with a file of 2 MiB to one client, and returns its URL.
+fn git_repository(dir: &Path) -> String {
+    let script = "git init -q site && cd site && head -c 2097152 /dev/zero >large && git add . \
+        && git -c user.name=a -c user.email=a@b commit -qm one";
+    let mut create = Command::new("sh");
+    assert!(
+        create.args(["-c", script]).current_dir(dir).env("GIT_CONFIG_GLOBAL", "/dev/null").status().unwrap().success()
+    );
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("git://{}/site", listener.local_addr().unwrap());
+    let mut daemon = Command::new("git");
+    daemon.args(["daemon", "--inetd", "--export-all", &format!("--base-path={}", dir.display())]);
+    std::thread::spawn(move || {
+        let stream = OwnedFd::from(listener.accept().unwrap().0);
+        daemon.stdin(stream.try_clone().unwrap()).stdout(stream).status().unwrap();
+    });
+    url
+}
+
+#[test]
+fn clones_and_deleted_files_that_are_open_count_towards_a_limit() {
+    on_a_host(|| async {
+        let host = Host::new();
+        let limited = |args: &[&str]| {
+            let mut spec = server(0);
+            spec["containers"][0]["args"] = json!(args);
+            spec["containers"][0]["resources"]["limits"] = json!({ "ephemeral-storage": "1Mi" });
+            spec
+        };
+        let mut cloned = limited(&["serve"]);
+        cloned["volumes"][0] =
+            json!({ "name": "scratch", "gitRepo": { "repository": git_repository(host.dir.path()) } });
+        host.create("cloned", cloned);
+        host.create("volume", limited(&["records", "/scratch/file"]));
+        host.create("layer", limited(&["records", "/file"]));
+        let state = host.config().dir;
+        let in_volume =
+            || Some(state.join("pods/uid-of-volume/volumes/empty-dir/scratch/file")).filter(|it| it.exists());
+        let in_layer = || {
+            let mut layers = fs::read_dir(state.join("runtime/containers")).ok()?.flatten();
+            layers.find_map(|layer| Some(layer.path().join("upper/file")).filter(|it| it.exists()))
+        };
+        wait_for("both files", || in_volume().is_some() && in_layer().is_some()).await;
+        for path in [in_volume().unwrap(), in_layer().unwrap()] {
+            let mut file = fs::File::options().write(true).open(&path).unwrap();
+            fs::remove_file(path).unwrap();
+            file.write_all(&vec![1; 2 << 20]).unwrap();
+        }
+        for name in ["cloned", "volume", "layer"] {
+            assert!(evicted(&host, name).await.contains("exceeds the total limit of containers 1Mi"), "{name}");
+        }
+        assert_eq!(fs::metadata(state.join("pods")).unwrap().mode() & 0o007, 0, "the node's users stay out");
+        host.end().await;
     });
 }
 

@@ -13,6 +13,12 @@ impl Runtime {
         Statistics { id: "/".to_owned(), ..statistics }
     }
 
+    /// The node's IDs of a container's processes. Those in gVisor have none.
+    pub fn processes(&self, pod_uid: &str, container_id: &str) -> Vec<u32> {
+        let pod = self.find(pod_uid).ok().filter(|pod| !pod.record.is_gvisor());
+        pod.map(|pod| self.inner.cgroups.processes(&pod.group.join(container_id))).unwrap_or_default()
+    }
+
     /// Of a pod or, given its ID, of one of its containers. `None` if the pod is gone.
     pub fn statistics(&self, pod_uid: &str, container_id: Option<&str>) -> Option<Statistics> {
         let pod = self.find(pod_uid).ok()?;
