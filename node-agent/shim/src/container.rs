@@ -416,7 +416,7 @@ fn words(fault: Fault, setup: &ContainerSetup) -> Refusal {
         }
         Step::Verify => Refusal::create(Mismatch::words(fault.index)),
         Step::Pivot => create("changing the root file system".to_owned()),
-        Step::Terminal => create("creating a terminal".to_owned()),
+        Step::Terminal => create("creating a terminal in /dev/pts, which no volume may cover".to_owned()),
         Step::Streams => create("connecting the standard streams".to_owned()),
         Step::Session => create("taking the terminal".to_owned()),
         Step::Privileges => create("limiting privileges".to_owned()),

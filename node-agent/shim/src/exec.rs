@@ -2,16 +2,18 @@
 
 use std::{
     fs,
-    io::ErrorKind,
-    os::fd::{AsFd, OwnedFd},
+    io::{self, ErrorKind},
+    os::fd::{AsFd, BorrowedFd, OwnedFd},
     rc::Rc,
 };
+
+use rustix::thread::{LinkNameSpaceType, ThreadNameSpaceType};
 
 use crate::{
     child,
     container::{self, Container},
     error::Refusal,
-    init::{self, Fault, Join, Step},
+    init::{self, Fault, Join, Profile, Step},
     oci::{Process, Task},
     protocol::{ExecSetup, Failure},
     sys::{self, Cloned},
@@ -43,7 +45,7 @@ impl Exec {
             return Self::delegate(number, container, task, setup, &stdio);
         }
         let program = container.bounds.program(&setup.args, &setup.env)?;
-        let io = |error: std::io::Error| Refusal::create(format!("creating a process: {error}"));
+        let io = |error: io::Error| Refusal::create(format!("creating a process: {error}"));
         let uid = container.bounds.uid_on_node();
         match setup.terminal {
             true => rustix::fs::fchown(&stdio[0], Some(rustix::fs::Uid::from_raw(uid)), None),
@@ -52,16 +54,17 @@ impl Exec {
         .map_err(|error| io(error.into()))?;
         let (ends, reins) = container::reins(stdio, None).map_err(|error| io(error.into()))?;
         let group = container.placement.open().map_err(|error| io(error.into()))?;
-        let mut cloned = container::clone_beside(&container.pidfd, 0, group.as_ref().map(AsFd::as_fd));
+        let profile = Profile::of(&container.bounds).map_err(|error| io(error.into()))?;
+        let mut cloned = clone_inside(&container.pidfd, group.as_ref().map(AsFd::as_fd));
         // A cgroup that has enabled controllers for its children takes no process, as with Docker or systemd in a container.
         if cloned.as_ref().is_err_and(|error| error.kind() == ErrorKind::ResourceBusy)
             && let Some(nested) = nested_cgroup(container)
         {
-            cloned = container::clone_beside(&container.pidfd, 0, Some(nested.as_fd()));
+            cloned = clone_inside(&container.pidfd, Some(nested.as_fd()));
         }
         let Cloned::Parent { pid, pidfd } = cloned.map_err(io)? else {
             let (container, bounds) = (container.pidfd.as_fd(), &container.bounds);
-            init::join(&Join { container, bounds, program: &program, terminal: setup.terminal }, &ends)
+            init::join(&Join { container, profile, bounds, program: &program, terminal: setup.terminal }, &ends)
         };
         drop(ends);
         if let Err(refusal) = container::release(pid, &container.placement, &reins, |fault| words(fault, setup)) {
@@ -95,6 +98,21 @@ impl Exec {
         sys::send_signal(self.pidfd.as_fd(), number)
             .map_err(|error| Refusal { failure: Failure::NotFound, message: format!("signal {number}: {error}") })
     }
+}
+
+/// Makes a process in the mount and PID namespaces of the process `member`. The container sees it from its first
+/// moment, and may read its mount table, so it must never have the node's.
+fn clone_inside(member: &OwnedFd, cgroup: Option<BorrowedFd<'_>>) -> io::Result<Cloned> {
+    let home = fs::File::open("/proc/thread-self/ns/mnt")?;
+    rustix::thread::move_into_thread_name_spaces(member.as_fd(), ThreadNameSpaceType::MOUNT)?;
+    let cloned = container::clone_beside(member, 0, cgroup);
+    if !matches!(cloned, Ok(Cloned::Child))
+        && rustix::thread::move_into_link_name_space(home.as_fd(), Some(LinkNameSpaceType::Mount)).is_err()
+    {
+        // Every path of the shim would lead to the container's files. The agent makes a new sandbox.
+        sys::exit_now(1);
+    }
+    cloned
 }
 
 /// The cgroup of the container's first process, if that is below the container's own.

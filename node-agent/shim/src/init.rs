@@ -9,7 +9,7 @@ use std::{
 };
 
 use rustix::{
-    fs::{AtFlags, CWD, FileType, Gid, Mode, OFlags, Uid},
+    fs::{AtFlags, CWD, FileType, Gid, Mode, OFlags, ResolveFlags, Uid},
     io::Errno,
     mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags},
     thread::{CapabilitySet, CapabilitySets, ThreadNameSpaceType, UnshareFlags},
@@ -117,10 +117,36 @@ pub(crate) struct Ends {
 pub(crate) struct Join<'a> {
     /// The container's first process.
     pub(crate) container: BorrowedFd<'a>,
+    pub(crate) profile: Option<Profile<'a>>,
     pub(crate) bounds: &'a Bounds,
     pub(crate) program: &'a Program,
     /// The standard streams are a terminal.
     pub(crate) terminal: bool,
+}
+
+/// An AppArmor profile to choose, and the node's `/proc` to choose it in, which no container can cover.
+pub(crate) struct Profile<'a> {
+    command: &'a str,
+    proc: OwnedFd,
+}
+
+impl<'a> Profile<'a> {
+    /// That of the container, if it has one. The root must still be the node's.
+    pub(crate) fn of(bounds: &'a Bounds) -> rustix::io::Result<Option<Self>> {
+        let Some(command) = &bounds.apparmor else { return Ok(None) };
+        let proc = rustix::fs::open(c"/proc", OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+        Ok(Some(Self { command, proc }))
+    }
+
+    /// Names the profile for the next exec. Any file but the kernel's own would take the name without an effect.
+    fn choose(&self) -> rustix::io::Result<()> {
+        let (path, flags) = (c"thread-self/attr/apparmor/exec", OFlags::WRONLY | OFlags::CLOEXEC);
+        let file = rustix::fs::openat2(&self.proc, path, flags, Mode::empty(), ResolveFlags::NO_XDEV)?;
+        if rustix::fs::fstatfs(&file)?.f_type != rustix::fs::PROC_SUPER_MAGIC {
+            return Err(Errno::XDEV);
+        }
+        rustix::io::write(&file, self.command.as_bytes()).map(drop)
+    }
 }
 
 /// The namespaces of a hook that keeps the shim's privileges.
@@ -196,7 +222,8 @@ fn pause(plan: &Plan, ends: &Ends, index: u16) -> Result<(), Fault> {
 fn enter(plan: &Plan, ends: &Ends) -> Result<Infallible, Fault> {
     sys::reset_signals();
     wait(ends)?;
-    choose_profile(&plan.bounds).map_err(at(Step::AppArmor, 0))?;
+    let chosen = Profile::of(&plan.bounds).and_then(|profile| profile.as_ref().map_or(Ok(()), Profile::choose));
+    chosen.map_err(at(Step::AppArmor, 0))?;
     // Only now, so that the container's root of the group hierarchy is its own group.
     sys::unshare(UnshareFlags::NEWCGROUP).map_err(at(Step::Namespaces, 0))?;
     rustix::process::setsid().map_err(at(Step::Namespaces, 1))?;
@@ -236,9 +263,9 @@ fn enter(plan: &Plan, ends: &Ends) -> Result<Infallible, Fault> {
 fn enter_running(join: &Join<'_>, ends: &Ends) -> Result<Infallible, Fault> {
     sys::reset_signals();
     wait(ends)?;
-    choose_profile(join.bounds).map_err(at(Step::AppArmor, 0))?;
-    // The process table was joined at the clone; network, host name and shared memory are the shim's own.
-    let spaces = ThreadNameSpaceType::MOUNT | ThreadNameSpaceType::CONTROL_GROUP;
+    join.profile.as_ref().map_or(Ok(()), Profile::choose).map_err(at(Step::AppArmor, 0))?;
+    // Mounts and the process table were joined at the clone; network, host name and shared memory are the shim's own.
+    let spaces = ThreadNameSpaceType::CONTROL_GROUP;
     rustix::thread::move_into_thread_name_spaces(join.container, spaces).map_err(at(Step::Namespaces, 0))?;
     if let Some(users) = &join.bounds.users {
         users.enter().map_err(at(Step::Namespaces, 3))?;
@@ -267,14 +294,6 @@ fn enter_as_hook(place: Place<'_>, program: &Program, ends: &Ends) -> Result<Inf
     rustix::process::umask(Mode::from_raw_mode(0o022));
     streams(ends.stdio.each_ref(), &ends.fault).map_err(at(Step::Streams, 0))?;
     execute(program)
-}
-
-/// Names the AppArmor profile for the exec, through the node's `/proc`, which no container can cover.
-fn choose_profile(bounds: &Bounds) -> rustix::io::Result<()> {
-    let Some(command) = &bounds.apparmor else { return Ok(()) };
-    let flags = OFlags::WRONLY | OFlags::CLOEXEC;
-    let file = rustix::fs::open(c"/proc/thread-self/attr/apparmor/exec", flags, Mode::empty())?;
-    rustix::io::write(&file, command.as_bytes()).map(drop)
 }
 
 fn finish(bounds: &Bounds, program: &Program) -> Result<Infallible, Fault> {
@@ -527,6 +546,18 @@ mod tests {
             assert_eq!(verify::privileges(&bounds(7, 8, 2), CapabilitySet::empty()), Err(Mismatch::Privileges));
             assert_eq!(verify::privileges(&Bounds { capabilities: 0, ..unlocked }, all), Err(Mismatch::Privileges));
         });
+    }
+
+    #[test]
+    fn a_profile_is_named_to_the_kernel_and_to_no_other_file() {
+        let dir = std::env::temp_dir().join(format!("shim-profile-{}", std::process::id()));
+        let marker = dir.join("thread-self/attr/apparmor/exec");
+        std::fs::create_dir_all(marker.parent().unwrap()).unwrap();
+        std::fs::write(&marker, "marker").unwrap();
+        let proc = rustix::fs::open(&dir, OFlags::PATH, Mode::empty()).unwrap();
+        assert_eq!(Profile { command: "exec other", proc }.choose(), Err(Errno::XDEV));
+        assert_eq!(std::fs::read_to_string(marker).unwrap(), "marker");
+        std::fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]

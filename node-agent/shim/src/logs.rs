@@ -73,7 +73,7 @@ impl Stream {
     /// Hands attached clients what they had no room for, and lets go of those that are gone or have got all.
     pub(crate) fn flush(&mut self) {
         let ended = self.pipe.is_none();
-        self.taps.retain_mut(|tap| tap.flush().is_ok() && (tap.is_full() || !ended));
+        self.taps.retain_mut(|tap| tap.flush().is_ok() && !tap.has_left() && (tap.is_full() || !ended));
     }
 
     fn share(&mut self, bytes: &[u8]) {

@@ -4,7 +4,11 @@
 
 use std::os::fd::OwnedFd;
 
-use rustix::{fs::OFlags, io::Errno};
+use rustix::{
+    event::{PollFd, PollFlags, Timespec},
+    fs::OFlags,
+    io::Errno,
+};
 
 /// A pipe to one attached client.
 #[derive(Debug)]
@@ -28,6 +32,12 @@ impl Tap {
     /// Whether the client has to read first.
     pub(crate) fn is_full(&self) -> bool {
         !self.pending.is_empty()
+    }
+
+    /// Whether the client has closed its end. A container that writes nothing would never find that out by a write.
+    pub(crate) fn has_left(&self) -> bool {
+        let mut set = [PollFd::new(&self.pipe, PollFlags::empty())];
+        rustix::event::poll(&mut set, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })) == Ok(1)
     }
 
     pub(crate) fn give(&mut self, bytes: &[u8]) -> Result<(), Gone> {

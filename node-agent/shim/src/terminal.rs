@@ -7,7 +7,7 @@ use std::{
 };
 
 use rustix::{
-    fs::{Gid, Mode, OFlags, Uid},
+    fs::{CWD, Gid, Mode, OFlags, ResolveFlags, Uid},
     io::{Errno, Result},
     net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags},
 };
@@ -16,12 +16,20 @@ use crate::sys;
 
 /// The group of terminals, as in the mount options of `/dev/pts`.
 const TTY_GROUP: u32 = 5;
+/// `DEVPTS_SUPER_MAGIC`.
+const DEVPTS: i64 = 0x1cd1;
 
 /// Makes a terminal that belongs to `uid`, sends its near end through `console` and returns its far end. Runs between
 /// clone and exec. `first_id` is the node's ID of the pod's root user.
 pub(crate) fn open(console: BorrowedFd<'_>, uid: u32, first_id: u32) -> Result<OwnedFd> {
+    // A volume may cover the directory or the file, and this process has all privileges: it opens no other file.
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let directory = rustix::fs::openat2(CWD, c"/dev/pts", flags, Mode::empty(), ResolveFlags::NO_SYMLINKS)?;
+    if rustix::fs::fstatfs(&directory)?.f_type != DEVPTS {
+        return Err(Errno::NOTTY);
+    }
     let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC | OFlags::NONBLOCK;
-    let near = rustix::fs::open(c"/dev/pts/ptmx", flags, Mode::empty())?;
+    let near = rustix::fs::openat2(&directory, c"ptmx", flags, Mode::empty(), ResolveFlags::NO_XDEV)?;
     let far = sys::far_end(near.as_fd())?;
     rustix::fs::fchown(&far, Some(Uid::from_raw(first_id + uid)), Some(Gid::from_raw(first_id + TTY_GROUP)))?;
     let files = [near.as_fd()];

@@ -14,6 +14,9 @@ pub struct SecurityOptions {
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub seccomp_default: bool,
+    /// Make RuntimeDefault refuse socketcall, which opens AF_ALG and AF_VSOCK sockets; most 32-bit x86 programs lose their network
+    #[arg(long)]
+    pub seccomp_refuse_socketcall: bool,
     /// The directory of Localhost seccomp profiles [default: state/seccomp in the agent's directory]
     #[arg(long, value_name = "DIR")]
     pub seccomp_profile_root: Option<PathBuf>,

@@ -55,7 +55,8 @@ impl Document {
         let fields: Fields = serde_json::from_slice(bytes)
             .map_err(|error| format!("the manifest cannot be read: {}", printable(&error.to_string())))?;
         match (fields.manifests, fields.config) {
-            (Some(manifests), None) => Ok(Self::Index(manifests)),
+            // Other tools could take a document with both for an image, and show other content under its digest.
+            (Some(manifests), None) if fields.layers.is_none() => Ok(Self::Index(manifests)),
             (None, Some(config)) => Ok(Self::Manifest(Manifest { config, layers: fields.layers.unwrap_or_default() })),
             _ if fields.schema_version == Some(1) => {
                 Err("Docker schema 1 manifests are not supported: push the image again with a current tool".to_owned())
@@ -100,5 +101,13 @@ mod tests {
         let all = [&all[..], &[entry("linux", own, "")]].concat();
         assert_eq!(for_this_node(&all).unwrap().digest, Digest::of(b""));
         assert!(Document::parse(br#"{"schemaVersion":1,"fsLayers":[]}"#).err().unwrap().contains("schema 1"));
+    }
+
+    #[test]
+    fn a_document_that_is_both_an_image_and_an_index_is_refused() {
+        assert!(matches!(Document::parse(br#"{"manifests":[]}"#), Ok(Document::Index(_))));
+        for field in [r#""layers":[]"#.to_owned(), format!(r#""config":{{"digest":"{}"}}"#, Digest::of(b""))] {
+            assert!(Document::parse(format!(r#"{{"manifests":[],{field}}}"#).as_bytes()).is_err(), "{field}");
+        }
     }
 }

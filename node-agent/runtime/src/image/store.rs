@@ -13,7 +13,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
     io::Write,
-    os::unix::fs::OpenOptionsExt,
+    os::unix::fs::{OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -93,6 +93,8 @@ impl Store {
         files::remove_all(&dir.join("tmp")).map_err(failed)?;
         for name in [BLOBS, SNAPSHOTS, "tmp"] {
             fs::create_dir_all(dir.join(name)).map_err(failed)?;
+            // Images hold setuid programs and private data, which are not for the node's users.
+            fs::set_permissions(dir.join(name), fs::Permissions::from_mode(0o700)).map_err(failed)?;
         }
         let store = Self {
             dir: dir.to_owned(),

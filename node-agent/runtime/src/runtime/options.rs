@@ -27,6 +27,8 @@ pub struct ContainerOptions {
     pub pid_namespace_of: Option<String>,
     /// Replaces the seccomp setting of the spec, unless the container is privileged.
     pub seccomp_profile: Option<SeccompProfile>,
+    /// The default seccomp profile refuses socketcall(2), which can open sockets of every address family.
+    pub refuse_socketcall: bool,
     /// The AppArmor profile.
     pub apparmor: AppArmor,
     /// Makes the primary group a supplementary group too, so that a setgid program cannot shed it.

@@ -29,12 +29,12 @@ const FAMILIES_END: u32 = 64;
 const PERSONALITIES: [u32; 5] = [0x0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
 /// The default filter for a container with these capabilities, one instruction per number.
-pub(crate) fn default_filter(held: u64) -> Vec<u64> {
-    filter(&[NATIVE, COMPAT], held)
+pub(crate) fn default_filter(held: u64, refuse_socketcall: bool) -> Vec<u64> {
+    filter(&[NATIVE, COMPAT], held, refuse_socketcall)
 }
 
-fn filter(abis: &[Abi], held: u64) -> Vec<u64> {
-    let answers = default_answers(held);
+fn filter(abis: &[Abi], held: u64, refuse_socketcall: bool) -> Vec<u64> {
+    let answers = default_answers(held, refuse_socketcall);
     emit::by_architecture(abis.iter().map(|abi| {
         let rules = abi.calls().filter_map(|(number, name)| Some(Rule { number, answer: *answers.get(name)? }));
         (abi.audit, emit::section(rules.collect(), Answer::Error(libc::EPERM), Answer::Error(libc::ENOSYS)))
@@ -42,17 +42,18 @@ fn filter(abis: &[Abi], held: u64) -> Vec<u64> {
 }
 
 /// The same rules for an OCI runtime.
-pub(crate) fn default_profile(held: u64) -> Value {
+pub(crate) fn default_profile(held: u64, refuse_socketcall: bool) -> Value {
     let (mut allowed, mut syscalls) = (Vec::new(), Vec::new());
-    for (name, answer) in default_answers(held) {
+    for (name, answer) in default_answers(held, refuse_socketcall) {
         let allow_if = |index: u32, op: &str, value: u32| {
             let args = json!([{ "index": index, "op": op, "value": value }]);
             json!({ "names": [name], "action": "SCMP_ACT_ALLOW", "args": args })
         };
         match answer {
             Answer::Allow => allowed.push(name),
+            // Before the rules for `socket`, from which libseccomp derives one that allows `socketcall`.
             Answer::Error(errno) => {
-                syscalls.push(json!({ "names": [name], "action": "SCMP_ACT_ERRNO", "errnoRet": errno }))
+                syscalls.insert(0, json!({ "names": [name], "action": "SCMP_ACT_ERRNO", "errnoRet": errno }))
             }
             Answer::AllowWithout { argument, bits } => syscalls.push(allow_if(argument, "SCMP_CMP_MASKED_EQ", bits)),
             Answer::AllowOnly { argument, values } => {
@@ -70,7 +71,7 @@ pub(crate) fn default_profile(held: u64) -> Value {
     json!({ "defaultAction": "SCMP_ACT_ERRNO", "architectures": [NATIVE.name, COMPAT.name], "syscalls": syscalls })
 }
 
-fn default_answers(held: u64) -> BTreeMap<&'static str, Answer> {
+fn default_answers(held: u64, refuse_socketcall: bool) -> BTreeMap<&'static str, Answer> {
     let mut answers = BTreeMap::from([
         ("clone", Answer::AllowWithout { argument: 0, bits: NAMESPACE_FLAGS }),
         // Its flags lie in memory, where a filter cannot see them; libraries fall back to clone.
@@ -82,6 +83,10 @@ fn default_answers(held: u64) -> BTreeMap<&'static str, Answer> {
     let opened = lists::WITH_CAPABILITY.iter().filter(|(name, _)| holds(name)).map(|(_, calls)| *calls);
     let allowed = [lists::ALWAYS, lists::ALWAYS_32_BIT].into_iter().chain(opened).flat_map(|list| list.split(' '));
     answers.extend(allowed.map(|name| (name, Answer::Allow)));
+    if refuse_socketcall {
+        // Its arguments lie in memory too. An OCI runtime would skip a rule with the default error.
+        answers.insert("socketcall", Answer::Error(libc::ENOSYS));
+    }
     answers
 }
 
@@ -93,7 +98,7 @@ mod tests {
     const ERROR: u32 = 0x0005_0000;
 
     fn check(held: u64, call: i64, first: u64, expect: u32) {
-        let found = run(&default_filter(held), NATIVE.audit, call, first);
+        let found = run(&default_filter(held, false), NATIVE.audit, call, first);
         assert_eq!(found, expect, "call {call} with {first:#x}, capabilities {held:#x}");
     }
 
@@ -128,9 +133,9 @@ mod tests {
     #[test]
     fn an_oci_runtime_gets_the_same_rules() {
         for held in [0, u64::MAX] {
-            let profile = SeccompProfile::parse(default_profile(held).to_string().as_bytes()).unwrap();
+            let profile = SeccompProfile::parse(default_profile(held, false).to_string().as_bytes()).unwrap();
             let again = SeccompProfile::parse(profile.to_oci(held).to_string().as_bytes()).unwrap();
-            let (own, passed) = (default_filter(held), again.compile(held).unwrap());
+            let (own, passed) = (default_filter(held, false), again.compile(held).unwrap());
             for (abi, (number, name)) in
                 [NATIVE, COMPAT].iter().flat_map(|abi| abi.calls().map(move |call| (abi, call)))
             {
@@ -148,12 +153,12 @@ mod tests {
 
     #[test]
     fn foreign_architectures_end_the_process() {
-        assert_eq!(run(&default_filter(0), 0x4000_0008, 3, 0), 0x8000_0000);
+        assert_eq!(run(&default_filter(0, false), 0x4000_0008, 3, 0), 0x8000_0000);
     }
 
     #[test]
     fn the_filter_is_short() {
-        let len = default_filter(0).len();
+        let len = default_filter(0, false).len();
         assert!(len < 500, "{len} instructions; the kernel walks them for every call number at install");
     }
 }

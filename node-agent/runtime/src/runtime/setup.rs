@@ -101,7 +101,7 @@ pub(super) fn container(
         (Some(profile), _) => {
             profile.compile(held).map_err(|message| StartError { reason: StartReason::Create, message })?
         }
-        (None, Seccomp::RuntimeDefault) => seccomp::default_filter(held),
+        (None, Seccomp::RuntimeDefault) => seccomp::default_filter(held, options.refuse_socketcall),
         (None, Seccomp::Unconfined) => Vec::new(),
     };
     // An overlay takes no directory twice, and the topmost copy of a layer hides the others.
@@ -482,7 +482,9 @@ mod tests {
         let plain = setup(&spec()).unwrap();
         assert_eq!(plain.lower, [PathBuf::from("/high"), PathBuf::from("/low")]);
         assert_eq!((plain.cwd.as_str(), plain.user.name.as_str()), ("/srv", "web"));
-        assert!(plain.masked_paths.contains(&"/proc/kcore".to_owned()));
+        for path in ["/proc/kcore", "/sys/devices/virtual/powercap"] {
+            assert!(plain.masked_paths.contains(&path.to_owned()), "{path}");
+        }
         assert!(!plain.seccomp.is_empty() && plain.private_pid && !plain.no_new_privs);
         let security = Security { privileged: true, run_as_user: Some(7), ..Security::default() };
         let privileged = setup(&ContainerSpec { security, ..spec() }).unwrap();

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail like tests")]
 
+mod advisories;
 mod devices;
 mod exec;
 mod fence;

@@ -39,6 +39,17 @@ async fn mapped_pod(node: &Node, spec: SandboxSpec, share_pid: bool) -> (u32, Mo
     (first_id, netns)
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pod_with_a_user_namespace_stays_in_its_cgroup() {
+    let node = node().await;
+    let netns = mapped_pod(&node, sandbox("p", &[]), false).await.1;
+    let container = node.start("p", &node.spec("main", &["sleep", "600"]).await).await;
+    assert_eq!(node.runtime.processes("p", &container.id), [pid(&container)]);
+    node.runtime.remove_pod_sandbox("p").await.unwrap();
+    drop(netns);
+    node.finish().await;
+}
+
 /// The PIDs that a process sees.
 fn visible(pid: u32) -> Vec<u32> {
     let entries = fs::read_dir(format!("/proc/{pid}/root/proc")).unwrap();

@@ -46,17 +46,24 @@ async fn a_program_of_32_bits_is_filtered_and_not_killed() {
     let node = node().await;
     for (pod, program) in [("own", None), ("runc", Some("runc"))] {
         node.pod_run_by(pod, program).await;
-        // Without a filter, `unshare` with no flags succeeds, and `socket` of no type fails with EINVAL.
-        for (name, call, arguments, errno) in
-            [("close", 6, [99, 0], 9), ("unshare", 310, [0, 0], 1), ("socket", 359, [38, 99], 1)]
-        {
+        // Without a filter, `unshare` with no flags succeeds, `socket` of no type fails with EINVAL, and `socketcall`
+        // without arguments with EFAULT.
+        for (name, call, arguments, errno) in [
+            ("close", 6, [99, 0], 9),
+            ("unshare", 310, [0, 0], 1),
+            ("socket", 359, [38, 99], 1),
+            ("socketcall", 102, [1, 0], 14),
+            ("refused", 102, [1, 0], 38),
+        ] {
             let path = node.dir.path().join(format!("{pod}-{name}"));
             fs::write(&path, program_of_32_bits(call, arguments)).unwrap();
             fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
             let mut spec = node.spec(name, &[]).await;
             spec.command = vec!["/program".to_owned()];
             spec.mounts = vec![node_agent_runtime::runtime::Mount::new(&path, "/program", true)];
-            assert_eq!(node.run(pod, &spec).await.0.code, errno, "{name} under {pod}");
+            let mut options = ContainerOptions::default();
+            options.refuse_socketcall = name == "refused";
+            assert_eq!(node.run_with(pod, &spec, &options).await.0.code, errno, "{name} under {pod}");
         }
     }
     node.finish().await;
@@ -93,6 +100,18 @@ async fn an_apparmor_profile_is_applied_or_the_container_does_not_start() {
         spec.security.allow_privilege_escalation = false;
         let (exit, text) = node.run_with("p", &spec, &with(AppArmor::Localhost("kontiki-test".to_owned()))).await;
         assert!(exit.code == 1 && text.contains("Permission denied"), "{text}");
+        // A container that covers its `/proc` does not get the profile's name in place of the kernel.
+        let cover = node.dir.path().join("cover");
+        fs::create_dir_all(cover.join("thread-self/attr/apparmor")).unwrap();
+        fs::write(cover.join("thread-self/attr/apparmor/exec"), "marker").unwrap();
+        let mut spec = node.spec("covered", &["sleep", "600"]).await;
+        spec.security.privileged = true;
+        spec.mounts = vec![node_agent_runtime::runtime::Mount::new(&cover, "/proc", false)];
+        let options = with(AppArmor::Localhost("kontiki-test".to_owned()));
+        let id = node.runtime.start_container_with("p", spec, options).await.unwrap().id;
+        let args = ["/demo", "write", "/tmp/denied", "x"].map(str::to_owned).into();
+        let output = node.runtime.exec_sync("p", &id, args, TIMEOUT).await.unwrap().output;
+        assert!(output.contains("Permission denied"), "{output}");
     }
     node.finish().await;
 }

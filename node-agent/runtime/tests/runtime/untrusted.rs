@@ -13,7 +13,7 @@ use rustix::fs::{CWD, FileType, Mode};
 use crate::harness::{Node, TIMEOUT, node};
 
 /// The demo image with this `USER` and a further layer, which has only `/etc` so far.
-async fn with_layer(node: &Node, name: &str, user: &str) -> (ContainerSpec, PathBuf) {
+pub(crate) async fn with_layer(node: &Node, name: &str, user: &str) -> (ContainerSpec, PathBuf) {
     let (mut spec, layer) = (node.spec(name, &["id"]).await, node.dir.path().join("layers").join(name));
     fs::create_dir_all(layer.join("etc")).unwrap();
     let image = Arc::make_mut(&mut spec.image);
@@ -23,7 +23,7 @@ async fn with_layer(node: &Node, name: &str, user: &str) -> (ContainerSpec, Path
     (spec, layer)
 }
 
-async fn assert_refused(node: &Node, spec: ContainerSpec, reason: &str, words: &str) {
+pub(crate) async fn assert_refused(node: &Node, spec: ContainerSpec, reason: &str, words: &str) {
     let error = node.runtime.start_container("p", spec).await.unwrap_err();
     assert!(error.reason() == reason && error.to_string().contains(words), "{}: {error}", error.reason());
 }

@@ -111,5 +111,6 @@ mod tests {
         assert_eq!(read("kubernetes.io/dockercfg", ".dockercfg", auths).unwrap(), expected);
         assert!(read("Opaque", ".dockerconfigjson", &config).unwrap_err().contains("docker-registry"));
         assert!(read("kubernetes.io/dockercfg", ".dockercfg", r#"{"a":{"auth":"?"}}"#).unwrap_err().contains("base64"));
+        assert!(!read("kubernetes.io/dockercfg", ".dockercfg", r#"{"a":"marker"}"#).unwrap_err().contains("marker"));
     }
 }

@@ -110,6 +110,7 @@ impl Worker {
         options.stop_signal = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.stop_signal.clone());
         options.pid_namespace_of = self.target(pod, container)?;
         options.seccomp_profile = self.localhost_seccomp(pod, container).await?;
+        options.refuse_socketcall = self.context.options.security.seccomp_refuse_socketcall;
         options.apparmor = security::apparmor_profile(pod, container)?;
         options.keep_primary_group = true;
         options.partial_last_line = true;

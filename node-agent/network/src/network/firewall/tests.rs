@@ -199,6 +199,17 @@ fn packets_with_another_source_or_to_the_nodes_loopback_are_dropped() {
 }
 
 #[test]
+fn the_node_takes_no_router_advertisement_from_a_pod() {
+    TestHost::new().run(|settings| async move {
+        let (network, _neighbour, a, _) = node(&settings).await;
+        let route = sh(&format!("ip route show {}", a.addresses[0]));
+        let link = route.split_whitespace().skip_while(|word| *word != "dev").nth(1).unwrap();
+        assert_eq!(sh(&format!("cat /proc/sys/net/ipv6/conf/{link}/accept_ra")), "0\n");
+        network.clean_up().await.unwrap();
+    });
+}
+
+#[test]
 fn pod_traffic_passes_a_forward_policy_of_drop() {
     for iptables in ["iptables-nft", "iptables-legacy"] {
         TestHost::new().run(move |settings| async move {

@@ -106,6 +106,7 @@ fn broken_archives_say_what_is_wrong() {
         tar_of(&[("manifest.json", br#"[{"Config":"l","RepoTags":["a"],"Layers":[]}]"#)], &[("l", "m"), ("m", "l")]);
     for (archive, expect) in [
         (tar_of(&[("x", b"y")], &[]), "neither manifest.json"),
+        (tar_of(&[("manifest.json", &vec![b' '; CONFIG_MAX + 1])], &[]), "is longer than"),
         (nameless, "without a name"),
         (missing, "c is missing"),
         (loops, "l is missing"),

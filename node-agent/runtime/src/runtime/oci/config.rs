@@ -120,7 +120,7 @@ pub(super) fn container(
     }
     if !filter.is_empty() {
         let own = options.seccomp_profile.as_ref().map(|profile| profile.to_oci(*held));
-        config["linux"]["seccomp"] = own.unwrap_or_else(|| seccomp::default_profile(*held));
+        config["linux"]["seccomp"] = own.unwrap_or_else(|| seccomp::default_profile(*held, options.refuse_socketcall));
     }
     if let Some(profile) = apparmor {
         config["process"]["apparmorProfile"] = json!(profile);

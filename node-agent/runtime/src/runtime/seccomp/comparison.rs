@@ -46,7 +46,7 @@ fn the_same_calls_are_allowed_as_by_containerd() {
     let unless = Vec::from_iter(UNLESS.split(' ').map(|entry| entry.split_once('=').unwrap()));
     for abis in [[X86_64, X86], [AARCH64, ARM]] {
         for held in (0..=40).map(|number| 1 << number) {
-            let code = filter(&abis, held);
+            let code = filter(&abis, held, false);
             let holds = |any: &str| any.split(',').any(|name| capabilities::bit(name) == Some(held));
             for (abi, (number, name)) in abis.iter().flat_map(|abi| abi.calls().map(move |call| (abi, call))) {
                 let is_refused = NEVER.split(' ').any(|never| never == name)
@@ -62,7 +62,7 @@ fn the_same_calls_are_allowed_as_by_containerd() {
 #[test]
 fn the_same_arguments_are_allowed_as_by_containerd() {
     for abi in [X86_64, X86, AARCH64, ARM] {
-        let code = filter(&[abi], 0);
+        let code = filter(&[abi], 0, false);
         for (name, allowed, refused) in ARGUMENTS {
             for (values, expected) in [(allowed, ALLOW), (refused, ERROR | libc::EPERM.cast_unsigned())] {
                 // The kernel ignores the upper half of these arguments, so it must not help.
