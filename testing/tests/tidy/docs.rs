@@ -212,6 +212,20 @@ fn the_tests_of_found_bugs_exist() {
 }
 
 #[test]
+fn every_advisory_that_applies_names_tests_that_exist() {
+    let (tree, page) = (Tree::tracked(), "docs/reference/advisories.md");
+    let rows = Vec::from_iter(tree.text(page).lines().filter(|line| line.starts_with("| ")).skip(1));
+    assert!(!rows.is_empty(), "{page} has a table");
+    let is_test = |name: &&str| tree.files("rs").any(|(_, text)| text.contains(&format!("fn {name}()")));
+    let is_proven = |row: &&str| {
+        let names = Vec::from_iter(code_spans(row.rsplit('|').nth(1).unwrap_or_default()));
+        !names.is_empty() && names.iter().all(is_test)
+    };
+    let unproven = Vec::from_iter(rows.into_iter().filter(|row| !is_proven(row)).map(str::to_owned));
+    complain("the last cell of these rows must name tests that exist", &unproven);
+}
+
+#[test]
 fn pages_of_measurements_are_short() {
     let tree = Tree::tracked();
     for page in SHORT_PAGES {
