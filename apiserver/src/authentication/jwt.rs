@@ -5,7 +5,6 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde_json::Value;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -18,16 +17,15 @@ mod config;
 mod expression;
 mod keys;
 mod mapper;
+mod token;
 
 pub use config::OidcOptions;
 use config::{Anonymous, Configuration, Jwt};
-use keys::Algorithm;
 pub(crate) use keys::KeySet;
 use mapper::Mapper;
+use token::{Algorithm, Token};
 
 const MAX_ISSUERS: usize = 64;
-/// An issuer's clock may be ahead by this much, as in Kubernetes.
-const NOT_BEFORE_LEEWAY_SECONDS: f64 = 60.0;
 
 /// Whose tokens are accepted besides those of service accounts.
 #[derive(Clone, Debug, Default)]
@@ -133,22 +131,11 @@ impl Issuers {
 
     /// The token's user, and for how many more seconds it is valid. `None` if it names none of the issuers.
     pub(crate) fn verify(&self, token: &str, now: f64) -> Option<Result<(UserInfo, f64), Refusal>> {
-        let (message, signature) = token.rsplit_once('.')?;
-        let (header, claims) = message.split_once('.')?;
-        let claims = decode(claims)?;
-        let url = match claims["iss"].as_str()? {
-            // Google leaves out the scheme in some of its tokens.
-            "accounts.google.com" => "https://accounts.google.com",
-            url => url,
-        };
+        let token = Token::read(token)?;
+        let url = token.issuer()?;
         let issuer = self.all.iter().find(|issuer| issuer.url == url)?;
-        let signed = issuer.check_signature(header, message, signature);
-        Some(signed.and_then(|()| issuer.user(&claims, now).map_err(Refusal::from)))
+        Some(issuer.check_signature(&token).and_then(|()| issuer.user(&token.claims, now).map_err(Refusal::from)))
     }
-}
-
-fn decode(part: &str) -> Option<Value> {
-    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
 }
 
 impl Issuer {
@@ -169,31 +156,17 @@ impl Issuer {
         })
     }
 
-    fn check_signature(&self, header: &str, message: &str, signature: &str) -> Result<(), Refusal> {
-        let header = decode(header).filter(|header| header.get("crit").is_none());
-        let parts = header.zip(URL_SAFE_NO_PAD.decode(signature).ok());
-        let (header, signature) = parts.ok_or_else(|| "the token is malformed".to_owned())?;
-        let name = header["alg"].as_str().unwrap_or_default();
-        let algorithm = Algorithm::named(name)?;
-        if self.algorithms.as_ref().is_some_and(|allowed| !allowed.contains(&algorithm)) {
+    fn check_signature(&self, token: &Token<'_>) -> Result<(), Refusal> {
+        let signature = token.signature()?;
+        if self.algorithms.as_ref().is_some_and(|allowed| !allowed.contains(&signature.algorithm)) {
+            let name = signature.algorithm.0;
             return Err(format!("the token is signed with {name}, which --oidc-signing-algs does not name").into());
         }
-        let id = header["kid"].as_str().unwrap_or_default();
-        let verified = self.keys.verify(algorithm, id, message.as_bytes(), &signature);
-        verified.map_err(|reason| Refusal { reason, awaits: Some(self.keys.clone()) })
+        self.keys.verify(&signature).map_err(|reason| Refusal { reason, awaits: Some(self.keys.clone()) })
     }
 
     fn user(&self, claims: &Value, now: f64) -> Result<(UserInfo, f64), String> {
-        let audiences = claims["aud"].as_array().map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
-        if !self.audiences.iter().any(|own| audiences.iter().any(|audience| audience.as_str() == Some(own.as_str()))) {
-            return Err(format!("expected one of the audiences {:?}, got {}", self.audiences, claims["aud"]));
-        }
-        let time = |name: &str| claims[name].as_f64().or_else(|| claims[name].as_str()?.parse().ok());
-        let left = time("exp").map(|end| end - now).filter(|left| *left > 0.0);
-        let left = left.ok_or("the token has expired, or has no exp claim")?;
-        if !claims["nbf"].is_null() && !time("nbf").is_some_and(|start| start <= now + NOT_BEFORE_LEEWAY_SECONDS) {
-            return Err("the token is not valid yet: compare the clocks of the issuer and the masters".to_owned());
-        }
+        let left = token::seconds_left(claims, &self.audiences, now)?;
         Ok((self.mapper.user(claims)?, left))
     }
 }

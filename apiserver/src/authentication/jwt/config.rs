@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 
-use super::keys::Algorithm;
+use super::token::Algorithm;
 use crate::config::file::{self, ConfigError};
 
 const VERSIONS: [&str; 3] =

@@ -3,15 +3,16 @@
 use std::{sync::Arc, time::Duration};
 
 use arc_swap::ArcSwapOption;
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
 use tokio::{
     sync::{Semaphore, watch},
     time::{sleep, timeout},
 };
 
-use super::config::Issuer;
+use super::{
+    config::Issuer,
+    token::{Key, Signature},
+};
 use crate::service_dialer::{Tls, tls};
 
 const MAX_DOCUMENT: usize = 1 << 20;
@@ -25,71 +26,6 @@ const RETRY: Duration = Duration::from_secs(10);
 /// How long a request waits for new keys, and how many may.
 const WAIT: Duration = Duration::from_secs(5);
 const MAX_WAITING: usize = 256;
-
-/// A signature algorithm of RFC 7518.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Algorithm(&'static str);
-
-impl Algorithm {
-    const NAMES: [&'static str; 8] = ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384"];
-
-    pub(super) fn named(name: &str) -> Result<Self, String> {
-        let known = Self::NAMES.into_iter().find(|known| *known == name).map(Self);
-        known.ok_or_else(|| format!("the algorithm {name:?} is not supported: use {}", Self::NAMES.join(", ")))
-    }
-
-    fn rsa(self) -> Option<&'static RsaParameters> {
-        Some(match self.0 {
-            "RS256" => &signature::RSA_PKCS1_2048_8192_SHA256,
-            "RS384" => &signature::RSA_PKCS1_2048_8192_SHA384,
-            "RS512" => &signature::RSA_PKCS1_2048_8192_SHA512,
-            "PS256" => &signature::RSA_PSS_2048_8192_SHA256,
-            "PS384" => &signature::RSA_PSS_2048_8192_SHA384,
-            "PS512" => &signature::RSA_PSS_2048_8192_SHA512,
-            _ => return None,
-        })
-    }
-}
-
-struct Key {
-    id: String,
-    material: Material,
-}
-
-enum Material {
-    Rsa(RsaPublicKeyComponents<Vec<u8>>),
-    /// The curve's name, and the uncompressed point.
-    Curve(String, Vec<u8>),
-}
-
-impl Key {
-    /// `None` for a JSON Web Key of another type or use.
-    fn read(key: &Value) -> Option<Self> {
-        let bytes = |name: &str| URL_SAFE_NO_PAD.decode(key[name].as_str()?.trim_end_matches('=')).ok();
-        // Some issuers write a leading zero, which ring refuses.
-        let number = |name: &str| Some(bytes(name)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>());
-        let material = match key["kty"].as_str().filter(|_| key["use"] != "enc")? {
-            "RSA" => Material::Rsa(RsaPublicKeyComponents { n: number("n")?, e: number("e")? }),
-            "EC" => Material::Curve(key["crv"].as_str()?.to_owned(), [vec![4], bytes("x")?, bytes("y")?].concat()),
-            _ => return None,
-        };
-        Some(Self { id: key["kid"].as_str().unwrap_or_default().to_owned(), material })
-    }
-
-    fn verifies(&self, algorithm: Algorithm, message: &[u8], signed: &[u8]) -> bool {
-        match &self.material {
-            Material::Rsa(key) => algorithm.rsa().is_some_and(|rsa| key.verify(rsa, message, signed).is_ok()),
-            Material::Curve(curve, point) => {
-                let ecdsa = match (algorithm.0, curve.as_str()) {
-                    ("ES256", "P-256") => &signature::ECDSA_P256_SHA256_FIXED,
-                    ("ES384", "P-384") => &signature::ECDSA_P384_SHA384_FIXED,
-                    _ => return false,
-                };
-                UnparsedPublicKey::new(ecdsa, point).verify(message, signed).is_ok()
-            }
-        }
-    }
-}
 
 pub(crate) struct KeySet {
     /// The issuer's URL, the discovery URL and the CAs.
@@ -150,10 +86,8 @@ impl KeySet {
     }
 
     /// If no key verifies the signature, this asks for the keys again.
-    pub(super) fn verify(&self, algorithm: Algorithm, id: &str, message: &[u8], signed: &[u8]) -> Result<(), String> {
-        let keys = self.keys.load();
-        let mut candidates = keys.iter().flat_map(|keys| keys.iter()).filter(|key| id.is_empty() || key.id == id);
-        if candidates.any(|key| key.verifies(algorithm, message, signed)) {
+    pub(super) fn verify(&self, signature: &Signature<'_>) -> Result<(), String> {
+        if self.keys.load().iter().flat_map(|keys| keys.iter()).any(|key| key.verifies(signature)) {
             return Ok(());
         }
         self.wanted.send_modify(|wishes| *wishes += 1);
