@@ -23,12 +23,12 @@ BUILD := release
 export KONTIKI_REQUIRE_UI := 1
 # The shim is no member of the workspace.
 SHIM := node-agent/shim/Cargo.toml
-SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 cluster debian-apt dist gate helm-image image-archives.sh install-programs isolate-test keep-sudo link-static make-fixtures package \
+SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 cluster debian-apt dist fuzz gate helm-image image-archives.sh install-programs isolate-test keep-sudo link-static make-fixtures package \
 	run-tests rustc-wrapper stack-images stock storage-test systemd-test test-images test-slow ui vm-accelerator vm-image vm-test wireguard-test) \
 	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) $(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
 PYTHON_SCRIPTS := tools/list-interface tools/record-api testing/fixtures/device-plugin
 
-.PHONY: up down status test test-slow list-slow lint bench build dist profile chaos soak evidence annotations descriptions grpc
+.PHONY: up down status test test-slow list-slow lint bench build dist profile chaos fuzz advisories soak evidence annotations descriptions grpc
 
 up: ## Start three masters and two workers on this machine.
 	@tools/cluster up "$(KONTIKI)"
@@ -69,6 +69,7 @@ lint: ## Format, clippy, shellcheck, ruff, mypy, ESLint, tsc, licences; the tidy
 	cargo fmt --manifest-path $(SHIM) --check
 	cargo clippy --manifest-path $(SHIM) --target-dir target/shim --all-targets --locked -- -D warnings
 	cargo fmt --manifest-path apiserver/descriptions/Cargo.toml --check
+	rustfmt --edition 2024 --check testing/fuzz/libfuzzer/main.rs
 	tools/ui lint
 	shellcheck --shell=bash $(SCRIPTS)
 	shellcheck --shell=sh controllers/src/helm/run.sh kontiki/chaos/src/installed/fault.sh
@@ -83,6 +84,19 @@ chaos: ## The store, and the control plane on it, under faults, seed after seed 
 	@tools/bootstrap lint
 	PROPTEST_CASES=10000 cargo test --profile sim --locked -p api -p store --lib
 	KONTIKI_HOURS=$(HOURS) cargo test --profile sim --workspace --locked --test simulation every_seed -- --nocapture
+
+TARGETS :=
+fuzz: MINUTES := 10
+fuzz: ## Our own parsers under libFuzzer, with a cap on memory; the minutes are for each target: make fuzz MINUTES=60 TARGETS='layers proxy'
+	@$(KEEP_SUDO)
+	@tools/bootstrap fuzz
+	@tools/fuzz $(MINUTES) $(TARGETS)
+
+advisories: ## Look up the Rust dependencies in the RustSec database, which is fetched from GitHub.
+	@tools/bootstrap advisories
+	for manifest in Cargo.toml $(SHIM) node-agent/demo/Cargo.toml; do \
+		target/tools/bin/cargo-deny --manifest-path $$manifest check --config $(CURDIR)/deny.toml --allow advisory-not-detected advisories || failed=1; \
+	done; exit $${failed:-0}
 
 MINUTES := 120
 soak: ## Create and delete namespaces, pods, claims and CRDs; fails if a master or an agent keeps growing: make soak MINUTES=480

@@ -16,6 +16,7 @@ const EDGES: &str = "
     client: apimachinery client-base kontiki-api;
     client-base: apimachinery;
     controllers: apimachinery client ingress kontiki-api;
+    fuzz: apimachinery node-agent-host;
     ingress: apimachinery client kontiki-api;
     kontiki: api client kontiki-access kontiki-admin kontiki-agent kontiki-allocator kontiki-chaos kontiki-config
         kontiki-host kontiki-inspect kontiki-local-cluster kontiki-master kontiki-pki kontiki-preflight kontiki-proxy

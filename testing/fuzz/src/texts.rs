@@ -1,0 +1,80 @@
+//! The small languages of the API, and the splitter of manifest files.
+
+#[path = "../../../client/src/manifests/documents.rs"]
+mod documents;
+#[path = "../../../api/src/json_path.rs"]
+mod json_path;
+
+use std::sync::LazyLock;
+
+use apimachinery::{
+    Object, cron, duration, percent,
+    quantity::Quantity,
+    selector::{FieldSelector, LabelSelector},
+};
+
+use crate::{
+    codecs,
+    input::{Parser, seeds, text},
+};
+
+pub(crate) const SCALARS: Parser = Parser {
+    check: scalar_comes_back,
+    seeds: || seeds(&["1.5Gi", "-100m", "12e-3", "1h30m", "*/5 1-3,7 ? JAN mon", "@every 1.5h", "TZ=UTC @daily"]),
+};
+
+pub(crate) const SELECTORS: Parser = Parser {
+    check: selector_comes_back,
+    seeds: || seeds(&["a.b/c=d,e in (f,,g),!h,i notin (j),k>1,l!=", "metadata.name==a\\,b,spec.nodeName!="]),
+};
+
+pub(crate) const JSON_PATHS: Parser = Parser {
+    check: path_is_followed,
+    seeds: || seeds(&[".spec.containers[?(@.name == 'c')].args[-1:]", "..limits['cpu']", ".spec.*[0][?(@.a\\.b>1.5)]"]),
+};
+
+pub(crate) const MANIFESTS: Parser = Parser {
+    check: manifest_comes_back,
+    seeds: || {
+        let yaml = "# a\r\n---\napiVersion: v1\nkind: Secret\nmetadata: {name: a, uid: b}\nstringData:\n  c: d\n...\n";
+        let list = r#"{"apiVersion":"v1","kind":"PodList","items":[{"metadata":{"name":"a","namespace":"b"}}]} null"#;
+        vec![yaml.into(), list.into(), yaml.encode_utf16().flat_map(u16::to_le_bytes).collect()]
+    },
+};
+
+fn scalar_comes_back(input: &[u8]) -> Option<()> {
+    let text = text(input)?;
+    assert_eq!(percent::decode(&percent::encode(text)), text);
+    let quantity = text.parse::<Quantity>().ok();
+    if let Some(quantity) = quantity {
+        assert_eq!(quantity.to_string().parse().ok(), Some(quantity), "{quantity}");
+        assert_eq!(i128::from(quantity.milli_value().signum()), quantity.sign(), "rounding keeps the sign");
+    }
+    (quantity.is_some() | duration::parse(text).is_ok() | cron::Schedule::parse(text).is_ok()).then_some(())
+}
+
+fn selector_comes_back(input: &[u8]) -> Option<()> {
+    let text = text(input)?;
+    let fields = FieldSelector::parse(text).ok().map(drop);
+    let Ok(labels) = LabelSelector::parse(text) else { return fields };
+    assert_eq!(LabelSelector::parse(&labels.to_string()).as_ref(), Ok(&labels));
+    assert_eq!(labels.is_everything(), text.trim_matches([' ', '\t', '\r', '\n']).is_empty(), "it selects everything");
+    Some(())
+}
+
+fn path_is_followed(input: &[u8]) -> Option<()> {
+    static POD: LazyLock<Object> = LazyLock::new(|| codecs::decode(codecs::OBJECTS[0].as_bytes()).expect("a pod"));
+    json_path::JsonPath::parse(text(input)?).ok()?.first(&POD);
+    Some(())
+}
+
+fn manifest_comes_back(input: &[u8]) -> Option<()> {
+    let (text, objects) = documents::read(input);
+    for object in objects.ok()? {
+        assert!(!object.name.is_empty() && (1..=text.lines().count()).contains(&object.line));
+        let again = documents::read(&object.json).1.expect("our own JSON");
+        let names = Vec::from_iter(again.iter().map(|again| (&again.kind, &again.namespace, &again.name)));
+        assert_eq!(names, [(&object.kind, &object.namespace, &object.name)]);
+    }
+    Some(())
+}
