@@ -14,6 +14,7 @@ pub mod changes;
 pub mod claim_users;
 mod compat;
 mod connection;
+pub mod control_plane;
 pub mod csi_translation;
 pub mod decoders;
 pub mod event_recorder;

@@ -1,7 +1,7 @@
 //! The Helm controller: installs, upgrades and uninstalls the HelmCharts of k3s' API, by running Helm in a Job.
 //!
 //! A chart has one Job at a time. It bears a hash of all inputs, and stays as the record of the outcome. Its account has rights
-//! only until it has finished. The chart's namespace alone decides which.
+//! only until it has finished, so each attempt is a Job of its own. The chart's namespace alone decides which rights.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{
-    CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, JOBS, NAMESPACES, PODS, ROLE_BINDINGS, SECRETS, SERVICE_ACCOUNTS,
+    CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, JOBS, NAMESPACES, NODES, PODS, ROLE_BINDINGS, SECRETS, SERVICE_ACCOUNTS,
 };
-use crate::framework::caches::{Caches, decode, mentions};
+use crate::framework::caches::{Cached, Caches, decode, mentions};
 use crate::framework::plan::{Act, Action, Plan, normal};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::meta::{at_revision, reference};
@@ -22,6 +22,7 @@ use crate::meta::{at_revision, reference};
 mod definitions;
 mod job;
 mod parts;
+mod retries;
 mod run;
 mod status;
 
@@ -60,6 +61,8 @@ pub static CONTROLLER: Controller = Controller {
         Watch { resource: Some(SECRETS), keys: of_secret },
         // Only so that their cache is filled before a chart is refused for lack of one.
         Watch { resource: Some(CONFIG_MAPS), keys: |_, _| {} },
+        // The same, before a Job is placed.
+        Watch { resource: Some(NODES), keys: |_, _| {} },
         Watch { resource: Some(JOBS), keys: of_part },
         Watch { resource: Some(PODS), keys: of_part },
         Watch { resource: Some(SERVICE_ACCOUNTS), keys: of_part },
@@ -147,7 +150,8 @@ impl Chart {
         let others = self.metadata.finalizers.iter().flatten().map(String::as_str).filter(|it| *it != FINALIZER);
         let finalizers: Vec<&str> = others.chain(release.map(|_| FINALIZER)).collect();
         let manager = release.map(|_| MANAGER).or(self.annotation(MANAGED_BY).filter(|it| *it != MANAGER));
-        let metadata = json!({"finalizers": finalizers, "annotations": {MANAGED_BY: manager, RELEASE: release}});
+        let annotations = json!({MANAGED_BY: manager, RELEASE: release, retries::ANNOTATION: null});
+        let metadata = json!({"finalizers": finalizers, "annotations": annotations});
         let patch = at_revision(json!({"metadata": metadata}), self.metadata.resource_version.as_deref());
         Action::Patch { resource: CHARTS, key: self.key(), subresource: "", patch }.into()
     }
@@ -222,13 +226,17 @@ fn advance(context: &Context<'_>, plan: &mut Plan, chart: &Chart, parts: &Parts<
         plan.act(chart.mark(Some(&format!("{}/{}", run.namespace, run.driver))));
         return None;
     }
-    if parts.stop_other_jobs(plan, run) {
-        return Some(State::Running);
+    let retry = retries::of_chart(chart, run);
+    // Between two attempts, the chart keeps the message of the last.
+    let between =
+        || status::known_failure(chart).filter(|_| retry > 0).map(|it| State::Failed(status::HELM_FAILED, it));
+    if parts.stop_other_jobs(plan, run, retry) {
+        return Some(between().unwrap_or(State::Running));
     }
     let Some(job) = parts.job(run.operation) else {
         parts.provide(plan, run);
-        plan.act(Action::Create { resource: JOBS, body: job::manifest(parts, run) });
-        return Some(status::of_creation(context.last_failure.as_ref()));
+        plan.act(Action::Create { resource: JOBS, body: job::manifest(parts, run, retry) });
+        return Some(status::of_creation(context.last_failure.as_ref()).or_else(between).unwrap_or(State::Running));
     };
     match Progress::of(&job) {
         Progress::Running => {
@@ -238,8 +246,7 @@ fn advance(context: &Context<'_>, plan: &mut Plan, chart: &Chart, parts: &Parts<
         }
         Progress::Failed => {
             parts.withdraw(plan);
-            let message = status::failure(context.caches, chart, parts, run, &job).map(|(_, message)| message);
-            Some(State::Failed(status::JOB_FAILED, message.unwrap_or_else(|| "the Job has failed".to_owned())))
+            Some(after_failure(context, plan, chart, parts, run, &job))
         }
         Progress::Complete if run.operation == Operation::Delete => {
             let about = reference(&CHARTS.api_version(), "HelmChart", &chart.metadata);
@@ -249,7 +256,32 @@ fn advance(context: &Context<'_>, plan: &mut Plan, chart: &Chart, parts: &Parts<
         }
         Progress::Complete => {
             parts.withdraw(plan);
+            retries::record(plan, chart, run, None);
             Some(State::Installed)
         }
     }
+}
+
+/// Plans the next attempt, unless the chart has used up its `backOffLimit`.
+fn after_failure(
+    context: &Context<'_>,
+    plan: &mut Plan,
+    chart: &Chart,
+    parts: &Parts<'_>,
+    run: &Run,
+    job: &Cached,
+) -> State {
+    let message = status::failure(context.caches, chart, parts, run, job).map(|(_, message)| message);
+    let message = message.unwrap_or_else(|| "the Job has failed".to_owned());
+    let Some((retry, wait)) = retries::next(&job.decode().unwrap_or_default(), run.spec.back_off_limit, context.now)
+    else {
+        retries::record(plan, chart, run, None);
+        return State::Failed(status::JOB_FAILED, message);
+    };
+    if wait.is_zero() {
+        retries::record(plan, chart, run, Some(retry));
+    } else {
+        plan.wake(wait);
+    }
+    State::Failed(status::HELM_FAILED, message)
 }

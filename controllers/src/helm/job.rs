@@ -1,13 +1,13 @@
 //! The Job that runs Helm. By default its pod meets the Pod Security level `restricted`.
 
+use client::control_plane;
 use serde_json::{Value, json};
 
 use super::parts::{Parts, file_key};
+use super::retries;
 use super::run::{INPUTS, Operation, Run};
 
 const SCRIPT: &str = include_str!("run.sh");
-/// As in k3s.
-const BACK_OFF_LIMIT: i32 = 1000;
 const USER: u32 = 1000;
 /// A run that is replaced gets a little more than Helm's default timeout to finish.
 const GRACE_SECONDS: u32 = 330;
@@ -45,7 +45,7 @@ fn inputs(parts: &Parts<'_>, run: &Run) -> Vec<(&'static str, Value)> {
     all.into_iter().filter(|(_, is_unused, _)| !*is_unused).map(|(name, _, volume)| (name, volume)).collect()
 }
 
-pub(super) fn manifest(parts: &Parts<'_>, run: &Run) -> Value {
+pub(super) fn manifest(parts: &Parts<'_>, run: &Run, retry: u32) -> Value {
     // Helm keeps a repository's password in its home directory.
     let mut volumes = vec![json!({"name": "home", "emptyDir": {"medium": "Memory"}})];
     let mut mounts = vec![json!({"name": "home", "mountPath": "/tmp"})];
@@ -69,17 +69,25 @@ pub(super) fn manifest(parts: &Parts<'_>, run: &Run) -> Value {
     let security = run.spec.pod_security_context.clone().unwrap_or_else(
         || json!({"runAsNonRoot": true, "runAsUser": USER, "seccompProfile": {"type": "RuntimeDefault"}}),
     );
-    let taints: &[&str] = if run.spec.bootstrap { &BOOTSTRAP_TAINTS } else { &[] };
+    let on_masters = parts.stays_on_masters();
+    let reserved: &[&str] = if on_masters { &control_plane::TAINTS } else { &[] };
+    let taints: &[&str] = if run.spec.bootstrap { &BOOTSTRAP_TAINTS } else { reserved };
+    let affinity = on_masters.then(|| {
+        let terms = json!([{"matchExpressions": [{"key": control_plane::LABEL, "operator": "Exists"}]}]);
+        json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}})
+    });
     let tolerations: Vec<Value> = taints.iter().map(|key| json!({"key": key, "operator": "Exists"})).collect();
     let (_, account) = parts.account();
     let pod = json!({
-        "restartPolicy": "OnFailure", "terminationGracePeriodSeconds": GRACE_SECONDS, "enableServiceLinks": false,
+        "restartPolicy": "Never", "terminationGracePeriodSeconds": GRACE_SECONDS, "enableServiceLinks": false,
         "serviceAccountName": &*account.name, "automountServiceAccountToken": true, "securityContext": security,
-        "tolerations": tolerations, "containers": [container], "volumes": volumes,
+        "affinity": affinity, "tolerations": tolerations, "containers": [container], "volumes": volumes,
     });
     let spec = json!({
-        "backoffLimit": run.spec.back_off_limit.unwrap_or(BACK_OFF_LIMIT), "podReplacementPolicy": "Failed",
+        "backoffLimit": 0, "podReplacementPolicy": "Failed",
         "template": {"metadata": {"labels": parts.labels()}, "spec": pod},
     });
-    parts.object(&parts.job_place(run.operation), "Job", run, json!({"spec": spec}))
+    let mut job = parts.object(&parts.job_place(run.operation), "Job", run, json!({"spec": spec}));
+    job["metadata"]["annotations"][retries::ANNOTATION] = retry.to_string().into();
+    job
 }

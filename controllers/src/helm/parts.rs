@@ -3,12 +3,12 @@
 //! They are known by labels and have no owner. A ClusterRoleBinding cannot have this one, and a deletion in the foreground would
 //! take the uninstalling Job with it.
 
-use client::{Key, Resource};
+use client::{Key, Resource, control_plane};
 use serde_json::{Map, Value, json};
 
 use super::run::{Operation, Run};
-use super::{CLUSTER_ROLE_BINDINGS, MANAGER, Options};
-use crate::framework::caches::resources::{JOBS, ROLE_BINDINGS, SECRETS, SERVICE_ACCOUNTS};
+use super::{CLUSTER_ROLE_BINDINGS, MANAGER, Options, retries};
+use crate::framework::caches::resources::{JOBS, NODES, ROLE_BINDINGS, SECRETS, SERVICE_ACCOUNTS};
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::{Action, Plan};
 
@@ -68,6 +68,15 @@ impl<'a> Parts<'a> {
 
     pub(super) fn is_admin(&self) -> bool {
         self.options.admin_namespaces.iter().any(|it| it == "*" || **it == *self.chart.namespace)
+    }
+
+    /// A node can get the token of each of its pods, so an administrator's goes to no worker if a master can have it.
+    pub(super) fn stays_on_masters(&self) -> bool {
+        let takes_jobs = |node: &Cached| {
+            node.object.header().label(control_plane::LABEL).is_some()
+                && node.decode().is_ok_and(|node| control_plane::takes_jobs(&node))
+        };
+        self.is_admin() && self.caches.of(&NODES).list().iter().any(takes_jobs)
     }
 
     pub(super) fn image(&self, run: &Run) -> String {
@@ -155,15 +164,21 @@ impl<'a> Parts<'a> {
         }
     }
 
-    /// Deletes the Jobs that are not for this run. True while there are any.
-    pub(super) fn stop_other_jobs(&self, plan: &mut Plan, run: &Run) -> bool {
+    /// Deletes the Jobs that are not for this run and this attempt. True while there are any.
+    pub(super) fn stop_other_jobs(&self, plan: &mut Plan, run: &Run, retry: u32) -> bool {
         let mut has_others = false;
         for operation in OPERATIONS {
             let Some(job) = self.job(operation) else { continue };
+            let progress = Progress::of(&job);
+            let is_superseded = match retries::of_job(&job.decode().unwrap_or_default()) {
+                Some(own) => own < retry && progress == Progress::Failed,
+                None => progress == Progress::Running,
+            };
             let is_current = operation == run.operation
+                && !is_superseded
                 && !job.object.header().deleting
                 && has_annotation(&job, HASH, &run.hash())
-                && (has_annotation(&job, IMAGE, &self.image(run)) || Progress::of(&job) == Progress::Complete);
+                && (has_annotation(&job, IMAGE, &self.image(run)) || progress == Progress::Complete);
             if !is_current {
                 self.delete(plan, self.job_place(operation));
                 has_others = true;

@@ -15,10 +15,10 @@ use crate::framework::plan::{Action, Plan, normal, warning};
 use crate::meta::reference;
 
 pub(super) const REFUSED: &str = "Refused";
-/// The Job has used up `backOffLimit`.
+/// The chart has used up `backOffLimit`.
 pub(super) const JOB_FAILED: &str = "JobFailed";
-/// The Job will try again.
-const HELM_FAILED: &str = "HelmFailed";
+/// Another attempt follows.
+pub(super) const HELM_FAILED: &str = "HelmFailed";
 const MESSAGE_CHARACTERS_MAX: usize = 800;
 /// A HelmChartConfig is usually applied just before its chart.
 const CHART_WAIT: Duration = Duration::from_secs(30);
@@ -32,13 +32,11 @@ pub(super) enum State {
     Failed(&'static str, String),
 }
 
-/// The state of a chart whose Job is about to be created.
-pub(super) fn of_creation(last_failure: Option<&Failure>) -> State {
+/// The state of a chart whose Job could not be created.
+pub(super) fn of_creation(last_failure: Option<&Failure>) -> Option<State> {
     let lasting = ["BadRequest", "Forbidden", "InternalError", "Invalid", "RequestEntityTooLarge"];
-    match last_failure.filter(|failure| lasting.contains(&failure.reason.as_str())) {
-        Some(failure) => State::Failed("FailedCreate", shorten(&failure.message)),
-        None => State::Running,
-    }
+    let failure = last_failure.filter(|failure| lasting.contains(&failure.reason.as_str()))?;
+    Some(State::Failed("FailedCreate", shorten(&failure.message)))
 }
 
 fn shorten(text: &str) -> String {
@@ -87,9 +85,13 @@ pub(super) fn failure(
             return Some((HELM_FAILED, helm_message(end, parts.is_admin())));
         }
     }
-    // A Job that gives up deletes its pod.
+    Some((HELM_FAILED, known_failure(chart)?))
+}
+
+/// Helm's message in the chart's status, which outlives the pod.
+pub(super) fn known_failure(chart: &Chart) -> Option<String> {
     let known = condition(chart, "Failed").filter(|it| it["reason"] == HELM_FAILED || it["reason"] == JOB_FAILED)?;
-    Some((HELM_FAILED, known["message"].as_str()?.to_owned()))
+    known["message"].as_str().map(str::to_owned)
 }
 
 /// Plans the status, and an Event if it says something new.

@@ -112,6 +112,36 @@ async fn a_tenants_chart_has_only_the_role_edit_reports_helms_error_and_goes_wit
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_failing_chart_has_no_rights_between_its_attempts() {
+    let cluster = start().await;
+    create(&cluster, "kube-system", json!({"name": "web"}), json!({"jobImage": "image:fails", "backOffLimit": 1}))
+        .await;
+    let (job, binding) = (format!("{JOBS}/helm-install-web"), "clusterrolebindings/kontiki:helm:kube-system:web");
+    // The reason is written after the binding has gone, and says that another attempt follows.
+    shows(&cluster, CHART, READY, "HelmFailed").await;
+    let (rights, first) = (cluster.get(&format!("{RBAC}/{binding}")).await, cluster.get(&job).await);
+    let is_paused = first["metadata"]["annotations"]["kontiki.io/helm-retry"] == "0";
+    assert!(rights.is_null() || !is_paused, "{rights}");
+
+    shows(&cluster, CHART, READY, "JobFailed").await;
+    let last = cluster.get(&job).await;
+    assert_eq!(last["metadata"]["annotations"]["kontiki.io/helm-retry"], "1");
+    assert!(last["spec"]["backoffLimit"] == 0 && last["spec"]["template"]["spec"]["restartPolicy"] == "Never");
+    cluster.gone(&format!("{RBAC}/{binding}")).await;
+    cluster.quiet_for(Duration::from_millis(500)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unfinished_job_that_retries_by_itself_is_replaced() {
+    let cluster = start().await;
+    create(&cluster, "kube-system", json!({"name": "web"}), json!({"jobImage": "image:runs"})).await;
+    let job = format!("{JOBS}/helm-install-web");
+    cluster.exists(&job).await;
+    cluster.patch(&job, &json!({"metadata": {"annotations": {"kontiki.io/helm-retry": null}}})).await;
+    shows(&cluster, &job, "/metadata/annotations", "kontiki.io/helm-retry").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn disabled_helm_creates_no_crds_and_lets_its_charts_go() {
     const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
     let mut options = options();
