@@ -46,6 +46,7 @@ pub(crate) mod runtime_class;
 pub(crate) mod service_account;
 mod service_account_token;
 pub(crate) mod service_address;
+mod shared_volumes;
 mod storage_object_in_use;
 mod taint_nodes_by_condition;
 pub(crate) mod webhook;
@@ -180,6 +181,7 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
     limit_ranger::validate(change, object)?;
     service_account::limit_secrets(change, object)?;
     pod_security::admit(change, object)?;
+    shared_volumes::admit(change, object)?;
     priority::validate(change, object)?;
     persistent_volume_claim_resize::admit(change, object).await?;
     device_admin_access::admit(change, object).await?;

@@ -103,6 +103,12 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     Ok(())
 }
 
+/// Whether the namespace enforces `baseline` or more.
+pub(super) fn is_confined(change: &Change<'_>) -> bool {
+    let Some(namespace) = change.storage.local_namespace(change.namespace) else { return false };
+    namespace.header().label(&format!("{PREFIX}enforce")).is_some_and(|level| Level::parse(level) > Level::Privileged)
+}
+
 /// Names the pods that a namespace's new `enforce` level would refuse. They keep running.
 fn warn_about_existing_pods(change: &Change<'_>, namespace: &Object) {
     fn enforced(namespace: &Object) -> Option<(Level, &str)> {
@@ -140,7 +146,7 @@ fn warn_about_existing_pods(change: &Change<'_>, namespace: &Object) {
 }
 
 /// Where an object of the kind holds a pod.
-fn pod_path(kind: &Kind) -> Option<&'static [&'static str]> {
+pub(super) fn pod_path(kind: &Kind) -> Option<&'static [&'static str]> {
     Some(match (kind.group, kind.plural) {
         ("", "pods") => &[],
         ("", "podtemplates") => &["template"],

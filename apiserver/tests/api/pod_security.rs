@@ -80,3 +80,38 @@ async fn devices_are_administered_where_a_label_says_so() {
         "ResourceClaim.resource.k8s.io \"all\" is invalid: spec.devices.requests[0].adminAccess: Forbidden: admin access to devices requires the `resource.kubernetes.io/admin-access: true` label on the containing namespace"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_confined_pod_cannot_mount_the_export_of_a_shared_class() {
+    const CLASSES: &str = "/apis/storage.k8s.io/v1/storageclasses";
+    let api = Fixture::start().await;
+    namespace(&api, "free", json!({})).await;
+    namespace(&api, "base", json!({ "pod-security.kubernetes.io/enforce": "baseline" })).await;
+    let with = |kind: &str, source: Value| {
+        let mut pod = pod("p", json!({}));
+        pod["spec"]["volumes"] = json!([{ "name": "all", kind: source }]);
+        pod
+    };
+    // Not the class's name of the server.
+    let nfs = with("nfs", json!({ "server": "files.test", "path": "/" }));
+    let post = async |namespace: &str, pod: &Value| {
+        api.post(&format!("/api/v1/namespaces/{namespace}/pods?dryRun=All"), pod).await
+    };
+    post("base", &nfs).await.expect(201);
+
+    let parameters = json!({ "type": "nfs", "servers": "192.0.2.20", "path": "/export" });
+    let class =
+        json!({ "metadata": { "name": "files" }, "provisioner": "shared.kontiki.io", "parameters": parameters });
+    api.post(CLASSES, &class).await.expect(201);
+    assert!(post("base", &nfs).await.refusal(403).contains("all claims of StorageClass files: use a claim"));
+    post("free", &nfs).await.expect(201);
+    post("base", &with("cephfs", json!({ "monitors": ["192.0.2.21"] }))).await.expect(201);
+    let spec = json!({ "selector": { "matchLabels": { "a": "b" } }, "template": nfs });
+    let deployment = json!({ "metadata": { "name": "web" }, "spec": spec });
+    let told = api.post("/apis/apps/v1/namespaces/base/deployments", &deployment).await;
+    assert!(told.warnings.iter().any(|it| it.contains("its pods will be refused")), "{:?}", told.warnings);
+
+    let allowed = json!({ "metadata": { "annotations": { "kontiki.io/allow-inline-volumes": "true" } } });
+    api.merge(&format!("{CLASSES}/files"), &allowed).await.expect(200);
+    post("base", &nfs).await.expect(201);
+}
