@@ -217,7 +217,8 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     let routes = routes.merge(image_sharing::router(context.images.clone()));
     let routes = routes.merge(server::successor::router(context.options.service.masters.clone()));
     let server = server.with_tunnels(context.options.service.masters.clone());
-    tasks.spawn("server", server.run(api, routes.merge(crate::diagnosis::router(config)), stop.clone()));
+    let routes = routes.merge(crate::diagnosis::router(config, &context.options));
+    tasks.spawn("server", server.run(api, routes, stop.clone()));
     tasks.spawn("pods", run_pods_to_the_end(context.clone(), readiness, shutdown.clone(), stop));
 
     // At a shutdown the pods' task ends first: terminating pods still need names, Services and the lease.

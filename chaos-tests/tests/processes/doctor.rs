@@ -51,6 +51,12 @@ pub(crate) fn finds_planted_faults(cluster: &Cluster) {
         assert!(text.contains(part), "{part}:\n{text}");
     }
 
+    let strict = cluster.kontiki_said("doctor", &["--hardened"]);
+    assert!(text.contains("`kontiki doctor --hardened` lists them") && strict.code == Some(1), "{text}");
+    for part in ["audit-policy-file differs on: master m1", "pod-max-pids differs on: node w1, node w2"] {
+        assert!(strict.out.contains(part) && !text.contains(part), "{part}:\n{}", strict.all());
+    }
+
     let w1 = cluster.kubectl("kubectl").ok("get node w1 -o jsonpath={.spec.podCIDR}");
     plant(cluster, "w2", "forward", &format!("ip saddr {w1} meta length > 1000 drop"));
     plant(cluster, "w1", "input", "udp dport 10053 drop");

@@ -30,6 +30,7 @@ mod external_addresses;
 mod failover;
 mod formats;
 mod gateway_kinds;
+mod hardened;
 mod helm;
 mod helm_cluster;
 mod history;

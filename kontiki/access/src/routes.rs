@@ -10,6 +10,8 @@ pub const BACKUP_PATH: &str = "/kontiki/v1/store/backup";
 pub const TAKE_OVER_PATH: &str = "/kontiki/v1/backups/take-over";
 /// `POST` adds another cluster's recovery key, for its backups of volumes. `DELETE` removes all such keys.
 pub const RECOVERY_KEYS_PATH: &str = "/kontiki/v1/backups/recovery-keys";
+/// The master's settings that `kontiki doctor` compares with the hardened configuration, by the names of their flags.
+pub const SETTINGS_PATH: &str = "/kontiki/v1/settings";
 /// What the routes for the backups of volumes say on a master without `--backup-to`.
 pub const NO_BACKUP_PLACE: &str = "volume backups need a place: give every master --backup-to";
 

@@ -3,6 +3,7 @@
 mod backups;
 mod crashes;
 mod encryption;
+mod hardening;
 mod hosts;
 mod machine;
 mod masters;
@@ -43,6 +44,9 @@ pub struct DoctorArgs {
     /// Probe pod traffic only from this node, and analyse only its loss; repeatable
     #[arg(long = "node", value_name = "NAME")]
     nodes: Vec<String>,
+    /// Also list where the cluster departs from the hardened configuration, and fail if it does
+    #[arg(long, conflicts_with = "role")]
+    hardened: bool,
     /// The output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Output,
@@ -69,6 +73,8 @@ struct Report {
     ok: bool,
     machine: Findings,
     cluster: Findings,
+    /// It has a part in `ok` only with `--hardened`.
+    hardening: Findings,
     matrix: Matrix,
     /// It has no part in `ok`: every small cluster has machines that it cannot lose.
     #[serde(rename = "nodeLoss")]
@@ -92,10 +98,10 @@ pub async fn run(args: DoctorArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
             Err(error) => without_cluster(&args, error, &mut report).await?,
         },
     }
-    report.ok = !report.machine.failed() && !report.cluster.failed();
+    report.ok = !report.machine.failed() && !report.cluster.failed() && !(args.hardened && report.hardening.failed());
     say(&match args.output {
         Output::Json => serde_json::to_string_pretty(&report)?,
-        Output::Table => report.text(),
+        Output::Table => report.text(args.hardened),
     });
     Ok(report.ok)
 }
@@ -104,7 +110,7 @@ pub async fn run(args: DoctorArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
 async fn without_cluster(args: &DoctorArgs, error: anyhow::Error, report: &mut Report) -> Result<()> {
     let TargetArgs { dir, kubeconfig, context } = &args.target;
     let is_agent = machine::has_agent(dir.as_deref());
-    let is_named = kubeconfig.is_some() || context.is_some() || !args.nodes.is_empty();
+    let is_named = kubeconfig.is_some() || context.is_some() || !args.nodes.is_empty() || args.hardened;
     let is_absent = if dir.is_some() { is_agent } else { error.is::<NoCluster>() };
     ensure!(is_absent && !is_named, "{error:#}. To check only this machine, give --role");
     report.machine = machine::check(if is_agent { Role::Agent } else { Role::Server }, dir.as_deref()).await;
@@ -133,7 +139,9 @@ async fn check_cluster(connection: &Connection, args: &DoctorArgs, report: &mut 
         let kube = access.client("kontiki-doctor", stop).await?;
         findings.extend(crashes::check(&kube, &store).await);
         findings.push(upgrade::check(access.clone(), &store).await);
-        hosts.extend(check_nodes(&kube, chosen, report).await?);
+        let nodes = check_nodes(&kube, chosen, report).await?;
+        report.hardening.0 = hardening::check(&kube, &hosts, &nodes).await;
+        hosts.extend(nodes);
         if let Some(finder) = args.problems {
             report.cluster.0.extend(match Problems::find(finder, connection, PROBLEMS_TIMEOUT).await {
                 Ok(problems) => problems.findings(),
@@ -193,16 +201,18 @@ async fn check_nodes(kube: &kube::Client, chosen: &[String], report: &mut Report
 }
 
 impl Report {
-    fn text(&self) -> String {
+    fn text(&self, hardened: bool) -> String {
         let sections = [
             ("This machine", self.machine.text(|_| true)),
             ("The cluster", self.cluster.text(|_| true)),
+            ("Hardening", if hardened { self.hardening.text(|_| true) } else { hardening::summary(&self.hardening) }),
             ("Pod traffic", self.matrix.text()),
             ("What if this machine dies?", self.node_loss.text()),
         ];
         let sections = sections.iter().filter(|(_, text)| !text.is_empty());
         let sections: Vec<String> = sections.map(|(title, text)| format!("{title}\n{}", text.trim_end())).collect();
-        let count = |level: Level| self.machine.0.iter().chain(&self.cluster.0).filter(|it| it.status == level).count();
+        let counted = self.machine.0.iter().chain(&self.cluster.0).chain(self.hardening.0.iter().filter(|_| hardened));
+        let count = |level: Level| counted.clone().filter(|it| it.status == level).count();
         format!("{}\n\nFailures: {}. Warnings: {}.", sections.join("\n\n"), count(Level::Failed), count(Level::Warning))
     }
 }

@@ -15,7 +15,7 @@ use axum::{
 };
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use kontiki_access::{
-    routes::{BACKUP_PATH, OWN_QUERY, SNAPSHOT_PATH, STATUS_PATH},
+    routes::{BACKUP_PATH, OWN_QUERY, SETTINGS_PATH, SNAPSHOT_PATH, STATUS_PATH},
     store_report::{self, MemberReport, MemberState, Role, StoreReport},
     target::Target,
 };
@@ -24,11 +24,12 @@ use kontiki_pki::{
     join::service::{JoinService, MASTERS, api_addresses},
 };
 use proto::etcdserverpb::SnapshotRequest;
+use serde_json::json;
 use store::{SNAPSHOT_UP_TO_DATE, Store};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::io::ReaderStream;
 
-use crate::backups::Local;
+use crate::{args::ServerArgs, backups::Local};
 
 /// These routes are outside flow control, so they have their own limits.
 const REPORTS_MAX: usize = 16;
@@ -54,6 +55,23 @@ pub(crate) fn routes(dir: PathBuf, master: Master, service: Arc<JoinService>, ba
         .route(SNAPSHOT_PATH, get(snapshot))
         .route(BACKUP_PATH, post(backup))
         .with_state(Arc::new(Routes { dir, master, service, backups, reports, snapshots }))
+}
+
+/// The route for [`SETTINGS_PATH`].
+pub(crate) fn settings(service: Arc<JoinService>, args: &ServerArgs) -> Router {
+    let settings = json!({
+        "audit-policy-file": args.audit.audit_policy_file.is_some(),
+        "enable-admission-plugins": args.enable_admission_plugins,
+        "helm-admin-namespaces": args.helm_admin_namespaces,
+    });
+    let serve = move |request: Request| async move {
+        let (mut parts, _) = request.into_parts();
+        match service.api.permit(&mut parts, Permission::GetPath).await {
+            Ok(()) => Json(settings).into_response(),
+            Err(status) => failure(&status),
+        }
+    };
+    Router::new().route(SETTINGS_PATH, get(serve))
 }
 
 async fn masters(State(routes): State<Arc<Routes>>, request: Request) -> Response {

@@ -266,6 +266,7 @@ fn own_routes(
 ) -> Result<axum::Router> {
     let Upgrades { dir, master, service } = &**upgrades;
     Ok(admin_routes::routes(dir.clone(), master.clone(), service.clone(), backups.clone())
+        .merge(admin_routes::settings(service.clone(), args))
         .merge(upgrade::routes::routes(upgrades.clone()))
         .merge(image_sharing::routes(service.clone(), nodes.clone()))
         .merge(volume_backups::routes(service, &args.backup)?)

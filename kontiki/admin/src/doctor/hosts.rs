@@ -24,6 +24,8 @@ pub(super) struct Host {
     /// How far its clock is at least ahead of this machine's.
     pub(super) offset: Option<SignedDuration>,
     pub(super) certificate_expires: Option<Timestamp>,
+    /// Those that the hardened configuration has; null if it has not told them.
+    pub(super) settings: serde_json::Value,
 }
 
 /// The offset of a clock that showed `time` between `sent` and `received`. Latency is never counted as offset.

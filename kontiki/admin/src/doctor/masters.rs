@@ -14,6 +14,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use jiff::{SignedDuration, Timestamp};
 use kontiki_access::{
     api_access::{ApiAccess, Refusal},
+    routes::SETTINGS_PATH,
     store_report::{MemberReport, Role, StoreReport},
 };
 use kontiki_preflight::Finding;
@@ -135,6 +136,8 @@ async fn ask_one(access: &ApiAccess, member: &MemberReport, address: SocketAddr)
     };
     host.certificate_expires = stream.get_ref().1.peer_certificates().and_then(|chain| hosts::expiry(chain.first()?));
     host.offset = timeout(TIMEOUT, clock_offset(access, stream)).await.ok().and_then(Result::ok);
+    let settings = timeout(TIMEOUT, access.get_json(address, SETTINGS_PATH)).await;
+    host.settings = settings.ok().and_then(Result::ok).unwrap_or_default();
     (host, None)
 }
 

@@ -29,6 +29,8 @@ pub(super) struct Node {
 struct Identity {
     time: Timestamp,
     certificate_expires: Option<Timestamp>,
+    #[serde(default)]
+    settings: Value,
 }
 
 pub(super) async fn get<T: DeserializeOwned>(kube: &kube::Client, path: String) -> Result<T> {
@@ -158,7 +160,7 @@ async fn identify(kube: &kube::Client, node: &Node) -> Result<Host> {
     let sent = api::clock::now();
     let identity: Identity = get(kube, format!("/api/v1/nodes/{}/proxy/diagnosis", node.name)).await?;
     let offset = Some(hosts::offset(identity.time, sent, api::clock::now()));
-    Ok(Host { offset, certificate_expires: identity.certificate_expires, ..host(node) })
+    Ok(Host { offset, certificate_expires: identity.certificate_expires, settings: identity.settings, ..host(node) })
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ pub(crate) struct AuthenticationArgs {
 pub(crate) struct AuditArgs {
     /// Record requests as this audit Policy says; reloaded when it changes
     #[arg(long, value_name = "FILE")]
-    audit_policy_file: Option<PathBuf>,
+    pub(crate) audit_policy_file: Option<PathBuf>,
     /// The audit log; - for the standard output [default: <dir>/audit/audit.log]
     #[arg(long, value_name = "FILE")]
     audit_log_path: Option<PathBuf>,

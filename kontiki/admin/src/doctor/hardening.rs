@@ -1,0 +1,260 @@
+//! Compares a cluster with the hardened configuration of docs/explanation/security-model.md. What cannot be read departs from it.
+
+use api::node_network::{CONFIG_MAP, Encryption};
+use client::control_plane;
+use kontiki_preflight::{Finding, Findings, Level};
+use serde_json::{Value, json};
+
+use super::{
+    hosts::Host,
+    listed,
+    nodes::{get, refusal},
+};
+use crate::network::setting_in;
+
+const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
+const BUILT_IN_NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
+const PROXY_NODES: &str = "kontiki.io/proxy-nodes";
+const GUARD: &str = "tenant-network-policies";
+const AS_THE_PAGE: &str = "apply the objects of \"A hardened configuration\" on the manual's page \"Security model\"";
+
+/// A setting's name, the test of its value, and the fix.
+type Setting = (&'static str, fn(&Value) -> bool, &'static str);
+
+const OF_MASTERS: &[Setting] = &[
+    ("audit-policy-file", |it| *it == true, "set audit-policy-file"),
+    (
+        "enable-admission-plugins",
+        |it| items(it).iter().any(|name| name.as_str().map(str::trim) == Some("DenyServiceExternalIPs")),
+        "set enable-admission-plugins: [DenyServiceExternalIPs]",
+    ),
+    ("helm-admin-namespaces", |it| items(it).iter().all(|name| name == "kube-system"), "remove helm-admin-namespaces"),
+];
+const OF_NODES: &[Setting] = &[
+    ("allowed-unsafe-sysctls", |it| items(it).is_empty(), "remove allowed-unsafe-sysctls"),
+    ("disable-image-sharing", |it| *it == true, "set disable-image-sharing: true"),
+    ("network-policy", |it| *it == true, "take network-policy out of disable"),
+    ("pod-max-pids", |it| it.as_i64().is_some_and(|pids| pids > 0), "set pod-max-pids: 4096"),
+    ("seccomp-default", |it| *it == true, "remove seccomp-default"),
+    ("seccomp-refuse-socketcall", |it| *it == true, "set seccomp-refuse-socketcall: true"),
+];
+
+/// The lists that are judged.
+#[derive(Default)]
+struct Objects {
+    nodes: Value,
+    network: Value,
+    namespaces: Value,
+    quotas: Value,
+    limits: Value,
+    policies: Value,
+    bindings: Value,
+    ingress_classes: Value,
+    gateway_classes: Value,
+}
+
+impl Objects {
+    async fn read(kube: &kube::Client) -> Result<Self, String> {
+        let list = async |path: &str| match get::<Value>(kube, path.to_owned()).await.map_err(|error| refusal(&error)) {
+            Ok(mut list) => Ok(list["items"].take()),
+            Err((Some(404), _)) => Ok(Value::Null),
+            Err((_, why)) => Err(why),
+        };
+        let network = format!("/api/v1/namespaces/kube-system/configmaps?fieldSelector=metadata.name%3D{CONFIG_MAP}");
+        Ok(Self {
+            nodes: list(&format!("/api/v1/nodes?labelSelector={}", control_plane::LABEL)).await?,
+            network: list(&network).await?,
+            namespaces: list("/api/v1/namespaces").await?,
+            quotas: list("/api/v1/resourcequotas").await?,
+            limits: list("/api/v1/limitranges").await?,
+            policies: list("/apis/networking.k8s.io/v1/networkpolicies").await?,
+            bindings: list("/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings").await?,
+            ingress_classes: list("/apis/networking.k8s.io/v1/ingressclasses").await?,
+            gateway_classes: list("/apis/gateway.networking.k8s.io/v1/gatewayclasses").await?,
+        })
+    }
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+fn name(object: &Value) -> &str {
+    object["metadata"]["name"].as_str().unwrap_or_default()
+}
+
+pub(super) async fn check(kube: &kube::Client, masters: &[Host], nodes: &[Host]) -> Vec<Finding> {
+    let mut findings = [settings("masters", masters, OF_MASTERS), settings("nodes", nodes, OF_NODES)].concat();
+    match Objects::read(kube).await {
+        Ok(objects) => findings.extend(cluster(&objects).into_iter().chain(proxies(&objects)).chain(tenants(&objects))),
+        Err(why) => findings.push(Finding::failed("objects", why, "use an admin's kubeconfig")),
+    }
+    findings
+}
+
+/// One line for those who have not asked.
+pub(super) fn summary(findings: &Findings) -> String {
+    match findings.0.iter().filter(|finding| finding.status == Level::Failed).count() {
+        _ if findings.0.is_empty() => String::new(),
+        0 => "The cluster has the hardened configuration.".to_owned(),
+        count => {
+            format!("Departures from the hardened configuration: {count}. `kontiki doctor --hardened` lists them.")
+        }
+    }
+}
+
+/// A failure if there are names.
+fn departure(check: &'static str, what: &str, names: &[&str], fix: &str) -> Option<Finding> {
+    (!names.is_empty()).then(|| Finding::failed(check, format!("{what}: {}", listed(names)), fix))
+}
+
+fn or_ok(findings: impl IntoIterator<Item = Option<Finding>>, check: &'static str, message: &str) -> Vec<Finding> {
+    super::hosts::or_ok(findings.into_iter().flatten().collect(), check, message.to_owned())
+}
+
+fn settings(check: &'static str, hosts: &[Host], wanted: &[Setting]) -> Vec<Finding> {
+    let those = |test: &dyn Fn(&Value) -> bool| -> Vec<&str> {
+        hosts.iter().filter(|host| test(&host.settings)).map(|host| host.name.as_str()).collect()
+    };
+    let fix = "use an admin's kubeconfig, and upgrade those that are older than 0.3.0";
+    let silent = departure(check, "these do not tell their settings", &those(&Value::is_null), fix);
+    let differing = wanted.iter().map(|(key, holds, fix)| {
+        let names = those(&|settings| !settings.is_null() && !holds(&settings[*key]));
+        departure(
+            check,
+            &format!("{key} differs on"),
+            &names,
+            &format!("{fix} in their configuration, and restart them"),
+        )
+    });
+    or_ok(differing.chain([silent]), check, &format!("all {} have the hardened settings", hosts.len()))
+}
+
+fn cluster(objects: &Objects) -> [Finding; 2] {
+    let is_always = |map: &Value| setting_in(map).is_ok_and(|setting| setting.encryption == Encryption::Always);
+    let encryption = match items(&objects.network).iter().any(is_always) {
+        true => Finding::ok("encryption", "always"),
+        false => {
+            let message = "pod traffic between nodes may be in the clear";
+            Finding::failed("encryption", message, "run `kontiki network encryption always`")
+        }
+    };
+    let helm = match items(&objects.nodes).iter().any(control_plane::takes_jobs) {
+        true => Finding::ok("helm", "Jobs with cluster-admin stay on the control plane's nodes"),
+        false => Finding::failed(
+            "helm",
+            "Jobs with cluster-admin may run on any worker",
+            format!("give the label {} to a node that you trust and that has no taint of yours", control_plane::LABEL),
+        ),
+    };
+    [encryption, helm]
+}
+
+fn proxies(objects: &Objects) -> Vec<Finding> {
+    let lacks = |class: &Value, key: &str| class["metadata"]["annotations"][key].is_null();
+    // The other classes of Ingresses follow the built-in one.
+    let built_in = items(&objects.ingress_classes).iter().filter(|class| name(class) == "kontiki");
+    let of_gateways = items(&objects.gateway_classes).iter();
+    let of_gateways = of_gateways.filter(|class| class["spec"]["controllerName"] == "kontiki.io/gateway-controller");
+    let fix = format!("annotate them with {PROXY_NODES}=LABEL");
+    let unplaced: Vec<&str> = built_in.filter(|class| lacks(class, PROXY_NODES)).map(name).collect();
+    let of_gateways: Vec<&str> = of_gateways.filter(|class| lacks(class, PROXY_NODES)).map(name).collect();
+    let shares = |class: &&Value| {
+        class["spec"]["controller"] == "kontiki.io/ingress-controller"
+            && name(class) != "kontiki"
+            && class["metadata"]["annotations"]["kontiki.io/shared-address"] != "true"
+    };
+    let sharing: Vec<&str> = items(&objects.ingress_classes).iter().filter(shares).map(name).collect();
+    let separate = "create them with the controller kontiki.io/separate-ingress-controller, or annotate them with \
+                    kontiki.io/shared-address=true";
+    let findings = [
+        departure("proxies", "any node may hold the TLS keys of these IngressClasses", &unplaced, &fix),
+        departure("proxies", "any node may hold the TLS keys of these GatewayClasses", &of_gateways, &fix),
+        departure("proxies", "these IngressClasses answer at the public address", &sharing, separate),
+    ];
+    or_ok(findings, "proxies", "only chosen nodes hold TLS keys")
+}
+
+/// A namespace is a tenant's unless it is built in, or says that it is `privileged`.
+fn tenants(objects: &Objects) -> Vec<Finding> {
+    let is_tenants = |namespace: &&Value| {
+        !BUILT_IN_NAMESPACES.contains(&name(namespace)) && namespace["metadata"]["labels"][ENFORCE] != "privileged"
+    };
+    let all: Vec<&Value> = items(&objects.namespaces).iter().filter(is_tenants).collect();
+    let without = |list: &Value, test: fn(&Value) -> bool| -> Vec<&str> {
+        let has = |namespace: &str| items(list).iter().any(|it| it["metadata"]["namespace"] == namespace && test(it));
+        all.iter().copied().map(name).filter(|namespace| !has(namespace)).collect()
+    };
+    let isolates = |policy: &Value| {
+        let (spec, selector) = (&policy["spec"], &policy["spec"]["podSelector"]);
+        (selector.is_null() || *selector == json!({})) && items(&spec["policyTypes"]).len() == 2
+    };
+    let lax = all.iter().copied().filter(|namespace| namespace["metadata"]["labels"][ENFORCE] != "restricted");
+    let label = format!("label them {ENFORCE}=restricted, or privileged if only administrators use them");
+    let denies = |binding: &Value| {
+        binding["spec"]["policyName"] == GUARD && items(&binding["spec"]["validationActions"]).contains(&json!("Deny"))
+    };
+    let unguarded = (!items(&objects.bindings).iter().any(denies))
+        .then(|| Finding::failed("tenants", "they may change their own NetworkPolicies", AS_THE_PAGE));
+    let open = without(&objects.policies, isolates);
+    let findings = [
+        departure("tenants", "Pod Security is not restricted in", &lax.map(name).collect::<Vec<_>>(), &label),
+        departure("tenants", "there is no ResourceQuota in", &without(&objects.quotas, |_| true), AS_THE_PAGE),
+        departure("tenants", "there is no LimitRange in", &without(&objects.limits, |_| true), AS_THE_PAGE),
+        departure("tenants", "no NetworkPolicy isolates all pods in both directions in", &open, AS_THE_PAGE),
+        unguarded,
+    ];
+    or_ok(findings, "tenants", &format!("confined namespaces: {}", all.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_that_differs_or_tells_nothing_is_named() {
+        let host = |name: &str, settings: Value| Host { name: name.to_owned(), settings, ..Host::default() };
+        let of = |namespaces: &str| {
+            let plugins = ["NodeRestriction", "DenyServiceExternalIPs"];
+            json!({"audit-policy-file": true, "enable-admission-plugins": plugins, "helm-admin-namespaces": [namespaces]})
+        };
+        let hosts = [host("m1", of("kube-system")), host("m2", of("*")), host("m3", Value::Null)];
+        settings("masters", &hosts[..1], OF_MASTERS)[0].assert(Level::Ok, &["all 1"]);
+        let findings = settings("masters", &hosts, OF_MASTERS);
+        assert_eq!(findings.len(), 2);
+        findings[0].assert(Level::Failed, &["helm-admin-namespaces differs on: m2\n"]);
+        findings[1].assert(Level::Failed, &["do not tell their settings: m3\n"]);
+    }
+
+    #[test]
+    fn each_tenant_needs_its_own_objects() {
+        let namespace = |name: &str, level: &str| json!({"metadata": {"name": name, "labels": {ENFORCE: level}}});
+        let policy = |namespace: &str, types: &[&str]| json!({"metadata": {"namespace": namespace}, "spec": {"podSelector": {}, "policyTypes": types}});
+        let objects = Objects {
+            namespaces: json!([namespace("a", "restricted"), namespace("b", "baseline"), namespace("c", "privileged")]),
+            quotas: json!([{"metadata": {"namespace": "b"}}]),
+            policies: json!([policy("a", &["Ingress", "Egress"]), policy("b", &["Ingress"])]),
+            ..Objects::default()
+        };
+        let findings = tenants(&objects);
+        let ends = ["restricted in: b\n", "Quota in: a\n", "Range in: a, b\n", "directions in: b\n", "their own"];
+        assert_eq!(findings.len(), ends.len());
+        findings.iter().zip(ends).for_each(|(finding, end)| finding.assert(Level::Failed, &[end]));
+    }
+
+    #[test]
+    fn a_class_that_shares_the_public_address_must_say_so() {
+        let class = |name: &str, annotations: Value| {
+            let spec = json!({"controller": "kontiki.io/ingress-controller"});
+            json!({"metadata": {"name": name, "annotations": annotations}, "spec": spec})
+        };
+        let ingress_classes = json!([
+            class("kontiki", json!({PROXY_NODES: "a=b"})),
+            class("nginx", json!({"kontiki.io/shared-address": "true"})),
+            class("internal", json!({})),
+        ]);
+        let findings = proxies(&Objects { ingress_classes, ..Objects::default() });
+        assert_eq!(findings.len(), 1);
+        findings[0].assert(Level::Failed, &["public address: internal\n"]);
+    }
+}
