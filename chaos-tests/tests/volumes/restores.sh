@@ -130,7 +130,7 @@ a_later_owner_of_a_namespace_inherits_nothing() {
 	kubectl delete namespace team
 	in_namespace team claim notes local 'dataSourceRef: {apiGroup: backup.kontiki.io, kind: VolumeBackup, name: notes}'
 	pod reader notes
-	eventually told notes ProvisioningFailed
+	eventually told notes 'belong to an earlier namespace'
 	has pvc/notes .status.phase Pending
 
 	kubectl delete pod/reader pvc/notes

@@ -43,8 +43,14 @@ impl Restore<'_> {
         self.status.node.as_deref().unwrap_or_default()
     }
 
+    /// A remark names its claim if there are several.
+    fn about(&self, record: &RestoredVolume, remark: &str) -> String {
+        if self.status.volumes.len() > 1 { format!("{}: {remark}", record.claim) } else { remark.to_owned() }
+    }
+
     pub(super) fn back_up(&mut self, volumes: &[Value]) -> Result<Turn, String> {
         let (is_last, namespace, mut ids) = (self.status.stopped_pods.is_some(), &self.spec.namespace, Vec::new());
+        let mut busy = Vec::new();
         for (record, volume) in self.status.volumes.iter().zip(volumes) {
             let name = request_name(record, is_last);
             let Some(request) = self.caches.typed::<VolumeBackup>(&VOLUME_BACKUPS, &Key::new(&**namespace, &*name))
@@ -61,12 +67,19 @@ impl Restore<'_> {
             if let Some(failure) = request.status.as_ref().and_then(|status| condition::failure(&status.conditions)) {
                 return Err(format!("cannot back {namespace}/{} up: {}", record.claim, failure.message));
             }
+            let ready =
+                request.status.as_ref().and_then(|status| condition::find(&status.conditions, condition::READY));
+            busy.extend(
+                ready
+                    .filter(|it| it.message.starts_with("node "))
+                    .map(|it| format!("; {}", self.about(record, &it.message))),
+            );
             let listed = State::parse(annotation(volume, STATE)).backups;
             ids.extend(listed.into_iter().map(|backup| backup.id).find(|id| request.id() == Some(id)));
         }
         if ids.len() < volumes.len() || !self.acts.is_empty() {
             let what = if is_last { "the rest of the data" } else { "the data while the pods run" };
-            return Ok(Turn::Busy(format!("backing up {what}")));
+            return Ok(Turn::Busy(format!("backing up {what}{}", busy.concat())));
         }
         self.status.volumes.iter_mut().zip(ids).for_each(|(record, id)| record.backup = id);
         Ok(Turn::Next(if is_last { Step::Restoring } else { Step::Stopping }))
@@ -134,7 +147,9 @@ impl Restore<'_> {
                     return Err(format!("cannot restore {}/{}: {error}", self.spec.namespace, record.claim));
                 }
                 Some(outcome) => restored.push(outcome.backups.last().map(|it| format!("{} of {:.0}", it.id, it.time))),
-                None => busy.push(format!("{}: node {node} is {}", record.claim, activity(report.progress.get(&key)))),
+                None => {
+                    busy.push(self.about(record, &format!("node {node} is {}", activity(report.progress.get(&key)))))
+                }
             }
         }
         if restored.len() < volumes.len() || !self.acts.is_empty() {
