@@ -24,8 +24,7 @@ pub(super) fn message(volume: &str, recorded: &str, now: Timestamp) -> Option<St
     let (time, damage) = recorded.split_once(' ')?;
     (age(now, time.parse().ok()?) < LOUD_FOR).then(|| {
         format!(
-            "the backup of {time} has found its repository damaged: {damage:.CHARS_MAX$}. Find out what deletes or changes files \
-             there, such as a lifecycle rule. This warning ends after a day, or with `kubectl annotate pv {volume} {DAMAGE}-`"
+            "at {time}, {damage:.CHARS_MAX$}. This warning ends after a day, or with `kubectl annotate pv {volume} {DAMAGE}-`"
         )
     })
 }

@@ -15,6 +15,7 @@ use serde_json::json;
 use super::{NodePlan, size};
 use crate::framework::caches::resources::VOLUME_BACKUP_POLICIES;
 use crate::framework::plan::Action;
+use crate::shared::storage_tasks::has_storage;
 
 /// The beginning of the error of a late backup.
 pub(super) const LATE: &str = "the backup is late";
@@ -98,8 +99,9 @@ impl NodePlan<'_> {
     fn note_progress(&mut self, claim: &Key, task: &str, noted: Option<BackupProgress>) -> BackupProgress {
         let reported = self.report.as_ref().and_then(|report| report.progress.get(task)).cloned().unwrap_or_default();
         let activity = match reported.activity.as_str() {
-            "" if self.turns.has_place(task) => "at work on it, or on others",
-            "" => "busy with other backups",
+            "" if !self.turns.has_place(task) => "busy with other backups",
+            "" if has_storage(self.caches, self.name) => "about to begin",
+            "" => "at work on it, or on others",
             activity => activity,
         };
         let activity = format!("node {} is {activity:.ACTIVITY_CHARS_MAX$}", self.name);
