@@ -94,12 +94,14 @@ fn recode(path: &str, decodes: fn(u8) -> bool) -> Option<String> {
     while let Some(first) = bytes.next() {
         let (byte, is_plain) = if first == b'%' {
             let mut digit = || char::from(bytes.next()?).to_digit(16);
-            let byte = u8::try_from(digit()? * 16 + digit()?).ok().filter(|byte| *byte != 0)?;
+            let byte = u8::try_from(digit()? * 16 + digit()?).ok()?;
             (byte, decodes(byte))
         } else {
             (first, first.is_ascii_graphic())
         };
-        if is_plain {
+        if byte == 0 {
+            return None;
+        } else if is_plain {
             result.push(char::from(byte));
         } else {
             result.extend([b'%', DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]].map(char::from));
@@ -133,7 +135,7 @@ mod tests {
 
     #[test]
     fn malformed_paths_have_none() {
-        for path in ["*", "", "/..", "/a/../..", "/%2e%2e/a", "/%", "/%2", "/%zz", "/%+1", "/a%00"] {
+        for path in ["*", "", "/..", "/a/../..", "/%2e%2e/a", "/%", "/%2", "/%zz", "/%+1", "/a%00", "/a\0"] {
             assert_eq!(normalize(path), None, "{path}");
         }
     }
