@@ -15,7 +15,7 @@ use rustix::{
     fs::{FileType, Mode, OFlags},
     net::{AddressFamily, SocketFlags, SocketType, socketpair},
     process::PidfdFlags,
-    thread::ThreadNameSpaceType,
+    thread::{LinkNameSpaceType, ThreadNameSpaceType},
 };
 
 use crate::{
@@ -288,7 +288,7 @@ pub(crate) fn own(end: &OwnedFd, uid: u32) -> rustix::io::Result<()> {
 }
 
 /// Makes a process in the PID namespace of the process `member`. The shim itself stays in its own.
-pub(crate) fn clone_beside(member: &OwnedFd, flags: i32, cgroup: Option<BorrowedFd<'_>>) -> io::Result<Cloned> {
+fn clone_beside(member: &OwnedFd, flags: i32, cgroup: Option<BorrowedFd<'_>>) -> io::Result<Cloned> {
     let own = rustix::process::pidfd_open(rustix::process::getpid(), PidfdFlags::empty())?;
     let choose =
         |of: &OwnedFd| rustix::thread::move_into_thread_name_spaces(of.as_fd(), ThreadNameSpaceType::PROCESS_ID);
@@ -296,6 +296,21 @@ pub(crate) fn clone_beside(member: &OwnedFd, flags: i32, cgroup: Option<Borrowed
     let cloned = sys::clone3(flags, cgroup);
     if !matches!(cloned, Ok(Cloned::Child)) {
         choose(&own)?;
+    }
+    cloned
+}
+
+/// Makes a process in the mount and PID namespaces of the process `member`. The container sees it from its first
+/// moment, and may read its mount table, so it must never have the node's.
+pub(crate) fn clone_inside(member: &OwnedFd, cgroup: Option<BorrowedFd<'_>>) -> io::Result<Cloned> {
+    let home = fs::File::open("/proc/thread-self/ns/mnt")?;
+    rustix::thread::move_into_thread_name_spaces(member.as_fd(), ThreadNameSpaceType::MOUNT)?;
+    let cloned = clone_beside(member, 0, cgroup);
+    if !matches!(cloned, Ok(Cloned::Child))
+        && rustix::thread::move_into_link_name_space(home.as_fd(), Some(LinkNameSpaceType::Mount)).is_err()
+    {
+        // Every path of the shim would lead to the container's files. The agent makes a new sandbox.
+        sys::exit_now(1);
     }
     cloned
 }

@@ -3,11 +3,9 @@
 use std::{
     fs,
     io::{self, ErrorKind},
-    os::fd::{AsFd, BorrowedFd, OwnedFd},
+    os::fd::{AsFd, OwnedFd},
     rc::Rc,
 };
-
-use rustix::thread::{LinkNameSpaceType, ThreadNameSpaceType};
 
 use crate::{
     child,
@@ -55,12 +53,12 @@ impl Exec {
         let (ends, reins) = container::reins(stdio, None).map_err(|error| io(error.into()))?;
         let group = container.placement.open().map_err(|error| io(error.into()))?;
         let profile = Profile::of(&container.bounds).map_err(|error| io(error.into()))?;
-        let mut cloned = clone_inside(&container.pidfd, group.as_ref().map(AsFd::as_fd));
+        let mut cloned = container::clone_inside(&container.pidfd, group.as_ref().map(AsFd::as_fd));
         // A cgroup that has enabled controllers for its children takes no process, as with Docker or systemd in a container.
         if cloned.as_ref().is_err_and(|error| error.kind() == ErrorKind::ResourceBusy)
             && let Some(nested) = nested_cgroup(container)
         {
-            cloned = clone_inside(&container.pidfd, Some(nested.as_fd()));
+            cloned = container::clone_inside(&container.pidfd, Some(nested.as_fd()));
         }
         let Cloned::Parent { pid, pidfd } = cloned.map_err(io)? else {
             let (container, bounds) = (container.pidfd.as_fd(), &container.bounds);
@@ -98,21 +96,6 @@ impl Exec {
         sys::send_signal(self.pidfd.as_fd(), number)
             .map_err(|error| Refusal { failure: Failure::NotFound, message: format!("signal {number}: {error}") })
     }
-}
-
-/// Makes a process in the mount and PID namespaces of the process `member`. The container sees it from its first
-/// moment, and may read its mount table, so it must never have the node's.
-fn clone_inside(member: &OwnedFd, cgroup: Option<BorrowedFd<'_>>) -> io::Result<Cloned> {
-    let home = fs::File::open("/proc/thread-self/ns/mnt")?;
-    rustix::thread::move_into_thread_name_spaces(member.as_fd(), ThreadNameSpaceType::MOUNT)?;
-    let cloned = container::clone_beside(member, 0, cgroup);
-    if !matches!(cloned, Ok(Cloned::Child))
-        && rustix::thread::move_into_link_name_space(home.as_fd(), Some(LinkNameSpaceType::Mount)).is_err()
-    {
-        // Every path of the shim would lead to the container's files. The agent makes a new sandbox.
-        sys::exit_now(1);
-    }
-    cloned
 }
 
 /// The cgroup of the container's first process, if that is below the container's own.

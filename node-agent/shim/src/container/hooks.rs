@@ -22,11 +22,11 @@ use rustix::{
 };
 use serde_json::{Value, json};
 
-use super::{Placement, clone_beside, exec_words, reins, release, text};
+use super::{Placement, clone_beside, clone_inside, exec_words, reins, release, text};
 use crate::{
     child,
     error::Refusal,
-    init::{self, Fault, Join, Place, Step},
+    init::{self, Fault, Join, Place, Profile, Step},
     oci::POD_NAMESPACES,
     patience,
     plan::{Bounds, Program},
@@ -140,11 +140,15 @@ impl Hooks {
         let program = Program::at(&hook.path, &hook.args, &hook.env)?;
         let (ends, held) = reins(stdio, None).map_err(|error| io(error.into()))?;
         let with_shim = Placement { cgroup2: None, cgroup_procs: Vec::new(), oom_score_adj: Some(0) };
-        let (cloned, placement) = match scene {
-            Scene::Node => (sys::clone3(0, None), &with_shim),
-            Scene::Beside(process) | Scene::Inside(process) => {
-                let group = process.placement.open().map_err(|error| io(error.into()))?;
-                (clone_beside(process.pidfd, 0, group.as_ref().map(AsFd::as_fd)), process.placement)
+        let group = |process: &Process<'_>| process.placement.open().map_err(|error| io(error.into()));
+        let (cloned, placement, profile) = match scene {
+            Scene::Node => (sys::clone3(0, None), &with_shim, None),
+            Scene::Beside(process) => {
+                (clone_beside(process.pidfd, 0, group(process)?.as_ref().map(AsFd::as_fd)), process.placement, None)
+            }
+            Scene::Inside(process) => {
+                let profile = Profile::of(process.bounds).map_err(|error| io(error.into()))?;
+                (clone_inside(process.pidfd, group(process)?.as_ref().map(AsFd::as_fd)), process.placement, profile)
             }
         };
         let Cloned::Parent { pid, pidfd } = cloned.map_err(io)? else {
@@ -153,7 +157,7 @@ impl Hooks {
                 Scene::Beside(process) => init::hook(Place::Container(process.pidfd.as_fd()), &program, &ends),
                 Scene::Inside(process) => {
                     let (container, bounds) = (process.pidfd.as_fd(), process.bounds);
-                    init::join(&Join { container, bounds, program: &program, terminal: false }, &ends)
+                    init::join(&Join { container, profile, bounds, program: &program, terminal: false }, &ends)
                 }
             }
         };
