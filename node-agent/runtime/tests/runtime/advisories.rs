@@ -200,3 +200,22 @@ async fn containers_of_one_image_share_no_environment_variable() {
     assert!(!node.run("p", &second).await.1.contains("MARKER"));
     node.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_descriptor_of_the_shim_is_open_when_the_directory_is_changed() {
+    let node = node().await;
+    node.pod("p").await;
+    let mut spec = node.spec("main", &["sleep", "600"]).await;
+    spec.working_dir = Some("/work".to_owned());
+    let container = node.start("p", &spec).await;
+    let work = format!("/proc/{}/root/work", pid(&container));
+    fs::remove_dir(&work).unwrap();
+    for number in 4..24 {
+        symlink(format!("/proc/self/fd/{number}"), &work).unwrap();
+        let ran = node.runtime.exec_sync("p", &container.id, words(&["/demo", "id"]), TIMEOUT).await;
+        let error = ran.unwrap_err().to_string();
+        assert!(error.contains("no such file or directory"), "{number}: {error}");
+        fs::remove_file(&work).unwrap();
+    }
+    node.finish().await;
+}
