@@ -19,7 +19,7 @@ use serde_json::Value;
 
 pub(crate) use self::saved::Source;
 use self::{
-    apply::{NAMESPACES, RESTORES, Restore, VOLUMES},
+    apply::{NAMESPACES, Restore, VOLUMES, restores_path},
     claims::{Storage, when},
     object::{CLAIMS, Names, RESTORING, items},
     plan::{Live, Plan, Request},
@@ -103,7 +103,7 @@ pub(crate) async fn run(
             .push("this cluster is given the saved cluster's recovery key, to read its volumes' backups".to_owned());
     }
     if let Some(restore) = plan.volume_restore(names, saved.uid()) {
-        match cluster.send(Method::POST, &format!("{RESTORES}?dryRun=All"), Some(&restore)).await {
+        match cluster.send(Method::POST, &format!("{}?dryRun=All", restores_path()), Some(&restore)).await {
             Err(error) if !has_code(&error, 409) => {
                 plan.obstacles.push(format!("no volume can be restored: {error:#}"))
             }

@@ -7,6 +7,7 @@ use http::Method;
 use kontiki_access::api_access::Refusal;
 use kontiki_api::{GROUP, volume_restore::VolumeRestore};
 use kontiki_host::text::printable;
+use kube::Resource as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -23,13 +24,16 @@ use crate::{
 
 pub(super) const NAMESPACES: &str = "/api/v1/namespaces";
 pub(super) const VOLUMES: &str = "/api/v1/persistentvolumes";
-pub(super) const RESTORES: &str = "/apis/kontiki.io/v1/volumerestores";
 const POLL: Duration = Duration::from_millis(500);
 /// Between two lines on the progress of the volumes.
 const REPORT_PAUSE: Duration = Duration::from_secs(5);
 const CONFLICTS_MAX: usize = 20;
 /// The fields of the account `default` that its users set.
 const ACCOUNT_FIELDS: [&str; 2] = ["imagePullSecrets", "automountServiceAccountToken"];
+
+pub(super) fn restores_path() -> String {
+    VolumeRestore::url_path(&(), None)
+}
 
 pub(super) struct Restore<'a> {
     pub(super) cluster: &'a Cluster,
@@ -206,15 +210,15 @@ impl Restore<'_> {
     /// One that has ended serves no further claim, so it is replaced.
     async fn request_volumes(&self, restore: &Value) -> Result<()> {
         let name = text(&restore["metadata"]["name"]);
-        let present = self.cluster.get(&format!("{RESTORES}/{name}")).await?;
+        let present = self.cluster.get(&format!("{}/{name}", restores_path())).await?;
         if present.map(serde_json::from_value::<VolumeRestore>).transpose()?.is_some_and(|it| it.has_ended()) {
             self.withdraw(name).await?;
         }
-        self.cluster.create(RESTORES, restore).await.map(drop)
+        self.cluster.create(&restores_path(), restore).await.map(drop)
     }
 
     async fn withdraw(&self, restore: &str) -> Result<()> {
-        match self.cluster.send(Method::DELETE, &format!("{RESTORES}/{restore}"), None).await {
+        match self.cluster.send(Method::DELETE, &format!("{}/{restore}", restores_path()), None).await {
             Err(error) if has_code(&error, 404) => Ok(()),
             deleted => deleted.map(drop),
         }
@@ -225,7 +229,7 @@ impl Restore<'_> {
         let path = format!("{NAMESPACES}/{}", self.names.target);
         let (mut last_report, mut reported) = (String::new(), None::<Instant>);
         loop {
-            let mut restores = self.cluster.list(RESTORES).await?;
+            let mut restores = self.cluster.list(&restores_path()).await?;
             restores.retain(|it| items(&it["metadata"]["ownerReferences"]).any(|owner| owner["uid"] == namespace_uid));
             let mut claims = self.cluster.list(&format!("{path}/{CLAIMS}")).await?;
             claims.retain(is_filling);

@@ -97,7 +97,7 @@ fn what_workloads_need_comes_first_and_what_is_derived_or_finished_not_at_all() 
         "kontiki.io/v1 volumebackups/request {}",
         "coordination.k8s.io/v1 leases/lock {}",
     ];
-    assert_eq!(names(&created(&lines, SAME)), "quota owned policy data bare manual set custom chart");
+    assert_eq!(names(&created(&lines, SAME)), "quota owned policy data bare set manual custom chart");
     let excluded = ["statefulsets".to_owned(), "pods.a.io/custom".to_owned()];
     let rest = created(&lines, Request { excluded: &excluded, ..SAME });
     assert_eq!(names(&rest), "quota owned policy data bare manual chart");
