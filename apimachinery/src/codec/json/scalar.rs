@@ -40,11 +40,9 @@ fn parse_micro_time(text: &str) -> Result<Timestamp, Error> {
 pub(super) fn time(text: Cow<'_, str>, micro: bool) -> Result<Box<str>, Error> {
     let time = if micro { parse_micro_time(&text)? } else { parse_time(&text)? };
     check_year(time).map_err(Error::Text)?;
-    let canonical = match (text.len(), micro) {
-        (20, false) => text.ends_with('Z'),
-        (27, true) => text.ends_with('Z'),
-        _ => false,
-    };
+    // jiff also reads leap seconds and times without colons. Go does not, and would fail on every list that has one.
+    let canonical = text.len() == if micro { 27 } else { 20 }
+        && matches!(text.as_bytes()[13..], [b':', _, _, b':', b'0'..=b'5', .., b'Z']);
     Ok(if canonical { text.into() } else { format_time(time, micro).into() })
 }
 
@@ -227,6 +225,9 @@ mod tests {
         assert_eq!(read("2026-01-02T03:04:05.9+02:00", false).unwrap(), "2026-01-02T01:04:05Z");
         assert_eq!(read("2026-01-02T03:04:05.000001+02:00", true).unwrap(), "2026-01-02T01:04:05.000001Z");
         assert_eq!(read("2026-01-02T03:04:05.123456Z", true).unwrap(), "2026-01-02T03:04:05.123456Z");
+        assert_eq!(read("2026-01-02T03:04:60Z", false).unwrap(), "2026-01-02T03:04:59Z");
+        assert_eq!(read("2026-01-02T03:04:60.123456Z", true).unwrap(), "2026-01-02T03:04:59.123456Z");
+        assert_eq!(read("2026-01-02T030405.1Z", false).unwrap(), "2026-01-02T03:04:05Z");
         for (text, problem) in [
             ("x", "cannot parse \"x\" as \"2006\""),
             ("2026-01-02T03:04:05Z", "cannot parse \"Z\" as \".000000\""),
