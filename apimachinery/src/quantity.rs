@@ -93,32 +93,27 @@ const fn decimal_suffix(exponent: i32) -> Option<&'static str> {
 
 /// The digits of a number as billionths times `10^exponent`, saturating, fractions rounded away from zero.
 fn scale(whole: &str, fraction: &str, power: &Power) -> i128 {
-    let mut value: i128 = 0;
-    let mut exponent: i32 = 9;
-    for digit in whole.bytes().chain(fraction.bytes()) {
-        match value.checked_mul(10).and_then(|value| value.checked_add(i128::from(digit - b'0'))) {
-            Some(next) => value = next,
-            None => return MAX_NANO,
+    let (factor, exponent) = match *power {
+        Power::Two(bits) => (1_u64 << bits, 0),
+        Power::Ten(exponent) => (1, i64::from(exponent)),
+    };
+    // Long multiplication from the last digit on, since a small number may have more digits than any integer type.
+    let mut place = 9 + exponent - i64::try_from(fraction.len()).unwrap_or(i64::from(u32::MAX));
+    let mut unit = 10_i128.saturating_pow(u32::try_from(place).unwrap_or(0));
+    let mut digits = whole.bytes().chain(fraction.bytes()).rev().map(|digit| u64::from(digit - b'0'));
+    let (mut value, mut carry, mut is_inexact) = (0_i128, 0, false);
+    while let Some(digit) = digits.next().or((carry > 0).then_some(0)) {
+        let product = digit * factor + carry;
+        carry = product / 10;
+        if place < 0 {
+            is_inexact |= !product.is_multiple_of(10);
+            place += 1;
+        } else {
+            value = value.saturating_add(unit.saturating_mul(i128::from(product % 10)));
+            unit = unit.saturating_mul(10);
         }
     }
-    exponent = exponent.saturating_sub(i32::try_from(fraction.len()).unwrap_or(i32::MAX));
-    match power {
-        Power::Two(bits) => match value.checked_mul(1_i128 << bits) {
-            Some(scaled) => value = scaled,
-            None => return MAX_NANO,
-        },
-        Power::Ten(power) => exponent = exponent.saturating_add(*power),
-    }
-    if value == 0 {
-        return 0;
-    }
-    let factor = 10_i128.checked_pow(exponent.unsigned_abs());
-    match (exponent >= 0, factor) {
-        (true, Some(factor)) => value.saturating_mul(factor),
-        (true, None) => MAX_NANO,
-        (false, Some(factor)) => value / factor + i128::from(value % factor != 0),
-        (false, None) => 1,
-    }
+    value.saturating_add(i128::from(is_inexact))
 }
 
 impl std::str::FromStr for Quantity {
@@ -332,6 +327,11 @@ mod tests {
             ("9223372036854775807", "9223372036854775807"),
             ("99999999999999999999", "9223372036854775807"),
             ("16Ei", "9223372036854775807"),
+            ("1e2147483647", "9223372036854775807"),
+            ("1e-2147483648", "1e-9"),
+            ("0.1000000000000000000000000000000000000000", "100m"),
+            ("1.500000000000000000000000000000Gi", "1536Mi"),
+            ("1000000000000000000000000000000000000001e-39", "1000000001e-9"),
         ] {
             assert_eq!(canonical(text).as_deref(), Ok(want), "{text}");
         }
