@@ -76,8 +76,11 @@ fn is_stable(object: &Object) {
     assert_eq!(String::from_utf8_lossy(&json::encode(&again.object)), written);
 
     let wire = protobuf::encode(object);
-    let again = protobuf::decode_as(ty, &wire).unwrap_or_else(|error| panic!("{error}: {written}"));
-    assert!(protobuf::encode(&again) == wire, "protobuf changes {written}");
+    match protobuf::decode_as(ty, &wire) {
+        Ok(again) => assert!(protobuf::encode(&again) == wire, "protobuf changes {written}"),
+        // A client may nest JSON more deeply than protobuf.
+        Err(error) => assert_eq!(error, protobuf::Error::TooDeep, "{written}"),
+    }
 
     if object.body.member("metadata").is_some_and(|metadata| metadata.get("name").is_some()) {
         let stored = StoredObject::parse(&stored::value(&mut object.clone()), 7, &[]).expect("our own value");

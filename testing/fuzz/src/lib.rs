@@ -43,7 +43,10 @@ pub const TARGETS: [&Target; 7] = [
     },
     &Target { name: "tokens", parsers: &[tokens::SIGNED, tokens::EDITED, tokens::OIDC] },
     &Target { name: "codecs", parsers: &[codecs::JSON, codecs::PROTOBUF, codecs::YAML] },
-    &Target { name: "texts", parsers: &[texts::SCALARS, texts::SELECTORS, texts::JSON_PATHS, texts::MANIFESTS] },
+    &Target {
+        name: "texts",
+        parsers: &[texts::SCALARS, texts::SELECTORS, texts::JSON_PATHS, texts::MANIFESTS, texts::TIMES],
+    },
 ];
 
 impl Target {

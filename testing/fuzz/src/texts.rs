@@ -23,6 +23,11 @@ pub(crate) const SCALARS: Parser = Parser {
     seeds: || seeds(&["1.5Gi", "-100m", "12e-3", "1h30m", "*/5 1-3,7 ? JAN mon", "@every 1.5h", "TZ=UTC @daily"]),
 };
 
+pub(crate) const TIMES: Parser = Parser {
+    check: time_is_stored_as_go_reads_it,
+    seeds: || seeds(&["2026-01-02T03:04:50Z", "2026-01-02T03:04:05.000006Z", "0001-01-01T00:00:00.5+01:00"]),
+};
+
 pub(crate) const SELECTORS: Parser = Parser {
     check: selector_comes_back,
     seeds: || seeds(&["a.b/c=d,e in (f,,g),!h,i notin (j),k>1,l!=", "metadata.name==a\\,b,spec.nodeName!="]),
@@ -48,9 +53,27 @@ fn scalar_comes_back(input: &[u8]) -> Option<()> {
     let quantity = text.parse::<Quantity>().ok();
     if let Some(quantity) = quantity {
         assert_eq!(quantity.to_string().parse().ok(), Some(quantity), "{quantity}");
-        assert_eq!(i128::from(quantity.milli_value().signum()), quantity.sign(), "rounding keeps the sign");
+        assert_eq!(quantity.milli_value() > 0, quantity.sign() > 0, "nothing is rounded down to zero");
+        if let Some((number, _)) = text.split_once(char::is_alphabetic).filter(|(number, _)| number.contains('.')) {
+            let longer = text.replacen(number, &format!("{number}{:040}", 0), 1);
+            assert_eq!(longer.parse().ok(), Some(quantity), "{longer}");
+        }
     }
     (quantity.is_some() | duration::parse(text).is_ok() | cron::Schedule::parse(text).is_ok()).then_some(())
+}
+
+/// A time that Go cannot read would fail every list that has its object.
+fn time_is_stored_as_go_reads_it(input: &[u8]) -> Option<()> {
+    let time = text(input)?;
+    let is_stored = |field: &str, layout: &str| {
+        let event = serde_json::json!({"apiVersion": "v1", "kind": "Event", field: time});
+        let event = codecs::decode(event.to_string().as_bytes())?;
+        let stored = event.body.member(field)?.as_str()?;
+        assert_eq!(stored.replace(|digit: char| digit.is_ascii_digit(), "0"), layout, "{stored}");
+        assert!(&stored[17..19] < "60", "{stored}");
+        Some(())
+    };
+    is_stored("lastTimestamp", "0000-00-00T00:00:00Z").or(is_stored("eventTime", "0000-00-00T00:00:00.000000Z"))
 }
 
 fn selector_comes_back(input: &[u8]) -> Option<()> {
