@@ -227,5 +227,17 @@ async fn watch_the_clock(acting: Arc<Acting>, mut quorum: Option<watch::Receiver
 /// The path of an object or of one of its subresources.
 fn object_path(resource: &Resource, key: &Key, subresource: &str) -> String {
     let slash: Cow<'_, str> = if subresource.is_empty() { "".into() } else { format!("/{subresource}").into() };
-    format!("{}/{}{slash}", resource.path(&key.namespace), key.name)
+    format!("{}/{}{slash}", resource.path(&key.namespace), client::percent_encode(&key.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_role_binding_stays_one_segment_of_its_path() {
+        let bindings = Resource::new("rbac.authorization.k8s.io", "v1", "rolebindings");
+        let path = object_path(&bindings, &Key::new("shop", "a b?c#d"), "");
+        assert_eq!(path, "/apis/rbac.authorization.k8s.io/v1/namespaces/shop/rolebindings/a%20b%3Fc%23d");
+    }
 }

@@ -170,8 +170,7 @@ impl Autoscalers {
             let group = api_version.split_once('/').unwrap_or_default().0;
             return Err(format!("no matches for kind {:?} in group {group:?}", target.kind));
         };
-        let path =
-            object_path(&served.resource, &Key::new(key.namespace.clone(), percent_encode(&target.name)), "scale");
+        let path = object_path(&served.resource, &Key::new(key.namespace.clone(), target.name.as_str()), "scale");
         let scale = request(&self.acting.client, Method::GET, &path, None).await.map_err(message)?;
         Ok((path, scale))
     }
