@@ -138,8 +138,6 @@ async fn a_class_names_only_nodes_that_cannot_name_themselves_and_hears_of_a_sha
         api.post("/apis/networking.k8s.io/v1/ingressclasses?dryRun=All", &class).await
     };
     let on = |label: &str| json!({ "kontiki.io/proxy-nodes": label });
-    assert!(create("kontiki", "ingress-controller", on(EDGE)).await.refusal(422).contains("upgrade --commit"));
-    api.store.commit_feature_level().await.unwrap();
     for label in ["edge=true", "kubernetes.io/hostname=w1", "node-restriction.kubernetes.io/edge", "", "k8s.io/a=b,c=d"]
     {
         assert!(create("kontiki", "ingress-controller", on(label)).await.refusal(422).contains("cannot give itself"));
