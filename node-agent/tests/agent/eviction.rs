@@ -129,6 +129,7 @@ fn clones_and_deleted_files_that_are_open_count_towards_a_limit() {
         let limited = |args: &[&str]| {
             let mut spec = server(0);
             spec["containers"][0]["args"] = json!(args);
+            spec["securityContext"] = json!({ "runAsUser": 0 });
             spec["containers"][0]["resources"]["limits"] = json!({ "ephemeral-storage": "1Mi" });
             spec
         };
