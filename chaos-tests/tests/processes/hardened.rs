@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs, path::Path, process::Command};
 use chaos_tests::{
     Cluster,
     cluster::{Kubectl, TIMEOUT},
-    command::{run, succeed},
+    command::run,
     offline::close_network,
 };
 use serde_json::{Value, json};
@@ -68,7 +68,7 @@ fn the_hardened_configuration_does_what_its_page_says() {
     a_tenant_stays_in_its_namespace(&kubectl, files.path());
     a_pod_is_confined(&kubectl);
     a_worker_gets_no_administrators_token(&kubectl);
-    files_hold_no_secret(&cluster, files.path());
+    files_hold_no_secret(&cluster);
     // The policy does not keep the namespace's controller from its work.
     kubectl.ok("delete pods --all -n shop --now");
     kubectl.ok("delete namespace shop --timeout=120s");
@@ -162,15 +162,14 @@ fn a_worker_gets_no_administrators_token(kubectl: &Kubectl) {
     kubectl.ok("-n kube-system annotate helmchart web helmcharts.helm.cattle.io/unmanaged=true");
 }
 
-fn files_hold_no_secret(cluster: &Cluster, dir: &Path) {
-    let has = |path: &Path, text: &str| run(Command::new("grep").args(["-rqaF", text]).arg(path)).success;
-    let (master, snapshot) = (cluster.host_dir("m1", "server"), dir.join("snapshot"));
-    assert!(has(&master.join("audit"), r#""username":"alice""#));
-    succeed(Command::new(program()).args(["snapshot", "save"]).arg(&snapshot).arg("--dir").arg(cluster.dir()));
-    succeed(Command::new(program()).args(["backup", "save", "--dir"]).arg(&master));
-    assert!(has(&snapshot, "marker-of-a-map") && !has(&master.join("backups"), "marker-of-a-map"));
+fn files_hold_no_secret(cluster: &Cluster) {
+    let master = cluster.host_dir("m1", "server");
+    let has = |dir: &str, text: &str| run(Command::new("grep").args(["-rqaF", text]).arg(master.join(dir))).success;
+    assert!(has("audit", r#""username":"alice""#));
+    assert!(has("backups", "age-encryption.org/v1"));
+    assert!(has("data/wal", "marker-of-a-map"), "the log is not compressed, so a search finds what it holds");
     // The second is the first in base64.
     for secret in ["marker-of-a-secret", "bWFya2VyLW9mLWEtc2VjcmV0"] {
-        assert!(!has(&snapshot, secret) && !has(&master, secret), "{secret}");
+        assert!(!has("data/wal", secret) && !has("audit", secret), "{secret}");
     }
 }

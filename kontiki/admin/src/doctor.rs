@@ -98,7 +98,7 @@ pub async fn run(args: DoctorArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
             Err(error) => without_cluster(&args, error, &mut report).await?,
         },
     }
-    report.ok = !report.machine.failed() && !report.cluster.failed() && !(args.hardened && report.hardening.failed());
+    report.ok = !(report.machine.failed() || report.cluster.failed() || args.hardened && report.hardening.failed());
     say(&match args.output {
         Output::Json => serde_json::to_string_pretty(&report)?,
         Output::Table => report.text(args.hardened),
