@@ -76,7 +76,7 @@ pub(super) const SET_BY_USERS: &[Setting] = &[
 #[rustfmt::skip]
 pub(super) const WRITTEN_BY_KONTIKI: &[(&str, &str, &str)] = &[
     ("backup.kontiki.io/damage", "PersistentVolume", "Damage that a backup has found in its repository; remove it to acknowledge that"),
-    ("backup.kontiki.io/restored-from", "PersistentVolume", "The time of the backup that it was created from"),
+    ("backup.kontiki.io/restored-from", "PersistentVolume, PersistentVolumeClaim", "The backup that it was created from, and its time"),
     ("backup.kontiki.io/restored-namespace", "Namespace", "The UID of the namespace that was [restored](../how-to/restore-a-namespace.md) into it"),
     ("backup.kontiki.io/restoring", "Namespace, its objects", "The restore of the namespace is unfinished"),
     ("backup.kontiki.io/state", "PersistentVolume", "Its last backups, and the error of a failing one"),

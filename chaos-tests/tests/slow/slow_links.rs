@@ -53,9 +53,7 @@ impl Site {
             masters[0].ok(&server(&format!("kontiki install server --init --backup-every off --backup-to {bucket}")));
         let join =
             |role: &str| printed.lines().find(|line| line.contains(&format!("install {role} --join"))).expect("a line");
-        masters[1..]
-            .iter()
-            .for_each(|master| drop(master.ok(&format!("unset KONTIKI_CGROUP_ROOT; {}", join("server")))));
+        masters[1..].iter().for_each(|master| drop(master.ok(&server(join("server")))));
         add_images(&worker, &["busybox"]);
         worker.ok(join("agent"));
         steps(

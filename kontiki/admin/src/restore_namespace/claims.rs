@@ -6,6 +6,7 @@ use kontiki_api::{
     local_storage::DRIVER,
     repository::{Catalog, Listed},
     snapshot::Snapshot,
+    volume_backup::annotation::RESTORED_FROM,
 };
 use kontiki_host::text::{age, printable};
 use serde_json::Value;
@@ -83,10 +84,12 @@ impl Storage {
         self.repositories().find(|listed| claim["metadata"]["name"] == *listed.repository.claim)
     }
 
-    /// The newest good backup of this very claim.
+    /// The newest good backup of this very claim, or else the one from which an earlier run of the command has filled it.
     pub(super) fn backup_of(&self, claim: &Value) -> Option<&Snapshot> {
-        let all = self.repository(claim)?.backups.iter();
-        all.filter(|it| it.is_good() && claim["metadata"]["uid"] == *it.hostname).max_by_key(|it| it.time)
+        let mut all = self.repository(claim)?.backups.iter().filter(|it| it.is_good());
+        let own = all.clone().filter(|it| claim["metadata"]["uid"] == *it.hostname).max_by_key(|it| it.time);
+        let origin = annotation(claim, RESTORED_FROM).split(' ').next();
+        own.or_else(|| all.find(|it| origin == Some(&it.summary().id)))
     }
 
     /// The claim's volume, if that has outlived it and nobody else has taken it.

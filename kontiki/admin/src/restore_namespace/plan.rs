@@ -7,6 +7,7 @@ use std::{
 
 use kontiki_api::{
     GROUP, build,
+    volume_backup::annotation::RESTORED_FROM,
     volume_restore::{Mode, RestoredClaim, VolumeRestore, VolumeRestoreSpec},
 };
 use kontiki_host::text::{align, printable};
@@ -173,8 +174,14 @@ impl<'a> Plan<'a> {
             Action::Create(body) => body,
             Action::Leave(present) if !is_filling(present) => {
                 let is_restored = present["spec"]["dataSourceRef"]["kind"] == "VolumeRestore";
-                let fix = match storage.backup_of(claim).filter(|_| !is_restored) {
-                    None => return true,
+                let fix = match storage.backup_of(claim) {
+                    _ if is_restored => return true,
+                    // It is the saved claim, or has its volume again.
+                    None if present["spec"]["volumeName"] == claim["spec"]["volumeName"] => return true,
+                    None => format!(
+                        "the saved claim has no backup; see `kontiki volume backups -n {} {name}`",
+                        names.source
+                    ),
                     Some(backup) if present["status"]["phase"] == "Bound" && !names.differ() => format!(
                         "for the backup of {}, run `kontiki volume restore -n {} {name} --backup {}`",
                         when(backup.time),
@@ -192,7 +199,11 @@ impl<'a> Plan<'a> {
         match if is_unwanted { Ok(Data::Empty) } else { storage.data_for(claim, names) } {
             Ok(data) => {
                 match &data {
-                    Data::Backup(backup) => body["spec"]["resources"]["requests"]["storage"] = size_for(claim, backup),
+                    Data::Backup(backup) => {
+                        body["spec"]["resources"]["requests"]["storage"] = size_for(claim, backup);
+                        body["metadata"]["annotations"][RESTORED_FROM] =
+                            format!("{} of {:.0}", backup.summary().id, backup.time).into();
+                    }
                     Data::Volume(volume) => {
                         body["spec"]["volumeName"] = volume["metadata"]["name"].clone();
                         body["spec"]["resources"]["requests"]["storage"] =

@@ -153,7 +153,10 @@ fn a_claim_gets_its_own_newest_backup_and_room_for_it() {
     let plan = Plan::new(&saved, &live, COPY);
     let Action::Create(body) = &plan.steps[0].action else { panic!("it is not created") };
     assert_eq!(body["spec"], json!({"storageClassName": "local", "resources": {"requests": {"storage": "2Gi"}}}));
-    assert_eq!(body["metadata"]["annotations"], json!({"a": "b"}));
+    assert_eq!(
+        body["metadata"]["annotations"],
+        json!({"a": "b", "backup.kontiki.io/restored-from": "new of 1970-01-01T00:03:20Z"})
+    );
     let restore = plan.volume_restore(COPY.names, "u").unwrap();
     let claims = json!([{"name": "data", "backup": "new"}]);
     assert_eq!(
@@ -162,6 +165,15 @@ fn a_claim_gets_its_own_newest_backup_and_room_for_it() {
     );
     assert_ne!(restore["metadata"]["name"], plan.volume_restore(COPY.names, "later").unwrap()["metadata"]["name"]);
     assert!(plan.notes[0].contains("its backup empty is not restored"), "{:?}", plan.notes);
+}
+
+#[test]
+fn a_restored_claim_that_is_lost_before_its_first_backup_gets_the_same_data_again() {
+    let mut again = created(&[CLAIM], SAME).remove(0);
+    again["metadata"]["uid"] = "second".into();
+    let saved = saved(&[CLAIM]);
+    let live = live(&saved, SAME, &[("a", "uid-data", 1), ("b", "other", 2)]);
+    assert_eq!(live.storage.backup_of(&again).unwrap().id, "a");
 }
 
 #[test]

@@ -81,7 +81,9 @@ impl Restore<'_> {
         }
         match result {
             Ok(target) => Ok(target),
-            Err(Fault::Unreadable(why)) => Err(unmet(format!("{why}: choose another backup"))),
+            Err(Fault::Unreadable(why)) => Err(unmet(format!(
+                "{why}: choose another backup. If the volume still exists, `kontiki volume backup` repairs what it can, and lists only the backups that are whole"
+            ))),
             Err(Fault::Full) if self.volume.form != Form::FileSystem => {
                 Err(unmet("the backup does not fit: free some space on the node"))
             }
