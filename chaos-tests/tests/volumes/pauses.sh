@@ -61,13 +61,13 @@ a_large_directory_is_read_file_by_file() {
 	eventually prints copy 'ls /v | wc -l; readlink /v/link' '1501 /etc'
 }
 
-# The pool is a small disk.
+# The pool is a small disk, of which less than its margin stays free. restic needs that for its temporary files.
 an_unused_volume_needs_no_room() {
 	claim idle local
 	pod idle idle
 	up idle
 	inside idle 'head -c 8m /dev/urandom >/v/file; echo kept >/v/note'
-	fallocate -l $(($(df -B1 --output=avail "$POOL" | tail -n 1) - (4 << 20))) "$POOL/filler"
+	fallocate -l $(($(df -B1 --output=avail "$POOL" | tail -n 1) - (64 << 20))) "$POOL/filler"
 	refused 'free some space there' kontiki volume backup idle
 	kubectl delete pod idle >/dev/null
 	eventually kontiki volume backup idle

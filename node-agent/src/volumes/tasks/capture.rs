@@ -108,7 +108,7 @@ impl Captured {
             return self.bind_directory(&path);
         }
         let seconds = u64::from(source.pause_seconds);
-        let usage = disk_usage::of_tree_up_to(&path, seconds * FILES_A_SECOND / PAUSE_DIVISOR + 1);
+        let usage = disk_usage::of_tree_up_to(&path, seconds * FILES_A_SECOND);
         let (files, bytes) = (usage.inodes.unsigned_abs(), usage.bytes.unsigned_abs());
         let copied = if pool.has_reflinks() { 0 } else { bytes };
         let milliseconds = files * 1000 / FILES_A_SECOND + copied / (BYTES_A_SECOND / 1000);

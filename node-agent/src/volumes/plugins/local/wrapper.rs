@@ -40,6 +40,9 @@ const FIXED_BYTES: u64 = 104 * MIB + SPARE;
 const LAYOUT: &str =
     "-b size=4096 -s size=512 -m reflink=1,finobt=0,rmapbt=0 -i maxpct=1 -d agcount=2,cowextsize=1 -l size=64m";
 const INODE_PERCENT: u32 = 1;
+/// The volume's writes wait for each of these steps, and freeing a GiB can take a second.
+const RESERVED_AT_ONCE: u64 = 512 * MIB;
+const FREED_AT_ONCE: u64 = 8 * MIB;
 
 /// XFS sets 0.6% of its blocks aside for counting references.
 fn with_overhead(bytes: u64) -> u64 {
@@ -54,22 +57,23 @@ pub(super) fn size_for(image: u64) -> u64 {
 /// Allocates this part of a file, and changes neither its length nor its content. Where the file system cannot do that, the
 /// file stays sparse.
 pub(in crate::volumes) fn reserve(file: &File, part: Range<u64>) -> io::Result<()> {
-    if part.is_empty() {
-        return Ok(());
-    }
-    match rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, part.start, part.end - part.start) {
-        Ok(()) | Err(Errno::OPNOTSUPP) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
+    allocate(file, FallocateFlags::KEEP_SIZE, part, RESERVED_AT_ONCE)
 }
 
 /// Frees this part of a file, if the file system can.
 pub(in crate::volumes) fn punch(file: &File, part: Range<u64>) -> io::Result<()> {
-    let flags = FallocateFlags::KEEP_SIZE | FallocateFlags::PUNCH_HOLE;
-    match rustix::fs::fallocate(file, flags, part.start, part.end - part.start) {
-        Ok(()) | Err(Errno::OPNOTSUPP) => Ok(()),
-        Err(error) => Err(error.into()),
+    allocate(file, FallocateFlags::KEEP_SIZE | FallocateFlags::PUNCH_HOLE, part, FREED_AT_ONCE)
+}
+
+fn allocate(file: &File, flags: FallocateFlags, mut part: Range<u64>, piece: u64) -> io::Result<()> {
+    while !part.is_empty() {
+        match rustix::fs::fallocate(file, flags, part.start, piece.min(part.end - part.start)) {
+            Ok(()) => part.start += piece,
+            Err(Errno::OPNOTSUPP) => break,
+            Err(error) => return Err(error.into()),
+        }
     }
+    Ok(())
 }
 
 /// Reserves all of a file but these parts, which are in order.

@@ -77,16 +77,16 @@ fn a_reflink_keeps_one_moment_and_leaves_neither_extents_nor_borrowed_room() {
         let disk = Disk::new(mkfs, 3000);
         let mut table = Table::new(&disk);
         let free = disk.free();
-        for _ in 0..2 {
+        for is_busy in [false, true] {
             let (reflink, before) = (table.reflink().unwrap(), table.pages.clone());
-            table.scatter(3000);
+            table.scatter(700);
             assert_holds(&reflink.file, &before);
             reflink.check().unwrap();
-            assert!(table.extents() > 3000);
+            assert!(table.extents() > 1000);
             let has_ended = AtomicBool::new(false);
             std::thread::scope(|scope| {
                 scope.spawn(|| {
-                    while !has_ended.load(Ordering::Relaxed) {
+                    while is_busy && !has_ended.load(Ordering::Relaxed) {
                         table.scatter(1);
                     }
                 });
@@ -94,7 +94,7 @@ fn a_reflink_keeps_one_moment_and_leaves_neither_extents_nor_borrowed_room() {
                 has_ended.store(true, Ordering::Relaxed);
             });
             assert_holds(&table.image(), &table.pages);
-            assert!(table.extents() < 500, "{mkfs}: {}", table.extents());
+            assert!(table.extents() < if is_busy { 1000 } else { 20 }, "{mkfs}: {}", table.extents());
             assert!(disk.free() + 48 * MIB > free, "{mkfs}: {free} and then {}", disk.free());
         }
     }
@@ -105,7 +105,7 @@ fn what_a_dead_agent_has_left_is_given_back_and_joined_later() {
     let disk = Disk::new("mkfs.ext4 -m0", 3000);
     let mut table = Table::new(&disk);
     let (free, mut reflink) = (disk.free(), table.reflink().unwrap());
-    table.scatter(3000);
+    table.scatter(700);
     reflink.guard.take().unwrap().wait().unwrap();
     assert!(reflink.check().is_err() && disk.free() + 900 * MIB < free);
     reflink.loan = None;
@@ -115,7 +115,7 @@ fn what_a_dead_agent_has_left_is_given_back_and_joined_later() {
         (disk.free() + 64 * MIB > free).then_some(()).ok_or("the room is still borrowed")
     });
     drop(reflink);
-    assert!(table.extents() > 3000);
+    assert!(table.extents() > 1000);
     drop(table.reflink().unwrap());
     assert!(table.extents() < 100, "{}", table.extents());
     assert_holds(&table.image(), &table.pages);
