@@ -105,7 +105,7 @@ fn a_full_disk_costs_only_the_pod_that_filled_it() {
 
 /// Serves a repository with a file of 2 MiB to one client, and returns its URL.
 fn git_repository(dir: &Path) -> String {
-    let script = "git init -q site && cd site && head -c 2097152 /dev/zero >large && git add . \
+    let script = "git init -q site && cd site && head -c 2097152 /dev/urandom >large && git add . \
         && git -c user.name=a -c user.email=a@b commit -qm one";
     let mut create = Command::new("sh");
     assert!(
