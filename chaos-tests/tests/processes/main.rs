@@ -80,7 +80,6 @@ mod streaming;
 mod traffic;
 mod up_and_down;
 mod upgrade_command;
-mod volume_pauses;
 mod volume_restores;
 #[path = "../volumes/steps.rs"]
 mod volume_steps;

@@ -32,6 +32,7 @@ mod slow_links;
 mod stack;
 mod upgrade;
 mod upgrade_command;
+mod volume_pauses;
 mod volume_restores;
 #[path = "../volumes/steps.rs"]
 mod volume_steps;
