@@ -59,9 +59,8 @@ impl Site {
         steps(
             &masters[0],
             &format!(
-                "eventually kubectl get serviceaccount/default storageclass/local; SIZE={0}Mi claim large local; pod large large
-                up large; inside large 'cd /v && head -c {mebibytes}m /dev/urandom >file && sha256sum file >sum && sync'",
-                mebibytes + 20
+                "eventually kubectl get serviceaccount/default storageclass/local; SIZE=1Gi claim large local; pod large large
+                up large; inside large 'cd /v && head -c {mebibytes}m /dev/urandom >file && sha256sum file >sum && sync'"
             ),
         );
         shell(&format!("nft -f - <<<'{COUNTERS}'"));
@@ -82,9 +81,9 @@ impl Site {
         );
     }
 
-    fn ask_for_copy(&self, mebibytes: u64) {
+    fn ask_for_copy(&self) {
         let source = "dataSourceRef: {apiGroup: kontiki.io, kind: VolumeBackup, name: large}";
-        steps(&self.masters[0], &format!("SIZE={}Mi claim copy local '{source}'; pod copy copy", mebibytes + 20));
+        steps(&self.masters[0], &format!("SIZE=1Gi claim copy local '{source}'; pod copy copy"));
     }
 
     fn await_copy(&self) {
@@ -130,7 +129,7 @@ fn a_large_volume_moves_little_twice_at_10_mbit_despite_an_outage_and_two_deaths
     site.ask_for_backup();
     site.disturb("up", MEBIBYTES * MIB);
     site.await_backup();
-    site.ask_for_copy(MEBIBYTES);
+    site.ask_for_copy();
     site.disturb("down", MEBIBYTES * MIB);
     site.await_copy();
     let ratios = ["up", "down"].map(|direction| moved(direction) as f64 / (MEBIBYTES * MIB) as f64);
@@ -147,7 +146,7 @@ fn a_node_behind_1_mbit_stays_ready_while_its_volume_goes_out_and_back() {
     site.worker.ok(&slow("eth0"));
     site.ask_for_backup();
     site.await_backup();
-    site.ask_for_copy(MEBIBYTES);
+    site.ask_for_copy();
     site.await_copy();
     steps(&site.masters[0], "! told w1 NodeNotReady");
     assert!(moved("up") < MEBIBYTES * MIB * 6 / 5 && moved("down") < MEBIBYTES * MIB * 6 / 5);

@@ -11,6 +11,9 @@ use super::{NodePlan, annotation, patch, text};
 use crate::framework::caches::resources::PERSISTENT_VOLUMES;
 
 pub(super) const REASON: &str = "RepositoryDamaged";
+/// To the node, a repository that has gone as a whole looks like a new one.
+pub(super) const VANISHED: &str = "all earlier backups were missing from the repository. Unless you have changed --backup-to, check \
+                                   that its directory is mounted, and that nothing deletes files there";
 const LOUD_FOR: Duration = Duration::from_secs(24 * 3600);
 const CHARS_MAX: usize = 1000;
 

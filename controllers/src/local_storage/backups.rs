@@ -78,7 +78,9 @@ impl NodePlan<'_> {
                     Some(problem) => warning(&about(claim), SAVED, format!("{saved}, but {problem}")),
                     None => normal(&about(claim), SAVED, saved),
                 });
-                if let Some(damage) = damage {
+                let is_alone = backups.len() == 1 && before.backups.last().is_some_and(|last| *last != backups[0]);
+                let has_vanished = is_alone && settings.keep().is_ok_and(|keep| keep > 1);
+                if let Some(damage) = damage.or_else(|| has_vanished.then(|| backup_damage::VANISHED.to_owned())) {
                     changes[DAMAGE] = backup_damage::record(&damage, now).into();
                 }
                 (state.ended, state.backups) = (Some(now), backups);

@@ -209,6 +209,19 @@ fn damage_is_loud_for_a_day_or_until_it_is_acknowledged() {
 }
 
 #[test]
+fn a_repository_that_has_vanished_counts_as_damage() {
+    let caches = backed_up();
+    with_node_storage(&caches, "n1");
+    for (ids, reason) in [(&["00000003", "00000004"][..], "BackedUp"), (&["00000005"], "RepositoryDamaged")] {
+        annotate(&caches, &json!({REQUEST: reason}));
+        settle(&caches);
+        report(&caches, "outcomes", &json!({"backups": listed(ids)}));
+        settle(&caches);
+        assert_eq!(shown(&caches, &VOLUME_BACKUP_POLICIES), [format!("data  {reason}")]);
+    }
+}
+
+#[test]
 fn a_schedule_for_a_shared_volume_is_refused_aloud() {
     let caches = backed_up();
     let shared = json!({"spec": {"csi": {"driver": kontiki_api::shared_storage::DRIVER}}});
