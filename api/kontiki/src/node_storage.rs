@@ -156,7 +156,10 @@ impl Task {
 
     /// Whether an image that it creates may get a wrapper. One for a rehearsal needs none.
     pub fn may_wrap(&self) -> bool {
-        matches!(self, Self::Copy(CopyTask { unwrapped: false, .. }) | Self::Restore(RestoreTask { unwrapped: false, .. }))
+        matches!(
+            self,
+            Self::Copy(CopyTask { unwrapped: false, .. }) | Self::Restore(RestoreTask { unwrapped: false, .. })
+        )
     }
 
     /// The namespace for which it works. Namespaces take turns, and the tasks of shared volumes count as one with an empty name.

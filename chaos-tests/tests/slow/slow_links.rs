@@ -103,11 +103,11 @@ impl Site {
         std::thread::sleep(OUTAGE);
         shell("nft flush chain ip bucket outage");
         await_quarters(2);
-        self.worker.ok(&format!("kill -KILL {}; kontiki install agent", self.worker.pid("agent")));
+        steps(&self.worker, &format!("kill_and_restart agent {}", self.worker.pid("agent")));
         await_quarters(3);
         let name = steps(&self.masters[0], "kontiki status | awk '$1 ~ /^m[0-9]$/ && / leader / { print $1 }'");
         let leader = self.masters.iter().find(|master| master.name == name.trim()).expect("a leader");
-        leader.ok(&format!("kill -KILL {}; unset KONTIKI_CGROUP_ROOT; kontiki install server", leader.pid("server")));
+        steps(leader, &format!("unset KONTIKI_CGROUP_ROOT; kill_and_restart server {}", leader.pid("server")));
     }
 }
 

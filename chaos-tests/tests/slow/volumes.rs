@@ -152,8 +152,8 @@ fn postgresql_comes_back_from_s3_after_its_node_is_destroyed() {
         "kubectl annotate pvc db --overwrite backup.kontiki.io/request=1; eventually told db 'is not reachable'; more_rows",
     );
     s3.signal(Signal::SIGCONT);
-    steps(&w1, "POLL=0.2 eventually eval 'ls /var/lib/kontiki/agent/state/local-volumes/*.work/image'");
-    w1.ok(&format!("kill -KILL {}; kontiki install agent", w1.pid("agent")));
+    w1.ok("timeout 150 bash -c 'until pkill -STOP -f \"^[^ ]*restic .* backup \"; do :; done'");
+    steps(&w1, &format!("kill_and_restart agent {}", w1.pid("agent")));
     steps(&m1, "more_rows; eventually eval 'kontiki volume backups db | grep -cv FAILING | grep 3'");
     steps(&w1, "eventually eval '! ls /var/lib/kontiki/agent/state/local-volumes/*.work'");
 
@@ -206,7 +206,7 @@ fn snapshots_are_reflinks_on_xfs_and_full_disks_and_interruptions_harm_no_volume
     steps(&m1, &format!("copy_of_large late '{BACKUP}'"));
     w1.ok("timeout 150 bash -c 'until pkill -STOP -f \"^[^ ]*restic .* restore \"; do :; done'");
     steps(&m1, "has pvc/late .status.phase Pending");
-    w1.ok(&format!("kill -KILL {}; kontiki install agent", w1.pid("agent")));
+    steps(&w1, &format!("kill_and_restart agent {}", w1.pid("agent")));
     steps(&m1, "up late; is_intact late; is_intact large");
     steps(&w1, &format!("eventually eval '! ls {POOL}/*.work'"));
 }

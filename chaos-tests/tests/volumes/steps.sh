@@ -32,6 +32,13 @@ prints() { same "$(inside "$1" "$2" | xargs)" "$3"; }
 listed() { kontiki volume list | grep -E -- "$1"; }
 unlisted() { ! listed "$1"; }
 
+# kill_and_restart ROLE PID: the kernel frees the ports some time after the signal.
+kill_and_restart() {
+	kill -KILL "$2"
+	eventually eval "! ss -tlnH sport = :$([ "$1" = agent ] && echo 10250 || echo 6443) | grep ."
+	kontiki install "$1"
+}
+
 # claim NAME CLASS [FIELDS] [METADATA]
 claim() {
 	create <<<"{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: $1, ${4:-}},
@@ -139,6 +146,7 @@ backup_restore_and_move() {
 	mv "$1" "$1.away"
 	refused 'create or mount the directory' kontiki volume backup files
 	mv "$1.away" "$1"
+	inside files-0 'truncate -s 64M /v/sparse; echo end >>/v/sparse'
 	kontiki volume backup files
 	prints files-0 'cat /v/hooks' 'before after'
 	same "$(RESTIC_PASSWORD=$(kontiki volume password files) restic -r "$1/volumes/default/files" dump latest /data/note)" later
@@ -149,6 +157,7 @@ backup_restore_and_move() {
 	prints files-0 'cat /v/note' spoiled
 	kontiki volume restore files
 	eventually prints files-0 'cat /v/note /v/hooks; stat -c %u:%g /v/note' 'later before 7:8'
+	prints files-0 'tail -c 4 /v/sparse; stat -c %s /v/sparse' 'end 67108868'
 	eventually listed 'default/restore-.* Released'
 	a_failed_attempt_expires_no_backup "$1"
 

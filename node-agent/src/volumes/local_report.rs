@@ -141,9 +141,7 @@ impl Reporter {
             Some(_) if on_node.is_some() => {
                 bounded(compat::set_report(&config.client, &config.node_name, None)).await?
             }
-            None if !status.pool.is_empty()
-                && on_node.is_none_or(|sent| differs(&sent, &as_on_node(&status))) =>
-            {
+            None if !status.pool.is_empty() && on_node.is_none_or(|sent| differs(&sent, &as_on_node(&status))) => {
                 bounded(compat::set_report(&config.client, &config.node_name, Some(status))).await?;
             }
             Some(_) | None => {}
@@ -201,7 +199,11 @@ fn as_on_node(status: &NodeStorageStatus) -> NodeStorageStatus {
 
 /// Serves the requests to delete, and describes the pool as it is then. It blocks. `is_final` says that the cluster cannot be
 /// rolled back to 0.2.0.
-fn survey_pool(inputs: &Inputs, to_delete: &BTreeSet<String>, is_final: bool) -> Result<NodeStorageStatus, VolumeError> {
+fn survey_pool(
+    inputs: &Inputs,
+    to_delete: &BTreeSet<String>,
+    is_final: bool,
+) -> Result<NodeStorageStatus, VolumeError> {
     let pool = Pool::of(&inputs.config.dir);
     let failed = |error: std::io::Error| unmet(format!("cannot use the directory of local volumes: {error}"));
     let is_deleted = |handle: &&String| {

@@ -75,7 +75,12 @@ impl Work {
 
     fn surroundings<'a>(&'a self, directory: &'a WorkDirectory) -> Surroundings<'a> {
         let config = &self.node.config;
-        Surroundings { attempt: &self.attempt, client: &config.client, state_dir: &config.dir, directory: directory.path() }
+        Surroundings {
+            attempt: &self.attempt,
+            client: &config.client,
+            state_dir: &config.dir,
+            directory: directory.path(),
+        }
     }
 
     fn volume(&self, handle: &str, form: Form) -> Result<Volume, VolumeError> {

@@ -188,7 +188,8 @@ impl Link {
         path: &str,
         range: Option<Range>,
     ) -> Result<Option<Bytes>, Failure> {
-        let (mut content, mut outage) = (Vec::new(), Outage::NONE);
+        // The time that the first attempt takes to stall counts too.
+        let (mut content, mut outage) = (Vec::new(), Outage { since: Some(Instant::now()), ..Outage::NONE });
         loop {
             content.truncate(if is_pack(path) { content.len() } else { 0 });
             let had = content.len();
