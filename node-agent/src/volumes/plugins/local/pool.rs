@@ -16,10 +16,12 @@
 //! | `deleted` | the [`tombstones`] |
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::time::Duration;
 
 use apimachinery::quantity::Quantity;
 use kontiki_api::local_storage::{Form, SNAPSHOT_PREFIX, Stored, image_size};
@@ -39,6 +41,8 @@ const WRAPS: &str = "wraps";
 const TOMBSTONES: &str = "deleted";
 /// Images leave 15% of the disk free, or this much if that is less. Both are above the default eviction threshold.
 const KEPT_FREE_MAX: u64 = 6 << 30;
+/// The node's report and the start of its tasks wait this long for a directory to be deleted.
+const DELETION_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
 pub(in crate::volumes) struct Pool {
@@ -217,6 +221,7 @@ impl Pool {
     }
 
     /// Deletes a volume's data. Returns false, and deletes nothing, while it is mounted or attached, or a task works on it.
+    /// Also returns false while a large directory is still being deleted.
     pub(in crate::volumes) fn delete(&self, handle: &str) -> io::Result<bool> {
         if self.file(handle, "work").try_exists()? {
             return Ok(false);
@@ -232,6 +237,9 @@ impl Pool {
                 return Ok(false);
             }
         }
+        if !remove_tree(self.file(handle, extension(Form::Directory)))? {
+            return Ok(false);
+        }
         FORMS.into_iter().try_for_each(|form| remove_all(&self.file(handle, &wrapped_extension(form))))?;
         for extension in FORMS.map(extension).into_iter().chain(["new", "grow", "shares", "borrows", "reading"]) {
             remove_all(&self.file(handle, extension))?;
@@ -244,6 +252,24 @@ impl Pool {
         }
         self.sync().map(|()| true)
     }
+}
+
+/// Returns whether the directory is gone. A million files take minutes, so a thread goes on with them, and holds a lock meanwhile.
+fn remove_tree(path: PathBuf) -> io::Result<bool> {
+    let lock = match File::open(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
+        opened => opened?,
+    };
+    if let Err(TryLockError::WouldBlock) = lock.try_lock() {
+        return Ok(false);
+    }
+    let (sender, ended) = mpsc::sync_channel(1);
+    std::thread::Builder::new().spawn(move || {
+        let removed = remove_all(&path);
+        drop(lock);
+        sender.send(removed).ok();
+    })?;
+    ended.recv_timeout(DELETION_WAIT).map_or(Ok(false), |removed| removed.map(|()| true))
 }
 
 /// Whether a directory of this name, or a part of it, is the root of a mount.

@@ -133,6 +133,21 @@ fn a_volume_is_deleted_only_when_it_is_not_in_use_and_is_never_created_again() {
 }
 
 #[test]
+fn a_directory_that_is_being_deleted_is_not_waited_for() {
+    let node = Node::new();
+    let directory = node.plugin.pool.file("large", "dir");
+    fs::create_dir_all(directory.join("inner")).unwrap();
+    let deleting = File::open(&directory).unwrap();
+    deleting.lock().unwrap();
+    assert!(!node.plugin.pool.delete("large").unwrap() && directory.exists());
+    drop(deleting);
+    eventually_blocking(Duration::from_secs(60), || {
+        node.plugin.pool.delete("large").unwrap().then_some(()).ok_or("busy")
+    });
+    assert!(!directory.exists());
+}
+
+#[test]
 fn a_block_volume_has_one_device_which_grows_while_it_is_attached() {
     let node = Node::new();
     let spec = node.spec("b", "image", "Block", "4Mi");
