@@ -114,6 +114,18 @@ impl Restore<'_> {
         !pods.is_empty()
     }
 
+    /// Deletes by force the pods that wait on a dead node, which is none of these. They have never had the data, so they do not run.
+    fn remove_stranded(&mut self, nodes: &[String]) {
+        for pod in self.pods().iter().filter(|it| it.has_controller && is_deleting(&it.json) && !it.has_started()) {
+            if !pod.node.is_empty() && !nodes.contains(&pod.node) && !is_ready(self.caches, &pod.node) {
+                let (key, uid) = (key_of(&pod.json["metadata"]), pod.uid.clone());
+                self.acts.push(
+                    Action::Delete { resource: PODS, key, uid, grace_seconds: Some(0), foreground: false }.into(),
+                );
+            }
+        }
+    }
+
     /// Holds the volumes and offers these nodes to the scheduler. It returns whether that is done.
     fn hold(&mut self, volumes: &[Value], nodes: &[String]) -> bool {
         let nodes = nodes.join(",");
@@ -259,6 +271,7 @@ impl Restore<'_> {
         if self.release() && self.status.stopped_pods.is_some() {
             let nodes = Vec::from_iter(self.status.volumes.iter().map(|record| record.former_node.clone()));
             let is_left = self.restart_misplaced(&nodes);
+            self.remove_stranded(&nodes);
             if self.step_age() < SETTLE || (is_left && self.step_age() < REPLACEMENT_WAIT) {
                 return Turn::Busy("letting the pods start where they were".to_owned());
             }

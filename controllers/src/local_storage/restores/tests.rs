@@ -206,6 +206,22 @@ fn a_move_is_refused_before_its_pod_stops_or_else_undone() {
 }
 
 #[test]
+fn an_undone_move_takes_its_pod_from_a_target_that_has_died() {
+    let mut world = World { outcome: Value::Null, ..World::new(&json!({"mode": "Move"})) };
+    (0..20).for_each(|_| world.step());
+    assert_eq!(world.all(&PODS)[0]["spec"]["nodeName"], "n2");
+    let deleted = json!({"metadata": {"deletionTimestamp": EARLIER}});
+    world.change(
+        &crate::framework::caches::resources::NODES,
+        &Key::new("", "n2"),
+        &json!({"status": {"conditions": []}}),
+    );
+    world.change(&PODS, &Key::new("a", "db"), &deleted);
+    world.change(&VOLUME_RESTORES, &Key::new("", "r"), &deleted);
+    assert!(world.finish().starts_with(UNCHANGED));
+}
+
+#[test]
 fn only_an_administrators_request_reaches_the_backups_of_another_namespace() {
     let mut world = World::new(&json!({"mode": "Fill", "sourceNamespace": "gone"}));
     (0..2).for_each(|_| world.step());
