@@ -219,6 +219,9 @@ pub struct BackupTask {
     /// The volume's capacity in bytes, which the backup records.
     #[serde(default)]
     pub capacity: u64,
+    /// Whether every file of the repository is read first, so that any damage is found and repaired.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub verify: bool,
 }
 
 /// What to restore.

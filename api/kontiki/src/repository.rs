@@ -17,6 +17,8 @@ pub const ACCESS: &str = "access";
 pub const SESSION: &str = "session";
 /// The masters' route that gives administrators the [`Catalog`]. The parameters `namespace` and `claim` narrow it.
 pub const CATALOG: &str = "/kontiki-volume-backups/v1";
+/// A part of the error of every restore that has failed for damage in the repository.
+pub const UNREADABLE: &str = "the backup is damaged";
 /// How many backups a [`State`] lists.
 pub const LISTED_MAX: usize = 40;
 const SHORT_ID_CHARS: usize = 8;

@@ -149,6 +149,9 @@ pub struct VolumeBackupSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9a-f]{8}$"))]
     pub id: Option<String>,
+    /// Read every file of the claim's repository before the new backup, so that any damage is found and repaired.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub verify: bool,
 }
 
 /// The state of the backup.

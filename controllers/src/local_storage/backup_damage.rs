@@ -2,13 +2,17 @@
 
 use std::time::Duration;
 
+use client::Key;
 use jiff::Timestamp;
+use kontiki_api::backup_rehearsal::BackupRehearsal;
+use kontiki_api::repository::UNREADABLE;
 use kontiki_api::volume_backup::annotation::DAMAGE;
 use serde_json::{Value, json};
 
 use super::backup_progress::age;
 use super::{NodePlan, annotation, patch, text};
-use crate::framework::caches::resources::PERSISTENT_VOLUMES;
+use crate::framework::caches::resources::{BACKUP_REHEARSALS, PERSISTENT_VOLUMES};
+use crate::framework::caches::{Caches, decode};
 
 pub(super) const REASON: &str = "RepositoryDamaged";
 /// To the node, a repository that has gone as a whole looks like a new one.
@@ -30,6 +34,15 @@ pub(super) fn message(volume: &str, recorded: &str, now: Timestamp) -> Option<St
             "at {time}, {damage:.CHARS_MAX$}. This warning ends after a day, or with `kubectl annotate pv {volume} {DAMAGE}-`"
         )
     })
+}
+
+/// Whether a rehearsal has met damage in the claim's repository since its last backup. The next one then reads all of it.
+pub(super) fn is_suspected(caches: &Caches, claim: &Key, last_backup: Option<Timestamp>) -> bool {
+    let (all, name) = (caches.of(&BACKUP_REHEARSALS).list(), format!("{}/{}", claim.namespace, claim.name));
+    let runs = all.iter().filter_map(|entry| decode::<BackupRehearsal>(&BACKUP_REHEARSALS, entry)?.status?.run);
+    let mut trials =
+        runs.filter(|run| run.end_time.is_none_or(|end| Some(end.0) > last_backup)).flat_map(|run| run.results);
+    trials.any(|trial| trial.claim == name && trial.error.is_some_and(|error| error.contains(UNREADABLE)))
 }
 
 impl NodePlan<'_> {

@@ -52,7 +52,7 @@ impl NodePlan<'_> {
         let annotated: String = annotation(claim, REQUEST).chars().take(REQUEST_CHARS_MAX).collect();
         let (occasion, requests) = next_requests(self.caches, &settings.key()).unwrap_or_default();
         let mut progress = match requests.is_empty() {
-            false => self.run_backup(volume, &settings, occasion, None),
+            false => self.run_backup(volume, &settings, (occasion, requests.iter().any(|it| it.spec.verify)), None),
             true => self.run_backup_if_due(volume, &settings, &before, &annotated),
         };
         match &progress {
@@ -125,14 +125,14 @@ impl NodePlan<'_> {
         // Whoever waits for a request would take an old delay for its failure.
         let is_scheduled = request.is_empty() || request == state.request;
         let schedule = every.filter(|_| is_scheduled).map(|every| Schedule { every, ended: state.ended });
-        self.run_backup(volume, settings, occasion, schedule)
+        self.run_backup(volume, settings, (occasion, false), schedule)
     }
 
     fn run_backup(
         &mut self,
         volume: &Value,
         settings: &BackupSettings,
-        occasion: String,
+        (occasion, verify): (String, bool),
         schedule: Option<Schedule>,
     ) -> Result<Progress, String> {
         if let Some(loss) = self.loss_of(volume) {
@@ -151,6 +151,7 @@ impl NodePlan<'_> {
             occasion,
             namespace_uid: namespace.map(|it| it.object.header().uid.to_string()).unwrap_or_default(),
             capacity: capacity(volume),
+            verify: verify || backup_damage::is_suspected(self.caches, &claim, last_ended(volume)),
         }));
         let key = storage_tasks::key(LOCAL_OWNER, &task);
         match self.want(task) {

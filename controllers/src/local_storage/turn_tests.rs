@@ -209,6 +209,27 @@ fn damage_is_loud_for_a_day_or_until_it_is_acknowledged() {
 }
 
 #[test]
+fn a_backup_reads_the_whole_repository_after_a_rehearsal_has_met_damage() {
+    for (error, verifies) in [("no node has room", false), (kontiki_api::repository::UNREADABLE, true)] {
+        let caches = backed_up();
+        with_node_storage(&caches, "n1");
+        let mut run = kontiki_api::backup_rehearsal::Run::default();
+        run.results.push(kontiki_api::build!(kontiki_api::backup_rehearsal::Trial {
+            claim: "a/data".into(),
+            error: Some(error.into())
+        }));
+        let metadata = json!({"name": "all"});
+        update(
+            &caches,
+            json!({"apiVersion": "kontiki.io/v1", "kind": "BackupRehearsal", "metadata": metadata, "spec": {}, "status": {"run": run}}),
+        );
+        annotate(&caches, &json!({REQUEST: "now"}));
+        settle(&caches);
+        assert!(matches!(tasks(&caches).pop_first(), Some((_, Task::Backup(task))) if task.verify == verifies));
+    }
+}
+
+#[test]
 fn a_repository_that_has_vanished_counts_as_damage() {
     let caches = backed_up();
     with_node_storage(&caches, "n1");

@@ -41,7 +41,13 @@ enum VolumeCommand {
         output: OutputArgs,
     },
     /// Back a claim up now, and wait for it
-    Backup(ClaimArgs),
+    Backup {
+        #[command(flatten)]
+        claim: ClaimArgs,
+        /// Read its whole repository first, and repair any damage
+        #[arg(long)]
+        verify: bool,
+    },
     /// List the backups of a claim, of a namespace or of all, also of those that are gone
     Backups(listing::ListingArgs),
     /// Give a claim the data of a backup, on any node, and restart its pods. Its former data is retained
@@ -123,11 +129,11 @@ pub async fn run(args: VolumeArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
             let volumes = inventory::list(&Cluster::of(&target).await?).await?;
             output.render(&volumes, inventory::table).map(|text| say(&text))
         }
-        VolumeCommand::Backup(args) => {
+        VolumeCommand::Backup { claim: args, verify } => {
             let (cluster, name) = (Cluster::of(&args.target).await?, name(&args.namespace, &args.claim)?);
             let place = cluster.local_claim(&name).await.map(|(_, volume)| format!(" on node {}", node_of(&volume)));
             say(&format!("Backing {name} up{}.", place.unwrap_or_default()));
-            let backup = backups::make(&cluster, &name).await?;
+            let backup = backups::make(&cluster, &name, verify).await?;
             say(&format!("Saved the backup {} of {:.0}.", backup.id, backup.time));
             Ok(())
         }

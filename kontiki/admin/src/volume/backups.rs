@@ -31,17 +31,23 @@ fn saved(object: &VolumeBackup) -> Option<Backup> {
 }
 
 /// Waits for a backup that shows a moment after this call.
-pub(super) async fn make(cluster: &Cluster, name: &Repository) -> Result<Backup> {
+pub(super) async fn make(cluster: &Cluster, name: &Repository, verify: bool) -> Result<Backup> {
     cluster
         .get(&claim_path(name))
         .await?
         .with_context(|| format!("there is no claim {name}: see `kubectl get pvc`"))?;
     let prefix = format!("{:.220}", name.claim);
     let own = format!("{}-{}", prefix.trim_end_matches(['.', '-']), api::clock::now().strftime("%Y%m%d-%H%M%S-%3f"));
-    let request = json!(VolumeBackup::new(&own, build!(VolumeBackupSpec { claim_name: name.claim.clone() })));
+    let request = json!(VolumeBackup::new(&own, build!(VolumeBackupSpec { claim_name: name.claim.clone(), verify })));
     let all = VolumeBackup::url_path(&(), Some(&name.namespace));
     match cluster.create(&all, &request).await {
-        Err(error) if has_code(&error, 403) || has_code(&error, 404) => return make_by_annotation(cluster, name).await,
+        Err(error) if has_code(&error, 403) || has_code(&error, 404) => {
+            anyhow::ensure!(
+                !verify,
+                "--verify needs the right to create VolumeBackups, and a committed upgrade: {error:#}"
+            );
+            return make_by_annotation(cluster, name).await;
+        }
         created => created?,
     };
     let (path, mut shown) = (format!("{all}/{own}"), String::new());

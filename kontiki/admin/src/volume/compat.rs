@@ -96,11 +96,11 @@ pub(super) async fn relocate(
     }
     let restored = work.unless_failed(async {
         say("Backing the volume up while its pods run.");
-        backups::make(cluster, name).await?;
+        backups::make(cluster, name, false).await?;
         work.set_hold(work.hold.as_deref()).await?;
         say("Stopping its pods, and backing up the rest.");
         work.stop_pods().await?;
-        work.fill(&backups::make(cluster, name).await?.id, say).await
+        work.fill(&backups::make(cluster, name, false).await?.id, say).await
     });
     let restored = restored.await?;
     work.finish(&restored, text(&work.volume["spec"]["persistentVolumeReclaimPolicy"]), say)

@@ -185,6 +185,10 @@ async fn choose(cluster: &Cluster, name: &Repository, wishes: Wishes<'_>, asks: 
         Err(why) => bail!("the claim {name} {why}"),
     };
     let present = client::storage::bytes(&serde_json::from_value(volume["spec"]["capacity"]["storage"].clone())?);
+    let asked = wishes.size.and_then(|size| size.parse::<api::quantity::Quantity>().ok());
+    if asked.is_some_and(|asked| asked.value() < present) {
+        bail!("a volume cannot shrink: give --size at least {}, with its unit", client::storage::size_text(present));
+    }
     let size = wishes
         .size
         .map(str::to_owned)

@@ -7,6 +7,7 @@ use std::time::Duration;
 use apimachinery::quantity::Quantity;
 use kontiki_api::local_storage::Form;
 use kontiki_api::node_storage::{Outcome, RestoreTask};
+use kontiki_api::repository::UNREADABLE;
 use kontiki_api::snapshot::Snapshot;
 use node_agent_host::files::remove_all;
 
@@ -82,7 +83,8 @@ impl Restore<'_> {
         match result {
             Ok(target) => Ok(target),
             Err(Fault::Unreadable(why)) => Err(unmet(format!(
-                "{why}: choose another backup. If the volume still exists, `kontiki volume backup` repairs what it can, and lists only the backups that are whole"
+                "{UNREADABLE}: choose another than {}, or have `kontiki volume backup --verify` repair it from the volume ({why})",
+                self.snapshot.summary().id
             ))),
             Err(Fault::Full) if self.volume.form != Form::FileSystem => {
                 Err(unmet("the backup does not fit: free some space on the node"))

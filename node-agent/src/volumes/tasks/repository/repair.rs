@@ -41,15 +41,15 @@ pub(super) enum Finding {
     Damaged(String),
 }
 
-/// Reads the packs that are due, and moves the corrupt ones to `aside`. Returns their number, if any were due.
+/// Reads the packs that are due, or all, and moves the corrupt ones to `aside`. Returns their number, if any were due.
 pub(super) fn read_packs(
     restic: &Restic<'_>,
     cursor: &mut Cursor,
-    now: Timestamp,
+    (now, reads_all): (Timestamp, bool),
     aside: &Path,
 ) -> Result<Option<usize>, VolumeError> {
     let days = now.duration_since(*cursor.time.get_or_insert(now)).unsigned_abs().as_secs() / DAY_SECONDS;
-    if days == 0 {
+    if days == 0 && !reads_all {
         return Ok(None);
     }
     let mut packs = restic.ask(restic.link.list("data"))?;
@@ -57,7 +57,7 @@ pub(super) fn read_packs(
     let total: u64 = packs.iter().map(|pack| pack.size).sum();
     let (mut left, mut corrupt) = ((total / CYCLE_DAYS).max(DAILY_BYTES_LEAST) * days.min(CATCH_UP_DAYS), 0);
     for pack in packs {
-        if left == 0 {
+        if left == 0 && !reads_all {
             break;
         }
         corrupt += usize::from(remove_if_corrupt(restic, "data", &pack.name, aside)?);

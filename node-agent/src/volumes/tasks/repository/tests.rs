@@ -291,18 +291,21 @@ fn a_lost_pack_is_uploaded_again_and_only_backups_that_still_lack_it_are_dropped
 }
 
 #[test]
-fn a_changed_bit_is_found_within_a_day() {
+fn a_changed_bit_is_found_within_a_day_or_on_request() {
     let mut bench = Bench::new(0);
+    bench.task.keep = 9;
     bench.write("file", MIB);
     let id = bench.back_up().pop().unwrap();
-    let pack = bench.largest_pack();
-    let mut content = bench.master.lock().files[&pack].to_vec();
-    content[1000] ^= 1;
-    bench.master.lock().files.insert(pack, content.into());
-    bench.now += SignedDuration::from_hours(24);
-    assert_eq!(bench.back_up()[0], id);
-    assert!(bench.report.progress().damage.unwrap().contains("a file had changed"));
-    assert!(bench.restore(&id) == bench.data());
+    for (hours, verify) in [(24, false), (0, true)] {
+        let pack = bench.largest_pack();
+        let mut content = bench.master.lock().files[&pack].to_vec();
+        content[1000] ^= 1;
+        bench.master.lock().files.insert(pack, content.into());
+        (bench.now, bench.task.verify) = (bench.now + SignedDuration::from_hours(hours), verify);
+        assert!(bench.back_up().contains(&id));
+        assert!(bench.report.progress().damage.unwrap().contains("a file had changed"));
+        assert!(bench.restore(&id) == bench.data());
+    }
 }
 
 #[test]

@@ -81,7 +81,7 @@ impl<'a> Writer<'a> {
             // Somebody's prune would look like damage. This command takes a shared lock.
             restic.run_when_unlocked(&["list", "keys"], &|| Ok(()))?.require_success()?;
         }
-        let corrupt = repair::read_packs(restic, &mut self.notes.read, now, &aside)?;
+        let corrupt = repair::read_packs(restic, &mut self.notes.read, (now, self.task.verify), &aside)?;
         let is_known = |all: Vec<Snapshot>| corrupt.is_none() && all.iter().any(|it| it.has(DAMAGED));
         self.damage = match repair::check(restic)? {
             Finding::Sound => None,
