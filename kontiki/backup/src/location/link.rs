@@ -85,6 +85,8 @@ impl Pace {
             }
             Some((Ok(piece), (pieces, rest, pace)))
         })
+        // `object_store` asks an empty body for a second piece.
+        .fuse()
     }
 }
 
@@ -142,6 +144,16 @@ mod tests {
             (5_000_000, 5_000_000, 5_000_000)
         );
         assert_eq!(started.elapsed().as_millis() / 100, 100);
+    }
+
+    #[tokio::test]
+    async fn an_empty_response_can_be_read() {
+        use futures_util::TryStreamExt as _;
+        use object_store::client::{HttpError, HttpResponseBody};
+
+        let frames = Pace::default().apply(stream::empty::<Result<Bytes, HttpError>>()).map_ok(http_body::Frame::data);
+        let body = HttpResponseBody::new(http_body_util::StreamBody::new(frames));
+        assert_eq!(body.bytes().await.unwrap(), "");
     }
 
     #[tokio::test(start_paused = true)]
