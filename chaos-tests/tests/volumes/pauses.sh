@@ -9,6 +9,7 @@ is_wrapped() { [[ $(data_of "$1") = *-xfs ]]; }
 forget() { kubectl delete pod "$@" >/dev/null && kubectl delete pvc "$@" >/dev/null; }
 
 wrapped_volumes_are_backed_up_cloned_and_restored() {
+	# shellcheck disable=SC2034 # `claim` reads it
 	local SIZE=1Gi
 	counter files local
 	is_wrapped files
