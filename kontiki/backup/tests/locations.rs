@@ -167,7 +167,8 @@ async fn a_download_is_passed_on_as_it_arrives_and_survives_many_breaks() {
     let serve = async |headers: HeaderMap| {
         let range = headers.get(header::RANGE).and_then(|it| it.to_str().ok()?.strip_prefix("bytes=")?.split_once('-'));
         let start: usize = range.map_or(0, |(start, _)| start.parse().unwrap());
-        let broken = stream::once(tokio::time::sleep(Duration::from_millis(50))).map(|()| Err("broken"));
+        // The server flushes what it has as soon as the body is pending.
+        let broken = stream::once(tokio::task::yield_now()).map(|()| Err("broken"));
         let headers = [
             (header::CONTENT_LENGTH, (CONTENT.len() - start).to_string()),
             (header::CONTENT_RANGE, format!("bytes {start}-9/10")),
