@@ -260,6 +260,13 @@ mod tests {
     }
 
     #[test]
+    fn numbers_keep_their_last_digit() {
+        let json = "[5.555555555555556e+84,5.555555555555557e+84,5.555555555555558e+84]";
+        let written = String::from_utf8(from_json(read(json).into())).unwrap();
+        assert_eq!(read(&written), read(json));
+    }
+
+    #[test]
     fn broken_documents_are_refused() {
         for bad in ["a: [1", "a: b: c", "{", "? [a]\n: b"] {
             assert!(to_json(bad).is_err(), "{bad}");
