@@ -118,6 +118,9 @@ fn forbidden_labels(new: Option<&Map>, old: Option<&Map>) -> Vec<String> {
     changed.filter(|key| !is_own_label(key)).map(str::to_owned).collect()
 }
 
+/// Marks the objects of a built-in proxy, and selects its pods.
+pub(super) const PROXY_LABEL: &str = "kontiki.io/proxy";
+
 /// Whether a node may set the label with this key on its own Node object.
 pub fn is_own_label(key: &str) -> bool {
     let within =

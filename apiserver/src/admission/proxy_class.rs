@@ -2,11 +2,15 @@
 
 use api::{
     Object, names,
-    status::Status,
+    status::{Grouped, Status},
     validation::{Errors, Path},
 };
 
-use super::{Change, Operation, kontiki_kinds::is_committed, node_restriction::is_own_label};
+use super::{
+    Change, Operation, json_of,
+    kontiki_kinds::is_committed,
+    node_restriction::{PROXY_LABEL, is_own_label},
+};
 use crate::error::Result;
 
 pub(super) const CONTROLLER: &str = "kontiki.io/ingress-controller";
@@ -14,8 +18,12 @@ pub(super) const SEPARATE_CONTROLLER: &str = "kontiki.io/separate-ingress-contro
 const BUILT_IN: &str = "kontiki";
 const NODES: &str = "kontiki.io/proxy-nodes";
 const SHARED: &str = "kontiki.io/shared-address";
+const CONTROLLERS_USER: &str = "system:kube-controller-manager";
 
 pub(super) async fn admit(change: &Change<'_>, class: &Object) -> Result<()> {
+    if change.is("networking.k8s.io", "ingresses") {
+        warn_of_two_classes(change, class);
+    }
     let is_for_ingresses = change.is("networking.k8s.io", "ingressclasses");
     if !is_for_ingresses && !change.is("gateway.networking.k8s.io", "gatewayclasses") {
         return Ok(());
@@ -28,6 +36,9 @@ pub(super) async fn admit(change: &Change<'_>, class: &Object) -> Result<()> {
             "the hosts of this class also answer at the address of IngressClass {BUILT_IN}: for an address of its own, create \
              it with the controller {SEPARATE_CONTROLLER}; otherwise annotate it with {SHARED}=true"
         ));
+    }
+    if is_new && controller.starts_with("kontiki.io/") && ![CONTROLLER, SEPARATE_CONTROLLER].contains(&controller) {
+        change.warnings.add(format!("no controller serves this class: use {CONTROLLER} or {SEPARATE_CONTROLLER}"));
     }
     // A value that is stored already stops no other change.
     let stored = change.old.and_then(|old| old.annotation(NODES));
@@ -47,4 +58,36 @@ pub(super) async fn admit(change: &Change<'_>, class: &Object) -> Result<()> {
     let mut errors = Errors::default();
     errors.invalid(&Path::Root.field("metadata.annotations").key(NODES), label, why);
     Err(Status::invalid(change.kind.grouped_kind(), class.name(), &errors).into())
+}
+
+/// A class that was filled in by default would keep an Ingress public when it is moved by the annotation.
+fn warn_of_two_classes(change: &Change<'_>, ingress: &Object) {
+    let (field, annotation) = (ingress.str_at("spec.ingressClassName"), "kubernetes.io/ingress.class");
+    if !field.is_empty() && ingress.annotation(annotation).is_some_and(|class| class != field) {
+        change.warnings.add(format!("the class stays {field} in spite of {annotation}: change spec.ingressClassName"));
+    }
+}
+
+/// Refuses to delete what would come back without the operator's restrictions.
+pub(super) fn guard_deletion(change: &Change<'_>) -> Result<()> {
+    let Some(old) = change.old.filter(|_| change.user.name != CONTROLLERS_USER) else { return Ok(()) };
+    if change.is("networking.k8s.io", "ingressclasses") && old.name() == BUILT_IN && old.annotation(NODES).is_some() {
+        let why = format!(
+            "it would come back without {NODES}, and any node could get the TLS keys: remove that annotation first"
+        );
+        return Err(Status::forbidden(Grouped::new("networking.k8s.io", "ingressclasses"), old.name(), &why).into());
+    }
+    if !change.is("", "services") || change.namespace != "kube-system" {
+        return Ok(());
+    }
+    let Some(name) = old.name().strip_prefix("kontiki-ingress-") else { return Ok(()) };
+    let class = change.storage.local_json("networking.k8s.io", "ingressclasses", "", name);
+    let is_separate = class.is_some_and(|class| class["spec"]["controller"] == SEPARATE_CONTROLLER);
+    if is_separate && json_of(old)?["metadata"]["labels"][PROXY_LABEL] == old.name() {
+        let why = format!(
+            "it would come back with any free address and for all clients: edit it, or delete IngressClass {name}"
+        );
+        return Err(Status::forbidden(Grouped::new("", "services"), old.name(), &why).into());
+    }
+    Ok(())
 }

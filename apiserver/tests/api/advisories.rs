@@ -149,10 +149,43 @@ async fn a_class_names_only_nodes_that_cannot_name_themselves_and_hears_of_a_sha
         ("kontiki", "ingress-controller", on(EDGE), false),
         ("lan", "separate-ingress-controller", on(EDGE), false),
         ("lan", "ingress-controller", json!({}), true),
+        ("lan", "seperate-ingress-controller", json!({}), true),
         ("nginx", "ingress-controller", json!({ "kontiki.io/shared-address": "true" }), false),
     ] {
         let answer = create(name, controller, annotations).await;
         answer.expect(201);
         assert_eq!(!answer.warnings.is_empty(), is_warned, "{name}: {:?}", answer.warnings);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_slip_takes_its_restrictions_from_a_proxy() {
+    const NETWORKING: &str = "/apis/networking.k8s.io/v1";
+    const SERVICES: &str = "/api/v1/namespaces/kube-system/services";
+    let api = Fixture::start().await;
+    let nodes = |label: Value| json!({ "kontiki.io/proxy-nodes": label });
+    for (name, controller) in [("kontiki", "ingress-controller"), ("lan", "separate-ingress-controller")] {
+        let metadata = json!({ "name": name, "annotations": nodes("node-restriction.kubernetes.io/edge=true".into()) });
+        let class = json!({ "metadata": metadata, "spec": { "controller": format!("kontiki.io/{controller}") } });
+        api.post(&format!("{NETWORKING}/ingressclasses"), &class).await.expect(201);
+    }
+    let built_in = format!("{NETWORKING}/ingressclasses/kontiki");
+    assert!(api.delete(&built_in).await.refusal(403).contains("remove that annotation first"));
+    api.merge(&built_in, &json!({ "metadata": { "annotations": nodes(Value::Null) } })).await.expect(200);
+    api.delete(&built_in).await.expect(200);
+
+    let name = "kontiki-ingress-lan";
+    let metadata = json!({ "name": name, "labels": { "kontiki.io/proxy": name } });
+    api.post(SERVICES, &json!({ "metadata": metadata, "spec": { "ports": [{ "port": 80 }] } })).await.expect(201);
+    assert!(api.delete(&format!("{SERVICES}/{name}")).await.refusal(403).contains("delete IngressClass lan"));
+    api.delete(&format!("{NETWORKING}/ingressclasses/lan")).await.expect(200);
+    api.delete(&format!("{SERVICES}/{name}")).await.expect(200);
+
+    let ingresses = format!("{NETWORKING}/namespaces/default/ingresses");
+    let backend = json!({ "service": { "name": "web", "port": { "number": 80 } } });
+    let spec = json!({ "ingressClassName": "kontiki", "defaultBackend": backend });
+    api.post(&ingresses, &json!({ "metadata": { "name": "web" }, "spec": spec })).await.expect(201);
+    let moved = json!({ "metadata": { "annotations": { "kubernetes.io/ingress.class": "lan" } } });
+    let told = api.merge(&format!("{ingresses}/web"), &moved).await.warnings;
+    assert!(told.iter().any(|it| it.contains("the class stays kontiki")), "{told:?}");
 }

@@ -336,6 +336,9 @@ async fn a_mirror_pod_belongs_to_its_node_and_refers_to_nothing() {
     let mut with_devices = mirror(json!([owner]), empty.clone());
     with_devices["spec"]["resourceClaims"] = json!([{ "name": "c", "resourceClaimName": "theirs" }]);
     check(&api, Method::POST, PODS, &with_devices, 403).await;
+    let mut proxy = mirror(json!([owner]), empty.clone());
+    proxy["metadata"]["labels"] = json!({ "kontiki.io/proxy": "kontiki-ingress" });
+    check(&api, Method::POST, PODS, &proxy, 403).await;
     check(&api, Method::POST, PODS, &mirror(json!([owner]), empty), 201).await;
 
     let mut made = mirror(json!([]), json!({ "name": "v", "configMap": { "name": "settings" } }));

@@ -3,7 +3,7 @@
 use api::Object;
 use serde_json::Value;
 
-use super::{Change, Operation, require};
+use super::{Change, Operation, PROXY_LABEL, require};
 use crate::{
     admission::json_of,
     authorization::node::references::{self, MIRROR, items, projections},
@@ -30,6 +30,9 @@ pub(super) fn admit(change: &Change<'_>, object: Option<&Object>, node: &str) ->
             bound("create")?;
             let pod = json_of(pod)?;
             owned_by_node(change, &pod, node)?;
+            // The proxy's Service would select it.
+            let why = format_args!("node \"{node}\" can not create pods with the label {PROXY_LABEL}");
+            require(change, pod["metadata"]["labels"][PROXY_LABEL].is_null(), why)?;
             let what = api_reference(&pod);
             let why = format_args!("node \"{node}\" can not create pods that reference {}", what.unwrap_or_default());
             require(change, what.is_none(), why)

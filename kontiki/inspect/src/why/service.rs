@@ -44,6 +44,9 @@ pub(super) fn diagnose(world: &World, service: &Service) -> Finding {
         _ if condition.reason == "NoNodes" => Finding::new(&it, Cause::NoAddress, "has no external address")
             .detail(said)
             .fix("bring a node back that may serve it, or give the masters a --load-balancer-pool"),
+        _ if condition.reason == "NoPool" => Finding::new(&it, Cause::NoAddress, "has no external address")
+            .detail(said)
+            .fix("give the masters a --load-balancer-pool"),
         _ => Finding::new(&it, Cause::NoAddress, "has no external address")
             .detail(said)
             .fix("choose another port or address, or give the masters a larger --load-balancer-pool"),
