@@ -15,7 +15,7 @@ use crate::framework::caches::resources::{
     CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, JOBS, NAMESPACES, NODES, PODS, ROLE_BINDINGS, SECRETS, SERVICE_ACCOUNTS,
 };
 use crate::framework::caches::{Cached, Caches, decode, mentions};
-use crate::framework::plan::{Act, Action, Plan, normal};
+use crate::framework::plan::{Act, Action, Plan, normal, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::meta::{at_revision, reference};
 
@@ -235,7 +235,15 @@ fn advance(context: &Context<'_>, plan: &mut Plan, chart: &Chart, parts: &Parts<
     }
     let Some(job) = parts.job(run.operation) else {
         parts.provide(plan, run);
-        plan.act(Action::Create { resource: JOBS, body: job::manifest(parts, run, retry) });
+        let create = Act::from(Action::Create { resource: JOBS, body: job::manifest(parts, run, retry) });
+        plan.act(if parts.is_kept_from_masters() {
+            let about = reference(&CHARTS.api_version(), "HelmChart", &chart.metadata);
+            let message = "Any worker may run Helm as cluster-admin, since all nodes of the control plane have a taint of \
+                           yours: remove it from one, or give the control plane's label to a worker that you trust";
+            create.say(warning(&about, "RunsOnWorker", message))
+        } else {
+            create
+        });
         return Some(status::of_creation(context.last_failure.as_ref()).or_else(between).unwrap_or(State::Running));
     };
     match Progress::of(&job) {

@@ -79,6 +79,12 @@ impl<'a> Parts<'a> {
         self.is_admin() && self.caches.of(&NODES).list().iter().any(takes_jobs)
     }
 
+    /// Whether only taints send an administrator's token to a worker.
+    pub(super) fn is_kept_from_masters(&self) -> bool {
+        let is_master = |node: &Cached| node.object.header().label(control_plane::LABEL).is_some();
+        self.is_admin() && !self.stays_on_masters() && self.caches.of(&NODES).list().iter().any(is_master)
+    }
+
     pub(super) fn image(&self, run: &Run) -> String {
         let own = run.spec.job_image.trim();
         if own.is_empty() { self.options.job_image.clone() } else { own.to_owned() }

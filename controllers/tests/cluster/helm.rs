@@ -112,6 +112,33 @@ async fn a_tenants_chart_has_only_the_role_edit_reports_helms_error_and_goes_wit
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_job_with_an_administrators_rights_waits_for_a_master_or_says_that_it_does_not() {
+    const MASTER: &str = "/api/v1/nodes/m1";
+    const ADMIN_PODS: &str = "/api/v1/namespaces/kube-system/pods";
+    let cluster = Fixture::start_with(options(), NODE_GRACE_LONG, &["m1", "w1"]).await;
+    cluster.exists(&format!("{API}/helmcharts")).await;
+    cluster.exists(MASTER).await;
+    let labels = json!({"node-role.kubernetes.io/control-plane": ""});
+    cluster.patch(MASTER, &json!({"metadata": {"labels": labels}, "spec": {"unschedulable": true}})).await;
+    // The controllers have seen the label once they have tainted the node.
+    shows(&cluster, MASTER, "/spec/taints", "unschedulable").await;
+    for namespace in ["kube-system", "default"] {
+        create(&cluster, namespace, json!({"name": "web"}), json!({"jobImage": "image:runs"})).await;
+    }
+    shows(&cluster, "/api/v1/namespaces/default/pods", "/items/0/spec/nodeName", "w1").await;
+    shows(&cluster, ADMIN_PODS, "/items/0/status/conditions", "Unschedulable").await;
+
+    cluster.patch(MASTER, &json!({"spec": {"unschedulable": false}})).await;
+    shows(&cluster, ADMIN_PODS, "/items/0/spec/nodeName", "m1").await;
+
+    let taints = json!([{"key": "maintenance", "effect": "NoSchedule"}]);
+    cluster.patch(MASTER, &json!({"spec": {"unschedulable": true, "taints": taints}})).await;
+    shows(&cluster, MASTER, "/spec/taints", "unschedulable").await;
+    create(&cluster, "kube-system", json!({"name": "other"}), json!({"jobImage": "image:runs"})).await;
+    shows(&cluster, "/api/v1/namespaces/kube-system/events", "/items", "RunsOnWorker").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_failing_chart_has_no_rights_between_its_attempts() {
     let cluster = start().await;
     create(&cluster, "kube-system", json!({"name": "web"}), json!({"jobImage": "image:fails", "backOffLimit": 1}))
