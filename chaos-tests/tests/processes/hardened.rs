@@ -89,11 +89,20 @@ fn a_tenant_stays_in_its_namespace(kubectl: &Kubectl, dir: &Path) {
     refused("delete networkpolicy tenant --dry-run=server", "only administrators");
     refused(&format!("run bold --image={IMAGE} --privileged --dry-run=server"), "violates PodSecurity");
     refused("create service nodeport web --tcp=80 --dry-run=server", "exceeded quota");
+    let security = json!({
+        "runAsNonRoot": true, "allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]},
+        "seccompProfile": {"type": "RuntimeDefault"},
+    });
+    let containers = json!([{"name": "c", "image": IMAGE, "securityContext": security}]);
+    let pod = json!({"priorityClassName": "system-node-critical", "containers": containers});
     let service = json!({"ports": [{"port": 80}], "externalIPs": ["192.0.2.1"]});
     let storage = json!({"requests": {"storage": "1Mi"}});
     let claim = json!({"storageClassName": "local-path", "accessModes": ["ReadWriteOnce"], "resources": storage});
-    for (kind, spec, why) in [("Service", service, "external IPs"), ("PersistentVolumeClaim", claim, "exceeded quota")]
-    {
+    for (kind, spec, why) in [
+        ("Pod", pod, "exceeded quota: no-system-priorities"),
+        ("Service", service, "external IPs"),
+        ("PersistentVolumeClaim", claim, "exceeded quota"),
+    ] {
         let (file, object) =
             (dir.join(kind), json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": "a"}, "spec": spec}));
         fs::write(&file, object.to_string()).expect("a file");

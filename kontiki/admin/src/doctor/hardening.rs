@@ -1,5 +1,7 @@
 //! Compares a cluster with the hardened configuration of docs/explanation/security-model.md. What cannot be read departs from it.
 
+use std::collections::BTreeSet;
+
 use api::node_network::{CONFIG_MAP, Encryption};
 use client::control_plane;
 use kontiki_preflight::{Finding, Findings, Level};
@@ -15,6 +17,8 @@ use crate::network::setting_in;
 const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
 const BUILT_IN_NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
 const PROXY_NODES: &str = "kontiki.io/proxy-nodes";
+const PROXY: &str = "kontiki.io/proxy";
+const SYSTEM_PRIORITIES: [&str; 2] = ["system-cluster-critical", "system-node-critical"];
 const GUARD: &str = "tenant-network-policies";
 const AS_THE_PAGE: &str = "apply the objects of \"A hardened configuration\" on the manual's page \"Security model\"";
 
@@ -48,7 +52,9 @@ struct Objects {
     quotas: Value,
     limits: Value,
     policies: Value,
+    admission_policies: Value,
     bindings: Value,
+    proxy_pods: Value,
     ingress_classes: Value,
     gateway_classes: Value,
 }
@@ -62,12 +68,14 @@ impl Objects {
         };
         let network = format!("/api/v1/namespaces/kube-system/configmaps?fieldSelector=metadata.name%3D{CONFIG_MAP}");
         Ok(Self {
-            nodes: list(&format!("/api/v1/nodes?labelSelector={}", control_plane::LABEL)).await?,
+            nodes: list("/api/v1/nodes").await?,
             network: list(&network).await?,
             namespaces: list("/api/v1/namespaces").await?,
             quotas: list("/api/v1/resourcequotas").await?,
             limits: list("/api/v1/limitranges").await?,
             policies: list("/apis/networking.k8s.io/v1/networkpolicies").await?,
+            admission_policies: list("/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies").await?,
+            proxy_pods: list(&format!("/api/v1/pods?labelSelector={}", PROXY.replace('/', "%2F"))).await?,
             bindings: list("/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings").await?,
             ingress_classes: list("/apis/networking.k8s.io/v1/ingressclasses").await?,
             gateway_classes: list("/apis/gateway.networking.k8s.io/v1/gatewayclasses").await?,
@@ -167,12 +175,44 @@ fn proxies(objects: &Objects) -> Vec<Finding> {
     let sharing: Vec<&str> = items(&objects.ingress_classes).iter().filter(shares).map(name).collect();
     let separate = "create them with the controller kontiki.io/separate-ingress-controller, or annotate them with \
                     kontiki.io/shared-address=true";
+    let moved = "see that some node has the label, and run `kubectl -n kube-system rollout restart deployment -l kontiki.io/proxy`";
     let findings = [
         departure("proxies", "any node may hold the TLS keys of these IngressClasses", &unplaced, &fix),
         departure("proxies", "any node may hold the TLS keys of these GatewayClasses", &of_gateways, &fix),
+        departure("proxies", "these nodes run an Ingress proxy and lack its class's label", &strays(objects), moved),
         departure("proxies", "these IngressClasses answer at the public address", &sharing, separate),
     ];
     or_ok(findings, "proxies", "only chosen nodes hold TLS keys")
+}
+
+/// The nodes that hold the keys of an IngressClass which has not chosen them. Pods stay where they are until new ones are ready.
+fn strays(objects: &Objects) -> Vec<&str> {
+    let label_of = |class: &str| {
+        items(&objects.ingress_classes).iter().find(|it| name(it) == class)?["metadata"]["annotations"][PROXY_NODES]
+            .as_str()
+    };
+    let strays = items(&objects.proxy_pods)
+        .iter()
+        .filter(|pod| pod["metadata"]["namespace"] == "kube-system")
+        .filter_map(|pod| {
+            let suffix = pod["metadata"]["labels"][PROXY].as_str()?.strip_prefix("kontiki-ingress")?;
+            let (key, value) =
+                suffix.strip_prefix('-').and_then(label_of).or_else(|| label_of("kontiki"))?.split_once('=')?;
+            let node = items(&objects.nodes).iter().find(|node| pod["spec"]["nodeName"] == name(node))?;
+            (node["metadata"]["labels"][key] != value).then(|| name(node))
+        });
+    strays.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// Whether a quota admits no pod of the system's priority classes. Those preempt others' pods, and are never evicted.
+fn forbids_system_priorities(quota: &Value) -> bool {
+    let spec = &quota["spec"];
+    let [scope] = items(&spec["scopeSelector"]["matchExpressions"]) else { return false };
+    let names_both = SYSTEM_PRIORITIES.iter().all(|class| items(&scope["values"]).contains(&json!(class)));
+    spec["hard"]["pods"] == "0"
+        && items(&spec["scopes"]).is_empty()
+        && scope["scopeName"] == "PriorityClass"
+        && (scope["operator"] == "Exists" || scope["operator"] == "In" && names_both)
 }
 
 /// A namespace is a tenant's unless it is built in, or says that it is `privileged`.
@@ -194,12 +234,16 @@ fn tenants(objects: &Objects) -> Vec<Finding> {
     let denies = |binding: &Value| {
         binding["spec"]["policyName"] == GUARD && items(&binding["spec"]["validationActions"]).contains(&json!("Deny"))
     };
-    let unguarded = (!items(&objects.bindings).iter().any(denies))
+    let has_policy = items(&objects.admission_policies).iter().any(|policy| name(policy) == GUARD);
+    let unguarded = (!has_policy || !items(&objects.bindings).iter().any(denies))
         .then(|| Finding::failed("tenants", "they may change their own NetworkPolicies", AS_THE_PAGE));
+    let unlimited = without(&objects.quotas, |quota| quota["spec"]["scopeSelector"].is_null());
+    let privileged = without(&objects.quotas, forbids_system_priorities);
     let open = without(&objects.policies, isolates);
     let findings = [
         departure("tenants", "Pod Security is not restricted in", &lax.map(name).collect::<Vec<_>>(), &label),
-        departure("tenants", "there is no ResourceQuota in", &without(&objects.quotas, |_| true), AS_THE_PAGE),
+        departure("tenants", "there is no ResourceQuota in", &unlimited, AS_THE_PAGE),
+        departure("tenants", "no quota forbids the system's priority classes in", &privileged, AS_THE_PAGE),
         departure("tenants", "there is no LimitRange in", &without(&objects.limits, |_| true), AS_THE_PAGE),
         departure("tenants", "no NetworkPolicy isolates all pods in both directions in", &open, AS_THE_PAGE),
         unguarded,
@@ -230,16 +274,46 @@ mod tests {
     fn each_tenant_needs_its_own_objects() {
         let namespace = |name: &str, level: &str| json!({"metadata": {"name": name, "labels": {ENFORCE: level}}});
         let policy = |namespace: &str, types: &[&str]| json!({"metadata": {"namespace": namespace}, "spec": {"podSelector": {}, "policyTypes": types}});
+        let scope = json!({"scopeName": "PriorityClass", "operator": "In", "values": SYSTEM_PRIORITIES});
+        let no_priorities = json!({"hard": {"pods": "0"}, "scopeSelector": {"matchExpressions": [scope]}});
         let objects = Objects {
             namespaces: json!([namespace("a", "restricted"), namespace("b", "baseline"), namespace("c", "privileged")]),
-            quotas: json!([{"metadata": {"namespace": "b"}}]),
+            quotas: json!([{"metadata": {"namespace": "b"}}, {"metadata": {"namespace": "a"}, "spec": no_priorities}]),
+            // Its policy has been deleted.
+            bindings: json!([{"spec": {"policyName": GUARD, "validationActions": ["Deny"]}}]),
             policies: json!([policy("a", &["Ingress", "Egress"]), policy("b", &["Ingress"])]),
             ..Objects::default()
         };
         let findings = tenants(&objects);
-        let ends = ["restricted in: b\n", "Quota in: a\n", "Range in: a, b\n", "directions in: b\n", "their own"];
+        let ends = [
+            "restricted in: b\n",
+            "Quota in: a\n",
+            "classes in: b\n",
+            "Range in: a, b\n",
+            "directions in: b\n",
+            "their own",
+        ];
         assert_eq!(findings.len(), ends.len());
         findings.iter().zip(ends).for_each(|(finding, end)| finding.assert(Level::Failed, &[end]));
+    }
+
+    #[test]
+    fn a_proxy_that_has_stayed_on_another_node_is_named() {
+        let class = |name: &str, label: &str| json!({"metadata": {"name": name, "annotations": {PROXY_NODES: label}}});
+        let node = |name: &str, zone: &str| json!({"metadata": {"name": name, "labels": {"zone": zone}}});
+        let pod = |proxy: &str, node: &str| json!({"metadata": {"namespace": "kube-system", "labels": {PROXY: proxy}}, "spec": {"nodeName": node}});
+        let objects = Objects {
+            ingress_classes: json!([class("kontiki", "zone=edge"), class("lan", "zone=inner")]),
+            nodes: json!([node("a", "edge"), node("b", "inner"), node("c", "edge"), node("d", "")]),
+            proxy_pods: json!([
+                pod("kontiki-ingress", "a"),
+                pod("kontiki-ingress-lan", "b"),
+                pod("kontiki-ingress-lan", "c"),
+                pod("kontiki-ingress-other", "d"),
+            ]),
+            ..Objects::default()
+        };
+        proxies(&objects)[0].assert(Level::Failed, &["its class's label: c, d\n"]);
     }
 
     #[test]
