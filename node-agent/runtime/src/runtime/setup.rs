@@ -10,8 +10,7 @@ use std::{
 };
 
 use super::{
-    ContainerOptions, ContainerSpec, Error, Propagation, SandboxSpec, Seccomp, StartError, StartReason, capabilities,
-    devices,
+    ContainerOptions, ContainerSpec, Error, Propagation, Seccomp, StartError, StartReason, capabilities, devices,
     protocol::{BindSetup, ContainerSetup, DeviceSetup, FilesystemSetup, UserSetup},
     record::SandboxRecord,
     seccomp,
@@ -70,6 +69,8 @@ pub(super) struct Node<'a> {
     pub(super) capabilities: u64,
     /// The hierarchies to show under `/sys/fs/cgroup`.
     pub(super) cgroup_views: &'a [ControllerView],
+    /// Its host name, which pods on its network have too.
+    pub(super) hostname: String,
     /// The loaded AppArmor profile for this container.
     pub(super) apparmor: Option<String>,
 }
@@ -118,7 +119,7 @@ pub(super) fn container(
         attach_at: places.attach_at,
         read_only_root: security.read_only_root,
         args: command(spec, config)?,
-        env: environment(&pod.spec, spec, config)?,
+        env: environment(if pod.spec.hostname.is_empty() { &node.hostname } else { &pod.spec.hostname }, spec, config)?,
         cwd: working_dir(spec, config)?,
         user: user(spec, options, config)?,
         filesystems: filesystems(security.privileged, node.cgroup_views, pod.first_id.unwrap_or(0)),
@@ -166,35 +167,34 @@ fn command(spec: &ContainerSpec, config: &ImageConfig) -> Result<Vec<String>, Er
     Ok(all)
 }
 
-/// Later lines win, and each name appears once.
-fn environment(sandbox: &SandboxSpec, spec: &ContainerSpec, config: &ImageConfig) -> Result<Vec<String>, Error> {
-    let mut lines: Vec<(String, String)> = Vec::new();
+/// As in containerd: the defaults, then the image's, then the pod's. Later lines win, each name appears once, and a name
+/// without a value removes it. The shim adds `PATH` and `HOME` where they are missing.
+fn environment(hostname: &str, spec: &ContainerSpec, config: &ImageConfig) -> Result<Vec<String>, Error> {
+    let mut lines: Vec<Option<String>> = Vec::new();
     let mut places: HashMap<String, usize> = HashMap::new();
-    let mut set = |name: &str, value: &str| {
-        let place = *places.entry(name.to_owned()).or_insert(lines.len());
+    let mut set = |name: &str, value: Option<&str>| {
+        let (place, line) =
+            (*places.entry(name.to_owned()).or_insert(lines.len()), value.map(|it| format!("{name}={it}")));
         match lines.get_mut(place) {
-            Some(line) => value.clone_into(&mut line.1),
-            None => lines.push((name.to_owned(), value.to_owned())),
+            Some(earlier) => *earlier = line,
+            None => lines.push(line),
         }
     };
+    set("TERM", spec.terminal.then_some("xterm"));
+    set("HOSTNAME", Some(hostname));
     for line in &config.env {
-        if let Some((name, value)) = line.split_once('=') {
-            set(name, value);
+        match line.split_once('=') {
+            Some((name, value)) => set(name, Some(value)),
+            None => set(line, None),
         }
-    }
-    if !sandbox.hostname.is_empty() {
-        set("HOSTNAME", &sandbox.hostname);
-    }
-    if spec.terminal {
-        set("TERM", "xterm");
     }
     for (name, value) in &spec.env {
         if name.is_empty() || name.contains('=') {
             return Err(Error::Invalid(format!("{name:?} is not a valid environment variable name")));
         }
-        set(name, value);
+        set(name, Some(value));
     }
-    Ok(lines.into_iter().map(|(name, value)| format!("{name}={value}")).collect())
+    Ok(lines.into_iter().flatten().collect())
 }
 
 fn working_dir(spec: &ContainerSpec, config: &ImageConfig) -> Result<String, Error> {
@@ -402,7 +402,7 @@ mod tests {
     use super::*;
     use crate::{
         image::Image,
-        runtime::{Mount, Security},
+        runtime::{Mount, SandboxSpec, Security},
     };
 
     fn spec() -> ContainerSpec {
@@ -426,9 +426,13 @@ mod tests {
     }
 
     fn setup(spec: &ContainerSpec) -> Result<ContainerSetup, Error> {
-        let sandbox = SandboxSpec { hostname: "pod-0".to_owned(), ..SandboxSpec::default() };
+        setup_in("pod-0", spec)
+    }
+
+    fn setup_in(hostname: &str, spec: &ContainerSpec) -> Result<ContainerSetup, Error> {
+        let sandbox = SandboxSpec { hostname: hostname.to_owned(), ..SandboxSpec::default() };
         let places = Places { upper: "/u".into(), work: "/w".into(), attach_at: "/r".into(), shm: "/s".into() };
-        let node = Node { capabilities: u64::MAX, cgroup_views: &[], apparmor: None };
+        let node = Node { capabilities: u64::MAX, cgroup_views: &[], hostname: "node-0".to_owned(), apparmor: None };
         container(&SandboxRecord::new(sandbox), spec, &ContainerOptions::default(), &node, places, Placement::default())
     }
 
@@ -447,7 +451,18 @@ mod tests {
     #[test]
     fn the_environment_is_the_images_then_the_pods() {
         let spec = ContainerSpec { env: vec![("A".into(), "pod".into()), ("B".into(), "b=c".into())], ..spec() };
-        assert_eq!(setup(&spec).unwrap().env, ["PATH=/bin", "A=pod", "HOSTNAME=pod-0", "B=b=c"]);
+        assert_eq!(setup(&spec).unwrap().env, ["HOSTNAME=pod-0", "PATH=/bin", "A=pod", "B=b=c"]);
+    }
+
+    #[test]
+    fn the_host_name_and_the_terminal_are_defaults_that_an_image_can_change() {
+        let env = |hostname: &str, lines: &[&str]| {
+            let spec = ContainerSpec { terminal: true, ..with_config(|config| config.env = owned(lines)) };
+            setup_in(hostname, &spec).unwrap().env
+        };
+        assert_eq!(env("", &[]), ["TERM=xterm", "HOSTNAME=node-0"]);
+        assert_eq!(env("pod-0", &["HOSTNAME=0.0.0.0", "TERM=dumb"]), ["TERM=dumb", "HOSTNAME=0.0.0.0"]);
+        assert_eq!(env("pod-0", &["A=1", "A", "TERM"]), ["HOSTNAME=pod-0"]);
     }
 
     fn with_config(change: impl FnOnce(&mut ImageConfig)) -> ContainerSpec {

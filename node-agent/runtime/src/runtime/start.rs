@@ -101,7 +101,8 @@ impl Runtime {
         placement.procs.extend(self.limit_huge_pages(pod, &group, options)?);
         let views = self.inner.cgroups.views();
         let apparmor = self.apparmor_profile(&options.apparmor, spec.security.privileged).await?;
-        let node = Node { capabilities: self.inner.capabilities, cgroup_views: &views, apparmor };
+        let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let node = Node { capabilities: self.inner.capabilities, cgroup_views: &views, hostname, apparmor };
         let mut setup = setup::container(&pod.record, spec, options, &node, places, placement)?;
         self.add_oci_config(pod, &id, spec, options, &mut setup)?;
         let (cgroups, resources) = (Arc::clone(&self.inner.cgroups), spec.resources.clone());
