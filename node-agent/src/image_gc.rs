@@ -16,6 +16,8 @@ use crate::pod::table::PodTable;
 const INTERVAL: Duration = Duration::from_secs(60);
 /// Above this share of the disk in use, images are collected; well before the disk counts as under pressure.
 const HIGH_PERCENT: i64 = 85;
+/// On such a disk, an unfinished image stays for this long, which outlasts the back-off of a pod that waits for it.
+const UNFINISHED_WHEN_SHORT: Duration = Duration::from_secs(600);
 
 /// The images, and what says which of them are in use.
 #[derive(Clone)]
@@ -34,7 +36,7 @@ pub(crate) async fn run(inputs: Inputs, shutdown: CancellationToken) {
             () = shutdown.cancelled() => return,
         }
         if is_short(&amounts(&inputs.config.dir)) {
-            reclaim(&inputs).await;
+            collect(&inputs, UNFINISHED_WHEN_SHORT).await;
         }
         if let Err(error) = inputs.images.collect_replaced(&in_use(&inputs)).await {
             tracing::warn!(%error, "cannot remove replaced images");
@@ -42,9 +44,17 @@ pub(crate) async fn run(inputs: Inputs, shutdown: CancellationToken) {
     }
 }
 
-/// Removes the images that no pod uses.
+/// Removes the images that no pod uses, and all unfinished ones that are not being pulled: they go before any pod does.
 pub(crate) async fn reclaim(inputs: &Inputs) {
-    match inputs.images.collect(&in_use(inputs)).await {
+    collect(inputs, Duration::ZERO).await;
+}
+
+async fn collect(inputs: &Inputs, idle: Duration) {
+    let discarded = inputs.images.discard_unfinished(idle).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot remove unfinished images");
+        0
+    });
+    match inputs.images.collect(&in_use(inputs)).await.map(|bytes| bytes + discarded) {
         Ok(0) => {}
         Ok(bytes) => tracing::info!(bytes, "the disk is nearly full: unused images were removed"),
         Err(error) => tracing::warn!(%error, "cannot remove unused images"),

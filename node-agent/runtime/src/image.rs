@@ -2,7 +2,7 @@
 //!
 //! An image is named by its reference (`docker.io/library/nginx:1.27`) and identified by its config digest. An image
 //! returned by [`Images`] is complete, verified and unpacked, and stays so until [`Images::collect`] is called without
-//! it. After a crash, partial images are removed and completed ones remain. Nothing is mounted here: the runtime stacks
+//! it. A pull that fails, or whose agent ends, is continued by the next. Nothing is mounted here: the runtime stacks
 //! [`Image::layers`] itself.
 //!
 //! Images come from the program itself (the demo and its own executable), archives in a directory (`docker save` or OCI
@@ -16,6 +16,7 @@ mod client;
 mod config;
 mod demo;
 mod digest;
+mod download;
 mod error;
 mod fallback;
 mod importer;
@@ -25,12 +26,15 @@ mod keyring;
 mod manifest;
 mod neighbours;
 pub mod peers;
+mod platform;
 pub mod program;
+mod progress;
 mod providers;
 mod recipe;
 mod reference;
 mod registries;
 mod registry;
+mod retry;
 mod room;
 mod serving;
 mod sources;
@@ -38,6 +42,7 @@ mod stack;
 mod store;
 mod tar_reader;
 mod tls;
+mod unfinished;
 mod unpack;
 pub mod volumes;
 
@@ -50,7 +55,7 @@ use std::{
 
 use futures_util::{
     FutureExt,
-    future::{BoxFuture, WeakShared},
+    future::{BoxFuture, Shared, WeakShared},
 };
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::Instant};
@@ -59,10 +64,12 @@ pub use error::Error;
 use importer::Importer;
 pub use inventory::{Inventory, Listed};
 pub use keyring::PullSecret;
+pub use progress::Progress;
 pub use providers::CredentialProviders;
 pub use reference::Reference;
 use registries::Registries;
 pub use registries::decode_auth;
+use registry::Report;
 use store::Store;
 
 /// An image that is ready to run.
@@ -164,6 +171,29 @@ pub struct Pulled {
     pub warnings: Vec<String>,
     /// Why the image is the fallback of [`Images::pull_or`], if it is.
     pub registry_failure: Option<String>,
+    /// What its configuration says, if that names another architecture and no index lists it for this one.
+    pub other_platform: Option<String>,
+}
+
+/// A pull under way. It ends when all who wait for it have dropped theirs.
+#[derive(Debug)]
+pub struct Pulling {
+    images: Images,
+    result: Shared<PullFuture>,
+    report: Arc<Report>,
+}
+
+impl Pulling {
+    /// Carries the pull on to its end.
+    pub async fn finish(&self) -> Result<Pulled, Error> {
+        let pulled = self.result.clone().await?;
+        Ok(Pulled { image: self.images.asked(pulled.image), ..pulled })
+    }
+
+    /// How far it has come.
+    pub fn progress(&self) -> Progress {
+        self.report.progress.lock().clone()
+    }
 }
 
 /// How registries are asked. Start from [`Settings::default`] and change fields: later releases add more.
@@ -176,7 +206,7 @@ pub struct Settings {
     pub registries_file_required: bool,
     /// Whether a registry itself is asked when its mirrors fail.
     pub default_endpoint: bool,
-    /// How long a registry may stall before the pull fails.
+    /// How long a registry may stall before the request is repeated. A part may take four times as long to advance.
     pub progress_deadline: Duration,
     /// Whether an image that was pulled with a secret is only for those who have one that gives access.
     pub verify_credentials: bool,
@@ -210,8 +240,9 @@ impl Settings {
 /// An image that was asked for so recently is not collected, as its container may not be there yet.
 const MIN_AGE: Duration = Duration::from_secs(120);
 
+type PullFuture = BoxFuture<'static, Result<Pulled, Error>>;
 /// A pull ends when nobody waits for it any more.
-type Pull = WeakShared<BoxFuture<'static, Result<Pulled, Error>>>;
+type Pull = (WeakShared<PullFuture>, Arc<Report>);
 /// The reference, the matching secrets, whether the policy is `Always`, and the fallback's digest.
 type PullKey = (String, Vec<PullSecret>, bool, Option<String>);
 
@@ -328,21 +359,32 @@ impl Images {
         secrets: &[PullSecret],
         fallback: Option<Arc<Image>>,
     ) -> Result<Pulled, Error> {
+        self.begin_pull(name, policy, secrets, fallback)?.finish().await
+    }
+
+    /// As [`Images::pull_or`], for those who want to watch it.
+    pub fn begin_pull(
+        &self,
+        name: &str,
+        policy: PullPolicy,
+        secrets: &[PullSecret],
+        fallback: Option<Arc<Image>>,
+    ) -> Result<Pulling, Error> {
         let fallback_digest = fallback.as_ref().map(|image| image.repo_digest.as_ref().unwrap_or(&image.id).clone());
         let (reference, is_always) = (Reference::parse(name)?, policy == PullPolicy::Always);
         let key = (reference.to_string(), keyring::matching(&reference, secrets), is_always, fallback_digest);
-        let pull = {
-            let mut pulls = self.inner.pulls.lock();
-            pulls.retain(|_, pull| pull.upgrade().is_some_and(|pull| pull.peek().is_none()));
-            pulls.get(&key).and_then(WeakShared::upgrade).unwrap_or_else(|| {
-                let (inner, secrets) = (Arc::clone(&self.inner), key.1.clone());
-                let pull = async move { inner.pull(&reference, &secrets, is_always, fallback).await }.boxed().shared();
-                pulls.extend(pull.downgrade().map(|weak| (key, weak)));
-                pull
-            })
-        };
-        let pulled = pull.await?;
-        Ok(Pulled { image: self.asked(pulled.image), ..pulled })
+        let mut pulls = self.inner.pulls.lock();
+        pulls.retain(|_, (pull, _)| pull.upgrade().is_some_and(|pull| pull.peek().is_none()));
+        let running = pulls.get(&key).and_then(|(pull, report)| Some((pull.upgrade()?, Arc::clone(report))));
+        let (result, report) = running.unwrap_or_else(|| {
+            let (inner, secrets, report) = (Arc::clone(&self.inner), key.1.clone(), Arc::<Report>::default());
+            let own = Arc::clone(&report);
+            let pull =
+                async move { inner.pull(&reference, &secrets, is_always, fallback, &own).await }.boxed().shared();
+            pulls.extend(pull.downgrade().map(|weak| (key, (weak, Arc::clone(&report)))));
+            (pull, report)
+        });
+        Ok(Pulling { images: self.clone(), result, report })
     }
 
     /// The image, if it is on this node or in the directory of archives.
@@ -436,12 +478,23 @@ impl Images {
         self.collect_except(in_use, |_| true).await
     }
 
+    /// Gives up the images whose last attempt has ended at least `idle` ago; otherwise they stay for a day. Returns the
+    /// bytes of their downloads. Their unpacked layers go with the next collection.
+    pub async fn discard_unfinished(&self, idle: Duration) -> Result<u64, Error> {
+        let store = Arc::clone(&self.inner.store);
+        blocking(move || store.discard_unfinished(idle)).await
+    }
+
     async fn collect_except(&self, in_use: &HashSet<String>, stays: fn(&str) -> bool) -> Result<u64, Error> {
         let (inner, in_use) = (Arc::clone(&self.inner), in_use.clone());
         blocking(move || {
             inner.asked.lock().retain(|_, at| at.elapsed() < MIN_AGE);
             let is_used = |name: &str| in_use.contains(name) || inner.asked.lock().contains_key(name);
-            inner.store.collect(|reference, entry| reference.is_some_and(stays) || entry.is_known_as(is_used))
+            let discarded = inner.store.discard_unfinished(unfinished::KEPT)?;
+            let keep = |reference: Option<&str>, entry: &index::Entry| {
+                reference.is_some_and(stays) || entry.is_known_as(is_used)
+            };
+            Ok(discarded + inner.store.collect(keep)?)
         })
         .await
     }
@@ -454,6 +507,7 @@ impl Inner {
         secrets: &[PullSecret],
         is_always: bool,
         fallback: Option<Arc<Image>>,
+        report: &Report,
     ) -> Result<Pulled, Error> {
         let registry = reference.registry();
         let permits = {
@@ -466,9 +520,7 @@ impl Inner {
             })
         };
         let plain = self.config.insecure_registries.iter().any(|name| name == registry);
-        let (store, settings, serving, report) =
-            (&self.store, &self.settings, &self.serving, registry::Report::default());
-        let permits = &*permits;
+        let (store, settings, serving, permits) = (&self.store, &self.settings, &self.serving, &*permits);
         registry::Pull { store, settings, serving, reference, secrets, permits, plain, is_always, fallback, report }
             .run()
             .await

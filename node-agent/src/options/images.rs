@@ -29,7 +29,7 @@ pub struct ImageOptions {
     /// Do not fall back to a registry itself when its mirrors fail
     #[arg(long)]
     pub disable_default_registry_endpoint: bool,
-    /// How long a registry may stall before a pull fails: 30s, 5m
+    /// How long a registry may stall before the request is repeated, or the next endpoint is tried: 30s, 5m
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = deadline)]
     pub image_pull_progress_deadline: Duration,
     /// NeverVerify lets every pod use a private image that another pod has pulled

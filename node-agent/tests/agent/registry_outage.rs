@@ -1,4 +1,4 @@
-//! Restarts of a container with the pull policy `Always` while its registry is down.
+//! Pods whose registry is down, or asks them to wait.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -35,7 +35,10 @@ async fn registry(dir: &Path) -> (String, watch::Sender<StatusCode>) {
     let (sender, status) = watch::channel(StatusCode::OK);
     let respond = move |uri: Uri| {
         let body = files.get(uri.path().rsplit('/').next().unwrap()).cloned().unwrap_or_default();
-        std::future::ready((*status.borrow(), [(header::CONTENT_TYPE, MANIFEST)], body))
+        // A rate limit is on layers and configurations only.
+        let is_spared = *status.borrow() == StatusCode::TOO_MANY_REQUESTS && !uri.path().contains("/blobs/");
+        let status = if is_spared { StatusCode::OK } else { *status.borrow() };
+        std::future::ready((status, [(header::CONTENT_TYPE, MANIFEST), (header::RETRY_AFTER, "7")], body))
     };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let name = format!("{}/app", listener.local_addr().unwrap());
@@ -59,6 +62,23 @@ async fn restart(host: &mut Host, is_reboot: bool) {
         node_agent::clean_up(&host.config()).await.unwrap();
     }
     host.start();
+}
+
+#[test]
+fn a_pull_that_takes_long_says_why_and_needs_no_back_off() {
+    on_a_host(|| async {
+        let host = Host::new();
+        let (image, status) = registry(&host.dir.path().join("registry")).await;
+        status.send_replace(StatusCode::TOO_MANY_REQUESTS);
+        host.create("web", json!({ "containers": [{ "name": "a", "image": image }] }));
+        let says_why = |message: &String| message.contains("repeated requests") && message.contains("retry after 7 s");
+        host.until("web", "explained", |_| host.api.events("web", "message").iter().any(says_why)).await;
+        status.send_replace(StatusCode::OK);
+        host.until("web", "ready", is_ready).await;
+        let reasons = host.api.reasons("web");
+        assert!(reasons.contains(&"PullProgress".to_owned()) && !reasons.contains(&"Failed".to_owned()), "{reasons:?}");
+        host.end().await;
+    });
 }
 
 #[test]

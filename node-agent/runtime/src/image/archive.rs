@@ -224,7 +224,12 @@ impl Contents {
             let list: Vec<DockerImage> = serde_json::from_slice(&self.bytes("manifest.json")?)
                 .map_err(|error| format!("manifest.json: {error}"))?;
             let found = |image: DockerImage| {
-                self.found(named(&image.repo_tags.unwrap_or_default())?, self.bytes(&image.config)?, &image.layers)
+                self.found(
+                    named(&image.repo_tags.unwrap_or_default())?,
+                    self.bytes(&image.config)?,
+                    &image.layers,
+                    false,
+                )
             };
             return list.into_iter().map(found).collect();
         }
@@ -241,27 +246,39 @@ impl Contents {
         let annotation = |key: &str| descriptor.annotations.as_ref()?.get(key).cloned();
         // The short annotation is only a tag in some tools; a tag alone names no image.
         let name = annotation(FULL_NAME).or_else(|| annotation(REF_NAME).filter(|name| name.contains([':', '/', '@'])));
-        let manifest = self.manifest(descriptor.digest.clone())?;
+        let (manifest, is_listed) = self.manifest(descriptor)?;
         let layers: Vec<_> = manifest.layers.iter().map(|layer| blob_path(&layer.digest)).collect();
-        self.found(named(name.as_slice())?, self.blob(&manifest.config.digest)?, &layers)
+        self.found(named(name.as_slice())?, self.blob(&manifest.config.digest)?, &layers, is_listed)
     }
 
-    /// The manifest for this node, through indexes of platforms.
-    fn manifest(&self, mut digest: Digest) -> Result<Manifest, String> {
+    /// The manifest for this node, through indexes of platforms, and whether an index lists it for this node.
+    fn manifest(&self, descriptor: &Descriptor) -> Result<(Manifest, bool), String> {
+        let mut entry = descriptor.clone();
         for _ in 0..DEPTH_MAX {
-            match Document::parse(&self.blob(&digest)?)? {
-                Document::Manifest(manifest) => return Ok(manifest),
-                Document::Index(entries) => digest = manifest::for_this_node(&entries)?.digest.clone(),
+            match Document::parse(&self.blob(&entry.digest)?)? {
+                Document::Manifest(manifest) => {
+                    return Ok((manifest, entry.platform.is_some_and(|platform| platform.check().is_ok())));
+                }
+                Document::Index(entries) => entry = manifest::for_this_node(&entries)?.clone(),
             }
         }
         Err("its indexes are nested too deeply".to_owned())
     }
 
-    fn found(&self, references: Vec<String>, config: Vec<u8>, layers: &[String]) -> Result<Found, String> {
+    fn found(
+        &self,
+        references: Vec<String>,
+        config: Vec<u8>,
+        layers: &[String],
+        is_listed: bool,
+    ) -> Result<Found, String> {
         let configuration = Configuration::parse("", config).map_err(|error| match error {
             Error::Broken { message, .. } => message,
             other => other.to_string(),
         })?;
+        if !is_listed {
+            configuration.platform.check()?;
+        }
         if configuration.layers.len() != layers.len() {
             return Err("its manifest and its configuration name different numbers of layers".to_owned());
         }

@@ -18,12 +18,15 @@ use super::{
     manifest,
     reference::is_loopback,
     registries::{Endpoint, Login},
+    retry::{Retry, retry_after},
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REDIRECTS_MAX: usize = 10;
 const TOKEN_MAX: usize = 1024 * 1024;
 const ERROR_MAX: usize = 16 * 1024;
+/// A small body has stalled if less than this arrives in the time that a layer may be silent.
+const BODY_STEP: usize = 4096;
 /// Characters of a registry's own words that go into a message.
 const DETAIL_MAX: usize = 300;
 
@@ -33,11 +36,29 @@ pub(super) struct Failure {
     pub(super) message: String,
     /// Other credentials might do.
     pub(super) is_refusal: bool,
+    pub(super) retry: Retry,
+}
+
+impl Failure {
+    pub(super) fn passing(message: String) -> Self {
+        Self { retry: Retry::After(Duration::ZERO), ..message.into() }
+    }
+}
+
+impl From<reqwest::Error> for Failure {
+    fn from(error: reqwest::Error) -> Self {
+        let retry = match &error {
+            error if error.is_builder() => Retry::Never,
+            error if error.is_connect() => Retry::Unreachable,
+            _ => Retry::After(Duration::ZERO),
+        };
+        Self { retry, ..describe(error).into() }
+    }
 }
 
 impl From<String> for Failure {
     fn from(message: String) -> Self {
-        Self { message, is_refusal: false }
+        Self { message, is_refusal: false, retry: Retry::Never }
     }
 }
 
@@ -103,19 +124,20 @@ impl Client<'_> {
 
     /// A successful response for `path` below the repository.
     pub(super) async fn fetch(&self, method: Method, path: &str) -> Result<Response, Failure> {
-        let response = self.request(method, path).await?;
+        let response = self.request(method, path, 0).await?;
         self.successful(response).await
     }
 
-    /// The response for `path` below the repository. A challenge is answered once, which also renews an expired token.
-    pub(super) async fn request(&self, method: Method, path: &str) -> Result<Response, Failure> {
+    /// The response for `path` below the repository, from the byte `offset` on if the registry honours that. A challenge is
+    /// answered once, which also renews an expired token.
+    pub(super) async fn request(&self, method: Method, path: &str, offset: u64) -> Result<Response, Failure> {
         let endpoint = &self.connection.endpoint;
         let mut url = endpoint.url.clone();
         url.set_path(&format!("{}/{}/{path}", endpoint.url.path(), endpoint.repository));
         if let Some(registry) = &endpoint.mirror_of {
             url.query_pairs_mut().append_pair("ns", registry);
         }
-        let response = self.send(self.authorized(method.clone(), url.clone())).await?;
+        let response = self.send(self.authorized(method.clone(), url.clone(), offset)).await?;
         if response.status() != StatusCode::UNAUTHORIZED {
             return Ok(response);
         }
@@ -127,7 +149,7 @@ impl Client<'_> {
             let Some(challenge) = challenge.filter(|challenge| challenge.is_bearer) else { return Ok(response) };
             let anonymous = self.connection.client(Login::Anonymous);
             let token = anonymous.token(&challenge).await?;
-            return self.send(anonymous.authorized(method, response.url().clone()).bearer_auth(token)).await;
+            return self.send(anonymous.authorized(method, response.url().clone(), offset).bearer_auth(token)).await;
         }
         let authorization = match (challenge, &self.login) {
             (Some(challenge), _) if challenge.is_bearer => Authorization::Bearer(self.token(&challenge).await?),
@@ -135,11 +157,14 @@ impl Client<'_> {
             _ => return Ok(response),
         };
         *self.authorization.lock() = Some(authorization);
-        self.send(self.authorized(method, url)).await
+        self.send(self.authorized(method, url, offset)).await
     }
 
-    fn authorized(&self, method: Method, url: Url) -> RequestBuilder {
-        let request = self.connection.http.request(method, url).header(header::ACCEPT, manifest::ACCEPT);
+    fn authorized(&self, method: Method, url: Url, offset: u64) -> RequestBuilder {
+        let mut request = self.connection.http.request(method, url).header(header::ACCEPT, manifest::ACCEPT);
+        if offset > 0 {
+            request = request.header(header::RANGE, format!("bytes={offset}-"));
+        }
         match (self.authorization.lock().clone(), &self.login) {
             (Some(Authorization::Bearer(token)), _) => request.bearer_auth(token),
             (Some(Authorization::Basic), Login::Password { username, password }) => {
@@ -155,7 +180,7 @@ impl Client<'_> {
         let realm = realm.ok_or_else(|| "the registry names no valid token server".to_owned())?;
         if self.login != Login::Anonymous && endpoint.url.scheme() == "https" && realm.scheme() != "https" {
             let message = "the registry's token server does not use HTTPS, so it gets no credentials".to_owned();
-            return Err(Failure { message, is_refusal: true });
+            return Err(Failure { is_refusal: true, ..message.into() });
         }
         let mut url = realm.clone();
         let own_scope = format!("repository:{}:pull", endpoint.repository);
@@ -173,10 +198,10 @@ impl Client<'_> {
             }
         };
         let response = self.send(request).await?;
-        let response = self.successful(response).await.map_err(|failure| Failure {
-            message: format!("cannot get a token: {}", failure.message),
-            is_refusal: failure.is_refusal,
-        })?;
+        let response = self
+            .successful(response)
+            .await
+            .map_err(|failure| Failure { message: format!("cannot get a token: {}", failure.message), ..failure })?;
         let body = self.body(response, TOKEN_MAX).await?;
         let token = serde_json::from_slice::<TokenResponse>(&body).ok().and_then(|response| {
             [response.token, response.access_token].into_iter().flatten().find(|token| !token.is_empty())
@@ -210,26 +235,28 @@ impl Client<'_> {
         self.in_time(response.chunk()).await
     }
 
-    /// A small body, which has to arrive as a whole in the time that one piece of a layer may take.
+    /// A body that fits in memory.
     pub(super) async fn body(&self, mut response: Response, limit: usize) -> Result<Vec<u8>, Failure> {
-        let read = async {
-            let mut body = Vec::new();
-            while body.len() <= limit
-                && let Some(chunk) = response.chunk().await?
-            {
-                body.extend_from_slice(&chunk);
-            }
-            Ok(body)
-        };
-        let body = self.in_time(read).await?;
+        let (mut body, mut has_ended) = (Vec::new(), false);
+        while !has_ended && body.len() <= limit {
+            let wanted = body.len() + BODY_STEP;
+            let step = async {
+                while body.len() < wanted {
+                    let Some(chunk) = response.chunk().await? else { return Ok(true) };
+                    body.extend_from_slice(&chunk);
+                }
+                Ok(false)
+            };
+            has_ended = self.in_time(step).await?;
+        }
         if body.len() > limit { Err(format!("a response is longer than {limit} bytes").into()) } else { Ok(body) }
     }
 
     async fn in_time<T>(&self, work: impl Future<Output = reqwest::Result<T>>) -> Result<T, Failure> {
         let timeout = self.connection.timeout;
         match tokio::time::timeout(timeout, work).await {
-            Ok(result) => Ok(result.map_err(describe)?),
-            Err(_) => Err(format!("timed out: the registry stalled for {timeout:?}").into()),
+            Ok(result) => Ok(result?),
+            Err(_) => Err(Failure::passing(format!("timed out: the registry stalled for {timeout:?}"))),
         }
     }
 
@@ -239,21 +266,24 @@ impl Client<'_> {
         if status.is_success() {
             return Ok(response);
         }
-        let retry = response.headers().get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
-        let mut message = match (status.as_u16(), retry) {
+        let asked = retry_after(response.headers());
+        let mut message = match (status.as_u16(), asked.map(|time| time.as_secs())) {
             (401 | 403, _) if self.login == Login::Anonymous => {
                 format!("pull access denied ({status}): the image does not exist or needs a pull secret")
             }
             (401 | 403, _) => format!("pull access denied ({status}): the credentials were refused for this image"),
             (404, _) => "not found".to_owned(),
-            (429, Some::<u32>(seconds)) => format!("{status}: rate limit reached, retry after {seconds} s"),
+            (429, Some(seconds)) => format!("{status}: rate limit reached, retry after {seconds} s"),
             (429, None) => format!("{status}: rate limit reached"),
             _ => format!("unexpected status {status}"),
         };
         if let Some(detail) = self.body(response, ERROR_MAX).await.ok().and_then(|body| detail(&body)) {
             message = format!("{message} ({detail})");
         }
-        Err(Failure { message, is_refusal: matches!(status.as_u16(), 400..=404) })
+        // Cloudflare, in front of many registries, has statuses of its own from 520 on.
+        let is_passing = matches!(status.as_u16(), 408 | 429 | 500 | 502..=504 | 520..=524);
+        let retry = if is_passing { Retry::After(asked.unwrap_or_default()) } else { Retry::Never };
+        Err(Failure { message, is_refusal: matches!(status.as_u16(), 400..=404), retry })
     }
 }
 

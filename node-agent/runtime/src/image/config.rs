@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, de::IgnoredAny};
 
-use super::{Error, ImageConfig, digest::Digest};
+use super::{Error, ImageConfig, digest::Digest, platform::Platform};
 
 /// No real configuration comes near.
 pub(super) const CONFIG_MAX: usize = 8 * 1024 * 1024;
@@ -22,6 +22,8 @@ pub(super) struct Configuration {
     pub(super) layers: Vec<Digest>,
     /// The paths of its `VOLUME` instructions.
     pub(super) volumes: Vec<String>,
+    /// Cross builds often leave the builder's here.
+    pub(super) platform: Platform,
 }
 
 #[derive(Deserialize)]
@@ -52,25 +54,11 @@ struct RunConfig {
     volumes: Option<BTreeMap<String, IgnoredAny>>,
 }
 
-/// This node's architecture as images name it.
-pub(super) fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
-}
-
 impl Configuration {
     pub(super) fn parse(image: &str, bytes: Vec<u8>) -> Result<Self, Error> {
         let document: Document = serde_json::from_slice(&bytes)
             .map_err(|error| Error::broken(image, format!("its configuration cannot be read: {error}")))?;
-        let fits = |wanted: &str, own: &str| wanted.is_empty() || wanted == own;
-        if !fits(&document.os, "linux") || !fits(&document.architecture, architecture()) {
-            let (os, other) = (document.os, document.architecture);
-            let text = format!("it is for {os}/{other}, this node is linux/{}", architecture());
-            return Err(Error::broken(image, text));
-        }
+        let platform = Platform { os: document.os, architecture: document.architecture, variant: String::new() };
         let run = document.config.unwrap_or_default();
         let config = ImageConfig {
             entrypoint: run.entrypoint.unwrap_or_default(),
@@ -88,7 +76,7 @@ impl Configuration {
         if layers.len() > LAYERS_MAX || volumes.len() > VOLUMES_MAX {
             return Err(Error::broken(image, format!("it has more than {LAYERS_MAX} layers or {VOLUMES_MAX} volumes")));
         }
-        Ok(Self { id: Digest::of(&bytes), bytes, config, layers, volumes })
+        Ok(Self { id: Digest::of(&bytes), bytes, config, layers, volumes, platform })
     }
 }
 
@@ -108,12 +96,5 @@ mod tests {
         assert_eq!((parsed.config.cmd, parsed.config.working_dir), (vec!["a".to_owned()], "/w".to_owned()));
         assert_eq!((parsed.config.entrypoint.len(), parsed.config.stop_signal), (0, None));
         assert!(parse("").is_ok());
-    }
-
-    #[test]
-    fn other_platforms_are_refused_by_name() {
-        let error = parse(r#""os":"windows","architecture":"amd64","#).unwrap_err();
-        assert!(error.to_string().contains("windows/amd64"), "{error}");
-        assert!(parse(r#""os":"linux","architecture":"s390x","#).is_err());
     }
 }

@@ -3,12 +3,7 @@
 
 use std::sync::Arc;
 
-use super::{
-    Error,
-    config::{Configuration, architecture},
-    digest::Digest,
-    store::Store,
-};
+use super::{Error, config::Configuration, digest::Digest, platform::architecture, store::Store};
 
 static PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/demo"));
 const VERSIONS: [&str; 2] = ["1", "2"];

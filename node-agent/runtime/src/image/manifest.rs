@@ -4,7 +4,11 @@ use std::collections::{BTreeSet, HashMap};
 
 use serde::Deserialize;
 
-use super::{client::printable, config::architecture, digest::Digest};
+use super::{
+    client::printable,
+    digest::Digest,
+    platform::{Platform, architecture},
+};
 
 /// The media types that [`Document::parse`] understands. Blobs have any type.
 pub(super) const ACCEPT: &str = "application/vnd.docker.distribution.manifest.v2+json, \
@@ -29,16 +33,8 @@ pub(super) struct Descriptor {
     pub(super) digest: Digest,
     #[serde(default)]
     pub(super) size: u64,
-    platform: Option<Platform>,
+    pub(super) platform: Option<Platform>,
     pub(super) annotations: Option<HashMap<String, String>>,
-}
-
-#[derive(Clone, Default, Deserialize)]
-#[serde(default)]
-struct Platform {
-    os: String,
-    architecture: String,
-    variant: String,
 }
 
 #[derive(Deserialize)]
@@ -66,17 +62,13 @@ impl Document {
     }
 }
 
-/// The entry of an index that this node can run.
+/// The entry of an index that this node runs best, or else one that names no platform.
 pub(super) fn for_this_node(entries: &[Descriptor]) -> Result<&Descriptor, String> {
-    // Higher variants need instructions that the CPU may lack.
-    let fits = |of: &Platform| {
-        of.os == "linux" && of.architecture == architecture() && matches!(of.variant.as_str(), "" | "v1" | "v8")
-    };
-    let named = entries.iter().find(|entry| entry.platform.as_ref().is_some_and(fits));
-    named.or_else(|| entries.iter().find(|entry| entry.platform.is_none())).ok_or_else(|| {
+    let rank = |entry: &Descriptor| entry.platform.as_ref().map_or(Some(usize::MAX), |of| of.rank(architecture()));
+    let ranked = entries.iter().filter_map(|entry| Some((rank(entry)?, entry)));
+    ranked.min_by_key(|(rank, _)| *rank).map(|(_, entry)| entry).ok_or_else(|| {
         let platforms = entries.iter().filter_map(|entry| entry.platform.as_ref()).filter(|of| of.os != "unknown");
-        let name = |of: &Platform| format!("{}/{}/{}", of.os, of.architecture, of.variant);
-        let names: BTreeSet<_> = platforms.map(|of| name(of).trim_end_matches('/').to_owned()).collect();
+        let names: BTreeSet<_> = platforms.map(Platform::to_string).collect();
         let offered = printable(&Vec::from_iter(names).join(", "));
         format!("no match for platform linux/{} in the manifest; the image is for: {offered}", architecture())
     })
@@ -98,6 +90,8 @@ mod tests {
         let all = [entry("unknown", "unknown", ""), entry("linux", "s390x", ""), entry("linux", own, "v9")];
         let error = for_this_node(&all[..2]).err().unwrap();
         assert!(error.contains(&format!("platform linux/{own}")) && error.ends_with(": linux/s390x"), "{error}");
+        let all = [&all[..], &[entry("linux", "386", "6"), entry("linux", "arm", "6")]].concat();
+        assert_eq!(for_this_node(&all).unwrap().digest, Digest::of(b"6"));
         let all = [&all[..], &[entry("linux", own, "")]].concat();
         assert_eq!(for_this_node(&all).unwrap().digest, Digest::of(b""));
         assert!(Document::parse(br#"{"schemaVersion":1,"fsLayers":[]}"#).err().unwrap().contains("schema 1"));

@@ -218,7 +218,7 @@ impl<'a> Neighbours<'a> {
                 continue;
             }
             let result = self.download(peer, part).await;
-            let (node, digest, report) = (peer.name.clone(), &part.digest, &self.pull.report);
+            let (node, digest, report) = (peer.name.clone(), &part.digest, self.pull.report);
             let what = if part.kind == Kind::Layer { "layer" } else { "manifest or configuration" };
             match result {
                 Ok(file) => {

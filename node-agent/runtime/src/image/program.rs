@@ -14,8 +14,9 @@ use std::{
 
 use super::{
     Error, Image,
-    config::{Configuration, architecture},
+    config::Configuration,
     digest::{Digest, DigestReader},
+    platform::architecture,
     store::Store,
 };
 

@@ -6,8 +6,10 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
+use futures_util::TryFutureExt;
 use http::{Method, StatusCode};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -19,14 +21,20 @@ use super::{
     index::Grant,
     keyring::PullSecret,
     manifest::MANIFEST_MAX,
+    progress::Progress,
     reference::Reference,
     registries::{Endpoint, Login},
+    retry::{Retries, Retry},
     serving::Serving,
     sources::{Resolved, verified},
     store::Store,
 };
 
 const DIGEST_HEADER: &str = "docker-content-digest";
+/// How long the request for a name is repeated. It is short, since other nodes stand in only after it.
+const NAME_PATIENCE: Duration = Duration::from_secs(6);
+/// The request for a part is repeated for so many times the progress deadline since its last new byte.
+const PART_PATIENCE: u32 = 4;
 
 /// One pull.
 pub(super) struct Pull<'a> {
@@ -44,11 +52,11 @@ pub(super) struct Pull<'a> {
     pub(super) is_always: bool,
     /// The image that the container ran before.
     pub(super) fallback: Option<Arc<Image>>,
-    pub(super) report: Report,
+    pub(super) report: &'a Report,
 }
 
 /// What has happened in a pull.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct Report {
     /// Some endpoint has sent a response of any kind.
     pub(super) has_responded: Arc<AtomicBool>,
@@ -58,12 +66,28 @@ pub(super) struct Report {
     pub(super) is_refused: AtomicBool,
     /// Why the fallback is used.
     pub(super) registry_failure: Mutex<Option<String>>,
+    /// What is known against the image's platform.
+    pub(super) other_platform: Mutex<Option<String>>,
+    pub(super) progress: Mutex<Progress>,
+    /// The endpoint that is being tried is the last.
+    is_at_last: AtomicBool,
     sources: Mutex<BTreeSet<String>>,
     warnings: Mutex<Vec<String>>,
     notes: Mutex<Vec<String>>,
 }
 
 impl Report {
+    /// The node has so many more bytes of the layers.
+    pub(super) fn gained(&self, bytes: u64) {
+        let mut progress = self.progress.lock();
+        progress.bytes = progress.bytes.saturating_add(bytes);
+    }
+
+    pub(super) fn lost(&self, bytes: u64) {
+        let mut progress = self.progress.lock();
+        progress.bytes = progress.bytes.saturating_sub(bytes);
+    }
+
     pub(super) fn source(&self, source: String) {
         self.sources.lock().insert(source);
     }
@@ -104,9 +128,11 @@ impl Pull<'_> {
         let warnings = self.report.warnings.lock().clone();
         let (sources, notes) = (self.report.sources.lock().clone(), self.report.notes.lock().clone());
         let registry_failure = self.report.registry_failure.lock().take();
+        let other_platform = self.report.other_platform.lock().take().filter(|_| registry_failure.is_none());
         match result {
             Ok(image) => {
-                Ok(Pulled { image: Arc::new(image), sources: Vec::from_iter(sources), warnings, registry_failure })
+                let (image, sources) = (Arc::new(image), Vec::from_iter(sources));
+                Ok(Pulled { image, sources, warnings, registry_failure, other_platform })
             }
             Err(message) => Err(failed([vec![message], warnings, notes].concat().join("; "))),
         }
@@ -128,13 +154,14 @@ impl Pull<'_> {
     }
 
     async fn try_endpoints(&self, endpoints: Vec<Endpoint>) -> Result<Image, String> {
-        let (several, mut messages) = (endpoints.len() > 1, Vec::new());
-        for endpoint in endpoints {
+        let (count, mut messages) = (endpoints.len(), Vec::new());
+        for (position, endpoint) in endpoints.into_iter().enumerate() {
+            self.report.is_at_last.store(position + 1 == count, Ordering::Relaxed);
             let (origin, is_mirror) = (endpoint.url.origin().ascii_serialization(), endpoint.mirror_of.is_some());
             self.report.is_refused.store(false, Ordering::Relaxed);
             match self.try_endpoint(endpoint).await {
                 Ok(image) => return Ok(image),
-                Err(Failure { message, .. }) if several || is_mirror => {
+                Err(Failure { message, .. }) if count > 1 || is_mirror => {
                     tracing::info!(image = %self.reference, endpoint = origin, message, "a registry endpoint failed");
                     messages.push(format!("{origin}: {message}"));
                 }
@@ -178,7 +205,14 @@ impl Pull<'_> {
     }
 
     async fn try_login(&self, client: &Client<'_>, secret: Option<&PullSecret>) -> Result<Image, Failure> {
-        let resolved = self.resolve(client).await;
+        // An unreachable registry fails at once: on a site without a way out, imports take its place.
+        let resolve = || {
+            self.resolve(client).map_err(|failure| match failure.retry {
+                Retry::Unreachable => Failure { retry: Retry::Never, ..failure },
+                _ => failure,
+            })
+        };
+        let resolved = self.retries(NAME_PATIENCE).run(resolve).await;
         if resolved.as_ref().is_err_and(|failure| failure.is_refusal) {
             self.report.is_refused.store(true, Ordering::Relaxed);
         }
@@ -193,11 +227,22 @@ impl Pull<'_> {
         self.by_digest(resolved, Some(client), Vec::new(), grant).await
     }
 
+    /// Nobody waits for an endpoint while there is another, or an image that the container can run meanwhile.
+    fn retries(&self, patience: Duration) -> Retries<'_> {
+        let is_patient = self.report.is_at_last.load(Ordering::Relaxed) && self.fallback.is_none();
+        Retries::new(&self.report.progress, if is_patient { patience } else { Duration::ZERO })
+    }
+
+    /// For a manifest, a configuration or a layer.
+    pub(super) fn retries_of_part(&self) -> Retries<'_> {
+        self.retries(self.settings.progress_deadline.saturating_mul(PART_PATIENCE))
+    }
+
     /// Asks by HEAD, which registries do not count against their rate limits.
     async fn resolve(&self, client: &Client<'_>) -> Result<Resolved, Failure> {
         let pinned = self.reference.digest().map(str::parse::<Digest>).transpose()?;
         let path = format!("manifests/{}", self.reference.tag_or_digest());
-        let response = client.request(Method::HEAD, &path).await?;
+        let response = client.request(Method::HEAD, &path, 0).await?;
         if !matches!(response.status(), StatusCode::METHOD_NOT_ALLOWED | StatusCode::NOT_IMPLEMENTED) {
             let response = client.successful(response).await?;
             let named = response.headers().get(DIGEST_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());

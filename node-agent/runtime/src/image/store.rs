@@ -5,9 +5,10 @@
 //! <dir>/blobs/sha256/<hex>     image configurations and manifests
 //! <dir>/snapshots/<chain>/fs   one unpacked layer, named by the chain of the layers up to it; its recipe is beside it
 //! <dir>/tmp/                   work in progress; emptied at start
+//! <dir>/tmp/unfinished/        except this: what pulls have brought so far. Releases before 0.3.0 remove it too
 //! ```
-//! Everything is made in `tmp`, then renamed. The index is written last, after what it names is on disk; whatever it does
-//! not name is removed at start. All functions here block.
+//! Everything is made in `tmp`, then renamed. The index is written last, after what it names is on disk; whatever neither
+//! it nor an unfinished image names is removed at start. All functions here block.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,6 +20,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
 use node_agent_host::files;
@@ -30,11 +32,13 @@ use super::{
     digest::Digest,
     index::{self, Entry, Grant, Index},
     recipe::{self, TREE, Tar},
+    unfinished::Unfinished,
     unpack,
 };
 
 const BLOBS: &str = "blobs/sha256";
 const SNAPSHOTS: &str = "snapshots";
+const UNFINISHED: &str = "tmp/unfinished";
 const SIZE_FILE: &str = "size";
 
 /// The store.
@@ -48,6 +52,7 @@ pub(super) struct Store {
     /// Blobs and snapshots that an unfinished image relies on, with the number of such images.
     pinned: Mutex<BTreeMap<String, usize>>,
     serial: AtomicU64,
+    pub(super) unfinished: Unfinished,
 }
 
 /// Keeps the parts of an image from being collected while it is being put together.
@@ -90,11 +95,16 @@ impl Drop for Temporary {
 impl Store {
     pub(super) fn open(dir: &Path) -> Result<Arc<Self>, Error> {
         let failed = |error| Error::store(dir.display().to_string())(error);
-        files::remove_all(&dir.join("tmp")).map_err(failed)?;
         for name in [BLOBS, SNAPSHOTS, "tmp"] {
             fs::create_dir_all(dir.join(name)).map_err(failed)?;
             // Images hold setuid programs and private data, which are not for the node's users.
             fs::set_permissions(dir.join(name), fs::Permissions::from_mode(0o700)).map_err(failed)?;
+        }
+        for found in fs::read_dir(dir.join("tmp")).map_err(failed)? {
+            let path = found.map_err(failed)?.path();
+            if path != dir.join(UNFINISHED) {
+                files::remove_all(&path).map_err(failed)?;
+            }
         }
         let store = Self {
             dir: dir.to_owned(),
@@ -102,6 +112,7 @@ impl Store {
             writing: Mutex::default(),
             pinned: Mutex::default(),
             serial: AtomicU64::new(0),
+            unfinished: Unfinished::new(dir.join(UNFINISHED)),
         };
         let mut index = Index::read(dir)?;
         index.retain(|reference, entry| {
@@ -350,6 +361,19 @@ impl Store {
         Ok(freed)
     }
 
+    /// Removes the downloads of images that nobody has pulled for `idle`, and leaves their snapshots to the next sweep.
+    /// Returns the bytes freed.
+    pub(super) fn discard_unfinished(&self, idle: Duration) -> Result<u64, Error> {
+        let mut discarded = Vec::new();
+        let set_aside = |dir: &Path| {
+            let work = self.temporary();
+            fs::rename(dir, work.path()).map(|()| discarded.push(work))
+        };
+        self.unfinished.expire(idle, set_aside).map_err(Error::store("removing unfinished images"))?;
+        let files = discarded.iter().flat_map(|work| fs::read_dir(work.path()).into_iter().flatten().flatten());
+        Ok(files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum())
+    }
+
     fn sweep(&self) -> Result<u64, Error> {
         let failed = |error| Error::store("removing what is not used")(error);
         let mut unused = Vec::new();
@@ -359,6 +383,7 @@ impl Store {
             let index = self.index();
             let mut used: BTreeSet<_> = index.entries().flat_map(|entry| parts(&entry.id, &entry.layers)).collect();
             used.extend(index.manifests.values().flatten().map(|digest| digest.hex().to_owned()));
+            used.extend(self.unfinished.snapshots());
             for directory in [BLOBS, SNAPSHOTS] {
                 for found in fs::read_dir(self.dir.join(directory)).map_err(failed)? {
                     let found = found.map_err(failed)?;

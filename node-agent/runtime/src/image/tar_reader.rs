@@ -7,7 +7,7 @@ use std::{
     collections::BTreeMap,
     ffi::OsString,
     fs::File,
-    io::{self, Read, Seek, SeekFrom},
+    io::{self, BufWriter, Read, Seek, SeekFrom, Write},
     os::unix::ffi::OsStringExt,
     path::PathBuf,
 };
@@ -19,6 +19,8 @@ use super::attributes::Attributes;
 const BLOCK: u64 = 512;
 /// The limit for a PAX header, a long name and a sparse map.
 const HEADER_MAX: u64 = 1024 * 1024;
+/// Without a buffer, a file would be written in pieces of 8 KiB.
+const WRITE_MAX: usize = 128 * 1024;
 
 type Block = [u8; 512];
 
@@ -115,16 +117,18 @@ impl<R: Read> Reader<R> {
         let stored = self.stream.limit();
         let sparse = self.sparse.take();
         let whole = [0, stored];
+        let mut file = BufWriter::with_capacity(usize::try_from(stored).unwrap_or(WRITE_MAX).min(WRITE_MAX), file);
         for part in sparse.as_ref().map_or(&whole[..], |sparse| &sparse.map).chunks_exact(2) {
             if sparse.is_some() {
                 file.seek(SeekFrom::Start(part[0]))?;
             }
-            if io::copy(&mut self.stream.by_ref().take(part[1]), file)? != part[1] {
+            if io::copy(&mut self.stream.by_ref().take(part[1]), &mut file)? != part[1] {
                 return Err(truncated());
             }
         }
+        file.flush()?;
         if let Some(sparse) = sparse {
-            file.set_len(sparse.length)?;
+            file.get_ref().set_len(sparse.length)?;
         }
         Ok(stored)
     }

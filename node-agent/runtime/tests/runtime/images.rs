@@ -1,6 +1,7 @@
 //! Images from archives and registries.
 
 mod archives;
+mod bad_links;
 mod model;
 mod pulls;
 mod sharing;

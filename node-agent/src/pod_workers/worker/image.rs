@@ -3,11 +3,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, ImageVolumeSource, Pod, VolumeMount};
-use node_agent_runtime::image::{Error, Image, PullPolicy, PullSecret, Pulled, Reference, volumes};
+use node_agent_runtime::image::{Error, Image, PullPolicy, PullSecret, Pulled, Pulling, Reference, volumes};
 use node_agent_runtime::runtime::{ContainerSpec, Mount};
 
 use super::Worker;
@@ -17,6 +17,24 @@ use crate::pod::{any_container, environment, runs};
 
 /// Between two tries that ask no registry.
 const LOCAL_RETRY: SignedDuration = SignedDuration::from_secs(10);
+/// A pull's Events about its progress come after this, and then four times as far apart up to the second. A pod has only
+/// one Event in five minutes after its first 25, and `Pulled` and `Started` must not be dropped.
+const PROGRESS_GAPS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
+/// The longest that a registry's `Retry-After` keeps a pod in back-off.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(900);
+
+/// Why there is no image.
+struct Missing {
+    error: Error,
+    /// What the registry has asked for.
+    retry_after: Duration,
+}
+
+impl From<Error> for Missing {
+    fn from(error: Error) -> Self {
+        Self { error, retry_after: Duration::ZERO }
+    }
+}
 
 impl Worker {
     /// The unpacked image, with the `imageID` of the pod's status as its id. `None` when the pod was told to stop
@@ -45,7 +63,7 @@ impl Worker {
         };
         let (image, message) = match result {
             Ok(ensured) => ensured,
-            Err(error) => return Some(Err(self.image_failed(name, reference, &error))),
+            Err(missing) => return Some(Err(self.image_failed(name, reference, &missing))),
         };
         self.memory.pulls.reset(reference);
         self.events.tell_of(name, "Pulled", message);
@@ -62,7 +80,7 @@ impl Worker {
         name: &str,
         reference: &str,
         policy: PullPolicy,
-    ) -> Result<(Arc<Image>, String), Error> {
+    ) -> Result<(Arc<Image>, String), Missing> {
         let images = &self.context.images;
         let present = || format!("Container image \"{reference}\" already present on machine");
         let secrets = self.pull_secrets(pod).await;
@@ -79,8 +97,13 @@ impl Worker {
         self.events.tell_of(name, "Pulling", format!("Pulling image \"{reference}\""));
         let began = Instant::now();
         let last = self.last_image(name, reference, &secrets.found).await;
-        let Pulled { image, sources, warnings, registry_failure, .. } =
-            images.pull_or(reference, policy, &secrets.found, last).await?;
+        let pulling = images.begin_pull(reference, policy, &secrets.found, last)?;
+        let Pulled { image, sources, warnings, registry_failure, other_platform, .. } =
+            self.follow(name, reference, &pulling).await?;
+        if let Some(why) = other_platform {
+            let message = format!("Image \"{reference}\" may fail with \"exec format error\": {why}");
+            self.events.warn_of(name, "OtherPlatform", message);
+        }
         for warning in warnings {
             self.events.warn_of(name, "WrongImageContent", format!("Pulling image \"{reference}\": {warning}"));
         }
@@ -94,6 +117,19 @@ impl Worker {
         let source = if sources.is_empty() { "this node".to_owned() } else { sources.join(", ") };
         let pulled = format!("Successfully pulled image \"{reference}\" in {time:.3?}. Image size: {size} bytes.");
         Ok((image, format!("{pulled} Source: {source}.")))
+    }
+
+    /// Waits for a pull, with Events about its progress. They begin later for a pod that has been in back-off.
+    async fn follow(&self, name: &str, reference: &str, pulling: &Pulling) -> Result<Pulled, Missing> {
+        let mut gap = self.memory.pulls.delay(reference).unsigned_abs().max(PROGRESS_GAPS.0);
+        let mut finish = std::pin::pin!(pulling.finish());
+        loop {
+            if let Ok(result) = tokio::time::timeout(gap, &mut finish).await {
+                return result.map_err(|error| Missing { error, retry_after: pulling.progress().retry_after });
+            }
+            self.events.tell_of(name, "PullProgress", format!("Image \"{reference}\": {}", pulling.progress()));
+            gap = (gap * 4).min(PROGRESS_GAPS.1);
+        }
     }
 
     /// The pulled image that the container last ran under this reference. The status remembers it through a reboot.
@@ -115,7 +151,7 @@ impl Worker {
         records.any(|record| Some(&record.image_id) == image.repo_digest.as_ref())
     }
 
-    fn image_failed(&mut self, name: &str, reference: &str, error: &Error) -> Failure {
+    fn image_failed(&mut self, name: &str, reference: &str, Missing { error, retry_after }: &Missing) -> Failure {
         let (event, mut message) = match error {
             Error::InvalidName { .. } => ("InspectFailed", chain(error)),
             Error::NeverPull(_) => (
@@ -130,7 +166,8 @@ impl Worker {
         let failure = if event == "Failed" {
             self.events.warn_of(name, event, format!("Failed to pull image \"{reference}\": {message}"));
             let waiting = ("ImagePullBackOff".to_owned(), format!("Back-off pulling image \"{reference}\": {message}"));
-            let delay = self.memory.pulls.fail(reference);
+            let asked = SignedDuration::try_from(RETRY_AFTER_MAX.min(*retry_after)).unwrap_or_default();
+            let delay = self.memory.pulls.fail(reference).max(asked);
             Failure { waiting: Some(waiting), ..self.retry(error.reason(), message, delay) }
         } else {
             self.events.warn_of(name, event, message.clone());

@@ -1,7 +1,7 @@
 use std::io::Write;
 
 use super::*;
-use crate::image::config::architecture;
+use crate::image::platform::architecture;
 
 fn tar_of(files: &[(&str, &[u8])], links: &[(&str, &str)]) -> Vec<u8> {
     let mut builder = tar::Builder::new(Vec::new());
@@ -60,11 +60,15 @@ fn docker_archives_give_all_their_names_packed_or_not() {
     assert_eq!(check(&zstd::bulk::compress(&plain, 1).unwrap()).unwrap(), names);
 }
 
+fn cross_built(layer: &[u8]) -> Vec<u8> {
+    [br#"{"architecture":"s390x","#, &config_of(layer)[1..]].concat()
+}
+
 #[test]
 fn oci_layouts_give_the_image_of_this_platform() {
     testing::require_root();
     let layer = tar_of(&[("hello", b"world")], &[]);
-    let config = config_of(&layer);
+    let config = cross_built(&layer);
     let blob = |bytes: &[u8]| format!("blobs/sha256/{}", Digest::of(bytes).hex());
     let (layer_digest, config_digest) = (Digest::of(&layer), Digest::of(&config));
     let manifest =
@@ -104,7 +108,9 @@ fn broken_archives_say_what_is_wrong() {
     let missing = tar_of(&[("manifest.json", br#"[{"Config":"c","RepoTags":["a"],"Layers":[]}]"#)], &[]);
     let loops =
         tar_of(&[("manifest.json", br#"[{"Config":"l","RepoTags":["a"],"Layers":[]}]"#)], &[("l", "m"), ("m", "l")]);
+    let list = br#"[{"Config":"c","RepoTags":["a"],"Layers":[]}]"#;
     for (archive, expect) in [
+        (tar_of(&[("manifest.json", list), ("c", &cross_built(b""))], &[]), "it is for linux/s390x"),
         (tar_of(&[("x", b"y")], &[]), "neither manifest.json"),
         (tar_of(&[("manifest.json", &vec![b' '; CONFIG_MAX + 1])], &[]), "is longer than"),
         (nameless, "without a name"),

@@ -1,7 +1,11 @@
 //! A mock registry that behaves like Docker Hub (tokens, an index, blobs behind two redirects), records requests and
 //! can inject errors.
 
-use std::{collections::HashMap, path::Path, sync::Arc};
+use std::{
+    collections::{HashMap, VecDeque},
+    path::Path,
+    sync::Arc,
+};
 
 use axum::{
     body::Body,
@@ -33,6 +37,25 @@ struct Contents {
     /// By tag or digest; every repository has all of them.
     files: HashMap<String, Vec<u8>>,
     requests: Vec<String>,
+    /// For the next requests for a large layer.
+    faults: VecDeque<Fault>,
+    /// The first byte that each such request has asked for.
+    starts: Vec<usize>,
+}
+
+/// What a request for a large layer gets. Most have the number of bytes after which the response ends.
+pub(super) enum Fault {
+    End(usize),
+    /// It never ends.
+    Stall(usize),
+    /// It begins at the layer's first byte.
+    IgnoreRange(usize),
+    /// They are not the layer's.
+    Rubbish(usize),
+    /// A web page.
+    Portal,
+    /// With the seconds of `Retry-After`.
+    Status(u16, u32),
 }
 
 impl Model {
@@ -92,6 +115,15 @@ impl Model {
         std::mem::take(&mut self.state.lock().requests)
     }
 
+    pub(super) fn inject(&self, faults: Vec<Fault>) {
+        self.state.lock().faults = faults.into();
+    }
+
+    /// Where the requests for large layers since the last call were to begin.
+    pub(super) fn starts(&self) -> Vec<usize> {
+        std::mem::take(&mut self.state.lock().starts)
+    }
+
     pub(super) fn credential(&self, password: &str) -> Credential {
         Credential { registry: self.host.clone(), username: "tester".to_owned(), password: password.to_owned() }
     }
@@ -124,6 +156,12 @@ async fn respond(State(state): State<Arc<Mutex<Contents>>>, request: Request) ->
                 let start = stream::iter([Ok::<_, std::io::Error>(bytes[..100].to_vec())]);
                 Body::from_stream(start.chain(stream::pending())).into_response()
             }
+            None if bytes.len() > 100_000 => {
+                let range = request.headers().get(header::RANGE).map_or("0", |value| value.to_str().unwrap());
+                let start = range.trim_matches(|c: char| !c.is_ascii_digit()).parse().unwrap();
+                state.starts.push(start);
+                large_layer(&bytes, start, state.faults.pop_front().unwrap_or(Fault::End(usize::MAX)))
+            }
             None => {
                 bytes[0] ^= u8::from(is_layer && path.contains("/corrupt/"));
                 bytes.into_response()
@@ -145,6 +183,27 @@ async fn respond(State(state): State<Arc<Mutex<Contents>>>, request: Request) ->
         }
         Some(bytes) => ([("docker-content-digest", format!("sha256:{}", hex(bytes)))], bytes.clone()).into_response(),
     }
+}
+
+fn large_layer(bytes: &[u8], start: usize, fault: Fault) -> Response {
+    let part = |start: usize, length: usize| bytes[start..start.saturating_add(length).min(bytes.len())].to_vec();
+    let (start, sent, stalls) = match fault {
+        Fault::End(length) => (start, part(start, length), false),
+        Fault::Stall(length) => (start, part(start, length), true),
+        Fault::IgnoreRange(length) => (0, part(0, length), false),
+        Fault::Rubbish(length) => (start, vec![1; length], false),
+        Fault::Portal => return "Accept the terms".repeat(1000).into_response(),
+        Fault::Status(code, seconds) => {
+            return (StatusCode::from_u16(code).unwrap(), [(header::RETRY_AFTER, seconds.to_string())]).into_response();
+        }
+    };
+    let rest = stream::pending().take(usize::from(stalls));
+    let body = Body::from_stream(stream::iter([Ok::<_, std::io::Error>(sent)]).chain(rest));
+    if start == 0 {
+        return body.into_response();
+    }
+    let range = format!("bytes {start}-{}/{}", bytes.len() - 1, bytes.len());
+    (StatusCode::PARTIAL_CONTENT, [(header::CONTENT_RANGE, range)], body).into_response()
 }
 
 /// A store in `dir/images`, with archives in `dir/archives` and registries in `dir/registries.yaml`.

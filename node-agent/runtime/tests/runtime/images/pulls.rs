@@ -14,8 +14,10 @@ use node_agent_runtime::image::{
     PullPolicy::{Always, IfNotPresent, Never},
 };
 
+use serde_json::{Value, json};
+
 use super::{
-    Registry,
+    Registry, image,
     model::{Model, directory, mark, open},
 };
 use crate::harness::TIMEOUT;
@@ -37,6 +39,35 @@ async fn a_cached_image_costs_one_head_and_is_found_by_digest() {
     images.collect(&HashSet::from([pinned.clone()])).await.unwrap();
     assert_eq!(mark(images.ensure(&pinned, Never, &[]).await), "first");
     assert!(images.get(&name).await.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn an_index_has_the_last_word_on_the_platform() {
+    let dir = directory();
+    let (model, images) = (Model::start().await, open(dir.path(), |_| {}).await.unwrap());
+    let put = |bytes: &[u8]| json!({"digest": model.put(bytes), "size": bytes.len()});
+    let manifest = |os: &str| {
+        let (layers, config) = image(b"tool", "cross-built");
+        let mut config: Value = serde_json::from_slice(&config).unwrap();
+        (config["os"], config["architecture"]) = (os.into(), "s390x".into());
+        let layers: Vec<_> = layers.iter().map(|layer| put(layer)).collect();
+        put(json!({"config": put(config.to_string().as_bytes()), "layers": layers}).to_string().as_bytes())
+    };
+    let index = |architecture: Option<&str>| {
+        let mut entry = manifest("linux");
+        entry["platform"] = json!(architecture.map(|it| json!({"os": "linux", "architecture": it})));
+        put(json!({"manifests": [entry]}).to_string().as_bytes())
+    };
+    let pull = async |named: Value| {
+        let name = format!("{}/app@{}", model.host, named["digest"].as_str().unwrap());
+        images.pull(&name, Always, &[]).await.map(|pulled| pulled.other_platform).map_err(|error| error.to_string())
+    };
+    for architecture in if cfg!(target_arch = "aarch64") { ["arm64", "arm"] } else { ["amd64", "386"] } {
+        assert_eq!(pull(index(Some(architecture))).await, Ok(None));
+    }
+    assert!(pull(index(None)).await.unwrap_err().contains("it is for linux/s390x"));
+    assert!(pull(manifest("linux")).await.unwrap().unwrap().contains("it is for linux/s390x"));
+    assert!(pull(manifest("windows")).await.unwrap_err().contains("it is for windows/s390x"));
 }
 
 #[tokio::test]
@@ -116,7 +147,7 @@ configs:
 }
 
 #[tokio::test]
-async fn failures_say_why_and_leave_nothing_behind() {
+async fn failures_say_why_and_leave_only_what_can_be_continued() {
     let dir = directory();
     let images = open(dir.path(), |settings| settings.progress_deadline = Duration::from_secs(3)).await.unwrap();
     let model = Model::start().await;
@@ -133,7 +164,9 @@ async fn failures_say_why_and_leave_nothing_behind() {
         let error = images.ensure(&format!("{}/{name}", model.host), Always, &[]).await.unwrap_err();
         assert!(error.reason() == "ErrImagePull" && error.to_string().contains(expected), "{name}: {error}");
     }
-    assert_eq!(fs::read_dir(dir.path().join("images/tmp")).unwrap().count(), 0);
+    images.discard_unfinished(Duration::ZERO).await.unwrap();
+    let left = ["images/tmp", "images/tmp/unfinished"].map(|it| fs::read_dir(dir.path().join(it)).unwrap().count());
+    assert_eq!(left, [1, 0]);
     assert_eq!(mark(images.ensure(&format!("{}/app:1", model.host), Always, &[]).await), "fine");
 }
 
