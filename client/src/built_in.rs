@@ -19,11 +19,26 @@ pub enum Component {
     LocalStorage,
     /// The controller of HelmCharts, and the creation of their CRDs.
     Helm,
+    /// Cluster DNS.
+    Dns,
+    /// The links, addresses and routes of pods. CNI plugins then provide them.
+    PodNetwork,
+    /// The service proxy.
+    ServiceProxy,
 }
 
 impl Component {
-    const ALL: [Self; 6] =
-        [Self::LoadBalancer, Self::Ingress, Self::Gateway, Self::NetworkPolicy, Self::LocalStorage, Self::Helm];
+    const ALL: [Self; 9] = [
+        Self::LoadBalancer,
+        Self::Ingress,
+        Self::Gateway,
+        Self::NetworkPolicy,
+        Self::LocalStorage,
+        Self::Helm,
+        Self::Dns,
+        Self::PodNetwork,
+        Self::ServiceProxy,
+    ];
 
     /// Its name after `--disable`.
     pub fn name(self) -> &'static str {
@@ -34,10 +49,13 @@ impl Component {
             Self::NetworkPolicy => "network-policy",
             Self::LocalStorage => "local-storage",
             Self::Helm => "helm",
+            Self::Dns => "coredns",
+            Self::PodNetwork => "pod-network",
+            Self::ServiceProxy => "service-proxy",
         }
     }
 
-    fn bit(self) -> u8 {
+    fn bit(self) -> u16 {
         1 << (self as u8)
     }
 }
@@ -50,6 +68,7 @@ impl FromStr for Component {
             // The names in k3s.
             "servicelb" => Ok(Self::LoadBalancer),
             "traefik" => Ok(Self::Ingress),
+            "kube-proxy" => Ok(Self::ServiceProxy),
             _ => Self::ALL.into_iter().find(|component| component.name() == text).ok_or_else(|| {
                 format!("{text:?} cannot be disabled; the names are {}", Self::ALL.map(Self::name).join(", "))
             }),
@@ -59,7 +78,7 @@ impl FromStr for Component {
 
 /// A set of disabled components, written as names with commas between them. The default is empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Disabled(u8);
+pub struct Disabled(u16);
 
 impl Disabled {
     /// Whether `component` is disabled.
@@ -110,7 +129,7 @@ mod tests {
         assert!(disabled.contains(Component::Ingress) && !disabled.contains(Component::Gateway));
         assert_eq!("".parse(), Ok(Disabled::default()));
         assert!(Disabled::union(&[disabled, Component::Gateway.into()]).contains(Component::Gateway));
-        let error = "ingress,coredns".parse::<Disabled>().unwrap_err();
-        assert!(error.contains("\"coredns\"") && error.contains("gateway, network-policy"), "{error}");
+        let error = "ingress,scheduler".parse::<Disabled>().unwrap_err();
+        assert!(error.contains("\"scheduler\"") && error.contains("gateway, network-policy"), "{error}");
     }
 }

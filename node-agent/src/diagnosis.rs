@@ -5,7 +5,6 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::routing::get;
 use axum::{Json, Router};
-use client::built_in::Component;
 use serde_json::{Value, json};
 
 use crate::config::Config;
@@ -16,7 +15,7 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(config: Arc<Config>, opti
     let settings = json!({
         "allowed-unsafe-sysctls": options.allowed_unsafe_sysctls,
         "disable-image-sharing": options.images.disable_image_sharing,
-        "network-policy": !options.disabled.contains(Component::NetworkPolicy),
+        "network-policy": options.enforces_policies(),
         "pod-max-pids": options.protection.pod_max_pids,
         "seccomp-default": options.security.seccomp_default,
         "seccomp-refuse-socketcall": options.security.seccomp_refuse_socketcall,

@@ -41,12 +41,14 @@ pub use checkpoint::remove_checkpoint;
 pub use config::{Config, ServerTls};
 pub use container_logs::layout::VAR_LOG;
 pub use metrics::{record_api_request, record_certificate};
+pub use node_agent_network::cni::remove_names as remove_cni_names;
 pub use node_agent_network::dns::process::run as serve_dns;
 pub use node_agent_network::network::{self, PodRouting};
 pub use node_agent_network::service_proxy::{Destinations, observe_services};
 pub use node_agent_runtime::self_test::test_runtime;
 pub use node_agent_runtime::{cgroup, image, runtime};
 pub use node_agent_sys::name_service::use_builtin_name_services;
+pub use node_status::plugins::NETWORK_PLUGIN_NOT_READY;
 pub use options::{
     EvictionOptions, EvictionOptions as ProtectionOptions, ImageOptions, LocalMaster, NetworkOptions, Options,
     PodValidator, SecurityOptions, ServiceOptions,

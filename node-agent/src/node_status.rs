@@ -1,7 +1,12 @@
 //! Registers the Node, and patches its status on every change and every five minutes.
+//!
+//! As the kubelet does, the agent writes labels and annotations through the status subresource too. Add-ons such as Longhorn have a
+//! webhook for other updates of Nodes, which refuses them until its pod runs, and that pod may need this node.
 
+mod cloud;
 mod external_address;
 mod images;
+pub(crate) mod plugins;
 pub(crate) mod system;
 
 use std::collections::BTreeMap;
@@ -32,6 +37,7 @@ use crate::eviction::{EvictionManager, Pressure, Pressures};
 use crate::health;
 use crate::pod::status::seconds;
 use crate::runtime_handlers::{self, Handler};
+pub(crate) use cloud::Cloud;
 
 /// How often the machine is looked at.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -52,6 +58,7 @@ pub(crate) struct Inputs {
     /// The taints that the object is created with.
     pub(crate) taints: Vec<Taint>,
     pub(crate) external_address: Option<IpAddr>,
+    pub(crate) cloud: Cloud,
     pub(crate) devices: Arc<Devices>,
     pub(crate) eviction: Arc<EvictionManager>,
     pub(crate) images: Images,
@@ -66,6 +73,8 @@ pub(crate) struct Inputs {
 pub(crate) struct Readiness {
     pub(crate) runtime: Result<(), String>,
     pub(crate) network: Result<(), String>,
+    /// The CNI plugins, which pods on the host's network do not need.
+    pub(crate) plugins: Result<(), String>,
     /// Pods of the last agent run. A failure of `runtime` then leaves the node Ready, so that they stay in their Services.
     pub(crate) has_adopted_pods: bool,
     /// Why the node cannot start pods.
@@ -98,6 +107,7 @@ pub(crate) async fn try_register(inputs: &Inputs) -> Result<String, kube::Error>
             let metadata = json!({ "name": config.node_name, "labels": labels, "annotations": annotations });
             let object = json!({ "metadata": metadata, "spec": { "taints": taints } });
             let mut node: Node = serde_json::from_value(object).map_err(kube::Error::SerdeError)?;
+            inputs.cloud.prepare(&mut node);
             node.status =
                 Some(status(inputs, &NodeStatus::default(), &Readiness::starting(), apimachinery::clock::now()));
             let node = nodes.create(&PostParams::default(), &node).await?;
@@ -109,6 +119,9 @@ pub(crate) async fn try_register(inputs: &Inputs) -> Result<String, kube::Error>
             for taint in taints.iter().filter(|taint| set.iter().all(|other| other.key != taint.key)) {
                 tracing::warn!(key = taint.key, "the node is registered already: add this taint with `kubectl taint`");
             }
+            if let Some(advice) = inputs.cloud.advice(&node) {
+                tracing::warn!("{advice}");
+            }
             let present = node.metadata.labels.clone().unwrap_or_default();
             let is_current = labels.iter().all(|(key, value)| present.get(key).map(String::as_str) == value.as_str());
             let is_annotated =
@@ -117,7 +130,7 @@ pub(crate) async fn try_register(inputs: &Inputs) -> Result<String, kube::Error>
                 node
             } else {
                 let patch = Patch::Merge(json!({ "metadata": { "labels": labels, "annotations": annotations } }));
-                nodes.patch(&config.node_name, &PatchParams::default(), &patch).await?
+                nodes.patch_status(&config.node_name, &PatchParams::default(), &patch).await?
             }
         }
     };
@@ -127,11 +140,13 @@ pub(crate) async fn try_register(inputs: &Inputs) -> Result<String, kube::Error>
 impl Readiness {
     pub(crate) fn starting() -> Self {
         let message = || Err(STARTING.to_owned());
-        Self { runtime: message(), network: message(), has_adopted_pods: false, fault: None }
+        Self { runtime: message(), network: message(), plugins: Ok(()), has_adopted_pods: false, fault: None }
     }
 
     fn is_known(&self) -> bool {
-        [&self.runtime, &self.network].into_iter().all(|part| part.as_ref().err().is_none_or(|why| why != STARTING))
+        [&self.runtime, &self.network, &self.plugins]
+            .into_iter()
+            .all(|part| part.as_ref().err().is_none_or(|why| why != STARTING))
     }
 }
 
@@ -216,7 +231,7 @@ async fn report(
         Some(node) => Some(node),
         None => nodes.get_opt(&config.node_name).await?,
     };
-    let (metadata, old) = match known {
+    let (metadata, mut old) = match known {
         Some(node) => (node.metadata, node.status.unwrap_or_default()),
         // Someone has deleted the object of a living node: it comes back.
         None => {
@@ -224,13 +239,22 @@ async fn report(
             return Ok(());
         }
     };
+    if !inputs.network.is_built_in() {
+        plugins::hide_foreign_condition(&mut old);
+    }
     let mut new = status(inputs, &old, readiness, apimachinery::clock::now());
     let store = inputs.images.clone();
     if let Ok(listed) = tokio::task::spawn_blocking(move || images::largest(&store.list())).await {
         // The API omits an empty list, which is sent only to clear another.
         new.images = Some(listed).filter(|listed| !listed.is_empty() || old.images.is_some());
     }
-    let annotated = external_address::set(new.addresses.get_or_insert_default(), &metadata, inputs.external_address);
+    let mut annotated = None;
+    if inputs.cloud.owns_addresses(&metadata, &old) {
+        new.addresses.clone_from(&old.addresses);
+    } else {
+        annotated = external_address::set(new.addresses.get_or_insert_default(), &metadata, inputs.external_address);
+        inputs.cloud.annotate(&metadata, &mut annotated);
+    }
     // A strategic patch merges addresses by their type, and a dual-stack node has two of one type.
     let addresses = std::mem::replace(&mut new.addresses, old.addresses.clone());
     let mut sent = Ok(());
@@ -328,6 +352,9 @@ fn status(inputs: &Inputs, old: &NodeStatus, readiness: &Readiness, now: Timesta
     let pressures = inputs.eviction.pressures();
     let mut conditions = conditions(old.conditions.as_deref().unwrap_or_default(), &pressures, readiness, now);
     set_network_health(&mut conditions, &inputs.network.health().borrow(), now);
+    if !inputs.network.is_built_in() {
+        plugins::leave_condition(old, &mut conditions);
+    }
     status.conditions = Some(conditions);
     status
 }
@@ -361,6 +388,7 @@ fn verdicts(pressures: &Pressures, readiness: &Readiness) -> Vec<Verdict> {
     let missing: Vec<String> = [("runtime", &runtime), ("network", &readiness.network)]
         .into_iter()
         .filter_map(|(what, state)| state.as_ref().err().map(|why| format!("{what}: {why}")))
+        .chain(readiness.plugins.as_ref().err().map(|why| plugins::message(why)))
         .collect();
     let ready = match missing.is_empty() {
         true => Verdict {

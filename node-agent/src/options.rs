@@ -1,5 +1,6 @@
 //! The agent's optional settings. Each is a flag of `kontiki agent`, and its doc comment is the flag's help.
 
+mod cloud;
 mod eviction;
 mod images;
 mod network;
@@ -8,6 +9,7 @@ mod service;
 
 use clap::{Args, FromArgMatches};
 
+pub(crate) use cloud::CloudOptions;
 pub use eviction::{EvictionOptions, LocalMaster};
 pub use images::ImageOptions;
 pub use network::NetworkOptions;
@@ -51,6 +53,9 @@ pub struct Options {
     /// Readiness and graceful node shutdown.
     #[command(flatten)]
     pub service: ServiceOptions,
+    /// The external cloud provider.
+    #[command(flatten)]
+    pub(crate) cloud: CloudOptions,
     /// The built-in components that are turned off on this node.
     #[arg(skip)]
     pub disabled: client::built_in::Disabled,
@@ -71,6 +76,14 @@ pub struct Options {
     /// or revokes certificates.
     #[arg(skip)]
     pub client_verifier: Option<std::sync::Arc<dyn rustls::server::danger::ClientCertVerifier>>,
+}
+
+impl Options {
+    /// The rules of NetworkPolicies are tied to the links of the built-in pod network.
+    pub(crate) fn enforces_policies(&self) -> bool {
+        use client::built_in::Component;
+        !self.disabled.contains(Component::NetworkPolicy) && !self.disabled.contains(Component::PodNetwork)
+    }
 }
 
 impl Default for Options {

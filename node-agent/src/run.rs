@@ -15,6 +15,7 @@ use client::{EventRecorder, HttpSource};
 use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use node_agent_host::capacity;
+use node_agent_network::cni::Cni;
 use node_agent_network::network::{self, NetworkError, PodNetwork};
 use node_agent_network::network_policy::{self, NetworkPolicies};
 use node_agent_network::services::Services;
@@ -33,7 +34,7 @@ use crate::devices::{self, Devices};
 use crate::eviction::{self, EvictionManager};
 use crate::fence::Fences;
 use crate::node_status::{self, Readiness};
-use crate::options::{NetworkOptions, Options};
+use crate::options::Options;
 use crate::pod::admission::Admission;
 use crate::pod::table::PodTable;
 use crate::pod_workers::{Context, Manager, node_shutdown};
@@ -132,6 +133,7 @@ async fn open(
     let volume_manager =
         VolumeManager::open(config.clone(), checkpoint.clone(), kubelet_dir.clone(), node.clone(), recorder.clone());
     let devices = Devices::open(config.clone(), options.cdi_dirs.clone(), checkpoint.clone(), recorder.clone());
+    let (network, cni) = open_network(&config, &options).await?;
     Ok(Context {
         devices: devices.map_err(failed(&config.dir))?,
         volume_manager: volume_manager.map_err(failed(&config.dir))?,
@@ -140,10 +142,11 @@ async fn open(
         fences: Arc::new(Fences::new(&config, &runtime)),
         runtime,
         images: options.images.open(&config, image_sharing::other_nodes(&config, &options)).await?,
-        network: Arc::new(open_network(&config, &options.network).await?),
+        network,
+        cni,
         volumes: Volumes::new(config.client.clone(), checkpoint.clone(), kubelet_dir, var_log),
-        policies: NetworkPolicies::new(config.client.clone(), !options.disabled.contains(Component::NetworkPolicy)),
-        services: Services::default(),
+        policies: NetworkPolicies::new(config.client.clone(), options.enforces_policies()),
+        services: Services::new(options.network.cluster_dns.clone(), options.disabled.contains(Component::Dns)),
         static_pods: Arc::default(),
         suspicion: Notify::new(),
         table: PodTable::default(),
@@ -157,9 +160,12 @@ async fn open(
     })
 }
 
-async fn open_network(config: &Config, options: &NetworkOptions) -> Result<PodNetwork, NetworkError> {
+async fn open_network(config: &Config, options: &Options) -> Result<(Arc<PodNetwork>, Arc<Cni>), NetworkError> {
+    let (is_disabled, options) = (options.disabled.contains(Component::PodNetwork), &options.network);
     let network = PodNetwork::open_with(network_settings(config), options.pod_routing, options.pod_mtu).await?;
-    network.with_second_address(options.second_node_ip).await
+    let network = network.with_second_address(options.second_node_ip).await?;
+    let network = Arc::new(if is_disabled { network.without_built_in() } else { network });
+    Ok((network.clone(), Arc::new(Cni::open(network, options.plugins.clone()).await?)))
 }
 
 async fn run_until(config: Config, options: Options, shutdown: CancellationToken) -> Result<(), RunError> {
@@ -182,6 +188,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
         contact: context.contact.clone(),
         taints: context.options.register_with_taints.clone(),
         external_address: context.options.service.external_address,
+        cloud: node_status::Cloud::new(&context.options, config.node_ip),
         devices: context.devices.clone(),
         eviction: context.eviction.clone(),
         images: context.images.clone(),
@@ -323,7 +330,10 @@ pub async fn clean_up(config: &Config) -> Result<(), RunError> {
     dns::clean_up(&config.run_dir).await.map_err(failed(&config.run_dir))?;
     remove_checkpoint(&config.dir).map_err(failed(&config.dir))?;
     node_agent_host::files::remove_all(&eviction::ballast::path(&config.dir)).map_err(failed(&config.dir))?;
-    PodNetwork::open(network_settings(config)).await?.clean_up().await?;
+    let network = Arc::new(PodNetwork::open(network_settings(config)).await?);
+    let plugins = async { Cni::open(network.clone(), Options::default().network.plugins).await?.clean_up().await };
+    plugins.await.map_err(NetworkError::from)?;
+    network.clean_up().await?;
     let agent = config.agent_identity();
     let services = service_proxy::clean_up(&agent).await.map_err(RunError::Services);
     let policies = network_policy::clean_up(&agent).await.map_err(|error| RunError::Network(error.into()));

@@ -1,6 +1,7 @@
 //! Tests of the built program that take minutes. `make test-slow` runs them; they need root.
 
 mod acme;
+mod alerts;
 mod behind_nat;
 mod chaos_applications;
 mod chaos_clock;
@@ -9,12 +10,14 @@ mod chaos_installed;
 mod chaos_limits;
 mod chaos_together;
 mod chaos_traffic;
+mod csi_failover;
 mod fairness;
 mod gvisor;
 mod helm;
 #[path = "../processes/real_machines/hosts.rs"]
 mod hosts;
 mod install;
+mod kube_proxy;
 mod latency;
 mod leader_losses;
 mod lost_site;

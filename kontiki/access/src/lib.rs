@@ -7,6 +7,7 @@ pub mod backup_report;
 pub mod cluster;
 pub mod etcd;
 pub mod external_address;
+pub mod k3s_switches;
 pub mod kubeconfig;
 pub mod objects;
 pub mod routes;

@@ -70,9 +70,11 @@ pub struct AgentArgs {
     /// The parent cgroup of this node's pods
     #[arg(long, default_value = "kontiki")]
     pub cgroup_root: String,
-    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage, helm; give every machine the same
+    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage, helm, coredns, pod-network, service-proxy; give every machine the same
     #[arg(long, value_name = "NAME,...")]
     pub disable: Vec<Disabled>,
+    #[command(flatten)]
+    pub(crate) k3s: kontiki_access::k3s_switches::K3sSwitches,
     /// The flags that the node agent defines.
     #[command(flatten)]
     pub options: node_agent::Options,
@@ -85,6 +87,11 @@ pub struct AgentArgs {
 }
 
 impl AgentArgs {
+    /// The built-in components that are turned off, by any flag.
+    pub fn disabled(&self) -> Disabled {
+        self.k3s.with(&self.disable)
+    }
+
     /// For what outlives a reboot.
     pub(crate) fn state_dir(&self) -> PathBuf {
         self.dir.join("state")

@@ -58,7 +58,7 @@ async fn serve(args: AgentArgs, restart: &Restart) -> Result<()> {
     let config = config(&args, &node, link.client(), node_agent::ServerTls { certificate: serving.clone(), client_ca });
     let mut renewal = JoinSet::new();
     let mut options = args.options.clone();
-    options.disabled = client::built_in::Disabled::union(&args.disable);
+    options.disabled = args.disabled();
     options.protection.local_master = reservation::local_master(&args)?;
     options.network.second_node_ip = args.node_address.get(1).copied();
     // An agent with another directory may share the machine with other nodes.

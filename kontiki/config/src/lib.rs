@@ -226,6 +226,13 @@ fn unknown_key<'a>(key: &str, known: impl Iterator<Item = &'a String>) -> String
             "write each flag as a key of its own, such as `enable-admission-plugins: [DenyServiceExternalIPs]`"
                 .to_owned()
         }
+        _ if key == "kubelet-arg" => {
+            "write each flag as a key of its own, such as `cloud-provider: external` or `max-pods: 50`".to_owned()
+        }
+        _ if key == "disable-cloud-controller" => {
+            "none is built in, so remove the key; to run your own, write `cloud-provider: external` and `disable: [servicelb]`"
+                .to_owned()
+        }
         Some((0..=2, name)) => format!("did you mean {name:?}?"),
         _ => "the keys are the flags of `kontiki server --help` and `kontiki agent --help`".to_owned(),
     };
@@ -338,6 +345,11 @@ mod tests {
         let agent: AgentArgs = config.args_of(Service::Agent).unwrap();
         assert_eq!(Disabled::union(&server.disable).to_string(), "load-balancer,ingress,network-policy");
         assert_eq!(agent.disable, server.disable);
+        let k3s = "flannel-backend: none\ndisable-kube-proxy: true\ndisable-network-policy: true\ndisable: helm";
+        let config = Config::parse(k3s).unwrap();
+        let disabled = config.args_of::<ServerArgs>(Service::Server).unwrap().disabled();
+        assert_eq!(disabled.to_string(), "network-policy,helm,pod-network,service-proxy");
+        assert_eq!(config.args_of::<AgentArgs>(Service::Agent).unwrap().disabled(), disabled);
         assert!(format!("{:#}", Config::parse("disable: dns").unwrap_err()).contains("the names are load-balancer"));
     }
 
@@ -354,8 +366,12 @@ mod tests {
         for (text, complaint) in [
             ("node-labels: [a=b]", "unknown key \"node-labels\": did you mean \"node-label\"?"),
             ("TLS_SAN: a", "did you mean \"tls-san\"?"),
-            ("flannel-backend: vxlan", "kontiki agent --help"),
+            ("flannel-iface: eth1", "kontiki agent --help"),
+            ("flannel-backend: vxlan", "--pod-routing=vxlan"),
             ("dir: /data", "server-dir"),
+            ("kubelet-arg: [cloud-provider=external]", "such as `cloud-provider: external`"),
+            ("disable-cloud-controller: true", "write `cloud-provider: external`"),
+            ("cloud-provider: aws", "write `external`"),
             ("api-port: 70000", "key \"api-port\": invalid value '70000': "),
             ("api-port: [1, 2]", "one value"),
             ("init: 3", "true or false"),

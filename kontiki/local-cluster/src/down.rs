@@ -161,6 +161,8 @@ pub fn mounts_below(dir: &Path) -> Vec<(PathBuf, String)> {
 
 /// Also detaches the loop devices of block volumes, which no mount holds.
 fn unmount_all(dir: &Path) -> Result<()> {
+    let pods = namespaces(std::iter::empty(), dir);
+    node_agent::remove_cni_names(&pods).context("cannot remove the pods' network namespaces")?;
     for (path, _) in mounts_below(dir) {
         match umount2(&path, MntFlags::MNT_DETACH) {
             Ok(()) | Err(nix::errno::Errno::EINVAL | nix::errno::Errno::ENOENT) => {}

@@ -319,8 +319,9 @@ impl Up {
         let (masters, nodes) = (self.cluster.masters().count(), self.cluster.workers().count());
         say(&format!("{masters} of {masters} masters serve ({})", self.elapsed()));
         if nodes > 0 {
-            watcher.nodes(self).await?;
-            say(&format!("{nodes} of {nodes} nodes are Ready ({})", self.elapsed()));
+            let waiting = watcher.nodes(self).await?;
+            say(&format!("{} of {nodes} nodes are Ready ({})", nodes - waiting.len(), self.elapsed()));
+            waiting.iter().for_each(|reason| say(reason));
         }
         rejoin::forget(&self.cluster)?;
         let address = ([127, 0, 0, 1], self.cluster.proxy_port).into();

@@ -90,9 +90,11 @@ pub struct ServerArgs {
     /// Free addresses in the nodes' subnet for Services of type LoadBalancer, as FIRST-LAST or CIDR; give every master the same
     #[arg(long, value_name = "RANGE,...")]
     pub load_balancer_pool: Vec<controllers::load_balancer::Pool>,
-    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage, helm; give every machine the same
+    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage, helm, coredns, pod-network, service-proxy; give every machine the same
     #[arg(long, value_name = "NAME,...")]
     pub disable: Vec<Disabled>,
+    #[command(flatten)]
+    pub(crate) k3s: kontiki_access::k3s_switches::K3sSwitches,
     /// The image that runs Helm for a HelmChart without a jobImage; give every master the same
     #[arg(long, value_name = "IMAGE", default_value = controllers::helm::DEFAULT_IMAGE)]
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -153,6 +155,11 @@ pub struct ServerArgs {
 }
 
 impl ServerArgs {
+    /// The built-in components that are turned off, by any flag.
+    pub fn disabled(&self) -> Disabled {
+        self.k3s.with(&self.disable)
+    }
+
     /// The DNS names and IP addresses that the API's certificate has beyond the usual ones.
     pub fn extra_names(&self) -> Vec<String> {
         let addresses = self.api_vip.iter().chain(&self.external_address).map(IpAddr::to_string);

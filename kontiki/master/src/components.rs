@@ -61,6 +61,8 @@ pub(crate) fn api_server(
         dialer,
     };
     let mut admission = AdmissionOptions::enabling(&args.enable_admission_plugins)?;
+    admission.is_dns_disabled = args.disabled().contains(client::built_in::Component::Dns);
+    admission.is_service_proxy_disabled = args.disabled().contains(client::built_in::Component::ServiceProxy);
     admission.virtual_address = args.api_vip;
     admission.external_address = args.external_address;
     admission.not_ready_toleration_seconds = Some(args.default_not_ready_toleration_seconds);
@@ -121,7 +123,7 @@ pub(crate) fn controllers_and_scheduler(
     let server = api.clone();
     options.renewals = Some(controllers::caches::Renewals::new(move |node, stored| server.last_renewal(node, stored)));
     options.terminated_pod_gc_threshold = Some(args.terminated_pod_gc_threshold);
-    options.disabled = client::built_in::Disabled::union(&args.disable);
+    options.disabled = args.disabled();
     options.load_balancer = load_balancer(master, args)?;
     options.helm = Some(helm(args));
     options.acme = args.acme.options()?;

@@ -11,8 +11,9 @@ mod modules;
 mod plan;
 mod ports;
 mod restic;
+mod system;
 
 pub use checks::{check, free_port, load_modules, machine};
 pub use findings::{Finding, Findings, Level};
 pub use plan::Plan;
-pub use ports::{Port, master_ports, node_ports};
+pub use ports::{Port, master_ports, node_ports, node_ports_with};

@@ -45,6 +45,11 @@ pub fn master_ports(api: u16, client: u16, peer: u16) -> Vec<Port> {
     vec![Port::tcp(api, "the Kubernetes API"), Port::tcp(client, "the etcd API"), Port::tcp(peer, "Raft")]
 }
 
+/// As [`node_ports`]. Without the built-in pod network, the port of VXLAN is free for a CNI plugin.
+pub fn node_ports_with(has_pod_network: bool) -> Vec<Port> {
+    node_ports().into_iter().filter(|port| has_pod_network || *port != VXLAN).collect()
+}
+
 /// The ports of a machine that runs pods.
 pub fn node_ports() -> Vec<Port> {
     vec![Port::tcp(10250, "the kubelet API"), Port::udp(DNS, "cluster DNS"), Port::tcp(DNS, "cluster DNS"), VXLAN]

@@ -46,7 +46,8 @@ pub(super) async fn run(plan: &mut Plan, manager: &Manager, say: &mut dyn FnMut(
         token = token.or(args.token.as_deref().map(token::from_flag).transpose()?);
         node(args, plan.server.as_ref(), token.as_ref(), manager).await?;
         needs.dirs.push(args.dir.clone());
-        needs.ports.extend(kontiki_preflight::node_ports());
+        let has_pod_network = !args.disabled().contains(client::built_in::Component::PodNetwork);
+        needs.ports.extend(kontiki_preflight::node_ports_with(has_pod_network));
     }
     let findings = kontiki_preflight::machine(&needs);
     let warnings = findings.problems();

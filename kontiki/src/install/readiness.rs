@@ -104,7 +104,10 @@ pub(super) async fn node(manager: &Manager, args: &AgentArgs, node: &Node, say: 
         let status = found.context("its Node is not registered")?.status.unwrap_or_default();
         let ready = status.conditions.into_iter().flatten().find(|condition| condition.type_ == "Ready");
         let ready = ready.context("its Node has no status")?;
-        ensure!(ready.status == "True", "its Node is not Ready: {}", ready.message.unwrap_or_default());
+        let message = ready.message.unwrap_or_default();
+        // A CNI plugin is installed once there is a cluster.
+        let lacks_plugin = message.starts_with(node_agent::NETWORK_PLUGIN_NOT_READY);
+        ensure!(ready.status == "True" || lacks_plugin, "its Node is not Ready: {message}");
         // After a restart, the status may still be the former process's.
         let pods = status.capacity.as_ref().and_then(|capacity| capacity.get("pods")?.0.parse::<u32>().ok());
         ensure!(pods == Some(args.max_pods), "its Node does not show --max-pods yet");

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use clap::{Args as _, Command, parser::ValueSource};
+use kontiki_access::k3s_switches::K3sSwitches;
 use kontiki_config::{Config, Service};
 use kontiki_master::{SavedFlags, ServerArgs};
 
@@ -33,7 +34,7 @@ const OF_MASTERS: [&str; 22] = [
     "tls-san",
 ];
 const PREFIXES: [&str; 6] = ["acme-", "audit-", "authentication-", "authorization-", "helm-", "oidc-"];
-const OF_NODES: [&str; 2] = ["disable", "pod-routing"];
+const OF_NODES: [&str; 4] = ["cloud-provider", "cni", "disable", "pod-routing"];
 /// Those of them that name a file to read.
 const FILES: [&str; 11] = [
     "acme-ca-file",
@@ -58,7 +59,7 @@ fn is_masters(key: &str) -> bool {
 
 /// Whether backups keep this setting.
 pub(super) fn is_saved(key: &str) -> bool {
-    is_masters(key) || OF_NODES.contains(&key) || OF_SUCCESSOR.contains(&key)
+    is_masters(key) || [&OF_NODES[..], &K3sSwitches::KEYS, &OF_SUCCESSOR].iter().any(|keys| keys.contains(&key))
 }
 
 /// What backups keep of the settings of this process, which is `kontiki server`: from its flags, variables and file.
@@ -87,10 +88,11 @@ pub(crate) fn of_this_master(args: &ServerArgs) -> Result<SavedFlags> {
 /// The flags for `kontiki install SERVICE`, each after a space and quoted for a shell.
 pub(super) fn flags(config: &Config, service: Service) -> String {
     let mut shared = config.clone();
-    shared.0.retain(|key, _| OF_NODES.contains(&key.as_str()) || (service == Service::Server && is_masters(key)));
+    let is_of_nodes = |key: &str| OF_NODES.contains(&key) || K3sSwitches::KEYS.contains(&key);
+    shared.0.retain(|key, _| is_of_nodes(key) || (service == Service::Server && is_masters(key)));
     let mut flags = shared.flags_of(service);
     if service == Service::Server {
-        shared.0.remove("disable");
+        shared.0.retain(|key, _| key != "disable" && !K3sSwitches::KEYS.contains(&key.as_str()));
         flags.extend(shared.flags_of(Service::Agent));
     }
     flags.iter().flat_map(|flag| [" ".to_owned(), quoted(flag)]).collect()

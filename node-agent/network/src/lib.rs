@@ -1,8 +1,9 @@
-//! A node's network: the pod [`network`], Services ([`service_proxy`]), [`network_policy`], [`load_balancer`] addresses and cluster [`dns`].
+//! A node's network: the pod [`network`] and [`cni`] plugins, Services ([`service_proxy`]), [`network_policy`], [`load_balancer`] addresses and cluster [`dns`].
 //!
 //! Each service has its own `Inputs`, and a `run` that returns its task. The task is boxed so that it is compiled here, and not
 //! again in the crate that spawns it. Nothing here knows the kubelet or the container runtime.
 
+pub mod cni;
 pub mod dns;
 mod helper_process;
 mod listener;

@@ -11,6 +11,7 @@ pub mod announce;
 pub mod cidr;
 mod diagnosis;
 mod firewall;
+mod foreign;
 pub mod gateway;
 pub mod host_ports;
 pub(crate) mod iptables;
@@ -21,7 +22,7 @@ pub mod netns;
 mod node_address;
 pub mod node_routes;
 mod places;
-mod pod_locks;
+pub(crate) mod pod_locks;
 mod probe;
 mod reconcile;
 mod routes;
@@ -33,7 +34,7 @@ pub mod virtual_address;
 pub(crate) mod vxlan;
 pub mod wireguard;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -136,7 +137,10 @@ struct Outside {
 pub struct PodNetwork {
     settings: Settings,
     prefix: String,
+    is_built_in: bool,
     pool: Mutex<AddressPool>,
+    /// The addresses that CNI plugins gave, by pod UID.
+    foreign: Mutex<BTreeMap<String, Vec<IpAddr>>>,
     firewall: Arc<Firewall>,
     host: Host,
     /// That of pods, unless WireGuard needs a smaller one.
@@ -211,7 +215,9 @@ impl PodNetwork {
         Ok(Self {
             firewall: Arc::new(Firewall::open(&settings, &prefix)?),
             prefix,
+            is_built_in: true,
             pool: Mutex::new(pool),
+            foreign: Mutex::default(),
             host,
             mtu: mtu.unwrap_or(path_mtu.saturating_sub(overhead)),
             given_mtu: mtu,
@@ -259,7 +265,8 @@ impl PodNetwork {
 
     /// The addresses of [`Self::is_pod`].
     pub(crate) fn pod_ranges(&self) -> Vec<Cidr> {
-        self.pool.lock().ranges()
+        let own = self.pool.lock().ranges();
+        [own, self.foreign_ranges()].concat()
     }
 
     /// Gives a pod the addresses that the cluster knows it by, if a loss of power has taken their record.
@@ -332,7 +339,7 @@ impl PodNetwork {
 
     /// Whether an address is one that pods of this node may have.
     pub fn is_pod(&self, address: IpAddr) -> bool {
-        self.pool.lock().holds(address)
+        self.pool.lock().holds(address) || self.foreign.lock().values().flatten().any(|own| *own == address)
     }
 
     /// Gives the pod its namespace, addresses and routes. Idempotent; a repeated call answers the same.
@@ -383,8 +390,8 @@ impl PodNetwork {
 
     /// The pod's addresses, if it has some.
     pub fn addresses(&self, uid: &str) -> Option<Vec<IpAddr>> {
-        let pool = self.pool.lock();
-        pool.addresses(uid)
+        let foreign = self.foreign.lock().get(uid).cloned();
+        foreign.or_else(|| self.pool.lock().addresses(uid))
     }
 
     /// The UIDs of the pods that have addresses.
@@ -423,6 +430,11 @@ impl PodNetwork {
     /// Removes all namespaces, links, routes, addresses and firewall rules of this agent.
     pub async fn clean_up(&self) -> Result<(), NetworkError> {
         self.retain(&BTreeSet::new()).await?;
+        self.remove_from_host().await
+    }
+
+    /// Removes what is not a single pod's.
+    async fn remove_from_host(&self) -> Result<(), NetworkError> {
         for link in probe::LINKS {
             veth::disconnect(&self.host, &veth::link_name(&self.prefix, link)).await?;
         }
@@ -484,13 +496,13 @@ pub(crate) mod tests {
     use super::*;
 
     /// A host in a namespace of its own, with an uplink, as `kontiki up` makes them.
-    pub(super) struct TestHost {
+    pub(crate) struct TestHost {
         dir: tempfile::TempDir,
         path: PathBuf,
     }
 
     impl TestHost {
-        pub(super) fn new() -> Self {
+        pub(crate) fn new() -> Self {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join("host");
             netns::create(&path).unwrap();
@@ -507,7 +519,7 @@ pub(crate) mod tests {
         }
 
         /// Runs a future on a thread that stands in the host's namespace.
-        pub(super) fn run<F: Future<Output = ()>>(&self, f: impl FnOnce(Settings) -> F + Send + 'static) {
+        pub(crate) fn run<F: Future<Output = ()>>(&self, f: impl FnOnce(Settings) -> F + Send + 'static) {
             let settings = self.settings();
             netns::within(&self.path, move || {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -531,11 +543,11 @@ pub(crate) mod tests {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    pub(super) fn inside<T: Send + 'static>(namespace: &Path, work: impl FnOnce() -> T + Send + 'static) -> T {
+    pub(crate) fn inside<T: Send + 'static>(namespace: &Path, work: impl FnOnce() -> T + Send + 'static) -> T {
         netns::within(namespace, || Ok(work())).unwrap()
     }
 
-    pub(super) async fn uplink(address: &str) {
+    pub(crate) async fn uplink(address: &str) {
         let (handle, _connection) = netlink::open().unwrap();
         handle.link().add(rtnetlink::LinkVeth::new("up0", "up1").build()).execute().await.unwrap();
         netlink::set_up(&handle, "up1").await.unwrap();

@@ -72,7 +72,7 @@ pub struct Inputs {
     pub node: watch::Receiver<Option<Node>>,
     /// The port of the kubelet API, which no Service may take.
     pub kubelet_port: u16,
-    /// The port at which this agent answers DNS queries.
+    /// The port at which this agent answers DNS queries; 0 if it does not.
     pub dns_port: u16,
     /// Receives the names of Services.
     pub zone: Zone,
@@ -103,6 +103,29 @@ pub fn run_with_events(
     Box::pin(program(inputs, Some(recorder), services, slices, shutdown))
 }
 
+/// For a node with another proxy: removes the rules of an earlier agent, and follows Services only for DNS, pods and load balancers.
+pub fn run_without_rules(
+    inputs: Inputs,
+    services: mpsc::Receiver<Change<Service>>,
+    slices: mpsc::Receiver<Change<EndpointSlice>>,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        if let Err(error) = clean_up(inputs.network.agent()).await {
+            tracing::warn!(%error, "cannot remove the rules of Services");
+        }
+        feed(NoRules, inputs, None, services, slices, shutdown).await;
+    })
+}
+
+struct NoRules;
+
+impl Filter for NoRules {
+    async fn sync(&mut self, _known: &Known, _update: Update, _check: bool) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 async fn program(
     inputs: Inputs,
     recorder: Option<EventRecorder>,
@@ -110,9 +133,19 @@ async fn program(
     slices: mpsc::Receiver<Change<EndpointSlice>>,
     shutdown: CancellationToken,
 ) {
-    let (sender, places) = watch::channel(place(&inputs));
     let kernel = Kernel::new(&table(inputs.network.agent()), inputs.network.pod_link_prefix());
-    let filter = Loopback::new(HealthChecks::new(kernel));
+    feed(Loopback::new(HealthChecks::new(kernel)), inputs, recorder, services, slices, shutdown).await;
+}
+
+async fn feed(
+    filter: impl Filter,
+    inputs: Inputs,
+    recorder: Option<EventRecorder>,
+    services: mpsc::Receiver<Change<Service>>,
+    slices: mpsc::Receiver<Change<EndpointSlice>>,
+    shutdown: CancellationToken,
+) {
+    let (sender, places) = watch::channel(place(&inputs));
     let known = Known {
         zone: Some(inputs.zone.clone()),
         balancers: inputs.balancers.clone(),
@@ -139,7 +172,7 @@ fn place(inputs: &Inputs) -> Place {
         silent_nodes: inputs.network.silent_nodes.borrow().clone(),
         pod_health: inputs.network.pod_health.borrow().clone(),
         kubelet_port: inputs.kubelet_port,
-        dns_port: Some(inputs.dns_port),
+        dns_port: Some(inputs.dns_port).filter(|port| *port != 0),
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use apimachinery::node_network::{DEFAULT_PORT, PORT_MAX};
 use clap::Args;
+use node_agent_network::cni::CniOptions;
 use node_agent_network::network::PodRouting;
 use node_agent_network::network::cidr::Cidr;
 use node_agent_network::network::wireguard::Implementation;
@@ -16,6 +17,9 @@ pub struct NetworkOptions {
     /// The resolver configuration for pods and for names outside the cluster, in place of /etc/resolv.conf
     #[arg(long, value_name = "FILE", value_parser = readable_file)]
     pub resolv_conf: Option<PathBuf>,
+    /// The name servers of new pods [default: the addresses of the Service kube-system/kube-dns]
+    #[arg(long, value_name = "IP,...", value_delimiter = ',')]
+    pub cluster_dns: Vec<IpAddr>,
     /// Networks that have a route to pods, and should see pod addresses instead of the node's
     #[arg(long, value_name = "CIDR,...", value_delimiter = ',')]
     pub non_masquerade_cidrs: Vec<Cidr>,
@@ -32,6 +36,9 @@ pub struct NetworkOptions {
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(PORT_MAX)))]
     pub wireguard_port: u16,
+    /// CNI plugins.
+    #[command(flatten)]
+    pub plugins: CniOptions,
     /// The node's address of the other IP family. A dual-stack node without one looks on the link of its primary address.
     #[arg(skip)]
     pub second_node_ip: Option<IpAddr>,

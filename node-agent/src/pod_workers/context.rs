@@ -6,6 +6,7 @@ use std::sync::Arc;
 use client::EventRecorder;
 use k8s_openapi::api::core::v1::Node;
 use node_agent_host::capacity::Amounts;
+use node_agent_network::cni::Cni;
 use node_agent_network::network::PodNetwork;
 use node_agent_network::network_policy::NetworkPolicies;
 use node_agent_network::services::Services;
@@ -42,6 +43,7 @@ pub(crate) struct Context {
     pub(crate) runtime: Runtime,
     pub(crate) images: Images,
     pub(crate) network: Arc<PodNetwork>,
+    pub(crate) cni: Arc<Cni>,
     pub(crate) policies: NetworkPolicies,
     pub(crate) volumes: Volumes,
     pub(crate) volume_manager: Arc<VolumeManager>,

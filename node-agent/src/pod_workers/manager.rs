@@ -292,6 +292,7 @@ impl Manager {
         }
         self.context.volume_manager.retain(&alive);
         self.context.devices.retain(|uid| alive.contains(uid));
+        self.context.cni.retain(&alive);
         if let Err(error) = self.context.network.retain(&alive).await {
             tracing::warn!(%error, "cannot remove stale pod networks");
         }

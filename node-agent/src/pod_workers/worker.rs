@@ -168,6 +168,8 @@ struct Worker {
     is_new_peer: bool,
     /// The failures that may be the node's fault, since a container last started.
     failed_tries: u32,
+    /// How often in a row the CNI plugins have failed to add the pod.
+    plugin_failures: u32,
     deleted: bool,
 }
 
@@ -212,6 +214,7 @@ impl Worker {
             is_judged: false,
             is_new_peer: false,
             failed_tries: 0,
+            plugin_failures: 0,
             deleted: false,
             desired,
             context,

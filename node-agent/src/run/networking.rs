@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use client::HttpSource;
 use client::built_in::Component;
-use client::changes::follow;
+use client::changes::{Change, follow};
+use client::event_recorder::{Note, Severity, node_reference};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use node_agent_network::load_balancer::{self, Balancers};
 use node_agent_network::network::{monitor, node_routes, service_routes, wireguard};
@@ -24,6 +25,7 @@ use crate::pod_workers::Context;
 /// The running DNS server.
 pub(super) struct Names {
     zone: dns::Zone,
+    /// 0 with `--disable coredns`.
     port: u16,
 }
 
@@ -33,7 +35,10 @@ pub(super) async fn serve_names(tasks: &mut Tasks, context: &Context) -> io::Res
     let zone = dns::Zone::new(&config.cluster_domain);
     let inputs = dns::Inputs { network: context.network.clone(), resolver_file: options.resolver_file().to_owned() };
     let port;
-    if let Some(program) = &options.dns_program {
+    if context.options.disabled.contains(Component::Dns) {
+        dns::clean_up(&config.run_dir).await?;
+        port = 0;
+    } else if let Some(program) = &options.dns_program {
         let supervisor = dns::Supervisor::open(program, &config.run_dir, config.node_ip).await?;
         port = supervisor.port();
         tasks.spawn_until_stop("names", supervisor.run(inputs, zone.clone()));
@@ -54,7 +59,15 @@ pub(super) fn start(
     readiness: &Arc<watch::Sender<Readiness>>,
 ) -> Arc<monitor::Inputs> {
     let Context { config, network, recorder, .. } = context;
-    start_routes(tasks, context, own, readiness.clone());
+    let custom = (names.port != 0).then(|| names.zone.custom().clone());
+    if let Some(custom) = custom.clone() {
+        tasks.spawn_until_stop(
+            "custom names",
+            custom.follow(config.client.clone(), &context.checkpoint, recorder.clone()),
+        );
+    }
+    start_routes(tasks, context, own, readiness.clone(), custom);
+    start_plugins(tasks, context, readiness.clone());
     let policies = network_policy::Inputs {
         network: network.clone(),
         dns_port: names.port,
@@ -78,11 +91,27 @@ pub(super) fn start(
     monitor
 }
 
+fn start_plugins(tasks: &mut Tasks, context: &Context, readiness: Arc<watch::Sender<Readiness>>) {
+    let Context { config, options, recorder, .. } = context;
+    let report = move |plugins: Result<(), String>| {
+        readiness.send_if_modified(|readiness| std::mem::replace(&mut readiness.plugins, plugins) != readiness.plugins);
+    };
+    tasks.spawn_until_stop("CNI", context.cni.clone().run(&config.node_name, recorder.clone(), Box::new(report)));
+    if !options.enforces_policies() && !options.disabled.contains(Component::NetworkPolicy) {
+        let message = "Without the built-in pod network, NetworkPolicies hold only if a CNI plugin enforces them. \
+                       Add --disable=network-policy to end this warning";
+        tracing::warn!("{message}");
+        let (about, reason) = (node_reference(&config.node_name), "NetworkPolicyNotEnforced".to_owned());
+        recorder.record(Note { about, severity: Severity::Warning, reason, message: message.to_owned() });
+    }
+}
+
 fn start_routes(
     tasks: &mut Tasks,
     context: &Context,
     own: watch::Sender<Option<Node>>,
     readiness: Arc<watch::Sender<Readiness>>,
+    names: Option<dns::Custom>,
 ) {
     let client = &context.config.client;
     let report = move |network: Result<(), String>| {
@@ -104,11 +133,29 @@ fn start_routes(
         "watch nodes",
         follow(context.checkpoint.recording(node_routes::source(client.clone())), sender),
     );
+    let nodes = name_nodes(tasks, names, nodes);
     tasks.spawn("nodes", node_routes::run(inputs, nodes, tasks.stop_token()));
     tasks.spawn_until_stop(
         "service routes",
         service_routes::run(context.network.clone(), client.clone(), &context.checkpoint),
     );
+}
+
+/// Shows DNS the changes of the Nodes as they pass.
+fn name_nodes(
+    tasks: &mut Tasks,
+    names: Option<dns::Custom>,
+    mut changes: mpsc::Receiver<Change<Node>>,
+) -> mpsc::Receiver<Change<Node>> {
+    let Some(names) = names else { return changes };
+    let (sender, passed) = mpsc::channel(CHANGES_MAX);
+    tasks.spawn_until_stop("node names", async move {
+        while let Some(change) = changes.recv().await {
+            names.take_nodes(&change);
+            sender.send(change).await.ok();
+        }
+    });
+    passed
 }
 
 fn start_load_balancer(tasks: &mut Tasks, context: &Context, readiness: watch::Receiver<Readiness>) -> Balancers {
@@ -146,10 +193,11 @@ fn start_service_proxy(tasks: &mut Tasks, context: &Context, names: Names, balan
     let (sender, slices) = mpsc::channel(CHANGES_MAX);
     tasks.spawn_until_stop("watch endpoint slices", follow(source(), sender));
     let slices = super::api_endpoints::translate(tasks, context, slices);
-    tasks.spawn(
-        "services",
-        service_proxy::run_with_events(inputs, context.recorder.clone(), services, slices, tasks.stop_token()),
-    );
+    let proxy = match context.options.disabled.contains(Component::ServiceProxy) {
+        true => service_proxy::run_without_rules(inputs, services, slices, tasks.stop_token()),
+        false => service_proxy::run_with_events(inputs, context.recorder.clone(), services, slices, tasks.stop_token()),
+    };
+    tasks.spawn("services", proxy);
 }
 
 /// What the network's services may ask the kubelet.
@@ -175,7 +223,8 @@ impl Kubelet {
 
 impl load_balancer::NodeState for Kubelet {
     fn is_network_ready(&self) -> bool {
-        self.readiness.borrow().network.is_ok()
+        let readiness = self.readiness.borrow();
+        readiness.network.is_ok() && readiness.plugins.is_ok()
     }
 
     fn is_in_contact(&self) -> bool {

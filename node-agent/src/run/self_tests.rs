@@ -27,7 +27,9 @@ struct Node {
 /// The readiness of an agent that has tested nothing yet.
 pub(super) fn first_readiness(context: &Context) -> Readiness {
     let mut pods = context.runtime.pods().into_iter().filter(|pod| pod.spec.uid != self_test::UID);
-    Readiness { has_adopted_pods: pods.any(|pod| pod.state == SandboxState::Ready), ..Readiness::starting() }
+    let starting = Readiness::starting();
+    let plugins = if context.cni.is_used() { starting.network.clone() } else { Ok(()) };
+    Readiness { has_adopted_pods: pods.any(|pod| pod.state == SandboxState::Ready), plugins, ..starting }
 }
 
 pub(super) async fn run(context: Arc<Context>, readiness: Arc<watch::Sender<Readiness>>, stop: CancellationToken) {
@@ -54,7 +56,7 @@ impl Subject for Node {
         let result = health::check_disks(config, Writes::All).await.and(container);
         result.inspect_err(|why| tracing::warn!(why, "the node's self-test has failed"))?;
         // After a reboot, the test must not take an address that a pod is about to get back.
-        if is_starting || self.readiness.borrow().network.is_err() {
+        if is_starting || self.readiness.borrow().network.is_err() || !network.is_built_in() {
             return Ok(());
         }
         health::check_network(network).await

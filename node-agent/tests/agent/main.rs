@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod cni;
 mod devices;
 mod eviction;
 mod fake_api;
@@ -122,6 +123,8 @@ impl Host {
         options.disabled = self.disabled;
         options.var_log = self.var_log.clone();
         options.pod_manifest_path = Some(self.dir.path().join("pod-manifests"));
+        options.network.plugins.cni_conf_dir = self.dir.path().join("cni");
+        options.network.plugins.cni_bin_dir = vec![self.dir.path().join("cni"), "/usr/lib/cni".into()];
         options.cdi_dirs = Some(vec![self.dir.path().join("cdi")]);
         let run = node_agent::run_with(self.config(), options, stop.clone());
         let task = tokio::spawn(async move { run.await.unwrap() });

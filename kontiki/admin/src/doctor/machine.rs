@@ -49,7 +49,8 @@ pub(super) async fn check(role: Role, dir: Option<&Path>) -> Findings {
     }
     if plan.pods {
         let node = Node::load(&agent.dir).ok().flatten();
-        plan.ports.extend(kontiki_preflight::node_ports());
+        let has_pod_network = !agent.disabled().contains(client::built_in::Component::PodNetwork);
+        plan.ports.extend(kontiki_preflight::node_ports_with(has_pod_network));
         plan.address = plan.address.or(agent.node_address.first().copied()).or(node.map(|node| node.address));
         plan.dirs.push(agent.dir.clone());
     }

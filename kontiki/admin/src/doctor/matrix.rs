@@ -77,7 +77,7 @@ pub(super) struct Matrix(Vec<Row>);
 pub(super) async fn measure(kube: &kube::Client, from: &[String], ready: &BTreeSet<&str>) -> (Matrix, Vec<Finding>) {
     let requests: Vec<_> =
         from.iter().map(|node| get::<Row>(kube, format!("/api/v1/nodes/{node}/proxy/network"))).collect();
-    let (mut matrix, mut findings) = (Matrix::default(), Vec::new());
+    let (mut matrix, mut findings, mut foreign) = (Matrix::default(), Vec::new(), Vec::new());
     for (node, row) in from.iter().zip(join_all(requests).await) {
         match row {
             Ok(mut row) => {
@@ -85,12 +85,17 @@ pub(super) async fn measure(kube: &kube::Client, from: &[String], ready: &BTreeS
                 row.peers.retain(|peer| ready.contains(peer.node.as_str()));
                 matrix.0.push(row);
             }
+            Err(error) if refusal(&error).0 == Some(501) => foreign.push(node.clone()),
             Err(error) => findings.push(Finding::failed(
                 "traffic",
                 format!("node {node} cannot probe the pod network: {}", refusal(&error).1),
                 format!("run `sudo kontiki doctor --role agent` on {node}, and read its agent's log"),
             )),
         }
+    }
+    if !foreign.is_empty() {
+        findings
+            .push(Finding::skipped("traffic", format!("CNI plugins provide the pod network of {}", listed(&foreign))));
     }
     findings.extend(matrix.findings());
     (matrix, findings)
@@ -116,7 +121,8 @@ impl Matrix {
                     lost.entry(problem).or_default().push(format!("{} -> {to}", row.node));
                 }
             }
-            let absent = "the Service kube-system/kube-dns is missing: the leader's log says why it cannot be created";
+            let absent = "the Service kube-system/kube-dns is missing: with --disable coredns, install a DNS server; \
+                          otherwise the leader's log says why it cannot be created";
             if let Some(problem) = row.dns.as_ref().map_or(Some(absent), Check::failure) {
                 unresolved.entry(problem).or_default().push(row.node.clone());
             }

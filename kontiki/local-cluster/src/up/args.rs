@@ -50,7 +50,7 @@ pub struct UpArgs {
     /// Addresses for Services of type LoadBalancer; `auto` takes some of the hosts' network, `none` uses the nodes' own. Remembered
     #[arg(long, value_name = "RANGE,...")]
     pub(crate) load_balancer_pool: Option<String>,
-    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage, helm. Remembered until --disable=
+    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage, helm, coredns, pod-network, service-proxy. Remembered until --disable=
     #[arg(long, value_name = "NAME,...")]
     pub(crate) disable: Vec<client::built_in::Disabled>,
     /// A flag for every `kontiki agent`; repeatable. Remembered until others are given; an empty one clears them

@@ -86,21 +86,26 @@ impl Watcher {
         .await
     }
 
-    /// All nodes are Ready.
-    pub(super) async fn nodes(&self, up: &mut Up) -> Result<()> {
+    /// All nodes are Ready, or lack only their CNI plugin, which is installed afterwards. Returns the reasons of those.
+    pub(super) async fn nodes(&self, up: &mut Up) -> Result<Vec<String>> {
         until(
             "not all nodes are Ready",
             || up.tend(),
             async || {
                 let found = objects::nodes(&self.kube).await?;
+                let mut waiting = Vec::new();
                 for name in &self.nodes {
                     let node = found
                         .iter()
                         .find(|node| node.name == *name)
                         .with_context(|| format!("{name} is not registered"))?;
-                    anyhow::ensure!(node.ready, "{name} is not Ready: {}", node.reason);
+                    if !node.ready {
+                        let reason = format!("{name} is not Ready: {}", node.reason);
+                        anyhow::ensure!(node.reason.starts_with(node_agent::NETWORK_PLUGIN_NOT_READY), reason);
+                        waiting.push(reason);
+                    }
                 }
-                Ok(())
+                Ok(waiting)
             },
         )
         .await

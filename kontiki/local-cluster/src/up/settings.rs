@@ -180,6 +180,7 @@ fn agent_flags(given: &[String]) -> Result<Vec<String>> {
     let flags: Vec<String> = flags.collect();
     for name in flags.iter().filter_map(|flag| flag.split('=').next()) {
         ensure!(!OWN_FLAGS.contains(&name), "--agent-arg: `kontiki up` sets {name} itself; leave it out");
+        ensure!(name != "--disable-kube-proxy", "--agent-arg: the masters need it too: use --disable=service-proxy");
     }
     let agent = AgentArgs::augment_args(clap::Command::new("agent")).no_binary_name(true).disable_help_flag(true);
     agent.try_get_matches_from(&flags).map_err(|error| {

@@ -60,6 +60,9 @@ pub fn router<S: Clone + Send + Sync + 'static>(inputs: Arc<Inputs>) -> Router<S
 }
 
 async fn serve(State(inputs): State<Arc<Inputs>>) -> Result<Json<Diagnosis>, (StatusCode, String)> {
+    if !inputs.network.is_built_in() {
+        return Err((StatusCode::NOT_IMPLEMENTED, "CNI plugins provide the pod network".to_owned()));
+    }
     let unavailable = |why: String| (StatusCode::SERVICE_UNAVAILABLE, why);
     let peers =
         inputs.network.probed_peers().ok_or_else(|| unavailable("the pod network is not set up yet".to_owned()))?;

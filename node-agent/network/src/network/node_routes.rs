@@ -6,13 +6,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::node_network::{Encryption, REPORT, Report, Setting};
+use apimachinery::node_network::{Encryption, RECORD, REPORT, Report, Setting};
 use client::HttpSource;
 use client::changes::Change;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request};
 use k8s_openapi::api::core::v1::Node;
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::json;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -69,7 +71,49 @@ pub fn run(
     changes: mpsc::Receiver<Change<Node>>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(follow(inputs, changes, shutdown))
+    if inputs.network.is_built_in() {
+        return Box::pin(follow(inputs, changes, shutdown));
+    }
+    Box::pin(async move { shutdown.run_until_cancelled(stand_aside(inputs, changes)).await.unwrap_or_default() })
+}
+
+/// Without the built-in network, the Nodes still tell the node's own object and addresses, and what external IPs may not take.
+async fn stand_aside(inputs: Inputs, mut changes: mpsc::Receiver<Change<Node>>) {
+    let Inputs { network, node_name, .. } = &inputs;
+    let Some(first) = changes.recv().await else { return };
+    let (mut places, mut is_gone, mut logged) = (Places::new(), false, None);
+    tell_own(node_name, &first, &inputs.own);
+    apply(&mut places, first);
+    loop {
+        let others = peers(&places, node_name, network.settings.node_ip, &Overlay::default());
+        let cidrs = others.into_iter().map(|(cidr, (_, address))| (cidr, address)).collect();
+        network.peer_cidrs.send_if_modified(|known| std::mem::replace(known, cidrs) != *known);
+        let own = places.get(node_name).cloned().unwrap_or_default();
+        let result = network.stand_aside(&own.cidrs, is_gone).await;
+        is_gone |= matches!(result, Ok(true));
+        let problem = match result {
+            Ok(true) => None,
+            Ok(false) => Some("pods still use it: reboot this machine, or recreate them".to_owned()),
+            Err(error) => Some(error.to_string()),
+        };
+        if let Some(problem) = problem.as_ref().filter(|_| problem != logged) {
+            tracing::warn!(problem, "the built-in pod network is disabled, but cannot be removed yet");
+        }
+        logged = problem;
+        (inputs.report)(Ok(()));
+        if is_gone && own.record.is_some() {
+            // They would go on saying that this node encrypts. A failure is repeated by the next pass.
+            let patch = Patch::Merge(json!({ "metadata": { "annotations": { RECORD: null, REPORT: null } } }));
+            let (nodes, parameters) = (Api::<Node>::all(inputs.client.clone()), PatchParams::default());
+            tokio::time::timeout(RESYNC, nodes.patch_status(node_name, &parameters, &patch)).await.ok();
+        }
+        let next = Instant::now() + RESYNC;
+        while let Ok(change) = tokio::time::timeout_at(next, changes.recv()).await {
+            let Some(change) = change else { return };
+            tell_own(node_name, &change, &inputs.own);
+            apply(&mut places, change);
+        }
+    }
 }
 
 async fn follow(inputs: Inputs, changes: mpsc::Receiver<Change<Node>>, shutdown: CancellationToken) {
@@ -263,7 +307,6 @@ async fn sync(inputs: &Inputs, places: &Places, overlay: Overlay) -> Result<bool
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     fn node(name: &str, cidr: Option<&str>, address: Option<&str>) -> Node {
         let addresses: Vec<_> =

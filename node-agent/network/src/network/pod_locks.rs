@@ -7,14 +7,14 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 /// The locks that are in use, by pod UID.
 #[derive(Debug, Default)]
-pub(super) struct PodLocks(parking_lot::Mutex<BTreeMap<String, Weak<Mutex<()>>>>);
+pub(crate) struct PodLocks(parking_lot::Mutex<BTreeMap<String, Weak<Mutex<()>>>>);
 
 impl PodLocks {
-    pub(super) async fn lock(&self, uid: &str) -> OwnedMutexGuard<()> {
+    pub(crate) async fn lock(&self, uid: &str) -> OwnedMutexGuard<()> {
         self.of(uid).lock_owned().await
     }
 
-    pub(super) fn try_lock(&self, uid: &str) -> Option<OwnedMutexGuard<()>> {
+    pub(crate) fn try_lock(&self, uid: &str) -> Option<OwnedMutexGuard<()>> {
         self.of(uid).try_lock_owned().ok()
     }
 

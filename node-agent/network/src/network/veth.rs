@@ -22,10 +22,10 @@ use super::{NetworkError, ROUTE_PROTOCOL, is_errno, netns, routable, sysctl};
 /// The hardware address of every host end; pods know it as their gateway's.
 const HOST_MAC: [u8; 6] = [0xee; 6];
 /// The gateway every IPv4 pod sees.
-const GATEWAY: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
+pub(super) const GATEWAY: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
 /// The gateway every IPv6 pod sees.
-const GATEWAY_V6: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1);
-const POD_LINK: &str = "eth0";
+pub(super) const GATEWAY_V6: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1);
+pub(super) const POD_LINK: &str = "eth0";
 
 /// The prefix of the host ends of one agent, from what makes the agent unique on the machine.
 pub(crate) fn link_prefix(agent: &str) -> String {
@@ -214,7 +214,7 @@ async fn configure_pod_side(namespace: &Path, addresses: &[IpAddr]) -> Result<Op
 }
 
 /// What container runtimes give every pod: low ports and ping without privileges.
-fn pod_sysctls() -> io::Result<()> {
+pub(super) fn pod_sysctls() -> io::Result<()> {
     std::fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0")?;
     std::fs::write("/proc/sys/net/ipv4/ping_group_range", "0 2147483647")
 }

@@ -7,11 +7,11 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use node_agent_host::files::read_configuration;
 use node_agent_host::files::write_atomically;
-use node_agent_network::network::host_ports;
+use node_agent_network::network::{PodAddress, host_ports};
 
-use super::Worker;
 use super::report::Reported;
 use super::sandbox::chain;
+use super::{Desired, Worker};
 use crate::pod::host_files::{self, ClusterDns, NodeFiles, Resolver};
 use crate::pod::{is_host_network, namespace};
 
@@ -23,6 +23,8 @@ const BEHIND_STUB: &str = "/run/systemd/resolve/resolv.conf";
 const ECHO_LIMIT: Duration = Duration::from_secs(1);
 /// What other nodes then get to put the address into their rules.
 const HEAD_START: Duration = Duration::from_millis(50);
+/// How long CNI plugins, which may hang for minutes, can go on adding a pod that is to stop.
+const PLUGIN_GRACE: Duration = Duration::from_secs(2);
 
 impl Worker {
     /// Returns the pod's network namespace (none on the host's network) and its addresses.
@@ -31,13 +33,21 @@ impl Worker {
             return Ok((None, self.context.network.node_addresses()));
         }
         host_files::check_hostname(pod, &self.context.config.cluster_domain)?;
-        let (network, policies) = (&self.context.network, &self.context.policies);
+        let policies = &self.context.policies;
         // The checkpoint has no pod without the policies that it was started under.
         let is_recalled = self.desired.borrow().is_recalled;
         let is_alone = is_recalled || (crate::pod::is_static(&self.uid) && self.context.contact.is_lost());
         let snapshot = async { if is_alone { None } else { policies.snapshot(namespace(pod)).await } };
-        let (attached, snapshot) = tokio::join!(network.attach(&self.uid), snapshot);
-        let attached = attached.map_err(|error| chain(&error))?;
+        let (attached, snapshot) = tokio::join!(self.connect(pod), snapshot);
+        self.plugin_failures =
+            if attached.is_err() && self.context.cni.is_used() { self.plugin_failures + 1 } else { 0 };
+        let attached = attached?;
+        if let Some(message) = self.context.cni.unserved(pod) {
+            self.events.warn("NotEnforced", message);
+        }
+        if !self.context.network.is_built_in() {
+            return Ok((Some(attached.namespace), attached.addresses));
+        }
         // The labels may have changed meanwhile.
         let latest = self.desired.borrow().pod.clone();
         let admitted = policies.admit(&latest, snapshot).await;
@@ -52,6 +62,23 @@ impl Worker {
         let published = self.context.network.set_host_ports(&self.uid, &ports).await;
         published.map_err(|error| format!("cannot open the pod's host ports: {error}"))?;
         Ok((Some(attached.namespace), attached.addresses))
+    }
+
+    fn connect(&self, pod: &Pod) -> impl Future<Output = Result<PodAddress, String>> + use<> {
+        let (cni, mut desired, pod) = (self.context.cni.clone(), self.desired.clone(), pod.clone());
+        let pod_cidrs = self.context.node.borrow().as_ref().and_then(|node| node.spec.as_ref()?.pod_cidrs.clone());
+        async move {
+            let pod_cidrs = pod_cidrs.unwrap_or_default();
+            let stopping = async {
+                let is_stopping = desired.wait_for(Desired::is_stopping).await.is_ok();
+                tokio::time::sleep(PLUGIN_GRACE).await;
+                is_stopping
+            };
+            tokio::select! {
+                attached = cni.attach(&pod, &pod_cidrs) => attached,
+                true = stopping, if cni.is_used() => Err("the pod is stopping".to_owned()),
+            }
+        }
     }
 
     /// Publishes the address of a new peer of a NetworkPolicy before its first container starts. Until the nodes of the policy's pods
@@ -74,7 +101,8 @@ impl Worker {
 
     /// Opens the host ports of a running pod that has none open: an agent of the first release started it.
     pub(super) async fn adopt_network(&mut self, pod: &Pod) {
-        if is_host_network(pod) || self.context.network.has_host_ports(&self.uid) {
+        if is_host_network(pod) || !self.context.network.is_built_in() || self.context.network.has_host_ports(&self.uid)
+        {
             return;
         }
         let addresses = self.context.network.addresses(&self.uid).unwrap_or_default();
@@ -87,6 +115,12 @@ impl Worker {
     pub(super) async fn detach_network(&mut self, pod: &Pod) -> Result<(), String> {
         if is_host_network(pod) {
             return Ok(());
+        }
+        if let Err(why) = self.context.cni.delete(&self.uid).await {
+            self.events.warn(
+                "FailedKillPod",
+                format!("Failed to remove the pod's network, which is tried again later: {why}"),
+            );
         }
         self.context.network.detach(&self.uid).await.map_err(|error| chain(&error))?;
         self.context.policies.release(&self.uid).await;

@@ -4,7 +4,9 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::Worker;
+use crate::node_status::plugins;
 use crate::pod::admission::fields;
+use crate::pod::is_host_network;
 use crate::pod::worker_state::Failure;
 use crate::runtime_handlers::Handler;
 
@@ -12,6 +14,8 @@ use crate::runtime_handlers::Handler;
 const RETRY: SignedDuration = SignedDuration::from_secs(2);
 /// Between two looks at a pod that asks for what the node does not have.
 const RETRY_REFUSED: SignedDuration = SignedDuration::from_secs(15);
+/// After so many failures of its CNI plugins, a pod tries only as often as a refused one.
+const QUICK_TRIES: u32 = 3;
 
 impl Worker {
     /// Makes everything containers need, or remembers why that is not possible now.
@@ -20,6 +24,19 @@ impl Worker {
         if let Some(rejection) = self.context.admission.forbidden(&self.context.runtime, pod) {
             return self.reject(rejection);
         }
+        if !is_host_network(pod)
+            && let Err(why) = self.context.cni.status().await
+        {
+            let (reason, message) =
+                ("NetworkNotReady".to_owned(), format!("network is not ready: {}", plugins::message(&why)));
+            self.events.warn(&reason, message.clone());
+            let now = self.clock.now();
+            self.memory.sandbox_failure =
+                Some(Failure { reason, message, waiting: None, at: now, retry_at: now + RETRY });
+            return;
+        }
+        // The wait for the network was no attempt, so the warnings of the first one are still due.
+        self.memory.sandbox_failure.take_if(|failure| failure.reason == "NetworkNotReady");
         let findings = fields::check(pod);
         let handler = match findings.refusal() {
             None => self.runtime_handler(pod).await,
@@ -40,7 +57,8 @@ impl Worker {
             Err(refusal) => Err((refusal.message, RETRY_REFUSED)),
             Ok(handler) => self.try_create_sandbox(pod, handler).await.map_err(|message| {
                 self.suspect_node();
-                (message, if std::mem::take(&mut self.volumes.is_too_large) { RETRY_REFUSED } else { RETRY })
+                let is_costly = std::mem::take(&mut self.volumes.is_too_large) || self.plugin_failures >= QUICK_TRIES;
+                (message, if is_costly { RETRY_REFUSED } else { RETRY })
             }),
         };
         let now = self.clock.now();

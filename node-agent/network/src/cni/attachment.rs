@@ -1,0 +1,220 @@
+//! One run of a configuration for one pod: its commands, and its record.
+//!
+//! A record has all that DEL needs, since the configuration and the flags may change. It is `ID.json` while a pod uses it, and
+//! `ID.pending` before and afterwards. It is synced, because the plugins' own records of addresses outlive a loss of power too.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::net::IpAddr;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use node_agent_host::files::remove_all;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::config::{Network, Plugin, has_capability};
+use super::invoke::{CONTAINER_ID, Call};
+use super::names;
+use crate::network::netns;
+
+const FORMAT: u32 = 20;
+const COMPLETE: &str = "json";
+const PENDING: &str = "pending";
+/// The pod's first link.
+pub(super) const INTERFACE: &str = "eth0";
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Attachment {
+    pub(super) format: u32,
+    /// What plugins know as the container ID. Each attempt has its own.
+    pub(super) id: String,
+    pub(super) uid: String,
+    pub(super) namespace: String,
+    pub(super) name: String,
+    pub(super) network: Network,
+    pub(super) bin_dirs: Vec<PathBuf>,
+    pub(super) capabilities: Map<String, Value>,
+    /// That of the last plugin's ADD.
+    pub(super) result: Option<Value>,
+    /// None if the built-in network gave them.
+    pub(super) addresses: Vec<IpAddr>,
+}
+
+impl Attachment {
+    pub(super) fn new(
+        pod: &Pod,
+        network: Network,
+        bin_dirs: Vec<PathBuf>,
+        capabilities: Map<String, Value>,
+    ) -> io::Result<Self> {
+        let random: [u8; 32] = node_agent_wireguard::config::random()?;
+        Ok(Self {
+            format: FORMAT,
+            id: random.iter().map(|byte| format!("{byte:02x}")).collect(),
+            uid: client::pod::uid(pod).to_owned(),
+            namespace: client::pod::namespace(pod).to_owned(),
+            name: client::pod::name(pod).to_owned(),
+            network,
+            bin_dirs,
+            capabilities,
+            result: None,
+            addresses: Vec::new(),
+        })
+    }
+
+    fn call(&self, command: &'static str, timeout: Duration) -> Call<'_> {
+        let Self { id, uid, namespace, name, .. } = self;
+        let arguments = format!(
+            "IgnoreUnknown=1;K8S_POD_NAMESPACE={namespace};K8S_POD_NAME={name};K8S_POD_INFRA_CONTAINER_ID={id};K8S_POD_UID={uid}"
+        );
+        let path = Some(names::path(id)).filter(|path| netns::is_namespace(path)).unwrap_or_default();
+        let variables = vec![
+            (CONTAINER_ID, id.clone()),
+            ("CNI_NETNS", path.display().to_string()),
+            ("CNI_IFNAME", INTERFACE.to_owned()),
+            ("CNI_ARGS", arguments),
+        ];
+        Call { command, bin_dirs: &self.bin_dirs, variables, timeout }
+    }
+
+    fn request(&self, plugin: &Plugin, previous: Option<Value>) -> Plugin {
+        let mut request = self.network.request(plugin);
+        let mut given = self.capabilities.clone();
+        given.retain(|name, _| has_capability(plugin, name));
+        if !given.is_empty() {
+            request.insert("runtimeConfig".to_owned(), given.into());
+        }
+        request.extend(previous.map(|result| ("prevResult".to_owned(), result)));
+        request
+    }
+
+    /// Runs ADD, and returns the last result. `result` is what the first plugin builds on.
+    pub(super) async fn add(&self, mut result: Option<Value>, timeout: Duration) -> Result<Value, String> {
+        let call = self.call("ADD", timeout);
+        for plugin in self.network.programs() {
+            let mut next = call.run(self.request(plugin, result)).await?;
+            if next["cniVersion"].as_str().is_none_or(str::is_empty) {
+                next["cniVersion"] = self.network.cni_version.clone().into();
+            }
+            result = Some(next);
+        }
+        Ok(result.unwrap_or_default())
+    }
+
+    /// Runs DEL. It goes on after a failure, so that a broken plugin does not keep the one before it from freeing the address.
+    pub(super) async fn delete(&self, timeout: Duration) -> Result<(), String> {
+        let (call, previous) = (self.call("DEL", timeout), self.result.clone().filter(|_| self.network.has("0.4.0")));
+        let mut outcome = Ok(());
+        for plugin in self.network.programs().rev() {
+            outcome = outcome.and(call.run(self.request(plugin, previous.clone())).await.map(drop));
+        }
+        outcome
+    }
+
+    /// Runs CHECK, if the configuration allows it.
+    pub(super) async fn check(&self, timeout: Duration) -> Result<(), String> {
+        if !self.network.has("0.4.0") || self.network.disable_check {
+            return Ok(());
+        }
+        let call = self.call("CHECK", timeout);
+        for plugin in self.network.programs() {
+            call.run(self.request(plugin, self.result.clone())).await?;
+        }
+        Ok(())
+    }
+
+    /// The first address of each family that the result gives [`INTERFACE`], with the family of the node's address first.
+    pub(super) fn reported_addresses(&self, node: Option<&IpAddr>) -> Result<Vec<IpAddr>, String> {
+        let result = self.result.as_ref().unwrap_or(&Value::Null);
+        let is_of_interface = |ip: &&Value| {
+            let index = ip["interface"].as_u64().and_then(|index| usize::try_from(index).ok());
+            index.is_none_or(|index| result["interfaces"][index]["name"] == INTERFACE)
+        };
+        let ips = result["ips"].as_array().into_iter().flatten().filter(is_of_interface);
+        let parsed = ips.filter_map(|ip| ip["address"].as_str()?.split('/').next()?.parse::<IpAddr>().ok());
+        let mut addresses: Vec<IpAddr> = parsed.filter(|it| !it.is_unspecified() && !it.is_loopback()).collect();
+        addresses.sort_by_key(|address| address.is_ipv6() != node.is_some_and(IpAddr::is_ipv6));
+        addresses.dedup_by_key(|address| address.is_ipv6());
+        if addresses.is_empty() {
+            return Err(format!("the network {:?} gave {INTERFACE} no address: check its \"ipam\"", self.network.name));
+        }
+        Ok(addresses)
+    }
+}
+
+/// The directory of the records. It is created with the first one.
+pub(super) struct Records(PathBuf);
+
+impl Records {
+    pub(super) fn new(state_dir: &Path) -> Self {
+        Self(state_dir.join("cni"))
+    }
+
+    /// The file of an attachment that no pod uses.
+    pub(super) fn pending(&self, id: &str) -> PathBuf {
+        self.0.join(id).with_extension(PENDING)
+    }
+
+    /// All of them, each with whether it is complete.
+    pub(super) fn read(&self) -> io::Result<Vec<(Attachment, bool)>> {
+        let mut found = Vec::new();
+        let entries = match fs::read_dir(&self.0) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(found),
+            entries => entries?,
+        };
+        for entry in entries {
+            let path = entry?.path();
+            let Some(state) = path.extension().filter(|it| *it == COMPLETE || *it == PENDING) else {
+                remove_all(&path)?;
+                continue;
+            };
+            let known = serde_json::from_slice(&fs::read(&path)?).ok().filter(|it: &Attachment| it.format == FORMAT);
+            let why = "is damaged or of a later release: remove it, and recreate its pod";
+            found
+                .push((known.ok_or_else(|| io::Error::other(format!("{} {why}", path.display())))?, state == COMPLETE));
+        }
+        Ok(found)
+    }
+
+    /// Writes it as pending.
+    pub(super) async fn write(&self, attachment: &Attachment) -> io::Result<()> {
+        let (dir, path, bytes) = (self.0.clone(), self.pending(&attachment.id), serde_json::to_vec(attachment)?);
+        let write = move || {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
+            let temporary = path.with_extension("tmp");
+            let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+            let written = file.write_all(&bytes).and_then(|()| file.sync_all());
+            if written.is_err() {
+                fs::remove_file(&temporary).ok();
+            }
+            written?;
+            fs::rename(temporary, path)?;
+            File::open(dir)?.sync_all()
+        };
+        tokio::task::spawn_blocking(write).await?
+    }
+
+    pub(super) fn complete(&self, id: &str) -> io::Result<()> {
+        fs::rename(self.pending(id), self.pending(id).with_extension(COMPLETE))
+    }
+
+    /// Makes it pending, unless it is already.
+    pub(super) fn retire(&self, id: &str) -> io::Result<()> {
+        match fs::rename(self.pending(id).with_extension(COMPLETE), self.pending(id)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        }
+    }
+
+    pub(super) fn remove(&self, id: &str) -> io::Result<()> {
+        remove_all(&self.pending(id))
+    }
+
+    pub(super) fn remove_all(&self) -> io::Result<()> {
+        remove_all(&self.0)
+    }
+}
