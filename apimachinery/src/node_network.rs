@@ -1,4 +1,4 @@
-//! What the cluster and its nodes say about the network between nodes: one ConfigMap, and two annotations of each Node.
+//! What the cluster and its nodes say about the network between nodes: one ConfigMap, and the annotations of each Node.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,6 +8,7 @@ use std::str::FromStr;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// The namespace of the ConfigMap that holds the [`Setting`].
 pub const NAMESPACE: &str = "kube-system";
@@ -21,6 +22,8 @@ pub const KEY_GENERATION: &str = "key-generation";
 pub const RECORD: &str = "kontiki.io/network";
 /// The annotation that holds a node's [`Report`], as JSON. Other nodes do not see it.
 pub const REPORT: &str = "kontiki.io/paths";
+/// The annotation in which a node names its own addresses, with a comma between them, while a cloud controller writes its status.
+pub const PROVIDED_ADDRESSES: &str = "alpha.kubernetes.io/provided-node-ip";
 /// The default of [`Record::port`].
 pub const DEFAULT_PORT: u16 = 51830;
 /// The highest [`Record::port`]: a node uses the three that follow it too.
@@ -29,6 +32,29 @@ pub const PORT_MAX: u16 = u16::MAX - 3;
 pub const RECORD_BYTES_MAX: usize = 1024;
 /// A [`Paths`] names at most so many nodes.
 pub const NAMES_MAX: usize = 16;
+
+/// The addresses at which a node's agent is reached, the primary one first.
+///
+/// `provided` is the annotation [`PROVIDED_ADDRESSES`], and `listed` are the types and addresses of the status. The annotation
+/// prevails in each family that it names: a cloud controller may list that address as external, and another as internal.
+pub fn agent_addresses<'a>(
+    provided: Option<&str>,
+    listed: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> Vec<IpAddr> {
+    let named = provided.unwrap_or_default().split(',').take(2);
+    let own: Vec<IpAddr> = named.filter_map(|text| text.parse().ok()).collect();
+    let internal = listed.into_iter().filter(|(kind, _)| *kind == "InternalIP");
+    let internal = internal.filter_map(|(_, text)| text.parse::<IpAddr>().ok());
+    let further = internal.filter(|address| own.iter().all(|own| own.is_ipv4() != address.is_ipv4()));
+    own.iter().copied().chain(further).collect()
+}
+
+/// The first of the [`agent_addresses`] of a Node in JSON.
+pub fn agent_address(node: &Value) -> Option<IpAddr> {
+    let listed = node["status"]["addresses"].as_array().into_iter().flatten();
+    let listed = listed.filter_map(|entry| entry["type"].as_str().zip(entry["address"].as_str()));
+    agent_addresses(node["metadata"]["annotations"][PROVIDED_ADDRESSES].as_str(), listed).first().copied()
+}
 
 /// The cluster's setting. A missing ConfigMap or entry means the default.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -225,6 +251,19 @@ impl Paths {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_nodes_own_addresses_prevail_over_a_cloud_controllers() {
+        let listed = [("ExternalIP", "192.0.2.1"), ("InternalIP", "10.0.0.1"), ("InternalIP", "fd00::1")];
+        for (provided, expected) in [
+            (None, "[10.0.0.1, fd00::1]"),
+            (Some("rubbish"), "[10.0.0.1, fd00::1]"),
+            (Some("192.0.2.1"), "[192.0.2.1, fd00::1]"),
+            (Some("fd00::2,192.0.2.1"), "[fd00::2, 192.0.2.1]"),
+        ] {
+            assert_eq!(format!("{:?}", agent_addresses(provided, listed)), expected);
+        }
+    }
 
     #[test]
     fn a_wrong_setting_names_the_right_ones() {

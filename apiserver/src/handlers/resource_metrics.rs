@@ -14,7 +14,6 @@ use api::{
 use axum::response::Response;
 use futures_util::{StreamExt as _, stream};
 use http::{StatusCode, request::Parts};
-use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
@@ -126,10 +125,7 @@ async fn measure<'a>(server: &Server, resource: &Resource, objects: &'a [StoredO
 
 /// `None` for a node without an agent to ask, such as a simulated one.
 fn address(server: &Server, node: &str) -> Option<IpAddr> {
-    let node = server.storage.local_json("", "nodes", "", node)?;
-    let internal =
-        |address: &Value| address["address"].as_str().filter(|_| address["type"] == "InternalIP")?.parse().ok();
-    node["status"]["addresses"].as_array()?.iter().find_map(internal)
+    apimachinery::node_network::agent_address(&server.storage.local_json("", "nodes", "", node)?)
 }
 
 async fn reports(server: &Server, nodes: Vec<(String, IpAddr)>) -> BTreeMap<String, Arc<Report>> {

@@ -67,10 +67,7 @@ impl Client {
     }
 
     fn node_address(&self, node: &str) -> Option<IpAddr> {
-        let node = self.dialer.storage.local_json("", "nodes", "", node)?;
-        let addresses = node["status"]["addresses"].as_array()?;
-        let mut internal = addresses.iter().filter(|address| address["type"] == "InternalIP");
-        internal.find_map(|address| address["address"].as_str()?.parse().ok())
+        apimachinery::node_network::agent_address(&self.dialer.storage.local_json("", "nodes", "", node)?)
     }
 
     /// The connection's task ends when the sender is dropped and no response is being read.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
-use api::node_network::{RECORD, REPORT, Record, Report};
+use api::node_network::{RECORD, REPORT, Record, Report, agent_address};
 use serde_json::Value;
 
 /// A node, as `kontiki status` shows it.
@@ -121,14 +121,13 @@ pub fn node(node: &Value) -> Node {
     let entries = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let ready = entries(&node["status"]["conditions"]).into_iter().find(|condition| condition["type"] == "Ready");
-    let address = entries(&node["status"]["addresses"]).into_iter().find(|address| address["type"] == "InternalIP");
     let annotation = |key: &str| node["metadata"]["annotations"][key].as_str().unwrap_or_default();
     Node {
         name: text(&node["metadata"]["name"]),
         ready: ready.as_ref().is_some_and(|condition| condition["status"] == "True"),
         since: ready.as_ref().map_or(String::new(), |condition| text(&condition["lastTransitionTime"])),
         reason: ready.map_or("it has not reported".into(), |condition| text(&condition["message"])),
-        address: address.map_or(String::new(), |address| text(&address["address"])),
+        address: agent_address(node).map_or(String::new(), |address| address.to_string()),
         pod_cidr: text(&node["spec"]["podCIDR"]),
         version: text(&node["status"]["nodeInfo"]["kubeletVersion"]),
         simulated: !node["metadata"]["labels"][client::simulated::LABEL].is_null(),

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use api::{
-    node_network::{RECORD, Record},
+    node_network::{PROVIDED_ADDRESSES, RECORD, Record, agent_addresses},
     status::{Reason, Status},
 };
 use apiserver::NodeDialer;
@@ -195,12 +195,14 @@ impl Routes {
 
 impl Member {
     fn of(Node { metadata, status }: Node) -> Option<Self> {
-        let address = status.addresses?.into_iter().find(|address| address.type_ == "InternalIP")?;
+        let annotations = metadata.annotations?;
+        let listed = status.addresses.iter().flatten().map(|it| (it.type_.as_str(), it.address.as_str()));
+        let address = *agent_addresses(annotations.get(PROVIDED_ADDRESSES).map(String::as_str), listed).first()?;
         let is_ready = |it: &Condition| it.r#type.as_deref() == Some("Ready") && it.status.as_deref() == Some("True");
         Some(Self {
-            record: Record::parse(metadata.annotations?.get(RECORD)?).ok()?,
+            record: Record::parse(annotations.get(RECORD)?).ok()?,
             name: metadata.name,
-            address: address.address.parse().ok()?,
+            address,
             is_ready: status.conditions.iter().flatten().any(is_ready),
             architecture: status.node_info.and_then(|info| info.architecture).unwrap_or_default(),
             images: status.images.into_iter().flatten().flat_map(|image| image.names.unwrap_or_default()).collect(),

@@ -4,6 +4,7 @@
 //! the header `Kontiki-View: routes` gets its own Node whole, and only those fields of the others. Agents of the first release send no
 //! such header, and get the view by their User-Agent. Neither is a credential: the view is open to every node.
 
+use apimachinery::node_network::agent_addresses;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -38,6 +39,9 @@ struct Annotations {
     /// [`apimachinery::node_network::RECORD`].
     #[serde(rename = "kontiki.io/network")]
     record: Option<String>,
+    /// [`apimachinery::node_network::PROVIDED_ADDRESSES`]. These are shown as the internal addresses.
+    #[serde(rename = "alpha.kubernetes.io/provided-node-ip", skip_serializing)]
+    provided: Option<String>,
 }
 
 #[derive(Default, Deserialize, Serialize)]
@@ -65,7 +69,12 @@ struct Address {
 pub(super) fn narrow(node: &mut Box<RawValue>, own: &str) -> serde_json::Result<()> {
     let mut peer: Peer = serde_json::from_str(node.get())?;
     if peer.metadata.name != own {
-        peer.status.addresses.retain(|address| address.r#type == "InternalIP");
+        let provided = peer.metadata.annotations.as_ref().and_then(|annotations| annotations.provided.as_deref());
+        let listed = peer.status.addresses.iter().map(|it| (it.r#type.as_str(), it.address.as_str()));
+        let addresses = agent_addresses(provided, listed).into_iter();
+        peer.status.addresses = addresses
+            .map(|address| Address { r#type: "InternalIP".to_owned(), address: address.to_string() })
+            .collect();
         peer.metadata.annotations.take_if(|annotations| annotations.record.is_none());
         *node = to_raw_value(&peer)?;
     }

@@ -46,7 +46,7 @@ pub(super) fn analyse(cluster: &Cluster, chosen: &[String], now: Timestamp, budg
 fn machine_of<'a>(cluster: &'a Cluster, master: &'a MemberReport) -> &'a str {
     let node = cluster.nodes.iter().find(|(_, node)| {
         let mut addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
-        addresses.any(|it| it.type_ == "InternalIP" && it.address == master.address)
+        addresses.any(|it| it.address == master.address)
     });
     node.map_or(&master.name, |(name, _)| name)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use apimachinery::node_network::{RECORD, Record};
+use apimachinery::node_network::{PROVIDED_ADDRESSES, RECORD, Record, agent_addresses};
 use k8s_openapi::api::core::v1::Node;
 
 use super::cidr::Cidr;
@@ -15,7 +15,7 @@ pub(super) type Places = BTreeMap<String, Place>;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) cidrs: Vec<Cidr>,
-    /// Its internal addresses, the primary one first.
+    /// Its agent's addresses, the primary one first.
     pub(super) addresses: Vec<IpAddr>,
     /// In Unix seconds; zero if the master does not say.
     pub(super) created: i64,
@@ -31,13 +31,13 @@ impl Place {
             texts.extend(spec.and_then(|spec| spec.pod_cidr.as_ref()));
         }
         let addresses = node.status.as_ref().and_then(|status| status.addresses.as_deref()).unwrap_or_default();
-        let internal = addresses.iter().filter(|address| address.type_ == "InternalIP");
-        let record = node.metadata.annotations.as_ref().and_then(|all| all.get(RECORD));
+        let listed = addresses.iter().map(|it| (it.type_.as_str(), it.address.as_str()));
+        let annotation = |key: &str| Some(node.metadata.annotations.as_ref()?.get(key)?.as_str());
         let place = Self {
             cidrs: texts.into_iter().filter_map(|text| text.parse().ok()).collect(),
-            addresses: internal.filter_map(|address| address.address.parse().ok()).collect(),
+            addresses: agent_addresses(annotation(PROVIDED_ADDRESSES), listed),
             created: node.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second()),
-            record: record.and_then(|text| Record::parse(text).ok()),
+            record: annotation(RECORD).and_then(|text| Record::parse(text).ok()),
         };
         (!place.cidrs.is_empty() || !place.addresses.is_empty()).then_some(place)
     }
