@@ -50,5 +50,5 @@ pub(crate) fn report_in(node: &Node) -> Option<NodeStorageStatus> {
 pub(crate) async fn set_report(client: &Client, node: &str, status: Option<NodeStorageStatus>) -> kube::Result<()> {
     let text = status.map(|status| json!(Report::from(status)).to_string());
     let patch = Patch::Merge(json!({"metadata": {"annotations": {REPORT: text}}}));
-    Api::<Node>::all(client.clone()).patch(node, &PatchParams::default(), &patch).await.map(drop)
+    Api::<Node>::all(client.clone()).patch_status(node, &PatchParams::default(), &patch).await.map(drop)
 }

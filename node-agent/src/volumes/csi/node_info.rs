@@ -69,7 +69,7 @@ impl Csi {
         let nodes: Api<Node> = Api::all(self.client.clone());
         let node = nodes.get(&self.node_name).await.map_err(|error| self.error(error))?;
         if let Some(patch) = node_patch(&node, &drivers)? {
-            let patched = nodes.patch(&self.node_name, &PatchParams::default(), &Patch::Merge(patch)).await;
+            let patched = nodes.patch_status(&self.node_name, &PatchParams::default(), &Patch::Merge(patch)).await;
             patched.map_err(|error| self.error(error))?;
         }
         let entries = Vec::from_iter(drivers.iter().map(entry));

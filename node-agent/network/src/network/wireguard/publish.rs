@@ -38,7 +38,7 @@ pub(in crate::network) async fn publish(
                 let annotations = std::collections::BTreeMap::from(texts);
                 let (name, options) = (node.metadata.name.unwrap_or_default(), PatchParams::default());
                 let patch = Patch::Merge(json!({ "metadata": { "annotations": annotations } }));
-                let failure = match timeout(TIMEOUT, nodes.patch(&name, &options, &patch)).await {
+                let failure = match timeout(TIMEOUT, nodes.patch_status(&name, &options, &patch)).await {
                     Ok(result) => result.err().map(|error| error.to_string()),
                     Err(error) => Some(error.to_string()),
                 };
