@@ -46,6 +46,7 @@ pub(crate) use manager::{Ready, VolumeManager, clean_up, is_managed, source_entr
 pub(crate) use mounts::{mount_target, of_container as container_mounts};
 use payload::{Access, Payload};
 pub use plugins::detach_loop_devices;
+pub(crate) use pod_view::EMPTY_DIRS;
 pub(crate) use usage::{Readings, VolumeUsage};
 
 use crate::api_errors::Unavailable;
@@ -72,11 +73,19 @@ pub(crate) enum VolumeError {
     #[error("{what} exceed {mebibytes} MiB: mount fewer keys, or put the data into an image or a claim")]
     TooLarge { what: &'static str, mebibytes: usize },
     /// The API did not answer.
-    #[error("cannot read {what}: {source}")]
+    #[error("cannot read {what}: {}", in_words(source))]
     Api { what: String, source: kube::Error },
     /// The file system refused.
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
+}
+
+/// The library's own text repeats the whole Status.
+fn in_words(error: &kube::Error) -> String {
+    match error {
+        kube::Error::Api(status) => status.message.clone(),
+        other => other.to_string(),
+    }
 }
 
 impl VolumeError {
@@ -160,8 +169,9 @@ impl Volumes {
             let pod_memory = crate::pod::resources::of_pod(pod).memory_limit;
             let memory = [pod_memory, u64::try_from(facts.node_memory).ok()];
             let page_size = huge_pages::page_size(&source, &crate::pod::resources::huge_pages_of_pod(pod))?;
+            let place = self.placer(pod, volume, source.medium.as_deref().unwrap_or_default().is_empty());
             return blocking(move || {
-                create_parent(&target)?;
+                let target = place(target)?;
                 match page_size {
                     Some(size) => {
                         huge_pages::mount(&source, &target, fs_group, size).map_err(VolumeError::io(&target))?
@@ -183,8 +193,9 @@ impl Volumes {
         };
         let payload = self.checkpoint.remember(uid, &entry, admitted).await?;
         let in_memory = volume.secret.is_some() || volume.projected.is_some() || volume.downward_api.is_some();
+        let place = self.placer(pod, volume, !in_memory);
         blocking(move || {
-            create_parent(&target)?;
+            let target = place(target)?;
             let write = || {
                 // A tmpfs would hide the files of a running pod from later updates.
                 if !atomic_writer::has_content(&target) {
@@ -198,6 +209,22 @@ impl Volumes {
             write().map_err(VolumeError::io(&target)).map(|()| target)
         })
         .await
+    }
+
+    /// A function that blocks. From a volume's path in the pod's directory, it says where to make the volume, and creates the parent.
+    fn placer(
+        &self,
+        pod: &Pod,
+        volume: &Volume,
+        is_on_disk: bool,
+    ) -> impl FnOnce(PathBuf) -> Result<PathBuf, VolumeError> + use<> {
+        let relative = pod_view::relative_path(volume).filter(|_| is_on_disk);
+        let (kubelet_dir, uid) = (self.kubelet_dir.clone(), crate::pod::uid(pod).to_owned());
+        move |own| {
+            create_parent(&own)?;
+            let Some(relative) = relative else { return Ok(own) };
+            pod_view::place(&kubelet_dir, &uid, &relative, &own).map_err(VolumeError::io(&own))
+        }
     }
 
     /// Shows the pod in `/var/lib/kubelet/pods`, with those of its volumes that [`Self::set_up`] has made.
@@ -303,7 +330,7 @@ pub(crate) fn written_earlier(pod_dir: &Path, volume: &Volume) -> Option<PathBuf
     api_data_path(pod_dir, volume).filter(|path| atomic_writer::has_content(path))
 }
 
-/// Where an `emptyDir` volume is on the node.
+/// Where an `emptyDir` volume is on the node, or a link to it.
 pub(crate) fn empty_dir_path(pod_dir: &Path, volume_name: &str) -> PathBuf {
     directory(pod_dir, "empty-dir", volume_name)
 }

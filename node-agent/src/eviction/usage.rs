@@ -164,11 +164,13 @@ fn add_deleted(usage: &mut PodDiskUsage, uid: &str, container: &str, mount: &Mou
     // The source is a path within its file system, so only its end is the agent's.
     let source = format!("{}/", mount.root.display());
     let is_below = |path: &Path| source.contains(&format!("/{}/", path.display()));
+    let is_empty_dir = |name: &str| {
+        is_below(&volumes::empty_dir_path(Path::new(uid), name))
+            || is_below(&Path::new(uid).join(volumes::EMPTY_DIRS).join(name))
+    };
     if mount.point == Path::new("/") || is_below(&Path::new(uid).join(DECLARED_DIR)) {
         usage.containers.entry(container.to_owned()).and_modify(|own| own.written += used);
-    } else if let Some((_, size)) =
-        usage.volumes.iter_mut().find(|(name, _)| is_below(&volumes::empty_dir_path(Path::new(uid), name)))
-    {
+    } else if let Some((_, size)) = usage.volumes.iter_mut().find(|(name, _)| is_empty_dir(name)) {
         *size += used;
     } else if !source.contains(GIT_CLONES) && !is_below(&Path::new(uid).join("ingress-tables")) {
         return;
@@ -187,7 +189,7 @@ async fn on_disk(
 ) -> PodDiskUsage {
     let (uid, pod_dir) = (pod::uid(pod).to_owned(), config.pod_dir(pod::uid(pod)));
     let git_repos = config.dir.join("kubelet/pods").join(&uid).join(GIT_REPOS);
-    // It may be a link, which the scan follows only with the dot.
+    // This and an `emptyDir` may be links, which the scan follows only with the dot.
     let log_dir = config.pod_log_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod)).join(".");
     let containers = Vec::from_iter(running.iter().map(|container| {
         let own = [runtime.writable_layer(&container.id), pod_dir.join(DECLARED_DIR).join(&container.name)];
@@ -197,7 +199,7 @@ async fn on_disk(
     let empty_dirs: Vec<(String, PathBuf)> = volumes::declared(pod)
         .iter()
         .filter(|volume| volume.empty_dir.as_ref().is_some_and(|source| is_on_disk(&source.medium)))
-        .map(|volume| (volume.name.clone(), volumes::empty_dir_path(&pod_dir, &volume.name)))
+        .map(|volume| (volume.name.clone(), volumes::empty_dir_path(&pod_dir, &volume.name).join(".")))
         .collect();
     let (runtime, running) = (runtime.clone(), running.to_vec());
     let scan = move || {
@@ -250,6 +252,7 @@ mod tests {
             ("/", "/", [1, 1, 0]),
             ("/lib/pods/u/container-volumes/a/0", "/data", [1, 1, 0]),
             ("/lib/pods/u/volumes/empty-dir/v/part", "/data", [1, 0, 1]),
+            ("/lib/kubelet/pods/u/volumes/kubernetes.io~empty-dir/v", "/data", [1, 0, 1]),
             ("/lib/kubelet/plugins/kubernetes.io/git-repo/0/globalmount/volume", "/data", [1, 0, 0]),
             ("/lib/pods/other/volumes/empty-dir/v", "/data", [0; 3]),
             ("/lib/claims/u", "/data", [0; 3]),

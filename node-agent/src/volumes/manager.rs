@@ -424,7 +424,7 @@ impl CleanUp {
         tracing::warn!(volume, problem, "cannot release a volume; detaching its mounts");
     }
 
-    /// Detaches what is still mounted. It deletes no file.
+    /// Detaches what is still mounted. It deletes only the volumes that end with their pods.
     pub(crate) fn finish(self) -> io::Result<()> {
         node_agent_host::files::remove_all(self.guards.dir())?;
         for staging in self.operations.stagings() {

@@ -142,14 +142,18 @@
   expect: reported
 
 - name: kubelet-pod-directory
-  about: A backup agent finds a directory for each pod in /var/lib/kubelet/pods, with its volumes, and can write to an emptyDir.
+  about: A backup agent finds a directory for each pod in /var/lib/kubelet/pods, with its volumes, and can write to an emptyDir. Those on disk need no propagation.
   run: |
     k create secret generic s --from-literal=key=secret >/dev/null
     k create configmap m --from-literal=key=map >/dev/null
     pod agent <<'E'
     terminationGracePeriodSeconds: 1
     automountServiceAccountToken: false
-    containers: [{name: c, image: "busybox:1", command: [sleep, "300"], volumeMounts: [{name: v, mountPath: /pods, mountPropagation: HostToContainer}]}]
+    containers:
+    - name: c
+      image: busybox:1
+      command: [sleep, "300"]
+      volumeMounts: [{name: v, mountPath: /pods, mountPropagation: HostToContainer}, {name: v, mountPath: /plain/pods}]
     volumes: [{name: v, hostPath: {path: /var/lib/kubelet/pods}}]
     E
     up agent
@@ -167,6 +171,7 @@
     dir=/pods/$(field p '{.metadata.uid}')
     k exec agent -- sh -c "cd $dir/volumes; cat kubernetes.io~secret/s/key kubernetes.io~configmap/m/key; echo; ls kubernetes.io~projected/*/token | wc -l; echo restored >kubernetes.io~empty-dir/e/file"
     k exec p -- cat /e/file
+    k exec agent -- sh -c "cd /plain$dir/volumes; cat kubernetes.io~configmap/m/key kubernetes.io~empty-dir/e/file"
     k delete pod p >/dev/null
     within 120 k exec agent -- test ! -e "$dir" && echo gone
   expect: |
@@ -174,4 +179,5 @@
     secretmap
     1
     restored
+    maprestored
     gone
