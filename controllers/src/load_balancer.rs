@@ -25,6 +25,7 @@ use crate::meta;
 mod allocation;
 mod annotations;
 mod node_addresses;
+mod sharing;
 
 pub(crate) use self::node_addresses::{NO_NODES, NODES_MAX};
 pub use crate::address_pool::{Options, Pool};

@@ -32,6 +32,7 @@ fn a_load_balancer_is_reached_from_outside_and_moves_without_the_masters() {
     assert_eq!(kubectl.ok("get pods -o jsonpath={.items[0].spec.tolerations[*].tolerationSeconds}"), "40 50");
     let web = addresses(&kubectl, "web")[0];
     an_ingress_starts_the_proxy(&cluster, &kubectl);
+    shares_its_address(&kubectl, web);
     takes_a_requested_address_and_keeps_the_clients(&kubectl, web);
     survives_its_holder(&cluster, &kubectl, web);
     shows(&kubectl, "get deployments -n kube-system -l kontiki.io/proxy -o jsonpath=({.items[*].kind})", "()");
@@ -65,6 +66,17 @@ fn an_ingress_starts_the_proxy(cluster: &Cluster, kubectl: &Kubectl) {
     shows(kubectl, nodes, "w1");
     shows(kubectl, nodes, "w2");
     kubectl.ok("delete ingress,service,deployment hello");
+}
+
+fn shares_its_address(kubectl: &Kubectl, web: IpAddr) {
+    kubectl.ok(&format!(
+        "expose deployment web --name=more --type=LoadBalancer --port=81 --target-port=8080 --load-balancer-ip={web}"
+    ));
+    kubectl.ok("annotate service web more metallb.io/allow-shared-ip=web");
+    serves(web, 81, "pod: web-");
+    kubectl.ok("delete service more");
+    fails(web, 81, io::ErrorKind::ConnectionRefused);
+    serves(web, 80, "pod: web-");
 }
 
 fn get(address: IpAddr, port: u16) -> io::Result<String> {

@@ -1,6 +1,7 @@
 //! Gives Services addresses from the pool, one for each of their IP families.
 //!
-//! A Service keeps what it has. An address that it gives up is free only once its status says so, so no two ever share one.
+//! A Service keeps what it has. An address that it gives up is free only once its status says so, so two
+//! have the same only by [`sharing`](super::sharing).
 
 use std::collections::BTreeMap;
 use std::iter::repeat;
@@ -10,6 +11,7 @@ use client::load_balancer::{self as status, POOL_ADDRESS};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service};
 
 use super::annotations::METALLB_ADDRESSES;
+use super::sharing::Sharers;
 use super::{Outcome, Pool, key};
 
 /// Asks for addresses as `loadBalancerIP` does, but for one of each family.
@@ -59,6 +61,7 @@ struct Allocator<'a> {
     users: BTreeMap<IpAddr, String>,
     /// The addresses that machines and other controllers' Services report.
     others: BTreeMap<IpAddr, String>,
+    sharers: Sharers<'a>,
 }
 
 fn user(service: &Service) -> String {
@@ -87,14 +90,17 @@ fn effective_request(service: &Service, pool: &Pool) -> Result<Vec<IpAddr>, Refu
 /// The outcome for each of `services`, which are sorted by age. `others` are the addresses that others have.
 pub(super) fn assign(services: &[&Service], pool: &Pool, others: BTreeMap<IpAddr, String>) -> Vec<Outcome> {
     // What is published comes first, since DNS records name it. Then what others have, then what is asked for by name.
-    let claims = |service: &Service, addresses: Vec<IpAddr>| addresses.into_iter().zip(repeat(user(service)));
-    let held = services.iter().flat_map(|it| claims(it, published(it)));
-    let asked_for = services.iter().flat_map(|it| claims(it, effective_request(it, pool).unwrap_or_default()));
+    let held = Vec::from_iter(services.iter().flat_map(|it| published(it).into_iter().zip(repeat(*it))));
+    let asked_for = services.iter().flat_map(|it| effective_request(it, pool).into_iter().flatten().zip(repeat(*it)));
+    let asked_for = Vec::from_iter(asked_for);
+    let named = |&(address, service): &(IpAddr, &Service)| (address, user(service));
     let mut users = BTreeMap::new();
-    for (address, user) in held.chain(others.clone()).chain(asked_for) {
+    for (address, user) in held.iter().map(named).chain(others.clone()).chain(asked_for.iter().map(named)) {
         users.entry(address).or_insert(user);
     }
-    let mut allocator = Allocator { pool, users, others };
+    let free = asked_for.into_iter().filter(|(address, _)| !others.contains_key(address));
+    let sharers = Sharers::new(held.into_iter().chain(free));
+    let mut allocator = Allocator { pool, users, others, sharers };
     services.iter().map(|service| allocator.outcome(service)).collect()
 }
 
@@ -144,7 +150,7 @@ impl Allocator<'_> {
             status::family(*address) == family
                 && asked.is_none_or(|asked| asked == *address)
                 && (pool.is_empty() || pool.contains(*address))
-                && self.users.get(address) == Some(&own)
+                && (self.users.get(address) == Some(&own) || self.sharers.admits(*address, service))
         };
         if let Some(address) = published(service).into_iter().find(can_keep) {
             return Ok(address);
@@ -152,8 +158,9 @@ impl Allocator<'_> {
         if let Some(address) = asked {
             return match self.users.get(&address) {
                 _ if !pool.contains(address) => Err(not_in_pool(address)),
-                Some(other) if *other != own => {
-                    Err(("AddressInUse", format!("{address} is used by {other}: ask for another address, or for none")))
+                Some(other) if *other != own && !self.sharers.admits(address, service) => {
+                    let fix = self.sharers.obstacle(address, service).unwrap_or("ask for another address, or for none");
+                    Err(("AddressInUse", format!("{address} is used by {other}: {fix}")))
                 }
                 Some(_) | None => Ok(address),
             };

@@ -4,6 +4,8 @@ use k8s_openapi::api::core::v1::Service;
 
 /// MetalLB's annotations that ask for addresses, with its present and its former prefix.
 pub(super) const METALLB_ADDRESSES: [&str; 2] = ["metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs"];
+/// MetalLB's annotations whose equal values let Services share an address.
+pub(super) const METALLB_SHARING: [&str; 2] = ["metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip"];
 /// A message names at most this many annotations.
 const NAMED_MAX: usize = 6;
 /// The annotations that keep a cloud's load balancer private, each with the value that does so; `None` is any but `false`.
@@ -41,10 +43,9 @@ fn is_internal(name: &str, value: &str) -> bool {
 
 fn of_metallb(name: &str) -> Option<&'static str> {
     match name.strip_prefix("metallb.io/").or_else(|| name.strip_prefix("metallb.universe.tf/"))? {
-        // The second is what MetalLB has noted itself.
-        "loadBalancerIPs" | "ip-allocated-from-pool" => None,
+        // The last is what MetalLB has noted itself.
+        "loadBalancerIPs" | "allow-shared-ip" | "ip-allocated-from-pool" => None,
         "address-pool" => Some("pools have no names here, so ask for an address with metallb.io/loadBalancerIPs"),
-        "allow-shared-ip" => Some("Services cannot share a pool address, so put their ports into one Service"),
         _ => Some("remove it"),
     }
 }

@@ -237,17 +237,46 @@ fn an_upgrade_moves_no_service_that_has_metallb_s_annotation() {
 }
 
 #[test]
+fn services_with_one_sharing_key_have_one_address_while_they_fit_together() {
+    let cluster = Cluster::new("10.0.0.8/29");
+    let asks = |name: &str, key: &str| {
+        cluster.annotate(name, json!({"metallb.io/allow-shared-ip": key, "metallb.io/loadBalancerIPs": "10.0.0.9"}));
+        cluster.shown(name)
+    };
+    let refused = |fix: &str| format!("[] AddressInUse: 10.0.0.9 is used by Service a/tcp: {fix}");
+    begins(&asks("tcp", "dns"), "[10.0.0.9]");
+    begins(&asks("udp", "dns"), &refused("Services that share an address need different ports"));
+    begins(&cluster.apply("udp", &json!({"ports": [{"port": 80, "protocol": "UDP"}]})), "[10.0.0.9]");
+    begins(&asks("udp", "other"), &refused("to share it"));
+    begins(&asks("udp", "dns"), "[10.0.0.9]");
+    let local = |app: &str| json!({"externalTrafficPolicy": "Local", "selector": {"app": app}});
+    begins(&cluster.apply("udp", &local("a")), &refused("Services that share an address need the same"));
+    cluster.apply("tcp", &local("b"));
+    begins(&cluster.shown("udp"), &refused("Services that share an address need the same"));
+    begins(&cluster.apply("tcp", &local("a")), "[10.0.0.9]");
+    begins(&cluster.shown("udp"), "[10.0.0.9]");
+    let mut stranger = cluster.stored("udp");
+    (stranger["metadata"]["namespace"], stranger["status"]) = (json!("b"), Value::Null);
+    stranger["spec"]["ports"][0]["port"] = json!(81);
+    cluster.delete("tcp");
+    begins(&cluster.shown("udp"), "[10.0.0.9]");
+    cluster.store(stranger);
+    let event = cluster.annotate("udp", cluster.stored("udp")["metadata"]["annotations"].clone());
+    begins(&event, "Warning AddressInUse: 10.0.0.9 is used by Service a/udp: to share it");
+}
+
+#[test]
 fn an_event_names_the_annotations_that_are_not_honoured() {
     let cluster = Cluster::new("10.0.0.8/29");
     begins(&cluster.apply("web", &json!({})), "[10.0.0.8]");
     for (name, value, is_named) in [
         ("metallb.io/ip-allocated-from-pool", "first", false),
+        ("metallb.universe.tf/allow-shared-ip", "dns", false),
         ("service.beta.kubernetes.io/azure-load-balancer-internal", "false", false),
         ("service.beta.kubernetes.io/aws-load-balancer-scheme", "internet-facing", false),
         ("service.beta.kubernetes.io/aws-load-balancer-internal", "0.0.0.0/0", true),
         ("networking.gke.io/load-balancer-type", "Internal", true),
         ("metallb.io/address-pool", "private", true),
-        ("metallb.universe.tf/allow-shared-ip", "dns", true),
         ("metallb.io/loadBalancerIP", "10.0.0.9", true),
     ] {
         let event = cluster.annotate("web", json!({name: value}));
