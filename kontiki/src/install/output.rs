@@ -3,6 +3,7 @@
 use std::{fs, net::SocketAddr, os::unix::fs::MetadataExt as _, path::Path};
 
 use anyhow::{Context as _, Result};
+use client::control_plane::LABEL;
 use kontiki_access::admin::Admin;
 use kontiki_config::{Config, Service};
 use kontiki_host::files;
@@ -12,7 +13,10 @@ use kontiki_pki::{
     join::token::{Record, Role, Token},
     records::TOKENS,
 };
-use kube::api::{Patch, PatchParams};
+use kube::{
+    ResourceExt as _,
+    api::{Patch, PatchParams},
+};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -48,11 +52,17 @@ pub(super) async fn finish(plan: &Plan, manager: &Manager, say: &mut dyn FnMut(&
     let master = Master::load(&args.dir)?.context("the master's identity is gone")?;
     if let Some(node) = plan.agent.as_ref().map(|agent| Node::load(&agent.dir)).transpose()?.flatten() {
         // A node may not give itself a role.
-        let label = Patch::Merge(json!({ "metadata": { "labels": { "node-role.kubernetes.io/control-plane": "" } } }));
+        let label = Patch::Merge(json!({ "metadata": { "labels": { LABEL: "" } } }));
         let connection = Connection::as_admin(&args.dir, &master)?;
         let (nodes, parameters) = (connection.nodes(), PatchParams::default());
-        let labelled = timeout(REQUEST_TIMEOUT, nodes.patch(&node.name, &parameters, &label)).await;
-        if !labelled.is_ok_and(|labelled| labelled.is_ok()) {
+        let labelled = async {
+            // An administrator may have given it k3s' value, `true`.
+            if nodes.get(&node.name).await?.labels().contains_key(LABEL) {
+                return Ok(());
+            }
+            nodes.patch(&node.name, &parameters, &label).await.map(drop)
+        };
+        if !timeout(REQUEST_TIMEOUT, labelled).await.is_ok_and(|labelled| labelled.is_ok()) {
             say("warning: the Node did not get its control-plane label: repeat this command");
         }
     }
