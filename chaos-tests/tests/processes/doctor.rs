@@ -6,6 +6,7 @@ use chaos_tests::{
     Cluster,
     cluster::TIMEOUT,
     command::{Said, run},
+    offline::close_network,
 };
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -79,6 +80,25 @@ pub(crate) fn finds_planted_faults(cluster: &Cluster) {
 
     cluster.signal("m1", "server", Signal::SIGKILL);
     fails_with(cluster, &["masters: no master responds"]);
+}
+
+#[test]
+fn a_final_reject_rule_is_reported_until_the_fix_is_run() {
+    close_network();
+    sh("iptables-nft -A INPUT -i lo -j ACCEPT && iptables-nft -A INPUT -j REJECT && iptables-nft -A FORWARD -j REJECT");
+    sh("nft 'table inet own { chain input { type filter hook input priority 0; iif lo accept; counter reject; }; }'");
+    let dir = tempfile::tempdir().expect("a directory");
+    let firewall = || {
+        let mut command = Command::new(program());
+        command.env("KONTIKI_CONFIG", dir.path().join("absent.yaml"));
+        let report = report(&run(command.args(["doctor", "--role", "agent", "-o", "json", "--dir"]).arg(dir.path())));
+        report["machine"].as_array().unwrap().iter().find(|it| it["check"] == "firewall").unwrap().clone()
+    };
+    let found = firewall();
+    let chains = "iptables' chain INPUT and iptables' chain FORWARD and nftables' chain inet own input";
+    assert!(found["status"] == "warning" && found["message"].as_str().unwrap().contains(chains), "{found:#}");
+    sh(found["fix"].as_str().and_then(|fix| fix.split('`').nth(1)).expect("the fix has commands"));
+    assert_eq!(firewall()["status"], "ok");
 }
 
 #[test]

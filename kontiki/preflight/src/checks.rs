@@ -11,7 +11,7 @@ use crate::{
     host::Host,
     kernel, modules,
     plan::Plan,
-    ports, restic,
+    ports, restic, system,
 };
 
 /// Checks whether this machine can do what `plan` says.
@@ -22,7 +22,9 @@ pub fn machine(plan: &Plan) -> Findings {
         findings.extend(for_pods(&host));
         findings.push(ports::default_route(&host));
         findings.extend(restic::check(&host));
+        findings.extend(system::selinux(&host));
     }
+    findings.extend(system::openrc(&host, plan));
     findings.extend(plan.address.map(ports::address));
     findings.extend(ports::check(&host, &plan.ports));
     findings.push(clock::check(&host, apimachinery::clock::now()));

@@ -4,7 +4,14 @@ use std::fs;
 
 use apimachinery::node_network::DEFAULT_PORT;
 
-use crate::{findings::Finding, host::Host, plan::Plan, ports::Port};
+use crate::{
+    findings::{Finding, Level},
+    host::Host,
+    plan::Plan,
+    ports::Port,
+};
+
+mod final_rule;
 
 /// The default cluster CIDR; a machine does not know its cluster's before it joins.
 const PODS: &str = "10.244.0.0/16";
@@ -19,10 +26,14 @@ pub(crate) fn check(host: &Host, plan: &Plan) -> Vec<Finding> {
     let mut findings = vec![if runs("firewalld") {
         firewalld(host, &ports, plan.pods)
     } else if host.read("/etc/ufw/ufw.conf").lines().any(|line| line.trim() == "ENABLED=yes") {
-        ufw(host, &ports)
+        ufw(host, &ports, plan.pods)
     } else {
         policies(host, &ports, plan.pods)
     }];
+    if let Some(refusal) = final_rule::check(host, &ports, plan.pods) {
+        findings.retain(|finding| finding.status != Level::Ok);
+        findings.push(refusal);
+    }
     if plan.pods && runs("dockerd") {
         findings.push(Finding::ok("docker", "Docker runs; the agent exempts pods from its FORWARD policy"));
     }
@@ -43,8 +54,9 @@ fn wireguard_ports() -> String {
     format!("{DEFAULT_PORT}-{}/udp", DEFAULT_PORT + 1)
 }
 
-/// The agent adds the rules for pods and for its UDP ports to iptables.
-fn ufw(host: &Host, ports: &[Port]) -> Finding {
+/// The agent adds the rules for pods and for its UDP ports to iptables. They come too late if ufw rejects by default, which it does
+/// with a final rule.
+fn ufw(host: &Host, ports: &[Port], pods: bool) -> Finding {
     // After the prefix: action, protocol, destination ports, destination, source ports, source, direction.
     let file = host.read("/etc/ufw/user.rules");
     let rules = file.lines().filter_map(|line| line.strip_prefix("### tuple ### allow "));
@@ -55,8 +67,17 @@ fn ufw(host: &Host, ports: &[Port]) -> Finding {
             ["any", port.protocol].contains(&rule[0]) && numbers.any(|it| it.parse() == Ok(port.number))
         })
     };
-    let closed = ports.iter().filter(|port| port.protocol == "tcp" && !allows(port));
-    let commands: Vec<String> = closed.map(|port| format!("ufw allow {port}")).collect();
+    let defaults = host.read("/etc/default/ufw");
+    let rejects = |chain: &str| defaults.lines().any(|line| line == format!("DEFAULT_{chain}_POLICY=\"REJECT\""));
+    let closed = ports.iter().filter(|port| (port.protocol == "tcp" || rejects("INPUT")) && !allows(port));
+    let mut commands: Vec<String> = closed.map(|port| format!("ufw allow {port}")).collect();
+    for (chain, command, tuple) in [
+        ("INPUT", "allow from", format!(" allow any any 0.0.0.0/0 any {PODS} ")),
+        ("FORWARD", "route allow from", format!(" route:allow any any 0.0.0.0/0 any {PODS} ")),
+        ("FORWARD", "route allow to", format!(" route:allow any any {PODS} any 0.0.0.0/0 ")),
+    ] {
+        commands.extend((pods && rejects(chain) && !file.contains(&tuple)).then(|| format!("ufw {command} {PODS}")));
+    }
     missing("ufw", &commands)
 }
 
@@ -82,6 +103,12 @@ fn firewalld(host: &Host, ports: &[Port], pods: bool) -> Finding {
     finding
 }
 
+/// iptables-legacy would load its modules and create the table if it were asked without one.
+fn iptables_programs(host: &Host) -> Vec<&'static str> {
+    let legacy = host.read("/proc/net/ip_tables_names").contains("filter").then_some("iptables-legacy");
+    std::iter::once("iptables-nft").chain(legacy).collect()
+}
+
 /// Looks for base chains that drop by default. The agent itself adds the rules for pods and VXLAN to iptables' chains.
 fn policies(host: &Host, ports: &[Port], pods: bool) -> Finding {
     if !host.is_root {
@@ -94,11 +121,8 @@ fn policies(host: &Host, ports: &[Port], pods: bool) -> Finding {
         input |= line.contains("hook input") && line.contains("policy drop") && !chain.starts_with("INPUT");
         forward |= line.contains("hook forward") && line.contains("policy drop") && !chain.starts_with("FORWARD");
     }
-    // iptables-legacy would load its modules and create the table if it were asked without one.
-    let mut programs = vec!["iptables-nft"];
-    programs.extend(host.read("/proc/net/ip_tables_names").contains("filter").then_some("iptables-legacy"));
-    let iptables =
-        programs.iter().any(|it| (host.run)(it, &["-S", "INPUT"]).is_ok_and(|it| it.contains("-P INPUT DROP")));
+    let drops = |program| (host.run)(program, &["-S", "INPUT"]).is_ok_and(|it| it.contains("-P INPUT DROP"));
+    let iptables = iptables_programs(host).into_iter().any(drops);
     let mut needs = Vec::new();
     if input || iptables {
         let ports: Vec<String> = ports.iter().filter(|it| input || it.protocol == "tcp").map(Port::to_string).collect();
@@ -119,7 +143,6 @@ fn policies(host: &Host, ports: &[Port], pods: bool) -> Finding {
 mod tests {
     use super::*;
     use crate::{
-        findings::Level,
         host::fake,
         ports::{master_ports, node_ports},
     };
@@ -139,6 +162,15 @@ mod tests {
         of("ENABLED=yes\n", some).assert(Level::Warning, &["`ufw allow 6443/tcp && ufw allow 10250/tcp`"]);
         let rest = "### tuple ### allow any 6443,10250 0.0.0.0/0 any 10.0.0.0/24 in\n";
         of("ENABLED=yes\n", &[some, rest].concat()).assert(Level::Ok, &["ufw"]);
+    }
+
+    #[test]
+    fn ufw_needs_rules_for_pods_if_it_rejects_by_default() {
+        let defaults = ("/etc/default/ufw", "DEFAULT_INPUT_POLICY=\"REJECT\"\nDEFAULT_FORWARD_POLICY=\"REJECT\"\n");
+        let rules = ("/etc/ufw/user.rules", "### tuple ### route:allow any any 0.0.0.0/0 any 10.244.0.0/16 in\n");
+        let (host, _dir) = fake(&[("/etc/ufw/ufw.conf", "ENABLED=yes\n"), defaults, rules]);
+        let end = "ufw allow 8472/udp && ufw allow from 10.244.0.0/16 && ufw route allow to 10.244.0.0/16`";
+        check(&host, &plan())[0].assert(Level::Warning, &[end]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use node_agent_host::mountinfo;
 
-use crate::{findings::Finding, host::Host};
+use crate::{findings::Finding, host::Host, system::has_openrc};
 
 /// The container runtime calls mount_setattr(2).
 const VERSION_MIN: (u32, u32) = (5, 12);
@@ -96,6 +96,9 @@ pub(crate) fn cgroups(host: &Host) -> Finding {
 }
 
 fn controllers_fix(host: &Host, missing: &[&str], is_mounted: bool) -> String {
+    if !is_mounted && has_openrc(host) {
+        return "run `rc-update add cgroups boot && rc-service cgroups start`".to_owned();
+    }
     if !is_mounted {
         return "run `mount -t cgroup2 none /sys/fs/cgroup`".to_owned();
     }
@@ -177,6 +180,7 @@ mod tests {
         of(&["cpu", "memory", "pids"]).assert(Level::Ok, &["v1"]);
         of(&["cpu", "memory"]).assert(Level::Failed, &["limits pids"]);
         of(&[]).assert(Level::Failed, &["mount -t cgroup2"]);
+        cgroups_of(&[("/run/openrc/softlevel", "")]).assert(Level::Failed, &["rc-service cgroups start"]);
     }
 
     #[test]

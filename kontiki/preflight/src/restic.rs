@@ -12,7 +12,8 @@ pub(crate) fn check(host: &Host) -> Option<Finding> {
     let mut numbers = version.split('.').map(|number| number.parse::<u32>().ok());
     ((numbers.next()??, numbers.next()??) < LEAST).then(|| {
         let message = format!("restic {version} can neither back up nor restore a volume");
-        Finding::warning("restic", message, "install restic 0.14 or later")
+        let fix = "install restic 0.14 or later; if your distribution has none, take it from https://restic.net";
+        Finding::warning("restic", message, fix)
     })
 }
 

@@ -1,0 +1,220 @@
+//! Finds a rule that rejects or drops every packet that reaches it, as on Oracle's cloud images.
+//!
+//! The agent appends its rules to iptables' chains, so they come too late there. Only base chains are read, and only the rules that
+//! the fix names are recognised: like the other findings on firewalls, this is a warning.
+
+use super::{PODS, iptables_programs};
+use crate::{findings::Finding, host::Host, ports::Port};
+
+/// Traffic that a chain must accept.
+enum Need {
+    Port(Port),
+    FromPods,
+    ToPods,
+}
+
+/// How a packet filter writes its rules.
+struct Syntax {
+    /// Whether the rule refuses every packet.
+    is_final: fn(&[&str]) -> bool,
+    /// What matches the traffic, and the verdict that accepts it.
+    matcher: fn(&Need) -> String,
+    accept: &'static str,
+    /// Where such rules are usually kept.
+    file: &'static str,
+}
+
+const IPTABLES: Syntax = Syntax {
+    is_final: |rule| {
+        let comment = if rule.starts_with(&["-m", "comment"]) { rule.iter().position(|it| *it == "-j") } else { None };
+        let (before, rest) = rule.split_at(comment.unwrap_or(0));
+        before.iter().filter(|it| **it == "-m").count() <= 1 && matches!(rest, ["-j", "REJECT" | "DROP", ..])
+    },
+    matcher: |need| match need {
+        Need::Port(port) => format!("-p {} --dport {}", port.protocol, port.number),
+        Need::FromPods => format!("-s {PODS}"),
+        Need::ToPods => format!("-d {PODS}"),
+    },
+    accept: "-j ACCEPT",
+    file: "/etc/iptables/rules.v4",
+};
+
+const NFTABLES: Syntax = Syntax {
+    is_final: |rule| {
+        let mut matters = rule.iter().filter(|word| !["counter", "log", "prefix"].contains(word));
+        matches!(matters.next(), Some(&("reject" | "drop")))
+    },
+    matcher: |need| match need {
+        Need::Port(port) => format!("{} dport {}", port.protocol, port.number),
+        Need::FromPods => format!("ip saddr {PODS}"),
+        Need::ToPods => format!("ip daddr {PODS}"),
+    },
+    accept: "accept",
+    file: "/etc/nftables.conf",
+};
+
+/// A base chain for input or for forwarding.
+struct Chain {
+    syntax: &'static Syntax,
+    name: String,
+    forwards: bool,
+    /// The command that puts a rule first.
+    insert: String,
+    /// One rule a line.
+    rules: String,
+}
+
+/// `None` unless a final rule refuses traffic that no earlier rule accepts.
+pub(super) fn check(host: &Host, ports: &[Port], pods: bool) -> Option<Finding> {
+    let chains = iptables_chains(host).into_iter().chain(nftables_chains(host));
+    let (blocking, commands): (Vec<Chain>, Vec<String>) =
+        chains.filter_map(|chain| chain.fix(ports, pods).map(|commands| (chain, commands))).unzip();
+    let file = blocking.first()?.syntax.file;
+    let names = Vec::from_iter(blocking.iter().map(|chain| chain.name.as_str())).join(" and ");
+    Some(Finding::warning(
+        "firewall",
+        format!(
+            "a final rule in {names} refuses all that earlier rules do not accept, which may block Kontiki's traffic"
+        ),
+        format!(
+            "run `{}`, and put these rules before it in the file that restores it, such as {file}",
+            commands.join(" && ")
+        ),
+    ))
+}
+
+fn iptables_chains(host: &Host) -> Vec<Chain> {
+    let all = iptables_programs(host).into_iter().flat_map(|program| [(program, "INPUT"), (program, "FORWARD")]);
+    all.map(|(program, name)| Chain {
+        syntax: &IPTABLES,
+        name: format!("iptables' chain {name}"),
+        forwards: name == "FORWARD",
+        insert: format!("{program} -I {name}"),
+        rules: (host.run)(program, &["-S", name]).unwrap_or_default().replace(&format!("-A {name} "), ""),
+    })
+    .collect()
+}
+
+/// Those for IPv4, except iptables', firewalld's and Kontiki's own.
+fn nftables_chains(host: &Host) -> Vec<Chain> {
+    let listed = (host.run)("nft", &["list", "chains"]).unwrap_or_default();
+    let (mut family, mut table, mut name, mut chains) = ("", "", "", Vec::new());
+    for line in listed.lines() {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            ["table", its_family, its_name, ..] => (family, table) = (its_family, its_name),
+            ["chain", its_name, ..] => name = its_name,
+            ["type", "filter", "hook", hook @ ("input" | "forward"), ..] => {
+                let is_iptables = matches!((family, table, name), ("ip", "filter", "INPUT" | "FORWARD"));
+                if !matches!(family, "ip" | "inet")
+                    || is_iptables
+                    || table == "firewalld"
+                    || table.starts_with("kontiki")
+                {
+                    continue;
+                }
+                chains.push(Chain {
+                    syntax: &NFTABLES,
+                    name: format!("nftables' chain {family} {table} {name}"),
+                    forwards: hook == "forward",
+                    insert: format!("nft insert rule {family} {table} {name}"),
+                    rules: (host.run)("nft", &["--stateless", "list", "chain", family, table, name])
+                        .unwrap_or_default(),
+                });
+            }
+            _ => {}
+        }
+    }
+    chains
+}
+
+impl Chain {
+    /// The commands that add what is missing before its final rule; `None` without one, or if nothing is missing.
+    fn fix(&self, ports: &[Port], pods: bool) -> Option<String> {
+        let Syntax { is_final, matcher, accept, .. } = self.syntax;
+        // Comments and the prefixes of logs are quoted, and may hold anything.
+        let words = |line| Vec::from_iter(str::split(line, '"').step_by(2).flat_map(str::split_whitespace));
+        let mut rules: Vec<Vec<&str>> = self.rules.lines().map(words).collect();
+        rules.truncate(rules.iter().position(|rule| is_final(rule))?);
+        rules.retain(|rule| rule.iter().any(|word| word.eq_ignore_ascii_case("accept")));
+        let mut needs = Vec::from_iter(ports.iter().filter(|_| !self.forwards).copied().map(Need::Port));
+        needs.extend(pods.then_some(Need::FromPods));
+        needs.extend((pods && self.forwards).then_some(Need::ToPods));
+        let is_accepted = |need: &Need| match need {
+            Need::Port(port) => rules.iter().any(|rule| names_port(rule, *port)),
+            _ => rules.iter().any(|rule| rule.join(" ").contains(&matcher(need))),
+        };
+        let missing = needs.iter().filter(|need| !is_accepted(need));
+        let commands = Vec::from_iter(missing.map(|need| format!("{} {} {accept}", self.insert, matcher(need))));
+        (!commands.is_empty()).then(|| commands.join(" && "))
+    }
+}
+
+/// Whether the port is among the rule's destination ports, which may be a list with ranges.
+fn names_port(rule: &[&str], port: Port) -> bool {
+    let listed = rule.iter().skip_while(|word| !["--dport", "--dports", "dport"].contains(word)).skip(1);
+    let listed = listed.take_while(|word| word.starts_with(|first: char| first == '{' || first.is_ascii_digit()));
+    let has_number = listed.flat_map(|word| word.split(',')).any(|range| {
+        let (first, last) = range.split_once([':', '-']).unwrap_or((range, range));
+        matches!((first.parse::<u16>(), last.parse()), (Ok(first), Ok(last)) if (first..=last).contains(&port.number))
+    });
+    has_number && rule.contains(&port.protocol)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{findings::Level, host::fake};
+
+    const PORTS: [Port; 3] = [Port::tcp(6443, ""), Port::tcp(2380, ""), Port::udp(8472, "")];
+
+    fn fix(syntax: &'static Syntax, rules: &[&str]) -> Option<String> {
+        let chain = Chain { syntax, name: String::new(), forwards: false, insert: "+".into(), rules: rules.join("\n") };
+        chain.fix(&PORTS, true)
+    }
+
+    #[test]
+    fn only_what_iptables_accepts_before_its_final_rule_counts() {
+        let some = "-p tcp -m multiport --dports 80,2379:2380,8472 -j ACCEPT";
+        let (last, api) = (r#"-m comment --comment "the -j rest" -j REJECT"#, "-p tcp -m tcp --dport 6443 -j ACCEPT");
+        let missing =
+            "+ -p tcp --dport 6443 -j ACCEPT && + -p udp --dport 8472 -j ACCEPT && + -s 10.244.0.0/16 -j ACCEPT";
+        assert_eq!(fix(&IPTABLES, &[some, last, api]).unwrap(), missing);
+        let rest = ["-p udp -m udp --dport 8472 -j ACCEPT", "-s 10.244.0.0/16 -j ACCEPT"];
+        assert_eq!(fix(&IPTABLES, &[some, api, rest[0], rest[1], "-j DROP"]), None);
+        let narrow = ["-s 192.0.2.1/32 -j DROP", "-m comment --comment bad -m conntrack --ctstate INVALID -j DROP"];
+        assert_eq!(fix(&IPTABLES, &narrow), None);
+    }
+
+    #[test]
+    fn only_what_nftables_accepts_before_its_final_rule_counts() {
+        let some = "tcp dport { 22, 2379-2380, 6443 } accept";
+        let last = r#"log prefix "accept no more: " counter reject with icmpx admin-prohibited comment "the rest""#;
+        let missing = "+ udp dport 8472 accept && + ip saddr 10.244.0.0/16 accept";
+        assert_eq!(fix(&NFTABLES, &[some, last, "udp dport 8472 accept"]).unwrap(), missing);
+        assert_eq!(fix(&NFTABLES, &[some, "udp dport 8472 accept", "ip saddr 10.244.0.0/16 accept", "drop"]), None);
+        assert_eq!(fix(&NFTABLES, &["ct state invalid counter drop", "limit rate 5/second reject"]), None);
+    }
+
+    #[test]
+    fn each_chain_gets_the_commands_of_its_own_filter() {
+        let (mut host, _dir) = fake(&[]);
+        host.run = |_, arguments| {
+            let table = |name: &str, chain: &str| {
+                format!("table {name} {{\nchain {chain} {{\ntype filter hook forward priority filter; policy accept;\n")
+            };
+            Ok(match arguments {
+                ["-S", "FORWARD"] => {
+                    "-P FORWARD ACCEPT\n-A FORWARD -j REJECT --reject-with icmp-host-prohibited".into()
+                }
+                ["list", "chains"] => table("ip filter", "FORWARD") + &table("ip6 own", "a") + &table("inet own", "b"),
+                ["--stateless", ..] => "counter drop".into(),
+                _ => String::new(),
+            })
+        };
+        let finding = check(&host, &PORTS, true).unwrap();
+        finding.assert(Level::Warning, &["in iptables' chain FORWARD and nftables' chain inet own b refuses"]);
+        let commands = "iptables-nft -I FORWARD -d 10.244.0.0/16 -j ACCEPT && nft insert rule inet own b ip saddr";
+        finding.assert(Level::Warning, &[commands]);
+        assert_eq!(check(&host, &PORTS, false), None);
+    }
+}
