@@ -45,7 +45,14 @@ pub const TARGETS: [&Target; 7] = [
     &Target { name: "codecs", parsers: &[codecs::JSON, codecs::PROTOBUF, codecs::YAML] },
     &Target {
         name: "texts",
-        parsers: &[texts::SCALARS, texts::SELECTORS, texts::JSON_PATHS, texts::MANIFESTS, texts::TIMES],
+        parsers: &[
+            texts::SCALARS,
+            texts::SELECTORS,
+            texts::JSON_PATHS,
+            texts::MANIFESTS,
+            texts::TIMES,
+            texts::COREFILES,
+        ],
     },
 ];
 

@@ -1,4 +1,4 @@
-//! The small languages of the API, and the splitter of manifest files.
+//! The small languages of the API, the splitter of manifest files, and the rules of cluster DNS.
 
 #[path = "../../../client/src/manifests/documents.rs"]
 mod documents;
@@ -46,6 +46,27 @@ pub(crate) const MANIFESTS: Parser = Parser {
         vec![yaml.into(), list.into(), yaml.encode_utf16().flat_map(u16::to_le_bytes).collect()]
     },
 };
+
+pub(crate) const COREFILES: Parser = Parser {
+    check: dns_rules_are_bounded,
+    seeds: || {
+        seeds(&[
+            "a.test:53, b.test {\n hosts {\n ::1 w.a.test\n fallthrough\n }\n forward . 192.0.2.1 { force_tcp }\n}",
+            ". {\n rewrite continue name regex (.*)\\.a {1}.b.test # c\n rewrite name suffix .test .a\n cache 5\n}",
+            "a.test { template IN A { match ^w \n answer \"{{ .Name }} 60 IN A 192.0.2.1\" } }",
+        ])
+    },
+};
+
+fn dns_rules_are_bounded(input: &[u8]) -> Option<()> {
+    let (config, warnings) = corefile::Config::parse([("a.server", text(input)?)].into_iter());
+    assert!(warnings.len() <= 13, "{warnings:?}");
+    for name in ["w.a.test.", "b.test.", "."] {
+        let rewritten = config.route(name, "A").rewritten;
+        assert!(rewritten.as_ref().is_none_or(|new| new.len() <= 1 << 16), "{rewritten:?}");
+    }
+    warnings.is_empty().then_some(())
+}
 
 fn scalar_comes_back(input: &[u8]) -> Option<()> {
     let text = text(input)?;

@@ -8,7 +8,7 @@ use crate::{complain, packages};
 const EDGES: &str = "
     api: apimachinery cel;
     apimachinery:;
-    apiserver: api apimachinery cel client-base kontiki-api store tls-verifier;
+    apiserver: api apimachinery cel client-base corefile kontiki-api store tls-verifier;
     base2histogram:;
     bench: kontiki proto test-cluster testing;
     cel: apimachinery;
@@ -16,7 +16,8 @@ const EDGES: &str = "
     client: apimachinery client-base kontiki-api;
     client-base: apimachinery;
     controllers: apimachinery client ingress kontiki-api;
-    fuzz: apimachinery node-agent-host;
+    corefile:;
+    fuzz: apimachinery corefile node-agent-host;
     ingress: apimachinery client kontiki-api;
     kontiki: api client kontiki-access kontiki-admin kontiki-agent kontiki-allocator kontiki-chaos kontiki-config
         kontiki-host kontiki-inspect kontiki-local-cluster kontiki-master kontiki-pki kontiki-preflight kontiki-proxy
@@ -43,7 +44,7 @@ const EDGES: &str = "
     kontiki-upgrade: kontiki-access kontiki-host store;
     node-agent: apimachinery client kontiki-api node-agent-host node-agent-network node-agent-runtime node-agent-sys proto;
     node-agent-host:;
-    node-agent-network: apimachinery client node-agent-host node-agent-sys node-agent-wireguard;
+    node-agent-network: apimachinery client corefile node-agent-host node-agent-sys node-agent-wireguard;
     node-agent-runtime: node-agent-host node-agent-sys tls-verifier;
     node-agent-sys:;
     node-agent-wireguard: apimachinery;

@@ -1,0 +1,51 @@
+//! Reads k3s' ConfigMap `coredns-custom`, and decides by it where a query goes. It does no I/O.
+//!
+//! The API server reads it for the warnings, and each node for its DNS server. All names are in lower case and end with a dot.
+
+mod block;
+mod hosts;
+mod parse;
+mod syntax;
+
+use std::collections::HashMap;
+
+use block::Block;
+pub use block::{Answer, Forward, Route};
+pub use hosts::{Data, Hosts};
+
+/// The ConfigMap's namespace.
+pub const NAMESPACE: &str = "kube-system";
+/// Its name.
+pub const CONFIG_MAP: &str = "coredns-custom";
+
+/// What the ConfigMap says. The default is what holds without one.
+#[derive(Debug, Default)]
+pub struct Config {
+    /// For the names that are in no zone of a server block.
+    main: Block,
+    servers: Vec<Block>,
+    /// Positions in `servers`.
+    zones: HashMap<String, usize>,
+}
+
+impl Config {
+    /// Takes from the ConfigMap's entries what can be honoured, and returns a warning for each other part.
+    pub fn parse<'a>(entries: impl Iterator<Item = (&'a str, &'a str)>) -> (Self, Vec<String>) {
+        let mut parser = parse::Parser::default();
+        entries.for_each(|(key, text)| parser.entry(key, text));
+        let (main, servers, warnings) = parser.finish();
+        let positions = servers.iter().enumerate();
+        let zones = positions.flat_map(|(index, block)| block.zones.iter().map(move |zone| (zone.clone(), index)));
+        (Self { zones: zones.collect(), main, servers }, warnings)
+    }
+
+    /// Where a query for `name` goes. `kind` is the type's mnemonic, such as `AAAA`.
+    pub fn route(&self, name: &str, kind: &str) -> Route {
+        let parents = name.match_indices('.').map(|(at, _)| &name[at + 1..]);
+        let closest = std::iter::once(name).chain(parents).find_map(|zone| self.zones.get(zone));
+        closest.map_or(&self.main, |index| &self.servers[*index]).route(name, kind)
+    }
+}
+
+#[cfg(test)]
+mod tests;
