@@ -125,7 +125,8 @@ impl NodeAuthorizer {
                         || self.has_task_with(node, namespace, name)
                 }
                 ("", "configmaps", "", "get" | "list" | "watch")
-                    if (namespace, name) == (node_network::NAMESPACE, node_network::CONFIG_MAP) =>
+                    if (namespace, name) == (node_network::NAMESPACE, node_network::CONFIG_MAP)
+                        || (namespace, name) == (corefile::NAMESPACE, corefile::CONFIG_MAP) =>
                 {
                     true
                 }

@@ -46,6 +46,7 @@ async fn a_node_reads_the_setting_and_the_records_of_others() {
     for (method, path, code) in [
         (Method::GET, SETTING.to_owned(), 404),
         (Method::GET, format!("{MAPS}?{selected}"), 200),
+        (Method::GET, format!("{MAPS}?fieldSelector=metadata.name%3Dcoredns-custom"), 200),
         (Method::GET, MAPS.to_owned(), 403),
         (Method::GET, format!("{MAPS}/other"), 403),
         (Method::GET, format!("/api/v1/configmaps?{selected}"), 403),

@@ -9,21 +9,59 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chaos_tests::{Cluster, cluster::TIMEOUT};
+use chaos_tests::{
+    Cluster,
+    cluster::{Kubectl, TIMEOUT},
+    command::run,
+};
 use nix::{
     sched::{CloneFlags, setns},
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use testing::eventually_blocking;
+use testing::{eventually_blocking, reachability::inside};
 
 use crate::program;
 
-const QUERY: &[u8] =
-    b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x0akubernetes\x07default\x03svc\x07cluster\x05local\0\0\x01\0\x01";
+/// A Service, a host of `coredns-custom`, and a node.
+const NAMES: [&str; 3] = ["kubernetes.default.svc.cluster.local", "nas.home.test", "w1"];
 const INTERVAL: Duration = Duration::from_millis(1);
 /// Below the usual limit of open files.
 const OPEN_MAX: usize = 500;
+
+/// Creates `coredns-custom`, with one line that is not honoured. Returns the address of cluster DNS.
+pub(crate) fn customize(kubectl: &Kubectl) -> IpAddr {
+    let data = serde_json::json!({ "home.server": "home.test {\n log\n hosts {\n 192.0.2.7 nas.home.test\n }\n}" });
+    let metadata = serde_json::json!({ "name": "coredns-custom", "namespace": "kube-system" });
+    let map = serde_json::json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data });
+    kubectl.with_input("create -f -", &map.to_string());
+    kubectl.ok("-n kube-system get service kube-dns -o jsonpath={.spec.clusterIP}").parse().expect("an address")
+}
+
+fn send_query(name: &str, server: IpAddr) -> UdpSocket {
+    let labels = name.split('.').flat_map(|label| u8::try_from(label.len()).into_iter().chain(label.bytes()));
+    let query = [b"\0\x01\x01\0\0\x01\0\0\0\0\0\0", &labels.collect::<Vec<u8>>()[..], b"\0\0\x01\0\x01"].concat();
+    let socket = UdpSocket::bind("0.0.0.0:0").expect("a socket");
+    socket.connect((server, 53)).and_then(|()| socket.send(&query)).expect("the query is sent");
+    socket
+}
+
+/// No error code, and one record.
+fn is_answer(response: &[u8]) -> bool {
+    response[3].trailing_zeros() >= 4 && response[7] == 1
+}
+
+/// Waits until each of [`NAMES`] resolves in this network namespace.
+pub(crate) fn wait_for_names(namespace: &Path, server: IpAddr) {
+    for name in NAMES {
+        eventually_blocking(TIMEOUT, || {
+            let (socket, mut response) =
+                (inside(namespace, || Ok(send_query(name, server))).expect("the namespace"), [0; 512]);
+            socket.set_read_timeout(Some(Duration::from_millis(300))).expect("a timeout");
+            (socket.recv(&mut response).is_ok() && is_answer(&response)).then_some(()).ok_or(name)
+        });
+    }
+}
 
 #[derive(Default)]
 struct Load {
@@ -37,10 +75,10 @@ impl Load {
     /// A thousand queries a second, each from a new port, so that each passes the packet filter's rules.
     fn run(&self, server: IpAddr) {
         let (mut open, mut next) = (VecDeque::<(UdpSocket, Instant)>::new(), Instant::now());
+        let mut names = NAMES.iter().cycle();
         while !self.is_over.load(SeqCst) || !open.is_empty() {
             if !self.is_over.load(SeqCst) && open.len() < OPEN_MAX && Instant::now() >= next {
-                let socket = UdpSocket::bind("0.0.0.0:0").expect("a socket");
-                socket.connect((server, 53)).and_then(|()| socket.send(QUERY)).expect("the query is sent");
+                let socket = send_query(names.next().expect("a name"), server);
                 socket.set_read_timeout(Some(INTERVAL)).expect("a timeout");
                 open.push_back((socket, Instant::now()));
                 next += INTERVAL;
@@ -53,8 +91,7 @@ impl Load {
             let mut response = [0; 512];
             let is_answer = match socket.recv(&mut response) {
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock && sent.elapsed() < TIMEOUT => continue,
-                // No error code, and one record.
-                received => received.is_ok() && response[3].trailing_zeros() >= 4 && response[7] == 1,
+                received => received.is_ok() && is_answer(&response),
             };
             if is_answer { &self.answered } else { &self.lost }.fetch_add(1, SeqCst);
             open.pop_front();
@@ -111,8 +148,8 @@ fn no_query_is_lost_whatever_happens_to_the_agent() {
     kubectl.ok("wait pod/client --for=condition=Ready --timeout=60s");
     let uid = kubectl.ok("get pod client -o jsonpath={.metadata.uid}");
     let namespace = cluster.host_dir("w1", "agent").join("run/netns").join(uid);
-    let server = kubectl.ok("-n kube-system get service kube-dns -o jsonpath={.spec.clusterIP}");
-    let server: IpAddr = server.parse().expect("an address");
+    let server = customize(&kubectl);
+    wait_for_names(&namespace, server);
     let upgraded = cluster.dir().with_file_name("kontiki");
     chaos_tests::command::succeed(std::process::Command::new("cp").arg(program()).arg(&upgraded));
     let under_load = |faults: &dyn Fn(&Load)| {
@@ -142,6 +179,14 @@ fn no_query_is_lost_whatever_happens_to_the_agent() {
         dns_process(&cluster, Some(first));
     });
     assert_eq!(lost, 0);
+    let events = kubectl.ok("-n kube-system get events --field-selector reason=DNSConfigIgnored");
+    assert!(events.contains("`log` is ignored"), "{events}");
+    eventually_blocking(TIMEOUT, || {
+        let metrics = run(&mut kubectl.command("get --raw /api/v1/nodes/w1/proxy/metrics")).out;
+        let count =
+            metrics.lines().find_map(|line| line.strip_prefix("kontiki_dns_responses_total{rcode=\"NOERROR\"} "));
+        count.is_some_and(|count| count != "0").then_some(()).ok_or("no response is counted")
+    });
 
     // A process takes with it the query that it is working on, so these are signalled while there is none.
     cluster.signal("m1", "server", Signal::SIGKILL);

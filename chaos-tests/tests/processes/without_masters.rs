@@ -20,7 +20,7 @@ use nix::{
 use serde_json::{Value, json};
 use testing::{eventually_blocking, reachability::inside};
 
-use crate::program;
+use crate::{dns_process, program};
 
 const PASSWORD: &str = "correct-horse-battery-staple";
 /// They start from the checkpoint.
@@ -124,6 +124,7 @@ fn all_ready(kubectl: &Kubectl) {
 fn a_node_goes_on_through_crashes_and_a_reboot() {
     let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "1"]);
     let (kubectl, agent) = (cluster.kubectl("kubectl"), cluster.host_dir("w1", "agent"));
+    let dns = dns_process::customize(&kubectl);
     kubectl.with_input("create -f -", &objects().to_string());
     all_ready(&kubectl);
     kubectl.ok("wait pod/batch --for=condition=Ready --timeout=60s");
@@ -149,6 +150,7 @@ fn a_node_goes_on_through_crashes_and_a_reboot() {
     assert_has_its_references(web);
     eventually_blocking(TIMEOUT, || connects(web, guarded).then_some(()).ok_or("not at its former address"));
     assert!(!connects(willing, guarded), "the policy is not enforced");
+    dns_process::wait_for_names(&PathBuf::from(format!("/proc/{web}/ns/net")), dns);
     logged(&cluster, &["db-0", "its StatefulSet may have replaced it"]);
     logged(&cluster, &["single", "starts only when a master responds"]);
     assert_eq!([HELD.as_slice(), &["batch"]].concat().iter().find(|pod| process(&cluster, pod).is_some()), None);

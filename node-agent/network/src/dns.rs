@@ -1,13 +1,17 @@
 //! Cluster DNS: each node serves its own pods.
 //!
 //! The Service `kube-system/kube-dns` routes to the local node, so DNS needs no pod and no other node. Cluster names
-//! are resolved from Services and EndpointSlices. Other queries are forwarded unchanged to the node's resolvers.
+//! are resolved from Services and EndpointSlices. Other queries go where [`Custom`] says, or to the node's resolvers, through a cache.
 //!
 //! The [`Supervisor`] has a [`process`] answer, which outlives the agent. An agent that is embedded in another program has no
 //! executable to start, and runs the [`Server`] itself.
 
+mod cache;
 mod control;
+mod custom;
+mod metrics;
 pub mod process;
+mod resolver;
 mod supervisor;
 mod upstream;
 mod zone;
@@ -20,9 +24,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use hickory_proto::ProtoError;
-use hickory_proto::op::{Edns, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
-use hickory_proto::rr::rdata::CNAME;
-use hickory_proto::rr::{RData, Record, RecordType};
+use hickory_proto::op::Message;
 use hickory_proto::serialize::binary::{BinEncodable, BinEncoder};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -34,14 +36,14 @@ use crate::listener::accept;
 use crate::network::{PodNetwork, own_addresses};
 pub(crate) use crate::services::{DNS_PORT as PORT, DNS_SERVICE as SERVICE};
 use control::Sockets;
+pub use custom::Custom;
+pub use metrics::metrics_text;
+use resolver::{Answer, Begun, Resolver};
 pub use supervisor::{Supervisor, clean_up};
-use upstream::{Transport, Upstream};
+use upstream::{DATAGRAM_MAX, Transport, Upstream};
 pub use zone::Zone;
-use zone::{Found, TTL};
 pub(crate) use zone::{POD_PORTS_MAX, endpoint_address};
 
-/// The longest datagram that is read or sent: what passes every link whole.
-const DATAGRAM_MAX: u16 = 1232;
 /// Questions that wait for others at the same time; further ones are left to ask again.
 const WAITING_MAX: u32 = 512;
 /// How long they may go on when the server stops.
@@ -56,8 +58,6 @@ const TRIES: usize = 8;
 const ADDRESSES_GOOD: Duration = Duration::from_secs(1);
 /// A new IPv6 address cannot be bound before duplicate address detection has ended.
 const BIND_RETRY: Duration = Duration::from_secs(1);
-/// Aliases that lead to each other.
-const ALIASES_MAX: usize = 8;
 /// How long a connection may be silent.
 const IDLE: Duration = Duration::from_secs(10);
 
@@ -122,17 +122,18 @@ impl Server {
 
     async fn answer_at_all(self, inputs: Arc<Inputs>, zone: Zone, shutdown: CancellationToken) {
         let (port, mut addresses) = (self.port, inputs.network.node_ips.subscribe());
+        let resolver = Resolver::new(zone, Upstream::new(inputs.resolver_file.clone(), PORT));
         let second = async {
             loop {
                 let address = addresses.borrow_and_update().get(1).copied();
                 tokio::select! {
-                    () = Self::answer_at(address, port, &inputs, &zone, &shutdown) => {}
+                    () = Self::answer_at(address, port, &inputs, &resolver, &shutdown) => {}
                     _ = addresses.changed() => {}
                 }
             }
         };
         tokio::select! {
-            () = self.answer_for(inputs.clone(), zone.clone(), shutdown.clone()) => {}
+            () = self.answer_for(inputs.clone(), resolver.clone(), shutdown.clone()) => {}
             _ = second => {}
         }
     }
@@ -142,13 +143,13 @@ impl Server {
         address: Option<IpAddr>,
         port: u16,
         inputs: &Arc<Inputs>,
-        zone: &Zone,
+        resolver: &Arc<Resolver>,
         stop: &CancellationToken,
     ) {
         let mut is_logged = false;
         while let Some(address) = address.filter(|_| !stop.is_cancelled()) {
             match Self::bind_at((address, port)).await {
-                Ok(server) => server.answer_for(inputs.clone(), zone.clone(), stop.clone()).await,
+                Ok(server) => server.answer_for(inputs.clone(), resolver.clone(), stop.clone()).await,
                 Err(error) if !is_logged => {
                     is_logged = true;
                     tracing::warn!(%error, %address, port, "cannot serve DNS at the node's second address yet");
@@ -159,32 +160,29 @@ impl Server {
         std::future::pending().await
     }
 
-    async fn answer_for(self, inputs: Arc<Inputs>, zone: Zone, shutdown: CancellationToken) {
-        let resolver_file = inputs.resolver_file.clone();
-        self.answer(move |from| inputs.network.is_pod(from), resolver_file, zone, shutdown).await;
+    async fn answer_for(self, inputs: Arc<Inputs>, resolver: Arc<Resolver>, shutdown: CancellationToken) {
+        self.answer(move |from| inputs.network.is_pod(from), resolver, shutdown).await;
     }
 
     async fn answer(
         self,
         is_pod: impl Fn(IpAddr) -> bool + Send + Sync + 'static,
-        resolver_file: PathBuf,
-        zone: Zone,
+        resolver: Arc<Resolver>,
         shutdown: CancellationToken,
     ) {
         let own = OwnAddresses::default();
-        let upstream = Upstream::new(resolver_file, PORT);
         let is_near = move |from: IpAddr| is_pod(from) || own.contain(from);
-        self.serve(Resolver { zone, upstream }, is_near, shutdown).await;
+        self.serve(resolver, is_near, shutdown).await;
     }
 
     /// Whoever is not near is not answered: he would use this node to ask others, or to flood them with answers.
     async fn serve(
         self,
-        resolver: Resolver,
+        resolver: Arc<Resolver>,
         is_near: impl Fn(IpAddr) -> bool + Send + Sync + 'static,
         shutdown: CancellationToken,
     ) {
-        let (resolver, is_near) = (Arc::new(resolver), Arc::new(is_near));
+        let is_near = Arc::new(is_near);
         let connections = accept(self.tcp, &shutdown, |stream| {
             let (resolver, is_near) = (resolver.clone(), is_near.clone());
             async move {
@@ -236,14 +234,15 @@ async fn answer_datagrams(
         let question = &buffer[..length];
         match resolver.begin(question) {
             Begun::Answer(answer) => send(&socket, client, &answer, question).await,
-            Begun::Ask(asked) => {
+            Begun::Ask(lookup, key) => {
                 let Ok(permit) = waiting.clone().try_acquire_owned() else {
                     tracing::debug!(%client, "too many DNS queries in flight; dropped one");
+                    metrics::update(|figures| figures.dropped += 1);
                     continue;
                 };
                 let (resolver, socket, question) = (resolver.clone(), socket.clone(), question.to_vec());
                 tokio::spawn(async move {
-                    let answer = resolver.go_on(asked, &question, Transport::Udp).await;
+                    let answer = resolver.go_on(lookup, key, &question, Transport::Udp).await;
                     send(&socket, client, &answer, &question).await;
                     drop(permit);
                 });
@@ -255,6 +254,7 @@ async fn answer_datagrams(
 }
 
 async fn send(socket: &UdpSocket, client: SocketAddr, answer: &Answer, question: &[u8]) {
+    metrics::count_response(answer.code());
     let bytes = match answer {
         Answer::Own(message) => {
             let most = Message::from_vec(question).map_or(512, |question| question.max_payload().min(DATAGRAM_MAX));
@@ -296,9 +296,10 @@ async fn answer_connection(resolver: &Resolver, mut stream: TcpStream) {
             tokio::time::timeout(IDLE, stream.read_exact(&mut question)).await??;
             let answer = match resolver.begin(&question) {
                 Begun::Answer(answer) => answer,
-                Begun::Ask(asked) => resolver.go_on(asked, &question, Transport::Tcp).await,
+                Begun::Ask(lookup, key) => resolver.go_on(lookup, key, &question, Transport::Tcp).await,
                 Begun::Nothing => return io::Result::Ok(()),
             };
+            metrics::count_response(answer.code());
             let bytes = match answer {
                 Answer::Own(message) => message.to_vec().map_err(io::Error::other)?,
                 Answer::Passed(bytes) => bytes,
@@ -311,148 +312,6 @@ async fn answer_connection(resolver: &Resolver, mut stream: TcpStream) {
     if let Err(error) = serve.await {
         tracing::debug!(%error, "a DNS connection closed");
     }
-}
-
-/// Who knows, and whom to ask.
-struct Resolver {
-    zone: Zone,
-    upstream: Upstream,
-}
-
-/// What is sent back.
-enum Answer {
-    /// Made here.
-    Own(Box<Message>),
-    /// As another server said it.
-    Passed(Vec<u8>),
-}
-
-/// How far one gets without waiting.
-enum Begun {
-    Answer(Answer),
-    Ask(Asked),
-    /// It was no question.
-    Nothing,
-}
-
-/// What others have to say something to.
-enum Asked {
-    /// The question as it came.
-    Whole(Box<Message>),
-    /// Another name, for which the one that was asked stands.
-    Target(Box<Message>, Query),
-}
-
-impl Resolver {
-    fn begin(&self, question: &[u8]) -> Begun {
-        let Ok(question) = Message::from_vec(question) else {
-            // Its number is enough to refuse it, unless it is an answer itself.
-            let Some([high, low, 0..=0x7f]) = question.first_chunk() else { return Begun::Nothing };
-            let refusal = Message::error_msg(u16::from_be_bytes([*high, *low]), OpCode::Query, ResponseCode::FormErr);
-            return Begun::Answer(Answer::Own(refusal.into()));
-        };
-        if question.metadata.message_type != MessageType::Query {
-            return Begun::Nothing;
-        }
-        let mut answer = reply(&question);
-        let query = match question.queries.as_slice() {
-            _ if question.metadata.op_code != OpCode::Query => return fail(answer, ResponseCode::NotImp),
-            [query] => query.clone(),
-            _ => return fail(answer, ResponseCode::FormErr),
-        };
-        let mut name = query.name().clone();
-        for _ in 0..ALIASES_MAX {
-            match self.zone.find(&name, query.query_type()) {
-                Found::Records { mut answers, further } => {
-                    // Clients take the first as a rule, so each gets another one.
-                    let turn = usize::from(question.metadata.id) % answers.len().max(1);
-                    answers.rotate_left(turn);
-                    answer.add_answers(answers);
-                    answer.add_additionals(further);
-                    return Begun::Answer(Answer::Own(answer));
-                }
-                Found::Alias(target) => {
-                    let alias = RData::CNAME(CNAME(target.clone()));
-                    answer.add_answer(Record::from_rdata(std::mem::replace(&mut name, target), TTL, alias));
-                    if query.query_type() == RecordType::CNAME {
-                        return Begun::Answer(Answer::Own(answer));
-                    }
-                }
-                Found::Nothing => return self.deny(answer, ResponseCode::NoError),
-                Found::NoName => return self.deny(answer, ResponseCode::NXDomain),
-                Found::Unknown => return fail(answer, ResponseCode::ServFail),
-                Found::Elsewhere if answer.answers.is_empty() => return Begun::Ask(Asked::Whole(answer)),
-                Found::Elsewhere => {
-                    return Begun::Ask(Asked::Target(answer, Query::query(name, query.query_type())));
-                }
-            }
-        }
-        fail(answer, ResponseCode::ServFail)
-    }
-
-    fn deny(&self, mut answer: Box<Message>, code: ResponseCode) -> Begun {
-        answer.metadata.response_code = code;
-        answer.add_authorities(self.zone.authority());
-        Begun::Answer(Answer::Own(answer))
-    }
-
-    /// Asks others. What they do not say is a failure, never a "no".
-    async fn go_on(&self, asked: Asked, question: &[u8], transport: Transport) -> Answer {
-        let (mut answer, result) = match asked {
-            Asked::Whole(answer) => match self.upstream.ask(question, transport, &self.zone.servers()).await {
-                Ok(bytes) => return Answer::Passed(bytes),
-                Err(error) => (answer, Err(error)),
-            },
-            Asked::Target(mut answer, query) => {
-                let result = self.ask_for(&query, answer.metadata.id).await.map(|found| {
-                    answer.metadata.response_code = found.metadata.response_code;
-                    answer.add_answers(found.answers);
-                });
-                (answer, result)
-            }
-        };
-        if let Err(error) = result {
-            tracing::debug!(%error, "no upstream DNS server responds");
-            answer.metadata.response_code = ResponseCode::ServFail;
-        }
-        Answer::Own(answer)
-    }
-
-    /// Asks for another name than the client did.
-    async fn ask_for(&self, query: &Query, id: u16) -> io::Result<Message> {
-        let mut question = Message::new(id, MessageType::Query, OpCode::Query);
-        question.metadata.recursion_desired = true;
-        question.add_query(query.clone());
-        let question = question.to_vec().map_err(io::Error::other)?;
-        let own = self.zone.servers();
-        let answer = self.upstream.ask(&question, Transport::Udp, &own).await?;
-        let answer = Message::from_vec(&answer).map_err(io::Error::other)?;
-        if !answer.metadata.truncation {
-            return Ok(answer);
-        }
-        let whole = self.upstream.ask(&question, Transport::Tcp, &own).await?;
-        Message::from_vec(&whole).map_err(io::Error::other)
-    }
-}
-
-/// An answer without anything in it yet.
-fn reply(question: &Message) -> Box<Message> {
-    let mut answer = Message::response(question.metadata.id, question.metadata.op_code);
-    answer.metadata = Metadata::response_from_request(&question.metadata);
-    answer.metadata.authoritative = true;
-    answer.metadata.recursion_available = true;
-    answer.add_queries(question.queries.iter().cloned());
-    if question.edns.is_some() {
-        let mut edns = Edns::new();
-        edns.set_max_payload(DATAGRAM_MAX);
-        answer.set_edns(edns);
-    }
-    answer.into()
-}
-
-fn fail(mut answer: Box<Message>, code: ResponseCode) -> Begun {
-    answer.metadata.response_code = code;
-    Begun::Answer(Answer::Own(answer))
 }
 
 #[cfg(test)]

@@ -24,22 +24,30 @@ pub struct Services {
     built_in: Arc<RwLock<ByName>>,
     /// Cancelled once all of them are here.
     listed: CancellationToken,
+    /// The agent's `--cluster-dns`.
+    chosen_dns: Vec<IpAddr>,
+    /// With `--disable coredns`.
+    is_dns_disabled: bool,
 }
 
 /// Namespace and name to the Service.
 type ByName = BTreeMap<(String, String), Arc<Service>>;
 
 impl Services {
+    /// Without any yet. New pods get `chosen_dns` as their name servers, unless that is empty.
+    pub fn new(chosen_dns: Vec<IpAddr>, is_dns_disabled: bool) -> Self {
+        Self { chosen_dns, is_dns_disabled, ..Self::default() }
+    }
+
     /// Takes over a change.
     pub(crate) fn apply(&self, change: Change<Service>) {
         let key = |service: &Service| {
             let metadata = &service.metadata;
             (metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default())
         };
-        for (namespace, name) in [API_SERVICE, DNS_SERVICE] {
-            let key = (namespace.to_owned(), name.to_owned());
-            if let Some(service) = self.get(&key) {
-                self.built_in.write().insert(key, service);
+        for (role, service) in [(API_SERVICE, self.get(&owned(API_SERVICE))), (DNS_SERVICE, self.dns_service())] {
+            if let Some(service) = service {
+                self.built_in.write().insert(owned(role), service);
             }
         }
         match change {
@@ -66,16 +74,39 @@ impl Services {
         self.known.read().get(key).cloned()
     }
 
-    /// The cluster IPs of the DNS Service, wherever it leads.
+    /// Where pods ask for names: at the chosen addresses, or at the cluster IPs of the DNS Service, wherever it leads.
     pub fn dns_servers(&self) -> Vec<IpAddr> {
-        let (namespace, name) = DNS_SERVICE;
-        let service = self.get(&(namespace.to_owned(), name.to_owned()));
-        cluster_ips(service.as_deref())
+        if self.chosen_dns.is_empty() { cluster_ips(self.dns_service().as_deref()) } else { self.chosen_dns.clone() }
     }
 
-    /// The same for a new pod, which gets the last known ones while the Service is missing.
+    /// The same for a new pod. While the Service is missing, it gets the address at which that is expected.
     pub fn dns_servers_for_pods(&self) -> Vec<IpAddr> {
-        cluster_ips(self.last_known(DNS_SERVICE).as_deref())
+        match self.dns_servers() {
+            servers if !servers.is_empty() => servers,
+            _ if self.is_dns_disabled => Vec::from_iter(self.usual_dns_address()),
+            _ => cluster_ips(self.last_known(DNS_SERVICE).as_deref()),
+        }
+    }
+
+    /// `kube-dns`, or else a Service of its namespace that serves DNS at the usual address.
+    fn dns_service(&self) -> Option<Arc<Service>> {
+        self.get(&owned(DNS_SERVICE)).or_else(|| {
+            let (usual, known) = (self.usual_dns_address()?, self.known.read());
+            let beside = known.range(owned((DNS_SERVICE.0, ""))..).take_while(|(key, _)| key.0 == DNS_SERVICE.0);
+            let stands_in = |service: &&Arc<Service>| {
+                let mut ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
+                ports.any(|port| port.port == i32::from(DNS_PORT)) && cluster_ips(Some(service)).contains(&usual)
+            };
+            beside.map(|(_, service)| service).find(stands_in).cloned()
+        })
+    }
+
+    /// The tenth of the Service range, whose first is the API's.
+    fn usual_dns_address(&self) -> Option<IpAddr> {
+        Some(match cluster_ips(self.last_known(API_SERVICE).as_deref()).first()? {
+            IpAddr::V4(first) => IpAddr::V4(first.to_bits().checked_add(9)?.into()),
+            IpAddr::V6(first) => IpAddr::V6(first.to_bits().checked_add(9)?.into()),
+        })
     }
 
     /// For a new pod: the last known Service of the API, and then [`Self::all`], which may have it again.
@@ -83,8 +114,8 @@ impl Services {
         self.last_known(API_SERVICE).into_iter().chain(self.all()).collect()
     }
 
-    fn last_known(&self, (namespace, name): (&str, &str)) -> Option<Arc<Service>> {
-        let key = (namespace.to_owned(), name.to_owned());
+    fn last_known(&self, role: (&str, &str)) -> Option<Arc<Service>> {
+        let key = owned(role);
         self.get(&key).or_else(|| self.built_in.read().get(&key).cloned())
     }
 
@@ -92,6 +123,10 @@ impl Services {
     pub fn all(&self) -> Vec<Arc<Service>> {
         self.known.read().values().cloned().collect()
     }
+}
+
+fn owned((namespace, name): (&str, &str)) -> (String, String) {
+    (namespace.to_owned(), name.to_owned())
 }
 
 fn cluster_ips(service: Option<&Service>) -> Vec<IpAddr> {
@@ -105,12 +140,30 @@ mod tests {
 
     use super::*;
 
+    fn service((namespace, name): (&str, &str), address: &str) -> Service {
+        let spec = json!({ "clusterIPs": [address], "ports": [{ "port": 53 }] });
+        serde_json::from_value(json!({ "metadata": { "namespace": namespace, "name": name }, "spec": spec })).unwrap()
+    }
+
+    #[test]
+    fn another_dns_server_is_expected_at_the_usual_address() {
+        let (usual, chosen) = ([IpAddr::from([10, 43, 0, 10])], vec![IpAddr::from([169, 254, 20, 10])]);
+        let all = || vec![service(API_SERVICE, "10.43.0.1"), service(("a", "dns"), "10.43.0.10")];
+        let [disabled, enabled, told] =
+            [Services::new(Vec::new(), true), Services::default(), Services::new(chosen.clone(), false)];
+        [&disabled, &enabled, &told].iter().for_each(|services| services.apply(Change::Reset(all())));
+        assert_eq!(disabled.dns_servers_for_pods(), usual);
+        assert!(disabled.dns_servers().is_empty() && enabled.dns_servers_for_pods().is_empty());
+        assert_eq!(told.dns_servers_for_pods(), chosen);
+        let coredns = service(("kube-system", "coredns"), "10.43.0.10");
+        enabled.apply(Change::Applied(coredns.clone()));
+        assert_eq!(enabled.dns_servers(), usual);
+        enabled.apply(Change::Deleted(coredns));
+        assert_eq!(enabled.dns_servers_for_pods(), usual);
+    }
+
     #[test]
     fn new_pods_are_told_of_built_in_services_that_are_missing() {
-        let service = |(namespace, name): (&str, &str), address: &str| -> Service {
-            let metadata = json!({ "namespace": namespace, "name": name });
-            serde_json::from_value(json!({ "metadata": metadata, "spec": { "clusterIPs": [address] } })).unwrap()
-        };
         let (services, api) = (Services::default(), service(API_SERVICE, "10.96.0.1"));
         let all = vec![api.clone(), service(DNS_SERVICE, "10.96.0.10"), service(("default", "web"), "10.96.0.7")];
         services.apply(Change::Reset(all.clone()));

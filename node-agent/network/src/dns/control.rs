@@ -2,7 +2,7 @@
 //!
 //! A connection begins with a greeting: one byte that carries the DNS sockets, then the [`Settings`] as a line of JSON. The agent
 //! greets a process that it starts, and a running process greets an agent that connects. Then the agent sends [`Update`]s as lines of
-//! JSON, and the process sends a byte every [`SIGN_INTERVAL`] while it serves.
+//! JSON, and the process sends a line with its metrics every [`SIGN_INTERVAL`] while it serves.
 //!
 //! Only the first byte has to stay the same between releases: an agent replaces a process whose settings are not its own.
 
@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Interest};
 use tokio::net::UnixStream;
 
+use super::custom::{Entries, Nodes};
 use super::zone::{Entry, Key};
 
 /// The process listens at this name in the run directory.
@@ -47,8 +48,13 @@ pub(super) enum Update {
     Pods(Vec<(IpAddr, u8)>),
     /// A Service, or its removal.
     Service(Key, Option<Entry>),
+    /// The data of `coredns-custom`.
+    Custom(Entries),
+    Nodes(Nodes),
     /// The agent has sent all Services that it knows, and says whether these are all that exist.
-    Listed { is_whole: bool },
+    Listed {
+        is_whole: bool,
+    },
 }
 
 /// The sockets of both transports at one address.

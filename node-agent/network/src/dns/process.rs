@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::control::{self, SIGN_INTERVAL, SOCKET, Settings, Sockets, Update};
-use super::{Server, Zone};
+use super::{PORT, Resolver, Server, Upstream, Zone, metrics};
 use crate::helper_process::short_path;
 use crate::network::cidr::Cidr;
 
@@ -102,11 +102,11 @@ fn is_still_there(path: &Path, inode: u64) -> bool {
 impl Process {
     fn start_servers(self: &Arc<Self>, stop: &CancellationToken) -> io::Result<JoinSet<()>> {
         let mut servers = JoinSet::new();
+        let resolver = Resolver::new(self.zone.clone(), Upstream::new(self.settings.resolver_file.clone(), PORT));
         for sockets in &self.sockets {
             let process = self.clone();
             let is_pod = move |address: IpAddr| process.pods.read().iter().any(|range| range.contains(address));
-            let (file, zone) = (self.settings.resolver_file.clone(), self.zone.clone());
-            servers.spawn(Server::over(sockets)?.answer(is_pod, file, zone, stop.clone()));
+            servers.spawn(Server::over(sockets)?.answer(is_pod, resolver.clone(), stop.clone()));
         }
         self.serving.cancel();
         Ok(servers)
@@ -128,8 +128,10 @@ impl Process {
             tokio::select! {
                 _ = agent.read_until(b'\n', &mut line) => {}
                 _ = async { self.serving.cancelled().await; signs.tick().await } => {
+                    let mut sign = Vec::new();
+                    control::append(&mut sign, &metrics::update(|figures| *figures)).ok();
                     // An agent that hangs does not read.
-                    agent.get_ref().try_write(b"\n").ok();
+                    agent.get_ref().try_write(&sign).ok();
                     continue;
                 }
             }
@@ -145,6 +147,8 @@ impl Process {
                         named.insert(key);
                     }
                 }
+                Update::Custom(entries) => drop(self.zone.custom().set_entries(entries)),
+                Update::Nodes(nodes) => self.zone.custom().set_nodes(nodes),
                 Update::Listed { is_whole } => {
                     if let Some(named) = named.take_if(|_| is_whole) {
                         self.zone.retain(&named);

@@ -14,13 +14,14 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rustix::process::Signal;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use tokio::net::unix::{ReadHalf, WriteHalf};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::control::{self, SOCKET, Settings, Sockets, Update};
-use super::{BIND_RETRY, Inputs, Server, Zone};
+use super::{BIND_RETRY, Inputs, Server, Zone, metrics};
 use crate::helper_process::{self, Handle};
 use crate::network::PodNetwork;
 
@@ -30,6 +31,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 const START_MAX: Duration = Duration::from_secs(30);
 /// From one start to the next. Only a process that fails at once has to wait.
 const START_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a new process waits for `coredns-custom`, which a master of an earlier release refuses to show.
+const CUSTOM_MAX: Duration = Duration::from_secs(3);
 /// In the run directory.
 const LOG: &str = "dns.log";
 /// A longer log is emptied when a process starts.
@@ -156,6 +159,7 @@ impl Supervisor {
     /// Returns when another process should take over. That never happens before this agent has all names.
     async fn wait_until_outdated(&mut self, is_current: bool, network: &PodNetwork, zone: &Zone) {
         zone.completed().await;
+        timeout(CUSTOM_MAX, zone.custom().listed()).await.ok();
         let (mut addresses, mut is_logged) = (network.watch_node_addresses(), false);
         loop {
             let is_missing = |address: &IpAddr| self.sockets.iter().all(|sockets| sockets.address.ip() != *address);
@@ -184,11 +188,12 @@ impl Supervisor {
 }
 
 /// Fails when the process ends or hangs. Its first sign says that it serves, so the `former` one can go.
-async fn watch(mut signs: ReadHalf<'_>, former: &mut Option<Handle>) -> io::Result<Infallible> {
-    let mut limit = START_MAX;
+async fn watch(signs: ReadHalf<'_>, former: &mut Option<Handle>) -> io::Result<Infallible> {
+    let (mut signs, mut limit) = (BufReader::new(signs).lines(), START_MAX);
     loop {
-        if timeout(limit, signs.read(&mut [0; 64])).await?? == 0 {
-            return Err(io::Error::other("it has exited"));
+        let sign = timeout(limit, signs.next_line()).await??.ok_or_else(|| io::Error::other("it has exited"))?;
+        if let Ok(counted) = serde_json::from_str(&sign) {
+            metrics::update(|figures| *figures = counted);
         }
         if let Some(former) = former.take() {
             former.signal(Signal::TERM);
@@ -201,12 +206,18 @@ async fn watch(mut signs: ReadHalf<'_>, former: &mut Option<Handle>) -> io::Resu
 async fn feed(mut updates: WriteHalf<'_>, network: &PodNetwork, zone: &Zone) -> io::Result<Infallible> {
     let (mut pod_cidrs, mut said_whole) = (network.pod_cidrs.subscribe(), None);
     zone.track_changes();
+    let (mut entries, mut nodes) = (zone.custom().0.entries.subscribe(), zone.custom().0.nodes.subscribe());
+    entries.mark_changed();
+    nodes.mark_changed();
     let mut has_new_ranges = true;
     loop {
         let mut lines = Vec::new();
         if has_new_ranges {
             let ranges = network.pod_ranges().iter().map(|range| (range.network(), range.prefix())).collect();
             control::append(&mut lines, &Update::Pods(ranges))?;
+        }
+        for update in [news(&mut entries).map(Update::Custom), news(&mut nodes).map(Update::Nodes)].iter().flatten() {
+            control::append(&mut lines, update)?;
         }
         let (changes, is_whole) = zone.take_changes();
         for (key, entry) in changes {
@@ -218,9 +229,21 @@ async fn feed(mut updates: WriteHalf<'_>, network: &PodNetwork, zone: &Zone) -> 
         updates.write_all(&lines).await?;
         has_new_ranges = tokio::select! {
             () = zone.changed() => false,
+            () = changed(entries.clone()) => false,
+            () = changed(nodes.clone()) => false,
             _ = pod_cidrs.changed() => true,
         };
     }
+}
+
+/// The value, if it is known and has not been taken yet. Until it is known, a process keeps what the last agent told it.
+fn news<T: Clone>(receiver: &mut watch::Receiver<Option<T>>) -> Option<T> {
+    let value = receiver.borrow_and_update();
+    if value.has_changed() { value.clone() } else { None }
+}
+
+async fn changed<T>(mut receiver: watch::Receiver<T>) {
+    receiver.changed().await.ok();
 }
 
 /// The running process and its sockets. One that hangs is killed, which frees its port.

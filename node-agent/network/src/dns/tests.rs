@@ -1,25 +1,46 @@
+use client::changes::Change;
+use hickory_proto::op::{Edns, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::A;
+use hickory_proto::rr::rdata::opt::EdnsOption;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Node, Service};
 use serde_json::json;
 
+use super::resolver::reply;
 use super::*;
 
-/// A server for names outside of the cluster, which knows one and says so by UDP and TCP.
-async fn others() -> u16 {
+/// The queries that a server has got.
+type Heard = Arc<Mutex<Vec<Message>>>;
+
+/// What a server for names outside of the cluster says, by the name's first label. As a rule it is 192.0.2.`last`.
+fn respond(question: &[u8], last: u8, is_udp: bool, heard: &Heard) -> Vec<u8> {
+    let question = Message::from_vec(question).unwrap();
+    heard.lock().push(question.clone());
+    let (mut answer, name) = (reply(&question), question.queries[0].name());
+    let record = |name: &Name, last| Record::from_rdata(name.clone(), 60, RData::A(A([192, 0, 2, last].into())));
+    let bank = Name::from_ascii("bank.test.").unwrap();
+    match name.iter().next().unwrap() {
+        b"absent" => answer.metadata.response_code = ResponseCode::NXDomain,
+        b"old" if question.edns.is_some() => answer.metadata.response_code = ResponseCode::FormErr,
+        b"long" if is_udp => answer.metadata.truncation = true,
+        b"long" => _ = answer.add_answers((0..100).map(|last| record(name, last))),
+        b"chatty" => _ = answer.add_answers([record(name, last), record(&bank, 66)]).add_additional(record(&bank, 66)),
+        b"confused" => answer.add_answer(record(&bank, 66)).queries[0].name = bank.clone(),
+        _ => _ = answer.add_answer(record(name, last)),
+    }
+    answer.to_vec().unwrap()
+}
+
+/// Such a server, by UDP and TCP, and its port.
+async fn others(last: u8) -> (u16, Heard) {
     let Server { udp, tcp, port } = Server::bind(Ipv4Addr::LOCALHOST.into()).await.unwrap();
-    let answer = |question: &[u8]| {
-        let question = Message::from_vec(question).unwrap();
-        let mut answer = reply(&question);
-        let name = question.queries[0].name().clone();
-        answer.add_answer(Record::from_rdata(name, 60, RData::A(A([192, 0, 2, 1].into()))));
-        answer.to_vec().unwrap()
-    };
+    let heard = Heard::default();
+    let (by_udp, by_tcp) = (heard.clone(), heard.clone());
     tokio::spawn(async move {
         let mut buffer = [0; 512];
         loop {
             let (length, client) = udp.recv_from(&mut buffer).await.unwrap();
-            udp.send_to(&answer(&buffer[..length]), client).await.unwrap();
+            udp.send_to(&respond(&buffer[..length], last, true, &by_udp), client).await.unwrap();
         }
     });
     tokio::spawn(async move {
@@ -27,17 +48,19 @@ async fn others() -> u16 {
             let (mut stream, _) = tcp.accept().await.unwrap();
             let mut question = vec![0; usize::from(stream.read_u16().await.unwrap())];
             stream.read_exact(&mut question).await.unwrap();
-            let answer = answer(&question);
+            let answer = respond(&question, last, false, &by_tcp);
             stream.write_u16(u16::try_from(answer.len()).unwrap()).await.unwrap();
             stream.write_all(&answer).await.unwrap();
         }
     });
-    port
+    (port, heard)
 }
 
 /// A server with a zone, which answers at `port`; ends with `_stop`.
 struct Asked {
     port: u16,
+    /// By the node's resolver.
+    heard: Heard,
     _stop: tokio_util::sync::DropGuard,
     _dir: tempfile::TempDir,
 }
@@ -48,11 +71,11 @@ async fn start(zone: Zone, is_near: bool) -> Asked {
     // The first does not answer, and the second leads back to who asks.
     std::fs::write(&file, "search example.com\nnameserver 127.0.0.2\nnameserver 10.96.0.10\nnameserver 127.0.0.1\n")
         .unwrap();
-    let upstream = Upstream::new(file, others().await);
+    let (upstream, heard) = others(1).await;
     let (server, stop) = (Server::bind(Ipv4Addr::LOCALHOST.into()).await.unwrap(), CancellationToken::new());
     let port = server.port();
-    tokio::spawn(server.serve(Resolver { zone, upstream }, move |_| is_near, stop.clone()));
-    Asked { port, _stop: stop.drop_guard(), _dir: dir }
+    tokio::spawn(server.serve(Resolver::new(zone, Upstream::new(file, upstream)), move |_| is_near, stop.clone()));
+    Asked { port, heard, _stop: stop.drop_guard(), _dir: dir }
 }
 
 fn zone() -> Zone {
@@ -163,9 +186,94 @@ fn only_this_host_has_its_addresses() {
 
 #[tokio::test]
 async fn no_resolver_is_a_failure_and_not_a_no() {
-    let resolver = Resolver { zone: zone(), upstream: Upstream::new("/dev/null".into(), 1) };
+    let resolver = Resolver::new(zone(), Upstream::new("/dev/null".into(), 1));
     let question = question("example.com.");
-    let Begun::Ask(asked) = resolver.begin(&question) else { panic!("others have to be asked") };
-    let Answer::Own(answer) = resolver.go_on(asked, &question, Transport::Udp).await else { panic!("nobody said it") };
+    let Begun::Ask(lookup, key) = resolver.begin(&question) else { panic!("others have to be asked") };
+    let Answer::Own(answer) = resolver.go_on(lookup, key, &question, Transport::Udp).await else {
+        panic!("nobody said it")
+    };
     assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
+}
+
+#[tokio::test]
+async fn a_name_is_asked_for_once_whatever_its_case_and_transport() {
+    let server = start(zone(), true).await;
+    for (name, expected) in [("example.com.", "NoError 192.0.2.1"), ("absent.test.", "NXDomain ")] {
+        let query = question(name);
+        let mut answers = futures_util::future::join_all((0..20).map(|_| by_udp(server.port, &query))).await;
+        answers.push(by_tcp(server.port, &question(&name.to_uppercase())).await);
+        assert!(answers.iter().all(|answer| said(answer) == expected), "{answers:?}");
+        assert_eq!(std::mem::take(&mut *server.heard.lock()).len(), 1, "{name}");
+    }
+    let kept = by_udp(server.port, &question("eXample.com.")).await;
+    assert!(kept.answers[0].name.to_ascii() == "eXample.com." && kept.answers[0].ttl <= 30 && kept.edns.is_none());
+    assert!(by_udp(server.port, &question("long.test.")).await.metadata.truncation);
+    assert_eq!(by_tcp(server.port, &question("long.test.")).await.answers.len(), 100);
+    assert_eq!(server.heard.lock().len(), 2, "once by each transport");
+    assert!(metrics_text().contains("\nkontiki_dns_cache_entries "), "{}", metrics_text());
+}
+
+#[tokio::test]
+async fn a_client_cannot_shape_what_others_are_told() {
+    let server = start(zone(), true).await;
+    for name in ["chatty.test.", "confused.test.", "confused.test."] {
+        by_udp(server.port, &question(name)).await;
+    }
+    assert_eq!(server.heard.lock().len(), 5, "a response to another question is not kept");
+    server.heard.lock().clear();
+    let (mut odd, mut edns) = (Message::from_vec(&question("bank.test.")).unwrap(), Edns::new());
+    edns.options_mut().insert(EdnsOption::Unknown(65001, vec![1]));
+    odd.set_edns(edns).metadata.checking_disabled = true;
+    for query in [odd.to_vec().unwrap(), question("bank.test."), question("a.test.")] {
+        assert_eq!(said(&by_udp(server.port, &query).await), "NoError 192.0.2.1");
+    }
+    let heard = std::mem::take(&mut *server.heard.lock());
+    let unchecked: Vec<bool> = heard.iter().map(|query| query.metadata.checking_disabled).collect();
+    assert_eq!(unchecked, [true, false, false], "what was not validated is kept apart");
+    assert!(heard.iter().all(|query| query.edns.as_ref().unwrap().options().as_ref().is_empty()));
+    assert!(heard.iter().any(|query| query.metadata.id != 7));
+    assert_eq!(said(&by_udp(server.port, &question("old.test.")).await), "NoError 192.0.2.1", "without EDNS");
+}
+
+#[tokio::test]
+async fn custom_rules_and_nodes_are_answered_under_the_asked_name() {
+    let (zone, (port, heard)) = (zone(), others(2).await);
+    let server = start(zone.clone(), true).await;
+    assert_eq!(said(&by_udp(server.port, &question("a.corp.test.")).await), "NoError 192.0.2.1");
+    let servers = format!(
+        "corp.test {{ forward . 127.0.0.1:{port} }}
+        home.test {{ hosts {{ 192.0.2.7 nas.home.test }} }}
+        back.test {{ rewrite name suffix .back.test .home.test \n forward . 10.96.0.10 }}"
+    );
+    let rules = r#"rewrite name id.test web.a.svc.cluster.local
+        rewrite name out.test example.com
+        rewrite name host.test m1
+        template IN ANY www.test { answer "{{ .Name }} 60 IN CNAME a.corp.test" }"#;
+    let entries = [("a.server".to_owned(), servers), ("b.override".to_owned(), rules.to_owned())];
+    assert_eq!(zone.custom().set_entries(entries.into()), [""; 0]);
+    let node = |name: &str| -> Node {
+        let status = json!({ "addresses": [{ "type": "InternalIP", "address": "192.0.2.9" }] });
+        serde_json::from_value(json!({ "metadata": { "name": name }, "status": status })).unwrap()
+    };
+    zone.custom().take_nodes(&Change::Reset(vec![node("gone"), node("web.a.svc.cluster.local")]));
+    zone.custom().take_nodes(&Change::Applied(node("m1")));
+    zone.custom().take_nodes(&Change::Deleted(node("gone")));
+    for (name, expected) in [
+        ("a.corp.test.", "NoError 192.0.2.2"),
+        ("nas.home.test.", "NoError 192.0.2.7"),
+        ("other.home.test.", "ServFail "),
+        ("nas.back.test.", "NoError 192.0.2.7"),
+        ("id.test.", "NoError 10.96.0.7"),
+        ("out.test.", "NoError 192.0.2.1"),
+        ("www.test.", "NoError a.corp.test. 192.0.2.2"),
+        ("M1.", "NoError 192.0.2.9"),
+        ("host.test.", "NoError 192.0.2.9"),
+        ("gone.", "NoError 192.0.2.1"),
+        ("web.a.svc.cluster.local.", "NoError 10.96.0.7"),
+    ] {
+        let answer = by_udp(server.port, &question(name)).await;
+        assert_eq!(said(&answer), expected, "{name}");
+        assert!(answer.answers.first().is_none_or(|first| first.name.to_ascii() == name), "{answer}");
+    }
+    assert_eq!(heard.lock().len(), 2, "a block without `cache` keeps nothing");
 }

@@ -1,17 +1,20 @@
-//! Forwards queries for external names to the node's resolvers.
+//! Forwards queries for external names to other servers.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use corefile::Forward;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::Instant;
+
+use super::metrics;
 
 /// How long one server may take before the next is asked, or the same one again: datagrams get lost. A late
 /// response still counts.
@@ -20,8 +23,14 @@ const TRY: Duration = Duration::from_millis(1200);
 const TIMEOUT: Duration = Duration::from_millis(4500);
 /// As the C library does, no more are asked.
 const SERVERS_MAX: usize = 3;
+/// The longest datagram that is asked for, or taken from or sent to a client: what passes every link whole.
+pub(super) const DATAGRAM_MAX: u16 = 1232;
 /// Nobody sends longer datagrams.
-const DATAGRAM_MAX: usize = 4096;
+const RECEIVED_MAX: usize = 4096;
+/// With `policy sequential`, a server that has failed gets its place back after this time.
+const FAILURE_COUNTS: Duration = Duration::from_secs(10);
+/// The failures of so many servers are remembered.
+const FAILURES_MAX: usize = 1024;
 
 /// How a question came, and is passed on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,31 +43,63 @@ pub(super) enum Transport {
 pub(super) struct Upstream {
     file: PathBuf,
     port: u16,
-    /// Who answered last is asked first.
-    last: Mutex<Option<IpAddr>>,
+    /// When each server last failed or was slow. It is asked after the others.
+    failures: Mutex<HashMap<SocketAddr, Instant>>,
 }
 
 impl Upstream {
     pub(super) fn new(file: PathBuf, port: u16) -> Self {
-        Self { file, port, last: Mutex::default() }
+        Self { file, port, failures: Mutex::default() }
     }
 
     /// The answer of the first server that gives one, as it is. `own` leads back here, whatever the file says.
-    pub(super) async fn ask(&self, question: &[u8], transport: Transport, own: &[IpAddr]) -> io::Result<Vec<u8>> {
-        // The file is small, and may change at any time.
-        let file = tokio::fs::read_to_string(&self.file).await?;
-        let mut servers: Vec<IpAddr> = servers(&file).filter(|server| !own.contains(server)).collect();
-        let last = *self.last.lock();
-        servers.sort_by_key(|server| Some(*server) != last);
+    pub(super) async fn ask(
+        &self,
+        question: &[u8],
+        transport: Transport,
+        forward: &Forward,
+        own: &[IpAddr],
+    ) -> io::Result<Vec<u8>> {
+        let (began, mut all) = (Instant::now(), forward.servers.clone());
+        if forward.has_node_resolvers {
+            // The file is small, and may change at any time.
+            let file = tokio::fs::read_to_string(&self.file).await.unwrap_or_default();
+            all.extend(servers(&file).map(|server| SocketAddr::new(server, self.port)));
+        }
+        all.retain(|server| server.port() != self.port || !own.contains(&server.ip()));
+        let counts = |failure: &Instant| !forward.is_sequential || failure.elapsed() < FAILURE_COUNTS;
+        all.sort_by_cached_key(|server| self.failures.lock().get(server).copied().filter(counts));
+        let result = self.ask_in_turn(question, if forward.is_tcp { Transport::Tcp } else { transport }, all).await;
+        metrics::update(|figures| match &result {
+            Ok(_) => {
+                figures.upstream_responses += 1;
+                figures.upstream_seconds += began.elapsed().as_secs_f64();
+            }
+            Err(_) => figures.upstream_failures += 1,
+        });
+        result.inspect_err(|error| tracing::debug!(%error, "no upstream DNS server responds"))
+    }
+
+    fn note_failure(&self, server: SocketAddr) {
+        let mut failures = self.failures.lock();
+        if failures.len() >= FAILURES_MAX {
+            failures.clear();
+        }
+        failures.insert(server, Instant::now());
+    }
+
+    async fn ask_in_turn(
+        &self,
+        question: &[u8],
+        transport: Transport,
+        servers: Vec<SocketAddr>,
+    ) -> io::Result<Vec<u8>> {
         let mut why = io::Error::new(io::ErrorKind::NotFound, "the node has no resolver");
         let end = Instant::now() + TIMEOUT;
         let mut servers = VecDeque::from(servers);
-        let ask = async |server| {
-            let address = SocketAddr::new(server, self.port);
-            match transport {
-                Transport::Udp => (server, by_udp(address, question).await),
-                Transport::Tcp => (server, by_tcp(address, question).await),
-            }
+        let ask = async |server| match transport {
+            Transport::Udp => (server, by_udp(server, question).await),
+            Transport::Tcp => (server, by_tcp(server, question).await),
         };
         let mut asked = FuturesUnordered::new();
         while let Some(server) = servers.pop_front().filter(|_| Instant::now() < end) {
@@ -66,15 +107,19 @@ impl Upstream {
             asked.push(ask(server));
             match tokio::time::timeout_at(end.min(Instant::now() + TRY), asked.next()).await {
                 Ok(Some((server, Ok(answer)))) => {
-                    *self.last.lock() = Some(server);
+                    self.failures.lock().remove(&server);
                     return Ok(answer);
                 }
                 Ok(Some((failed, Err(error)))) => {
                     why = error;
+                    self.note_failure(failed);
                     servers.retain(|server| *server != failed);
                 }
                 Ok(None) => break,
-                Err(late) => why = late.into(),
+                Err(late) => {
+                    why = late.into();
+                    self.note_failure(server);
+                }
             }
         }
         Err(why)
@@ -95,7 +140,7 @@ async fn by_udp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
     let socket = UdpSocket::bind(any).await?;
     socket.connect(server).await?;
     socket.send(question).await?;
-    let mut answer = vec![0; DATAGRAM_MAX];
+    let mut answer = vec![0; RECEIVED_MAX];
     loop {
         let length = socket.recv(&mut answer).await?;
         if length >= 2 && answer.first_chunk::<2>() == question.first_chunk() {
@@ -129,7 +174,8 @@ mod tests {
             server.recv_from(&mut [0; 16]).await.unwrap();
             server.send_to(b"id response", first).await.unwrap();
         };
-        let (response, ()) = tokio::join!(upstream.ask(b"id query", Transport::Udp, &[]), slow);
+        let forward = Forward::to_node_resolvers();
+        let (response, ()) = tokio::join!(upstream.ask(b"id query", Transport::Udp, &forward, &[]), slow);
         assert_eq!(response.unwrap(), b"id response");
     }
 

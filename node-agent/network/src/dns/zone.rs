@@ -23,6 +23,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::custom::Custom;
+
 /// Seconds for which an answer is good, "no such name" too: Services come and go.
 pub(super) const TTL: u32 = 5;
 const VERSION: &str = "1.1.0";
@@ -41,6 +43,7 @@ pub struct Zone {
     known: Arc<RwLock<Known>>,
     changed: Arc<Notify>,
     completed: CancellationToken,
+    custom: Custom,
 }
 
 #[derive(Default)]
@@ -136,7 +139,13 @@ impl Zone {
     pub fn new(domain: &str) -> Self {
         let mut domain = Name::from_ascii(domain).unwrap_or_default().to_lowercase();
         domain.set_fqdn(true);
-        Self { domain, known: Arc::default(), changed: Arc::default(), completed: CancellationToken::new() }
+        let (completed, custom) = (CancellationToken::new(), Custom::default());
+        Self { domain, known: Arc::default(), changed: Arc::default(), completed, custom }
+    }
+
+    /// What is known beside the Services.
+    pub fn custom(&self) -> &Custom {
+        &self.custom
     }
 
     pub(super) fn domain(&self) -> String {
@@ -213,7 +222,7 @@ impl Zone {
 
     /// Where pods ask for names.
     pub(crate) fn servers(&self) -> Vec<IpAddr> {
-        let (namespace, name) = super::SERVICE;
+        let (namespace, name) = crate::services::DNS_SERVICE;
         match self.known.read().services.get(&(namespace.to_owned(), name.to_owned())).map(|entry| &entry.at) {
             Some(At::Address { addresses, .. }) => addresses.iter().copied().collect(),
             Some(At::Pods | At::Alias(_)) | None => Vec::new(),

@@ -209,7 +209,7 @@ fn add_frontends(
         let Some((protocol, number)) = Protocol::of(port.protocol.as_deref()).zip(port_number(port.port)) else {
             continue;
         };
-        let candidates = match own_dns(service, place, family) {
+        let candidates = match own_dns(service, place, family, targets.by_slice.iter().all(Vec::is_empty)) {
             Some(own) if number == dns::PORT => {
                 [(own, Candidate { ready: true, is_here: true, ..Candidate::default() })].into()
             }
@@ -274,12 +274,14 @@ pub(super) fn port_number(number: i32) -> Option<u16> {
     u16::try_from(number).ok().filter(|number| *number != 0)
 }
 
-/// Names are answered by the agent itself, unless the Service has pods for that.
-fn own_dns(service: &Service, place: &Place, family: Family) -> Option<(IpAddr, u16)> {
+/// Names are answered by the agent itself, unless the Service has pods for that. node-local-dns asks through a Service of its own,
+/// which selects CoreDNS' pods.
+fn own_dns(service: &Service, place: &Place, family: Family, is_empty: bool) -> Option<(IpAddr, u16)> {
     let metadata = &service.metadata;
     let own = (metadata.namespace.as_deref()?, metadata.name.as_deref()?);
     let has_pods = service.spec.as_ref()?.selector.as_ref().is_some_and(|selector| !selector.is_empty());
-    place.address(family).zip(place.dns_port).filter(|_| own == dns::SERVICE && !has_pods)
+    let is_own = (own == dns::SERVICE && !has_pods) || (own == (dns::SERVICE.0, "kube-dns-upstream") && is_empty);
+    place.address(family).zip(place.dns_port).filter(|_| is_own)
 }
 
 /// The endpoints of one family, read once for all ports of a Service.
@@ -475,6 +477,9 @@ mod tests {
         let pods = slice(json!([{ "port": 5353, "protocol": "UDP" }]), &[THERE]);
         let own = read(names(json!({})), &[]);
         assert_eq!(shown(&own), ["10.96.0.7:9153/6 -> ", "10.96.0.7:53/17 -> 192.168.77.1:1053"]);
+        let mut upstream = names(json!({ "selector": { "k8s-app": "kube-dns" } }));
+        upstream["metadata"]["name"] = "kube-dns-upstream".into();
+        assert_eq!(shown(&read(upstream, &[])), shown(&own));
         let others = read(names(json!({ "selector": { "app": "dns" } })), &[pods]);
         assert_eq!(shown(&others), ["10.96.0.7:9153/6 -> ", "10.96.0.7:53/17 -> 10.244.2.2:5353"]);
     }

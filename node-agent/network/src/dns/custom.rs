@@ -1,0 +1,126 @@
+//! What DNS knows beside the Services: the ConfigMap `coredns-custom`, and the names of the nodes.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use apimachinery::node_network::{PROVIDED_ADDRESSES, agent_addresses};
+use client::changes::Change;
+use client::event_recorder::{Note, Severity};
+use client::{EventRecorder, HttpSource, Resource, Selection, Source as _, SourceEvent};
+use corefile::{CONFIG_MAP, Config, Hosts, NAMESPACE};
+use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
+use k8s_openapi::api::core::v1::{ConfigMap, Node, ObjectReference};
+use parking_lot::RwLock;
+use tokio::sync::watch;
+
+/// The ConfigMap's data.
+pub(super) type Entries = BTreeMap<String, String>;
+/// The internal addresses of each node.
+pub(super) type Nodes = BTreeMap<String, Vec<IpAddr>>;
+
+/// Both as they were read, which is `None` before the first list, and as queries need them.
+#[derive(Clone, Default)]
+pub struct Custom(pub(super) Arc<Parts>);
+
+#[derive(Default)]
+pub(super) struct Parts {
+    pub(super) entries: watch::Sender<Option<Entries>>,
+    pub(super) nodes: watch::Sender<Option<Nodes>>,
+    pub(super) config: RwLock<Config>,
+    pub(super) node_hosts: RwLock<Hosts>,
+}
+
+impl Custom {
+    /// Follows the ConfigMap until it is dropped, and records an Event for what it does not honour.
+    pub fn follow(
+        self,
+        client: kube::Client,
+        lists: &dyn crate::lists::Lists,
+        recorder: EventRecorder,
+    ) -> BoxFuture<'static, ()> {
+        let maps = Selection::all(Resource::new("", "v1", "configmaps")).in_namespace(NAMESPACE);
+        let events = HttpSource::new(client).list_and_watch(maps.with_fields(format!("metadata.name={CONFIG_MAP}")));
+        let mut events = lists.record(CONFIG_MAP, events);
+        Box::pin(async move {
+            while let Some(event) = events.next().await {
+                let object = match event {
+                    SourceEvent::Reset(all, _) => all.into_iter().next(),
+                    SourceEvent::Applied(object) => Some(object),
+                    SourceEvent::Deleted(..) => None,
+                    SourceEvent::Bookmark(_) => continue,
+                };
+                let map: ConfigMap = object.and_then(|it| serde_json::from_slice(it.json()).ok()).unwrap_or_default();
+                let warnings = self.set_entries(map.data.unwrap_or_default());
+                if !warnings.is_empty() {
+                    let note = note(map.metadata.uid, warnings.join("; "));
+                    tracing::warn!("ConfigMap {CONFIG_MAP}: {}", note.message);
+                    recorder.record(note);
+                }
+            }
+        })
+    }
+
+    /// Takes over a change of the Nodes.
+    pub fn take_nodes(&self, change: &Change<Node>) {
+        let is_known = |node: &Node| {
+            let ((name, addresses), known) = (named(node), self.0.nodes.borrow());
+            known.as_ref().and_then(|known| known.get(&name)).map_or(addresses.is_empty(), |known| *known == addresses)
+        };
+        let known = || self.0.nodes.borrow().clone().unwrap_or_default().into_iter();
+        let mut nodes: Nodes = match change {
+            Change::Reset(all) => all.iter().map(named).collect(),
+            Change::Applied(node) if is_known(node) => return,
+            Change::Applied(node) => known().chain([named(node)]).collect(),
+            Change::Deleted(node) => known().chain([(named(node).0, Vec::new())]).collect(),
+        };
+        nodes.retain(|_, addresses| !addresses.is_empty());
+        self.set_nodes(nodes);
+    }
+
+    /// Returns the warnings, if the entries have changed.
+    pub(super) fn set_entries(&self, entries: Entries) -> Vec<String> {
+        if self.0.entries.borrow().as_ref() == Some(&entries) {
+            return Vec::new();
+        }
+        let (config, warnings) = Config::parse(entries.iter().map(|(key, text)| (key.as_str(), text.as_str())));
+        *self.0.config.write() = config;
+        self.0.entries.send_replace(Some(entries));
+        warnings
+    }
+
+    pub(super) fn set_nodes(&self, nodes: Nodes) {
+        let mut hosts = Hosts::default();
+        for (name, addresses) in &nodes {
+            addresses.iter().for_each(|address| _ = hosts.insert(name, *address));
+        }
+        *self.0.node_hosts.write() = hosts;
+        self.0.nodes.send_replace(Some(nodes));
+    }
+
+    /// Waits until both have been read.
+    pub(super) async fn listed(&self) {
+        self.0.entries.subscribe().wait_for(Option::is_some).await.ok();
+        self.0.nodes.subscribe().wait_for(Option::is_some).await.ok();
+    }
+}
+
+fn named(node: &Node) -> (String, Vec<IpAddr>) {
+    let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+    let listed = addresses.map(|it| (it.type_.as_str(), it.address.as_str()));
+    let provided = node.metadata.annotations.as_ref().and_then(|all| all.get(PROVIDED_ADDRESSES));
+    (node.metadata.name.clone().unwrap_or_default(), agent_addresses(provided.map(String::as_str), listed))
+}
+
+fn note(uid: Option<String>, message: String) -> Note {
+    let about = ObjectReference {
+        api_version: Some("v1".to_owned()),
+        kind: Some("ConfigMap".to_owned()),
+        namespace: Some(NAMESPACE.to_owned()),
+        name: Some(CONFIG_MAP.to_owned()),
+        uid,
+        ..ObjectReference::default()
+    };
+    Note { about, severity: Severity::Warning, reason: "DNSConfigIgnored".to_owned(), message }
+}
