@@ -13,6 +13,7 @@ use crate::{
 };
 
 pub(crate) mod certificates;
+mod cluster_dns;
 mod default_class;
 pub(crate) mod default_ingress_class;
 pub(crate) mod default_storage_class;
@@ -198,6 +199,7 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
     kontiki_kinds::admit(change, object).await?;
     proxy_class::admit(change, object).await?;
     no_effect::warn(change, object);
+    cluster_dns::warn(change, object);
     ingress_hosts::warn(change, object);
     kontiki_keys::warn(change, object);
     // Comes last, for it books what is written.
@@ -208,5 +210,6 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
 pub(crate) async fn delete(change: &Change<'_>) -> Result<()> {
     namespace_lifecycle::admit(change).await?;
     kontiki_kinds::warn_of_deletion(change);
+    proxy_class::guard_deletion(change)?;
     node_restriction::admit(change, None)
 }

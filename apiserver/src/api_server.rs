@@ -14,6 +14,7 @@ use store::Store;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
+    admission::options::AdmissionOptions,
     aggregation::{
         Aggregation,
         front_proxy::{FrontProxy, FrontProxyError},
@@ -81,6 +82,19 @@ const RBAC: &str = "rbac.authorization.k8s.io";
 
 /// The Kubernetes API over `store`. Starts the server's own tasks; the listener is [`crate::serve`].
 pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
+    start(store, config, None)
+}
+
+/// As [`router`], with options that its tasks know from their first write on.
+pub fn router_with_admission(
+    store: Store,
+    config: Config,
+    admission: AdmissionOptions,
+) -> Result<ApiServer, StartError> {
+    start(store, config, Some(admission))
+}
+
+fn start(store: Store, config: Config, admission: Option<AdmissionOptions>) -> Result<ApiServer, StartError> {
     if config.service_cidrs.is_empty() {
         return Err(StartError::NoServiceRange);
     }
@@ -114,7 +128,7 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
         aggregation: Aggregation::default(),
         flow_control: FlowControl::new(&mut registry),
         admission: crate::admission::dynamic::Dynamic::default(),
-        admission_options: std::sync::OnceLock::new(),
+        admission_options: admission.map(std::sync::OnceLock::from).unwrap_or_default(),
         policy_metrics: crate::admission::dynamic::policy_metrics::PolicyMetrics::register(&mut registry),
         memory: Arc::default(),
         turns: Turns::default(),

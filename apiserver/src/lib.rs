@@ -41,7 +41,7 @@ mod watch;
 pub use admission::node_restriction::is_own_label as node_may_set_label;
 pub use admission::options::AdmissionOptions;
 pub use aggregation::front_proxy::{FRONT_PROXY_CLIENT, FrontProxyError};
-pub use api_server::{ApiServer, Permission, StartError, router};
+pub use api_server::{ApiServer, Permission, StartError, router, router_with_admission};
 pub use apimachinery::cidr::{BadCidr, Cidr};
 pub use audit::{AuditMode, AuditOptions, webhook::AuditWebhookOptions};
 pub use authentication::jwt::{AuthenticationOptions, OidcOptions};

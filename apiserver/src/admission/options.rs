@@ -29,6 +29,10 @@ pub struct AdmissionOptions {
     pub external_address: Option<IpAddr>,
     /// How long a pod stays on a node that is not ready, unless it says so itself. `None`: as on an unreachable one.
     pub not_ready_toleration_seconds: Option<i64>,
+    /// With `--disable coredns`: there is no built-in Service `kube-dns`.
+    pub is_dns_disabled: bool,
+    /// With another service proxy, which needs EndpointSlices for that Service.
+    pub is_service_proxy_disabled: bool,
 }
 
 impl AdmissionOptions {

@@ -13,7 +13,6 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::{
     controllers::{api_services, compaction, leading::while_leading, quota},
-    registry::allocator,
     request::user::Fence,
     server::Server,
 };
@@ -21,6 +20,7 @@ use crate::{
 mod changes;
 mod controller_roles;
 pub(crate) mod defaults;
+mod dns;
 mod flow_control;
 mod masters;
 mod namespaced_roles;
@@ -52,6 +52,7 @@ async fn act(server: Arc<Server>, fence: Fence) {
     tokio::join!(
         keep_objects(&writer, &server),
         masters::keep_endpoints(&writer, &server),
+        dns::keep(&writer, &server),
         flow_control::keep_conditions(&writer, &server),
         quota::run(&server, fence),
         api_services::status::keep(&writer, &server),
@@ -64,13 +65,14 @@ async fn keep_objects(writer: &Writer, server: &Server) {
     let mut front_proxy = server.aggregation.front_proxy.subscribe();
     let (mut once, mut dns_address, mut retry) = (defaults::replaceable(), None, RETRY);
     loop {
-        dns_address = present_dns_address(server).or(dns_address);
+        let dns_changes = dns::changes(server);
+        dns_address = dns::present_address(server).or(dns_address);
         let [first, second, mut rest] = stages(server, dns_address.clone());
         let keys = first.iter().chain(&second).chain(&rest).filter_map(|object| writer.key(object));
         let changes = Changes::of_keys(server, keys);
         rest.extend(once.iter().cloned());
         let essential = all(writer, first).await & all(writer, second).await;
-        dns_address = present_dns_address(server).or(dns_address);
+        dns_address = dns::present_address(server).or(dns_address);
         if all(writer, rest).await && essential {
             (once, retry) = (Vec::new(), RETRY);
             tokio::select! {
@@ -78,6 +80,7 @@ async fn keep_objects(writer: &Writer, server: &Server) {
                 Ok(()) = authorities.changed() => {}
                 Ok(()) = front_proxy.changed() => {}
                 () = changes.settled() => {}
+                () = dns_changes.settled() => {}
             }
         } else {
             tokio::time::sleep(retry).await;
@@ -95,7 +98,7 @@ fn stages(server: &Server, dns_address: Option<String>) -> [Vec<Value>; 3] {
     second.extend(service(server));
     second.push(policy::authentication_reader());
     second.extend(client_authority(server));
-    second.push(dns_service(server, dns_address));
+    second.extend(dns::service(server, dns_address));
     let rest =
         defaults::objects(server).into_iter().chain(controller_roles::objects()).chain(namespaced_roles::objects());
     [first.collect(), second, rest.collect()]
@@ -122,37 +125,6 @@ fn service(server: &Server) -> Option<Value> {
             "ports": [{ "name": "https", "port": 443, "protocol": "TCP", "targetPort": server.config.port }],
         },
     }))
-}
-
-fn present_dns_address(server: &Server) -> Option<String> {
-    let service = server.storage.local_json("", "services", "kube-system", "kube-dns")?;
-    let address: std::net::IpAddr = service["spec"]["clusterIP"].as_str()?.parse().ok()?;
-    server.config.service_cidrs.first()?.contains(address).then(|| address.to_string())
-}
-
-/// The Service by which pods find names. It gets the first address that is free: its `former` one, which running pods use, the
-/// tenth of the range as everywhere, or any.
-fn dns_service(server: &Server, former: Option<String>) -> Value {
-    let usual = server.config.service_cidrs.first().and_then(|range| range.nth(10));
-    // A machine within another cluster may ask that cluster's server there, and nodes take over every Service's address.
-    let usual = usual.filter(|address| !server.config.resolvers.contains(address));
-    // It may be deleted before this is written.
-    let own = present_dns_address(server);
-    let is_free = |address: &String| {
-        own.as_ref() == Some(address) || server.storage.view().get(allocator::address(address).as_bytes()).is_none()
-    };
-    let address = former.into_iter().chain(usual.map(|address| address.to_string())).find(is_free);
-    json!({
-        "apiVersion": "v1", "kind": "Service",
-        "metadata": {
-            "name": "kube-dns", "namespace": "kube-system",
-            "labels": { "k8s-app": "kube-dns", "kubernetes.io/cluster-service": "true", "kubernetes.io/name": "CoreDNS" },
-        },
-        "spec": { "type": "ClusterIP", "clusterIP": address, "ports": [
-            { "name": "dns", "port": 53, "protocol": "UDP" },
-            { "name": "dns-tcp", "port": 53, "protocol": "TCP" },
-        ] },
-    })
 }
 
 /// Tells API servers beside this one which client certificates this one trusts.

@@ -10,6 +10,7 @@ mod audit;
 mod beside_kubernetes;
 mod bootstrap;
 mod classes;
+mod cluster_dns;
 mod cluster_kinds;
 mod custom_resource_rules;
 mod custom_resources;

@@ -67,8 +67,8 @@ pub(crate) fn api_server(
     admission.external_address = args.external_address;
     admission.not_ready_toleration_seconds = Some(args.default_not_ready_toleration_seconds);
     admission.pod_cidrs = kontiki_pki::ranges::pods(settings)?.into_iter().map(|(range, _)| range).collect();
-    let api = apiserver::router(store.clone(), config).context("the API server did not start")?;
-    api.set_admission(admission)?;
+    let api =
+        apiserver::router_with_admission(store.clone(), config, admission).context("the API server did not start")?;
     args.audit.options(&args.dir)?.map_or(Ok(()), |options| api.enable_audit_log(&options))?;
     args.authentication.options()?.map_or(Ok(()), |options| api.set_authentication(&options))?;
     args.webhooks.apply(&api)?;

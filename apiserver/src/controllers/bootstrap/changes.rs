@@ -19,6 +19,15 @@ impl Changes {
         Self(keys.map(watch).collect())
     }
 
+    /// Also sees the keys that begin with one of these.
+    pub(super) fn and_prefixes(mut self, server: &Server, prefixes: impl Iterator<Item = String>) -> Self {
+        self.0.extend(prefixes.map(|prefix| {
+            let range_end = [prefix.as_bytes(), &[u8::MAX]].concat().into();
+            server.storage.store().watch(WatchRange { key: prefix.into(), range_end, ..WatchRange::default() })
+        }));
+        self
+    }
+
     /// Returns a moment after the first change. A watch that fails may have missed one, so that counts too.
     pub(super) async fn settled(mut self) {
         let mut waits: FuturesUnordered<_> = self.0.iter_mut().map(WatchStream::next).collect();

@@ -143,7 +143,7 @@ impl Writer {
 }
 
 /// Whether a write was accepted.
-fn accepted(object: &str, sent: (StatusCode, String)) -> bool {
+pub(super) fn accepted(object: &str, sent: (StatusCode, String)) -> bool {
     match sent {
         // Made by the leader before, whose write this replica has not seen.
         (StatusCode::CONFLICT, _) => false,

@@ -1,0 +1,197 @@
+//! The Service `kube-system/kube-dns`, by which pods reach the DNS server of their node.
+//!
+//! The built-in service proxy knows where that is. Another proxy needs EndpointSlices, which have every node.
+
+use std::net::IpAddr;
+
+use apimachinery::node_network::{PROVIDED_ADDRESSES, agent_addresses};
+use http::Method;
+use serde_json::{Value, json};
+
+use super::{changes::Changes, writer::Writer};
+use crate::{registry::allocator, server::Server};
+
+const NAMESPACE: &str = "kube-system";
+const NAME: &str = "kube-dns";
+const SERVICE: &str = "/api/v1/namespaces/kube-system/services/kube-dns";
+const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices";
+/// The names of the slices begin with it.
+const PREFIX: &str = "kube-dns-nodes-";
+/// The field manager of the [`Writer`].
+const MANAGER: &str = "kontiki-apiserver";
+/// Where each node's server listens.
+const NODE_PORT: u16 = 10053;
+/// The most that a slice may have.
+const ENDPOINTS_MAX: usize = 1000;
+
+fn present(server: &Server) -> Option<Value> {
+    server.storage.local_json("", "services", NAMESPACE, NAME)
+}
+
+pub(super) fn present_address(server: &Server) -> Option<String> {
+    let address: IpAddr = present(server)?["spec"]["clusterIP"].as_str()?.parse().ok()?;
+    server.config.service_cidrs.first()?.contains(address).then(|| address.to_string())
+}
+
+/// The tenth of the range, as everywhere.
+fn usual_address(server: &Server) -> Option<String> {
+    let usual = server.config.service_cidrs.first()?.nth(10)?;
+    // A machine within another cluster may ask that cluster's server there, and nodes take over every Service's address.
+    (!server.config.resolvers.contains(&usual)).then(|| usual.to_string())
+}
+
+fn key(server: &Server, group: &str, plural: &str, namespace: &str, name: &str) -> Option<String> {
+    Some(server.storage.resources().get(group, plural)?.key(namespace, name))
+}
+
+/// Sees the Service change, and its usual address become free.
+pub(super) fn changes(server: &Server) -> Changes {
+    let address = usual_address(server).map(|address| allocator::address(&address));
+    Changes::of_keys(server, key(server, "", "services", NAMESPACE, NAME).into_iter().chain(address))
+}
+
+/// The Service, if it is wanted. It gets the first address that is free: its `former` one, which running pods use, the usual one,
+/// or any.
+pub(super) fn service(server: &Server, former: Option<String>) -> Option<Value> {
+    let usual = usual_address(server);
+    if server.admission_options().is_dns_disabled || usual.as_deref().is_some_and(|it| has_stand_in(server, it)) {
+        return None;
+    }
+    // It may be deleted before this is written.
+    let own = present_address(server);
+    let is_free = |address: &String| {
+        own.as_ref() == Some(address) || server.storage.view().get(allocator::address(address).as_bytes()).is_none()
+    };
+    let address = former.into_iter().chain(usual).find(is_free);
+    Some(json!({
+        "apiVersion": "v1", "kind": "Service",
+        "metadata": {
+            "name": NAME, "namespace": NAMESPACE,
+            "labels": { "k8s-app": NAME, "kubernetes.io/cluster-service": "true", "kubernetes.io/name": "CoreDNS" },
+        },
+        "spec": { "type": "ClusterIP", "clusterIP": address, "ports": [
+            { "name": "dns", "port": 53, "protocol": "UDP" },
+            { "name": "dns-tcp", "port": 53, "protocol": "TCP" },
+        ] },
+    }))
+}
+
+/// Whether a Service of another name serves DNS at `address`. Pods use it, so the built-in one waits for that address.
+fn has_stand_in(server: &Server, address: &str) -> bool {
+    let mut found = false;
+    server.storage.visit_local("", "services", NAMESPACE, |_, stored| {
+        let service: Value = serde_json::from_slice(stored.json()).unwrap_or_default();
+        let mut ports = service["spec"]["ports"].as_array().into_iter().flatten();
+        found = service["metadata"]["name"] != NAME
+            && service["spec"]["clusterIP"] == address
+            && ports.any(|port| port["port"] == 53);
+        !found
+    });
+    found
+}
+
+/// Removes the Service with `--disable coredns`, and keeps its slices with `--disable service-proxy`, as long as this master leads.
+pub(super) async fn keep(writer: &Writer, server: &Server) {
+    loop {
+        let options = server.admission_options();
+        let needs_slices = options.is_service_proxy_disabled && !options.is_dns_disabled;
+        let sources =
+            [key(server, "", "nodes", "", ""), key(server, "discovery.k8s.io", "endpointslices", NAMESPACE, PREFIX)];
+        let changes = changes(server).and_prefixes(server, sources.into_iter().flatten().filter(|_| needs_slices));
+        if write(writer, server, needs_slices).await {
+            changes.settled().await;
+        } else {
+            tokio::time::sleep(super::RETRY_MAX).await;
+        }
+    }
+}
+
+async fn write(writer: &Writer, server: &Server, needs_slices: bool) -> bool {
+    let service = present(server).unwrap_or_default();
+    // With a selector, or made by somebody else, it is not the built-in one.
+    let mut managers = service["metadata"]["managedFields"].as_array().into_iter().flatten();
+    let is_built_in = service["spec"]["selector"].as_object().is_none_or(serde_json::Map::is_empty)
+        && managers.any(|entry| entry["manager"] == MANAGER);
+    let wanted = if is_built_in && needs_slices { slices(server) } else { Vec::new() };
+    let mut stale = Vec::new();
+    server.storage.visit_local("discovery.k8s.io", "endpointslices", NAMESPACE, |_, slice| {
+        let header = slice.header();
+        let is_own = header.label("endpointslice.kubernetes.io/managed-by") == Some(MANAGER);
+        if is_own && !wanted.iter().any(|slice| slice["metadata"]["name"] == *header.name) {
+            stale.push(format!("{SLICES}/{}", header.name));
+        }
+        true
+    });
+    let (version, is_local) =
+        (&service["metadata"]["resourceVersion"], service["spec"]["internalTrafficPolicy"] == "Local");
+    let set_policy = |policy: &str| json!({ "metadata": { "resourceVersion": version }, "spec": { "internalTrafficPolicy": policy } });
+    let request = match wanted.is_empty() {
+        _ if is_built_in && server.admission_options().is_dns_disabled => {
+            Some((Method::DELETE, "application/json", json!({ "preconditions": { "resourceVersion": version } })))
+        }
+        // A server answers only the pods of its own node.
+        false if !is_local => Some((Method::PATCH, "application/merge-patch+json", set_policy("Local"))),
+        true if is_local && !stale.is_empty() => {
+            Some((Method::PATCH, "application/merge-patch+json", set_policy("Cluster")))
+        }
+        _ => None,
+    };
+    if let Some((method, content_type, body)) = request
+        && !super::writer::accepted(SERVICE, writer.send(method, SERVICE, content_type, &body).await)
+    {
+        return false;
+    }
+    for path in stale {
+        writer.delete(&path).await;
+    }
+    let mut is_written = true;
+    for slice in wanted {
+        is_written &= writer.ensure(slice).await;
+    }
+    is_written
+}
+
+/// Each node's first address of each family.
+fn slices(server: &Server) -> Vec<Value> {
+    let mut by_family = [("IPv4", Vec::new()), ("IPv6", Vec::new())];
+    server.storage.visit_local("", "nodes", "", |_, stored| {
+        let node: Value = serde_json::from_slice(stored.json()).unwrap_or_default();
+        let listed = node["status"]["addresses"].as_array().into_iter().flatten();
+        let listed = listed.filter_map(|entry| entry["type"].as_str().zip(entry["address"].as_str()));
+        let addresses = agent_addresses(node["metadata"]["annotations"][PROVIDED_ADDRESSES].as_str(), listed);
+        let addresses = addresses.into_iter().filter(may_be_endpoint);
+        for (family, endpoints) in &mut by_family {
+            endpoints.extend(addresses.clone().find(|it| it.is_ipv4() == (*family == "IPv4")).map(|address| {
+                json!({ "addresses": [address], "nodeName": &*stored.header().name, "conditions": { "ready": true } })
+            }));
+        }
+        true
+    });
+    let slice = |family: &str, (index, endpoints): (usize, &[Value])| {
+        json!({
+            "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
+            "metadata": {
+                "name": format!("{PREFIX}{}-{index}", family.to_lowercase()), "namespace": NAMESPACE,
+                "labels": { "kubernetes.io/service-name": NAME, "endpointslice.kubernetes.io/managed-by": MANAGER },
+            },
+            "addressType": family, "endpoints": endpoints,
+            "ports": [
+                { "name": "dns", "port": NODE_PORT, "protocol": "UDP" },
+                { "name": "dns-tcp", "port": NODE_PORT, "protocol": "TCP" },
+            ],
+        })
+    };
+    let families = by_family.iter();
+    families
+        .flat_map(|(family, all)| all.chunks(ENDPOINTS_MAX).enumerate().map(move |part| slice(family, part)))
+        .collect()
+}
+
+/// One address that validation refuses would cost all nodes their slice.
+fn may_be_endpoint(address: &IpAddr) -> bool {
+    let is_odd = match address {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local() || address.to_ipv4_mapped().is_some(),
+    };
+    !(is_odd || address.is_loopback() || address.is_unspecified() || address.is_multicast())
+}
