@@ -1,7 +1,9 @@
-//! Part of `make bench`: nodes start one image at the same moment, with and without sharing.
+//! Part of `make bench`: a pull beside containerd's, and nodes that start one image at once, with and without sharing.
 //!
 //! The registry is a thread of this program, and counts its requests. The image has the demo program and three layers of
 //! data, of which half compresses.
+
+mod pulls;
 
 use std::{
     collections::HashMap,
@@ -23,8 +25,9 @@ use test_cluster::{Cluster, command::succeed, offline};
 
 const PIECE_BYTES: usize = 256 << 10;
 const DATA_LAYERS: usize = 3;
+const OCI: &str = "application/vnd.oci.image";
 
-/// Benchmarks the sharing of images between nodes.
+/// Benchmarks the sharing of images between nodes, and a pull beside containerd's.
 #[derive(Parser)]
 struct Arguments {
     /// The kontiki program
@@ -39,6 +42,12 @@ struct Arguments {
     /// What the registry sends to all nodes together, in MiB a second; 0 is no limit
     #[arg(long, value_delimiter = ',', default_value = "0,12")]
     rates: Vec<u32>,
+    /// The size of each layer of data in MiB, for the comparison with containerd
+    #[arg(long, default_value_t = 64)]
+    pull_mebibytes: usize,
+    /// Only compare with containerd
+    #[arg(long)]
+    only_pulls: bool,
 }
 
 #[derive(Default)]
@@ -65,6 +74,10 @@ pub(crate) fn main() -> Result<()> {
             thread::spawn(move || serve(&stream, &served));
         }
     });
+    pulls::compare(&program, &registry, port, arguments.pull_mebibytes)?;
+    if arguments.only_pulls {
+        return Ok(());
+    }
     say(
         "| sharing | nodes | registry's link | requests for each layer | until all pods are ready |\n|---|---|---|---|---|",
     );
@@ -72,15 +85,11 @@ pub(crate) fn main() -> Result<()> {
         let workers = arguments.nodes.to_string();
         let mut flags = vec!["--workers", workers.as_str()];
         flags.extend((!is_shared).then_some("--agent-arg=--disable-image-sharing"));
-        let cluster = Cluster::up(&program, &flags);
-        let (_, master) = cluster.masters().pop().context("no master")?;
-        let network = master.rsplit_once('.').context("no IPv4 address")?.0;
-        let mirrors = format!("mirrors: {{bench.test: {{endpoint: ['http://{network}.1:{port}']}}}}");
-        fs::write(cluster.dir().join("registries.yaml"), mirrors)?;
+        let cluster = up(&program, &flags, port)?;
         for (run, rate) in arguments.rates.iter().enumerate() {
             for nodes in [1, arguments.nodes] {
                 let tag = format!("run{run}-{nodes}");
-                let layers = publish(&registry, &cluster, &tag, arguments.mebibytes)?;
+                let layers = publish(&registry, &cluster, &tag, arguments.mebibytes, arguments.mebibytes << 20)?;
                 let seconds = if *rate == 0 { 0.0 } else { PIECE_BYTES as f64 / f64::from(*rate) / 1_048_576.0 };
                 lock(&registry).piece_time = Duration::from_secs_f64(seconds);
                 let time = start(&cluster, &tag, nodes).as_secs_f64();
@@ -94,6 +103,16 @@ pub(crate) fn main() -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// A cluster for which `bench.test` is the registry on this port.
+fn up(program: &Path, flags: &[&str], port: u16) -> Result<Cluster> {
+    let cluster = Cluster::up(program, flags);
+    let (_, master) = cluster.masters().pop().context("no master")?;
+    let network = master.rsplit_once('.').context("no IPv4 address")?.0;
+    let mirrors = format!("mirrors: {{bench.test: {{endpoint: ['http://{network}.1:{port}']}}}}");
+    fs::write(cluster.dir().join("registries.yaml"), mirrors)?;
+    Ok(cluster)
 }
 
 fn lock(registry: &Mutex<Registry>) -> MutexGuard<'_, Registry> {
@@ -118,11 +137,17 @@ fn start(cluster: &Cluster, tag: &str, nodes: usize) -> Duration {
 }
 
 /// Replaces the registry's image by one that shares no layer with any other. Returns the digests of its layers.
-fn publish(registry: &Mutex<Registry>, cluster: &Cluster, tag: &str, mebibytes: usize) -> Result<Vec<String>> {
+fn publish(
+    registry: &Mutex<Registry>,
+    cluster: &Cluster,
+    tag: &str,
+    mebibytes: usize,
+    file_bytes: usize,
+) -> Result<Vec<String>> {
     let (dir, mut files) = (tempfile::tempdir()?, HashMap::new());
-    let mut add = |name: &str| -> Result<Value> {
+    let mut add = |name: &str, kind: &str| -> Result<Value> {
         let (digest, bytes) = (digest_of(&dir.path().join(name)), Arc::<[u8]>::from(fs::read(dir.path().join(name))?));
-        let descriptor = json!({"digest": digest, "size": bytes.len()});
+        let descriptor = json!({"mediaType": format!("{OCI}.{kind}"), "digest": digest, "size": bytes.len()});
         let key = if name == "manifest" { tag.to_owned() } else { digest.clone() };
         files.insert(digest.clone(), (digest.clone(), bytes.clone()));
         files.insert(key, (digest, bytes));
@@ -135,20 +160,25 @@ fn publish(registry: &Mutex<Registry>, cluster: &Cluster, tag: &str, mebibytes: 
     for number in 0..=DATA_LAYERS {
         let mut data = vec![0; if number == 0 { 8192 } else { mebibytes << 20 }];
         data.chunks_mut(8192).for_each(|page| rand::rng().fill_bytes(&mut page[..4096]));
-        fs::write(dir.path().join(number.to_string()), data)?;
+        fs::create_dir(dir.path().join(number.to_string()))?;
+        for (file, content) in data.chunks(file_bytes.max(1)).enumerate() {
+            fs::write(dir.path().join(format!("{number}/{file}")), content)?;
+        }
         let pack = format!("tar -cf layer {number} {}; gzip -1fk layer", if number == 0 { "demo" } else { "" });
         succeed(Command::new("sh").args(["-ec", &pack]).current_dir(&dir));
         diffs.push(digest_of(&dir.path().join("layer")));
-        layers.push(add("layer.gz")?);
+        layers.push(add("layer.gz", "layer.v1.tar+gzip")?);
     }
-    let config = json!({"os": "linux", "config": {"Entrypoint": ["/demo"]}, "rootfs": {"diff_ids": diffs}});
+    let architecture = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+    let (run, rootfs) = (json!({"Entrypoint": ["/demo"]}), json!({"type": "layers", "diff_ids": diffs}));
+    let config = json!({"os": "linux", "architecture": architecture, "config": run, "rootfs": rootfs});
     fs::write(dir.path().join("config"), config.to_string())?;
-    let config = add("config")?;
+    let config = add("config", "config.v1+json")?;
     fs::write(
         dir.path().join("manifest"),
         json!({"schemaVersion": 2, "config": config, "layers": layers}).to_string(),
     )?;
-    add("manifest")?;
+    add("manifest", "manifest.v1+json")?;
     lock(registry).files = files;
     Ok(layers.iter().filter_map(|layer| layer["digest"].as_str().map(str::to_owned)).collect())
 }
@@ -169,7 +199,9 @@ fn serve(mut stream: &TcpStream, registry: &Mutex<Registry>) -> std::io::Result<
         return stream.write_all(b"HTTP/1.1 404 Not Found\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
     };
     let fields = format!("Connection: close\r\nDocker-Content-Digest: {digest}\r\nContent-Length: {}", bytes.len());
-    stream.write_all(format!("HTTP/1.1 200 OK\r\n{fields}\r\n\r\n").as_bytes())?;
+    // Clients look at the type of manifests only.
+    stream
+        .write_all(format!("HTTP/1.1 200 OK\r\nContent-Type: {OCI}.manifest.v1+json\r\n{fields}\r\n\r\n").as_bytes())?;
     if !is_get {
         return Ok(());
     }
