@@ -15,7 +15,7 @@ use node_agent_host::files::remove_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::config::{Network, Plugin, has_capability};
+use super::config::{Network, Plugin, has_capability, type_of};
 use super::invoke::{CONTAINER_ID, Call};
 use super::names;
 use crate::network::netns;
@@ -23,6 +23,8 @@ use crate::network::netns;
 const FORMAT: u32 = 20;
 const COMPLETE: &str = "json";
 const PENDING: &str = "pending";
+/// Their CHECK fails for healthy pods: `portmap` looks for IPv4 rules in ip6tables, and `bandwidth` crashes on a pod without limits.
+const UNCHECKED: [&str; 2] = ["portmap", "bandwidth"];
 /// The pod's first link.
 pub(super) const INTERFACE: &str = "eth0";
 
@@ -121,7 +123,7 @@ impl Attachment {
             return Ok(());
         }
         let call = self.call("CHECK", timeout);
-        for plugin in self.network.programs() {
+        for plugin in self.network.programs().filter(|plugin| !UNCHECKED.contains(&type_of(plugin))) {
             call.run(self.request(plugin, self.result.clone())).await?;
         }
         Ok(())

@@ -157,11 +157,18 @@ fn a_chain_of_bridge_portmap_and_bandwidth_serves_a_pod_across_a_restart() {
             json!({ "io.kubernetes.cri.pod-annotations": pod.metadata.annotations })
         );
 
+        attach(&cni, &self::pod("plain")).await.unwrap();
+        for uid in ["web", "plain"] {
+            cni.check(&cni.in_use_by(uid).unwrap()).await.unwrap();
+        }
+        assert_eq!(node.calls("CHECK").len(), 2);
+
         fs::remove_file(node.dir.join("net.d/10-pods.conflist")).unwrap();
         let cni = node.open(false, LONG).await;
         assert!(cni.network.is_pod(web.addresses[0]));
-        assert_eq!((attach(&cni, &pod).await.as_ref(), node.calls("ADD").len()), (Ok(&web), 1));
+        assert_eq!((attach(&cni, &pod).await.as_ref(), node.calls("ADD").len()), (Ok(&web), 2));
         detach(&cni, "web").await;
+        detach(&cni, "plain").await;
         assert_eq!(node.calls("DEL")[0]["input"]["prevResult"], add["input"]["prevResult"]);
         assert!(!sh("iptables -t nat -S").contains("8080") && !sh("tc qdisc").contains("tbf"));
         assert_nothing_is_left(&node, &cni);
@@ -249,8 +256,14 @@ fn a_plugin_that_hangs_is_killed_and_holds_up_no_other_pod() {
         // As when the agent is killed: nothing is dropped.
         std::mem::forget(adding);
         assert_eq!(node.leases(), 1);
-        let cni = node.open(false, Duration::from_secs(2)).await;
+        let cni = node.open(false, LONG).await;
         has_ended(&pid).await;
+        cni.clean_up().await.unwrap();
+        assert_nothing_is_left(&node, &cni);
+
+        // Without the bridge, which a busy machine may not set up in this time.
+        node.configure("1.0.0", json!([{ "type": "probe" }]));
+        let cni = node.open(false, Duration::from_secs(2)).await;
         let error = attach(&cni, &stuck).await.unwrap_err();
         assert!(error.contains("did not finish within 2s"), "{error}");
         has_ended(&node.hanging().await).await;
