@@ -9,11 +9,12 @@ use serde_json::{Value, json};
 use super::{ADDRESS, Host, NODE, TIMEOUT, demo, has_phase, is_ready, on_a_host, path};
 
 const NODE_PATH: &str = "/api/v1/nodes/n1";
-/// Fails for the pod `broken`, hangs for `stuck`, and passes the result on for the others.
+/// Misbehaves for some pods, by their names, and passes the result on for the others.
 const MOODY: &str = r#"#!/bin/sh
 case $CNI_COMMAND/$CNI_ARGS in
 ADD/*=broken\;*) echo rubbish ;;
-ADD/*=stuck\;*) sleep 600 ;;
+ADD/*=stuck*) sleep 600 ;;
+DEL/*=clingy\;*) exit 1 ;;
 ADD/*) jq .prevResult ;;
 esac
 "#;
@@ -83,7 +84,7 @@ fn a_node_waits_for_its_plugins_and_outlasts_their_faults() {
         let theirs = json!({ "type": "NetworkUnavailable", "status": "True", "reason": "CalicoIsDown" });
         host.api.patch(NODE_PATH, &json!({ "status": { "conditions": [theirs] } })).unwrap();
         let leases = install_plugins(&host);
-        for name in ["stuck", "broken"] {
+        for name in ["stuck", "stuck-too", "broken", "clingy"] {
             host.create(name, pod(demo(&["serve"])));
         }
         let address = host.until("web", "ready", is_ready).await["status"]["podIP"].take();
@@ -92,8 +93,12 @@ fn a_node_waits_for_its_plugins_and_outlasts_their_faults() {
         eventually("Ready", || condition(&host, "Ready")["status"] == "True").await;
         assert_eq!(condition(&host, "NetworkUnavailable")["reason"], "CalicoIsDown");
         has_event(&host, "broken", "it printed no result, but \"rubbish\"").await;
-        host.api.delete_gracefully(&path("broken"), 1);
-        host.until("broken", "gone", Value::is_null).await;
+        host.until("clingy", "ready", is_ready).await;
+        for name in ["broken", "stuck-too", "clingy"] {
+            host.api.delete_gracefully(&path(name), 1);
+            host.until(name, "gone", Value::is_null).await;
+        }
+        has_event(&host, "clingy", "Failed to remove the pod's network").await;
         eventually("the addresses of web and stuck", || leases() == 2).await;
 
         // The next agent frees the address of a pod that was deleted while its plugin hung.
@@ -102,6 +107,7 @@ fn a_node_waits_for_its_plugins_and_outlasts_their_faults() {
         host.start();
         eventually("the address of web alone", || leases() == 1).await;
         assert_eq!(host.pod("web")["status"]["podIP"], address);
+        has_event(&host, NODE, "network of pod shop/clingy cannot be removed").await;
 
         // With the built-in network back, the plugins still delete the pods that they added.
         host.stop().await;
