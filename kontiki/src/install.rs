@@ -183,8 +183,11 @@ impl Installation<'_> {
         if !self.modules.is_empty() {
             write(MODULES, &format!("{}\n", self.modules.join("\n")), 0o644)?;
         }
-        readiness::node(self.manager, args, &node, say).await?;
-        say(&format!("Node {} {verb} Ready", node.name));
+        let is_ready = readiness::node(self.manager, args, &node, say).await?;
+        say(&match is_ready {
+            true => format!("Node {} {verb} Ready", node.name),
+            false => format!("Node {} runs only hostNetwork pods until you install its CNI plugin", node.name),
+        });
         Ok(())
     }
 

@@ -1,6 +1,6 @@
 //! Waits until the installed master serves and its node is Ready.
 
-use std::{fs, net::SocketAddr, path::Path, time::Duration};
+use std::{cell::Cell, fs, net::SocketAddr, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use client::{Balancer, Masters, masters::Health};
@@ -92,10 +92,11 @@ pub(super) async fn master(
     until(manager, Service::Server, say, check).await
 }
 
-pub(super) async fn node(manager: &Manager, args: &AgentArgs, node: &Node, say: &mut dyn FnMut(&str)) -> Result<()> {
+/// Returns false if the node is not Ready, but lacks only its CNI plugin.
+pub(super) async fn node(manager: &Manager, args: &AgentArgs, node: &Node, say: &mut dyn FnMut(&str)) -> Result<bool> {
     let masters = if args.masters.is_empty() { known_masters::all(&args.dir, node)? } else { args.masters.clone() };
     let connection = Connection::open(&args.dir, "client", masters)?;
-    let nodes = connection.nodes();
+    let (nodes, lacks_plugin) = (connection.nodes(), Cell::new(false));
     let check = async || {
         accepts(SocketAddr::new(node.address, kontiki_agent::KUBELET_PORT))
             .await
@@ -106,8 +107,8 @@ pub(super) async fn node(manager: &Manager, args: &AgentArgs, node: &Node, say: 
         let ready = ready.context("its Node has no status")?;
         let message = ready.message.unwrap_or_default();
         // A CNI plugin is installed once there is a cluster.
-        let lacks_plugin = message.starts_with(node_agent::NETWORK_PLUGIN_NOT_READY);
-        ensure!(ready.status == "True" || lacks_plugin, "its Node is not Ready: {message}");
+        lacks_plugin.set(message.starts_with(node_agent::NETWORK_PLUGIN_NOT_READY));
+        ensure!(ready.status == "True" || lacks_plugin.get(), "its Node is not Ready: {message}");
         // After a restart, the status may still be the former process's.
         let pods = status.capacity.as_ref().and_then(|capacity| capacity.get("pods")?.0.parse::<u32>().ok());
         ensure!(pods == Some(args.max_pods), "its Node does not show --max-pods yet");
@@ -115,7 +116,8 @@ pub(super) async fn node(manager: &Manager, args: &AgentArgs, node: &Node, say: 
         ensure!(status.addresses.iter().flatten().any(|it| it.address == address), "its Node has another address");
         anyhow::Ok(())
     };
-    until(manager, Service::Agent, say, check).await
+    until(manager, Service::Agent, say, check).await?;
+    Ok(!lacks_plugin.get())
 }
 
 /// Waits until a server accepts a connection and closes it. The agent listens from its start, but accepts only once it has checked
