@@ -201,10 +201,13 @@ fn closed_nodes(world: &World, pod: &Pod) -> Vec<Finding> {
         let value =
             value.as_ref().filter(|value| !value.is_empty()).map(|value| format!("={value}")).unwrap_or_default();
         let finding = Finding::new(&it, Cause::Taint, format!("has the taint {key}{value}:{effect}"));
-        Some(
-            finding
-                .fix(format!("give the pod a toleration, or remove the taint: kubectl taint node {} {key}-", it.name)),
-        )
+        Some(finding.fix(match key.as_str() {
+            // Without the taint, the controller would never initialise the node.
+            "node.cloudprovider.kubernetes.io/uninitialized" => {
+                "install your cloud's controller manager, or read its log: it removes this taint".to_owned()
+            }
+            _ => format!("give the pod a toleration, or remove the taint: kubectl taint node {} {key}-", it.name),
+        }))
     };
     world.list::<Node>("").unwrap_or_default().into_iter().filter_map(explain).take(NODES_MAX).collect()
 }
