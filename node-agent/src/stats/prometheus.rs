@@ -7,7 +7,7 @@ use node_agent_host::capacity::Amounts;
 
 use super::Disks;
 use super::network::Interface;
-use super::sample::{Sample, Usage};
+use super::sample::{OomKills, Sample, Usage};
 
 /// The CFS period that the agent sets with every CPU limit, in microseconds.
 const CPU_PERIOD: u64 = 100_000;
@@ -80,9 +80,8 @@ fn add_start_time(out: &mut Exposition, labels: &[(&str, &str)], usage: &Usage) 
 }
 
 /// The labels of every cAdvisor series. A pod's own cgroup has no container, image and name, and the node's only an ID.
-fn cadvisor_labels<'a>(usage: &'a Usage, pod: [&'a str; 2], container: [&'a str; 3]) -> [(&'static str, &'a str); 6] {
+fn cadvisor_labels<'a>(id: &'a str, pod: [&'a str; 2], container: [&'a str; 3]) -> [(&'static str, &'a str); 6] {
     let ([namespace, pod], [container, image, name]) = (pod, container);
-    let id = usage.cgroup.id.as_str();
     [("container", container), ("id", id), ("image", image), ("name", name), ("namespace", namespace), ("pod", pod)]
 }
 
@@ -91,22 +90,27 @@ pub(super) fn cadvisor(sample: &Sample, amounts: &Amounts, disks: &Disks) -> Str
     let mut out = Exposition::new(sample);
     out.add("machine_cpu_cores", "Logical CPU cores.", &[], amounts.cpus);
     out.add("machine_memory_bytes", "Installed memory.", &[], amounts.memory);
-    let labels = cadvisor_labels(&sample.node, [""; 2], [""; 3]);
+    let labels = cadvisor_labels(&sample.node.cgroup.id, [""; 2], [""; 3]);
     add_cgroup(&mut out, &labels, &sample.node);
     add_network(&mut out, &labels, &sample.interfaces);
     for pod in &sample.pods {
         let names = [pod.namespace.as_str(), pod.name.as_str()];
-        let labels = cadvisor_labels(&pod.usage, names, [""; 3]);
+        let labels = cadvisor_labels(&pod.usage.cgroup.id, names, [""; 3]);
         add_cgroup(&mut out, &labels, &pod.usage);
         add_network(&mut out, &labels, &pod.interfaces);
         for container in &pod.containers {
             let own = [container.name.as_str(), container.image.as_str(), container.id.as_str()];
-            let labels = cadvisor_labels(&container.usage, names, own);
+            let labels = cadvisor_labels(&container.usage.cgroup.id, names, own);
             add_cgroup(&mut out, &labels, &container.usage);
             if let Some(used) = disks.get(&pod.uid).and_then(|disk| disk.containers.get(&container.name)) {
                 out.add("container_fs_usage_bytes", "The size of the writable layer.", &labels, used.written);
             }
         }
+    }
+    for OomKills { cgroup, pod, container, count } in &sample.oom_kills {
+        let labels =
+            cadvisor_labels(cgroup, pod.each_ref().map(String::as_str), container.each_ref().map(String::as_str));
+        out.add("container_oom_events_total", "Processes killed for lack of memory.", &labels, count);
     }
     out.finish()
 }

@@ -34,6 +34,19 @@ pub(super) struct Sample {
     pub(super) node: Usage,
     pub(super) interfaces: Vec<Interface>,
     pub(super) pods: Vec<PodSample>,
+    /// Also of containers that have ended, since such a kill usually ends one.
+    pub(super) oom_kills: Vec<OomKills>,
+}
+
+/// How many processes of a container the kernel has killed for lack of memory.
+#[derive(Debug, Clone)]
+pub(super) struct OomKills {
+    pub(super) cgroup: String,
+    /// Its namespace and name.
+    pub(super) pod: [String; 2],
+    /// Its name, image and ID.
+    pub(super) container: [String; 3],
+    pub(super) count: u64,
 }
 
 #[derive(Debug, Clone)]
@@ -66,13 +79,16 @@ impl Sample {
     /// Blocks while it reads.
     pub(super) fn read(inputs: &Inputs) -> Self {
         let known = inputs.runtime.pods().into_iter().filter(|pod| inputs.table.by_uid(&pod.spec.uid).is_some());
-        let mut pods: Vec<PodSample> = known.filter_map(|sandbox| read_pod(inputs, sandbox)).collect();
+        let known: Vec<SandboxStatus> = known.collect();
+        let oom_kills = known.iter().flat_map(|sandbox| read_oom_kills(inputs, sandbox)).collect();
+        let mut pods: Vec<PodSample> = known.into_iter().filter_map(|sandbox| read_pod(inputs, sandbox)).collect();
         pods.sort_by(|a, b| (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name)));
         Self {
             time: apimachinery::clock::now(),
             node: Usage::new(read_node(inputs), None),
             interfaces: network::interfaces("self"),
             pods,
+            oom_kills,
         }
     }
 }
@@ -104,6 +120,16 @@ pub(super) fn memory_field(status: &str, field: &str) -> u64 {
     let line = status.lines().find_map(|line| line.strip_prefix(field)).unwrap_or_default();
     let kibibytes: u64 = line.trim_end_matches("kB").trim().parse().unwrap_or(0);
     kibibytes * 1024
+}
+
+fn read_oom_kills(inputs: &Inputs, sandbox: &SandboxStatus) -> Vec<OomKills> {
+    let containers = sandbox.containers.iter().filter_map(|container| {
+        let (cgroup, count) = inputs.runtime.oom_kills(&sandbox.spec.uid, &container.id)?;
+        let pod = [&sandbox.spec.namespace, &sandbox.spec.name].map(String::clone);
+        let container = [&container.name, &container.image, &container.id].map(String::clone);
+        Some(OomKills { cgroup, pod, container, count })
+    });
+    containers.collect()
 }
 
 /// `None` for a pod without a running container.

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use node_agent_runtime::cgroup::Statistics;
 use node_agent_runtime::runtime::Stats;
 
-use super::sample::{ContainerSample, PodSample, Rate, Usage};
+use super::sample::{ContainerSample, OomKills, PodSample, Rate, Usage};
 use super::*;
 use crate::eviction::ContainerDiskUsage;
 
@@ -31,7 +31,9 @@ fn sample(origin: Instant, second: u32, started: i64, cpu_millis: u64) -> Sample
         containers: vec![container],
     };
     let time = Timestamp::from_second(1000 + i64::from(second)).unwrap();
-    Sample { time, node: usage("/", None), interfaces: Vec::new(), pods: vec![pod] }
+    let (names, container) = (["shop", "web"].map(String::from), ["c", "a\"b", "ab"].map(String::from));
+    let oom_kills = vec![OomKills { cgroup: "/pod/ab".into(), pod: names, container, count: 2 }];
+    Sample { time, node: usage("/", None), interfaces: Vec::new(), pods: vec![pod], oom_kills }
 }
 
 #[test]
@@ -88,6 +90,7 @@ fn the_formats_have_the_kubelets_names() {
         r#"container_start_time_seconds{container="c",namespace="shop",pod="web"} 1000 1008000"#,
         &format!("container_cpu_usage_seconds_total{{{labels},cpu=\"total\"}} 2.5 1008000"),
         &format!("container_spec_cpu_quota{{{labels}}} 25000 1008000"),
+        &format!("container_oom_events_total{{{labels}}} 2 1008000"),
         &format!("container_fs_usage_bytes{{{labels}}} 7 1008000"),
     ] {
         assert!(text.lines().any(|one| one == line), "{line}\n{text}");

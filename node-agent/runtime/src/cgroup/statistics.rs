@@ -1,6 +1,9 @@
 //! The figures of a cgroup that only monitoring needs.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use super::{Cgroups, Version, field};
 use crate::resources::Stats;
@@ -81,6 +84,12 @@ impl Cgroups {
             statistics.devices = parse_io(&read(&directory.join("io.stat")), device_name);
         }
         statistics
+    }
+
+    /// How many processes of a cgroup the kernel has killed for lack of memory.
+    pub(crate) fn oom_kills(&self, group: &Path) -> u64 {
+        let events = |(directory, version): (PathBuf, _)| read(&directory.join(super::memory::events_file(version)));
+        field(&self.controller("memory", group).map(events).unwrap_or_default(), "oom_kill")
     }
 }
 

@@ -19,6 +19,13 @@ impl Runtime {
         pod.map(|pod| self.inner.cgroups.processes(&pod.group.join(container_id))).unwrap_or_default()
     }
 
+    /// The path of a container's cgroup, and how many of its processes the kernel has killed for lack of memory. The cgroup lasts
+    /// until the container is removed. `None` if the pod is gone.
+    pub fn oom_kills(&self, pod_uid: &str, container_id: &str) -> Option<(String, u64)> {
+        let group = self.find(pod_uid).ok()?.usage_group(container_id);
+        Some((format!("/{}", group.display()), self.inner.cgroups.oom_kills(&group)))
+    }
+
     /// Of a pod or, given its ID, of one of its containers. `None` if the pod is gone.
     pub fn statistics(&self, pod_uid: &str, container_id: Option<&str>) -> Option<Statistics> {
         let pod = self.find(pod_uid).ok()?;
