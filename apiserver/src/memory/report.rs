@@ -40,6 +40,9 @@ pub struct MemoryReport {
     pub writers: Vec<(String, u64)>,
     /// What needs attention, each with its fix.
     pub problems: Vec<(String, String)>,
+    /// How many of the problems are full groups of objects, and how many are throttled writers.
+    #[serde(skip)]
+    refused: (u64, u64),
 }
 
 impl MemoryReport {
@@ -95,10 +98,13 @@ impl Memory {
             .usage
             .accounts()
             .filter(|(account, held)| held.recent + LARGE_OBJECT > state.allowance(*account, LARGE_OBJECT, false));
-        for (account, bytes) in largest(full.map(|(account, held)| (account, held.bytes))) {
+        let full = largest(full.map(|(account, held)| (account, held.bytes)));
+        let throttled = largest(state.churn.throttled().filter(|(writer, _)| !is_built_in(writer)));
+        let refused = (full.len() as u64, throttled.len() as u64);
+        for (account, bytes) in full {
             note(format!("{account} take {}, and more of them are refused", size(bytes)), "delete some");
         }
-        for (writer, _) in largest(state.churn.throttled().filter(|(writer, _)| !is_built_in(writer))) {
+        for (writer, _) in throttled {
             note(format!("the writes of {writer} are throttled"), "stop that client's loop");
         }
         if self.machine.get().is_some_and(|machine| state.own.budget >= *machine) {
@@ -118,6 +124,7 @@ impl Memory {
             largest: largest(state.usage.accounts().map(|(account, held)| (account, held.bytes))),
             writers,
             problems,
+            refused,
         })
     }
 }
@@ -146,6 +153,12 @@ impl Collector for Gauges {
         gauge("kontiki_memory_limit_bytes", "The memory budget, and the store's shares of it", &limits)?;
         let used = [("objects", report.objects), ("history", report.history)];
         gauge("kontiki_memory_used_bytes", "What the store takes of its shares", &used)?;
+        let refused = [("objects", report.refused.0), ("writers", report.refused.1)];
+        gauge(
+            "kontiki_memory_refused",
+            "Groups of objects that may not grow, and throttled writers; up to 5",
+            &refused,
+        )?;
         let largest: Vec<_> = report.largest.iter().map(|(name, bytes)| (name.as_str(), *bytes)).collect();
         gauge("kontiki_memory_largest_bytes", "The largest groups of objects", &largest)
     }

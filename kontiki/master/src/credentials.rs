@@ -30,6 +30,8 @@ use crate::{
     first_tokens::first_tokens,
 };
 
+mod lifetimes;
+
 /// How often everything is checked when nothing changes in the store.
 const INTERVAL: Duration = Duration::from_secs(1);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(20);
@@ -90,6 +92,7 @@ impl CredentialManager {
         let mut progress =
             Progress { valid, renew_after, row_revision: 0, epoch: None, clients: Vec::new(), filtered: None };
         let (mut last_error, mut has_caught_up) = (None, false);
+        let exported = lifetimes::register(&self.service, valid);
         loop {
             // Revocations count even where the keys cannot be written.
             let filtered = self.filter_etcd_clients(&mut progress);
@@ -98,6 +101,7 @@ impl CredentialManager {
                 tracing::warn!(error, "this master's keys and certificates are not up to date");
             }
             last_error = error;
+            exported.send_replace(progress.valid);
             if let Some(epoch) = progress.epoch {
                 let now = Some(self.status(epoch, &progress.clients));
                 status.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);

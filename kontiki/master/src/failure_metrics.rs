@@ -1,7 +1,7 @@
 //! Metrics for alerts on whatever of Kontiki's own work fails, such as the backups of a claim or the renewal of a certificate.
 //!
 //! Each master follows the objects in its own replica, so all report the same, whichever leads. They read the state that
-//! `kontiki why` reads. A series ends with its object.
+//! `kontiki why` reads. A series ends with its object. Only the gauges for the quorum are each master's own view.
 
 use std::{collections::BTreeMap, fmt, pin::pin, sync::Arc};
 
@@ -14,10 +14,12 @@ use prometheus_client::{
     encoding::{DescriptorEncoder, EncodeMetric as _},
     metrics::{MetricType, gauge::ConstGauge},
 };
+use store::Store;
 use tokio_util::sync::CancellationToken;
 
 mod certificates;
 mod not_ready;
+mod quorum;
 mod rehearsals;
 mod volume_backups;
 
@@ -27,7 +29,8 @@ type Gauge = (&'static str, &'static str);
 type Labels = Vec<(&'static str, String)>;
 
 /// Runs until told to end.
-pub(crate) async fn run(api: ApiServer, stop: CancellationToken) -> Result<()> {
+pub(crate) async fn run(api: ApiServer, store: Store, stop: CancellationToken) -> Result<()> {
+    quorum::register(&api, store);
     let work = async {
         tokio::try_join!(
             volume_backups::run(&api),

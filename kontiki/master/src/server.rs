@@ -212,7 +212,7 @@ async fn serve(
     tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()));
     tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()));
     tasks.spawn(backups::run(backups, api.clone(), parts.clone()));
-    tasks.spawn(crate::failure_metrics::run(api.clone(), parts.clone()));
+    tasks.spawn(crate::failure_metrics::run(api.clone(), store.clone(), parts.clone()));
     tasks.extend(schedule.map(|schedule| snapshot_schedule::run(store.clone(), schedule, parts.clone())));
     tracing::info!(name = master.name, url = master.url(master.ports.api), "serving");
     let ended = tokio::select! {

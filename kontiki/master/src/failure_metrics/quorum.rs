@@ -1,0 +1,44 @@
+//! The gauges for the quorum, as this master sees it.
+//!
+//! A master that is down leaves the Endpoints of the Service `kubernetes`, and so Prometheus' targets. Only the others can report it.
+
+use std::fmt;
+
+use apiserver::ApiServer;
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric as _},
+    metrics::{MetricType, gauge::ConstGauge},
+};
+use store::Store;
+
+use super::{Gauge, encode_gauge};
+
+const HAS_QUORUM: Gauge = ("kontiki_master_has_quorum", "1 while this master is part of a quorum");
+const REACHABLE: Gauge = ("kontiki_master_reachable", "1 for each voting master that responds to this one, else 0");
+
+struct Gauges(Store);
+
+impl fmt::Debug for Gauges {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Gauges")
+    }
+}
+
+impl Collector for Gauges {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let unreachable = self.0.quorum_status().unreachable;
+        let voters = self.0.members().into_iter().filter(|member| !member.learner).map(|voter| {
+            let responds = unreachable.iter().all(|silent| silent.member.id != voter.id);
+            // The encoder does not escape a label.
+            (vec![("master", voter.name.replace(['"', '\\', '\n'], "?"))], responds.into())
+        });
+        encode_gauge(&mut encoder, REACHABLE, voters)?;
+        let metric = encoder.encode_descriptor(HAS_QUORUM.0, HAS_QUORUM.1, None, MetricType::Gauge)?;
+        ConstGauge::new(i64::from(self.0.has_quorum())).encode(metric)
+    }
+}
+
+pub(super) fn register(api: &ApiServer, store: Store) {
+    api.add_metrics(|registry| registry.register_collector(Box::new(Gauges(store))));
+}
