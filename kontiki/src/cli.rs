@@ -43,6 +43,7 @@ use crate::install::args::{InstallArgs, UninstallArgs};
 
 mod help;
 mod manual;
+mod monitoring;
 
 /// Kubernetes with high availability built in.
 #[derive(Parser)]
@@ -74,6 +75,9 @@ enum Command {
     Uninstall(UninstallArgs),
     /// Check this machine or a cluster, and name the fix for each problem
     Doctor(doctor::DoctorArgs),
+    /// Print alert rules for Prometheus, or values for the chart kube-prometheus-stack
+    #[command(subcommand)]
+    Monitoring(monitoring::File),
     /// Run a master: the store, the API server, controllers and scheduler
     Server(Box<ServerArgs>),
     /// Run a node agent
@@ -197,6 +201,10 @@ fn parse(line: Vec<OsString>) -> Cli {
 
 /// Does it; false when it was done and showed that a promise is broken.
 fn run(command: Command) -> Result<bool> {
+    let print = |text: &str| {
+        say(text);
+        Ok(())
+    };
     let done = match command {
         Command::Chaos(args) => return kontiki_chaos::command(args, &mut say),
         Command::Doctor(mut args) => {
@@ -242,10 +250,8 @@ fn run(command: Command) -> Result<bool> {
         Command::Volume(args) => block_on(volume::run(args, &mut say)),
         Command::Snapshot(args) => block_on(snapshot::run(args, &mut say)),
         Command::Store(args) => block_on(store_status::run(args)).map(|text| say(&text)),
-        Command::Completions { shell } => {
-            say(&manual::completions(shell));
-            Ok(())
-        }
+        Command::Completions { shell } => print(&manual::completions(shell)),
+        Command::Monitoring(file) => print(&file.text()),
         Command::ManPages { dir } => manual::write_pages(&dir),
         Command::Recover(args) => block_on(recover::run(&args, &mut say)),
         Command::Leave { dir } => block_on(leave::run(&dir)).map(|text| say(&text)),
@@ -258,10 +264,7 @@ fn run(command: Command) -> Result<bool> {
             log_to_stderr();
             ingress_proxy::run(&args)
         }
-        Command::Credential(args) => {
-            say(&credential::exec_credential(&args)?);
-            Ok(())
-        }
+        Command::Credential(args) => print(&credential::exec_credential(&args)?),
     };
     done.map(|()| true)
 }

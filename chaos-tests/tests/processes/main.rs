@@ -12,6 +12,7 @@ mod certificates;
 mod cgroups;
 mod chaos_applications;
 mod chaos_command;
+mod cloud_provider;
 mod crash_loop;
 mod credentials;
 mod csi;
@@ -47,6 +48,7 @@ mod machine;
 mod machines;
 mod manifests;
 mod memory_budget;
+mod monitoring;
 mod names;
 #[path = "behind_nat/site.rs"]
 mod nat_site;

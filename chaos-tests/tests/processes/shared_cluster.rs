@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use chaos_tests::Cluster;
 
-use crate::{admission_policy, devices, kube_controller, kube_rs, problems, program, python_client, smoke};
+use crate::{admission_policy, devices, kube_controller, kube_rs, monitoring, problems, program, python_client, smoke};
 
 /// It must not expect an empty cluster. The pods of the namespace `default` are deleted after it.
 type Scenario = fn(&Cluster);
@@ -16,6 +16,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("kube controller", kube_controller::a_kind_and_its_controller_are_written_with_kube),
     ("admission policy", admission_policy::a_policy_refuses_only_what_it_names),
     ("problems", problems::a_failing_backup_is_reported_everywhere_until_it_is_mended),
+    ("alert rules", monitoring::every_metric_of_the_alert_rules_is_exported),
     ("device plugin", devices::a_pod_gets_the_device_of_a_plugin),
     ("resource claim", devices::a_claim_is_allocated_and_its_pod_waits_for_the_driver),
 ];

@@ -29,6 +29,7 @@ metadata: {name: prometheus, namespace: monitoring}
 data:
   prometheus.yml: |
     global: {scrape_interval: 10s}
+    rule_files: [/rules/*.yaml]
     scrape_configs:
     - job_name: apiserver
       scheme: https
@@ -82,9 +83,10 @@ spec:
         image: prom/prometheus:v2.34.0
         args: [--config.file=/config/prometheus.yml, --storage.tsdb.path=/data, --storage.tsdb.retention.size=1500MB]
         readinessProbe: {httpGet: {path: /-/ready, port: 9090}, periodSeconds: 2}
-        volumeMounts: [{name: config, mountPath: /config}, {name: data, mountPath: /data}]
+        volumeMounts: [{name: config, mountPath: /config}, {name: rules, mountPath: /rules}, {name: data, mountPath: /data}]
       volumes:
       - {name: config, configMap: {name: prometheus}}
+      - {name: rules, configMap: {name: rules, optional: true}}
       - {name: data, persistentVolumeClaim: {claimName: prometheus}}
 ---
 apiVersion: v1
