@@ -76,8 +76,10 @@ fn gauges(store: &Inner) -> [Value<i64>; 16] {
     // etcd holds the size of its database against the quota. Here that is what counts, and not what the checkpoint takes.
     let size = number(status.state_bytes);
     let authority_end = store.replica.world.network.authority_end().unwrap_or_default();
+    // Raft remembers its last leader until another is elected, and without a quorum none is.
+    let has_leader = status.leader.is_some() && *store.replica.peers.quorum.subscribe().borrow();
     [
-        ("etcd_server_has_leader", "Whether a leader is known", yes(status.leader.is_some())),
+        ("etcd_server_has_leader", "Whether a leader is known", yes(has_leader)),
         ("etcd_server_is_leader", "Whether this member is the leader", yes(status.leader == Some(status.member_id))),
         ("etcd_server_is_learner", "Whether this member is a learner", yes(status.learner)),
         (

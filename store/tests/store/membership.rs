@@ -441,3 +441,21 @@ async fn nothing_that_no_quorum_has_confirmed_is_no_snapshot() {
     let refused = client.snapshot(SnapshotRequest {}).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::Unavailable, "{refused}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_without_a_quorum_reports_that_it_has_no_leader() {
+    let mut cluster = Cluster::three().await;
+    let survivor = cluster.leader().await;
+    let mut registry = prometheus_client::registry::Registry::default();
+    cluster.store(survivor).register_metrics(&mut registry);
+    let shows = |line: &str| {
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+        text.contains(line)
+    };
+    until(async || shows("etcd_server_has_leader 1")).await;
+    for id in (1..=3).filter(|id| *id != survivor) {
+        cluster.kill(id).await;
+    }
+    until(async || shows("etcd_server_has_leader 0")).await;
+}
