@@ -76,6 +76,10 @@ fn check(change: &Change<'_>, object: &Object, errors: &mut Errors) {
         if !(Repository { namespace: change.namespace.to_owned(), claim: claim.to_owned() }).is_valid() {
             errors.invalid(&spec.field("claimName"), claim, "must be the name of a PersistentVolumeClaim");
         }
+        let verifies = object.at("spec.verify").and_then(|it| it.as_bool()) == Some(true);
+        if change.old.is_none() && verifies && text("id").is_some() {
+            errors.forbidden(&spec.field("verify"), "is done before a new backup: leave out spec.id");
+        }
         if change.old.is_some_and(|old| old.at("spec") != object.at("spec")) {
             errors.forbidden(&spec, "cannot be changed: create another VolumeBackup");
         }

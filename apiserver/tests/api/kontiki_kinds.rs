@@ -71,6 +71,7 @@ async fn a_mistake_is_refused_with_its_fix() {
         (BACKUPS, "VolumeBackup", json!({}), 422, "spec.claimName: Required"),
         (BACKUPS, "VolumeBackup", json!({"claimName": "../other"}), 422, "name of a PersistentVolumeClaim"),
         (BACKUPS, "VolumeBackup", json!({"claimName": "data", "id": "latest"}), 422, "spec.id"),
+        (BACKUPS, "VolumeBackup", json!({"claimName": "data", "id": "0123abcd", "verify": true}), 422, "leave out"),
         (
             HOST_CLAIMS,
             "HostClaim",
