@@ -143,7 +143,7 @@ pub(crate) fn is_finished(view: &View) -> bool {
 
 fn run(view: &View) -> Plan {
     let mut plan = Plan::default();
-    if let Some(deadline) = active_deadline(view) {
+    if let Some(deadline) = active_deadline(view.pod, view.previous) {
         if view.now >= deadline {
             let message = "Pod was active on the node longer than the specified deadline".to_owned();
             plan.fail = Some(("DeadlineExceeded".to_owned(), message));
@@ -174,9 +174,10 @@ fn run(view: &View) -> Plan {
     plan
 }
 
-fn active_deadline(view: &View) -> Option<Timestamp> {
-    let seconds = view.pod.spec.as_ref()?.active_deadline_seconds?;
-    let start = view.previous.start_time.as_ref()?.0;
+/// When the pod has been active for as long as it may.
+pub(crate) fn active_deadline(pod: &Pod, status: &PodStatus) -> Option<Timestamp> {
+    let seconds = pod.spec.as_ref()?.active_deadline_seconds?;
+    let start = status.start_time.as_ref()?.0;
     start.checked_add(SignedDuration::from_secs(seconds)).ok()
 }
 

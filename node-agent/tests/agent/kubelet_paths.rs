@@ -46,6 +46,21 @@ fn logs_move_to_var_log_and_nothing_is_left_there_or_in_the_kubelet_directory() 
     });
 }
 
+#[test]
+fn an_empty_dir_that_is_deleted_on_the_node_comes_back_for_the_next_start() {
+    on_a_host(|| async {
+        let host = Host::new();
+        let mut container = demo(&["sleep", "2"]);
+        container["volumeMounts"] = json!([{ "name": "scratch", "mountPath": "/scratch" }]);
+        host.create("a", json!({ "containers": [container], "volumes": [{ "name": "scratch", "emptyDir": {} }] }));
+        host.until("a", "running", has_phase("Running")).await;
+        let scratch = host.config().dir.join("kubelet/pods/uid-of-a/volumes/kubernetes.io~empty-dir/scratch");
+        fs::remove_dir(&scratch).unwrap();
+        host.until("a", "running with its directory", |pod| is_ready(pod) && scratch.is_dir()).await;
+        host.end().await;
+    });
+}
+
 fn entries(directory: &std::path::Path) -> usize {
     fs::read_dir(directory).map_or(0, Iterator::count)
 }

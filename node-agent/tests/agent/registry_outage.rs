@@ -71,6 +71,8 @@ fn a_pull_that_takes_long_says_why_and_needs_no_back_off() {
         let (image, status) = registry(&host.dir.path().join("registry")).await;
         status.send_replace(StatusCode::TOO_MANY_REQUESTS);
         host.create("web", json!({ "containers": [{ "name": "a", "image": image }] }));
+        host.create("late", json!({ "activeDeadlineSeconds": 2, "containers": [{ "name": "a", "image": image }] }));
+        host.until("late", "failed during its pull", |pod| pod["status"]["reason"] == "DeadlineExceeded").await;
         let says_why = |message: &String| message.contains("repeated requests") && message.contains("retry after 7 s");
         host.until("web", "explained", |_| host.api.events("web", "message").iter().any(says_why)).await;
         status.send_replace(StatusCode::OK);

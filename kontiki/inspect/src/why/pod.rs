@@ -274,6 +274,8 @@ fn pull_fix(message: &str) -> &'static str {
     let says = |words: &[&str]| words.iter().any(|word| message.contains(word));
     if says(&["; the credential provider "]) {
         "repair that credential provider on the pod's node; see the agent's log"
+    } else if says(&["rate limit reached"]) {
+        "wait for the registry's rate limit to end, give the pod imagePullSecrets, or use a mirror"
     } else if says(&["unauthorized", "not authorized", "denied", "forbidden", "credentials"]) {
         "correct the image's name, or give the pod imagePullSecrets for this registry"
     } else if says(&["not found", "manifest unknown"]) {

@@ -85,10 +85,12 @@ pub(super) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = |name: HeaderName| headers.get(name)?.to_str().ok();
     let date = |text: &str| DateTimeParser::new().parse_timestamp(text).ok();
     let asked = text(header::RETRY_AFTER)?;
-    asked.parse().map(Duration::from_secs).ok().or_else(|| {
-        let now = text(header::DATE).and_then(date).unwrap_or_else(Timestamp::now);
-        Duration::try_from(date(asked)?.duration_since(now)).ok()
-    })
+    asked.parse::<u128>().ok().map(|seconds| Duration::from_secs(seconds.try_into().unwrap_or(u64::MAX))).or_else(
+        || {
+            let now = text(header::DATE).and_then(date).unwrap_or_else(Timestamp::now);
+            Duration::try_from(date(asked)?.duration_since(now)).ok()
+        },
+    )
 }
 
 #[cfg(test)]
@@ -122,6 +124,7 @@ mod tests {
             retry_after(&headers).map(|time| time.as_secs())
         };
         assert_eq!(["7", "Sun, 06 Nov 1994 08:50:00 GMT"].map(seconds), [Some(7), Some(23)]);
+        assert_eq!(seconds("99999999999999999999999"), Some(u64::MAX));
         assert_eq!(["-1", "soon", "Sun, 06 Nov 1994 08:00:00 GMT"].map(seconds), [None; 3]);
     }
 }

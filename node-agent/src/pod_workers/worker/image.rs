@@ -13,7 +13,7 @@ use node_agent_runtime::runtime::{ContainerSpec, Mount};
 use super::Worker;
 use super::sandbox::chain;
 use crate::pod::worker_state::Failure;
-use crate::pod::{any_container, environment, runs};
+use crate::pod::{any_container, environment, plan, runs};
 
 /// Between two tries that ask no registry.
 const LOCAL_RETRY: SignedDuration = SignedDuration::from_secs(10);
@@ -38,7 +38,7 @@ impl From<Error> for Missing {
 
 impl Worker {
     /// The unpacked image, with the `imageID` of the pod's status as its id. `None` when the pod was told to stop
-    /// meanwhile, or the container was given another image.
+    /// meanwhile or has reached its deadline, or the container was given another image.
     pub(super) async fn image(&mut self, pod: &Pod, container: &Container) -> Option<Result<Arc<Image>, Failure>> {
         let reference = container.image.as_deref().unwrap_or_default();
         let policy = pull_policy(container.image_pull_policy.as_deref(), reference);
@@ -57,9 +57,14 @@ impl Worker {
         let image_of = |pod: &Pod| any_container(pod, name).and_then(|container| container.image);
         let image = image_of(pod);
         let stop = desired.wait_for(|desired| desired.is_stopping() || image_of(&desired.pod) != image);
+        let left = plan::active_deadline(pod, &self.status).map(|deadline| deadline.duration_since(self.clock.now()));
+        if left.is_some_and(|left| !left.is_positive()) {
+            return None;
+        }
         let result = tokio::select! {
             result = self.ensure(pod, name, reference, policy) => result,
             _ = stop => return None,
+            () = tokio::time::sleep(left.unwrap_or_default().unsigned_abs()), if left.is_some() => return None,
         };
         let (image, message) = match result {
             Ok(ensured) => ensured,

@@ -58,6 +58,8 @@ impl Worker {
                 return self.fail_start(name, failure);
             }
             self.set_up_volumes(pod).await;
+        } else if crate::volumes::in_use(pod).any(|volume| self.is_wiped(volume)) {
+            self.set_up_volumes(pod).await;
         }
         let image = match self.image(pod, &container).await {
             Some(Ok(image)) => image,

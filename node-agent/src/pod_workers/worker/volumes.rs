@@ -80,13 +80,17 @@ impl Worker {
         if runs && context.contact.is_lost() { context.checkpoint.get(&self.uid, &entry).await } else { None }
     }
 
+    /// Whether this is an `emptyDir` that somebody has deleted on the node. It comes back empty.
+    pub(super) fn is_wiped(&self, volume: &Volume) -> bool {
+        volume.empty_dir.is_some() && self.volumes.directories.get(&volume.name).is_some_and(|dir| !dir.exists())
+    }
+
     /// Makes or refreshes each volume by itself, and returns whether all of them can be mounted.
     pub(super) async fn set_up_volumes(&mut self, pod: &Pod) -> bool {
         self.volumes.handles.clear();
         let known = &self.volumes.directories;
-        let due =
-            volumes::in_use(pod).filter(|volume| volumes::is_api_data(volume) || !known.contains_key(&volume.name));
-        let due = due.collect();
+        let is_there = |volume: &Volume| known.contains_key(&volume.name) && !self.is_wiped(volume);
+        let due = volumes::in_use(pod).filter(|volume| volumes::is_api_data(volume) || !is_there(volume)).collect();
         self.set_up_each(pod, due).await
     }
 
