@@ -1,10 +1,13 @@
 //! Finds a rule that rejects or drops every packet that reaches it, as on Oracle's cloud images.
 //!
-//! The agent appends its rules to iptables' chains, so they come too late there. Only base chains are read, and only the rules that
-//! the fix names are recognised: like the other findings on firewalls, this is a warning.
+//! The agent appends its rules to iptables' chains, so they come too late there. Only IPv4 is judged, of nftables only base
+//! chains are read, and only the rules that the fix names are recognised: like the other findings on firewalls, this is a warning.
 
-use super::{PODS, iptables_programs};
+use super::{PODS, iptables_programs, wireguard_ports};
 use crate::{findings::Finding, host::Host, ports::Port};
+
+/// How deep iptables' jumps are followed.
+const JUMPS_MAX: u8 = 3;
 
 /// Traffic that a chain must accept.
 enum Need {
@@ -41,8 +44,11 @@ const IPTABLES: Syntax = Syntax {
 
 const NFTABLES: Syntax = Syntax {
     is_final: |rule| {
-        let mut matters = rule.iter().filter(|word| !["counter", "log", "prefix"].contains(word));
-        matches!(matters.next(), Some(&("reject" | "drop")))
+        let mut rest = rule;
+        while let ["counter" | "log" | "prefix", after @ ..] | ["flags" | "level" | "group", _, after @ ..] = rest {
+            rest = after;
+        }
+        matches!(rest, ["reject" | "drop", ..])
     },
     matcher: |need| match need {
         Need::Port(port) => format!("{} dport {}", port.protocol, port.number),
@@ -71,13 +77,15 @@ pub(super) fn check(host: &Host, ports: &[Port], pods: bool) -> Option<Finding> 
         chains.filter_map(|chain| chain.fix(ports, pods).map(|commands| (chain, commands))).unzip();
     let file = blocking.first()?.syntax.file;
     let names = Vec::from_iter(blocking.iter().map(|chain| chain.name.as_str())).join(" and ");
+    let advice = || format!("; for encryption or nodes behind NAT, also accept {}", wireguard_ports());
+    let wireguard = if pods && blocking.iter().any(|chain| !chain.forwards) { advice() } else { String::new() };
     Some(Finding::warning(
         "firewall",
         format!(
             "a final rule in {names} refuses all that earlier rules do not accept, which may block Kontiki's traffic"
         ),
         format!(
-            "run `{}`, and put these rules before it in the file that restores it, such as {file}",
+            "run `{}`, and put these rules before it in the file that restores it, such as {file}{wireguard}",
             commands.join(" && ")
         ),
     ))
@@ -90,9 +98,23 @@ fn iptables_chains(host: &Host) -> Vec<Chain> {
         name: format!("iptables' chain {name}"),
         forwards: name == "FORWARD",
         insert: format!("{program} -I {name}"),
-        rules: (host.run)(program, &["-S", name]).unwrap_or_default().replace(&format!("-A {name} "), ""),
+        rules: iptables_rules(host, program, name, JUMPS_MAX),
     })
     .collect()
+}
+
+/// A chain's rules, with those of the chains that every packet jumps to. A chain's rules end where any packet may return.
+fn iptables_rules(host: &Host, program: &str, chain: &str, jumps: u8) -> String {
+    let listed = (host.run)(program, &["-S", chain]).unwrap_or_default();
+    let prefix = format!("-A {chain} ");
+    let rules = listed.lines().filter_map(|line| line.strip_prefix(&prefix));
+    let inlined = |rule: &str| match rule.strip_prefix("-j ").filter(|target| !target.contains(' ')) {
+        Some(target) if jumps > 0 && !["ACCEPT", "DROP", "REJECT", "LOG"].contains(&target) => {
+            iptables_rules(host, program, target, jumps - 1)
+        }
+        _ => rule.to_owned(),
+    };
+    Vec::from_iter(rules.take_while(|rule| !rule.ends_with("-j RETURN")).map(inlined)).join("\n")
 }
 
 /// Those for IPv4, except iptables', firewalld's and Kontiki's own.
@@ -193,6 +215,23 @@ mod tests {
         assert_eq!(fix(&NFTABLES, &[some, last, "udp dport 8472 accept"]).unwrap(), missing);
         assert_eq!(fix(&NFTABLES, &[some, "udp dport 8472 accept", "ip saddr 10.244.0.0/16 accept", "drop"]), None);
         assert_eq!(fix(&NFTABLES, &["ct state invalid counter drop", "limit rate 5/second reject"]), None);
+        assert!(fix(&NFTABLES, &["log level info flags all counter reject"]).is_some());
+    }
+
+    #[test]
+    fn a_final_rule_is_found_behind_a_jump_unless_packets_return_first() {
+        let (mut host, _dir) = fake(&[]);
+        host.run = |_, arguments| {
+            Ok(match arguments {
+                ["-S", "INPUT"] => "-A INPUT -j OWN\n".into(),
+                ["-S", "OWN"] => "-N OWN\n-A OWN -p tcp --dport 6443 -j ACCEPT\n-A OWN -j REJECT\n".into(),
+                ["-S", "FORWARD"] => "-A FORWARD -j SOME\n".into(),
+                ["-S", "SOME"] => "-A SOME -i eth0 -j RETURN\n-A SOME -j DROP\n".into(),
+                _ => String::new(),
+            })
+        };
+        let expected = ["chain INPUT refuses", "run `iptables-nft -I INPUT -p tcp --dport 2380", "51830-51831/udp"];
+        check(&host, &PORTS, true).unwrap().assert(Level::Warning, &expected);
     }
 
     #[test]
