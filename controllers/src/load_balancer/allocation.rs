@@ -10,12 +10,10 @@ use std::net::IpAddr;
 use client::load_balancer::{self as status, POOL_ADDRESS};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service};
 
-use super::annotations::METALLB_ADDRESSES;
+use super::annotations::{ANNOTATION, METALLB_ADDRESSES};
 use super::sharing::Sharers;
 use super::{Outcome, Pool, key};
 
-/// Asks for addresses as `loadBalancerIP` does, but for one of each family.
-const ANNOTATION: &str = "kontiki.io/load-balancer-ips";
 /// A condition whose message begins otherwise is from a release that ignored MetalLB's annotations, or keeps that one's address.
 const ASSIGNED: &str = "Assigned from the pool:";
 

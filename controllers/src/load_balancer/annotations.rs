@@ -2,6 +2,8 @@
 
 use k8s_openapi::api::core::v1::Service;
 
+/// Asks for addresses as `loadBalancerIP` does, but for one of each family.
+pub(super) const ANNOTATION: &str = "kontiki.io/load-balancer-ips";
 /// MetalLB's annotations that ask for addresses, with its present and its former prefix.
 pub(super) const METALLB_ADDRESSES: [&str; 2] = ["metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs"];
 /// MetalLB's annotations whose equal values let Services share an address.
@@ -32,7 +34,9 @@ pub(super) fn not_honoured(service: &Service) -> Vec<String> {
     let all = || service.metadata.annotations.iter().flatten();
     let fix = "everybody who can reach the address is served, unless spec.loadBalancerSourceRanges restricts them";
     let internal = all().filter(|(name, value)| is_internal(name, value)).map(|(name, _)| (name, fix));
-    let metallb = all().filter_map(|(name, _)| Some((name, of_metallb(name)?)));
+    let asks = service.spec.as_ref().is_some_and(|spec| spec.load_balancer_ip.is_some())
+        || all().any(|(name, _)| name == ANNOTATION || METALLB_ADDRESSES.contains(&name.as_str()));
+    let metallb = all().filter_map(|(name, _)| Some((name, of_metallb(name, asks)?)));
     internal.chain(metallb).take(NAMED_MAX).map(|(name, fix)| format!("{name} is not honoured: {fix}")).collect()
 }
 
@@ -41,8 +45,9 @@ fn is_internal(name: &str, value: &str) -> bool {
     INTERNAL.iter().any(|(known, private)| *known == name && private.map_or(!is("false") && !is(""), is))
 }
 
-fn of_metallb(name: &str) -> Option<&'static str> {
+fn of_metallb(name: &str, asks_for_address: bool) -> Option<&'static str> {
     match name.strip_prefix("metallb.io/").or_else(|| name.strip_prefix("metallb.universe.tf/"))? {
+        "allow-shared-ip" if !asks_for_address => Some("ask for the shared address with metallb.io/loadBalancerIPs"),
         // The last is what MetalLB has noted itself.
         "loadBalancerIPs" | "allow-shared-ip" | "ip-allocated-from-pool" => None,
         "address-pool" => Some("pools have no names here, so ask for an address with metallb.io/loadBalancerIPs"),

@@ -281,12 +281,11 @@ fn report(inputs: &Inputs, link: &str, what: Report) {
     }
 }
 
-/// Records an Event for the Service that has `address`.
+/// Records an Event for each Service that has `address`.
 fn record_for(inputs: &Inputs, address: IpAddr, severity: Severity, reason: &str, message: String) {
     let state = inputs.balancers.0.state.lock();
-    if let Some(service) = state.pooled.values().find(|service| service.addresses.iter().any(|(it, _)| *it == address))
-    {
-        record(inputs, service.about.clone(), severity, reason, message);
+    for service in state.pooled.values().filter(|service| service.addresses.iter().any(|(it, _)| *it == address)) {
+        record(inputs, service.about.clone(), severity, reason, message.clone());
     }
 }
 
