@@ -138,6 +138,7 @@ impl Cni {
 
     async fn attach_afresh(&self, pod: &Pod, pod_cidrs: &[String]) -> Result<PodAddress, String> {
         let uid = client::pod::uid(pod);
+        self.network.check_one_network(uid)?;
         let wanted = self.is_used().then(|| self.load()).transpose()?;
         // While DEL fails, each configuration is tried only once, so that no addresses pile up.
         for (earlier, _) in self.of_pod(uid) {

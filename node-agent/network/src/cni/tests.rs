@@ -327,6 +327,26 @@ fn the_built_in_network_is_the_first_of_a_chain_or_a_delegate() {
 }
 
 #[test]
+fn no_pod_gets_one_network_while_another_has_the_other() {
+    on_a_node(|node| async move {
+        for (was_built_in, plugin) in [(true, json!({ "type": "kontiki" })), (false, node.bridge())] {
+            node.configure("1.0.0", json!([plugin]));
+            let before = node.open(was_built_in, LONG).await;
+            if was_built_in {
+                before.network.set_pod_cidrs(vec!["10.244.1.0/24".parse().unwrap()]).await.unwrap();
+            }
+            attach(&before, &pod("old")).await.unwrap();
+            drop(before);
+            let after = node.open(!was_built_in, LONG).await;
+            let refusal = attach(&after, &pod("new")).await.unwrap_err();
+            assert!(refusal.contains("1 of this node's pods still have the earlier one"), "{refusal}");
+            detach(&after, "old").await;
+            assert_eq!(after.network.check_one_network("new"), Ok(()));
+        }
+    });
+}
+
+#[test]
 fn a_mistake_in_the_configuration_names_its_fix() {
     let load = |file: &str, text: &str, is_built_in| {
         let dir = tempfile::tempdir().unwrap();

@@ -44,6 +44,17 @@ impl PodNetwork {
         foreign.values().flatten().filter_map(|address| Cidr::around(*address, veth::host_prefix(*address))).collect()
     }
 
+    /// Refuses a pod while others have the network of an earlier setting. The two would give out the same addresses.
+    pub(crate) fn check_one_network(&self, uid: &str) -> Result<(), String> {
+        let others = if self.is_built_in { self.foreign.lock().keys().cloned().collect() } else { self.attached() };
+        match others.iter().filter(|other| *other != uid && netns::is_namespace(&self.namespace(other))).count() {
+            0 => Ok(()),
+            count => Err(format!(
+                "the pod network was turned on or off, and {count} of this node's pods still have the earlier one: reboot the node"
+            )),
+        }
+    }
+
     /// Gives the pod a namespace with only a loopback interface, and takes away what the built-in network once gave it.
     pub(crate) async fn attach_bare(&self, uid: &str) -> Result<PodAddress, NetworkError> {
         let _lock = self.locks.lock(uid).await;
