@@ -219,7 +219,7 @@ impl HostsPlugin {
     }
 }
 
-fn is_in(name: &str, zone: &str) -> bool {
+pub(crate) fn is_in(name: &str, zone: &str) -> bool {
     zone == "." || name.strip_suffix(zone).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 

@@ -18,6 +18,9 @@ pub const NAMESPACE: &str = "kube-system";
 /// Its name.
 pub const CONFIG_MAP: &str = "coredns-custom";
 
+/// Stands for the names of all Services, in the default domain.
+const API_NAME: &str = "kubernetes.default.svc.cluster.local.";
+
 /// What the ConfigMap says. The default is what holds without one.
 #[derive(Debug, Default)]
 pub struct Config {
@@ -33,10 +36,16 @@ impl Config {
     pub fn parse<'a>(entries: impl Iterator<Item = (&'a str, &'a str)>) -> (Self, Vec<String>) {
         let mut parser = parse::Parser::default();
         entries.for_each(|(key, text)| parser.entry(key, text));
-        let (main, servers, warnings) = parser.finish();
+        let (main, servers, mut warnings) = parser.finish();
         let positions = servers.iter().enumerate();
         let zones = positions.flat_map(|(index, block)| block.zones.iter().map(move |zone| (zone.clone(), index)));
-        (Self { zones: zones.collect(), main, servers }, warnings)
+        let config = Self { zones: zones.collect(), main, servers };
+        let route = config.route(API_NAME, "A");
+        if route.answer.is_some() || !route.is_in_cluster {
+            let fix = "give a template its zones or `fallthrough`, and a block for that zone the plugin `kubernetes`";
+            warnings.push(format!("the names of Services, such as {API_NAME}, do not resolve: {fix}"));
+        }
+        (config, warnings)
     }
 
     /// Where a query for `name` goes. `kind` is the type's mnemonic, such as `AAAA`.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use regex::bytes::{Regex, RegexBuilder};
 
 use crate::block::{
-    Block, Forward, ForwardPlugin, HostsPlugin, NAME_MAX, Pattern, Rewrite, SERVER_FAILURE, Template, is_in_any,
+    Block, Forward, ForwardPlugin, HostsPlugin, NAME_MAX, Pattern, Rewrite, SERVER_FAILURE, Template, is_in, is_in_any,
 };
 use crate::hosts::{Data, RECORDS_MAX, absolute};
 use crate::syntax::{self, Directive};
@@ -119,9 +119,17 @@ impl Parser {
         }
         match plugin.words().as_slice() {
             ["forward", zone, servers @ ..] if !servers.is_empty() => {
-                block.forwards.push(self.forward(zone, servers, &plugin.block)?);
+                let forward = self.forward(zone, servers, &plugin.block)?;
+                let overlaps = |own: &String| is_in(own, &forward.zone) || is_in(&forward.zone, own);
+                if !block.zones.is_empty() && !block.zones.iter().any(overlaps) {
+                    return Err("its zone is outside the block's: write forward . ADDRESS...".to_owned());
+                }
+                block.forwards.push(forward);
             }
             ["forward", ..] => return Err("write forward ZONE ADDRESS...".to_owned()),
+            ["hosts", first, ..] if first.parse::<IpAddr>().is_ok() => {
+                return Err("write hosts { ADDRESS NAME... }, with braces".to_owned());
+            }
             ["hosts", words @ ..] => {
                 let mut hosts = self.hosts(words, plugin)?;
                 // The main block has the cluster's names too, which a forgotten line must not end.
@@ -145,7 +153,7 @@ impl Parser {
             // The server does this in any case: it counts failures, survives loops, follows changes and rotates addresses.
             ["errors" | "loop" | "reload", ..] | ["loadbalance"] | ["loadbalance", "round_robin"] => {}
             ["prometheus", ..] => return Err("the metrics of DNS are among those of the kubelet".to_owned()),
-            _ => return Err(NEEDS_COREDNS.to_owned()),
+            _ => return Err(format!("if it is spelt correctly, {NEEDS_COREDNS}")),
         }
         Ok(())
     }
@@ -224,6 +232,9 @@ impl Parser {
         }
         if !rest.is_empty() {
             return Err(format!("only `answer auto` and `answer name` may follow; {NEEDS_COREDNS}"));
+        }
+        if to.contains('$') {
+            return Err("write {1} for the first group of a regular expression".to_owned());
         }
         if to.len() > NAME_MAX {
             return Err(format!("a name has at most {NAME_MAX} characters"));

@@ -128,7 +128,7 @@ fn templates_answer_for_whole_zones() {
 fn what_is_not_honoured_gets_one_warning_and_changes_nothing() {
     for (key, text, expected) in [
         ("Corefile", ". {\n}", "data[Corefile] is ignored: a key must end with"),
-        ("a.override", "\nlog", "data[a.override], line 2: `log` is ignored: this needs CoreDNS itself"),
+        ("a.override", "\nlog", "data[a.override], line 2: `log` is ignored: if it is spelt correctly, this needs"),
         ("a.override", "forward . tls://192.0.2.1", "not encrypted"),
         ("a.override", "forward . dns.test", "a server is an IP address"),
         ("a.override", "forward . /etc/resolv.conf {\n max_concurrent 9\n}", "line 2: `max_concurrent 9`"),
@@ -161,4 +161,18 @@ fn rules_warnings_and_rewritten_names_are_bounded() {
     let (config, warnings) = Config::parse([("a.override", rules.as_str())].into_iter());
     assert_eq!((warnings.len(), warnings[12].as_str()), (13, "988 more parts are ignored"));
     assert_eq!(config.route("a.", "A").rewritten.unwrap().len(), 256);
+}
+
+#[test]
+fn slips_that_would_have_no_effect_or_end_the_clusters_names_get_a_warning() {
+    for (key, text, words) in [
+        ("a.override", "hosts 192.0.2.7 nas.test", "with braces"),
+        ("a.override", "rewrite name regex (.*).a $1.b", "write {1}"),
+        ("a.override", "template IN A { rcode NXDOMAIN }", "do not resolve"),
+        ("a.server", "local { forward . 192.0.2.1 }", "do not resolve"),
+        ("a.server", "corp.test { forward crop.test 192.0.2.1 }", "outside the block"),
+    ] {
+        let warnings = Config::parse([(key, text)].into_iter()).1;
+        assert!(matches!(&warnings[..], [one] if one.contains(words)), "{text}: {warnings:?}");
+    }
 }

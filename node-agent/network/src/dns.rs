@@ -16,12 +16,14 @@ mod supervisor;
 mod upstream;
 mod zone;
 
+use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use corefile::Forward;
 use futures_util::future::BoxFuture;
 use hickory_proto::ProtoError;
 use hickory_proto::op::Message;
@@ -209,6 +211,19 @@ impl OwnAddresses {
     }
 }
 
+/// Counts the queries that wait for each group of servers, so that a dead one leaves room for the others.
+#[derive(Default)]
+struct Shares(HashMap<Arc<Forward>, Arc<()>>);
+
+impl Shares {
+    /// The place is taken until the result is dropped.
+    fn take(&mut self, forward: &Arc<Forward>) -> Option<Arc<()>> {
+        self.0.retain(|_, places| Arc::strong_count(places) > 1);
+        let places = self.0.entry(forward.clone()).or_default();
+        (Arc::strong_count(places) <= WAITING_MAX as usize / 4 * 3).then(|| places.clone())
+    }
+}
+
 /// After `shutdown` it still answers the queries that it has read.
 async fn answer_datagrams(
     resolver: &Arc<Resolver>,
@@ -217,6 +232,7 @@ async fn answer_datagrams(
     shutdown: &CancellationToken,
 ) {
     let waiting = Arc::new(Semaphore::new(WAITING_MAX as usize));
+    let mut shares = Shares::default();
     let mut buffer = vec![0; usize::from(DATAGRAM_MAX)];
     while let Some(received) = shutdown.run_until_cancelled(socket.recv_from(&mut buffer)).await {
         let (length, client) = match received {
@@ -235,7 +251,7 @@ async fn answer_datagrams(
         match resolver.begin(question) {
             Begun::Answer(answer) => send(&socket, client, &answer, question).await,
             Begun::Ask(lookup, key) => {
-                let Ok(permit) = waiting.clone().try_acquire_owned() else {
+                let Some(permit) = shares.take(&key.forward).zip(waiting.clone().try_acquire_owned().ok()) else {
                     tracing::debug!(%client, "too many DNS queries in flight; dropped one");
                     metrics::update(|figures| figures.dropped += 1);
                     continue;

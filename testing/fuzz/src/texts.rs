@@ -60,7 +60,7 @@ pub(crate) const COREFILES: Parser = Parser {
 
 fn dns_rules_are_bounded(input: &[u8]) -> Option<()> {
     let (config, warnings) = corefile::Config::parse([("a.server", text(input)?)].into_iter());
-    assert!(warnings.len() <= 13, "{warnings:?}");
+    assert!(warnings.len() <= 14, "{warnings:?}");
     for name in ["w.a.test.", "b.test.", "."] {
         let rewritten = config.route(name, "A").rewritten;
         assert!(rewritten.as_ref().is_none_or(|new| new.len() <= 1 << 16), "{rewritten:?}");

@@ -125,9 +125,7 @@ impl Resolver {
                     let Route { forward: Some(forward), rewritten, cache_seconds, .. } = route else { break };
                     match (self.leads_back(&forward), rewritten) {
                         (true, Some(_)) => {}
-                        (true, None) => {
-                            return self.ask(lookup, query, Arc::new(Forward::to_node_resolvers()), cache_seconds);
-                        }
+                        (true, None) => break,
                         (false, _) => return self.ask(lookup, query, forward, cache_seconds),
                     }
                 }

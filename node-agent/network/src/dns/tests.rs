@@ -243,6 +243,7 @@ async fn custom_rules_and_nodes_are_answered_under_the_asked_name() {
     let servers = format!(
         "corp.test {{ forward . 127.0.0.1:{port} }}
         home.test {{ hosts {{ 192.0.2.7 nas.home.test }} }}
+        loop.test {{ forward . 127.0.0.2 }}
         back.test {{ rewrite name suffix .back.test .home.test \n forward . 10.96.0.10 }}"
     );
     let rules = r#"rewrite name id.test web.a.svc.cluster.local
@@ -262,6 +263,7 @@ async fn custom_rules_and_nodes_are_answered_under_the_asked_name() {
         ("a.corp.test.", "NoError 192.0.2.2"),
         ("nas.home.test.", "NoError 192.0.2.7"),
         ("other.home.test.", "ServFail "),
+        ("private.loop.test.", "ServFail "),
         ("nas.back.test.", "NoError 192.0.2.7"),
         ("id.test.", "NoError 10.96.0.7"),
         ("out.test.", "NoError 192.0.2.1"),
@@ -276,4 +278,14 @@ async fn custom_rules_and_nodes_are_answered_under_the_asked_name() {
         assert!(answer.answers.first().is_none_or(|first| first.name.to_ascii() == name), "{answer}");
     }
     assert_eq!(heard.lock().len(), 2, "a block without `cache` keeps nothing");
+}
+
+#[test]
+fn dead_servers_leave_room_for_queries_to_others() {
+    let (mut shares, dead) = (Shares::default(), Arc::new(Forward::default()));
+    let waiting: Vec<_> = (0..WAITING_MAX).filter_map(|_| shares.take(&dead)).collect();
+    assert_eq!(waiting.len(), 384);
+    assert!(shares.take(&Arc::new(Forward::to_node_resolvers())).is_some());
+    drop(waiting);
+    assert!(shares.take(&dead).is_some());
 }
