@@ -30,8 +30,23 @@ fn provider(text: &str) -> Result<String, &'static str> {
 
 /// An ID cannot be changed, so one that a failed substitution has left empty or with an error message is refused.
 fn provider_id(text: &str) -> Result<String, String> {
-    if text.is_empty() || text.len() > PROVIDER_ID_BYTES_MAX || text.contains(char::is_whitespace) {
-        return Err(format!("write 1 to {PROVIDER_ID_BYTES_MAX} bytes without spaces, such as hcloud://123"));
+    let is_unfinished = text.is_empty() || text.ends_with('/') || text.contains('$');
+    if is_unfinished || text.len() > PROVIDER_ID_BYTES_MAX || text.contains(char::is_whitespace) {
+        return Err(format!(
+            "write 1 to {PROVIDER_ID_BYTES_MAX} bytes without spaces, `$` or a final `/`, such as hcloud://123"
+        ));
     }
     Ok(text.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_id_from_a_failed_substitution_is_refused() {
+        let is_valid = |id| super::provider_id(id).is_ok();
+        assert_eq!(
+            ["", "hcloud://", "aws:///$ID", "a b", "hcloud://7"].map(is_valid),
+            [false, false, false, false, true]
+        );
+    }
 }
