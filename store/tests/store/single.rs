@@ -108,6 +108,7 @@ async fn a_certificate_is_replaced_while_it_runs() {
 async fn metrics_have_the_names_dashboards_expect() {
     let mut cluster = Cluster::new();
     cluster.init().await;
+    until(async || cluster.store(1).has_quorum()).await;
     let mut registry = prometheus_client::registry::Registry::default();
     cluster.store(1).register_metrics(&mut registry);
     let mut text = String::new();
@@ -147,6 +148,7 @@ async fn fetch(channel: &Channel, path: &str) -> (u16, String) {
 async fn monitoring_made_for_etcd_finds_what_it_asks_for() {
     let mut cluster = Cluster::new();
     cluster.init().await;
+    until(async || cluster.store(1).has_quorum()).await;
     let healthy = (200, r#"{"health":"true","reason":""}"#.to_owned());
     let channel = cluster.channel(1).await;
     assert_eq!(fetch(&channel, "/health").await, healthy);
