@@ -27,7 +27,8 @@ fn on(cluster: &Cluster, host: &str, program: impl AsRef<Path>) -> Command {
 fn start_kube_proxy(cluster: &Cluster, host: &str, mode: &str) -> Process {
     let kubeconfig = cluster.dir().join("kube-proxy.yaml");
     if !kubeconfig.exists() {
-        fs::write(&kubeconfig, cluster.kontiki("kubeconfig", &["--plain", "--user=system:kube-proxy"])).expect("a file");
+        fs::write(&kubeconfig, cluster.kontiki("kubeconfig", &["--plain", "--user=system:kube-proxy"]))
+            .expect("a file");
     }
     let mut command = on(cluster, host, kubernetes::program("kube-proxy"));
     command.arg("--kubeconfig").arg(kubeconfig).args(["--hostname-override", host, "--proxy-mode", mode]);

@@ -271,11 +271,11 @@ fn an_event_names_the_annotations_that_are_not_honoured() {
     begins(&cluster.apply("web", &json!({})), "[10.0.0.8]");
     for (name, value, is_named) in [
         ("metallb.io/ip-allocated-from-pool", "first", false),
-        ("metallb.universe.tf/allow-shared-ip", "dns", true),
         ("service.beta.kubernetes.io/azure-load-balancer-internal", "false", false),
         ("service.beta.kubernetes.io/aws-load-balancer-scheme", "internet-facing", false),
         ("service.beta.kubernetes.io/aws-load-balancer-internal", "0.0.0.0/0", true),
         ("networking.gke.io/load-balancer-type", "Internal", true),
+        ("metallb.universe.tf/allow-shared-ip", "dns", true),
         ("metallb.io/address-pool", "private", true),
         ("metallb.io/loadBalancerIP", "10.0.0.9", true),
     ] {
