@@ -28,7 +28,7 @@ SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 cluster debian
 	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) $(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
 PYTHON_SCRIPTS := tools/list-interface tools/record-api testing/fixtures/device-plugin
 
-.PHONY: up down status test test-slow list-slow lint bench build dist profile chaos fuzz advisories soak evidence annotations descriptions grpc
+.PHONY: up down status test test-slow list-slow lint lint-workspace lint-rest bench build dist profile chaos fuzz advisories soak evidence annotations descriptions grpc
 
 up: ## Start three masters and two workers on this machine.
 	@tools/cluster up "$(KONTIKI)"
@@ -64,8 +64,14 @@ list-slow: ## The stages of test-slow, and when each last passed.
 
 lint: ## Format, clippy, shellcheck, ruff, mypy, ESLint, tsc, licences; the tidy tests are among the tests.
 	@tools/bootstrap lint
-	cargo fmt --all --check
+	@$(MAKE) --no-print-directory --jobs=2 --keep-going --output-sync lint-workspace lint-rest
+
+lint-workspace:
 	cargo clippy --workspace --all-targets --locked -- -D warnings
+
+# Each of these has one thread, so they run beside clippy.
+lint-rest:
+	cargo fmt --all --check
 	cargo fmt --manifest-path $(SHIM) --check
 	cargo clippy --manifest-path $(SHIM) --target-dir target/shim --all-targets --locked -- -D warnings
 	cargo fmt --manifest-path apiserver/descriptions/Cargo.toml --check
