@@ -10,11 +10,18 @@ pub(crate) struct ErrorLog {
     /// What the request does: "renew the node's lease".
     what: &'static str,
     logged: BTreeSet<String>,
+    /// A refusal of the node's certificate strikes all requests, so only one of them logs it.
+    logs_refusal: bool,
 }
 
 impl ErrorLog {
     pub(crate) fn new(what: &'static str) -> Self {
-        Self { what, logged: BTreeSet::new() }
+        Self { what, logged: BTreeSet::new(), logs_refusal: false }
+    }
+
+    /// For the node's registration, and for the renewals of its lease, which follow it.
+    pub(crate) fn with_refusals(what: &'static str) -> Self {
+        Self { logs_refusal: true, ..Self::new(what) }
     }
 
     /// Logs the error unless it has been logged already.
@@ -23,7 +30,7 @@ impl ErrorLog {
         match error {
             // The master's message says why, and what to do.
             kube::Error::Api(status) if is_unauthorized(error) => {
-                if self.is_new(&status.message) {
+                if self.logs_refusal && self.is_new(&status.message) {
                     let why = status.message.as_str();
                     tracing::error!(why, "the cluster refuses this node's identity; its pods are left as they are");
                 }
@@ -67,7 +74,7 @@ impl Unavailable for kube::Error {
     }
 }
 
-/// Whether the node's certificate was refused. Registration and lease renewal log that; other requests need not.
+/// Whether the node's certificate was refused. Registration and lease renewal log that; other requests do not.
 pub(crate) fn is_unauthorized(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == 401)
 }
@@ -75,6 +82,16 @@ pub(crate) fn is_unauthorized(error: &kube::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_request_that_is_meant_to_logs_a_refused_certificate() {
+        let refusal = kube::Error::Api(kube::core::Status::failure("revoked", "Unauthorized").with_code(401).boxed());
+        let logged = [ErrorLog::new("report"), ErrorLog::with_refusals("renew")].map(|mut log| {
+            log.failed(&refusal);
+            log.logged.len()
+        });
+        assert_eq!(logged, [0, 1]);
+    }
 
     #[test]
     fn an_error_is_new_once_until_the_request_succeeds() {

@@ -55,7 +55,7 @@ pub(crate) async fn run(node: &Inputs, fences: &Fences, stop: &CancellationToken
 /// Registers the node again if that was deleted. `stop` interrupts no request, which might overtake the announcement.
 async fn keep_renewing(node: &Inputs, fences: &Fences, leases: &Api<Lease>, stop: &CancellationToken) {
     let config = &node.config;
-    let mut errors = ErrorLog::new("renew the node's lease");
+    let mut errors = ErrorLog::with_refusals("renew the node's lease");
     while !stop.is_cancelled() {
         // From before the request: the control plane counts from when it arrives, however late the response is.
         let deadline = Deadline::after(fences.timeout());

@@ -29,7 +29,7 @@ use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::api_errors::{ErrorLog, is_unauthorized};
+use crate::api_errors::ErrorLog;
 use crate::config::Config;
 use crate::contact::Contact;
 use crate::devices::Devices;
@@ -83,7 +83,7 @@ pub(crate) struct Readiness {
 
 /// Creates the Node object, or brings labels of an existing one up to date. Tries until it works.
 pub(crate) async fn register(inputs: &Inputs) {
-    let mut errors = ErrorLog::new("register the node");
+    let mut errors = ErrorLog::with_refusals("register the node");
     loop {
         let result = try_register(inputs).await;
         inputs.contact.observe(&result);
@@ -201,7 +201,6 @@ pub(crate) async fn run(
                 errors.succeeded();
                 INTERVAL
             }
-            Err(error) if is_unauthorized(&error) => RETRY,
             Err(error) => {
                 errors.failed(&error);
                 RETRY
