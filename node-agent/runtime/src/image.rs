@@ -30,6 +30,7 @@ mod platform;
 pub mod program;
 mod progress;
 mod providers;
+mod read_ahead;
 mod recipe;
 mod reference;
 mod registries;

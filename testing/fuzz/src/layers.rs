@@ -7,6 +7,8 @@
 mod attributes;
 #[path = "../../../node-agent/runtime/src/image/digest.rs"]
 mod digest;
+#[path = "../../../node-agent/runtime/src/image/read_ahead.rs"]
+mod read_ahead;
 #[path = "../../../node-agent/runtime/src/image/recipe.rs"]
 mod recipe;
 #[path = "../../../node-agent/runtime/src/image/room.rs"]

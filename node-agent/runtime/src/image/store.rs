@@ -226,7 +226,7 @@ impl Store {
     }
 
     /// Unpacks the last of `layers`, unless it is there with its recipe. The others must be unpacked and pinned.
-    pub(super) fn unpack(&self, packed: impl io::Read, layers: &[Digest]) -> io::Result<()> {
+    pub(super) fn unpack(&self, packed: impl io::Read + Send, layers: &[Digest]) -> io::Result<()> {
         let (Some((diff, lower)), Some(chain)) = (layers.split_last(), chains(layers).pop()) else { return Ok(()) };
         if self.can_send(&chain) {
             return Ok(());

@@ -20,7 +20,7 @@ use std::{
 };
 
 use rustix::{
-    fs::{CWD, FileType, Mode, OFlags, ResolveFlags, Timespec, XattrFlags, mknodat, openat2},
+    fs::{Advice, CWD, FileType, Mode, OFlags, ResolveFlags, Timespec, XattrFlags, mknodat, openat2},
     io::Errno,
 };
 
@@ -28,6 +28,7 @@ use super::{
     attributes::set_time,
     client::printable,
     digest::{Digest, DigestReader},
+    read_ahead::{self, Ahead, Feed},
     recipe::{Recorder, TREE},
     room::{ENTRY, Room},
     stack::{Files, Node, OPAQUE_XATTR},
@@ -36,7 +37,8 @@ use super::{
 
 const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";
-const BUFFER: usize = 128 * 1024;
+/// The disk gets a file of this size while the next ones are unpacked.
+const WRITTEN_AT_ONCE: u64 = 1 << 20;
 /// The paths of a layer are kept in memory until its end. Each counts with [`NAME_OVERHEAD`] further bytes.
 const NAMES_MAX: usize = 256 << 20;
 const NAME_OVERHEAD: usize = 64;
@@ -45,20 +47,31 @@ const HARMLESS_DEVICES: [(u32, u32); 8] = [(0, 0), (1, 3), (1, 5), (1, 7), (1, 8
 
 /// Unpacks a layer, plain or compressed, into a snapshot whose tree is empty, and writes its recipe; returns the size of
 /// its files. `lower` are the trees below it, lowest first. The uncompressed stream must have the digest `expected`.
-pub(crate) fn layer(packed: impl Read, snapshot: &Path, lower: &[PathBuf], expected: &Digest) -> io::Result<u64> {
+pub(crate) fn layer(
+    packed: impl Read + Send,
+    snapshot: &Path,
+    lower: &[PathBuf],
+    expected: &Digest,
+) -> io::Result<u64> {
     let room = Room::at(snapshot);
-    let mut stream = DigestReader::new(room.metered(decompressed(packed)?));
-    let mut reader = Reader::new(Recorder::new(io::BufReader::with_capacity(BUFFER, &mut stream), snapshot)?);
-    let mut layer = Layer::open(&snapshot.join(TREE), lower, &room)?;
-    while let Some(entry) = reader.next_entry()? {
-        layer.add(&entry, &mut reader).map_err(|error| {
-            io::Error::new(error.kind(), format!("{}: {error}", printable(&entry.path.to_string_lossy())))
-        })?;
-    }
-    layer.finish()?;
-    reader.into_source().finish()?;
-    stream.verify(expected)?;
-    Ok(layer.size)
+    let decompress = |feed: &Feed| {
+        let mut stream = DigestReader::new(room.metered(decompressed(packed)?));
+        feed.all_of(&mut stream)?;
+        stream.verify(expected)
+    };
+    let write = |stream: Ahead| {
+        let mut reader = Reader::new(Recorder::new(stream, snapshot)?);
+        let mut layer = Layer::open(&snapshot.join(TREE), lower, &room)?;
+        while let Some(entry) = reader.next_entry()? {
+            layer.add(&entry, &mut reader).map_err(|error| {
+                io::Error::new(error.kind(), format!("{}: {error}", printable(&entry.path.to_string_lossy())))
+            })?;
+        }
+        layer.finish()?;
+        reader.into_source().finish()?;
+        Ok(layer.size)
+    };
+    read_ahead::run(decompress, write)
 }
 
 /// Whether a stream that begins with these bytes is one that [`decompressed`] changes.
@@ -181,7 +194,13 @@ impl<'a> Layer<'a> {
                     reader.source().begin_file();
                 }
                 self.room.take(reader.sparse_parts() * ENTRY)?;
-                self.size += reader.copy_to(&mut fs::File::create_new(&on_disk)?)?;
+                let mut file = fs::File::create_new(&on_disk)?;
+                let size = reader.copy_to(&mut file)?;
+                if size >= WRITTEN_AT_ONCE {
+                    // This starts the writeback, and drops no dirty page. So less is left for the image's final sync.
+                    rustix::fs::fadvise(&file, 0, None, Advice::DontNeed).ok();
+                }
+                self.size += size;
                 reader.source().end_file(&path);
             }
             Kind::Symlink(target) => symlink(target, &on_disk)?,
