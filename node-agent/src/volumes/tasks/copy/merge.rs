@@ -7,6 +7,7 @@
 use std::fs::File;
 use std::io;
 use std::ops::Range;
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileExt as _;
 
 use node_agent_sys::extents::{self, Extent};
@@ -43,6 +44,7 @@ pub(super) fn back(image: &File, reflink: &File, may_move: bool, check: &dyn Fn(
             hand_back(image, reflink, std::slice::from_ref(&window))?;
         }
         for _ in 0..ATTEMPTS {
+            let_go_of_old_blocks(image)?;
             let own = written(reflink, window.clone())?.into_iter().filter(|extent| !extent.is_shared());
             let left = Vec::from_iter(own.map(|extent| extent.in_file()));
             if left.is_empty() {
@@ -55,6 +57,11 @@ pub(super) fn back(image: &File, reflink: &File, may_move: bool, check: &dyn Fn(
         rustix::fs::fadvise(image, start, WINDOW.try_into().ok(), Advice::DontNeed).ok();
     }
     Ok(())
+}
+
+/// Linux 7.3 counts blocks that the image has left as shared until a writer closes the image, which a loop device never does.
+fn let_go_of_old_blocks(image: &File) -> io::Result<()> {
+    File::options().write(true).open(format!("/proc/self/fd/{}", image.as_raw_fd())).map(drop)
 }
 
 fn written(file: &File, part: Range<u64>) -> io::Result<Vec<Extent>> {
