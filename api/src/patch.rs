@@ -9,11 +9,13 @@ use serde_json::Value;
 use crate::json::{self, Decoded, Options, Problem};
 use crate::object::Object;
 use crate::size::{self, Size};
+use untouched::Untouched;
 
 mod document;
 mod json_patch;
 mod merge_patch;
 mod strategic_merge;
+mod untouched;
 
 /// More operations than this are refused, as upstream does.
 pub const JSON_PATCH_OPERATIONS_MAX: usize = 10_000;
@@ -44,19 +46,20 @@ pub fn json_patch(object: &Object, patch: &[u8]) -> Result<Decoded, Error> {
     let operations = json_patch::parse(document::parse(patch, &mut problems)?)?;
     let mut document = tree(object)?;
     json_patch::apply(&mut document, operations)?;
-    result(object, &document, problems)
+    result(object, &document.to_string(), problems)
 }
 
 /// Applies a JSON merge patch.
 pub fn merge_patch(object: &Object, patch: &[u8]) -> Result<Decoded, Error> {
     let mut problems = vec![];
-    let patch = document::parse(patch, &mut problems)?;
-    if !patch.is_object() {
+    let Value::Object(patch) = document::parse(patch, &mut problems)? else {
         return Err(Error::Malformed("a JSON merge patch must be an object".into()));
-    }
-    let mut document = tree(object)?;
+    };
+    let text = json::encode(object);
+    // Whatever is no map replaces what was there.
+    let (mut document, untouched) = Untouched::split(&text, &patch, Value::is_object)?;
     merge_patch::apply(&mut document, patch);
-    result(object, &document, problems)
+    result(object, &untouched.join(&document), problems)
 }
 
 /// Applies a strategic merge patch.
@@ -65,9 +68,10 @@ pub fn strategic_merge_patch(object: &Object, patch: &[u8]) -> Result<Decoded, E
     let Value::Object(patch) = document::parse(patch, &mut problems)? else {
         return Err(Error::Malformed("a strategic merge patch must be an object".into()));
     };
-    let Value::Object(document) = tree(object)? else { return Err(Error::Malformed("the object is not a map".into())) };
+    let text = json::encode(object);
+    let (document, untouched) = Untouched::split(&text, &patch, |_| true)?;
     let merged = strategic_merge::apply(object.body.ty(), document, patch)?;
-    let mut decoded = result(object, &Value::Object(merged), problems)?;
+    let mut decoded = result(object, &untouched.join(&merged), problems)?;
     // Upstream merges structures, in which a kind has no place, so what a patch says of it is not heard.
     decoded.object.kind.clone_from(&object.kind);
     decoded.object.api_version.clone_from(&object.api_version);
@@ -84,8 +88,7 @@ fn tree(object: &Object) -> Result<Value, Error> {
     serde_json::from_slice(&json::encode(object)).map_err(|error| Error::Malformed(error.to_string()))
 }
 
-fn result(object: &Object, document: &Value, mut problems: Vec<Problem>) -> Result<Decoded, Error> {
-    let text = document.to_string();
+fn result(object: &Object, text: &str, mut problems: Vec<Problem>) -> Result<Decoded, Error> {
     if size::check_json(text.as_bytes()).is_err() {
         let before = Size::of_json(&json::encode(object));
         Size::of_json(text.as_bytes()).check_growth(before).map_err(|error| over_limit(&error))?;

@@ -1,5 +1,7 @@
 //! Patch bodies as JSON trees, with repeated keys reported.
 
+use std::borrow::Cow;
+
 use serde_json::{Map, Value};
 
 use super::Error;
@@ -21,11 +23,24 @@ pub(super) fn parse(bytes: &[u8], problems: &mut Vec<Problem>) -> Result<Value, 
 
 struct Reader<'a, 'p> {
     scan: Scanner<'a>,
-    path: Vec<String>,
+    path: Vec<Step<'a>>,
     problems: &'p mut Vec<Problem>,
 }
 
+enum Step<'a> {
+    Key(Cow<'a, str>),
+    Index(usize),
+}
+
 impl Reader<'_, '_> {
+    fn path_text(&self) -> String {
+        let text = |(at, step): (usize, &Step<'_>)| match step {
+            Step::Key(key) => format!("{}{}", if at == 0 { "" } else { "." }, crate::size::clip(key, KEY_BYTES)),
+            Step::Index(index) => format!("[{index}]"),
+        };
+        self.path.iter().enumerate().map(text).collect()
+    }
+
     fn value(&mut self) -> Result<Value, json::Error> {
         if self.path.len() > DEPTH_MAX {
             return Err(json::Error::TooDeep);
@@ -45,12 +60,11 @@ impl Reader<'_, '_> {
         let mut map = Map::new();
         let mut more = self.scan.open(b'}')?;
         while more {
-            let key = self.scan.key()?.into_owned();
-            let dot = if self.path.is_empty() { "" } else { "." };
-            self.path.push(format!("{dot}{}", crate::size::clip(&key, KEY_BYTES)));
+            let key = self.scan.key()?;
+            self.path.push(Step::Key(key.clone()));
             let value = self.value()?;
-            if map.insert(key, value).is_some() && self.problems.len() < PROBLEMS_MAX {
-                self.problems.push(Problem::Duplicate(self.path.concat()));
+            if map.insert(key.into_owned(), value).is_some() && self.problems.len() < PROBLEMS_MAX {
+                self.problems.push(Problem::Duplicate(self.path_text()));
             }
             self.path.pop();
             more = self.scan.more(b'}')?;
@@ -62,7 +76,7 @@ impl Reader<'_, '_> {
         let mut items = vec![];
         let mut more = self.scan.open(b']')?;
         while more {
-            self.path.push(format!("[{}]", items.len()));
+            self.path.push(Step::Index(items.len()));
             items.push(self.value()?);
             self.path.pop();
             more = self.scan.more(b']')?;

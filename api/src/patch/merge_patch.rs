@@ -2,20 +2,19 @@
 
 use serde_json::{Map, Value};
 
-pub(super) fn apply(target: &mut Value, patch: Value) {
-    let Value::Object(patch) = patch else {
-        *target = patch;
-        return;
-    };
-    if !target.is_object() {
-        *target = Value::Object(Map::new());
-    }
-    let Value::Object(target) = target else { return };
+pub(super) fn apply(target: &mut Map<String, Value>, patch: Map<String, Value>) {
     for (key, value) in patch {
-        if value.is_null() {
-            target.remove(&key);
-        } else {
-            apply(target.entry(key).or_insert(Value::Null), value);
+        match value {
+            Value::Null => drop(target.remove(&key)),
+            Value::Object(patch) => {
+                let mut members = match target.remove(&key) {
+                    Some(Value::Object(members)) => members,
+                    _ => Map::new(),
+                };
+                apply(&mut members, patch);
+                target.insert(key, Value::Object(members));
+            }
+            other => drop(target.insert(key, other)),
         }
     }
 }

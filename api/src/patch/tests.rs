@@ -190,3 +190,42 @@ fn merge_patches_replace_lists_and_report_problems() {
     let problems: Vec<String> = patched.problems.iter().map(ToString::to_string).collect();
     assert_eq!(problems, [r#"duplicate field "metadata.labels.a""#, r#"unknown field "spec.foo""#]);
 }
+
+#[test]
+fn a_patch_of_the_named_members_equals_one_of_the_whole_tree() {
+    let mut object = pod(r#"{"containers":[{"name":"a","image":"1"}],"nodeName":"n"}"#);
+    object.set_annotation("note", "a \"quoted\" }, text");
+    object.set("status.phase", "Pending");
+    let whole = || tree(&object).unwrap().as_object().unwrap().clone();
+    let decoded =
+        |document: serde_json::Map<String, Value>| result(&object, &Value::Object(document).to_string(), vec![]);
+    for text in [
+        "{}",
+        r#"{"metadata":{}}"#,
+        r#"{"metadata":null}"#,
+        r#"{"metadata":7}"#,
+        r#"{"metadata":{"uid":"u","finalizers":["z"]},"status":{"podIP":"10.0.0.1"}}"#,
+        r#"{"metadata":{"annotations":null,"odd":1},"spec":null,"status":{"odd":{"a":null}},"another":1}"#,
+        r#"{"metadata":{"$deleteFromPrimitiveList/finalizers":["x"]}}"#,
+        r#"{"metadata":{"$setElementOrder/finalizers":["y","x"]}}"#,
+        r#"{"metadata":{"$patch":"replace","name":"b"}}"#,
+        r#"{"metadata":{"$retainKeys":["name"]}}"#,
+        r#"{"$retainKeys":["kind","apiVersion","metadata"],"metadata":{"uid":"u"}}"#,
+        r#"{"$patch":"replace","kind":"Pod","apiVersion":"v1","metadata":{"name":"b"}}"#,
+        r#"{"spec":{"containers":[{"name":"b"}]},"status":[]}"#,
+    ] {
+        let patch = json(text).as_object().unwrap().clone();
+        let mut merged = whole();
+        merge_patch::apply(&mut merged, patch.clone());
+        assert_eq!(merge_patch(&object, text.as_bytes()), decoded(merged), "{text}");
+        let merged = strategic_merge::apply(object.body.ty(), whole(), patch);
+        assert_eq!(strategic_merge_patch(&object, text.as_bytes()), merged.and_then(decoded), "{text}");
+    }
+}
+
+#[test]
+fn a_repeated_key_is_reported_with_its_path() {
+    let patch = br#"{"spec":{"containers":[{"name":"a"},{"name":"b","name":"c"}]}}"#;
+    let problems = merge_patch(&pod("{}"), patch).unwrap().problems;
+    assert_eq!(problems, [Problem::Duplicate("spec.containers[1].name".to_owned())]);
+}
