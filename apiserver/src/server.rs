@@ -22,12 +22,21 @@ use crate::{
     config::Config,
     conversion::Conversions,
     discovery::custom_resources::CustomResources,
+    error::Result,
     flow_control::FlowControl,
     memory::Memory,
     metrics::Metrics,
     node_usage::NodeUsage,
     quota::Turns,
-    registry::{storage::Storage, timeline::Timeline},
+    registry::{
+        resource::Resource,
+        storage::{
+            Storage,
+            read::{Page, Selection},
+        },
+        timeline::Timeline,
+    },
+    request::options::ListOptions,
     service_dialer::ServiceDialer,
     watch::{hubs::Hubs, quorum::Lifetime},
 };
@@ -70,6 +79,18 @@ impl Server {
     pub(crate) fn admission_options(&self) -> &AdmissionOptions {
         static DEFAULT: LazyLock<AdmissionOptions> = LazyLock::new(AdmissionOptions::default);
         self.admission_options.get().unwrap_or(&DEFAULT)
+    }
+
+    /// A page of a collection. The pods of one node are found through the Node authorizer's index.
+    pub(crate) async fn list(
+        &self,
+        resource: &Resource,
+        namespace: &str,
+        options: &ListOptions,
+        selection: &Selection,
+    ) -> Result<Page> {
+        let candidates = |revision| self.authorizer.node.pods_on(resource, selection.node()?, namespace, revision);
+        self.storage.list(resource, namespace, options, selection, candidates).await
     }
 }
 

@@ -3,10 +3,11 @@
 //! The rules are those of Kubernetes 1.37, without its graph: a node's pods are found by an [`index`] and read from the local replica
 //! when an object is asked for, which agents do about once a pod. Writes are narrowed further by NodeRestriction.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use api::stored::StoredObject;
 use apimachinery::{node_network, storage_tasks};
+use bytes::Bytes;
 use kontiki_api::{GROUP, node_storage::NodeStorage};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
@@ -71,8 +72,8 @@ pub(crate) struct NodeAuthorizer {
 impl NodeAuthorizer {
     /// An authorizer that looks pods up in `storage`.
     pub(crate) fn new(storage: Storage) -> Self {
-        let pods_by_node = Arc::new(Index::new(storage.clone(), "pods", node_of));
-        let volumes_by_claim = Arc::new(Index::new(storage.clone(), "persistentvolumes", claim_of));
+        let pods_by_node = Arc::new(Index::new(storage.clone(), "pods", Some("\"nodeName\""), node_of));
+        let volumes_by_claim = Arc::new(Index::new(storage.clone(), "persistentvolumes", None, claim_of));
         Self { storage, pods_by_node, volumes_by_claim }
     }
 
@@ -80,6 +81,19 @@ impl NodeAuthorizer {
     pub(crate) async fn follow(self, shutdown: CancellationToken) {
         let both = futures_util::future::join(self.pods_by_node.follow(), self.volumes_by_claim.follow());
         shutdown.run_until_cancelled(both).await;
+    }
+
+    /// The storage keys of the pods that were bound to a node at a revision, and perhaps of others.
+    /// `None` for any other resource, and if the index does not know them.
+    pub(crate) fn pods_on(
+        &self,
+        resource: &Resource,
+        node: &str,
+        namespace: &str,
+        revision: i64,
+    ) -> Option<BTreeSet<Bytes>> {
+        let is_indexed = (resource.kind.group, resource.kind.plural) == ("", "pods") && !node.is_empty();
+        is_indexed.then(|| self.pods_by_node.candidates(node, namespace, revision)).flatten()
     }
 
     /// True when the caller is an agent and the request is about what concerns it.

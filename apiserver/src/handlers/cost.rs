@@ -3,6 +3,7 @@
 use crate::{
     flow_control::{Cost, Load},
     handlers::verbs::history,
+    registry::storage::read::Selection,
     request::{
         info::RequestInfo,
         negotiation::{self, MediaType},
@@ -57,6 +58,7 @@ pub(crate) fn of(call: &Call, body: &[u8]) -> Cost {
 /// Of one page of a list, or of a watch's initial events.
 pub(crate) fn of_list(call: &Call, options: &ListOptions) -> Cost {
     let (count, average) = collection(call);
+    let count = pods_of_node(call, options).map_or(count, |pods| pods.min(count));
     let selects = !options.label_selector.is_empty() || !options.field_selector.is_empty();
     let returned = if options.limit == 0 { count } else { count.min(options.limit) };
     let scanned = if selects { count } else { returned };
@@ -67,6 +69,16 @@ pub(crate) fn of_list(call: &Call, options: &ListOptions) -> Cost {
     let work = scanned * if copies { COPIED_OBJECT } else { average };
     let load = if work > HEAVY_LIST { Load::Heavy } else { Load::Unknown };
     Cost { bytes: scanned * average, response_bytes: returned * average, load }
+}
+
+/// How many pods a list of one node's pods reads. One at an earlier revision may have to read them all.
+fn pods_of_node(call: &Call, options: &ListOptions) -> Option<usize> {
+    let is_current = options.continue_token.is_empty() && matches!(options.resource_version.as_str(), "" | "0");
+    if !is_current || options.field_selector.is_empty() {
+        return None;
+    }
+    let selection = Selection::parse(&call.resource, options).ok()?;
+    Some(call.server.authorizer.node.pods_on(&call.resource, selection.node()?, call.namespace(), i64::MAX)?.len())
 }
 
 /// How many objects a list goes through, and their average size.

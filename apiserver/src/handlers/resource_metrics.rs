@@ -66,7 +66,7 @@ pub(crate) async fn serve(server: &Server, info: &RequestInfo, parts: &Parts) ->
         options.only(&info.name);
     }
     let selection = Selection::parse(&resource, &options)?;
-    let objects = server.storage.list(&resource, &info.namespace, &options, &selection).await?.objects;
+    let objects = server.list(&resource, &info.namespace, &options, &selection).await?.objects;
     let items = measure(server, &resource, &objects).await;
     let form = render::Form { version: &info.version, of_pods: info.resource == "pods", target: encoding.target, show };
     let body = match items.first() {

@@ -69,12 +69,12 @@ impl Call {
 
     /// A page of the request's collection, in the request's version.
     pub(crate) async fn page(&self, options: &ListOptions, selection: &Selection) -> Result<Page> {
-        let (storage, resource) = (&self.server.storage, &self.resource);
+        let (server, resource) = (&self.server, &self.resource);
         let Some(converter) = self.converter_for_reading()? else {
-            return storage.list(resource, self.namespace(), options, selection).await;
+            return server.list(resource, self.namespace(), options, selection).await;
         };
         let preselection = conversion::preselection(resource, selection);
-        let page = storage.list(resource, self.namespace(), options, &preselection).await?;
+        let page = server.list(resource, self.namespace(), options, &preselection).await?;
         Box::pin(converter.page(page, resource.kind, selection)).await
     }
 

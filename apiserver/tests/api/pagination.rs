@@ -1,6 +1,6 @@
 //! The pages of a list are a consistent snapshot.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::harness::{CONFIG_MAPS, Fixture, config_map, config_map_path};
 
@@ -89,4 +89,38 @@ async fn counts_are_told_only_where_they_are_known() {
     let message = api.get(&format!("{CONFIG_MAPS}?limit=2&continue={token}&resourceVersion=5")).await.refusal(400);
     assert_eq!(message, "specifying resource version is not allowed when using continue");
     assert!(api.get(&format!("{CONFIG_MAPS}?continue=%25")).await.refusal(400).starts_with("invalid continue token: "));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pods_of_a_node_are_those_of_the_lists_revision() {
+    const PODS: &str = "/api/v1/namespaces/default/pods";
+    let api = Fixture::start().await;
+    api.post("/api/v1/namespaces/default/serviceaccounts", &json!({ "metadata": { "name": "own" } })).await.expect(201);
+    let create = async |name: &str, node: &str, labels: Value| {
+        let spec =
+            json!({ "nodeName": node, "serviceAccountName": "own", "containers": [{ "name": "c", "image": "i" }] });
+        api.post(PODS, &json!({ "metadata": { "name": name, "labels": labels }, "spec": spec })).await.expect(201);
+    };
+    for (name, node) in [("a", "one"), ("b", "two"), ("c", "one"), ("d", "")] {
+        create(name, node, json!({})).await;
+    }
+    create("e", "one", json!({ "nodeName": "two" })).await;
+    create("f", "", json!({ "nodeName": "one" })).await;
+    let list = async |query: &str| api.get(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{query}")).await;
+    let first = list("one&limit=1").await.expect(200);
+    assert_eq!(names(&first), ["a"]);
+
+    api.delete(&format!("{PODS}/c?gracePeriodSeconds=0")).await.expect(200);
+    create("c", "two", json!({})).await;
+    let binding = json!({ "metadata": { "name": "d" }, "target": { "name": "one" } });
+    api.post(&format!("{PODS}/d/binding"), &binding).await.expect(201);
+    let rest = format!("one&limit=5&continue={}", first["metadata"]["continue"].as_str().unwrap());
+    for (query, expected) in [(&*rest, "c e"), ("one", "a d e"), ("two", "b c"), ("", "f"), ("three", "")] {
+        assert_eq!(names(&list(query).await.expect(200)).join(" "), expected, "{query}");
+    }
+
+    let revision = api.store.read_index().await.unwrap();
+    api.store.compact(store::etcdserverpb::CompactionRequest { revision, physical: false }).await.unwrap();
+    let old = first["metadata"]["resourceVersion"].as_str().unwrap();
+    list(&format!("three&resourceVersion={old}&resourceVersionMatch=Exact")).await.expect(410);
 }

@@ -2,10 +2,11 @@
 //!
 //! It only names candidates, which are read from the local replica and checked again: it cannot grant anything. Each search first
 //! reads the changes that the index lacks, so it misses nothing that the replica has. While there is no index, at the start and
-//! after the history it needed was compacted, a search goes through the replica's objects.
+//! after the history it needed was compacted, a search goes through the replica's objects. It remembers its last removals, so it
+//! also serves lists at a recent revision.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::Duration,
 };
@@ -22,6 +23,8 @@ use crate::registry::{resource::Resource, storage::Storage};
 const PERIOD: Duration = Duration::from_secs(1);
 /// Building lets other tasks run after this many rows, which take a few milliseconds.
 const STRETCH: usize = 1024;
+/// So many removals are remembered, in some 200 KiB. A list at a revision before them goes through all objects.
+const REMOVALS_MAX: usize = 1024;
 
 /// The term of an object, if it has one. Each part of it between slashes occurs in the object's JSON.
 type TermOf = fn(&Resource, &StoredObject) -> Option<String>;
@@ -31,21 +34,62 @@ pub(super) struct Index {
     storage: Storage,
     resource: Arc<Resource>,
     term_of: TermOf,
+    /// The JSON key, with its quotes, of the string that is the term. With it most rows need no decoding.
+    member: Option<&'static str>,
     built: Mutex<Option<Built>>,
 }
 
 struct Built {
-    /// The keys share their bytes with the store.
-    keys: BTreeMap<String, BTreeSet<Bytes>>,
+    keys: Keys,
     /// What has happened since.
     changes: WatchStream,
 }
 
+#[derive(Default)]
+struct Keys {
+    /// The keys share their bytes with the store.
+    by_term: BTreeMap<String, BTreeSet<Bytes>>,
+    /// The revision, term and key of the last removals, oldest first.
+    removals: VecDeque<(i64, String, Bytes)>,
+    /// No removal after this revision is forgotten.
+    since: i64,
+}
+
+impl Keys {
+    /// False if the key had the term already.
+    fn insert(&mut self, term: String, key: Bytes) -> bool {
+        self.by_term.entry(term).or_default().insert(key)
+    }
+
+    fn remove(&mut self, term: String, key: &[u8], revision: i64) {
+        if let Some(keys) = self.by_term.get_mut(&term) {
+            keys.remove(key);
+            if keys.is_empty() {
+                self.by_term.remove(&term);
+            }
+        }
+        if self.removals.len() == REMOVALS_MAX
+            && let Some((forgotten, ..)) = self.removals.pop_front()
+        {
+            self.since = forgotten;
+        }
+        self.removals.push_back((revision, term, Bytes::copy_from_slice(key)));
+    }
+
+    /// The keys that had the term at a revision or have had it since; `None` if that is too long ago.
+    fn candidates(&self, term: &str, prefix: &str, revision: i64) -> Option<BTreeSet<Bytes>> {
+        let removals = self.removals.iter().rev().take_while(|(at, ..)| *at > revision);
+        let removed = removals.filter(|(_, own, _)| own == term).map(|(.., key)| key);
+        let keys = self.by_term.get(term).into_iter().flatten().chain(removed);
+        (revision >= self.since).then(|| keys.filter(|key| key.starts_with(prefix.as_bytes())).cloned().collect())
+    }
+}
+
 impl Index {
     /// For a resource of the core group. [`Self::follow`] builds it.
-    pub(super) fn new(storage: Storage, plural: &str, term_of: TermOf) -> Self {
+    pub(super) fn new(storage: Storage, plural: &str, member: Option<&'static str>, term_of: TermOf) -> Self {
         let resource = storage.resources().get("", plural).expect("the resource is built in");
-        Self { storage, resource, term_of, built: Mutex::new(None) }
+        Self { storage, resource, term_of, member, built: Mutex::new(None) }
     }
 
     /// Whether `test` holds for an object that has the term, in a namespace or, if that is empty, in any.
@@ -53,7 +97,7 @@ impl Index {
         let holds = |object: &StoredObject| {
             (self.term_of)(&self.resource, object).is_some_and(|own| own == term) && test(object)
         };
-        let Some(keys) = self.candidates(term, &self.resource.prefix(namespace)) else {
+        let Some(keys) = self.candidates(term, namespace, i64::MAX) else {
             let (mut found, part) = (false, term.rsplit('/').next().unwrap_or_default());
             self.storage.visit_local_containing("", self.resource.kind.plural, namespace, part, |_, object| {
                 found = holds(object);
@@ -65,15 +109,14 @@ impl Index {
         rows.any(|row| self.storage.decode(&self.resource, &row).is_ok_and(|object| holds(&object)))
     }
 
-    /// `None` while there is no index.
-    fn candidates(&self, term: &str, prefix: &str) -> Option<Vec<Bytes>> {
+    /// The keys of all objects that had the term at a revision, and perhaps of others. `None` if the index does not know them.
+    pub(super) fn candidates(&self, term: &str, namespace: &str, revision: i64) -> Option<BTreeSet<Bytes>> {
         let present = self.storage.view().revision();
         while self.step_towards(present) {}
         let built = self.built.lock();
         // One that was built meanwhile may be of an earlier revision.
         let built = built.as_ref().filter(|built| built.changes.reached() >= present)?;
-        let keys = built.keys.get(term).into_iter().flatten();
-        Some(keys.filter(|key| key.starts_with(prefix.as_bytes())).cloned().collect())
+        built.keys.candidates(term, &self.resource.prefix(namespace), revision)
     }
 
     /// Builds the index whenever there is none, and keeps it close to the replica. Never returns.
@@ -100,10 +143,11 @@ impl Index {
         *end.last_mut()? += 1;
         let (key, start_revision) = (Bytes::copy_from_slice(root), page.revision + 1);
         let range = WatchRange { key, range_end: end.into(), start_revision, ..WatchRange::default() };
-        let mut built = Built { keys: BTreeMap::new(), changes: self.storage.store().watch(range) };
+        let keys = Keys { since: page.revision, ..Keys::default() };
+        let mut built = Built { keys, changes: self.storage.store().watch(range) };
         for (count, row) in (1_usize..).zip(page.kvs) {
             if let Some(term) = self.term_of_row(&row) {
-                built.keys.entry(term).or_default().insert(row.key);
+                built.keys.insert(term, row.key);
             }
             if count.is_multiple_of(STRETCH) {
                 yield_now().await;
@@ -128,27 +172,72 @@ impl Index {
     }
 
     /// False if a compaction has taken the version that the event replaced.
-    fn apply(&self, keys: &mut BTreeMap<String, BTreeSet<Bytes>>, event: &Event) -> bool {
+    fn apply(&self, keys: &mut Keys, event: &Event) -> bool {
         // Most changes leave the term as it is, and then the previous version is not read.
         if !event.is_delete()
             && let Some(term) = self.term_of_row(&event.record.kv)
-            && !keys.entry(term).or_default().insert(event.key().clone())
+            && !keys.insert(term, event.key().clone())
         {
             return true;
         }
         let Some(previous) = &event.previous else { return event.is_create() };
-        if let Some(term) = self.term_of_row(&previous.kv)
-            && let Some(others) = keys.get_mut(&term)
-        {
-            others.remove(event.key());
-            if others.is_empty() {
-                keys.remove(&term);
-            }
+        if let Some(term) = self.term_of_row(&previous.kv) {
+            keys.remove(term, event.key(), event.revision());
         }
         true
     }
 
     fn term_of_row(&self, row: &KeyValue) -> Option<String> {
+        if let Some(member) = self.member
+            && let Some(term) = only_string(&self.storage.text(row).ok()?, member)
+        {
+            return (!term.is_empty()).then(|| term.to_owned());
+        }
         (self.term_of)(&self.resource, &self.storage.decode(&self.resource, row).ok()?)
+    }
+}
+
+/// The value of a member, at whatever depth: empty if there is none, and `None` if it takes a parser to tell.
+/// If that is not the member that was meant, such as a label of its name, the object becomes a needless candidate.
+fn only_string<'a>(json: &'a [u8], member: &str) -> Option<&'a str> {
+    let json = std::str::from_utf8(json).ok()?;
+    let Some((_, rest)) = json.split_once(member) else { return Some("") };
+    let (value, rest) = rest.strip_prefix(":\"")?.split_once('"')?;
+    (!value.contains('\\') && !rest.contains(member)).then_some(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_is_read_without_a_parser_only_if_it_is_plain_and_stands_once() {
+        for (json, expected) in [
+            (r#"{"spec":{"nodeName":"one"}}"#, Some("one")),
+            (r#"{"note":"{\"nodeName\":\"two\"}","f:nodeName":{},"fieldPath":"spec.nodeName"}"#, Some("")),
+            (r#"{"labels":{"nodeName":"two"},"spec":{"nodeName":"one"}}"#, None),
+            (r#"{"name":"nodeName","spec":{"nodeName":"one"}}"#, None),
+            (r#"{"spec":{"nodeName": "one"}}"#, None),
+            (r#"{"spec":{"nodeName":"o\u006ee"}}"#, None),
+        ] {
+            assert_eq!(only_string(json.as_bytes(), "\"nodeName\""), expected, "{json}");
+        }
+    }
+
+    #[test]
+    fn a_removed_key_stays_a_candidate_for_earlier_revisions_until_it_is_forgotten() {
+        let mut keys = Keys { since: 5, ..Keys::default() };
+        for (term, key) in [("one", "a/x"), ("one", "a/y"), ("one", "b/x"), ("two", "a/z")] {
+            keys.insert(term.to_owned(), key.into());
+        }
+        keys.remove("one".to_owned(), b"a/x", 10);
+        keys.remove("two".to_owned(), b"a/z", 11);
+        let found = |keys: &Keys, revision| keys.candidates("one", "a/", revision).map(Vec::from_iter);
+        assert_eq!(found(&keys, 4), None);
+        assert_eq!(found(&keys, 9).unwrap(), ["a/x", "a/y"]);
+        assert_eq!(found(&keys, 10).unwrap(), ["a/y"]);
+        (1..REMOVALS_MAX).for_each(|_| keys.remove("two".to_owned(), b"a/z", 12));
+        assert_eq!((found(&keys, 9), keys.removals.len()), (None, REMOVALS_MAX));
+        assert_eq!(found(&keys, 10).unwrap(), ["a/y"]);
     }
 }

@@ -11,6 +11,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep_unti
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    authorization::node::view,
     conversion::{self, Converter},
     error::Result,
     flow_control::{Backlog, Cost, Owner, Reader, connections::Connection},
@@ -39,6 +40,8 @@ const LIFETIME: std::ops::Range<u64> = 1800..3600;
 /// Whoever asks for longer gets a year: the clock cannot count to every number.
 const SECONDS_MAX: u64 = 365 * 24 * 3600;
 const BOOKMARKS: Duration = Duration::from_secs(60);
+/// When their master fails, nodes resume from their last bookmark. The next master's ring of recent events should reach back to it.
+const NARROWED_BOOKMARKS: Duration = Duration::from_secs(20);
 /// A last bookmark shortly before the end saves the client a list.
 const BEFORE_END: Duration = Duration::from_secs(2);
 /// About what an event adds to its object.
@@ -66,7 +69,8 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
     let seconds =
         seconds.unwrap_or_else(|| LIFETIME.start + call.surroundings().random() % (LIFETIME.end - LIFETIME.start));
     let end = Instant::now() + Duration::from_secs(seconds);
-    let mut bookmarks = interval_at(Instant::now() + BOOKMARKS, BOOKMARKS);
+    let period = if selection.narrowed.is_some() { NARROWED_BOOKMARKS } else { BOOKMARKS };
+    let mut bookmarks = interval_at(Instant::now() + period, period);
     bookmarks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let watcher = Watcher {
         server: call.server.clone(),
@@ -105,6 +109,9 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
 
 /// What selects stored objects and, if a webhook converts them, what selects the results.
 fn select(call: &Call, options: &ListOptions) -> Result<(Arc<Selection>, Option<Arc<Converting>>)> {
+    if let Some(narrowed) = view::selection(&call.user, &call.info, &call.parts) {
+        return Ok((Arc::new(narrowed), None));
+    }
     let selection = Selection::parse(&call.resource, options)?;
     Ok(match call.converter_for_reading()? {
         Some(converter) => {
@@ -229,7 +236,7 @@ impl Watcher {
     async fn initial(&mut self, start: i64, next: String, pages: Pages) -> Result<Bytes> {
         let token = ContinueToken { revision: Some(start), start: next };
         let options = ListOptions { limit: pages.objects, continue_token: token.encode(), ..ListOptions::default() };
-        let mut page = self.server.storage.list(&self.resource, &self.namespace, &options, &self.selection).await?;
+        let mut page = self.server.list(&self.resource, &self.namespace, &options, &self.selection).await?;
         if let Some(converting) = self.converting.clone() {
             let converter = self.converter(&converting);
             page = Box::pin(converter.page(page, self.resource.kind, &converting.selection)).await?;

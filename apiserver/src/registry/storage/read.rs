@@ -1,6 +1,6 @@
 //! Resource version semantics for get and list, and pagination.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use api::{
     kind::FieldFilter,
@@ -8,6 +8,7 @@ use api::{
     status::Status,
     stored::StoredObject,
 };
+use bytes::Bytes;
 use store::{View, mvccpb::KeyValue};
 use tokio::time::{Instant, sleep};
 
@@ -32,9 +33,26 @@ pub(crate) struct Selection {
     fields: FieldSelector,
     filter: FieldFilter,
     text: String,
+    /// Set for a watch that is shown only some fields of the objects.
+    pub(crate) narrowed: Option<Narrowed>,
+}
+
+/// Which changes a watcher does not need to hear of, because it would see no difference.
+#[derive(Debug)]
+pub(crate) struct Narrowed {
+    /// The name of the one object that it sees whole.
+    pub(crate) own: Box<str>,
+    /// Whether two versions of another object look the same. A resource has one such function at most.
+    pub(crate) look_alike: fn(&StoredObject, &StoredObject) -> bool,
 }
 
 impl Selection {
+    /// All objects, for a watcher that sees only some of their fields.
+    pub(crate) fn narrowed(narrowed: Narrowed) -> Self {
+        // No pair of selectors has this text, since a field selector needs an operator.
+        Self { text: format!("\nnarrowed for {}", narrowed.own), narrowed: Some(narrowed), ..Self::default() }
+    }
+
     /// Reads the selectors of a request.
     pub(crate) fn parse(resource: &Resource, options: &ListOptions) -> Result<Self> {
         let bad = |error: api::selector::SelectorError| Error::from(Status::bad_request(error.to_string()));
@@ -53,7 +71,7 @@ impl Selection {
         } else {
             format!("{}\n{}", options.label_selector, options.field_selector)
         };
-        Ok(Self { labels, fields, filter, text })
+        Ok(Self { labels, fields, filter, text, narrowed: None })
     }
 
     /// The selectors as they were written; empty for everything.
@@ -159,13 +177,15 @@ impl Storage {
         }
     }
 
-    /// A part of a collection, as the options want it.
+    /// A part of a collection, as the options want it. If `candidates` names the keys that may be selected at a revision, no
+    /// other row is read.
     pub(crate) async fn list(
         &self,
         resource: &Resource,
         namespace: &str,
         options: &ListOptions,
         selection: &Selection,
+        candidates: impl FnOnce(i64) -> Option<BTreeSet<Bytes>>,
     ) -> Result<Page> {
         let prefix = resource.prefix(namespace);
         let (view, revision, start) = self.begin(options, &prefix).await?;
@@ -176,7 +196,12 @@ impl Storage {
             }
         }
         let list = Listing { storage: self, resource, prefix: &prefix, selection, limit: options.limit };
-        list.page(&view, revision, start).map_err(|error| expired(error, options))
+        // The walk refuses a compacted revision, also if there is no candidate.
+        let page = match candidates(revision).filter(|_| revision >= view.compacted()) {
+            Some(keys) => list.page_of(&view, revision, &start, &keys),
+            None => list.page(&view, revision, start),
+        };
+        page.map_err(|error| expired(error, options))
     }
 
     /// The same as rows that nobody has looked at, with nothing left out.
@@ -269,6 +294,24 @@ struct Listing<'a> {
 }
 
 impl Listing<'_> {
+    fn page_of(&self, view: &View, revision: i64, start: &str, keys: &BTreeSet<Bytes>) -> Result<Page> {
+        let about = About { revision, next: String::new(), remaining: None };
+        let mut page = Page { about, objects: Vec::new() };
+        for key in keys.range(Bytes::copy_from_slice(start.as_bytes())..) {
+            let Some(row) = view.get_at(key, revision)? else { continue };
+            let object = self.storage.decode(self.resource, &row)?;
+            if self.selection.matches(&object) {
+                page.objects.push(object);
+            }
+            if self.limit > 0 && page.objects.len() == self.limit && keys.last() != Some(key) {
+                let start = format!("{}\0", relative(self.prefix, &row));
+                page.about.next = ContinueToken { revision: Some(revision), start }.encode();
+                break;
+            }
+        }
+        Ok(page)
+    }
+
     fn page(&self, view: &View, revision: i64, mut start: String) -> Result<Page> {
         let about = About { revision, next: String::new(), remaining: None };
         let mut page = Page { about, objects: Vec::new() };
