@@ -3,7 +3,9 @@
 //! A value is a format byte and canonical JSON without `metadata.resourceVersion`, which is the store's revision and is
 //! spliced in on reading. One scan yields the [`Header`], which is all that selectors, lists and watches need. Protobuf
 //! values (`k8s\0`) written by kube-apiserver are also readable, and become JSON at their next update. Encryption at
-//! rest is a lower layer.
+//! rest is a lower layer. The scan also notes where each [`Part`] is, so that other readers need not pass over the rest.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -70,6 +72,27 @@ pub struct OwnerReference {
     pub block_owner_deletion: bool,
 }
 
+/// A value that can be read without the rest of its object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Part {
+    /// `metadata.annotations`.
+    Annotations,
+    /// `metadata.creationTimestamp`.
+    CreationTimestamp,
+    /// `metadata.deletionTimestamp`.
+    DeletionTimestamp,
+    /// `metadata.generation`.
+    Generation,
+    /// `spec`.
+    Spec,
+    /// `status`.
+    Status,
+}
+
+/// Where each [`Part`] is in the JSON. The range of an absent one is empty.
+type Parts = [Range<u32>; Part::Status as usize + 1];
+
 /// An object as bytes with its header. Made once per revision and shared by everyone who looks at it.
 #[derive(Clone, Debug)]
 pub struct StoredObject {
@@ -80,6 +103,7 @@ pub struct StoredObject {
     body_at: usize,
     /// Just behind the opening brace of the metadata.
     metadata_at: usize,
+    parts: Parts,
 }
 
 impl Header {
@@ -98,8 +122,8 @@ impl StoredObject {
 
     /// Takes over canonical JSON that has no resourceVersion.
     pub fn from_json(json: Bytes, revision: i64, fields: &[&str]) -> Result<Self, Error> {
-        let scanned = scan::scan(&json, fields)?;
-        Ok(Self { header: scanned.header, revision, json, body_at: scanned.body_at, metadata_at: scanned.metadata_at })
+        let scan::Scanned { header, body_at, metadata_at, parts } = scan::scan(&json, fields)?;
+        Ok(Self { header, revision, json, body_at, metadata_at, parts })
     }
 
     /// The header.
@@ -115,6 +139,12 @@ impl StoredObject {
     /// The canonical JSON, without resourceVersion.
     pub fn json(&self) -> &Bytes {
         &self.json
+    }
+
+    /// The JSON of a part; `null` if the object lacks it.
+    pub fn part(&self, part: Part) -> &[u8] {
+        let Range { start, end } = self.parts[part as usize];
+        if start == end { b"null" } else { &self.json[start as usize..end as usize] }
     }
 
     /// The JSON with `metadata.resourceVersion` spliced in.
@@ -214,6 +244,25 @@ mod tests {
             (&*owner.kind, &*owner.uid, owner.controller, owner.block_owner_deletion),
             ("ReplicaSet", "ru", true, false)
         );
+    }
+
+    #[test]
+    fn parts_are_found_with_and_without_selectable_fields_in_them() {
+        let text = r#"{"metadata":{"labels":{"generation":"0"},"generation":3,"annotations":{"spec":"}"},
+            "deletionTimestamp":"then"},"spec":{"nodeName":"n","status":{}}}"#;
+        for fields in [&[][..], &["spec.nodeName", "status.phase"]] {
+            let object = StoredObject::from_json(text.into(), 1, fields).unwrap();
+            for (part, expected) in [
+                (Part::Annotations, r#"{"spec":"}"}"#),
+                (Part::CreationTimestamp, "null"),
+                (Part::DeletionTimestamp, r#""then""#),
+                (Part::Generation, "3"),
+                (Part::Spec, r#"{"nodeName":"n","status":{}}"#),
+                (Part::Status, "null"),
+            ] {
+                assert_eq!(object.part(part), expected.as_bytes(), "{part:?}");
+            }
+        }
     }
 
     #[test]

@@ -3,6 +3,8 @@
 //! Slices are labelled with their Service and this controller, and are owned by the Service. An unchanged slice is not
 //! written, and an endpoint never moves between slices. Services without a selector and ExternalName Services are
 //! ignored. [`mirroring`] creates the slices for hand-written Endpoints.
+//!
+//! A large Service's changes are written in batches, unless one takes traffic away from a pod.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,10 +17,11 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{ENDPOINT_SLICES, NODES, PODS, SERVICES};
 use crate::framework::caches::{Cached, Caches, decode};
-use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
+use crate::framework::plan::merge_diff::{json as to_json, merge_diff, with_list};
 use crate::framework::plan::{Act, Action, Burst, Pace, Plan, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta::{self, Names, Strings};
+use crate::shared::batching::pause_left;
 
 mod hints;
 pub mod mirroring;
@@ -134,16 +137,16 @@ fn write(metadata: &ObjectMeta, family: &str, slot: Slot<'_>, names: &mut Names)
         before["metadata"]["annotations"] = json!(existing.metadata.annotations.clone().unwrap_or_default());
         after["metadata"]["annotations"] = json!(annotations);
     }
-    let patch = merge_diff(&before, &after)?;
+    let endpoints = [existing, &slice].map(|slice| slice.endpoints.as_deref().unwrap_or_default());
+    let patch = with_list(merge_diff(&before, &after), "endpoints", endpoints)?;
     let patch = meta::at_revision(patch, existing.metadata.resource_version.as_deref());
     Some(Action::Patch { resource: ENDPOINT_SLICES, key: key_of(existing), subresource: "", patch }.into())
 }
 
-/// The part of a slice that this controller decides on.
+/// The part of a slice that this controller decides on, without its endpoints.
 fn kept(slice: &EndpointSlice) -> Value {
     json!({
         "metadata": { "labels": slice.metadata.labels, "ownerReferences": slice.metadata.owner_references },
-        "endpoints": slice.endpoints.as_deref().unwrap_or_default(),
         "ports": packing::ports(slice),
     })
 }
@@ -174,13 +177,15 @@ fn key_of(slice: &EndpointSlice) -> Key {
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
     let service: Service = caches.typed(&SERVICES, &item.key)?;
-    let slices = caches.of(&ENDPOINT_SLICES).in_namespace(&item.key.namespace);
-    let slices: Vec<EndpointSlice> = slices
-        .iter()
-        .filter(|slice| is_ours(slice) && slice.object.header().label(SERVICE_NAME) == Some(&*item.key.name))
-        .filter_map(|slice| decode(&ENDPOINT_SLICES, slice))
-        .collect();
+    let mut entries = caches.of(&ENDPOINT_SLICES).in_namespace(&item.key.namespace);
+    entries.retain(|slice| is_ours(slice) && slice.object.header().label(SERVICE_NAME) == Some(&*item.key.name));
+    let slices: Vec<EndpointSlice> = entries.iter().filter_map(|slice| decode(&ENDPOINT_SLICES, slice)).collect();
     let pods = pods::selected(caches, &service);
+    let wake_after = entries.iter().filter_map(|slice| pause_left(context, slice, pods.len())).max();
+    if wake_after.is_some() && !pods::is_urgent(ready_uids(&slices), &pods) {
+        return Some(Plan { wake_after, ..Plan::default() });
+    }
+    let pods = pods::decoded(&pods, &service);
     if planted::leaves_alone(context.surroundings, &slices, &pods) {
         return None;
     }
@@ -194,6 +199,12 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let mut plan = reconcile_with(&view, &capacity.unwrap_or_default());
     plan.wake(CAPACITY_CHECK);
     Some(plan)
+}
+
+fn ready_uids(slices: &[EndpointSlice]) -> impl Iterator<Item = Option<&str>> {
+    let endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
+    let ready = endpoints.filter(|endpoint| endpoint.conditions.as_ref().and_then(|it| it.ready).unwrap_or(true));
+    ready.map(|endpoint| endpoint.target_ref.as_ref()?.uid.as_deref())
 }
 
 fn is_ours(slice: &Cached) -> bool {

@@ -14,11 +14,13 @@ use serde_json::json;
 use crate::endpoint_slice::ENDPOINTS_MANAGED_BY;
 use crate::endpoint_slice::ports::Ports;
 use crate::endpoint_slice::{HEADLESS, pods};
+use crate::framework::caches::decode;
 use crate::framework::caches::resources::{ENDPOINTS, PODS, SERVICES};
-use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
+use crate::framework::plan::merge_diff::{json as to_json, merge_diff, with_list};
 use crate::framework::plan::{Action, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta::{self, Strings};
+use crate::shared::batching::pause_left;
 
 const MANAGER: &str = "endpoint-controller";
 /// The annotation that says that there are more.
@@ -92,10 +94,10 @@ fn write(plan: &mut Plan, service: &Service, view: &View<'_>) {
     };
     let kept = |endpoints: &Endpoints| {
         let metadata = &endpoints.metadata;
-        let subsets = endpoints.subsets.as_deref().unwrap_or_default();
-        json!({ "metadata": { "labels": metadata.labels, "annotations": metadata.annotations }, "subsets": subsets })
+        json!({ "metadata": { "labels": metadata.labels, "annotations": metadata.annotations } })
     };
-    if let Some(patch) = merge_diff(&kept(present), &kept(&wanted)) {
+    let subsets = [present, &wanted].map(|endpoints| endpoints.subsets.as_deref().unwrap_or_default());
+    if let Some(patch) = with_list(merge_diff(&kept(present), &kept(&wanted)), "subsets", subsets) {
         let patch = meta::at_revision(patch, present.metadata.resource_version.as_deref());
         plan.act(Action::Patch { resource: ENDPOINTS, key: key_of(&present.metadata), subresource: "", patch });
     }
@@ -195,9 +197,20 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         // What cannot be read is not gone.
         return None;
     }
-    let endpoints: Option<Endpoints> = caches.typed(&ENDPOINTS, &item.key);
+    let present = caches.get(&ENDPOINTS, &item.key);
+    let endpoints: Option<Endpoints> = present.as_ref().and_then(|present| decode(&ENDPOINTS, present));
     let pods = service.as_ref().map(|service| pods::selected(caches, service)).unwrap_or_default();
+    let wake_after = present.and_then(|present| pause_left(context, &present, pods.len()));
+    if wake_after.is_some() && !pods::is_urgent(endpoints.iter().flat_map(ready_uids), &pods) {
+        return Some(Plan { wake_after, ..Plan::default() });
+    }
+    let pods = service.as_ref().map(|service| pods::decoded(&pods, service)).unwrap_or_default();
     Some(reconcile(&View { service: service.as_ref(), pods: &pods, endpoints: endpoints.as_ref() }))
+}
+
+fn ready_uids(endpoints: &Endpoints) -> impl Iterator<Item = Option<&str>> {
+    let ready = endpoints.subsets.iter().flatten().flat_map(|subset| subset.addresses.iter().flatten());
+    ready.map(|address| address.target_ref.as_ref()?.uid.as_deref())
 }
 
 /// Endpoints that someone changed or deleted, or whose Service went while nobody looked.

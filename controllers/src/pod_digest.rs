@@ -1,12 +1,10 @@
 //! A digest of the pod fields that controllers read: about 150 bytes instead of a decoded 47 KB.
 
-use apimachinery::stored::StoredObject;
+use apimachinery::stored::{Part, StoredObject};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Pod, PodCondition, PodSpec, PodStatus};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use serde::Deserialize;
+use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
 
-use crate::meta::Strings;
+use crate::pod_parts;
 
 /// `status.phase`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,46 +41,14 @@ pub struct PodDigest {
     pub deletion_cost: i32,
 }
 
-/// What [`PodDigest::new`] reads of a pod.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Parts {
-    metadata: MetadataParts,
-    spec: SpecParts,
-    status: Option<PodStatus>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct MetadataParts {
-    annotations: Option<Strings>,
-    creation_timestamp: Option<Time>,
-    deletion_timestamp: Option<Time>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct SpecParts {
-    node_name: Option<String>,
-}
-
-impl From<Parts> for Pod {
-    fn from(Parts { metadata, spec, status }: Parts) -> Self {
-        let MetadataParts { annotations, creation_timestamp, deletion_timestamp } = metadata;
-        Self {
-            metadata: ObjectMeta { annotations, creation_timestamp, deletion_timestamp, ..ObjectMeta::default() },
-            spec: Some(PodSpec { node_name: spec.node_name, ..PodSpec::default() }),
-            status,
-        }
-    }
-}
-
 impl PodDigest {
     pub(crate) fn of(object: &StoredObject) -> Self {
-        // Every version of every pod passes here, and the containers and managed fields are most of it.
-        let parts = serde_json::from_slice::<Parts>(object.json()).map(Pod::from);
-        match parts.or_else(|_| client::cache::decode::<Pod>(object)) {
-            Ok(pod) => Self::new(&pod),
+        match pod_parts::decode(object) {
+            Ok(mut pod) => {
+                pod.metadata.annotations =
+                    pod_parts::part(object, Part::Annotations).unwrap_or(pod.metadata.annotations);
+                Self::new(&pod)
+            }
             Err(error) => {
                 tracing::error!(name = %object.header().name, %error, "a pod could not be read");
                 Self::default()
@@ -134,4 +100,34 @@ impl PodDigest {
 /// A condition of a pod by its type.
 pub(crate) fn condition<'a>(status: &'a PodStatus, kind: &str) -> Option<&'a PodCondition> {
     status.conditions.as_ref()?.iter().find(|condition| condition.type_ == kind)
+}
+
+#[cfg(test)]
+mod tests {
+    use client::source::wire::stored_object;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_digest_of_the_parts_is_that_of_the_whole_pod() {
+        let time = |minute: u8| format!("2026-01-01T00:0{minute}:00Z");
+        let metadata = json!({
+            "name": "a", "resourceVersion": "1", "creationTimestamp": time(1), "deletionTimestamp": time(2),
+            "annotations": {"controller.kubernetes.io/pod-deletion-cost": "-5"},
+        });
+        for since in [time(3), "a time that needs a repair".to_owned()] {
+            let status = json!({
+                "phase": "Running", "conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": since}],
+                "containerStatuses": [{"restartCount": 4}, {}],
+            });
+            let pod = json!({
+                "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"nodeName": "n1"}, "status": status,
+            });
+            let object = stored_object(&pod.to_string()).unwrap();
+            let digest = PodDigest::of(&object);
+            assert_eq!(digest, PodDigest::new(&client::decoders::pod(&object).unwrap()));
+            assert_eq!((digest.restarts, digest.deletion_cost, &*digest.node), (4, -5, "n1"));
+        }
+    }
 }

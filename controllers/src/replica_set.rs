@@ -20,6 +20,7 @@ use crate::framework::plan::{Act, Action, Burst, Pace, Plan};
 use crate::framework::{Context, Controller, Failure, Item, Occurrence, Watch, controller_of, itself};
 use crate::meta::{self, Names};
 use crate::pod_digest::PodDigest;
+use crate::shared::batching::pause_left;
 use crate::shared::pod_control::{Claim, Owner, views, wake_adopters};
 
 pub(crate) mod ranking;
@@ -82,10 +83,11 @@ pub struct View<'a> {
 
 /// Decides.
 pub fn reconcile(view: &View<'_>) -> Plan {
-    reconcile_as(&REPLICA_SET, view)
+    reconcile_as(&REPLICA_SET, view, None)
 }
 
-fn reconcile_as(kind: &Kind, view: &View<'_>) -> Plan {
+/// A status that is not urgent waits for the `pause`.
+fn reconcile_as(kind: &Kind, view: &View<'_>, pause: Option<Duration>) -> Plan {
     let mut plan = Plan::default();
     let replica_set = view.replica_set;
     let Some(selector) = label_selector(&replica_set.spec.selector) else {
@@ -97,7 +99,7 @@ fn reconcile_as(kind: &Kind, view: &View<'_>) -> Plan {
     if replica_set.metadata.deletion_timestamp.is_none() {
         manage(&mut plan, kind.owner(replica_set), view, &active);
     }
-    status::report(&mut plan, kind, view, &owned, &active);
+    status::report(&mut plan, kind, view, &owned, &active, pause);
     plan
 }
 
@@ -160,9 +162,11 @@ pub(crate) fn available_in(digest: &PodDigest, min_ready_seconds: i32, now: Time
 
 pub(crate) fn gather(kind: &Kind, context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
-    let replica_set = (kind.read)(&caches.get(&kind.resource, &item.key)?)?;
+    let entry = caches.get(&kind.resource, &item.key)?;
+    let replica_set = (kind.read)(&entry)?;
     let uid = replica_set.metadata.uid.as_deref()?;
     let mut entries = caches.of(&PODS).owned_by(uid);
+    let pause = pause_left(context, &entry, entries.len());
     entries.extend(caches.orphan_pods(&item.key.namespace));
     let mut pods = views(&entries);
     if kind.name == "ReplicationController" && context.surroundings.has_defect(Defect::IgnorePendingReplicas) {
@@ -182,6 +186,7 @@ pub(crate) fn gather(kind: &Kind, context: &Context<'_>, item: &Item) -> Option<
             seed: context.seed,
             last_failure: context.last_failure.clone(),
         },
+        pause,
     ))
 }
 

@@ -1,5 +1,6 @@
-//! Code that several controllers use: pod creation and deletion, revisions, protection finalizers, provisioning.
+//! Code that several controllers use: pod creation and deletion, revisions, protection finalizers, provisioning, batching.
 
+pub(crate) mod batching;
 pub(crate) mod controller_revision;
 pub(crate) mod forced_deletion;
 pub(crate) mod pod_control;

@@ -63,6 +63,12 @@ pub(crate) fn plan_since(caches: &Caches, controller: &Controller, item: &str, s
     reconcile_between((since, Instant::now()), controller, item, caches, None)
 }
 
+/// What a leader plans this long after the given objects arrived, all during its term. The clock must be paused.
+pub(crate) fn plan_soon_after(elapsed: Duration, controller: &Controller, item: &str, given: &str) -> String {
+    let times = (Instant::now() - Duration::from_secs(1), Instant::now() + elapsed);
+    reconcile_between(times, controller, item, &caches(given), None).to_string()
+}
+
 fn plan(seconds: u64, controller: &Controller, item: &str, given: &str, last_failure: Option<Failure>) -> String {
     reconcile(seconds, controller, item, &caches(given), last_failure).to_string()
 }

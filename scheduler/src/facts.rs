@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use apimachinery::quantity::Quantity;
-use apimachinery::stored::StoredObject;
+use apimachinery::stored::{Part, StoredObject};
 use client::decoders;
 use client::resource_claims::PodClaim;
 use jiff::Timestamp;
 use k8s_openapi::Resource;
-use k8s_openapi::api::core::v1::{Node, Pod, PodAffinityTerm, PodSpec, PodStatus, Taint, WeightedPodAffinityTerm};
-use serde::Deserialize;
+use k8s_openapi::api::core::v1::{Node, Pod, PodAffinityTerm, PodSpec, Taint, WeightedPodAffinityTerm};
 
 use crate::placed::{HostPort, Placed, PodFacts};
 use crate::resources::{Resources, assumed_use, requests};
@@ -197,19 +196,10 @@ pub(crate) fn pod(object: &StoredObject) -> Option<Arc<PodInfo>> {
 
 /// A pod with no more metadata than its generation: the header has the rest that matters, and managed fields are slow to decode.
 fn without_metadata(object: &StoredObject) -> Option<Pod> {
-    #[derive(Deserialize)]
-    struct Parts {
-        metadata: Generation,
-        spec: Option<PodSpec>,
-        status: Option<PodStatus>,
-    }
-    #[derive(Deserialize)]
-    struct Generation {
-        generation: Option<i64>,
-    }
-    let Parts { metadata, spec, status } = serde_json::from_slice(object.json()).ok()?;
+    let spec = serde_json::from_slice(object.part(Part::Spec)).ok()?;
+    let status = serde_json::from_slice(object.part(Part::Status)).ok()?;
     let mut pod = Pod { spec, status, ..Pod::default() };
-    pod.metadata.generation = metadata.generation;
+    pod.metadata.generation = serde_json::from_slice(object.part(Part::Generation)).ok()?;
     Some(pod)
 }
 

@@ -1,12 +1,13 @@
 //! One pass over canonical JSON that picks out the header and skips the rest.
 
-use super::{Header, OwnerReference};
+use super::{Header, OwnerReference, Part, Parts};
 use crate::codec::json::{Error, Scanner};
 
 pub(super) struct Scanned {
     pub(super) header: Header,
     pub(super) body_at: usize,
     pub(super) metadata_at: usize,
+    pub(super) parts: Parts,
 }
 
 /// Reads the header. Canonical text has kind, apiVersion and metadata in front, in this order.
@@ -15,7 +16,7 @@ pub(super) fn scan(json: &[u8], fields: &[&str]) -> Result<Scanned, Error> {
     let mut scan = Scanner::new(text);
     let mut header = Header { fields: fields.iter().map(|_| Box::default()).collect(), ..Header::default() };
     let wanted: Vec<(&str, usize)> = fields.iter().enumerate().map(|(index, path)| (*path, index)).collect();
-    let (mut body_at, mut metadata_at) = (0, 0);
+    let (mut body_at, mut metadata_at, mut parts) = (0, 0, Parts::default());
     if scan.peek()? != b'{' {
         return Err(scan.unexpected("looking for beginning of object"));
     }
@@ -31,11 +32,20 @@ pub(super) fn scan(json: &[u8], fields: &[&str]) -> Result<Scanned, Error> {
                     return Err(scan.unexpected("looking for beginning of metadata"));
                 }
                 metadata_at = scan.position() + 1;
-                metadata(&mut scan, &mut header)?;
+                metadata(&mut scan, &mut header, &mut parts)?;
             }
             key => {
-                let inner = below(&wanted, key);
-                if inner.is_empty() { scan.pass()? } else { select(&mut scan, &inner, &mut header.fields)? }
+                let (inner, start) = (below(&wanted, key), scan.position());
+                if inner.is_empty() {
+                    scan.pass()?
+                } else {
+                    select(&mut scan, &inner, &mut header.fields)?
+                }
+                match key {
+                    "spec" => note(&mut parts, Part::Spec, start, &scan)?,
+                    "status" => note(&mut parts, Part::Status, start, &scan)?,
+                    _ => {}
+                }
             }
         }
         more = scan.more(b'}')?;
@@ -51,7 +61,14 @@ pub(super) fn scan(json: &[u8], fields: &[&str]) -> Result<Scanned, Error> {
             _ => {}
         }
     }
-    Ok(Scanned { header, body_at, metadata_at })
+    Ok(Scanned { header, body_at, metadata_at, parts })
+}
+
+/// Notes that a part reaches from `start` to the cursor.
+fn note(parts: &mut Parts, part: Part, start: usize, scan: &Scanner<'_>) -> Result<(), Error> {
+    let offset = |at: usize| u32::try_from(at).map_err(|_| Error::Text("stored value is larger than 4 GiB".into()));
+    parts[part as usize] = offset(start)?..offset(scan.position())?;
+    Ok(())
 }
 
 /// The paths below `key`, without it.
@@ -89,8 +106,9 @@ fn select(scan: &mut Scanner<'_>, wanted: &[(&str, usize)], fields: &mut [Box<st
     Ok(())
 }
 
-fn metadata(scan: &mut Scanner<'_>, header: &mut Header) -> Result<(), Error> {
+fn metadata(scan: &mut Scanner<'_>, header: &mut Header, parts: &mut Parts) -> Result<(), Error> {
     members(scan, |scan, key| {
+        let start = scan.position();
         match key {
             "name" => header.name = text(scan)?,
             "namespace" => header.namespace = text(scan)?,
@@ -111,7 +129,14 @@ fn metadata(scan: &mut Scanner<'_>, header: &mut Header) -> Result<(), Error> {
             "ownerReferences" => header.owner_references = owners(scan)?,
             _ => scan.pass()?,
         }
-        Ok(())
+        let part = match key {
+            "annotations" => Part::Annotations,
+            "creationTimestamp" => Part::CreationTimestamp,
+            "deletionTimestamp" => Part::DeletionTimestamp,
+            "generation" => Part::Generation,
+            _ => return Ok(()),
+        };
+        note(parts, part, start, scan)
     })
 }
 

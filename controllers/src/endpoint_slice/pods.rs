@@ -1,20 +1,26 @@
 //! Selects a Service's pods, and resolves their ports and readiness.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::LazyLock;
 
+use apimachinery::stored::Part;
 use client::Key;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, PodSpec, PodStatus, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use memchr::memmem::Finder;
 
 use super::packing::{ENDPOINTS_MAX, Group};
 use super::ports::Ports;
-use crate::framework::caches::resources::{PODS, SERVICES};
-use crate::framework::caches::{Cached, Caches, Digest, decode, mentions};
+use crate::framework::caches::resources::SERVICES;
+use crate::framework::caches::{Cached, Caches, Digest};
 use crate::framework::{Item, Occurrence};
 use crate::meta::Strings;
 use crate::pod_digest::condition;
+use crate::pod_parts;
+use crate::shared::pod_control::{PodView, views};
 
+static ADDRESS_FIELD: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new("\"podIP"));
 /// Each slice repeats the Service's ports. The slices of one family have at most so many together.
 pub(super) const PORTS_MAX: usize = 100_000;
 
@@ -53,13 +59,29 @@ pub(crate) fn families(service: &Service) -> Vec<&str> {
 }
 
 /// The pods that the Service selects and that have an address, in the order of their names.
-pub(crate) fn selected(caches: &Caches, service: &Service) -> Vec<Pod> {
+pub(crate) fn selected(caches: &Caches, service: &Service) -> Vec<Cached> {
     let Some(selector) = selector(service) else { return Vec::new() };
-    let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
-    let pods = caches.pods_that_may_match(namespace, selector);
-    let (pods, ports) =
-        (pods.iter().filter(|pod| selects(selector, pod) && mentions(pod, "\"podIP")), Ports::of(service));
-    pods.filter_map(|pod| Some(essence(decode(&PODS, pod)?, &ports))).collect()
+    let mut pods = caches.pods_that_may_match(service.metadata.namespace.as_deref().unwrap_or_default(), selector);
+    pods.retain(|pod| selects(selector, pod) && has_address(pod));
+    pods
+}
+
+fn has_address(pod: &Cached) -> bool {
+    ADDRESS_FIELD.find(pod.object.part(Part::Status)).is_some()
+}
+
+/// Whether a change of endpoints cannot wait: none is ready, or one is whose pod is not. `ready` are the uids of the ready ones.
+pub(crate) fn is_urgent<'a>(ready: impl Iterator<Item = Option<&'a str>>, pods: &[Cached]) -> bool {
+    let serves = |pod: &PodView<'_>| pod.digest.is_active() && pod.digest.ready_since.is_some();
+    let serving: HashSet<&str> = views(pods).into_iter().filter(serves).map(|pod| &*pod.object.header().uid).collect();
+    let mut ready = ready.peekable();
+    ready.peek().is_none() || ready.any(|uid| uid.is_none_or(|uid| !serving.contains(uid)))
+}
+
+/// The typed form of [`selected`] pods. One that cannot be read is reported and skipped.
+pub(crate) fn decoded(pods: &[Cached], service: &Service) -> Vec<Pod> {
+    let ports = Ports::of(service);
+    pods.iter().filter_map(|pod| Some(essence(pod_parts::decode(&pod.object).ok()?, &ports))).collect()
 }
 
 /// What endpoints are made of. The rest of a pod can be a thousand times as large.
@@ -79,8 +101,11 @@ fn selects(selector: &Strings, pod: &Cached) -> bool {
     selector.iter().all(|(key, value)| pod.object.header().label(key) == Some(value))
 }
 
-/// A pod wakes the Services that select it, and those that did.
+/// A pod wakes the Services that select it, and those that did. Without an address it is no endpoint.
 pub(crate) fn services_of(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    if !occurrence.both().any(has_address) {
+        return;
+    }
     for service in occurrence.caches.of(&SERVICES).in_namespace(&occurrence.key.namespace) {
         let Digest::Selector(selector) = &service.projection else { continue };
         if !selector.is_empty() && occurrence.both().any(|pod| selects(selector, pod)) {

@@ -1,7 +1,9 @@
+use std::time::Duration;
+
 use expect_test::expect;
 
 use super::CONTROLLER;
-use crate::testing::check;
+use crate::testing::{check, plan_soon_after};
 
 /// The Service `a/web` at port 80, with more in its spec.
 pub(crate) fn service(spec: &str) -> String {
@@ -174,4 +176,34 @@ fn slices_of_a_family_that_is_not_wanted_go() {
         delete endpointslices.discovery.k8s.io a/web-x
     "#]],
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_changes_of_a_large_service_are_batched_unless_they_take_traffic_from_a_pod() {
+    let (is_ready, is_not) = ("ready: true", "ready: false");
+    let leaving = "deletionTimestamp: '2026-01-01T00:10:00Z'";
+    // How many other pods there are, the one that is listed, its endpoint, the milliseconds since the last write, and the wait.
+    for (others, listed, conditions, elapsed, wait) in [
+        (24, pod("p", "10.0.0.2", "True", ""), is_ready, 10, Some(40)),
+        (120, pod("p", "10.0.0.2", "True", ""), is_ready, 10, Some(190)),
+        (24, pod("p", "10.0.0.2", "True", ""), is_ready, 50, None),
+        (18, pod("p", "10.0.0.2", "True", ""), is_ready, 0, None),
+        (24, pod("p", "10.0.0.2", "True", ""), is_not, 0, None),
+        (24, pod("p", "10.0.0.2", "False", ""), is_ready, 0, None),
+        (24, pod("p", "10.0.0.2", "True", leaving), is_ready, 0, None),
+        (24, String::new(), is_ready, 0, None),
+    ] {
+        let list = if conditions == is_ready { "addresses" } else { "notReadyAddresses" };
+        let subsets = format!("subsets: [{{{list}: [{{ip: 10.0.0.2, targetRef: {{uid: p}}}}]}}]");
+        let mut given = service("") + &listed;
+        given += &slice("web-1", &format!("{PORTS}, endpoints: [{}]", endpoint("p", "10.0.0.2", conditions)));
+        given +=
+            &format!("\n---\n{{apiVersion: v1, kind: Endpoints, metadata: {{name: web, namespace: a}}, {subsets}}}");
+        given.extend((0..others).map(|at| pod(&format!("new-{at}"), &format!("10.0.1.{at}"), "True", "")));
+        for controller in [&CONTROLLER, &crate::endpoints::CONTROLLER] {
+            let plan = plan_soon_after(Duration::from_millis(elapsed), controller, "services a/web", &given);
+            let expected = wait.map_or("patch endpoint".to_owned(), |wait| format!("wake after {wait}ms"));
+            assert!(plan.starts_with(&expected), "{others} {listed} {conditions} {elapsed}: {plan}");
+        }
+    }
 }

@@ -1,5 +1,7 @@
 //! Computes a ReplicaSet's status.
 
+use std::time::Duration;
+
 use client::Key;
 use k8s_openapi::api::apps::v1::{ReplicaSetCondition, ReplicaSetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -11,15 +13,27 @@ use crate::framework::plan::merge_diff::between;
 use crate::framework::plan::{Action, Plan};
 
 const FAILURE: &str = "ReplicaFailure";
+/// A change of the spec begins the pause anew, so the status may lag only so many generations.
+const GENERATIONS_BEHIND_MAX: i64 = 2;
 
 /// Adds the patch of the status when something differs, and the time at which it will.
-pub(super) fn report(plan: &mut Plan, kind: &Kind, view: &View<'_>, owned: &[PodView<'_>], active: &[PodView<'_>]) {
+pub(super) fn report(
+    plan: &mut Plan,
+    kind: &Kind,
+    view: &View<'_>,
+    owned: &[PodView<'_>],
+    active: &[PodView<'_>],
+    pause: Option<Duration>,
+) {
     let before = view.replica_set.status.clone().unwrap_or_default();
     let mut after = status(plan, view, owned, active);
     if kind.resource != REPLICA_SETS {
         after.terminating_replicas = None;
     }
     let Some(patch) = between(&before, &after) else { return };
+    if let Some(pause) = pause.filter(|_| !is_urgent(&before, &after, view.replica_set.spec.replicas.unwrap_or(1))) {
+        return plan.wake(pause);
+    }
     let metadata = &view.replica_set.metadata;
     let key = Key::new(metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default());
     plan.always(Action::Patch {
@@ -28,6 +42,17 @@ pub(super) fn report(plan: &mut Plan, kind: &Kind, view: &View<'_>, owned: &[Pod
         subresource: "status",
         patch: json!({"status": patch}),
     });
+}
+
+/// A Deployment must not count on pods that were lost, and takes its next step as soon as all are available.
+fn is_urgent(before: &ReplicaSetStatus, after: &ReplicaSetStatus, wanted: i32) -> bool {
+    let generation = |status: &ReplicaSetStatus| status.observed_generation.unwrap_or_default();
+    let available = |status: &ReplicaSetStatus| status.available_replicas.unwrap_or_default();
+    after.ready_replicas < before.ready_replicas
+        || available(after) < available(before)
+        || (available(before) < wanted && available(after) >= wanted)
+        || after.conditions != before.conditions
+        || generation(after).saturating_sub(generation(before)) > GENERATIONS_BEHIND_MAX
 }
 
 fn status(plan: &mut Plan, view: &View<'_>, owned: &[PodView<'_>], active: &[PodView<'_>]) -> ReplicaSetStatus {

@@ -1,7 +1,9 @@
+use std::time::Duration;
+
 use expect_test::expect;
 
 use super::CONTROLLER;
-use crate::testing::{check, check_failed};
+use crate::testing::{check, check_failed, plan_soon_after};
 
 const TEMPLATE: &str = "template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: i}]}}";
 
@@ -176,4 +178,26 @@ fn a_pod_is_available_some_time_after_it_is_ready() {
         wake after 20s
     "#]],
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_of_a_large_one_is_batched_unless_its_deployment_needs_it() {
+    // Of 25 pods: how many the status has as available, how many are, the generation, the milliseconds since the last write.
+    for (reported, available, generation, elapsed, expected) in [
+        (10, 12, 1, 10, "wake after 40ms"),
+        (10, 12, 3, 10, "wake after 40ms"),
+        (10, 12, 4, 10, "patch replicasets"),
+        (10, 12, 1, 50, "patch replicasets"),
+        (10, 9, 1, 0, "patch replicasets"),
+        (10, 0, 1, 0, "patch replicasets"),
+        (10, 25, 1, 0, "patch replicasets"),
+    ] {
+        let status =
+            format!("replicas: 25, readyReplicas: {reported}, availableReplicas: {reported}, observedGeneration: 1");
+        let mut given = replica_set(25, &status).replace("generation: 1", &format!("generation: {generation}"));
+        let state = |at| if at < available { ready("00:00:05") } else { "status: {}".to_owned() };
+        given.extend((0..25).map(|at| pod(&format!("p{at}"), OWNER, &state(at))));
+        let plan = plan_soon_after(Duration::from_millis(elapsed), &CONTROLLER, "replicasets a/web", &given);
+        assert!(plan.starts_with(expected), "{reported} {available} {generation} {elapsed}: {plan}");
+    }
 }

@@ -9,6 +9,7 @@ use client::kube_client::retry_after;
 use client::{EventRecorder, Resource, percent_encode};
 use futures_util::stream::{self, StreamExt};
 use http::{Method, Request, header};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -123,17 +124,18 @@ async fn send(client: &kube::Client, action: Action) -> Result<Option<Expected>,
     match action {
         Action::Create { resource, body } => {
             let path = resource.path(body["metadata"]["namespace"].as_str().unwrap_or_default());
-            let made = request(client, Method::POST, &path, Some(&body)).await?;
-            Ok(revision(&made).map(|what| Expected { resource, key: key_of(&made["metadata"]), what }))
+            let made = write(client, Method::POST, &path, &body).await?;
+            let key = Key::new(made.namespace.as_deref().unwrap_or_default(), made.name.as_deref().unwrap_or_default());
+            Ok(revision(&made).map(|what| Expected { resource, key, what }))
         }
         Action::Patch { resource, key, subresource, patch } => {
             let path = object_path(&resource, &key, subresource);
-            let made = gone_is_fine(request(client, Method::PATCH, &path, Some(&patch)).await)?;
+            let made = gone_is_fine(write(client, Method::PATCH, &path, &patch).await)?;
             Ok(made.and_then(|made| revision(&made)).map(|what| Expected { resource, key, what }))
         }
         Action::Put { resource, key, subresource, body } => {
             let path = object_path(&resource, &key, subresource);
-            let made = gone_is_fine(request(client, Method::PUT, &path, Some(&body)).await)?;
+            let made = gone_is_fine(write(client, Method::PUT, &path, &body).await)?;
             Ok(made.and_then(|made| revision(&made)).map(|what| Expected { resource, key, what }))
         }
         Action::Delete { resource, key, uid, grace_seconds, foreground } => {
@@ -159,7 +161,7 @@ async fn delete(
         options["gracePeriodSeconds"] = seconds.into();
     }
     let path = object_path(resource, key, "");
-    match request(client, Method::DELETE, &path, Some(&options)).await {
+    match write(client, Method::DELETE, &path, &options).await {
         Ok(_) => Ok(()),
         // Another object of that name lives there: ours is gone.
         Err(kube::Error::Api(status)) if status.code == 404 || is_uid_conflict(&status.message) => Ok(()),
@@ -234,11 +236,11 @@ async fn confirm(client: &kube::Client, claim: Confirm) -> Result<(), Failed> {
     Ok(())
 }
 
-fn revision(object: &Value) -> Option<What> {
-    object["metadata"]["resourceVersion"].as_str()?.parse().ok().map(What::Revision)
+fn revision(metadata: &ObjectMeta) -> Option<What> {
+    metadata.resource_version.as_ref()?.parse().ok().map(What::Revision)
 }
 
-fn gone_is_fine(outcome: Result<Value, kube::Error>) -> Result<Option<Value>, kube::Error> {
+fn gone_is_fine<T>(outcome: Result<T, kube::Error>) -> Result<Option<T>, kube::Error> {
     match outcome {
         Ok(value) => Ok(Some(value)),
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
@@ -274,16 +276,26 @@ pub(super) async fn request(
     path: &str,
     body: Option<&Value>,
 ) -> Result<Value, kube::Error> {
+    execute(client, build(method, path, body)?).await
+}
+
+/// Returns the identity of what was written. The rest of the response is not decoded.
+async fn write(client: &kube::Client, method: Method, path: &str, body: &Value) -> Result<ObjectMeta, kube::Error> {
+    let response = client.request_text(build(method, path, Some(body))?);
+    let text = timeout(REQUEST_TIMEOUT, response).await.map_err(|_| timed_out())??;
+    Ok(client::readable::identity(text.as_bytes()))
+}
+
+fn build(method: Method, path: &str, body: Option<&Value>) -> Result<Request<Vec<u8>>, kube::Error> {
     let kind = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
     let bytes = body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
-    let request = Request::builder()
+    Request::builder()
         .method(method)
         .uri(path)
         .header(header::CONTENT_TYPE, kind)
         .header(header::ACCEPT, "application/json")
         .body(bytes)
-        .map_err(kube::Error::HttpError)?;
-    execute(client, request).await
+        .map_err(kube::Error::HttpError)
 }
 
 async fn execute(client: &kube::Client, request: Request<Vec<u8>>) -> Result<Value, kube::Error> {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::LazyLock;
 
+use apimachinery::stored::Part;
 use client::cache::Entry;
 use client::storage::{AccessModes, Claim, CsiVolume, Shape, Volume, annotation, claim_name};
 use client::{Cache, Key, Resource, csi_translation};
@@ -17,7 +18,7 @@ use crate::meta::selects;
 /// On the VolumeAttachments of the attach controller: the volume's unique name. It outlasts the PersistentVolume.
 pub(crate) const ATTACHED_VOLUME: &str = "kontiki.io/volume";
 
-/// A pod whose JSON has none of these needs no controller for its volumes, and is not decoded.
+/// A pod whose spec has none of these needs no controller for its volumes, and is not decoded.
 static PERSISTENT_TYPES: LazyLock<[Finder<'static>; 9]> = LazyLock::new(|| {
     let fields = [
         "\"persistentVolumeClaim\":",
@@ -60,8 +61,8 @@ fn available_prefix(class: &str) -> String {
 
 /// The pod, if it may have a claim or a cloud disk.
 pub(crate) fn pod_with_storage(entry: &Entry<Digest>) -> Option<Pod> {
-    let json: &[u8] = entry.object.json();
-    PERSISTENT_TYPES.iter().find_map(|field| field.find(json))?;
+    let spec = entry.object.part(Part::Spec);
+    PERSISTENT_TYPES.iter().find_map(|field| field.find(spec))?;
     decode(&PODS, entry)
 }
 

@@ -21,7 +21,21 @@ pub(crate) fn merge_diff(before: &Value, after: &Value) -> Option<Value> {
     Some(Value::Object(patch))
 }
 
-/// The same for typed objects.
+/// Adds a list to a patch if it has changed. Comparing long lists as JSON would cost more than all the rest.
+pub(crate) fn with_list<T: Serialize + PartialEq>(
+    patch: Option<Value>,
+    name: &str,
+    [before, after]: [&[T]; 2],
+) -> Option<Value> {
+    if before == after {
+        return patch;
+    }
+    let mut patch = patch.unwrap_or_default();
+    patch[name] = json(&after);
+    Some(patch)
+}
+
+/// [`merge_diff`] for typed objects.
 pub(crate) fn between<T: Serialize>(before: &T, after: &T) -> Option<Value> {
     merge_diff(&json(before), &json(after))
 }
