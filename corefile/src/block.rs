@@ -48,6 +48,8 @@ pub struct Forward {
     pub is_sequential: bool,
     /// Whether they are asked by TCP alone.
     pub is_tcp: bool,
+    /// Whether they get the names of some zones, and not all that are left.
+    pub is_for_zones: bool,
 }
 
 impl Forward {
@@ -114,7 +116,8 @@ pub(crate) struct HostsPlugin {
 pub(crate) struct ForwardPlugin {
     pub(crate) zone: String,
     pub(crate) except: Vec<String>,
-    pub(crate) forward: Arc<Forward>,
+    /// `None` if its queries were to be encrypted. They fail.
+    pub(crate) forward: Option<Arc<Forward>>,
 }
 
 impl Default for Block {
@@ -151,14 +154,21 @@ impl Block {
         let answer = self.templates.iter().find_map(|template| template.answer(name, kind));
         let answer = answer.or_else(|| self.hosts.iter().find_map(|hosts| hosts.answer(name, kind)));
         let takes = |plugin: &&ForwardPlugin| is_in(name, &plugin.zone) && !is_in_any(name, &plugin.except);
-        let forward = self.forwards.iter().find(takes).map(|plugin| &plugin.forward).or(self.last_resort.as_ref());
+        let forward = self.forwards.iter().find(takes).map_or(&self.last_resort, |plugin| &plugin.forward);
         Route {
             answer,
             is_in_cluster: self.is_in_cluster || rewritten.is_some(),
-            forward: forward.cloned(),
+            forward: forward.clone(),
             cache_seconds: self.cache_seconds,
             rewritten,
         }
+    }
+}
+
+impl ForwardPlugin {
+    /// Whether it takes every name of `zone`.
+    pub(crate) fn takes_all_of(&self, zone: &str) -> bool {
+        is_in(zone, &self.zone) && !self.except.iter().any(|excepted| overlap(zone, excepted))
     }
 }
 
@@ -225,4 +235,13 @@ pub(crate) fn is_in(name: &str, zone: &str) -> bool {
 
 pub(crate) fn is_in_any(name: &str, zones: &[String]) -> bool {
     zones.iter().any(|zone| is_in(name, zone))
+}
+
+pub(crate) fn overlap(zone: &str, other: &str) -> bool {
+    is_in(zone, other) || is_in(other, zone)
+}
+
+/// The name itself, and then each zone that it is in, except the root.
+pub(crate) fn zones_of(name: &str) -> impl Iterator<Item = &str> {
+    std::iter::once(name).chain(name.match_indices('.').map(|(at, _)| &name[at + 1..]))
 }

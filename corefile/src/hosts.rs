@@ -49,6 +49,12 @@ impl Hosts {
     pub fn find(&self, name: &str, kind: &str) -> Option<Vec<Data>> {
         Some(self.0.get(name)?.iter().filter(|data| data.answers(kind)).cloned().collect())
     }
+
+    /// Those that have addresses.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        let named = self.0.iter().filter(|(_, records)| matches!(records.first(), Some(Data::Address(_))));
+        named.map(|(name, _)| name.as_str())
+    }
 }
 
 /// In lower case, with the final dot.
@@ -56,7 +62,7 @@ pub(crate) fn absolute(name: &str) -> String {
     format!("{}.", name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase())
 }
 
-fn reverse(address: IpAddr) -> String {
+pub(crate) fn reverse(address: IpAddr) -> String {
     let (labels, zone): (Vec<String>, _) = match address {
         IpAddr::V4(address) => (address.octets().iter().rev().map(u8::to_string).collect(), "in-addr"),
         IpAddr::V6(address) => (format!("{:032x}", address.to_bits()).chars().rev().map(String::from).collect(), "ip6"),

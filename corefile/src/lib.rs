@@ -50,8 +50,7 @@ impl Config {
 
     /// Where a query for `name` goes. `kind` is the type's mnemonic, such as `AAAA`.
     pub fn route(&self, name: &str, kind: &str) -> Route {
-        let parents = name.match_indices('.').map(|(at, _)| &name[at + 1..]);
-        let closest = std::iter::once(name).chain(parents).find_map(|zone| self.zones.get(zone));
+        let closest = block::zones_of(name).find_map(|zone| self.zones.get(zone));
         closest.map_or(&self.main, |index| &self.servers[*index]).route(name, kind)
     }
 }

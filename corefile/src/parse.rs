@@ -8,8 +8,9 @@ use regex::bytes::{Regex, RegexBuilder};
 
 use crate::block::{
     Block, Forward, ForwardPlugin, HostsPlugin, NAME_MAX, Pattern, Rewrite, SERVER_FAILURE, Template, is_in, is_in_any,
+    overlap, zones_of,
 };
-use crate::hosts::{Data, RECORDS_MAX, absolute};
+use crate::hosts::{Data, RECORDS_MAX, absolute, reverse};
 use crate::syntax::{self, Directive};
 
 /// In the whole ConfigMap; a query may pass them all.
@@ -28,6 +29,9 @@ const QUOTE_MAX: usize = 60;
 const HOUR: u32 = 3600;
 const DNS_PORT: u16 = 53;
 const NEEDS_COREDNS: &str = "this needs CoreDNS itself; see --disable coredns";
+/// The types of queries that [`crate::Config::route`] is told by name.
+const KINDS: &str = "A AAAA ANY CAA CDNSKEY CDS CERT CNAME CSYNC DNAME DNSKEY DS HINFO HTTPS KEY MX NAPTR NS NSEC NSEC3 \
+                     NSEC3PARAM NULL OPENPGPKEY PTR RRSIG SIG SMIMEA SOA SRV SSHFP SVCB TLSA TXT";
 
 type Result<T> = std::result::Result<T, String>;
 
@@ -38,6 +42,8 @@ pub(crate) struct Parser {
     zones: BTreeSet<String>,
     /// The entry that is being read.
     key: String,
+    /// The zones of all names that the plugins of the present block see. Empty if they may see any.
+    seen: Vec<String>,
     plugins: usize,
     patterns: usize,
     warnings: Vec<String>,
@@ -60,6 +66,13 @@ impl Parser {
 
     /// The main block, the others, and the warnings.
     pub(crate) fn finish(mut self) -> (Block, Vec<Block>, Vec<String>) {
+        let forwarded = self.main.forwards.iter().map(|plugin| ("forward", plugin.zone.as_str()));
+        let listed = self.main.hosts.iter().flat_map(|plugin| plugin.hosts.names()).map(|name| ("hosts", name));
+        let taken = forwarded.chain(listed).filter_map(|(plugin, name)| {
+            let zone = zones_of(name).find(|zone| self.zones.contains(*zone))?;
+            Some(format!("`{plugin}` in the main block gets no query for {name}: move it to the block of {zone}"))
+        });
+        taken.collect::<BTreeSet<_>>().into_iter().for_each(|warning| self.warn(warning));
         self.warnings.extend((self.unsaid > 0).then(|| format!("{} more parts are ignored", self.unsaid)));
         (self.main, self.servers, self.warnings)
     }
@@ -73,8 +86,12 @@ impl Parser {
     }
 
     fn ignore(&mut self, directive: &Directive, why: &str) {
+        self.warn_of(directive, &format!("is ignored: {why}"));
+    }
+
+    fn warn_of(&mut self, directive: &Directive, what: &str) {
         let quote: String = directive.words.join(" ").chars().take(QUOTE_MAX).collect();
-        self.warn(format!("data[{}], line {}: `{quote}` is ignored: {why}", self.key, directive.line));
+        self.warn(format!("data[{}], line {}: `{quote}` {what}", self.key, directive.line));
     }
 
     /// Reads the lines of a block, each of which may fail alone.
@@ -107,8 +124,12 @@ impl Parser {
             return self.ignore(server, &format!("{zone} has a block already; merge the two"));
         }
         self.zones.extend(zones.iter().cloned());
+        if !server.block.iter().any(|plugin| plugin.words.first().is_some_and(|word| word == "rewrite")) {
+            self.seen.clone_from(&zones);
+        }
         let mut block = Block::of_zones(zones);
         self.each(&server.block, |this, plugin| this.plugin(&mut block, plugin));
+        self.seen.clear();
         self.servers.push(block);
     }
 
@@ -118,14 +139,10 @@ impl Parser {
             return Err(format!("only the first {PLUGINS_MAX} plugins count"));
         }
         match plugin.words().as_slice() {
-            ["forward", zone, servers @ ..] if !servers.is_empty() => {
-                let forward = self.forward(zone, servers, &plugin.block)?;
-                let overlaps = |own: &String| is_in(own, &forward.zone) || is_in(&forward.zone, own);
-                if !block.zones.is_empty() && !block.zones.iter().any(overlaps) {
-                    return Err("its zone is outside the block's: write forward . ADDRESS...".to_owned());
-                }
-                block.forwards.push(forward);
+            ["forward", servers @ ..] if servers.first().is_some_and(|first| is_encrypted(first)) => {
+                self.add_forward(block, ".", servers, plugin)?;
             }
+            ["forward", zone, servers @ ..] if !servers.is_empty() => self.add_forward(block, zone, servers, plugin)?,
             ["forward", ..] => return Err("write forward ZONE ADDRESS...".to_owned()),
             ["hosts", first, ..] if first.parse::<IpAddr>().is_ok() => {
                 return Err("write hosts { ADDRESS NAME... }, with braces".to_owned());
@@ -158,30 +175,42 @@ impl Parser {
         Ok(())
     }
 
-    fn forward(&mut self, zone: &str, servers: &[&str], options: &[Directive]) -> Result<ForwardPlugin> {
-        if servers.len() > SERVERS_MAX {
-            return Err(format!("name at most {SERVERS_MAX} servers"));
+    /// One that asks for encryption is kept without servers. If it were left out, others would get its queries in the clear.
+    fn add_forward(&mut self, block: &mut Block, zone: &str, servers: &[&str], directive: &Directive) -> Result<()> {
+        let (zone, mut except) = (name(zone)?, Vec::new());
+        if !self.seen.is_empty() && !self.seen.iter().any(|own| overlap(own, &zone)) {
+            return Err("its zone is outside the block's: write forward . ADDRESS...".to_owned());
         }
-        let (zone, mut forward, mut except) = (name(zone)?, Forward::default(), Vec::new());
-        for server in servers {
-            let text = server.strip_prefix("dns://").unwrap_or(server);
-            match text.parse().or_else(|_| text.parse().map(|address: IpAddr| SocketAddr::new(address, DNS_PORT))) {
-                Ok(address) => forward.servers.push(address),
-                Err(_) if text == "/etc/resolv.conf" => forward.has_node_resolvers = true,
-                Err(_) if text.contains("://") => return Err(format!("queries are not encrypted; {NEEDS_COREDNS}")),
-                Err(_) => return Err("a server is an IP address with an optional port, or /etc/resolv.conf".to_owned()),
+        let narrowest = match self.seen.as_slice() {
+            [only] if is_in(only, &zone) => only,
+            _ => &zone,
+        };
+        let shadow = block.forwards.iter().position(|earlier| earlier.takes_all_of(narrowest));
+        let mut forward = None;
+        if servers.iter().any(|server| is_encrypted(server)) {
+            let why = "only plain DNS is spoken, and they are not sent in the clear";
+            self.warn_of(directive, &format!("makes its queries fail with SERVFAIL: {why}; {NEEDS_COREDNS}"));
+        } else {
+            forward = Some(Forward { is_for_zones: !block.zones.is_empty() || zone != ".", ..plain(servers)? });
+            if let Some(earlier) = shadow.map(|at| &block.forwards[at].zone) {
+                return Err(format!(
+                    "an earlier `forward {earlier}` takes all its queries: merge them, or put this first"
+                ));
             }
         }
-        self.each(options, |_, option| {
-            match option.words().as_slice() {
-                ["except", zones @ ..] => add_zones(&mut except, zones)?,
-                ["force_tcp"] => forward.is_tcp = true,
-                ["policy", "sequential"] => forward.is_sequential = true,
+        self.each(&directive.block, |_, option| {
+            match (option.words().as_slice(), &mut forward) {
+                (["except", zones @ ..], _) => add_zones(&mut except, zones)?,
+                (_, None) => {}
+                (["force_tcp"], Some(forward)) => forward.is_tcp = true,
+                (["policy", "sequential"], Some(forward)) => forward.is_sequential = true,
                 _ => return Err("the options are except, force_tcp and policy sequential".to_owned()),
             }
             Ok(())
         });
-        Ok(ForwardPlugin { zone, except, forward: Arc::new(forward) })
+        let at = shadow.unwrap_or(block.forwards.len());
+        block.forwards.insert(at, ForwardPlugin { zone, except, forward: forward.map(Arc::new) });
+        Ok(())
     }
 
     fn hosts(&mut self, words: &[&str], directive: &Directive) -> Result<HostsPlugin> {
@@ -193,7 +222,7 @@ impl Parser {
                 self.warn(format!("data[{key}], line {line}: no file is read: write its lines between the braces"));
             }
         }
-        self.each(&directive.block, |_, line| {
+        self.each(&directive.block, |this, line| {
             match line.words().as_slice() {
                 ["fallthrough", zones @ ..] => add_fallthrough(&mut plugin.scope.fallthrough, zones)?,
                 ["ttl", text] => plugin.ttl = text.parse::<u16>().map_err(|_| "write at most 65535 seconds")?.into(),
@@ -203,6 +232,15 @@ impl Parser {
                     for host in names.iter().map(|text| name(text)).collect::<Result<Vec<_>>>()? {
                         if !plugin.hosts.insert(&host, address) {
                             return Err(format!("a name has at most {RECORDS_MAX} addresses"));
+                        }
+                        // In a reverse zone, the line gives the address its names.
+                        let reverse = reverse(address);
+                        let has = |zones: &[String]| {
+                            zones.is_empty() || is_in_any(&host, zones) || is_in_any(&reverse, zones)
+                        };
+                        if !has(&this.seen) || !has(&plugin.scope.zones) {
+                            let fix = "add its zone, or move it to `hosts` in an override";
+                            this.warn_of(line, &format!("has no effect for {host}, which is outside the zones: {fix}"));
                         }
                     }
                 }
@@ -252,6 +290,9 @@ impl Parser {
     /// A template without one of its patterns or answers would say something else, so these fail it whole.
     fn template(&mut self, kind: &str, zones: &[&str], options: &[Directive]) -> Result<Template> {
         let mut template = Template { kind: kind.to_ascii_uppercase(), ..Template::default() };
+        if !KINDS.split(' ').any(|known| known == template.kind) {
+            return Err("write template IN TYPE [ZONE...], with a type such as A, AAAA or ANY".to_owned());
+        }
         add_zones(&mut template.scope.zones, zones)?;
         for option in options {
             match option.words().as_slice() {
@@ -292,6 +333,27 @@ impl Parser {
             format!("mend its regular expression: {}", text.lines().last().unwrap_or_default())
         })
     }
+}
+
+/// Every protocol but plain DNS counts, such as `tls://` and `https://`.
+fn is_encrypted(server: &str) -> bool {
+    server.split_once("://").is_some_and(|(protocol, _)| protocol != "dns")
+}
+
+fn plain(servers: &[&str]) -> Result<Forward> {
+    if servers.len() > SERVERS_MAX {
+        return Err(format!("name at most {SERVERS_MAX} servers"));
+    }
+    let mut forward = Forward::default();
+    for server in servers {
+        let text = server.strip_prefix("dns://").unwrap_or(server);
+        match text.parse().or_else(|_| text.parse().map(|address: IpAddr| SocketAddr::new(address, DNS_PORT))) {
+            Ok(address) => forward.servers.push(address),
+            Err(_) if text == "/etc/resolv.conf" => forward.has_node_resolvers = true,
+            Err(_) => return Err("a server is an IP address with an optional port, or /etc/resolv.conf".to_owned()),
+        }
+    }
+    Ok(forward)
 }
 
 /// `NAME TTL IN TYPE DATA`, where the name is the one that was asked for.

@@ -129,7 +129,7 @@ fn what_is_not_honoured_gets_one_warning_and_changes_nothing() {
     for (key, text, expected) in [
         ("Corefile", ". {\n}", "data[Corefile] is ignored: a key must end with"),
         ("a.override", "\nlog", "data[a.override], line 2: `log` is ignored: if it is spelt correctly, this needs"),
-        ("a.override", "forward . tls://192.0.2.1", "not encrypted"),
+        ("a.override", "template IN a.test { rcode NXDOMAIN }", "with a type such as A"),
         ("a.override", "forward . dns.test", "a server is an IP address"),
         ("a.override", "forward . /etc/resolv.conf {\n max_concurrent 9\n}", "line 2: `max_concurrent 9`"),
         ("a.override", "rewrite type AAAA A", "only `rewrite name`"),
@@ -171,8 +171,48 @@ fn slips_that_would_have_no_effect_or_end_the_clusters_names_get_a_warning() {
         ("a.override", "template IN A { rcode NXDOMAIN }", "do not resolve"),
         ("a.server", "local { forward . 192.0.2.1 }", "do not resolve"),
         ("a.server", "corp.test { forward crop.test 192.0.2.1 }", "outside the block"),
+        ("a.server", "corp.test { hosts { 192.0.2.7 nas.corp.test nas } }", "no effect for nas., which is outside"),
+        ("a.override", "hosts inline corp.test { 192.0.2.7 nas.test }", "no effect for nas.test."),
+        ("a.override", "forward . 192.0.2.1\nforward corp.test 192.0.2.2", "an earlier `forward .` takes all"),
+        ("a.server", "a.test { forward a.test 192.0.2.1\nforward . 192.0.2.2 }", "an earlier `forward a.test.`"),
+        ("a.server", ". { forward x.a.test 192.0.2.1 }\na.test { errors }", "move it to the block of a.test."),
+        ("a.server", ". { hosts { 192.0.2.1 x.a.test } }\na.test { errors }", "`hosts` in the main block gets no"),
     ] {
         let warnings = Config::parse([(key, text)].into_iter()).1;
         assert!(matches!(&warnings[..], [one] if one.contains(words)), "{text}: {warnings:?}");
+    }
+}
+
+#[test]
+fn rules_that_some_query_reaches_get_no_warning() {
+    let servers = "2.0.192.in-addr.arpa { hosts { 192.0.2.7 nas.test } }
+        a.test { hosts { 192.0.2.8 b.test \n fallthrough } \n rewrite name a.test b.test }";
+    let forwards =
+        "forward x.corp.test 192.0.2.1 \n forward . 192.0.2.2 { except y.corp.test } \n forward corp.test 192.0.2.3";
+    check(
+        &[("a.server", servers), ("b.override", forwards)],
+        &[
+            ("7.2.0.192.in-addr.arpa PTR", "code 0 3600:nas.test."),
+            ("a.test A", "b.test. code 0 3600:192.0.2.8"),
+            ("y.corp.test A", "cluster 192.0.2.3:53 30s"),
+        ],
+    );
+    let (config, _) = Config::parse([("a.override", forwards)].into_iter());
+    let is_for_zones = |name| config.route(name, "A").forward.unwrap().is_for_zones;
+    assert!(is_for_zones("x.corp.test.") && !is_for_zones("example.test."));
+}
+
+#[test]
+fn queries_that_are_to_be_encrypted_go_to_nobody() {
+    for (text, other) in [
+        ("forward . tls://192.0.2.1 {\n tls_servername dns.test\n except b.test\n}", "cluster node 30s"),
+        ("forward a.test 192.0.2.1 dns.test https://192.0.2.2", "cluster node 30s"),
+        ("forward . 192.0.2.1\nforward a.test tls://192.0.2.2", "cluster 192.0.2.1:53 30s"),
+        ("forward b.test 192.0.2.1\nforward tls://192.0.2.2", "cluster 192.0.2.1:53 30s"),
+    ] {
+        let (config, warnings) = Config::parse([("a.override", text)].into_iter());
+        let names_the_fix = |warning: &String| warning.contains("SERVFAIL") && warning.ends_with("--disable coredns");
+        assert!(matches!(&warnings[..], [only] if names_the_fix(only)), "{text}: {warnings:?}");
+        assert_eq!([said(&config, "a.test A"), said(&config, "b.test A")], ["cluster", other], "{text}");
     }
 }

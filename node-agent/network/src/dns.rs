@@ -48,6 +48,10 @@ pub(crate) use zone::{POD_PORTS_MAX, endpoint_address};
 
 /// Questions that wait for others at the same time; further ones are left to ask again.
 const WAITING_MAX: u32 = 512;
+/// Those of them that the servers of all zones may have together.
+const FOR_ZONES_MAX: usize = 384;
+/// A group of servers may have so many times the places that are still free for it.
+const SHARE: usize = 3;
 /// How long they may go on when the server stops.
 const DRAIN_LIMIT: Duration = Duration::from_secs(2);
 /// Holds some thousand queries while no process reads them.
@@ -211,7 +215,7 @@ impl OwnAddresses {
     }
 }
 
-/// Counts the queries that wait for each group of servers, so that a dead one leaves room for the others.
+/// Counts the queries that wait for each group of servers, so that dead ones leave room for the others.
 #[derive(Default)]
 struct Shares(HashMap<Arc<Forward>, Arc<()>>);
 
@@ -219,8 +223,14 @@ impl Shares {
     /// The place is taken until the result is dropped.
     fn take(&mut self, forward: &Arc<Forward>) -> Option<Arc<()>> {
         self.0.retain(|_, places| Arc::strong_count(places) > 1);
+        let taken = |places: &Arc<()>| Arc::strong_count(places) - 1;
+        let mut free = (WAITING_MAX as usize).saturating_sub(self.0.values().map(taken).sum());
+        if forward.is_for_zones {
+            let for_zones = self.0.iter().filter(|(other, _)| other.is_for_zones).map(|(_, places)| taken(places));
+            free = free.min(FOR_ZONES_MAX.saturating_sub(for_zones.sum()));
+        }
         let places = self.0.entry(forward.clone()).or_default();
-        (Arc::strong_count(places) <= WAITING_MAX as usize / 4 * 3).then(|| places.clone())
+        (taken(places) < SHARE * free).then(|| places.clone())
     }
 }
 

@@ -53,6 +53,7 @@ pub(crate) const COREFILES: Parser = Parser {
         seeds(&[
             "a.test:53, b.test {\n hosts {\n ::1 w.a.test\n fallthrough\n }\n forward . 192.0.2.1 { force_tcp }\n}",
             ". {\n rewrite continue name regex (.*)\\.a {1}.b.test # c\n rewrite name suffix .test .a\n cache 5\n}",
+            "a.test { forward w.a.test ::1\n forward . 192.0.2.1 { except b.a.test }\n forward . /etc/resolv.conf }",
             "a.test { template IN A { match ^w \n answer \"{{ .Name }} 60 IN A 192.0.2.1\" } }",
         ])
     },

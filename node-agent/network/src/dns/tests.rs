@@ -282,10 +282,27 @@ async fn custom_rules_and_nodes_are_answered_under_the_asked_name() {
 
 #[test]
 fn dead_servers_leave_room_for_queries_to_others() {
-    let (mut shares, dead) = (Shares::default(), Arc::new(Forward::default()));
-    let waiting: Vec<_> = (0..WAITING_MAX).filter_map(|_| shares.take(&dead)).collect();
-    assert_eq!(waiting.len(), 384);
-    assert!(shares.take(&Arc::new(Forward::to_node_resolvers())).is_some());
-    drop(waiting);
-    assert!(shares.take(&dead).is_some());
+    let mut shares = Shares::default();
+    let mut flood = |forward: Forward| {
+        let forward = Arc::new(forward);
+        Vec::from_iter((0..WAITING_MAX).filter_map(|_| shares.take(&forward)))
+    };
+    let zone =
+        |last| Forward { servers: vec![([192, 0, 2, last], 53).into()], is_for_zones: true, ..Forward::default() };
+    let dead_zones = Vec::from_iter((0..20).map(|last| flood(zone(last))));
+    assert_eq!([0, 1, 2].map(|at| dead_zones[at].len()), [288, 72, 18]);
+    assert_eq!(flood(Forward::to_node_resolvers()).len(), 96);
+    drop(dead_zones);
+    let dead_resolvers = flood(Forward::to_node_resolvers());
+    assert_eq!((dead_resolvers.len(), flood(zone(0)).len()), (384, 96));
+}
+
+#[tokio::test]
+async fn a_query_that_is_to_be_encrypted_fails_and_the_cluster_keeps_its_names() {
+    let zone = zone();
+    let server = start(zone.clone(), true).await;
+    zone.custom().set_entries([("a.override".to_owned(), "forward . tls://127.0.0.1".to_owned())].into());
+    assert_eq!(said(&by_udp(server.port, &question("example.com.")).await), "ServFail ");
+    assert_eq!(said(&by_udp(server.port, &question("web.a.svc.cluster.local.")).await), "NoError 10.96.0.7");
+    assert!(server.heard.lock().is_empty());
 }
