@@ -87,6 +87,7 @@ pub(super) const WRITTEN_BY_KONTIKI: &[(&str, &str, &str)] = &[
     ("kontiki.io/applied-generation kontiki.io/applied-hash kontiki.io/last-applied kontiki.io/release kontiki.io/reported",
         "the objects of a proxy", "What its controller last wrote and reported"),
     ("kontiki.io/builtin-image", "Node", "A label with the release of the proxy's image that it can make"),
+    ("kontiki.io/disabled", "Service", "On `kubernetes`, the `--disable` list of the leading master"),
     ("kontiki.io/external-address", "Node", "Which of its external addresses its agent has set"),
     ("kontiki.io/failed-daemon-pods", "Pod", "How many pods of its DaemonSet have failed on its node in a row"),
     ("kontiki.io/fence-heartbeat-time kontiki.io/fence-renew-time", "Lease", "The last renewal by an agent that enforces fences"),

@@ -33,6 +33,8 @@ pub struct AdmissionOptions {
     pub is_dns_disabled: bool,
     /// With another service proxy, which needs EndpointSlices for that Service.
     pub is_service_proxy_disabled: bool,
+    /// All names of `--disable`, with commas between them. They are published, so that agents can compare their own.
+    pub disabled: String,
 }
 
 impl AdmissionOptions {

@@ -114,7 +114,7 @@ async fn all(writer: &Writer, objects: Vec<Value>) -> bool {
 fn service(server: &Server) -> Option<Value> {
     let range = server.config.service_cidrs.first()?;
     let address = range.nth(1)?.to_string();
-    Some(json!({
+    let mut service = json!({
         "apiVersion": "v1", "kind": "Service",
         "metadata": {
             "name": "kubernetes", "namespace": "default",
@@ -124,7 +124,12 @@ fn service(server: &Server) -> Option<Value> {
             "type": "ClusterIP", "clusterIP": address, "clusterIPs": [address], "sessionAffinity": "None",
             "ports": [{ "name": "https", "port": 443, "protocol": "TCP", "targetPort": server.config.port }],
         },
-    }))
+    });
+    let disabled = &server.admission_options().disabled;
+    if !disabled.is_empty() {
+        service["metadata"]["annotations"][repair::DISABLED] = disabled.as_str().into();
+    }
+    Some(service)
 }
 
 /// Tells API servers beside this one which client certificates this one trusts.

@@ -45,6 +45,25 @@ async fn the_service_makes_room_for_coredns() {
     assert_eq!((own.code.as_u16(), own.header("warning")), (201, ""));
 }
 
+/// Nothing is written here that would make the leader look at its options a second time.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_master_that_leads_from_its_start_acts_on_its_flags_and_publishes_them() {
+    let (api, annotation) =
+        ("/api/v1/namespaces/default/services/kubernetes", "/metadata/annotations/kontiki.io~1disabled");
+    let (first, mut options) = (Fixture::start().await, AdmissionOptions::default());
+    until(&first, DNS, "/spec/clusterIP", json!("10.96.0.10")).await;
+    (options.is_dns_disabled, options.disabled) = (true, "helm,coredns".to_owned());
+    let second = first.restarted(options).await;
+    until(&second, DNS, "/code", json!(404)).await;
+    until(&second, api, annotation, json!("helm,coredns")).await;
+    let third = second.restarted(AdmissionOptions::default()).await;
+    until(&third, DNS, "/spec/clusterIP", json!("10.96.0.10")).await;
+    testing::eventually(SOON, async || {
+        third.get(api).await.json().pointer(annotation).map_or(Ok(()), |left| Err(left.to_string()))
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_service_waits_for_the_address_that_pods_use() {
     let api = Fixture::start().await;

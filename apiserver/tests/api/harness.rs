@@ -124,15 +124,26 @@ impl Fixture {
         drop(tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init());
         let dir = tempfile::tempdir().unwrap();
         let store = start_store(dir.path().join("store")).await;
-        Self::over(store, dir, RuntimeConfig::parse(switches).unwrap()).await
+        Self::over(store, dir, RuntimeConfig::parse(switches).unwrap(), None).await
     }
 
     /// Another server, which learns from the store alone what this one does.
     pub(crate) async fn another(&self) -> Self {
-        Self::over(self.store.clone(), tempfile::tempdir().unwrap(), RuntimeConfig::default()).await
+        Self::over(self.store.clone(), tempfile::tempdir().unwrap(), RuntimeConfig::default(), None).await
     }
 
-    async fn over(store: Store, dir: TempDir, runtime_config: RuntimeConfig) -> Self {
+    /// Stops this server, and starts one that has `options` from the beginning.
+    pub(crate) async fn restarted(&self, options: apiserver::AdmissionOptions) -> Self {
+        self.server.shutdown().await;
+        Self::over(self.store.clone(), tempfile::tempdir().unwrap(), RuntimeConfig::default(), Some(options)).await
+    }
+
+    async fn over(
+        store: Store,
+        dir: TempDir,
+        runtime_config: RuntimeConfig,
+        options: Option<apiserver::AdmissionOptions>,
+    ) -> Self {
         let port = free_address().port();
         let config = Config {
             member_id: MEMBER,
@@ -152,7 +163,10 @@ impl Fixture {
             surroundings: Surroundings::real(),
             dialer: Arc::new(Echo),
         };
-        let server = apiserver::router(store.clone(), config).unwrap();
+        let server = match options {
+            Some(options) => apiserver::router_with_admission(store.clone(), config, options).unwrap(),
+            None => apiserver::router(store.clone(), config).unwrap(),
+        };
         let fixture = Self { server, store, dir, port };
         testing::eventually(SOON, async || {
             if fixture.server.is_ready() { Ok(()) } else { Err(fixture.get("/readyz?verbose").await.text()) }

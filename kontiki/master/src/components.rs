@@ -63,6 +63,7 @@ pub(crate) fn api_server(
     let mut admission = AdmissionOptions::enabling(&args.enable_admission_plugins)?;
     admission.is_dns_disabled = args.disabled().contains(client::built_in::Component::Dns);
     admission.is_service_proxy_disabled = args.disabled().contains(client::built_in::Component::ServiceProxy);
+    admission.disabled = args.disabled().to_string();
     admission.virtual_address = args.api_vip;
     admission.external_address = args.external_address;
     admission.not_ready_toleration_seconds = Some(args.default_not_ready_toleration_seconds);

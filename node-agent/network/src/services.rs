@@ -4,15 +4,19 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use client::built_in::Disabled;
 use client::changes::Change;
 use k8s_openapi::api::core::v1::Service;
 use parking_lot::RwLock;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// The Service by which pods find names.
 pub(crate) const DNS_SERVICE: (&str, &str) = ("kube-system", "kube-dns");
 /// The Service by which pods reach the API.
 const API_SERVICE: (&str, &str) = ("default", "kubernetes");
+/// Its annotation with the masters' `--disable`.
+const DISABLED: &str = "kontiki.io/disabled";
 /// Where pods ask.
 pub(crate) const DNS_PORT: u16 = 53;
 
@@ -28,6 +32,8 @@ pub struct Services {
     chosen_dns: Vec<IpAddr>,
     /// With `--disable coredns`.
     is_dns_disabled: bool,
+    /// `None` until the API's Service has been seen.
+    disabled_by_masters: watch::Sender<Option<Disabled>>,
 }
 
 /// Namespace and name to the Service.
@@ -62,6 +68,17 @@ impl Services {
                 self.known.write().remove(&key(&service));
             }
         }
+        if let Some(api) = self.get(&owned(API_SERVICE)) {
+            let list = api.metadata.annotations.as_ref().and_then(|all| all.get(DISABLED)).map_or("", String::as_str);
+            // A later release may know more names.
+            let now = Some(Disabled::union(&Vec::from_iter(list.split(',').filter_map(|name| name.parse().ok()))));
+            self.disabled_by_masters.send_if_modified(|known| std::mem::replace(known, now) != now);
+        }
+    }
+
+    /// What the leading master has disabled, once that is known.
+    pub fn disabled_by_masters(&self) -> watch::Receiver<Option<Disabled>> {
+        self.disabled_by_masters.subscribe()
     }
 
     /// Waits until all of them are here: a pod is told of them once.
@@ -160,6 +177,18 @@ mod tests {
         assert_eq!(enabled.dns_servers(), usual);
         enabled.apply(Change::Deleted(coredns));
         assert_eq!(enabled.dns_servers_for_pods(), usual);
+    }
+
+    #[test]
+    fn the_masters_flags_are_read_from_the_apis_service() {
+        let (services, mut api) = (Services::default(), service(API_SERVICE, "10.96.0.1"));
+        let known = services.disabled_by_masters();
+        assert_eq!(*known.borrow(), None);
+        services.apply(Change::Reset(vec![api.clone()]));
+        assert_eq!(*known.borrow(), Some(Disabled::default()));
+        api.metadata.annotations = Some([(DISABLED.to_owned(), "helm,later,coredns".to_owned())].into());
+        services.apply(Change::Applied(api));
+        assert_eq!(*known.borrow(), "helm,coredns".parse().ok());
     }
 
     #[test]

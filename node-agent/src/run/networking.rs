@@ -2,9 +2,10 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::HttpSource;
-use client::built_in::Component;
+use client::built_in::{Component, Disabled};
 use client::changes::{Change, follow};
 use client::event_recorder::{Note, Severity, node_reference};
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -21,6 +22,14 @@ use crate::fence::Fences;
 use crate::node_status::Readiness;
 use crate::pod::table::PodTable;
 use crate::pod_workers::Context;
+
+/// The components that every master and agent must disable, or none.
+const AGREED: [Component; 4] =
+    [Component::PodNetwork, Component::NetworkPolicy, Component::ServiceProxy, Component::Dns];
+/// How long a difference lasts before it is reported: a master may be starting with new flags beside this agent.
+const DIFFERENCE_SETTLED: Duration = Duration::from_secs(30);
+/// Between two Events about it, which expire after an hour.
+const DIFFERENCE_REMINDER: Duration = Duration::from_secs(1800);
 
 /// The running DNS server.
 pub(super) struct Names {
@@ -68,6 +77,7 @@ pub(super) fn start(
     }
     start_routes(tasks, context, own, readiness.clone(), custom);
     start_plugins(tasks, context, readiness.clone());
+    start_comparing_flags(tasks, context);
     let policies = network_policy::Inputs {
         network: network.clone(),
         dns_port: names.port,
@@ -104,6 +114,51 @@ fn start_plugins(tasks: &mut Tasks, context: &Context, readiness: Arc<watch::Sen
         let (about, reason) = (node_reference(&config.node_name), "NetworkPolicyNotEnforced".to_owned());
         recorder.record(Note { about, severity: Severity::Warning, reason, message: message.to_owned() });
     }
+}
+
+fn start_comparing_flags(tasks: &mut Tasks, context: &Context) {
+    let (recorder, node) = (context.recorder.clone(), node_reference(&context.config.node_name));
+    let warn = move |message: String| {
+        tracing::warn!("{message}");
+        let (about, reason) = (node.clone(), "DisabledComponentsDiffer".to_owned());
+        recorder.record(Note { about, severity: Severity::Warning, reason, message });
+    };
+    let masters = context.services.disabled_by_masters();
+    tasks.spawn_until_stop("disabled components", compare_flags(context.options.disabled, masters, warn));
+}
+
+/// Warns as long as this agent's `--disable` and the masters' disagree on a component that needs both.
+async fn compare_flags(own: Disabled, mut masters: watch::Receiver<Option<Disabled>>, warn: impl Fn(String)) {
+    let mut pause = DIFFERENCE_SETTLED;
+    loop {
+        let message = masters.borrow_and_update().and_then(|masters| difference(own, masters));
+        tokio::select! {
+            changed = masters.changed() => match changed {
+                Ok(()) => pause = DIFFERENCE_SETTLED,
+                Err(_) => return,
+            },
+            () = tokio::time::sleep(pause), if message.is_some() => {
+                message.into_iter().for_each(&warn);
+                pause = DIFFERENCE_REMINDER;
+            }
+        }
+    }
+}
+
+fn difference(own: Disabled, masters: Disabled) -> Option<String> {
+    // Without the pod network, no policy is enforced either.
+    let lacks = |set: Disabled, component| {
+        set.contains(component) || (component == Component::NetworkPolicy && set.contains(Component::PodNetwork))
+    };
+    let sides =
+        [("the masters have", masters, own, "this agent does"), ("this agent has", own, masters, "the masters do")];
+    let parts = sides.into_iter().filter_map(|(who, set, other, whom)| {
+        let only = AGREED.into_iter().filter(|it| set.contains(*it) && !lacks(other, *it));
+        let names = Vec::from_iter(only.map(Component::name)).join(",");
+        (!names.is_empty()).then(|| format!("{who} --disable={names}, and {whom} not"))
+    });
+    let parts = Vec::from_iter(parts).join("; ");
+    (!parts.is_empty()).then(|| format!("Give every master and agent the same --disable: {parts}"))
 }
 
 fn start_routes(
@@ -241,5 +296,39 @@ impl load_balancer::NodeState for Kubelet {
 
     fn pods(&self) -> Vec<Arc<Pod>> {
         self.table.all().into_iter().map(|entry| entry.pod).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_components_that_need_agreement_are_compared() {
+        let of = |own: &str, masters: &str| difference(own.parse().unwrap(), masters.parse().unwrap());
+        assert_eq!(of("servicelb,coredns,pod-network", "ingress,coredns,pod-network,network-policy"), None);
+        let message = of("kube-proxy", "coredns,pod-network").unwrap();
+        let masters = "the masters have --disable=pod-network,coredns, and this agent does not";
+        assert!(
+            message.ends_with(&format!("{masters}; this agent has --disable=service-proxy, and the masters do not"))
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_difference_is_reported_while_it_lasts() {
+        let (masters, warnings) = (watch::Sender::new(None), std::cell::Cell::new(0));
+        let count = |_: String| warnings.set(warnings.get() + 1);
+        let mut task = std::pin::pin!(compare_flags(Component::Dns.into(), masters.subscribe(), count));
+        for (list, seconds, expected) in [
+            (None, 60, 0),
+            (Some(""), 20, 0),
+            (Some("coredns"), 60, 0),
+            (Some(""), 1900, 2),
+            (Some("coredns"), 4000, 2),
+        ] {
+            masters.send_replace(list.map(|list| list.parse().unwrap()));
+            tokio::time::timeout(Duration::from_secs(seconds), &mut task).await.unwrap_err();
+            assert_eq!(warnings.get(), expected, "{list:?} for {seconds} s");
+        }
     }
 }

@@ -6,6 +6,8 @@ use crate::flow_control::{defaults, name};
 
 /// `"false"` on a role or a binding leaves it to its administrator.
 const RBAC_AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
+/// On the Service `kubernetes`: the leader's `--disable`, unless that is empty.
+pub(super) const DISABLED: &str = "kontiki.io/disabled";
 /// The fields that no patch can change.
 const IMMUTABLE: [&str; 3] = ["/roleRef", "/spec/clusterIP", "/addressType"];
 
@@ -44,10 +46,14 @@ fn required(present: &Value, built_in: &Value) -> Option<Value> {
         .then(|| built_in.clone()),
         // With a selector, the endpoints would be those of pods.
         "Service" if name(built_in) == "kubernetes" => {
-            let spec = &built_in["spec"];
-            Some(json!({ "spec": {
+            let (spec, disabled) = (&built_in["spec"], &built_in["metadata"]["annotations"][DISABLED]);
+            let mut required = json!({ "spec": {
                 "type": spec["type"], "clusterIP": spec["clusterIP"], "ports": spec["ports"], "selector": null,
-            } }))
+            } });
+            if annotations[DISABLED] != *disabled {
+                required["metadata"]["annotations"][DISABLED] = disabled.clone();
+            }
+            Some(required)
         }
         // The masters may have been given a second range since the object was created.
         "ServiceCIDR" => built_in["spec"]["cidrs"].get(1).map(|_| built_in.clone()),
