@@ -57,6 +57,11 @@ pub(super) fn type_of(plugin: &Plugin) -> &str {
     plugin.get("type").and_then(Value::as_str).unwrap_or_default()
 }
 
+/// The plugin that this one executes for its addresses.
+fn ipam_of(plugin: &Plugin) -> Option<&str> {
+    plugin.get("ipam")?["type"].as_str().filter(|name| !name.is_empty())
+}
+
 pub(super) fn has_capability(plugin: &Plugin, name: &str) -> bool {
     plugin.get("capabilities").is_some_and(|all| all[name] == true)
 }
@@ -81,7 +86,9 @@ pub(super) fn load(dir: &Path, bin_dirs: &[PathBuf], is_built_in: bool) -> Resul
     };
     let checked = parse(&path).and_then(|network| {
         check_first(&network, is_built_in)?;
-        network.programs().try_for_each(|plugin| invoke::find(type_of(plugin), bin_dirs).map(drop))?;
+        for name in network.programs().flat_map(|plugin| std::iter::once(type_of(plugin)).chain(ipam_of(plugin))) {
+            invoke::find(name, bin_dirs)?;
+        }
         Ok(network)
     });
     checked.map_err(|why| format!("{}: {why}", path.display()))

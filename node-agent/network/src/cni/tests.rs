@@ -364,6 +364,7 @@ fn a_mistake_in_the_configuration_names_its_fix() {
         ("a.conflist", list("bridge").replace("\"n\"", "\"../n\""), false, "its \"name\""),
         ("a.conflist", list("../cni/bridge"), false, "the name of its file"),
         ("a.conflist", list("absent"), false, "--cni-bin-dir"),
+        ("a.conflist", list(r#"bridge","ipam":{"type":"absent"},"bridge":"a"#), false, "\"absent\" is not in"),
         ("a.conflist", list("kontiki"), false, "which is disabled"),
         ("a.conflist", list("bridge"), true, "--disable=pod-network"),
     ] {
