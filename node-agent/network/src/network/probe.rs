@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
+use netlink_packet_route::link::LinkAttribute;
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 use parking_lot::Mutex;
 use tokio::net::UdpSocket;
@@ -26,6 +27,8 @@ use super::{NetworkError, PodNetwork, ipv4, netns, sysctl, veth};
 
 /// What the names of the two links derive from, in place of pod UIDs.
 pub(super) const LINKS: [&str; 2] = ["probe source", "probe target"];
+/// The default bridge of the CNI plugin `bridge`, which flannel uses too.
+const CNI_BRIDGE: &str = "cni0";
 /// The destination ports of small probes and of those that fill the MTU, from traceroute's range.
 const SMALL: u16 = 33434;
 const LARGE: u16 = 33435;
@@ -89,6 +92,7 @@ impl Prober {
         };
         let prober = slot.insert(prober);
         let table = Table::read(&network.host).await?;
+        free_second_addresses(network, &table, cidr).await?;
         let addresses = [cidr.nth(1), target(&cidr).map(IpAddr::V4)];
         for ((link, namespace), address) in links.iter().zip(&prober.namespaces).zip(addresses) {
             if !table.leads_to(address.as_slice()) {
@@ -180,6 +184,28 @@ impl Prober {
         let socket = tokio::task::spawn_blocking(open).await.map_err(io::Error::other)??;
         UdpSocket::from_std(socket.into())
     }
+}
+
+/// Another pod network leaves its bridge behind, with the second address of a pod CIDR. The host then takes the probes from and to
+/// that range for its own. The bridge is deleted once nothing is connected to it.
+async fn free_second_addresses(network: &PodNetwork, table: &Table, own: Cidr) -> Result<(), NetworkError> {
+    let holder = |cidr: &Cidr| cidr.nth(1).and_then(|address| Some((address, table.link_with(address)?)));
+    let of_peer = || network.peer_cidrs.borrow().iter().find_map(|(cidr, _)| holder(cidr));
+    let Some((address, index)) = holder(&own).or_else(of_peer) else { return Ok(()) };
+    let links = network.host.list(|handle| handle.link().get().execute()).await?;
+    let Some(link) = links.iter().find(|link| link.header.index == index) else { return Ok(()) };
+    let name =
+        link.attributes.iter().find_map(|it| if let LinkAttribute::IfName(name) = it { Some(name) } else { None });
+    let Some(name) = name else { return Ok(()) };
+    if name == CNI_BRIDGE && !links.iter().any(|link| link.attributes.contains(&LinkAttribute::Controller(index))) {
+        tracing::info!(%address, "deleting the unused bridge {CNI_BRIDGE}, which has an address of the pod network");
+        return veth::disconnect(&network.host, CNI_BRIDGE).await;
+    }
+    if !own.contains(address) {
+        return Ok(());
+    }
+    let fix = format!("if another pod network has left it behind, run `ip link delete {name}`");
+    Err(io::Error::other(format!("the link {name} has the address {address}, which the probes need: {fix}")).into())
 }
 
 /// A "destination unreachable" message about a probe.

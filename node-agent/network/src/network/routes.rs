@@ -27,7 +27,7 @@ pub(super) enum Hop {
 /// The next hop for each pod CIDR.
 pub(super) type Hops = BTreeMap<Cidr, Hop>;
 
-/// One reading of the main routing table.
+/// One reading of the main routing table, and of the routes to the host's own addresses.
 #[derive(Debug, Default)]
 pub(super) struct Table {
     /// Kontiki's routes to other nodes.
@@ -42,6 +42,8 @@ pub(super) struct Table {
     defaults: BTreeSet<Family>,
     /// The Service ranges that Kontiki routes.
     services: BTreeSet<Cidr>,
+    /// The host's own addresses, each with the index of its link.
+    locals: BTreeMap<IpAddr, u32>,
     /// All routes of Kontiki.
     own: Vec<(Cidr, RouteMessage)>,
 }
@@ -51,8 +53,8 @@ impl Table {
         let mut table = Self::default();
         for family in [RouteMessageBuilder::<Ipv4Addr>::new().build(), RouteMessageBuilder::<Ipv6Addr>::new().build()] {
             let routes = host.list(|handle| handle.route().get(family).execute()).await?;
-            let main = routes.into_iter().filter(|route| route.header.table == RouteHeader::RT_TABLE_MAIN);
-            main.for_each(|route| table.take(route));
+            let counts = |it: &RouteHeader| it.table == RouteHeader::RT_TABLE_MAIN || it.kind == RouteType::Local;
+            routes.into_iter().filter(|route| counts(&route.header)).for_each(|route| table.take(route));
         }
         Ok(table)
     }
@@ -77,6 +79,10 @@ impl Table {
             });
         }
         let Some(cidr) = destination.and_then(|destination| Cidr::around(destination, prefix)) else { return };
+        if route.header.kind == RouteType::Local {
+            self.locals.insert(cidr.network(), link);
+            return;
+        }
         if route.header.protocol != ROUTE_PROTOCOL {
             // IPv6 routes have no scope.
             let is_link =
@@ -103,6 +109,11 @@ impl Table {
     /// Whether `address` can be the gateway of a route.
     pub(super) fn is_on_link(&self, address: IpAddr) -> bool {
         address.is_loopback() || self.links.iter().any(|link| link.contains(address))
+    }
+
+    /// The index of the host's link that has `address`.
+    pub(super) fn link_with(&self, address: IpAddr) -> Option<u32> {
+        self.locals.get(&address).copied()
     }
 
     /// Whether each of a local pod's addresses has its route.

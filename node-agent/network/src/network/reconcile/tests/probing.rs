@@ -121,3 +121,21 @@ fn nodes_with_ipv6_alone_watch_each_other() {
     cluster.router.sh("ip link set to-b master net1");
     await_avoided(a, &[]);
 }
+
+#[test]
+fn the_bridge_of_another_pod_network_is_named_while_in_use_and_then_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let host = Namespace::new(dir.path().join("a"));
+    let bridge = |address| format!("ip link add cni0 up type bridge; ip addr add {address}/24 brd + dev cni0");
+    host.sh("ip link set lo up; ip link add up0 up type veth; ip addr add 192.168.1.2/24 dev up0");
+    host.sh(&format!("{}; ip link add old up master cni0 type veth", bridge("10.244.1.1")));
+    let node = Node::new(host, NODES[0], PodRouting::Direct);
+    let error = node.run(|network| async move { network.diagnose(&[], None).await.unwrap_err().to_string() });
+    assert!(error.contains("10.244.1.1") && error.ends_with("`ip link delete cni0`"), "{error}");
+    // The second has the range of another node.
+    for change in ["ip link del old".to_owned(), bridge("10.244.2.1")] {
+        node.host.sh(&change);
+        assert_eq!(node.diagnose(&[])["local"]["ok"], true, "{change}");
+        assert_eq!(node.host.sh("ip link show type bridge"), "", "{change}");
+    }
+}
