@@ -128,6 +128,13 @@ impl Balancers {
         }
     }
 
+    /// All Services that have this address from the pool. Each gets the Events about it.
+    fn services_at(&self, address: IpAddr) -> Vec<ObjectReference> {
+        let state = self.0.state.lock();
+        let found = state.pooled.values().filter(|service| service.addresses.iter().any(|(it, _)| *it == address));
+        found.map(|service| service.about.clone()).collect()
+    }
+
     /// Takes note of a deleted Service.
     pub(crate) fn forget(&self, key: &Key) {
         self.0.state.lock().remove(key);
@@ -210,11 +217,25 @@ mod tests {
     use super::*;
 
     fn observe(balancers: &Balancers, reason: &str, ingress: &Value) -> Exposure {
+        observe_named(balancers, "web", reason, ingress)
+    }
+
+    fn observe_named(balancers: &Balancers, name: &str, reason: &str, ingress: &Value) -> Exposure {
         let time = "2026-01-01T00:00:00Z";
         let condition = json!({"type": status::CONDITION, "status": "True", "reason": reason, "message": "", "lastTransitionTime": time});
         let status = json!({"conditions": [condition], "loadBalancer": {"ingress": ingress}});
-        let service: Service = serde_json::from_value(json!({"metadata": {}, "status": status})).unwrap();
-        balancers.observe(&("a".to_owned(), "web".to_owned()), &service, std::iter::empty())
+        let service: Service = serde_json::from_value(json!({"metadata": {"name": name}, "status": status})).unwrap();
+        balancers.observe(&("a".to_owned(), name.to_owned()), &service, std::iter::empty())
+    }
+
+    #[test]
+    fn each_service_that_shares_an_address_gets_its_events() {
+        let balancers = Balancers::default();
+        for (name, address) in [("tcp", "192.0.2.1"), ("udp", "192.0.2.1"), ("web", "192.0.2.2")] {
+            observe_named(&balancers, name, POOL_ADDRESS, &json!([{"ip": address}]));
+        }
+        let told = balancers.services_at([192, 0, 2, 1].into());
+        assert_eq!(Vec::from_iter(told.into_iter().filter_map(|service| service.name)), ["tcp", "udp"]);
     }
 
     #[test]

@@ -283,9 +283,8 @@ fn report(inputs: &Inputs, link: &str, what: Report) {
 
 /// Records an Event for each Service that has `address`.
 fn record_for(inputs: &Inputs, address: IpAddr, severity: Severity, reason: &str, message: String) {
-    let state = inputs.balancers.0.state.lock();
-    for service in state.pooled.values().filter(|service| service.addresses.iter().any(|(it, _)| *it == address)) {
-        record(inputs, service.about.clone(), severity, reason, message.clone());
+    for service in inputs.balancers.services_at(address) {
+        record(inputs, service, severity, reason, message.clone());
     }
 }
 
