@@ -203,7 +203,7 @@ fn diagnose(world: &World, subject: &Subject, object: &Object) -> Finding {
         Object::PersistentVolumeClaim(claim) => storage::claim(world, claim),
         Object::Other(other) if helm::explains(subject, other) => helm::diagnose(world, subject, other),
         _ if fields::is_deleted(object.metadata()) => cluster::deletion(world, subject, object.metadata()),
-        Object::Node(node) => cluster::node(node),
+        Object::Node(node) => cluster::node_with_network(world, node),
         Object::Service(service) => service::diagnose(world, service),
         Object::Ingress(ingress) => ingress::diagnose(world, ingress),
         Object::Deployment(deployment) => workload::deployment(world, deployment),

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::{
     Cause, Finding, World, diagnose,
-    fields::{Conditions as _, OrEmpty as _, is_deleted},
+    fields::{Conditions as _, OrEmpty as _, is_deleted, name},
     finding::count,
     follow,
     object::{SERVICES, subject},
@@ -18,6 +18,8 @@ use crate::any_kind::{Subject, items, text};
 
 /// A controller removes its finalizer well within this time.
 const FINALIZER_SECONDS: i64 = 10;
+/// A node that joins or returns degrades the pod network of the others for less than this time.
+const DEGRADED_SECONDS: i64 = 60;
 /// Of the objects of one type that are left in a namespace.
 const CONTENT_MAX: usize = 3;
 /// Conditions that are bad when they are false.
@@ -62,6 +64,26 @@ pub(super) fn node(node: &Node) -> Finding {
         Cause::Healthy,
         if node.spec.or_empty().unschedulable == Some(true) { "is ready, and cordoned" } else { "is ready" },
     )
+}
+
+/// As [`node`], with the result of its probes, which has no effect on scheduling.
+pub(super) fn node_with_network(world: &World, own: &Node) -> Finding {
+    let (finding, degraded) = (node(own), own.condition("PodNetworkDegraded"));
+    if !finding.is_healthy() || !degraded.is_true() {
+        return finding;
+    }
+    let detail = format!("PodNetworkDegraded: {}", degraded.message);
+    // A node that is down is the problem, and not each of those that miss it. The message has this node's own faults first.
+    let is_named = |other: &&Node| degraded.message.contains(&format!(" {} (", name(&other.metadata)));
+    let misses_only_lost_nodes = degraded.message.starts_with("cannot reach the pods of ")
+        && world
+            .list::<Node>("")
+            .is_some_and(|all| !all.into_iter().filter(is_named).any(|it| it.condition("Ready").is_true()));
+    if misses_only_lost_nodes || world.age(&degraded.since) < DEGRADED_SECONDS {
+        return finding.detail(detail);
+    }
+    let finding = Finding::new(&finding.object, Cause::NodeNetwork, "has a degraded pod network").detail(detail);
+    finding.fix("follow that advice; `kontiki doctor` probes all pairs of nodes")
 }
 
 /// An object whose deletion has begun.

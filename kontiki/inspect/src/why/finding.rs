@@ -32,6 +32,7 @@ causes! {
     NodeSelector "node-selector" Taint "taint" Cordoned "cordoned" HostPort "host-port" PodAffinity "pod-affinity"
     VolumePlacement "volume-placement" ResourceClaim "resource-claim" NoDevices "no-devices" Unschedulable "unschedulable"
     NodeMissing "node-missing" NodeNotReady "node-not-ready" NodePressure "node-pressure" NodeSick "node-sick"
+    NodeNetwork "node-network"
     Unsupported "unsupported" PodFailed "pod-failed" Sandbox "sandbox" Mount "mount" SlowStart "slow-start"
     ImagePull "image-pull" MissingConfig "missing-config" ContainerConfig "container-config" StartError "start-error"
     Crash "crash" Exits "exits" OutOfMemory "out-of-memory" Hook "post-start-hook" Liveness "liveness-probe"

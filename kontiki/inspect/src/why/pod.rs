@@ -176,7 +176,11 @@ fn not_started(world: &World, pod: &Pod) -> Finding {
         return finding.fix("check the controller that sets this condition, or remove the gate");
     }
     let has_begun = statuses(pod).any(|(_, status)| status.state.or_empty().waiting.is_none());
-    for event in if has_begun { Vec::new() } else { world.events(&pod.metadata, WARNINGS) } {
+    let pull = slow_pull(world, pod);
+    let mut warnings = if has_begun { Vec::new() } else { world.events(&pod.metadata, WARNINGS) };
+    // A pod that pulls an image has got past what failed before.
+    warnings.retain(|warning| pull.is_none_or(|(_, progress)| world.event_age(warning) <= world.event_age(progress)));
+    for event in warnings {
         let message = event.message.or_empty();
         let (cause, what, fix) = match event.reason.or_empty() {
             "FailedMount" | "FailedMapVolume" | "FailedAttachVolume" => {
@@ -199,6 +203,14 @@ fn not_started(world: &World, pod: &Pod) -> Finding {
         };
         return Finding::new(&it, cause, what).detail(message).fix(fix);
     }
+    if let Some((container, progress)) = pull {
+        let is_late = world.age(&pod.condition("PodScheduled").since) >= TIMEOUT_SECONDS;
+        let cause = if is_late { Cause::SlowStart } else { Cause::InProgress };
+        let ago = api::time::human_duration(world.event_age(progress).max(0));
+        let finding = Finding::new(&it, cause, format!("is pulling the image of container {container}"))
+            .detail(format!("{ago} ago: {}", progress.message.or_empty()));
+        return if is_late { finding.fix("wait, or import the image with `kontiki image import`") } else { finding };
+    }
     let mut unready = statuses(pod).filter(|(_, status)| !status.ready);
     let (doing, age) = match unready.find_map(|(spec, status)| Some((spec, status.state.or_empty().running.as_ref()?)))
     {
@@ -210,6 +222,18 @@ fn not_started(world: &World, pod: &Pod) -> Finding {
         age => Finding::new(&it, Cause::SlowStart, format!("{doing}, for {} now", api::time::human_duration(age)))
             .fix(format!("see its logs, and the events in `kubectl describe {}`", it.arguments())),
     }
+}
+
+/// The latest report on a pull for a container that still waits, with that container's name.
+fn slow_pull<'a>(world: &'a World, pod: &'a Pod) -> Option<(&'a str, &'a Event)> {
+    let waiting = statuses(pod).filter(|(_, status)| status.state.or_empty().waiting.is_some());
+    let reports = waiting.filter_map(|(spec, _)| {
+        let latest = |selector| world.events(&pod.metadata, selector).into_iter().find(|it| is_about(it, &spec.name));
+        let progress = latest("reason=PullProgress")?;
+        let is_over = latest("reason=Pulled").is_some_and(|end| world.event_age(end) <= world.event_age(progress));
+        (!is_over).then_some((spec.name.as_str(), progress))
+    });
+    reports.min_by_key(|(_, event)| world.event_age(event))
 }
 
 /// The ConfigMap or Secret of which the agent says that it is not found.
