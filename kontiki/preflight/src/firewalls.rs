@@ -30,7 +30,8 @@ pub(crate) fn check(host: &Host, plan: &Plan) -> Vec<Finding> {
     } else {
         policies(host, &ports, plan.pods)
     }];
-    if let Some(refusal) = final_rule::check(host, &ports, plan.pods) {
+    let refusals = [final_rule::check(host, &ports, plan.pods), final_rule::check_ipv6(host, &ports, plan)];
+    for refusal in refusals.into_iter().flatten() {
         findings.retain(|finding| finding.status != Level::Ok);
         findings.push(refusal);
     }

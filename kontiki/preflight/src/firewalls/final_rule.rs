@@ -1,10 +1,10 @@
 //! Finds a rule that rejects or drops every packet that reaches it, as on Oracle's cloud images.
 //!
-//! The agent appends its rules to iptables' chains, so they come too late there. Only IPv4 is judged, of nftables only base
-//! chains are read, and only the rules that the fix names are recognised: like the other findings on firewalls, this is a warning.
+//! The agent appends its rules to iptables' chains, so they come too late there. Of nftables only the base chains for IPv4 are
+//! read, and only the rules that the fix names are recognised: like the other findings on firewalls, this is a warning.
 
 use super::{PODS, iptables_programs, wireguard_ports};
-use crate::{findings::Finding, host::Host, ports::Port};
+use crate::{findings::Finding, host::Host, plan::Plan, ports::Port};
 
 /// How deep iptables' jumps are followed.
 const JUMPS_MAX: u8 = 3;
@@ -23,6 +23,8 @@ struct Syntax {
     /// What matches the traffic, and the verdict that accepts it.
     matcher: fn(&Need) -> String,
     accept: &'static str,
+    /// Whether the rule matches the pods that a matcher stands for.
+    names_pods: fn(&[&str], &str) -> bool,
     /// Where such rules are usually kept.
     file: &'static str,
 }
@@ -39,7 +41,23 @@ const IPTABLES: Syntax = Syntax {
         Need::ToPods => format!("-d {PODS}"),
     },
     accept: "-j ACCEPT",
+    names_pods: has_words,
     file: "/etc/iptables/rules.v4",
+};
+
+/// IPv6 has no default cluster CIDR, so any range passes for it that is neither link-local nor multicast.
+const IP6TABLES: Syntax = Syntax {
+    matcher: |need| match need {
+        Need::Port(_) => (IPTABLES.matcher)(need),
+        Need::FromPods => "-s IPV6_CLUSTER_CIDR".to_owned(),
+        Need::ToPods => "-d IPV6_CLUSTER_CIDR".to_owned(),
+    },
+    names_pods: |rule, matcher| {
+        let is_range = |word: &str| !word.ends_with("/128") && !word.starts_with("fe80:") && !word.starts_with("ff");
+        rule.windows(2).any(|pair| matcher.split(' ').next() == Some(pair[0]) && is_range(pair[1]))
+    },
+    file: "/etc/iptables/rules.v6",
+    ..IPTABLES
 };
 
 const NFTABLES: Syntax = Syntax {
@@ -56,6 +74,7 @@ const NFTABLES: Syntax = Syntax {
         Need::ToPods => format!("ip daddr {PODS}"),
     },
     accept: "accept",
+    names_pods: has_words,
     file: "/etc/nftables.conf",
 };
 
@@ -72,7 +91,28 @@ struct Chain {
 
 /// `None` unless a final rule refuses traffic that no earlier rule accepts.
 pub(super) fn check(host: &Host, ports: &[Port], pods: bool) -> Option<Finding> {
-    let chains = iptables_chains(host).into_iter().chain(nftables_chains(host));
+    let chains = iptables_chains(host, &IPTABLES, "iptables", iptables_programs(host));
+    judge(chains.into_iter().chain(nftables_chains(host)), ports, pods, "")
+}
+
+/// The same for ip6tables, on a machine whose cluster may use IPv6. The ports are open at the machine's first address.
+pub(super) fn check_ipv6(host: &Host, ports: &[Port], plan: &Plan) -> Option<Finding> {
+    let is_first = plan.address.is_some_and(|address| address.is_ipv6());
+    // The fourth column is the scope.
+    let is_global = |line: &str| line.split_whitespace().nth(3) == Some("00");
+    // An agent that has made links for pods has turned forwarding on if they have IPv6.
+    let is_ipv4_alone = host.list("/sys/class/net").iter().any(|link| link.starts_with("kt"))
+        && host.read("/proc/sys/net/ipv6/conf/all/forwarding").trim() == "0";
+    if !is_first && (is_ipv4_alone || !host.read("/proc/net/if_inet6").lines().any(is_global)) {
+        return None;
+    }
+    let legacy = host.read("/proc/net/ip6_tables_names").contains("filter").then_some("ip6tables-legacy");
+    let chains = iptables_chains(host, &IP6TABLES, "ip6tables", ["ip6tables-nft"].into_iter().chain(legacy).collect());
+    let (ports, condition) = if is_first { (ports, "") } else { (&[][..], " if the cluster uses IPv6") };
+    judge(chains.into_iter(), ports, plan.pods, condition)
+}
+
+fn judge(chains: impl Iterator<Item = Chain>, ports: &[Port], pods: bool, condition: &str) -> Option<Finding> {
     let (blocking, commands): (Vec<Chain>, Vec<String>) =
         chains.filter_map(|chain| chain.fix(ports, pods).map(|commands| (chain, commands))).unzip();
     let file = blocking.first()?.syntax.file;
@@ -82,7 +122,7 @@ pub(super) fn check(host: &Host, ports: &[Port], pods: bool) -> Option<Finding> 
     Some(Finding::warning(
         "firewall",
         format!(
-            "a final rule in {names} refuses all that earlier rules do not accept, which may block Kontiki's traffic"
+            "a final rule in {names} refuses all that earlier rules do not accept, which may block Kontiki's traffic{condition}"
         ),
         format!(
             "run `{}`, and put these rules before it in the file that restores it, such as {file}{wireguard}",
@@ -91,11 +131,11 @@ pub(super) fn check(host: &Host, ports: &[Port], pods: bool) -> Option<Finding> 
     ))
 }
 
-fn iptables_chains(host: &Host) -> Vec<Chain> {
-    let all = iptables_programs(host).into_iter().flat_map(|program| [(program, "INPUT"), (program, "FORWARD")]);
+fn iptables_chains(host: &Host, syntax: &'static Syntax, filter: &str, programs: Vec<&str>) -> Vec<Chain> {
+    let all = programs.into_iter().flat_map(|program| [(program, "INPUT"), (program, "FORWARD")]);
     all.map(|(program, name)| Chain {
-        syntax: &IPTABLES,
-        name: format!("iptables' chain {name}"),
+        syntax,
+        name: format!("{filter}' chain {name}"),
         forwards: name == "FORWARD",
         insert: format!("{program} -I {name}"),
         rules: iptables_rules(host, program, name, JUMPS_MAX),
@@ -152,7 +192,7 @@ fn nftables_chains(host: &Host) -> Vec<Chain> {
 impl Chain {
     /// The commands that add what is missing before its final rule; `None` without one, or if nothing is missing.
     fn fix(&self, ports: &[Port], pods: bool) -> Option<String> {
-        let Syntax { is_final, matcher, accept, .. } = self.syntax;
+        let Syntax { is_final, matcher, accept, names_pods, .. } = self.syntax;
         // Comments and the prefixes of logs are quoted, and may hold anything.
         let words = |line| Vec::from_iter(str::split(line, '"').step_by(2).flat_map(str::split_whitespace));
         let mut rules: Vec<Vec<&str>> = self.rules.lines().map(words).collect();
@@ -163,12 +203,16 @@ impl Chain {
         needs.extend((pods && self.forwards).then_some(Need::ToPods));
         let is_accepted = |need: &Need| match need {
             Need::Port(port) => rules.iter().any(|rule| names_port(rule, *port)),
-            _ => rules.iter().any(|rule| rule.join(" ").contains(&matcher(need))),
+            _ => rules.iter().any(|rule| names_pods(rule, &matcher(need))),
         };
         let missing = needs.iter().filter(|need| !is_accepted(need));
         let commands = Vec::from_iter(missing.map(|need| format!("{} {} {accept}", self.insert, matcher(need))));
         (!commands.is_empty()).then(|| commands.join(" && "))
     }
+}
+
+fn has_words(rule: &[&str], words: &str) -> bool {
+    rule.join(" ").contains(words)
 }
 
 /// Whether the port is among the rule's destination ports, which may be a list with ranges.
@@ -232,6 +276,28 @@ mod tests {
         };
         let expected = ["chain INPUT refuses", "run `iptables-nft -I INPUT -p tcp --dport 2380", "51830-51831/udp"];
         check(&host, &PORTS, true).unwrap().assert(Level::Warning, &expected);
+    }
+
+    #[test]
+    fn ip6tables_is_judged_where_the_cluster_may_use_ipv6() {
+        let of = |files: &[(&str, &str)], address: &str| {
+            let (mut host, _dir) = fake(files);
+            host.run = |program, arguments| {
+                Ok(match (program, arguments) {
+                    ("ip6tables-nft", ["-S", "INPUT"]) => "-A INPUT -s fe80::/10 -j ACCEPT\n-A INPUT -j REJECT".into(),
+                    ("ip6tables-nft", _) => "-A FORWARD -s fd42::/56 -j ACCEPT\n-A FORWARD -j REJECT".into(),
+                    _ => String::new(),
+                })
+            };
+            check_ipv6(&host, &PORTS, &Plan { pods: true, address: address.parse().ok(), ..Plan::default() })
+        };
+        let global = ("/proc/net/if_inet6", "20010db8000000000000000000000001 02 40 00 80 eth0\n");
+        let commands = "`ip6tables-nft -I INPUT -s IPV6_CLUSTER_CIDR -j ACCEPT && ip6tables-nft -I FORWARD -d IPV6";
+        of(&[global], "192.0.2.1").unwrap().assert(Level::Warning, &["if the cluster uses IPv6", commands, "rules.v6"]);
+        of(&[], "2001:db8::1").unwrap().assert(Level::Warning, &["ip6tables-nft -I INPUT -p tcp --dport 6443"]);
+        assert_eq!(of(&[(global.0, "fe800000000000000000000000000001 02 40 20 80 eth0\n")], ""), None);
+        let agent = [global, ("/sys/class/net/kt0a1b/mtu", ""), ("/proc/sys/net/ipv6/conf/all/forwarding", "0\n")];
+        assert_eq!(of(&agent, ""), None);
     }
 
     #[test]
