@@ -7,8 +7,8 @@ use node_agent::ServiceOptions;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// What the agent may need at shutdown beyond the pods' grace periods.
-const SHUTDOWN_MARGIN: Duration = Duration::from_secs(60);
+/// What the agent may need at shutdown beyond the pods' grace periods. Half of it is for flushing volumes.
+const SHUTDOWN_MARGIN: Duration = Duration::from_secs(120);
 
 /// Connects an agent to systemd. The returned token follows `signal`, once `options` says whether the machine shuts down.
 pub(crate) fn supervise_agent(

@@ -3,6 +3,7 @@
 //! It runs after the workers have stopped, so nothing restarts. The pods stay bound to the node, and after the next boot
 //! their restart policy applies.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use super::context::Context;
 use crate::pod::events::PodEvents;
 use crate::pod::lifecycle::{self, GRACE_MIN, Place};
 use crate::pod::{container, containers, init_containers, is_host_network, is_sidecar, status};
+use crate::volumes::{declared, is_managed};
 
 /// Pods of at least this priority (system-cluster-critical) stop after the others.
 const CRITICAL_PRIORITY: i32 = 2_000_000_000;
@@ -28,32 +30,96 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The node's and the pods' conditions say this.
 pub(crate) const MESSAGE: &str = "the node is shutting down";
 
-/// Terminates all pods, the critical ones last.
+/// Pods stop in this order (decision 127). A served volume is one that a pod may provide, as Longhorn's engines do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Regular,
+    /// Pods that have a served volume, and are critical or may serve another.
+    LateUsers,
+    /// Pods that may serve a volume.
+    Providers,
+    Critical,
+}
+
+/// Terminates all pods. A served volume is flushed and unmounted after its last user, while its provider still runs.
 pub(crate) async fn stop_pods(context: &Context) {
     let sandboxes = context.runtime.pods();
     tracing::info!(pods = sandboxes.len(), "the machine is shutting down: terminating all pods");
     // Of a pod that this agent has not read from the API yet, only the containers and their stop signals are known.
     let pod_of = |uid: &str| context.table.by_uid(uid).map(|entry| entry.pod).unwrap_or_default();
-    let pods = sandboxes.into_iter().map(|sandbox| (pod_of(&sandbox.spec.uid), sandbox));
-    let (critical, regular): (Vec<(Arc<Pod>, SandboxStatus)>, Vec<_>) = pods.partition(|(pod, _)| is_critical(pod));
-    for group in [regular, critical] {
-        join_all(group.iter().map(|(pod, sandbox)| stop_pod(context, pod, sandbox))).await;
+    let mut volumes = context.volume_manager.begin_shutdown();
+    let users: BTreeSet<String> = volumes.values().flatten().cloned().collect();
+    let lowest_user = users.iter().map(|uid| priority(&pod_of(uid))).min();
+    let mut stages = BTreeMap::<Stage, Vec<(Arc<Pod>, SandboxStatus)>>::from([(Stage::Regular, Vec::new())]);
+    for sandbox in sandboxes {
+        let pod = pod_of(&sandbox.spec.uid);
+        stages.entry(stage(&pod, users.contains(&sandbox.spec.uid), lowest_user)).or_default().push((pod, sandbox));
+    }
+    let mut budget = Budget::new(context.options.service.shutdown_grace_period);
+    while let Some((stage, pods)) = stages.pop_first() {
+        let (began, limit) = (Instant::now(), budget.limit(stage, stages.len()));
+        join_all(pods.iter().map(|(pod, sandbox)| stop_pod(context, pod, sandbox, limit))).await;
+        budget.spend(began.elapsed().min(limit));
+        let running: BTreeSet<String> = stages.values().flatten().map(|(_, it)| it.spec.uid.clone()).collect();
+        let unused = volumes.extract_if(.., |_, users| users.is_disjoint(&running)).map(|(staging, _)| staging);
+        let unused = Vec::from_iter(unused);
+        context.volume_manager.flush_and_unmount(&unused).await;
     }
 }
 
-fn is_critical(pod: &Pod) -> bool {
-    pod.spec.as_ref().and_then(|spec| spec.priority).is_some_and(|priority| priority >= CRITICAL_PRIORITY)
-        || crate::pod::is_static(crate::pod::uid(pod))
+/// `lowest_user` is the lowest priority of the pods that have a served volume, if there are any.
+fn stage(pod: &Pod, is_user: bool, lowest_user: Option<i32>) -> Stage {
+    let is_critical = priority(pod) >= CRITICAL_PRIORITY || crate::pod::is_static(crate::pod::uid(pod));
+    // No field says that a pod serves volumes, but one that does needs the node's devices or a place for the data.
+    let keeps_data = declared(pod).iter().any(|volume| volume.host_path.is_some() || is_managed(volume));
+    let may_serve = |lowest| pod.spec.is_none() || is_privileged(pod) || keeps_data || priority(pod) > lowest;
+    match is_user {
+        true if is_critical || is_privileged(pod) => Stage::LateUsers,
+        false if is_critical => Stage::Critical,
+        false if lowest_user.is_some_and(may_serve) => Stage::Providers,
+        _ => Stage::Regular,
+    }
 }
 
-async fn stop_pod(context: &Context, pod: &Pod, sandbox: &SandboxStatus) {
+fn priority(pod: &Pod) -> i32 {
+    pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0)
+}
+
+fn is_privileged(pod: &Pod) -> bool {
+    let mut all = init_containers(pod).iter().chain(containers(pod));
+    all.any(|container| container.security_context.as_ref().is_some_and(|it| it.privileged == Some(true)))
+}
+
+/// All stages together get two grace periods, which is what the agent asks systemd for.
+struct Budget {
+    period: Duration,
+    left: Duration,
+}
+
+impl Budget {
+    fn new(period: Duration) -> Self {
+        Self { period, left: period * 2 }
+    }
+
+    /// The longest grace period in a stage that `later` others follow. The first gets a whole period, and the others share the rest.
+    fn limit(&self, stage: Stage, later: usize) -> Duration {
+        let shares = if stage == Stage::Regular { 1 } else { u32::try_from(later + 1).unwrap_or(u32::MAX) };
+        self.period.min(self.left / shares)
+    }
+
+    fn spend(&mut self, time: Duration) {
+        self.left = self.left.saturating_sub(time);
+    }
+}
+
+async fn stop_pod(context: &Context, pod: &Pod, sandbox: &SandboxStatus, limit: Duration) {
     let is_running = |record: &&ContainerStatus| matches!(record.state, ContainerState::Running { .. });
     let running: Vec<&ContainerStatus> = sandbox.containers.iter().filter(is_running).collect();
     if running.is_empty() {
         return;
     }
     report_unready(context, pod).await;
-    let deadline = Instant::now() + grace(pod).min(context.options.service.shutdown_grace_period);
+    let deadline = Instant::now() + grace(pod).min(limit);
     let termination = Termination {
         context,
         pod,
@@ -162,5 +228,48 @@ impl Termination<'_> {
 
     fn remaining(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pod::fixture::pod;
+
+    #[test]
+    fn possible_providers_wait_only_on_a_node_with_served_volumes() {
+        use Stage::{Critical, LateUsers, Providers, Regular};
+        let privileged = json!([{ "name": "a", "securityContext": { "privileged": true } }]);
+        let claim = json!([{ "name": "a", "persistentVolumeClaim": { "claimName": "a" } }]);
+        // Without any user on the node, beside a user, and as a user.
+        for (spec, expected) in [
+            (json!({ "volumes": [{ "name": "a", "emptyDir": {} }] }), [Regular; 3]),
+            (json!({ "volumes": [{ "name": "a", "hostPath": { "path": "/a" } }] }), [Regular, Providers, Regular]),
+            (json!({ "volumes": claim }), [Regular, Providers, Regular]),
+            (json!({ "priority": 1_000_000_000 }), [Regular, Providers, Regular]),
+            (json!({ "containers": privileged }), [Regular, Providers, LateUsers]),
+            (json!({ "priority": CRITICAL_PRIORITY }), [Critical, Critical, LateUsers]),
+            (json!(null), [Regular, Providers, Regular]),
+        ] {
+            let pod = pod(spec.clone());
+            let stages = [stage(&pod, false, None), stage(&pod, false, Some(0)), stage(&pod, true, Some(0))];
+            assert_eq!(stages, expected, "{spec}");
+        }
+    }
+
+    #[test]
+    fn the_stages_share_two_grace_periods() {
+        let limits = |stages: &[Stage], needed: u64| {
+            let mut budget = Budget::new(Duration::from_secs(90));
+            Vec::from_iter(stages.iter().zip((0..stages.len()).rev()).map(|(stage, later)| {
+                let limit = budget.limit(*stage, later);
+                budget.spend(limit.min(Duration::from_secs(needed)));
+                limit.as_secs()
+            }))
+        };
+        let all = [Stage::Regular, Stage::LateUsers, Stage::Providers, Stage::Critical];
+        assert_eq!(limits(&[Stage::Regular, Stage::Critical], 600), [90, 90]);
+        assert_eq!(limits(&all, 600), [90, 30, 30, 30]);
+        assert_eq!(limits(&all, 30), [90, 50, 60, 90]);
     }
 }

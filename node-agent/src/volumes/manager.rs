@@ -11,6 +11,7 @@ mod job;
 mod operations;
 mod records;
 mod retry;
+mod shutdown;
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet};

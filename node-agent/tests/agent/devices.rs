@@ -25,14 +25,14 @@ const DRIVER: &str = "gpu.example.com";
 const CDI_DEVICE: &str = "example.com/gpu=0";
 
 /// A string or a message.
-fn field(number: u8, content: impl AsRef<[u8]>) -> Vec<u8> {
+pub(super) fn field(number: u8, content: impl AsRef<[u8]>) -> Vec<u8> {
     let mut encoded = vec![(number << 3) | 2];
     prost::encode_length_delimiter(content.as_ref().len(), &mut encoded).unwrap();
     encoded.extend(content.as_ref());
     encoded
 }
 
-fn fields(all: &[(u8, &str)]) -> Vec<u8> {
+pub(super) fn fields(all: &[(u8, &str)]) -> Vec<u8> {
     all.iter().flat_map(|(number, text)| field(*number, text)).collect()
 }
 
@@ -93,25 +93,32 @@ async fn respond(State(seen): State<Arc<Seen>>, uri: Uri, request: Bytes) -> Res
         "NodeUnprepareResources" => of_claim(field(1, if is_broken { "busy" } else { "" })),
         _ => Vec::new(),
     };
+    unary(&message)
+}
+
+pub(super) fn unary(message: &[u8]) -> Response {
     let mut trailers = HeaderMap::new();
     trailers.insert("grpc-status", HeaderValue::from_static("0"));
-    let frames = [Frame::data(framed(&message)), Frame::trailers(trailers)].map(Ok::<_, Infallible>);
+    let frames = [Frame::data(framed(message)), Frame::trailers(trailers)].map(Ok::<_, Infallible>);
     Response::new(Body::new(StreamBody::new(stream::iter(frames))))
 }
 
 impl Host {
-    fn kubelet_path(&self, relative: &str) -> PathBuf {
+    pub(super) fn kubelet_path(&self, relative: &str) -> PathBuf {
         self.dir.path().join("state/kubelet").join(relative)
     }
 
-    /// Serves until the result is dropped, and then leaves its socket behind, as a process that is killed does.
     fn run_plugin(&self, socket: &str, seen: &Arc<Seen>) -> JoinSet<()> {
         let edits = json!({ "env": ["FROM_CDI=yes"] });
         let specification = json!({ "kind": RESOURCE, "devices": [{ "name": "0", "containerEdits": edits }] });
         fs::create_dir_all(self.dir.path().join("cdi")).unwrap();
         fs::write(self.dir.path().join("cdi/gpu.json"), specification.to_string()).unwrap();
+        self.serve_plugin(socket, axum::Router::new().fallback(respond).with_state::<()>(seen.clone()))
+    }
+
+    /// Serves until the result is dropped, and then leaves its socket behind, as a process that is killed does.
+    pub(super) fn serve_plugin(&self, socket: &str, router: axum::Router) -> JoinSet<()> {
         let listener = UnixListener::bind(self.kubelet_path(socket)).unwrap();
-        let router = axum::Router::new().fallback(respond).with_state::<()>(seen.clone());
         let mut plugin = JoinSet::new();
         plugin.spawn(async move {
             let mut connections = JoinSet::new();
@@ -171,7 +178,7 @@ impl Host {
     }
 }
 
-fn contains(all: &[u8], part: &[u8]) -> bool {
+pub(super) fn contains(all: &[u8], part: &[u8]) -> bool {
     all.windows(part.len()).any(|window| window == part)
 }
 

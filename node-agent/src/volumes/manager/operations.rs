@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use node_agent_host::mount_point;
@@ -16,7 +17,12 @@ use super::source;
 use crate::metrics::storage_operation;
 use crate::volumes::kubelet_dir::{create_private, remove_empty_tree};
 use crate::volumes::plugin::{Cutoff, Needs, Plugin, Published, Staged, VolumeSpec, sha256};
+use crate::volumes::plugins::on_thread;
+use crate::volumes::plugins::program::Program;
 use crate::volumes::{KubeletDir, VolumeError, blocking};
+
+/// Not a system call of the agent: a thread that waits for a dead volume cannot be killed, and would keep the agent from exiting.
+const SYNC: Program = Program { name: "sync", package: "coreutils" };
 
 /// Where one pod gets one volume, and from which plugin.
 pub(super) struct Placement {
@@ -248,6 +254,29 @@ impl Operations {
         .await?;
         self.records.send_modify(|records| drop(records.remove(staging)));
         Ok(())
+    }
+
+    /// Writes what the kernel has cached for the volume. It does not wait for the volume's turn.
+    pub(super) async fn flush(&self, staging: &str, limit: Duration) -> Result<(), VolumeError> {
+        let Some(record) = self.record(staging).filter(|record| !record.publications.is_empty()) else { return Ok(()) };
+        let paths = Vec::from_iter(record.publications.keys().map(|target| self.directory.join(target)));
+        let whole_file_system = (!record.spec.is_block()).then_some("-f");
+        on_thread(move || SYNC.run(SYNC.command()?.args(whole_file_system).args(paths), limit)?.require(&[0]).map(drop))
+            .await
+    }
+
+    /// Unpublishes and unstages a volume whose pods will want it again, so its record stays.
+    pub(super) async fn unmount_for_shutdown(&self, staging: &str) -> Result<(), VolumeError> {
+        let _turn = self.lock(staging).await;
+        // A driver deletes an inline volume when it is unpublished.
+        let is_kept = |record: &Record| record.spec.source.csi.is_none() || record.spec.inline_in.is_none();
+        let Some(record) = self.record(staging).filter(is_kept) else { return Ok(()) };
+        let (plugin, staging) = (self.plugin(&record)?, &self.directory.join(staging));
+        for (target, Publication { spec, read_only, .. }) in &record.publications {
+            let target = &self.directory.join(target);
+            plugin.unpublish(Published { spec, staging, target, read_only: *read_only }).await?;
+        }
+        plugin.unstage(Staged { spec: &record.spec, staging }).await
     }
 
     pub(super) async fn remove_pod_directory(&self, uid: &str) {

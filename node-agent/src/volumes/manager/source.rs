@@ -31,18 +31,23 @@ pub(crate) fn entry(pod: &Pod, volume: &Volume) -> String {
     format!("source/{}", key(pod, volume))
 }
 
+/// Whether the volume is on the node's own disks, so that it needs no server and no driver.
+pub(super) fn is_local(spec: &VolumeSpec) -> bool {
+    let source = &spec.source;
+    let is_built_in = source.csi.as_ref().is_some_and(|csi| csi.driver == kontiki_api::local_storage::DRIVER);
+    is_built_in || source.local.is_some() || source.host_path.is_some() || spec.git_repo.is_some()
+}
+
 /// Whether the volume may be mounted without asking a master: no other node can have it, or several may.
 pub(super) fn is_safe_alone(spec: &VolumeSpec) -> bool {
     let source = &spec.source;
-    let is_built_in = source.csi.as_ref().is_some_and(|csi| csi.driver == kontiki_api::local_storage::DRIVER);
-    let is_local = is_built_in || source.local.is_some() || source.host_path.is_some() || spec.git_repo.is_some();
     let is_shared =
         spec.inline_in.is_some() || ["ReadWriteMany", "ReadOnlyMany"].iter().any(|it| spec.has_access_mode(it));
     let is_provisioned_share = source
         .csi
         .as_ref()
         .is_some_and(|csi| csi.driver == kontiki_api::shared_storage::DRIVER && csi.node_stage_secret_ref.is_none());
-    is_local || ((source.nfs.is_some() || is_provisioned_share) && is_shared)
+    is_local(spec) || ((source.nfs.is_some() || is_provisioned_share) && is_shared)
 }
 
 pub(super) fn asks_read_only(volume: &Volume) -> bool {

@@ -227,3 +227,28 @@ fn a_target_without_the_mount_level_is_reserved_against_an_agent_of_0_1_1() {
     assert!(std::fs::read_to_string(file).unwrap().contains("kubernetes.io~nfs/v/mount"));
     assert_eq!(records::load(dir.path()).unwrap()["s"], record);
 }
+
+#[tokio::test]
+async fn a_shutdown_keeps_records_and_inline_volumes_and_gives_up_on_a_volume_that_hangs() {
+    let fixture = Fixture::new();
+    let source = serde_json::from_value(json!({ "csi": { "driver": "d", "volumeHandle": "h" } })).unwrap();
+    let inline =
+        VolumeSpec { name: "scratch".to_owned(), inline_in: Some("a".to_owned()), source, ..Default::default() };
+    for volume in [spec("data", "ReadWriteOnce"), inline] {
+        fixture.mount("a", volume).await.unwrap();
+    }
+    fixture.calls();
+    let (operations, hour) = (&fixture.operations, Duration::from_secs(3600));
+    shutdown::flush_and_unmount(operations, &operations.stagings(), hour).await;
+    assert_eq!(fixture.calls(), ["unpublish 2/2", "unstage 2/2"]);
+
+    let hung = [fixture.place("b", spec("hangs", "ReadWriteOnce")).await.staging];
+    let give_up = async {
+        operations.subscribe().wait_for(|records| records.len() == 3).await.unwrap();
+        shutdown::flush_and_unmount(operations, &hung, Duration::from_millis(10)).await;
+    };
+    tokio::select! {
+        result = fixture.mount("b", spec("hangs", "ReadWriteOnce")) => panic!("{result:?}"),
+        () = give_up => {}
+    }
+}
