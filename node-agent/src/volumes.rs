@@ -72,16 +72,16 @@ pub(crate) enum VolumeError {
     /// The agent would have to write more than [`limits`] allows.
     #[error("{what} exceed {mebibytes} MiB: mount fewer keys, or put the data into an image or a claim")]
     TooLarge { what: &'static str, mebibytes: usize },
-    /// The API did not answer.
-    #[error("cannot read {what}: {}", in_words(source))]
-    Api { what: String, source: kube::Error },
+    /// The API did not answer. The cause is not a `source`, or a chain of errors would append the library's text.
+    #[error("cannot read {what}: {}", in_words(cause))]
+    Api { what: String, cause: kube::Error },
     /// The file system refused.
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
 }
 
 /// The library's own text repeats the whole Status.
-fn in_words(error: &kube::Error) -> String {
+pub(crate) fn in_words(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) => status.message.clone(),
         other => other.to_string(),
@@ -91,7 +91,7 @@ fn in_words(error: &kube::Error) -> String {
 impl VolumeError {
     fn api(kind: &str, name: &str) -> impl FnOnce(kube::Error) -> Self + use<> {
         let what = format!("{kind} {name:?}");
-        move |source| Self::Api { what, source }
+        move |cause| Self::Api { what, cause }
     }
 
     fn io(path: &Path) -> impl FnOnce(io::Error) -> Self {
@@ -102,7 +102,7 @@ impl VolumeError {
 
 impl Unavailable for VolumeError {
     fn is_unavailable(&self) -> bool {
-        matches!(self, Self::Api { source, .. } if source.is_unavailable())
+        matches!(self, Self::Api { cause, .. } if cause.is_unavailable())
     }
 }
 
@@ -296,7 +296,7 @@ fn found<K>(
     match answer {
         Ok(None) if !optional => Err(VolumeError::Unmet(format!("{kind} \"{name}\" not found"))),
         Ok(object) => Ok(object),
-        Err(source) => Err(VolumeError::Api { what: format!("{kind} \"{name}\""), source }),
+        Err(error) => Err(VolumeError::api(kind, name)(error)),
     }
 }
 

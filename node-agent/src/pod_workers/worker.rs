@@ -79,7 +79,7 @@ pub(crate) async fn run(
     let first = desired.borrow().clone();
     let (record, unreported) = checkpoint::open(&context, &first).await;
     let contact = context.contact.clone();
-    let mut worker = Worker::new(context, desired, record, unreported);
+    let mut worker = Worker::new(context, desired, wake.clone(), record, unreported);
     worker.adopt_logs(&first.pod).await;
     let mut pending_since = matches!(worker.status.phase.as_deref(), None | Some("Pending")).then(Instant::now);
     loop {
@@ -141,6 +141,8 @@ enum Acted {
 struct Worker {
     context: Arc<Context>,
     desired: watch::Receiver<Desired>,
+    /// Makes the worker look again.
+    wake: Arc<Notify>,
     /// What waits are measured by.
     clock: MonotonicClock,
     /// The sandbox was looked at before.
@@ -158,6 +160,8 @@ struct Worker {
     stopping: JoinSet<()>,
     /// Those among them that wait for their turn, by id.
     turns: BTreeMap<String, oneshot::Sender<()>>,
+    /// The slow pulls of containers that wait to start, by name.
+    pulls: BTreeMap<String, image::Pull>,
     volumes: volumes::VolumeState,
     devices: devices::DeviceState,
     refresh_at: Instant,
@@ -177,6 +181,7 @@ impl Worker {
     fn new(
         context: Arc<Context>,
         desired: watch::Receiver<Desired>,
+        wake: Arc<Notify>,
         record: checkpoint::Record,
         unreported: Option<PodStatus>,
     ) -> Self {
@@ -206,6 +211,7 @@ impl Worker {
             probes: Probes::new(programs, (context.table.pauses().clone(), crate::pod::uid(&pod).to_owned())),
             stopping: JoinSet::new(),
             turns: BTreeMap::new(),
+            pulls: BTreeMap::new(),
             volumes: volumes::VolumeState::default(),
             devices: devices::DeviceState::default(),
             refresh_at: Instant::now() + if record.references_at.is_some() { Duration::ZERO } else { REFRESH },
@@ -217,6 +223,7 @@ impl Worker {
             plugin_failures: 0,
             deleted: false,
             desired,
+            wake,
             context,
         }
     }
@@ -254,6 +261,7 @@ impl Worker {
         if plan::is_ending(&view) && self.memory.stopping_since.is_none() {
             self.memory.stopping_since = Some(now);
             self.probes.terminating();
+            self.pulls.clear();
             return Next::Again;
         }
         let plan = plan::plan(&view);
@@ -309,6 +317,7 @@ impl Worker {
         let replaces = actions
             .iter()
             .any(|action| matches!(action, Action::Start { name, .. } if self.memory.must_restart.contains(name)));
+        let replaces = replaces && self.pulls.is_empty();
         let (mut reporter, status) = (std::mem::take(&mut self.reporter), self.status.clone());
         let result = {
             let mut acting = std::pin::pin!(self.act(pod, actions));
@@ -344,6 +353,9 @@ impl Worker {
             self.refresh_at = Instant::now();
         }
         self.seen = pod.clone();
+        self.pulls.retain(|name, pull| {
+            crate::pod::any_container(pod, name).is_some_and(|it| it.image.as_ref() == Some(&pull.reference))
+        });
         // The back-offs of a container are those of its image.
         for container in crate::pod::init_containers(pod).iter().chain(crate::pod::containers(pod)) {
             if self.memory.images.get(&container.name).is_some_and(|tried| Some(tried) != container.image.as_ref()) {
@@ -430,9 +442,9 @@ impl Worker {
         }
     }
 
-    /// Carries actions out in their order; a failure ends the round.
+    /// Carries actions out in their order; a failure ends the round. No container starts before one whose pull goes on.
     async fn act(&mut self, pod: &Arc<Pod>, actions: Vec<Action>) -> Acted {
-        let mut acted = Acted::Nothing;
+        let (mut acted, mut is_pulling) = (Acted::Nothing, false);
         for action in actions {
             let done = match action {
                 Action::CreateSandbox | Action::Start { .. } if self.leave_sick_node(pod) => return Acted::Changed,
@@ -441,8 +453,15 @@ impl Worker {
                     true
                 }
                 Action::RemoveSandbox => self.remove_sandbox().await,
+                Action::Start { name, .. }
+                    if is_pulling || self.pulls.get(&name).is_some_and(image::Pull::is_running) =>
+                {
+                    is_pulling = true;
+                    continue;
+                }
                 Action::Start { name, attempt } => {
                     self.start(pod, &name, attempt).await;
+                    is_pulling = self.pulls.contains_key(&name);
                     true
                 }
                 Action::Terminate { id, name, grace, message } => {

@@ -72,7 +72,7 @@ async fn read_secret(
     let namespace = reference.namespace.as_deref().filter(|namespace| !namespace.is_empty());
     let api: Api<Secret> = Api::namespaced(client.clone(), namespace.unwrap_or(crate::pod::namespace(pod)));
     let name = reference.name.as_deref().unwrap_or_default();
-    let secret = api.get(name).await.map_err(|source| VolumeError::Api { what: format!("secret {name:?}"), source })?;
+    let secret = api.get(name).await.map_err(VolumeError::api("secret", name))?;
     let values = secret.data.unwrap_or_default().into_iter();
     Ok(values.map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned())).collect())
 }

@@ -95,7 +95,7 @@ pub(super) async fn request(
     let answer = api
         .create_token_request(account, &PostParams::default(), &request)
         .await
-        .map_err(|source| VolumeError::Api { what: what(), source })?;
+        .map_err(|cause| VolumeError::Api { what: what(), cause })?;
     let granted = answer.spec.and_then(|spec| spec.expiration_seconds).unwrap_or(asked);
     let status = answer.status.unwrap_or_default();
     match (status.token, status.expiration_timestamp) {

@@ -91,3 +91,11 @@ async fn a_sub_path_that_is_not_the_container_s_own_is_refused() {
         assert_eq!(fixture.mounts().unwrap_err().0, expected);
     }
 }
+
+#[test]
+fn a_refusal_of_the_api_is_told_once_and_in_its_own_words() {
+    let status = json!({ "status": "Failure", "message": "no pod uses it", "reason": "Forbidden", "code": 403 });
+    let error = VolumeError::api("secret", "key")(kube::Error::Api(serde_json::from_value(status).unwrap()));
+    assert_eq!(error.to_string(), "cannot read secret \"key\": no pod uses it");
+    assert!(std::error::Error::source(&error).is_none(), "a FailedMount Event would append it");
+}

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 
-use super::{Host, is_ready, on_a_host, path};
+use super::{Host, demo, is_ready, on_a_host, path};
 
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
@@ -72,9 +72,22 @@ fn a_pull_that_takes_long_says_why_and_needs_no_back_off() {
         status.send_replace(StatusCode::TOO_MANY_REQUESTS);
         host.create("web", json!({ "containers": [{ "name": "a", "image": image }] }));
         host.create("late", json!({ "activeDeadlineSeconds": 2, "containers": [{ "name": "a", "image": image }] }));
+        // The first container becomes ready only after the second one's pull has begun.
+        let (mut first, mut last) = (demo(&["serve"]), demo(&["sleep", "600"]));
+        first["readinessProbe"] =
+            json!({ "tcpSocket": { "port": 8080 }, "initialDelaySeconds": 1, "periodSeconds": 1 });
+        last["name"] = json!("c");
+        host.create("three", json!({ "containers": [first, { "name": "b", "image": image }, last] }));
         host.until("late", "failed during its pull", |pod| pod["status"]["reason"] == "DeadlineExceeded").await;
         let says_why = |message: &String| message.contains("repeated requests") && message.contains("retry after 7 s");
         host.until("web", "explained", |_| host.api.events("web", "message").iter().any(says_why)).await;
+        let three = host.until("three", "ready in part", |pod| container(pod)["ready"] == true).await;
+        assert!(
+            three["status"]["containerStatuses"][2]["state"]["waiting"].is_object(),
+            "the order is kept: {three:#}"
+        );
+        host.api.patch(&path("three"), &json!({ "spec": { "activeDeadlineSeconds": 1 } }));
+        host.until("three", "failed by a new deadline", |pod| pod["status"]["reason"] == "DeadlineExceeded").await;
         status.send_replace(StatusCode::OK);
         host.until("web", "ready", is_ready).await;
         let reasons = host.api.reasons("web");

@@ -9,6 +9,8 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, ImageVolumeSource, Pod, VolumeMount};
 use node_agent_runtime::image::{Error, Image, PullPolicy, PullSecret, Pulled, Pulling, Reference, volumes};
 use node_agent_runtime::runtime::{ContainerSpec, Mount};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::Worker;
 use super::sandbox::chain;
@@ -20,6 +22,8 @@ const LOCAL_RETRY: SignedDuration = SignedDuration::from_secs(10);
 /// A pull's Events about its progress come after this, and then four times as far apart up to the second. A pod has only
 /// one Event in five minutes after its first 25, and `Pulled` and `Started` must not be dropped.
 const PROGRESS_GAPS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
+/// After this, the worker looks after the rest of the pod while a pull goes on.
+const PULL_WAIT: Duration = super::REPLACEMENT_GAP;
 /// The longest that a registry's `Retry-After` keeps a pod in back-off.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(900);
 
@@ -36,33 +40,55 @@ impl From<Error> for Missing {
     }
 }
 
+/// A pull that goes on while the worker does other things. Dropping it gives it up.
+pub(super) struct Pull {
+    pub(super) reference: String,
+    /// Cancelled before the worker is woken.
+    ended: CancellationToken,
+    /// Returns also how long it took.
+    task: AbortOnDropHandle<Result<(Pulled, Duration), Missing>>,
+}
+
+impl Pull {
+    pub(super) fn is_running(&self) -> bool {
+        !self.ended.is_cancelled()
+    }
+}
+
 impl Worker {
-    /// The unpacked image, with the `imageID` of the pod's status as its id. `None` when the pod was told to stop
-    /// meanwhile or has reached its deadline, or the container was given another image.
+    /// The unpacked image, with the `imageID` of the pod's status as its id. `None` when the pod was told to stop or has
+    /// changed meanwhile, or the pull takes long. It then goes on in `pulls`, where a later call finds it.
     pub(super) async fn image(&mut self, pod: &Pod, container: &Container) -> Option<Result<Arc<Image>, Failure>> {
-        let reference = container.image.as_deref().unwrap_or_default();
+        let (name, reference) = (&container.name, container.image.as_deref().unwrap_or_default());
         let policy = pull_policy(container.image_pull_policy.as_deref(), reference);
-        self.obtain(pod, &container.name, reference, policy).await
+        let mut pull = self.pulls.remove(name).filter(|pull| pull.reference == reference);
+        let result = self.obtain(pod, name, (reference, policy), &mut pull, PULL_WAIT).await;
+        self.pulls.extend(pull.filter(|_| result.is_none()).map(|pull| (name.clone(), pull)));
+        result
     }
 
-    /// An image for the container `name`, with the Events about it.
+    /// An image for the container `name`, with the Events about it. It waits at most `patience` for a pull.
     async fn obtain(
         &mut self,
         pod: &Pod,
         name: &str,
-        reference: &str,
-        policy: PullPolicy,
+        (reference, policy): (&str, PullPolicy),
+        pull: &mut Option<Pull>,
+        patience: Duration,
     ) -> Option<Result<Arc<Image>, Failure>> {
         let mut desired = self.desired.clone();
-        let image_of = |pod: &Pod| any_container(pod, name).and_then(|container| container.image);
-        let image = image_of(pod);
-        let stop = desired.wait_for(|desired| desired.is_stopping() || image_of(&desired.pod) != image);
+        let terms_of = |pod: &Pod| {
+            let image = any_container(pod, name).and_then(|container| container.image);
+            (image, pod.spec.as_ref().and_then(|spec| spec.active_deadline_seconds))
+        };
+        let terms = terms_of(pod);
+        let stop = desired.wait_for(|desired| desired.is_stopping() || terms_of(&desired.pod) != terms);
         let left = plan::active_deadline(pod, &self.status).map(|deadline| deadline.duration_since(self.clock.now()));
         if left.is_some_and(|left| !left.is_positive()) {
             return None;
         }
         let result = tokio::select! {
-            result = self.ensure(pod, name, reference, policy) => result,
+            result = self.ensure(pod, name, (reference, policy), pull, patience) => result.transpose()?,
             _ = stop => return None,
             () = tokio::time::sleep(left.unwrap_or_default().unsigned_abs()), if left.is_some() => return None,
         };
@@ -78,33 +104,39 @@ impl Worker {
         }))
     }
 
-    /// The image, and the message of the Event `Pulled`.
+    /// The image, and the message of the Event `Pulled`; `None` while `pull` goes on.
     async fn ensure(
         &self,
         pod: &Pod,
         name: &str,
-        reference: &str,
-        policy: PullPolicy,
-    ) -> Result<(Arc<Image>, String), Missing> {
+        (reference, policy): (&str, PullPolicy),
+        pull: &mut Option<Pull>,
+        patience: Duration,
+    ) -> Result<Option<(Arc<Image>, String)>, Missing> {
         let images = &self.context.images;
-        let present = || format!("Container image \"{reference}\" already present on machine");
-        let secrets = self.pull_secrets(pod).await;
-        // Containers restart also while no master answers: the pod has shown its secrets for this image before.
-        if secrets.api_failed
-            && policy != PullPolicy::Always
-            && let Some(image) = images.get(reference).await?.filter(|image| self.has_run(image))
-        {
-            return Ok((image, present()));
-        }
-        if let Some(image) = images.usable(reference, policy, &secrets.found).await? {
-            return Ok((image, present()));
-        }
-        self.events.tell_of(name, "Pulling", format!("Pulling image \"{reference}\""));
-        let began = Instant::now();
-        let last = self.last_image(name, reference, &secrets.found).await;
-        let pulling = images.begin_pull(reference, policy, &secrets.found, last)?;
-        let Pulled { image, sources, warnings, registry_failure, other_platform, .. } =
-            self.follow(name, reference, &pulling).await?;
+        let present = |image| Ok(Some((image, format!("Container image \"{reference}\" already present on machine"))));
+        let pull = match pull {
+            Some(pull) => pull,
+            None => {
+                let secrets = self.pull_secrets(pod).await;
+                // Containers restart also while no master answers: the pod has shown its secrets for this image before.
+                if secrets.api_failed
+                    && policy != PullPolicy::Always
+                    && let Some(image) = images.get(reference).await?.filter(|image| self.has_run(image))
+                {
+                    return present(image);
+                }
+                if let Some(image) = images.usable(reference, policy, &secrets.found).await? {
+                    return present(image);
+                }
+                self.events.tell_of(name, "Pulling", format!("Pulling image \"{reference}\""));
+                let last = self.last_image(name, reference, &secrets.found).await;
+                pull.insert(self.follow(name, reference, images.begin_pull(reference, policy, &secrets.found, last)?))
+            }
+        };
+        let Ok(ended) = tokio::time::timeout(patience, &mut pull.task).await else { return Ok(None) };
+        let ended = ended.map_err(|error| Error::Pull { image: reference.to_owned(), message: error.to_string() })?;
+        let (Pulled { image, sources, warnings, registry_failure, other_platform, .. }, time) = ended?;
         if let Some(why) = other_platform {
             let message = format!("Image \"{reference}\" may fail with \"exec format error\": {why}");
             self.events.warn_of(name, "OtherPlatform", message);
@@ -116,25 +148,35 @@ impl Worker {
             let digest = image.repo_digest.as_ref().unwrap_or(&image.id);
             let message = format!("Restarting from {digest}, since \"{reference}\" cannot be pulled: {why}");
             self.events.warn_of(name, "RegistryUnavailable", message);
-            return Ok((image, present()));
+            return present(image);
         }
-        let (time, size) = (began.elapsed(), image.size);
+        let size = image.size;
         let source = if sources.is_empty() { "this node".to_owned() } else { sources.join(", ") };
         let pulled = format!("Successfully pulled image \"{reference}\" in {time:.3?}. Image size: {size} bytes.");
-        Ok((image, format!("{pulled} Source: {source}.")))
+        Ok(Some((image, format!("{pulled} Source: {source}."))))
     }
 
-    /// Waits for a pull, with Events about its progress. They begin later for a pod that has been in back-off.
-    async fn follow(&self, name: &str, reference: &str, pulling: &Pulling) -> Result<Pulled, Missing> {
+    /// Carries a pull on, with Events about its progress. They begin later for a pod that has been in back-off.
+    fn follow(&self, name: &str, reference: &str, pulling: Pulling) -> Pull {
         let mut gap = self.memory.pulls.delay(reference).unsigned_abs().max(PROGRESS_GAPS.0);
-        let mut finish = std::pin::pin!(pulling.finish());
-        loop {
-            if let Ok(result) = tokio::time::timeout(gap, &mut finish).await {
-                return result.map_err(|error| Missing { error, retry_after: pulling.progress().retry_after });
-            }
-            self.events.tell_of(name, "PullProgress", format!("Image \"{reference}\": {}", pulling.progress()));
-            gap = (gap * 4).min(PROGRESS_GAPS.1);
-        }
+        let (name, image, events, wake) =
+            (name.to_owned(), reference.to_owned(), self.events.clone(), self.wake.clone());
+        let ended = CancellationToken::new();
+        let (began, end) = (Instant::now(), ended.clone().drop_guard());
+        let task = tokio::spawn(async move {
+            let mut finish = std::pin::pin!(pulling.finish());
+            let result = loop {
+                if let Ok(result) = tokio::time::timeout(gap, &mut finish).await {
+                    break result.map_err(|error| Missing { error, retry_after: pulling.progress().retry_after });
+                }
+                events.tell_of(&name, "PullProgress", format!("Image \"{image}\": {}", pulling.progress()));
+                gap = (gap * 4).min(PROGRESS_GAPS.1);
+            };
+            drop(end);
+            wake.notify_one();
+            result.map(|pulled| (pulled, began.elapsed()))
+        });
+        Pull { reference: reference.to_owned(), ended, task: AbortOnDropHandle::new(task) }
     }
 
     /// The pulled image that the container last ran under this reference. The status remembers it through a reboot.
@@ -157,7 +199,7 @@ impl Worker {
     }
 
     fn image_failed(&mut self, name: &str, reference: &str, Missing { error, retry_after }: &Missing) -> Failure {
-        let (event, mut message) = match error {
+        let (event, message) = match error {
             Error::InvalidName { .. } => ("InspectFailed", chain(error)),
             Error::NeverPull(_) => (
                 "ErrImageNeverPull",
@@ -165,12 +207,14 @@ impl Worker {
             ),
             _ => ("Failed", chain(error)),
         };
-        if let Some(archive) = self.context.images.import_failure().filter(|_| event != "InspectFailed") {
-            message = format!("{message}; an archive on this node was not imported: {archive}");
-        }
+        let archive = self.context.images.import_failure().filter(|_| event != "InspectFailed");
+        let archive = archive.map(|it| format!("; an archive on this node was not imported: {it}")).unwrap_or_default();
+        // The error's own text begins with "failed to pull image".
+        let cause = if let Error::Pull { message: cause, .. } = error { cause } else { &message };
+        let (cause, message) = (format!("{cause}{archive}"), format!("{message}{archive}"));
         let failure = if event == "Failed" {
-            self.events.warn_of(name, event, format!("Failed to pull image \"{reference}\": {message}"));
-            let waiting = ("ImagePullBackOff".to_owned(), format!("Back-off pulling image \"{reference}\": {message}"));
+            self.events.warn_of(name, event, format!("Failed to pull image \"{reference}\": {cause}"));
+            let waiting = ("ImagePullBackOff".to_owned(), format!("Back-off pulling image \"{reference}\": {cause}"));
             let asked = SignedDuration::try_from(RETRY_AFTER_MAX.min(*retry_after)).unwrap_or_default();
             let delay = self.memory.pulls.fail(reference).max(asked);
             Failure { waiting: Some(waiting), ..self.retry(error.reason(), message, delay) }
@@ -227,7 +271,7 @@ impl Worker {
         }
         let reference = source.reference.as_deref().unwrap_or_default();
         let policy = pull_policy(source.pull_policy.as_deref(), reference);
-        let Some(image) = self.obtain(pod, container, reference, policy).await else {
+        let Some(image) = self.obtain(pod, container, (reference, policy), &mut None, Duration::MAX).await else {
             return Err(self.retry("ContainerCreating", String::new(), SignedDuration::ZERO));
         };
         let (image, to) = (image?, tree.clone());

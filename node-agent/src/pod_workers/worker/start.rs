@@ -67,7 +67,7 @@ impl Worker {
                 self.fail_start(name, failure);
                 return;
             }
-            // The pod is to stop; the pull was given up.
+            // A later round comes back to the pull, unless the pod is to stop.
             None => return,
         };
         let mut spec = match self.container_spec(pod, &container, attempt, image).await {
@@ -290,7 +290,7 @@ impl Worker {
     pub(super) async fn sources(&self, pod: &Pod, container: &Container) -> Result<Sources, ConfigError> {
         let (config_maps, secrets) = environment::references(container);
         let failed = |kind: &str, name: &str, error: &kube::Error| {
-            ConfigError(format!("cannot read {kind} \"{name}\": {error}"))
+            ConfigError(format!("cannot read {kind} \"{name}\": {}", crate::volumes::in_words(error)))
         };
         let (mut sources, mut budget) = (Sources::default(), Budget::of_sources());
         for name in config_maps {

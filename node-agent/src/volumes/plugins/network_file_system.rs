@@ -43,7 +43,7 @@ impl NetworkFileSystem {
         let namespace = source.endpoints_namespace.as_deref().unwrap_or(crate::pod::namespace(pod));
         let api: Api<Endpoints> = Api::namespaced(self.config.client.clone(), namespace);
         let what = format!("the Endpoints {namespace}/{}, which must list the GlusterFS servers", source.endpoints);
-        let endpoints = api.get(&source.endpoints).await.map_err(|source| VolumeError::Api { what, source })?;
+        let endpoints = api.get(&source.endpoints).await.map_err(|cause| VolumeError::Api { what, cause })?;
         let addresses = endpoints.subsets.into_iter().flatten().flat_map(|subset| subset.addresses.unwrap_or_default());
         Ok(addresses.filter_map(|address| address.ip.parse().ok()).collect())
     }
