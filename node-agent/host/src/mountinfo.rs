@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStringExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The mount table of this process.
 pub const PATH: &str = "/proc/self/mountinfo";
@@ -32,18 +32,27 @@ pub fn read() -> io::Result<Vec<Mount>> {
 
 /// Takes bytes, because any mount on the machine may have a path that is not UTF-8. Skips lines that are incomplete.
 pub fn parse(table: &[u8]) -> Vec<Mount> {
-    table.split(|byte| *byte == b'\n').filter_map(parse_line).collect()
+    table.split(|byte| *byte == b'\n').filter_map(parse_line).map(|(mount, _)| mount).collect()
 }
 
-fn parse_line(line: &[u8]) -> Option<Mount> {
+/// The mount that contains `path`, which must have no symbolic links, and whether it is a slave: one that receives another's mounts.
+pub fn containing(table: &[u8], path: &Path) -> Option<(Mount, bool)> {
+    let all = table.split(|byte| *byte == b'\n').filter_map(parse_line);
+    // Of mounts at the same place, the last is on top.
+    all.filter(|(mount, _)| path.starts_with(&mount.point)).max_by_key(|(mount, _)| mount.point.components().count())
+}
+
+/// Returns also whether the mount is a slave.
+fn parse_line(line: &[u8]) -> Option<(Mount, bool)> {
     let mut fields = line.split(|byte| *byte == b' ');
     let (root, point) = (unescape(fields.nth(3)?), unescape(fields.next()?));
     let is_read_only = fields.next()?.split(|byte| *byte == b',').any(|option| option == b"ro");
     let optional = Vec::from_iter(fields.by_ref().take_while(|field| *field != b"-"));
     let is_shared = optional.iter().any(|field| field.starts_with(b"shared:"));
+    let is_slave = optional.iter().any(|field| field.starts_with(b"master:"));
     let file_system = String::from_utf8_lossy(fields.next()?).into_owned();
     let options = String::from_utf8_lossy(fields.nth(1)?).split(',').map(str::to_owned).collect();
-    Some(Mount { root, point, is_read_only, is_shared, file_system, options })
+    Some((Mount { root, point, is_read_only, is_shared, file_system, options }, is_slave))
 }
 
 /// The kernel writes white space and backslashes as a backslash and three octal digits.

@@ -8,8 +8,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, MsFlags};
-use node_agent_host::mount_point;
-use node_agent_host::mountinfo::{self, Mount};
+use node_agent_host::{mount_point, mountinfo};
 use parking_lot::Mutex;
 
 /// The path in drivers' manifests.
@@ -71,7 +70,7 @@ impl KubeletDir {
         if *is_shared {
             return Ok(());
         }
-        if !has_shared_propagation(&mountinfo::read()?, &self.root) {
+        if !has_shared_propagation(&std::fs::read(mountinfo::PATH)?, &self.root) {
             let (root, none) = (self.root.as_path(), None::<&str>);
             if !mount_point::is_mounted(root)? {
                 std::fs::write(&self.marker, "")?;
@@ -118,10 +117,8 @@ pub(super) fn remove_empty_tree(top: &Path, depth: usize) {
 }
 
 /// Whether the mount that contains `path` is shared.
-fn has_shared_propagation(mounts: &[Mount], path: &Path) -> bool {
-    let above = mounts.iter().filter(|mount| path.starts_with(&mount.point));
-    // Of mounts at the same place, the last is on top.
-    above.max_by_key(|mount| mount.point.components().count()).is_some_and(|mount| mount.is_shared)
+fn has_shared_propagation(table: &[u8], path: &Path) -> bool {
+    mountinfo::containing(table, path).is_some_and(|(mount, _)| mount.is_shared)
 }
 
 #[cfg(test)]
@@ -134,7 +131,7 @@ mod tests {
                      2 1 8:2 / /var/my\\040data rw - ext4 shared:disk rw\n\
                      3 1 8:3 / /srv rw - ext4 /dev/c rw\n\
                      4 3 8:3 / /srv rw master:2 shared:3 - ext4 /dev/c rw\n";
-        let is_shared = |path| has_shared_propagation(&mountinfo::parse(table.as_bytes()), Path::new(path));
+        let is_shared = |path| has_shared_propagation(table.as_bytes(), Path::new(path));
         assert_eq!(["/var/lib", "/var/my data/kubelet", "/srv"].map(is_shared), [true, false, true]);
     }
 
@@ -149,7 +146,7 @@ mod tests {
         assert_eq!(directory.on_node(Path::new("/var/lib/kubelet-other")), None);
 
         directory.share().unwrap();
-        assert!(has_shared_propagation(&mountinfo::read().unwrap(), &location));
+        assert!(has_shared_propagation(&std::fs::read(mountinfo::PATH).unwrap(), &location));
         create_private(&location.join("plugins/a/empty")).unwrap();
         std::fs::write(location.join("plugins/state"), "a driver's").unwrap();
         KubeletDir::open(&state).unwrap().remove().unwrap();

@@ -4,6 +4,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Container, HostPathVolumeSource, Pod, Volume, VolumeMount};
+use node_agent_host::mountinfo;
 use node_agent_runtime::runtime::{Mount, Propagation};
 
 use super::{Directories, atomic_writer, declared, fs_group, host_path, is_api_data, sub_path};
@@ -16,6 +17,8 @@ pub(crate) struct Prepared {
     pub(crate) mounts: Vec<Mount>,
     /// The sources of `subPath` mounts. They must stay open until the container has started.
     pub(crate) handles: Vec<OwnedFd>,
+    /// One for each `mountPropagation` that can have no effect on this node.
+    pub(crate) warnings: Vec<String>,
 }
 
 /// A mount as far as nesting is concerned.
@@ -65,7 +68,13 @@ pub(crate) fn of_container(
         };
         let api_data = (part.is_none() && is_api_data(volume)).then_some(directory.as_path());
         placed.push(Placed { target: target.clone(), is_file: !source.is_dir(), api_data });
-        prepared.mounts.push(bind(mount, volume, source, target));
+        let bind = bind(mount, volume, source, target);
+        if bind.propagation != Propagation::Private
+            && let (Ok(table), Ok(source)) = (std::fs::read(mountinfo::PATH), bind.source.canonicalize())
+        {
+            prepared.warnings.extend(propagation_warning(&table, &mount.name, &source, bind.propagation));
+        }
+        prepared.mounts.push(bind);
     }
     create_mount_points(&placed, fs_group(pod).ok().flatten())?;
     Ok(prepared)
@@ -84,6 +93,19 @@ fn bind(mount: &VolumeMount, volume: &Volume, source: PathBuf, target: PathBuf) 
             _ => Propagation::Private,
         },
     }
+}
+
+/// Only a warning: most charts that ask for propagation, such as node-exporter's, are of use without it.
+fn propagation_warning(table: &[u8], volume: &str, source: &Path, propagation: Propagation) -> Option<String> {
+    let (mount, is_slave) = mountinfo::containing(table, source)?;
+    if mount.is_shared || (is_slave && propagation == Propagation::HostToContainer) {
+        return None;
+    }
+    let (source, point) = (source.display(), mount.point.display());
+    Some(format!(
+        "mountPropagation {propagation:?} of volume {volume:?} does not work: {source} is on the mount {point}, which is \
+         not shared. Run `mount --make-rshared {point}` on the node, and then delete the pod"
+    ))
 }
 
 /// A `mountPath` as an absolute path without `.` and `..`; a relative one starts at the root.
@@ -134,4 +156,20 @@ fn create_mount_points(placed: &[Placed<'_>], fs_group: Option<u32>) -> Result<(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn propagation_needs_a_shared_mount_or_for_one_direction_a_slave() {
+        let table = b"1 0 8:1 / / rw shared:1 - ext4 /dev/a rw\n\
+                      2 1 8:2 / /slave rw master:2 - ext4 /dev/b rw\n\
+                      3 1 8:3 / /private rw - ext4 /dev/c rw\n";
+        for (path, expected) in [("/a", [false, false]), ("/slave/a", [false, true]), ("/private/a", [true, true])] {
+            let warns = |propagation| propagation_warning(table, "v", Path::new(path), propagation).is_some();
+            assert_eq!([Propagation::HostToContainer, Propagation::Bidirectional].map(warns), expected, "{path}");
+        }
+    }
 }

@@ -61,6 +61,32 @@ fn an_empty_dir_that_is_deleted_on_the_node_comes_back_for_the_next_start() {
     });
 }
 
+#[test]
+fn propagation_gets_a_warning_from_a_private_mount_and_none_from_the_kubelet_directory() {
+    on_a_host(|| async {
+        let host = Host::new();
+        let (private, none) = (host.dir.path().join("private"), None::<&str>);
+        fs::create_dir(&private).unwrap();
+        node_agent_host::mount_point::bind(&private, &private).unwrap();
+        nix::mount::mount(none, &private, none, nix::mount::MsFlags::MS_PRIVATE, none).unwrap();
+        let mut container = demo(&["serve"]);
+        let mount =
+            |name| json!({ "name": name, "mountPath": format!("/{name}"), "mountPropagation": "HostToContainer" });
+        container["volumeMounts"] = json!([mount("pods"), mount("private")]);
+        let volumes = json!([
+            { "name": "pods", "hostPath": { "path": "/var/lib/kubelet/pods" } },
+            { "name": "private", "hostPath": { "path": private } },
+        ]);
+        host.create("a", json!({ "containers": [container], "volumes": volumes }));
+        let fix = format!("mount --make-rshared {}", private.display());
+        let said = |part: &str| host.api.events("a", "message").iter().any(|text| text.contains(part));
+        host.until("a", "ready and warned", |pod| is_ready(pod) && said(&fix)).await;
+        assert!(!said("volume \"pods\""));
+        node_agent_host::mount_point::detach(&private).unwrap();
+        host.end().await;
+    });
+}
+
 fn entries(directory: &std::path::Path) -> usize {
     fs::read_dir(directory).map_or(0, Iterator::count)
 }

@@ -161,7 +161,7 @@ impl Worker {
                 mount.read_only = Some(true);
             }
         }
-        let devices = self.device_mounts(&container)?;
+        let (name, devices) = (container.name.clone(), self.device_mounts(&container)?);
         // These may lie on a network file system that hangs.
         let may_hang = volumes::in_use(pod).any(|volume| volume.host_path.is_some() || volumes::is_managed(volume));
         let mut prepared = if may_hang {
@@ -177,6 +177,9 @@ impl Worker {
         } else {
             container_mounts(pod, &container, &self.volumes.directories, variables)?
         };
+        for warning in prepared.warnings {
+            self.events.warn_of(&name, "MountNotShared", warning);
+        }
         self.volumes.handles = prepared.handles;
         prepared.mounts.extend(devices);
         Ok(prepared.mounts)
