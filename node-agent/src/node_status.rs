@@ -63,6 +63,7 @@ pub(crate) struct Inputs {
     pub(crate) eviction: Arc<EvictionManager>,
     pub(crate) images: Images,
     pub(crate) network: Arc<PodNetwork>,
+    pub(crate) recorder: client::EventRecorder,
     pub(crate) runtime: Runtime,
     /// The values of `--oci-runtime`.
     pub(crate) oci_runtimes: Vec<String>,
@@ -119,9 +120,7 @@ pub(crate) async fn try_register(inputs: &Inputs) -> Result<String, kube::Error>
             for taint in taints.iter().filter(|taint| set.iter().all(|other| other.key != taint.key)) {
                 tracing::warn!(key = taint.key, "the node is registered already: add this taint with `kubectl taint`");
             }
-            if let Some(advice) = inputs.cloud.advice(&node) {
-                tracing::warn!("{advice}");
-            }
+            inputs.cloud.apply_to(&nodes, &node, &inputs.recorder).await;
             let present = node.metadata.labels.clone().unwrap_or_default();
             let is_current = labels.iter().all(|(key, value)| present.get(key).map(String::as_str) == value.as_str());
             let is_annotated =

@@ -193,6 +193,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
         eviction: context.eviction.clone(),
         images: context.images.clone(),
         network: context.network.clone(),
+        recorder: context.recorder.clone(),
         runtime: context.runtime.clone(),
         oci_runtimes: context.options.security.oci_runtime.clone(),
     };

@@ -3,16 +3,23 @@
 //! The controller lists what it likes in the status. The masters and other nodes reach the agent by the annotation (decision 125).
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use apimachinery::node_network::PROVIDED_ADDRESSES;
-use k8s_openapi::api::core::v1::{Node, NodeStatus, Taint};
+use client::EventRecorder;
+use client::event_recorder::{Note, Severity};
+use k8s_openapi::api::core::v1::{Node, NodeStatus, ObjectReference, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::Api;
+use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 
 use crate::options::Options;
 
 /// A cloud controller initialises only the nodes that have this taint, and then removes it.
 const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
+/// A webhook for updates of Nodes may wait for a pod of this node, so the registration goes on without the provider ID.
+const PATCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// See the module's documentation.
 #[derive(Debug, Clone)]
@@ -43,13 +50,32 @@ impl Cloud {
         }
     }
 
+    /// Gives an existing Node the provider ID if it has none, and warns of what else the flags cannot change.
+    pub(super) async fn apply_to(&self, nodes: &Api<Node>, node: &Node, recorder: &EventRecorder) {
+        let name = node.metadata.name.as_deref().unwrap_or_default();
+        let has_id = node.spec.as_ref().and_then(|spec| spec.provider_id.as_deref()).is_some_and(|id| !id.is_empty());
+        if let Some(id) = self.provider_id.as_ref().filter(|_| !has_id) {
+            let (parameters, patch) = (PatchParams::default(), Patch::Merge(json!({ "spec": { "providerID": id } })));
+            match tokio::time::timeout(PATCH_TIMEOUT, nodes.patch(name, &parameters, &patch)).await {
+                Ok(Ok(_)) => return tracing::info!(id, "set the node's provider ID"),
+                Ok(Err(error)) => tracing::warn!(%error, "cannot set the node's provider ID"),
+                Err(_) => tracing::warn!("cannot set the node's provider ID: no response"),
+            }
+        }
+        let Some(message) = self.advice(node) else { return };
+        tracing::warn!("{message}");
+        let name = Some(name.to_owned());
+        let about = ObjectReference { kind: Some("Node".to_owned()), uid: name.clone(), name, ..Default::default() };
+        recorder.record(Note { about, severity: Severity::Warning, reason: "CloudFlagNotApplied".to_owned(), message });
+    }
+
     /// What an administrator has to do about a Node that was registered with other flags.
-    pub(super) fn advice(&self, node: &Node) -> Option<String> {
+    fn advice(&self, node: &Node) -> Option<String> {
         let (name, spec) = (node.metadata.name.as_deref()?, node.spec.as_ref()?);
         let is_tainted = spec.taints.iter().flatten().any(|taint| taint.key == UNINITIALIZED);
         let fix = match (spec.provider_id.as_deref().filter(|id| !id.is_empty()), &self.provider_id) {
             (Some(set), Some(wanted)) if set != wanted => {
-                format!("its provider ID stays {set}. For another, delete the Node and join again")
+                format!("its provider ID stays {set}. For --provider-id {wanted}, delete the Node and join again")
             }
             (None, Some(wanted)) => {
                 let patch = json!({ "spec": { "providerID": wanted } });

@@ -10,7 +10,7 @@ pub(crate) struct CloudOptions {
     /// `external`: a new node is tainted until a cloud controller initialises it, and that controller sets its addresses
     #[arg(long, value_name = "NAME", value_parser = provider)]
     cloud_provider: Option<String>,
-    /// This machine's ID in its cloud, such as hcloud://123; set when the node registers [default: the cloud controller's]
+    /// This machine's ID in its cloud, such as hcloud://123; set if the Node has none [default: the cloud controller's]
     #[arg(long, value_name = "ID", value_parser = provider_id)]
     pub(crate) provider_id: Option<String>,
 }

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod cloud;
 mod cni;
 mod devices;
 mod eviction;
@@ -21,6 +22,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use clap::{Args as _, FromArgMatches as _};
 use client::tls::ServerCertificate;
 use futures_util::TryStreamExt;
 use nix::sched::CloneFlags;
@@ -46,6 +48,8 @@ struct Host {
     machine_shutdown: CancellationToken,
     disabled: client::built_in::Disabled,
     var_log: Option<PathBuf>,
+    /// The agent's command line.
+    flags: Vec<&'static str>,
 }
 
 impl Drop for Host {
@@ -82,6 +86,7 @@ impl Host {
             machine_shutdown: CancellationToken::new(),
             disabled: client::built_in::Disabled::default(),
             var_log: None,
+            flags: Vec::new(),
         };
         host.start();
         host
@@ -117,7 +122,8 @@ impl Host {
 
     fn start(&mut self) {
         let stop = CancellationToken::new();
-        let mut options = node_agent::Options::default();
+        let command = node_agent::Options::augment_args(clap::Command::new("agent").no_binary_name(true));
+        let mut options = node_agent::Options::from_arg_matches(&command.get_matches_from(&self.flags)).unwrap();
         self.machine_shutdown = CancellationToken::new();
         options.service.machine_shutdown = self.machine_shutdown.clone();
         options.disabled = self.disabled;
@@ -283,6 +289,8 @@ fn pods_end_crash_and_wait_as_kubernetes_says() {
         assert!(looping["status"]["containerStatuses"][0]["restartCount"].as_i64() >= Some(1));
         host.until("pull", "in ImagePullBackOff", waiting("ImagePullBackOff")).await;
         assert_eq!(host.pod("pull")["status"]["phase"], "Pending");
+        let says_it_once = |text: &String| text.starts_with("Failed to pull") && !text.contains("failed to pull");
+        host.until("pull", "explained", |_| host.api.events("pull", "message").iter().any(says_it_once)).await;
         let broken = host.until("broken", "Failed", has_phase("Failed")).await;
         assert_eq!(broken["status"]["containerStatuses"][0]["state"]["terminated"]["reason"], "StartError");
         host.end().await;
