@@ -101,6 +101,10 @@ impl Audience {
     /// How long events gather after a watcher was told some: a write costs more than an event. The first after a pause never
     /// waits, nor does a watcher who is alone.
     pub(crate) fn pace(&self) -> Duration {
+        // Each node has such an audience to itself, and all of them get the same events.
+        if self.selection.narrowed.is_some() {
+            return PACE_MAX;
+        }
         let others = u32::try_from(self.signal.receiver_count().saturating_sub(1)).unwrap_or(u32::MAX);
         (PACE_A_WATCHER * others).min(PACE_MAX)
     }

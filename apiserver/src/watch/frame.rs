@@ -41,6 +41,8 @@ pub(crate) struct Cached {
     frames: Mutex<Vec<(Form, Bytes)>>,
     /// The event after a conversion webhook.
     pub(crate) converted: OnceLock<Arc<Event>>,
+    /// Whether the change is hidden from watchers whose selection is narrowed.
+    is_hidden: OnceLock<bool>,
 }
 
 /// What the event means to somebody who watches `selection` in `namespace`; `None` when nothing.
@@ -52,11 +54,18 @@ pub(crate) fn meaning(event: &Event, namespace: &str, selection: &Selection) -> 
     };
     match (wanted(&event.previous), wanted(&event.object)) {
         (false, true) => Some(Meaning::Added),
-        (true, true) => Some(Meaning::Modified),
+        (true, true) => (!is_hidden(event, selection)).then_some(Meaning::Modified),
         // An object that left the selection is shown as it was, at the revision at which it left.
         (true, false) => Some(Meaning::Deleted),
         (false, false) => None,
     }
+}
+
+fn is_hidden(event: &Event, selection: &Selection) -> bool {
+    let (Some(narrowed), Some(old), Some(new)) = (&selection.narrowed, &event.previous, &event.object) else {
+        return false;
+    };
+    new.header().name != narrowed.own && *event.cached.is_hidden.get_or_init(|| (narrowed.look_alike)(old, new))
 }
 
 /// The frame of an event, made at most once for each form.

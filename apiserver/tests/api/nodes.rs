@@ -207,9 +207,20 @@ async fn an_agent_learns_only_the_routes_of_other_nodes() {
 
         let version = list["metadata"]["resourceVersion"].as_str().unwrap();
         let mut watch = api.open(request(&format!("watch=true&resourceVersion={version}"), header)).await.into_body();
-        api.merge("/api/v1/nodes/two", &json!({ "metadata": { "labels": { "by": header.0 } } })).await.expect(200);
-        let line = tokio::time::timeout(SOON, watch.frame()).await.unwrap().unwrap().unwrap().into_data().unwrap();
-        is_narrow(&serde_json::from_slice::<Value>(&line).unwrap()["object"]);
+        let mut seen = async || {
+            let line = tokio::time::timeout(SOON, watch.frame()).await.unwrap().unwrap().unwrap().into_data().unwrap();
+            serde_json::from_slice::<Value>(&line).unwrap()["object"].take()
+        };
+        // Of the other Node, only a change that the view shows is sent.
+        for path in ["/api/v1/nodes/two", "/api/v1/nodes/one"] {
+            api.merge(path, &json!({ "metadata": { "labels": { "by": header.0 } } })).await.expect(200);
+        }
+        assert_eq!(seen().await["metadata"]["labels"]["by"], header.0);
+        let moved = |to: &str| json!({ "status": { "addresses": [{ "type": "InternalIP", "address": to }] } });
+        api.merge("/api/v1/nodes/two/status", &moved("10.0.0.2")).await.expect(200);
+        assert_eq!(seen().await["status"], moved("10.0.0.2")["status"]);
+        api.merge("/api/v1/nodes/two/status", &moved("10.0.0.1")).await.expect(200);
+        is_narrow(&seen().await);
     }
 }
 

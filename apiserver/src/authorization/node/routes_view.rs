@@ -4,7 +4,7 @@
 //! the header `Kontiki-View: routes` gets its own Node whole, and only those fields of the others. Agents of the first release send no
 //! such header, and get the view by their User-Agent. Neither is a credential: the view is open to every node.
 
-use apimachinery::node_network::agent_addresses;
+use apimachinery::{node_network::agent_addresses, stored::StoredObject};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -27,6 +27,7 @@ struct Peer {
 #[serde(rename_all = "camelCase")]
 struct Metadata {
     name: String,
+    #[serde(default)]
     resource_version: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     creation_timestamp: Option<String>,
@@ -65,10 +66,9 @@ struct Address {
     address: String,
 }
 
-/// Narrows a Node, unless it is the agent's own.
-pub(super) fn narrow(node: &mut Box<RawValue>, own: &str) -> serde_json::Result<()> {
-    let mut peer: Peer = serde_json::from_str(node.get())?;
-    if peer.metadata.name != own {
+impl Peer {
+    fn of(node: &[u8]) -> serde_json::Result<Self> {
+        let mut peer: Self = serde_json::from_slice(node)?;
         let provided = peer.metadata.annotations.as_ref().and_then(|annotations| annotations.provided.as_deref());
         let listed = peer.status.addresses.iter().map(|it| (it.r#type.as_str(), it.address.as_str()));
         let addresses = agent_addresses(provided, listed).into_iter();
@@ -76,7 +76,21 @@ pub(super) fn narrow(node: &mut Box<RawValue>, own: &str) -> serde_json::Result<
             .map(|address| Address { r#type: "InternalIP".to_owned(), address: address.to_string() })
             .collect();
         peer.metadata.annotations.take_if(|annotations| annotations.record.is_none());
+        Ok(peer)
+    }
+}
+
+/// Narrows a Node, unless it is the agent's own.
+pub(super) fn narrow(node: &mut Box<RawValue>, own: &str) -> serde_json::Result<()> {
+    let peer = Peer::of(node.get().as_bytes())?;
+    if peer.metadata.name != own {
         *node = to_raw_value(&peer)?;
     }
     Ok(())
+}
+
+/// Whether the view shows no difference between two versions of a Node. Stored objects have no resource version.
+pub(super) fn look_alike(old: &StoredObject, new: &StoredObject) -> bool {
+    let shown = |node: &StoredObject| serde_json::to_vec(&Peer::of(node.json()).ok()?).ok();
+    shown(old).is_some_and(|old| Some(old) == shown(new))
 }

@@ -12,6 +12,7 @@ use serde_json::value::RawValue;
 use super::{policy_view, routes_view};
 use crate::{
     error::Result,
+    registry::storage::read::{Narrowed, Selection},
     request::{
         info::{RequestInfo, query_pairs},
         user::UserInfo,
@@ -35,6 +36,12 @@ pub(crate) fn is_requested(user: &UserInfo, info: &RequestInfo, parts: &Parts) -
         && headers.get_all(header::ACCEPT_ENCODING).iter().all(|encoding| encoding == "identity")
         && !headers.contains_key(header::UPGRADE)
         && query_pairs(parts.uri.query().unwrap_or_default()).all(|(key, _)| !key.ends_with("Selector"))
+}
+
+/// What a watch of the routes view selects. Without it, each status that a node posts would be sent to all nodes.
+pub(crate) fn selection(user: &UserInfo, info: &RequestInfo, parts: &Parts) -> Option<Selection> {
+    let own = user.node_name().filter(|_| info.resource == "nodes" && is_requested(user, info, parts))?;
+    Some(Selection::narrowed(Narrowed { own: own.into(), look_alike: routes_view::look_alike }))
 }
 
 /// Narrows one object for the agent of this name.
