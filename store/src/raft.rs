@@ -43,8 +43,9 @@ pub(crate) fn config(cluster_id: u64, timing: Timing) -> Result<Config, ConfigEr
         // The longer one is the lease. All of them grow with the measured latency: see `clock`.
         election_timeout_min: millis(timing.election_max).saturating_sub(1),
         election_timeout_max: millis(timing.election_max),
-        // `election` decides when to stand.
+        // `election` decides when to stand and when to send a heartbeat. openraft's tick would wake every member 125 times a second.
         enable_elect: false,
+        enable_tick: false,
         enable_pre_vote: Some(true),
         // A member that came back with less than it had acknowledged gets the entries again; openraft warns of it. Refusing would
         // leave it without them for as long as this leader leads, and the group one loss from standing still.

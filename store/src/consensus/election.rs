@@ -164,7 +164,7 @@ pub(crate) async fn watch_connections(election: Arc<Election>, mut closed: mpsc:
     }
 }
 
-/// Starts elections, and tracks contact with the quorum.
+/// Starts elections, sends the leader's heartbeats, and tracks contact with the quorum.
 pub(crate) async fn run(replica: Weak<Replica>) {
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -178,9 +178,9 @@ pub(crate) async fn run(replica: Weak<Replica>) {
         replica.election.awake(elapsed);
         let timing = replica.timing();
         quorum.tick(&replica.raft, &replica.wal, &replica.peers.quorum, timing, elapsed);
-        // openraft's heartbeat timer runs on the slowed clock, but a follower nearby expects the configured interval.
-        let is_slowed = timing != replica.config.timing;
-        if is_slowed && looked >= heartbeat_at && replica.leadership.borrow().leader == Some(replica.id()) {
+        let vote = replica.raft.server_metrics().borrow_watched().vote;
+        // On the real clock, not on openraft's slowed one: a follower nearby expects the configured interval.
+        if looked >= heartbeat_at && vote.committed && vote.leader_id.voted_for == replica.id() {
             heartbeat_at = looked + timing.heartbeat;
             if replica.raft.trigger().heartbeat().await.is_err() {
                 return;
