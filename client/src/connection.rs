@@ -10,6 +10,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::{Request, Response, StatusCode, header, request};
 use http_body_util::{BodyExt, Empty, Limited};
+use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -70,20 +71,24 @@ impl Connection {
 
     pub(crate) async fn get(&mut self, host: &str, path: &str) -> Result<(StatusCode, Bytes), Error> {
         let response = self.send(host, Request::get(path)).await?;
-        Ok((response.status(), response.into_body()))
+        Ok((response.status(), read(response.into_body()).await?))
     }
 
-    pub(crate) async fn send(&mut self, host: &str, request: request::Builder) -> Result<Response<Bytes>, Error> {
+    /// The next request has to wait for the end of the body.
+    pub(crate) async fn send(&mut self, host: &str, request: request::Builder) -> Result<Response<Incoming>, Error> {
         self.sender.ready().await?;
         let request = request
             .header(header::HOST, host)
             .header(header::ACCEPT, "application/json")
             .header(header::USER_AGENT, "kontiki-balancer")
             .body(Empty::new())?;
-        let (head, body) = self.sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(Error::Answer)?;
-        Ok(Response::from_parts(head, body.to_bytes()))
+        Ok(self.sender.send_request(request).await?)
     }
+}
+
+/// A whole body.
+pub(crate) async fn read(body: Incoming) -> Result<Bytes, Error> {
+    Ok(Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(Error::Answer)?.to_bytes())
 }
 
 /// This machine's TCP.

@@ -1,6 +1,7 @@
 //! Tracks a cluster's masters and their health.
 //!
-//! Each master is probed with `GET /readyz` over TLS every 200 ms, with a timeout that follows its response time. One
+//! Each master is probed with `GET /readyz` over TLS every 200 ms, with a timeout that follows its response time. A ready
+//! master nearby sends [`Beats`] at that rate instead, each of which counts as a probe. One
 //! that misses two probes is *dead*: its connections are closed ([`Choice::life`]) as soon as another master is
 //! available. If none responds, this machine may be the one that is stalled, so nothing is closed. A master that
 //! responds but is not ready gets no new requests while another is ready. Its connections are closed only if that
@@ -21,6 +22,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use http::HeaderValue;
+use hyper::body::Incoming;
 use parking_lot::{Mutex, RwLock};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -32,11 +35,16 @@ use tokio_util::task::TaskTracker;
 use crate::connection::{self, Connection, Dial, tcp};
 use crate::tls;
 
+mod beats;
+mod edition;
 mod learn;
 mod loss;
 mod sighting;
+mod spread;
 mod timeouts;
 
+pub use beats::Beats;
+pub use edition::EDITION;
 pub use sighting::Sighting;
 use timeouts::Timeouts;
 
@@ -106,6 +114,7 @@ struct Shared {
     tls: RwLock<Arc<ClientConfig>>,
     table: Mutex<Table>,
     changed: watch::Sender<u64>,
+    new_edition: Notify,
     offers_tunnels: AtomicBool,
     tasks: TaskTracker,
     shutdown: CancellationToken,
@@ -117,11 +126,17 @@ struct Table {
     preferred: Option<SocketAddr>,
     /// The external addresses of the listed masters.
     external: BTreeSet<SocketAddr>,
+    /// When the edition or the health of a master last changed.
+    news_at: Option<Instant>,
+    /// The hash of this node's name, if that ranks the masters.
+    spread: Option<u64>,
 }
 
 struct Master {
     health: Health,
     failures: u32,
+    /// When it last became ready.
+    ready_since: Instant,
     unready_since: Option<Instant>,
     unlisted_since: Option<Instant>,
     /// What hung on it when it was found dead has been cut.
@@ -130,6 +145,7 @@ struct Master {
     is_reachable: bool,
     /// From its last response.
     sighting: Option<Sighting>,
+    edition: Option<HeaderValue>,
     life: CancellationToken,
     /// Ends the probing of a master that left.
     removed: CancellationToken,
@@ -157,6 +173,7 @@ impl Masters {
             tls: RwLock::new(tls),
             table: Mutex::default(),
             changed: watch::channel(0).0,
+            new_edition: Notify::new(),
             offers_tunnels: AtomicBool::new(false),
             tasks: TaskTracker::new(),
             shutdown,
@@ -266,22 +283,29 @@ impl Masters {
         loop {
             let is_first = connection.is_none();
             let reply = match connection.take() {
-                Some(open) => self.ask(open, Instant::now() + timeouts.request()).await,
+                Some(open) => self.ask(open, Instant::now() + timeouts.request(), timeouts.is_near()).await,
                 None if self.list().contains(&(address, Health::Dead)) => self.ask_dead(address, &timeouts).await,
                 None => self.connect_and_ask(address, &timeouts, false).await,
             };
             let reply = reply.inspect_err(|error| tracing::trace!(%address, %error, "probe failed")).ok();
+            let mut beats = None;
             let health = reply.map(|reply| {
                 timeouts.record(reply.response_time, is_first);
                 self.record_sighting(address, reply.sighting);
-                connection = Some(reply.connection);
+                self.record_edition(address, reply.edition);
+                (connection, beats) = (Some(reply.connection), reply.beats);
                 reply.health
             });
             let again_at_once = self.record(address, health);
-            if again_at_once {
-                continue;
+            if let Some(beats) = beats {
+                if let Err(error) = self.listen(address, beats, &mut timeouts).await {
+                    tracing::trace!(%address, %error, "beat missed");
+                    connection = None;
+                    self.record(address, None);
+                }
+            } else if !again_at_once {
+                tokio::select! { () = sleep(PROBE_PERIOD) => {}, () = probe_now.notified() => {} }
             }
-            tokio::select! { () = sleep(PROBE_PERIOD) => {}, () = probe_now.notified() => {} }
         }
     }
 
@@ -318,23 +342,37 @@ impl Masters {
         let deadline = Instant::now() + timeouts.first_request(begun.elapsed(), is_dead);
         let open = Connection::over(socket, self.server_name(), tls::speaking(&self.tls(), b"http/1.1"));
         let connection = timeout_at(deadline, open).await.map_err(io::Error::from)??;
-        self.ask(connection, deadline).await
+        self.ask(connection, deadline, false).await
     }
 
-    async fn ask(&self, mut connection: Connection, deadline: Instant) -> Result<Reply, connection::Error> {
+    async fn ask(
+        &self,
+        mut connection: Connection,
+        deadline: Instant,
+        wants_beats: bool,
+    ) -> Result<Reply, connection::Error> {
         let (sent, mut request) = (Instant::now(), http::Request::get("/readyz"));
         if self.shared.offers_tunnels.load(Ordering::Relaxed) {
             request = request.header(Sighting::OFFER, "offered");
         }
+        if wants_beats {
+            request = request.header(Beats::HEADER, "wanted");
+        }
         let response = timeout_at(deadline, connection.send(SERVER_NAME, request)).await.map_err(io::Error::from)??;
-        let is_leaderless = || response.body().split(|byte| *byte == b'\n').any(|line| line.starts_with(LEADERLESS));
-        let health = match response.status().is_success() {
+        let (head, body) = response.into_parts();
+        let (text, beats) = match head.status.is_success() && head.headers.contains_key(Beats::HEADER) {
+            true => (bytes::Bytes::new(), Some(body)),
+            false => (timeout_at(deadline, connection::read(body)).await.map_err(io::Error::from)??, None),
+        };
+        let health = match head.status.is_success() {
             true => Health::Ready,
-            false if is_leaderless() => Health::Leaderless,
+            false if text.split(|byte| *byte == b'\n').any(|line| line.starts_with(LEADERLESS)) => Health::Leaderless,
             false => Health::Unready,
         };
-        let sighting = response.headers().get(Sighting::HEADER).and_then(|text| Sighting::parse(text.to_str().ok()?));
-        Ok(Reply { connection, health, sighting, response_time: sent.elapsed() })
+        let sighting = head.headers.get(Sighting::HEADER).and_then(|text| Sighting::parse(text.to_str().ok()?));
+        // A copy, because the original keeps the connection's buffer allocated.
+        let edition = head.headers.get(EDITION).and_then(|text| HeaderValue::from_bytes(text.as_bytes()).ok());
+        Ok(Reply { connection, health, sighting, edition, beats, response_time: sent.elapsed() })
     }
 
     /// Notes the outcome of a probe; `None` is no answer. True: ask again at once, to know soon.
@@ -346,8 +384,9 @@ impl Masters {
         let before = master.health;
         let again_at_once = master.record(health, another_ready, Instant::now());
         let after = master.health;
-        drop(table);
         if before != after {
+            table.news_at = Some(Instant::now());
+            drop(table);
             tracing::debug!(%address, ?before, ?after, "health of a master changed");
             self.bump();
         }
@@ -369,6 +408,9 @@ struct Reply {
     connection: Connection,
     health: Health,
     sighting: Option<Sighting>,
+    edition: Option<HeaderValue>,
+    /// The body, if it consists of beats.
+    beats: Option<Incoming>,
     response_time: Duration,
 }
 
@@ -386,13 +428,12 @@ impl Table {
             if found.iter().any(|address| !table.external.contains(address)) {
                 found.retain(|address| !table.external.contains(address));
             }
-            let start = if found.is_empty() { 0 } else { rand::random_range(0..found.len()) };
-            found.rotate_left(start);
             found
         };
         for wanted in [Health::Ready, Health::Unready, Health::Leaderless] {
-            let found = health(self, wanted);
-            let address = self.preferred.filter(|address| found.contains(address)).or(found.first().copied());
+            let mut found = health(self, wanted);
+            let moves = self.rank(&mut found);
+            let address = self.preferred.filter(|address| !moves && found.contains(address)).or(found.first().copied());
             if let Some(address) = address {
                 self.preferred = Some(address);
                 return Some(Choice { address, life: self.masters[&address].life.clone() });
@@ -411,11 +452,13 @@ impl Master {
         Self {
             health: Health::Unknown,
             failures: 0,
+            ready_since: Instant::now(),
             unready_since: None,
             unlisted_since: None,
             was_cut: false,
             is_reachable: false,
             sighting: None,
+            edition: None,
             life: CancellationToken::new(),
             removed: CancellationToken::new(),
             probe_now: Arc::new(Notify::new()),
@@ -434,7 +477,8 @@ impl Master {
                 }
                 return self.failures < FAILURES_UNTIL_DEAD;
             }
-            Some(Health::Ready) => self.unready_since = None,
+            Some(Health::Ready) if self.health == Health::Ready => {}
+            Some(Health::Ready) => (self.ready_since, self.unready_since) = (now, None),
             Some(health) => {
                 let since = *self.unready_since.get_or_insert(now);
                 // Without a quorum it finishes none of its requests. It has waited out an election before it says so, so one more

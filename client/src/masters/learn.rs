@@ -22,16 +22,26 @@ const EARLY_PERIOD: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(masters: Masters) {
-    let started = Instant::now();
+    let (started, mut asked) = (Instant::now(), None);
     loop {
-        match timeout(TIMEOUT, ask(&masters)).await {
-            Ok(Some(addresses)) if !addresses.is_empty() => masters.set(addresses),
-            Ok(_) | Err(_) => {}
+        let now = Instant::now();
+        // The read is linearizable, so it shows every change that an edition has announced.
+        let is_due = masters.shared.table.lock().may_have_news(asked, Duration::ZERO);
+        if is_due && let Ok(Some(addresses)) = timeout(TIMEOUT, ask(&masters)).await {
+            asked = Some(now);
+            if !addresses.is_empty() {
+                masters.set(addresses);
+            }
         }
-        sleep(if started.elapsed() < EARLY { EARLY_PERIOD } else { PERIOD }).await;
+        if started.elapsed() < EARLY {
+            timeout(EARLY_PERIOD, masters.shared.new_edition.notified()).await.ok();
+        } else {
+            sleep(PERIOD).await;
+        }
     }
 }
 
+/// The list is empty for a client that may not know it.
 async fn ask(masters: &Masters) -> Option<Vec<SocketAddr>> {
     let master = masters.pick(Instant::now() + TIMEOUT).await.ok()?;
     let tls = tls::speaking(&masters.tls(), b"http/1.1");
@@ -43,7 +53,7 @@ async fn ask(masters: &Masters) -> Option<Vec<SocketAddr>> {
     }
     if !status.is_success() {
         tracing::debug!(%status, "could not discover the masters: not authenticated, or no EndpointSlice yet");
-        return None;
+        return (status == http::StatusCode::UNAUTHORIZED).then(Vec::new);
     }
     let slice: EndpointSlice = crate::readable::decode(&body).ok()?;
     let (mut listed, external) = (addresses(&slice), external_addresses(&slice));

@@ -22,6 +22,11 @@ impl Timeouts {
         (self.response_time * MARGIN).clamp(MIN, MAX)
     }
 
+    /// Whether the round trip is too short to lengthen a timeout. Beats do not show it, so only such a master is asked for them.
+    pub(super) fn is_near(&self) -> bool {
+        self.request() == MIN
+    }
+
     /// For the TCP handshake.
     pub(super) fn dial(&self, is_dead: bool) -> Duration {
         if is_dead { self.request().max(DIAL_WHEN_DEAD) } else { self.request() }

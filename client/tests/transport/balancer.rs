@@ -103,6 +103,23 @@ async fn a_stream_to_a_frozen_master_is_cut() {
 }
 
 #[tokio::test]
+async fn beats_replace_probes_and_their_end_or_absence_is_noticed() {
+    let cluster = cluster(1).await;
+    let master = &cluster.masters[0];
+    let beating = || eventually(|| master.readiness.sent.load(Ordering::SeqCst) >= 2);
+    let is = |health| cluster.balancer.masters().list() == [(master.address, health)];
+    beating().await;
+    master.readiness.fails.store(true, Ordering::SeqCst);
+    eventually(|| is(Health::Unready)).await;
+    master.readiness.fails.store(false, Ordering::SeqCst);
+    beating().await;
+    cluster.balancer.masters().suspect(master.address);
+    eventually(|| is(Health::Ready)).await;
+    master.freeze();
+    eventually(|| is(Health::Dead)).await;
+}
+
+#[tokio::test]
 async fn a_read_in_flight_is_repeated_and_a_write_is_not() {
     let mut cluster = cluster(2).await;
     cluster.all_ready().await;

@@ -2,15 +2,18 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
+use client::masters::Beats;
 use futures_util::StreamExt;
+use http::StatusCode;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
 use parking_lot::Mutex;
@@ -62,6 +65,41 @@ pub(crate) struct Master {
     alive: Option<DropGuard>,
     /// What the EndpointSlice names.
     pub(crate) masters: Arc<Mutex<Vec<SocketAddr>>>,
+    pub(crate) readiness: Arc<Readiness>,
+}
+
+/// What `/readyz` depends on, and what it has sent.
+#[derive(Default)]
+pub(crate) struct Readiness {
+    pub(crate) fails: AtomicBool,
+    /// The beats since the last probe.
+    pub(crate) sent: AtomicUsize,
+    beats: Beats,
+}
+
+impl Readiness {
+    fn respond(self: Arc<Self>, request: &Request, thaw: watch::Receiver<bool>) -> Response {
+        self.sent.store(0, Ordering::SeqCst);
+        if self.fails.load(Ordering::SeqCst) {
+            return StatusCode::INTERNAL_SERVER_ERROR.into_response();
+        }
+        if !Beats::are_requested(request) {
+            return "ok".into_response();
+        }
+        let readiness = self.clone();
+        let beats = self.beats.stream(move || {
+            readiness.sent.fetch_add(1, Ordering::SeqCst);
+            !readiness.fails.load(Ordering::SeqCst)
+        });
+        let unless_frozen = move |beat| {
+            let mut thaw = thaw.clone();
+            async move {
+                thaw.wait_for(|frozen| !frozen).await.ok();
+                beat
+            }
+        };
+        ([(Beats::HEADER, "follow")], Body::from_stream(beats.then(unless_frozen))).into_response()
+    }
 }
 
 impl Master {
@@ -71,10 +109,11 @@ impl Master {
         let (frozen, thaw) = watch::channel(false);
         let counted = Arc::new(AtomicUsize::new(0));
         let masters = Arc::new(Mutex::new(vec![address]));
-        let router = router(address, thaw, counted.clone(), masters.clone());
+        let readiness = Arc::<Readiness>::default();
+        let router = router(address, thaw, counted.clone(), masters.clone(), readiness.clone());
         let token = CancellationToken::new();
         tokio::spawn(serve(listener, authority.server(), router, token.clone()));
-        Self { address, frozen, counted, alive: Some(token.drop_guard()), masters }
+        Self { address, frozen, counted, alive: Some(token.drop_guard()), masters, readiness }
     }
 
     /// As `kill -9` does.
@@ -98,7 +137,9 @@ fn router(
     thaw: watch::Receiver<bool>,
     counted: Arc<AtomicUsize>,
     masters: Arc<Mutex<Vec<SocketAddr>>>,
+    readiness: Arc<Readiness>,
 ) -> Router {
+    let frozen = thaw.clone();
     let slice = move || {
         let masters = masters.lock();
         let port = masters.first().map(SocketAddr::port);
@@ -119,7 +160,7 @@ fn router(
         std::future::pending::<()>()
     };
     Router::new()
-        .route("/readyz", get(|| async { "ok" }))
+        .route("/readyz", get(move |request: Request| std::future::ready(readiness.respond(&request, frozen))))
         .route("/name", any(move || async move { format!("{address}\n") }))
         .route("/drip", get(drip))
         .route("/hang", any(hang))

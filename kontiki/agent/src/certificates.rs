@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
-/// How often a master is asked whom to trust.
+/// How often a master is asked whom to trust, while that may have changed.
 const INTERVAL: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// When to repeat a renewal of expiring certificates that no master signed.
@@ -166,13 +166,17 @@ impl Certificates {
 
     /// Follows the masters as long as the agent runs; connections go on.
     pub(crate) async fn keep(mut self, link: Link, server: Arc<ServerCertificate>, verifier: Arc<ClientVerifier>) {
-        let (kube, mut renew_after) = (link.client(), Instant::now());
+        let (kube, mut renew_after, mut asked) = (link.client(), Instant::now(), None);
         let (mut valid, mut issuer) = (self.validity(&self.trust).unwrap_or(Validity::NEVER), self.issuer());
         node_agent::record_certificate(valid.until, false);
         loop {
             // A refusal is reported by the rest of the agent, which gets it too.
-            if let Err(error) = self.follow_trust(&kube, &issuer, &link, &verifier).await {
-                tracing::debug!(error = format!("{error:#}"), "no master says whom to trust");
+            if link.masters.may_have_news(asked) {
+                asked = Some(Instant::now());
+                if let Err(error) = self.follow_trust(&kube, &issuer, &link, &verifier).await {
+                    tracing::debug!(error = format!("{error:#}"), "no master says whom to trust");
+                    asked = None;
+                }
             }
             let is_due = valid.is_due(clock::now()) && Instant::now() >= renew_after;
             if is_due || ![&issuer, ""].contains(&self.trust.signer.as_str()) {
@@ -197,6 +201,7 @@ impl Certificates {
                 }
                 // A rotation waits to hear of it.
                 if issuer != former {
+                    asked = None;
                     continue;
                 }
             }

@@ -19,10 +19,12 @@ fn are_down(masters: &Masters) -> bool {
 
 /// Waits until no master has been ready for a moment.
 pub(crate) async fn begun(masters: &Masters) {
-    let mut since = Instant::now();
+    let (mut since, mut changes) = (Instant::now(), masters.changes());
     while since.elapsed() < CONFIRMED_AFTER {
         sleep(INTERVAL).await;
-        if !are_down(masters) {
+        while !are_down(masters) {
+            // `masters` holds the sender.
+            changes.changed().await.ok();
             since = Instant::now();
         }
     }

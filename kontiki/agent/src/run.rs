@@ -53,6 +53,7 @@ async fn serve(args: AgentArgs, restart: &Restart) -> Result<()> {
     let link_stop = tokio_util::sync::CancellationToken::new();
     let _link_guard = link_stop.clone().drop_guard();
     let link = Link::start(known_masters::all(&args.dir, &node)?, &certificates, link_stop)?;
+    link.masters.spread_by(&node.name);
     let (serving, verifier) = (certificates.server()?, certificates.verifier()?);
     let client_ca = certificates.trust.authorities.clone().into_bytes();
     let config = config(&args, &node, link.client(), node_agent::ServerTls { certificate: serving.clone(), client_ca });
@@ -74,8 +75,14 @@ async fn serve(args: AgentArgs, restart: &Restart) -> Result<()> {
     renewal.spawn(known_masters::keep(args.dir.clone(), link.masters.clone()));
     let (ready, readiness) = watch::channel(Err("waiting for a master".to_owned()));
     options.service.readiness = Some(ready);
-    let orders =
-        NodeLink { dir: args.dir.clone(), node: node.clone(), kube: link.client(), readiness: readiness.clone() };
+    let orders = NodeLink {
+        dir: args.dir.clone(),
+        node: node.clone(),
+        kube: link.client(),
+        readiness: readiness.clone(),
+        masters: link.masters.clone(),
+        last: parking_lot::Mutex::default(),
+    };
     let (restart, refuses) = (restart.clone(), args.disable_upgrade);
     renewal.spawn(async move { match follower::follow(&orders, restart, refuses).await {} });
     renewal.spawn(certificates.keep(link, serving, verifier));

@@ -3,13 +3,15 @@
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::Result;
+use client::Masters;
 use kontiki_access::api_access::ApiAccess;
 use kontiki_pki::identity::Node;
 use kontiki_upgrade::{
     follower::Link,
     protocol::{ORDER_PATH, Order, Report},
 };
-use tokio::sync::watch;
+use parking_lot::Mutex;
+use tokio::{sync::watch, time::Instant};
 
 use crate::{
     certificates::{Certificates, post},
@@ -21,6 +23,9 @@ pub(crate) struct NodeLink {
     pub(crate) node: Node,
     pub(crate) kube: kube::Client,
     pub(crate) readiness: watch::Receiver<Result<(), String>>,
+    pub(crate) masters: Masters,
+    /// When the masters were last asked, and their response.
+    pub(crate) last: Mutex<Option<(Instant, Option<Order>)>>,
 }
 
 impl Link for NodeLink {
@@ -28,7 +33,16 @@ impl Link for NodeLink {
     const SERVES_BINARIES: bool = false;
 
     async fn exchange(&self, report: Option<&Report>) -> Result<Option<Order>> {
-        post(&self.kube, ORDER_PATH, &report).await
+        let is_current = |(asked, order): &(Instant, Option<Order>)| {
+            report.is_none() && order.as_ref().is_none_or(|it| !it.is_open) && !self.masters.may_have_news(Some(*asked))
+        };
+        if let Some((_, order)) = self.last.lock().clone().filter(is_current) {
+            return Ok(order);
+        }
+        let asked = Instant::now();
+        let order: Option<Order> = post(&self.kube, ORDER_PATH, &report).await?;
+        *self.last.lock() = Some((asked, order.clone()));
+        Ok(order)
     }
 
     fn access(&self) -> Result<ApiAccess> {

@@ -20,6 +20,7 @@ mod first_tokens;
 mod image_sharing;
 pub mod leaving;
 mod manifests;
+mod probes;
 pub mod recovery;
 mod rejoin;
 mod scheduler_config;

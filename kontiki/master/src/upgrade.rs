@@ -23,7 +23,7 @@ use crate::rejoin::Peers;
 
 pub(crate) mod routes;
 
-const PLAN: &str = "/kontiki/upgrade/plan";
+pub(crate) const PLAN: &str = "/kontiki/upgrade/plan";
 /// The last report of each service in the latest upgrade.
 const REPORTS: &str = "/kontiki/upgrade/reports/";
 /// How often the leader looks at the plan while it moves, and otherwise.

@@ -10,18 +10,22 @@ use axum::{
     response::{IntoResponse as _, Response},
     routing::{any, get},
 };
-use client::{masters::Sighting, tunnel};
+use client::{
+    masters::{Beats, Sighting},
+    tunnel,
+};
 use http::{HeaderValue, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use kontiki_pki::join::service::JoinService;
 use tower::ServiceExt as _;
 
 use super::Tunnels;
-use crate::admin_routes::failure;
+use crate::{admin_routes::failure, probes::Probes};
 
 struct Routes {
     tunnels: Arc<Tunnels>,
     service: Arc<JoinService>,
+    probes: Arc<Probes>,
     api: Router,
 }
 
@@ -29,18 +33,28 @@ struct Routes {
 pub(crate) fn with_the_api(tunnels: &Arc<Tunnels>, service: &Arc<JoinService>) -> Router {
     let api = &service.api;
     api.add_metrics(|registry| tunnels.register_metrics(registry));
-    let routes = Arc::new(Routes { tunnels: tunnels.clone(), service: service.clone(), api: api.router() });
+    let probes = Probes::new(service.clone());
+    let routes = Arc::new(Routes { tunnels: tunnels.clone(), service: service.clone(), probes, api: api.router() });
     // The API records a probe itself.
     let probes: Router = Router::new().route("/readyz", any(probe)).with_state(routes.clone());
     api.router().merge(probes).merge(api.audited(Router::new().route(tunnel::PATH, get(open)).with_state(routes)))
 }
 
 async fn probe(State(routes): State<Arc<Routes>>, request: Request) -> Response {
-    let sighting = routes.sighting(&request).and_then(|sighting| HeaderValue::try_from(sighting.to_string()).ok());
+    let sighting = routes.sighting(&request);
+    let node = request.extensions().get::<Arc<UserInfo>>().cloned().zip(sighting);
+    // An agent that has only just started goes on probing, because only a new probe can offer tunnels.
+    let is_settled = sighting.is_none_or(|it| !it.wants_tunnel && request.headers().contains_key(Sighting::OFFER));
+    let tunnels = routes.tunnels.clone();
+    let needs_no_tunnel = move || {
+        node.as_ref().is_none_or(|(user, it)| !tunnels.note_offer(user.node_name().unwrap_or_default(), it.seen))
+    };
+    let goes_on = (is_settled && Beats::are_requested(&request)).then_some(needs_no_tunnel);
     let mut response = routes.api.clone().oneshot(request).await.into_response();
-    if let Some(sighting) = sighting {
+    if let Some(sighting) = sighting.and_then(|sighting| HeaderValue::try_from(sighting.to_string()).ok()) {
         response.headers_mut().insert(Sighting::HEADER, sighting);
     }
+    routes.probes.complete(&mut response, goes_on);
     response
 }
 

@@ -1,0 +1,126 @@
+//! Beats: a ready master repeats its response to a probe without being asked again (docs/decisions/0128).
+//!
+//! The body of the response is one byte in each probe period. It ends as soon as a new probe would get another response, and the client
+//! then probes at once. A byte holds the milliseconds from the time at which the one before was due, so the client sees how late it is.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{Stream, stream};
+use http::{Request, Version};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::{Health, Masters, PROBE_PERIOD, Timeouts};
+use crate::connection;
+
+/// A new probe measures the round trip again, and is authenticated again.
+const LIFETIME: Duration = Duration::from_secs(60);
+/// So many clients get their beats at the same instant. That saves wake-ups, and more would delay the master's requests.
+const GROUP: usize = 128;
+/// The time between the beats of two groups.
+const STAGGER: Duration = Duration::from_millis(10);
+/// A beat that is this late starts the timeout of a probe.
+const OVERDUE: Duration = Duration::from_millis(50);
+
+/// The beats of one master.
+pub struct Beats {
+    epoch: Instant,
+    /// Counts the streams that were opened. Each open one holds a reference.
+    opened: Arc<AtomicU32>,
+}
+
+impl Default for Beats {
+    fn default() -> Self {
+        Self { epoch: Instant::now(), opened: Arc::default() }
+    }
+}
+
+impl Beats {
+    /// In a probe, it asks for beats. In the response, it says that the body consists of them.
+    pub const HEADER: &str = "kontiki-beats";
+
+    /// Only HTTP/1.1 gets them, so that a connection has one stream of beats at most.
+    pub fn are_requested<B>(request: &Request<B>) -> bool {
+        request.version() == Version::HTTP_11 && request.headers().contains_key(Self::HEADER)
+    }
+
+    /// The body of a response. It goes on while `is_unchanged` says that the master would give the same response again.
+    pub fn stream<F: FnMut() -> bool + Send>(
+        &self,
+        is_unchanged: F,
+    ) -> impl Stream<Item = Result<Bytes, Infallible>> + Send + use<F> {
+        let (begun, open) = (Instant::now(), self.opened.clone());
+        let groups = u32::try_from(Arc::strong_count(&open).div_ceil(GROUP)).unwrap_or(u32::MAX);
+        let phase = STAGGER * (open.fetch_add(1, Ordering::Relaxed) % groups);
+        let into_period = (begun - self.epoch + phase).as_nanos() % PROBE_PERIOD.as_nanos();
+        let first = PROBE_PERIOD - Duration::from_nanos(u64::try_from(into_period).unwrap_or_default());
+        stream::unfold((begun, first, is_unchanged, open), move |(last, pause, mut is_unchanged, open)| async move {
+            let due = last + pause;
+            sleep_until(due).await;
+            let beat = Bytes::from(vec![u8::try_from(pause.as_millis()).unwrap_or(u8::MAX)]);
+            (due - begun < LIFETIME && is_unchanged()).then_some((Ok(beat), (due, PROBE_PERIOD, is_unchanged, open)))
+        })
+    }
+}
+
+impl Masters {
+    /// Takes each beat as a successful probe, until the master ends them. A missing one is a failed probe.
+    pub(super) async fn listen(
+        &self,
+        address: SocketAddr,
+        mut beats: Incoming,
+        timeouts: &mut Timeouts,
+    ) -> Result<(), connection::Error> {
+        let mut due = Instant::now();
+        loop {
+            // In two steps, so that a stall of this process is not held against the master.
+            let frame = match timeout(PROBE_PERIOD + OVERDUE, beats.frame()).await {
+                Ok(frame) => frame,
+                Err(_) => timeout(timeouts.request() - OVERDUE, beats.frame()).await.map_err(std::io::Error::from)?,
+            };
+            let Some(frame) = frame else { return Ok(()) };
+            let pauses = frame?.into_data().unwrap_or_default();
+            due += Duration::from_millis(pauses.iter().copied().map(u64::from).sum());
+            timeouts.record(due.elapsed().min(timeouts.request()), false);
+            self.record(address, Some(Health::Ready));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use futures_util::StreamExt as _;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn beats_say_when_they_were_due_and_end_with_a_change_or_their_lifetime() {
+        let beats = Beats::default();
+        tokio::time::sleep(Duration::from_millis(230)).await;
+        let (begun, mut left) = (Instant::now(), 0..3);
+        let sent: Vec<u8> = beats.stream(move || left.next().is_some()).map(|beat| beat.unwrap()[0]).collect().await;
+        assert_eq!((sent, begun.elapsed()), (vec![170, 200, 200], Duration::from_millis(770)));
+        assert_eq!(beats.stream(|| true).count().await, 299);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn few_clients_get_their_beats_together_and_many_in_turns() {
+        for (clients, instants) in [(100, 1), (300, 3), (5000, 20)] {
+            let beats = Beats::default();
+            let streams: Vec<_> = (0..clients).map(|_| Box::pin(beats.stream(|| true))).collect();
+            let mut firsts = BTreeSet::new();
+            for mut stream in streams {
+                firsts.insert(stream.next().await.unwrap().unwrap());
+            }
+            assert_eq!(firsts.len(), instants, "{clients} clients");
+        }
+    }
+}
