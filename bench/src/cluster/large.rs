@@ -69,7 +69,7 @@ pub async fn run_with(
     let mut plane = ControlPlane::kontiki_with_logs(program, size.masters, options.logs.as_deref()).await?;
     let endpoint = plane.endpoint().clone();
     let start = Instant::now();
-    let nodes = plane.add_nodes(simulator, size.nodes, &[]).await?;
+    let nodes = plane.add_nodes(simulator, size.nodes, &["--shared-connections"]).await?;
     report("until all nodes take pods", seconds(start.elapsed()));
     let masters = plane.masters().context("only Kontiki has masters")?;
     if let Some(index) = masters.endpoints().iter().position(|master| master.address == endpoint.address) {

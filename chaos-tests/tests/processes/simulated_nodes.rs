@@ -61,6 +61,13 @@ fn simulated_nodes_run_pods_and_are_removed_again() {
     let reachable = "-o jsonpath={.items[*].spec.podCIDR}{.items[*].status.addresses}";
     assert_eq!(kubectl.ok(&format!("get nodes -l kontiki.io/simulated {reachable}")).trim(), "");
     kubectl.ok("delete pods --all --timeout=20s");
+    // Each node watches Services as an agent does, and nothing else in this cluster does so through the API.
+    eventually_blocking(TIMEOUT, || {
+        let metrics = kubectl.ok("get --raw /metrics");
+        let mut open = metrics.lines().filter(|line| line.starts_with("apiserver_longrunning_requests"));
+        let watches = open.find(|line| line.contains(r#"resource="services""#));
+        if watches.is_some_and(|line| line.ends_with(" 3")) { Ok(()) } else { Err(format!("{watches:?}")) }
+    });
 
     // A second run takes over the nodes of one that was killed, and makes them Ready again.
     drop(first);
@@ -76,7 +83,7 @@ fn simulated_nodes_run_pods_and_are_removed_again() {
     until(&kubectl, "get pods -o jsonpath={.items[*].spec.nodeName}", "");
     until(&kubectl, "get leases -n kube-node-lease -o name", "");
 
-    let third = start("nodes 1");
+    let third = start("nodes 1 --shared-connections");
     until(&kubectl, "get pods -o jsonpath={.items[*].status.phase}", "Running Running Running");
     drop(third);
     assert_eq!(succeed(&mut simulate(&kubeconfig, "remove")).trim(), "Removed 1 simulated nodes and 3 pods.");

@@ -1,7 +1,7 @@
 //! `kontiki simulate`: nodes that register, renew their leases and report their pods as running, but run nothing.
 //!
-//! One process with one thread stands for all nodes. It uses only the Kubernetes API, as the user of a kubeconfig, and has
-//! one watch of pods and one of nodes however many nodes there are.
+//! One process with one thread stands for all nodes. It uses only the Kubernetes API, as the user of a kubeconfig, and acts on
+//! one watch of pods and one of nodes however many nodes there are. On Kontiki each node also loads the masters as an agent does.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -13,11 +13,13 @@ use futures_util::{StreamExt as _, stream};
 use kontiki_host::shutdown;
 use tokio::task::JoinSet;
 
+mod agents;
 mod nodes;
 mod pods;
 mod removal;
 mod requests;
 
+use agents::Agents;
 use nodes::Nodes;
 use requests::Api;
 
@@ -73,6 +75,9 @@ struct NodesArgs {
     /// Seconds between two renewals of a lease; defaults to that of the cluster's real nodes: 3 on Kontiki, otherwise 10
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..=3600))]
     lease_interval: Option<u32>,
+    /// On Kontiki too, do not give each node the connections, probes and watches of a real agent; for thousands of nodes on one machine
+    #[arg(long)]
+    shared_connections: bool,
 }
 
 fn amount(text: &str) -> Result<String, String> {
@@ -86,18 +91,38 @@ fn amount(text: &str) -> Result<String, String> {
 pub fn run(args: SimulateArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     // Threads that wake each other would take CPU time from the masters on the same machine.
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let api = Api::connect(args.kubeconfig.as_deref(), args.context).await?;
+        let api = Api::connect(args.kubeconfig.as_deref(), args.context.clone()).await?;
         match args.command {
-            SimulateCommand::Nodes(args) => simulate(Arc::new(api), args, say).await,
+            SimulateCommand::Nodes(flags) => {
+                let first = nodes::name(1);
+                let agents = Agents::new(args.kubeconfig.as_deref(), args.context.as_deref(), &first);
+                simulate(Arc::new(api), flags, agents, say).await
+            }
             SimulateCommand::Remove => removal::remove(&api, |_| true).await.map(|removed| say(&removed.to_string())),
         }
     })
 }
 
-async fn simulate(api: Arc<Api>, args: NodesArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+async fn simulate(
+    api: Arc<Api>,
+    args: NodesArgs,
+    agents: impl Future<Output = Result<Agents>>,
+    say: &mut dyn FnMut(&str),
+) -> Result<()> {
     let stop = shutdown::on_signal();
     let Some(nodes) = stop.run_until_cancelled(Nodes::new(api.clone(), args)).await else { return Ok(()) };
-    let nodes = Arc::new(nodes?);
+    let mut nodes = nodes?;
+    if nodes.is_on_kontiki && !nodes.args.shared_connections {
+        match stop.run_until_cancelled(agents).await {
+            Some(Ok(agents)) => nodes.agents = Some(agents),
+            Some(Err(error)) => say(&format!(
+                "warning: the nodes share their connections, so they cost the masters less than real ones ({error:#}). \
+                 Use an administrator's kubeconfig, or add --shared-connections"
+            )),
+            None => return Ok(()),
+        }
+    }
+    let nodes = Arc::new(nodes);
     let outcome = stop.run_until_cancelled(serve(&api, &nodes, say)).await.unwrap_or(Ok(()));
     say("Removing the simulated nodes and their pods.");
     let removed = tokio::select! {
@@ -120,7 +145,7 @@ async fn serve(api: &Arc<Api>, nodes: &Arc<Nodes>, say: &mut dyn FnMut(&str)) ->
     let register = |number| async move { nodes.register(number).await.map(|()| number) };
     let mut registered = stream::iter(1..=count).map(register).buffer_unordered(CONCURRENCY);
     while let Some(number) = registered.next().await {
-        leases.spawn(nodes.clone().hold_lease(number?));
+        leases.spawn(nodes.clone().live(number?));
     }
     watches.spawn(nodes.clone().stay_ready());
     if !nodes.args.leave_pods_pending {
@@ -135,7 +160,7 @@ async fn serve(api: &Arc<Api>, nodes: &Arc<Nodes>, say: &mut dyn FnMut(&str)) ->
     let mut reports = tokio::time::interval(REPORT_EVERY);
     loop {
         tokio::select! {
-            ended = leases.join_next() => if ended.transpose()?.is_none() {
+            ended = leases.join_next() => if ended.transpose()?.transpose()?.is_none() {
                 say("All simulated nodes were deleted.");
                 return Ok(());
             },

@@ -40,7 +40,7 @@ const EDGES: &str = "
     kontiki-pki: api apiserver client kontiki-host store;
     kontiki-preflight: apimachinery node-agent-host;
     kontiki-proxy: client ingress kontiki-access kontiki-host kontiki-pki;
-    kontiki-simulate: api apimachinery client kontiki-host;
+    kontiki-simulate: api apimachinery client kontiki-access kontiki-host;
     kontiki-upgrade: kontiki-access kontiki-host store;
     node-agent: apimachinery client kontiki-api node-agent-host node-agent-network node-agent-runtime node-agent-sys proto;
     node-agent-host:;

@@ -141,7 +141,8 @@ async fn schedule(arguments: &Arguments, part: Part, nodes: usize, pods: usize) 
         Part::Kubernetes => ControlPlane::kubernetes().await?,
         Part::Kontiki | Part::Claims | Part::Large => ControlPlane::kontiki(&arguments.kontiki, 1).await?,
     };
-    let simulated = plane.add_nodes(simulator(arguments), nodes, &["--leave-pods-pending"]).await?;
+    let flags = ["--leave-pods-pending", "--shared-connections"];
+    let simulated = plane.add_nodes(simulator(arguments), nodes, &flags).await?;
     let idle = rates::idle_cores(&plane.pids()).await;
     let mut row = format!("| {nodes} | {part:?} |");
     for placement in [Placement::Plain, Placement::AntiAffinity] {

@@ -1,6 +1,7 @@
 //! The node's part of `make bench`: pod start latency and memory, beside Kubernetes' own kubelet with containerd.
 //!
-//! The two clusters run one after the other, each with one node that has the image already.
+//! The two clusters run one after the other, each with one node that has the image already. A second table has what a node costs the
+//! masters at rest.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -13,6 +14,8 @@ use bench::{api::Endpoint, etcd, pod_starts::PodStarts, processes};
 use clap::Parser;
 use kontiki::pki::Pair;
 use test_cluster::{offline, stock::Stock};
+
+mod at_rest;
 
 const API_PORT: u16 = 6443;
 
@@ -33,6 +36,9 @@ struct Arguments {
     /// Seconds that the node idles with all these pods before its memory is measured
     #[arg(long, default_value_t = 10)]
     rest: u64,
+    /// Real nodes, and simulated ones, whose cost to the masters is measured; 0 leaves that out
+    #[arg(long, default_value_t = 45, value_parser = clap::value_parser!(u32).range(..=48))]
+    nodes_at_rest: u32,
 }
 
 /// What one node achieved.
@@ -75,6 +81,10 @@ async fn compare(arguments: &Arguments) -> Result<()> {
     row(&format!("create to Running, worst of {counted} pods"), "ms", |node| node.worst.as_secs_f64() * 1e3);
     row(&format!("a Deployment of {burst} pods until all run"), "s", |node| node.burst.as_secs_f64());
     row(&format!("resident memory with {all} pods, without shims"), "MiB", |node| node.resident_mebibytes);
+    if arguments.nodes_at_rest > 0 {
+        let rows = at_rest::measure(&std::fs::canonicalize(&arguments.kontiki)?, arguments.nodes_at_rest).await?;
+        say(&format!("\n{}", rows.join("\n")));
+    }
     Ok(())
 }
 

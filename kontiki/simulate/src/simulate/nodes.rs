@@ -22,6 +22,7 @@ use tokio::{
 
 use super::{
     CONCURRENCY, NodesArgs,
+    agents::Agents,
     removal::Listed,
     requests::{Api, Failure, RETRY},
 };
@@ -30,10 +31,13 @@ pub(super) const NODES: &str = "/api/v1/nodes";
 pub(super) const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 /// Each renewal under way needs a connection, and a process may be limited to 1,024 files.
 const RENEWALS_MAX: usize = 512;
-/// Nodes renew in this many groups, spread evenly over the interval. A master passes a group's renewals on together.
+/// How often an agent posts a status that has not changed.
+const STATUS_INTERVAL: Duration = Duration::from_secs(300);
+const CONDITIONS: [&str; 4] = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"];
+/// Nodes that share their connections renew in this many groups, spread evenly over the interval. A master passes a group's renewals on together.
 const RENEWAL_GROUPS: u32 = 30;
 
-fn name(number: u16) -> String {
+pub(super) fn name(number: u16) -> String {
     format!("{NAME_PREFIX}{number}")
 }
 
@@ -47,6 +51,9 @@ pub(super) fn number(node: &str) -> Option<u16> {
 pub(super) struct Nodes {
     api: Arc<Api>,
     pub(super) args: NodesArgs,
+    pub(super) is_on_kontiki: bool,
+    /// `None` if the nodes share their connections.
+    pub(super) agents: Option<Agents>,
     /// The cluster's Kubernetes version, which the nodes report as their own.
     version: String,
     lease_interval: Duration,
@@ -61,7 +68,8 @@ impl Nodes {
         let about = about.with_context(|| format!("cannot reach the cluster at {}", api.server))?;
         let about: Value = serde_json::from_str(&about).context("the server is not a Kubernetes API server")?;
         let version = about["gitVersion"].as_str().unwrap_or_default();
-        let seconds = args.lease_interval.unwrap_or(if version.contains("+kontiki") { 3 } else { 10 });
+        let is_on_kontiki = version.contains("+kontiki");
+        let seconds = args.lease_interval.unwrap_or(if is_on_kontiki { 3 } else { 10 });
         let clashes = |node: &Listed| {
             !node.is_simulated() && number(&node.metadata.name).is_some_and(|number| number <= args.count)
         };
@@ -73,6 +81,8 @@ impl Nodes {
             lease_interval: Duration::from_secs(seconds.into()),
             started: Instant::now(),
             renewals: Semaphore::new(RENEWALS_MAX),
+            is_on_kontiki,
+            agents: None,
             api,
             args,
         })
@@ -136,7 +146,7 @@ impl Nodes {
         let NodesArgs { cpu, memory, max_pods, .. } = &self.args;
         let room = json!({"cpu": cpu, "memory": memory, "ephemeral-storage": "1Ti", "pods": max_pods.to_string()});
         let now = Time(api::clock::now());
-        let conditions = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"].map(|kind| {
+        let conditions = CONDITIONS.map(|kind| {
             json!({
                 "type": kind, "status": if kind == "Ready" { "True" } else { "False" },
                 "reason": "Simulated", "message": "the node is simulated and runs no containers",
@@ -168,16 +178,46 @@ impl Nodes {
         }
     }
 
-    /// Renews a node's lease until the node is deleted.
-    pub(super) async fn hold_lease(self: Arc<Self>, number: u16) {
-        let offset = self.lease_interval * (u32::from(number) % RENEWAL_GROUPS) / RENEWAL_GROUPS;
+    /// Does what a registered node does at rest, until it is deleted.
+    pub(super) async fn live(self: Arc<Self>, number: u16) -> Result<()> {
+        let Some(agents) = &self.agents else {
+            self.hold_lease(&self.api, number, RENEWAL_GROUPS).await;
+            return Ok(());
+        };
+        let agent = agents.start(&name(number)).await?;
+        tokio::select! {
+            // Real agents are not in step.
+            () = self.hold_lease(&agent.api, number, self.args.count.into()) => {}
+            () = self.repeat_status(&agent.api, number) => {}
+            () = agent.watch() => {}
+        }
+        Ok(())
+    }
+
+    /// Runs until it is dropped.
+    async fn repeat_status(&self, api: &Api, number: u16) {
+        let path = format!("{NODES}/{}/status", name(number));
+        sleep(STATUS_INTERVAL * u32::from(number) / u32::from(self.args.count)).await;
+        loop {
+            let conditions = CONDITIONS.map(|kind| json!({"type": kind, "lastHeartbeatTime": Time(api::clock::now())}));
+            let patch = json!({"status": {"conditions": conditions}});
+            if let Err(failure) = api.insist(Method::PATCH, &path, &patch).await {
+                self.api.note(failure);
+            }
+            sleep(STATUS_INTERVAL).await;
+        }
+    }
+
+    /// Renews a node's lease through `api` until the node is deleted.
+    async fn hold_lease(&self, api: &Api, number: u16, groups: u32) {
+        let offset = self.lease_interval * (u32::from(number) % groups) / groups;
         let mut turns = interval_at(self.started + offset, self.lease_interval);
         turns.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let name = name(number);
         loop {
             turns.tick().await;
             loop {
-                match self.renew(&name).await {
+                match self.renew(api, &name).await {
                     Ok(true) => break,
                     Ok(false) => return,
                     Err(failure) => self.api.note(failure),
@@ -188,12 +228,12 @@ impl Nodes {
     }
 
     /// False if the node is gone.
-    async fn renew(&self, name: &str) -> Result<bool, Failure> {
+    async fn renew(&self, api: &Api, name: &str) -> Result<bool, Failure> {
         let _turn = self.renewals.acquire().await;
         let patch = json!({"spec": {"renewTime": MicroTime(api::clock::now())}}).to_string();
         let path = format!("{LEASES}/{name}?{}", heartbeat::QUERY);
         // Giving up closes the connection, and new handshakes would only add to the load of a slow server.
-        match self.api.send_within(self.lease_interval * 2, Method::PATCH, &path, &patch).await {
+        match api.send_within(self.lease_interval * 2, Method::PATCH, &path, &patch).await {
             Err(failure) if failure.is_not_found() => {}
             renewed => return renewed.map(|_| true),
         }

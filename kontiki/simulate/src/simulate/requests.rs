@@ -73,7 +73,11 @@ impl Api {
         config.default_retry = false;
         let server = config.cluster_url.to_string().trim_end_matches('/').to_owned();
         let client = kube::Client::try_from(config).context("cannot use the credentials of the kubeconfig")?;
-        Ok(Self { client, server, failures: Mutex::default() })
+        Ok(Self::over(client, server))
+    }
+
+    pub(super) fn over(client: kube::Client, server: String) -> Self {
+        Self { client, server, failures: Mutex::default() }
     }
 
     /// Sends a request once. A patch is a strategic merge patch.
