@@ -108,6 +108,7 @@ async fn run(api: &mut Connection, server: &Server) -> Vec<(String, Value)> {
         outcomes.push((line.to_owned(), outcome));
     }
     for (number, step) in admission_steps().into_iter().enumerate() {
+        wait_for_cache(api).await;
         outcomes.push((format!("step {number}: {} {}", step.0, step.1), admit(api, server, step).await));
     }
     for (number, (method, path, body)) in conversion_steps().into_iter().enumerate() {
@@ -122,6 +123,18 @@ async fn run(api: &mut Connection, server: &Server) -> Vec<(String, Value)> {
         assert_eq!(send(api, (Method::DELETE, path, Value::Null)).await["code"], 200);
     }
     outcomes
+}
+
+/// kube-apiserver begins a write from its watch cache. If that lags, the webhooks first get reviews with an older object.
+async fn wait_for_cache(api: &mut Connection) {
+    testing::eventually(TIMEOUT, async || {
+        let path = format!("{CONFIG_MAPS}/hooked");
+        let cached = send(api, (Method::GET, format!("{path}?resourceVersion=0"), Value::Null)).await;
+        let stored = send(api, (Method::GET, path, Value::Null)).await;
+        let is_current = cached["code"] == stored["code"] && (stored["code"] == 404 || cached == stored);
+        if is_current { Ok(()) } else { Err(format!("{cached} is not {stored}")) }
+    })
+    .await;
 }
 
 async fn configure(api: &mut Connection, server: &Server) {
