@@ -44,6 +44,10 @@ pub(crate) struct Parser {
     key: String,
     /// The zones of all names that the plugins of the present block see. Empty if they may see any.
     seen: Vec<String>,
+    /// How many `forward` lines that ask for encryption are understood, and so fail their queries.
+    encrypted: usize,
+    /// The first entry with such a line that is not understood.
+    unprotected: Option<String>,
     plugins: usize,
     patterns: usize,
     warnings: Vec<String>,
@@ -52,6 +56,14 @@ pub(crate) struct Parser {
 
 impl Parser {
     pub(crate) fn entry(&mut self, key: &str, text: &str) {
+        let before = self.encrypted;
+        self.read(key, text);
+        if self.encrypted - before < text.lines().filter(|line| seems_encrypted(line)).count() {
+            self.unprotected.get_or_insert_with(|| key.to_owned());
+        }
+    }
+
+    fn read(&mut self, key: &str, text: &str) {
         key.clone_into(&mut self.key);
         let is_server = key.ends_with(".server");
         if !is_server && !key.ends_with(".override") {
@@ -74,6 +86,13 @@ impl Parser {
         });
         taken.collect::<BTreeSet<_>>().into_iter().for_each(|warning| self.warn(warning));
         self.warnings.extend((self.unsaid > 0).then(|| format!("{} more parts are ignored", self.unsaid)));
+        if let Some(key) = self.unprotected {
+            let what = "its queries go to the other servers in the clear";
+            self.warnings.insert(
+                0,
+                format!("data[{key}] has an encrypted `forward` that is ignored, so {what}; {NEEDS_COREDNS}"),
+            );
+        }
         (self.main, self.servers, self.warnings)
     }
 
@@ -208,6 +227,7 @@ impl Parser {
             }
             Ok(())
         });
+        self.encrypted += usize::from(forward.is_none());
         let at = shadow.unwrap_or(block.forwards.len());
         block.forwards.insert(at, ForwardPlugin { zone, except, forward: forward.map(Arc::new) });
         Ok(())
@@ -338,6 +358,13 @@ impl Parser {
 /// Every protocol but plain DNS counts, such as `tls://` and `https://`.
 fn is_encrypted(server: &str) -> bool {
     server.split_once("://").is_some_and(|(protocol, _)| protocol != "dns")
+}
+
+/// Judges a line of text that may not be valid.
+fn seems_encrypted(line: &str) -> bool {
+    let line = line.split('#').next().unwrap_or_default().to_ascii_lowercase();
+    let servers = line.split_once("forward").map_or("", |(_, rest)| rest);
+    ["tls:", "https:", "quic:", "grpc:"].iter().any(|protocol| servers.contains(protocol))
 }
 
 fn plain(servers: &[&str]) -> Result<Forward> {

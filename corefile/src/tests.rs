@@ -216,3 +216,20 @@ fn queries_that_are_to_be_encrypted_go_to_nobody() {
         assert_eq!([said(&config, "a.test A"), said(&config, "b.test A")], ["cluster", other], "{text}");
     }
 }
+
+#[test]
+fn an_encrypted_forward_that_is_not_understood_is_reported_first() {
+    let many = format!("{}forward a.test tls:/192.0.2.1", "log\n".repeat(20));
+    for (key, text) in [
+        ("a.server", "a.test {\n forward . tls://192.0.2.1 {\n}"),
+        ("a.override", "a.test {\n forward . tls://192.0.2.1\n}"),
+        ("a.server", "forward a.test TLS://192.0.2.1"),
+        ("a.server", "a.test:853 {\n forward . tls://192.0.2.1\n}"),
+        ("a", "forward . tls://192.0.2.1"),
+        ("a.override", many.as_str()),
+    ] {
+        let warnings = Config::parse([(key, text)].into_iter()).1;
+        assert!(warnings[0].contains("go to the other servers in the clear"), "{text}: {warnings:?}");
+    }
+    assert_eq!(Config::parse([("a.override", "# forward . tls://192.0.2.1")].into_iter()).1, [""; 0]);
+}
