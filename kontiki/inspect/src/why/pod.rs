@@ -224,9 +224,9 @@ fn not_started(world: &World, pod: &Pod) -> Finding {
     }
 }
 
-/// The latest report on a pull for a container that still waits, with that container's name.
+/// The latest report on a pull for a container that does not run, with that container's name.
 fn slow_pull<'a>(world: &'a World, pod: &'a Pod) -> Option<(&'a str, &'a Event)> {
-    let waiting = statuses(pod).filter(|(_, status)| status.state.or_empty().waiting.is_some());
+    let waiting = statuses(pod).filter(|(_, status)| status.state.or_empty().running.is_none());
     let reports = waiting.filter_map(|(spec, _)| {
         let latest = |selector| world.events(&pod.metadata, selector).into_iter().find(|it| is_about(it, &spec.name));
         let progress = latest("reason=PullProgress")?;
@@ -275,6 +275,10 @@ fn container(world: &World, pod: &Pod, spec: &Container, status: &ContainerStatu
             let is_init = pod_spec.init_containers.or_empty().iter().any(|init| init.name == spec.name)
                 && spec.restart_policy.or_empty() != "Always";
             let may_end = is_init || matches!(pod_spec.restart_policy.or_empty(), "Never" | "OnFailure");
+            // It cannot start again until the pull has ended, whichever container that is for.
+            if !may_end && slow_pull(world, pod).is_some() {
+                return None;
+            }
             return (!may_end || state.terminated.or_empty().exit_code != 0).then(|| ended(world, pod, spec, status));
         }
         _ if keeps_restarting(world, status) => ended(world, pod, spec, status),

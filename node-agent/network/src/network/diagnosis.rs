@@ -91,7 +91,7 @@ impl PodNetwork {
         let commands = |traffic| firewalls.as_ref().and_then(|firewalls| firewalls.commands(traffic));
         let fix = |traffic| match commands(traffic) {
             Some(commands) => format!("let the firewall accept them with `{commands}`"),
-            None => "no firewall was found, so look at `ip rule` and at the agent's log".to_owned(),
+            None => "no firewall was found, so look at the agent's --disable flag, its log and `ip rule`".to_owned(),
         };
         let local = (!is_reached(&own))
             .then(|| format!("packets between the pods of this node are lost: {}", fix(Traffic::Pods)));
