@@ -1,6 +1,7 @@
 //! How long pods take on a real node, from the request that creates them until a watch shows them Running.
 
 use std::{
+    collections::BTreeSet,
     io::BufRead as _,
     time::{Duration, Instant},
 };
@@ -21,10 +22,13 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Starts pods in the default namespace, which must have none yet. They keep running.
 pub struct PodStarts {
+    endpoint: Endpoint,
     connection: Connection,
     /// A watch of Running pods: a pod is added to it when it gets there.
     running: Incoming,
     unread: Vec<u8>,
+    /// A new watch begins with these pods again.
+    counted: BTreeSet<String>,
 }
 
 impl PodStarts {
@@ -36,10 +40,8 @@ impl PodStarts {
         let mut connection = endpoint.connect().await?;
         let account = format!("{NAMESPACE}/serviceaccounts/default");
         eventually(TIMEOUT, async || connection.ask(Method::GET, &account, Bytes::new()).await).await;
-        // Without a version, kube-apiserver waits for its cache to reach etcd's newest one, which an old etcd never reports.
-        let path = format!("{NAMESPACE}/pods?watch=true&resourceVersion=0&fieldSelector=status.phase%3DRunning");
-        let running = endpoint.connect().await?.watch(&path).await?;
-        Ok(Self { connection, running, unread: Vec::new() })
+        let running = watch_running(endpoint).await?;
+        Ok(Self { endpoint: endpoint.clone(), connection, running, unread: Vec::new(), counted: BTreeSet::new() })
     }
 
     /// Creates one pod and returns its latency.
@@ -98,23 +100,34 @@ impl PodStarts {
         loop {
             let length = self.unread.as_slice().skip_until(b'\n')?;
             if !self.unread[..length].ends_with(b"\n") {
-                let frame = self.running.frame().await.context("the watch ended early")??;
-                self.unread.extend_from_slice(frame.data_ref().map_or(&[][..], Bytes::as_ref));
+                match self.running.frame().await {
+                    Some(frame) => self.unread.extend_from_slice(frame?.data_ref().map_or(&[][..], Bytes::as_ref)),
+                    // A server may end a watch at any time.
+                    None => (self.running, self.unread) = (watch_running(&self.endpoint).await?, Vec::new()),
+                }
                 continue;
             }
             let line: Vec<u8> = self.unread.drain(..length).collect();
-            match serde_json::from_slice::<Event>(&line)?.r#type.as_str() {
-                "ADDED" => return Ok(()),
-                "MODIFIED" => {}
+            let Event { r#type, object } = serde_json::from_slice(&line)?;
+            match r#type.as_str() {
+                "ADDED" if self.counted.insert(object["metadata"]["name"].to_string()) => return Ok(()),
+                "ADDED" | "MODIFIED" => {}
                 _ => anyhow::bail!("the watch of Running pods brought {}", String::from_utf8_lossy(&line)),
             }
         }
     }
 }
 
+async fn watch_running(endpoint: &Endpoint) -> Result<Incoming> {
+    // Without a version, kube-apiserver waits for its cache to reach etcd's newest one, which an old etcd never reports.
+    let path = format!("{NAMESPACE}/pods?watch=true&resourceVersion=0&fieldSelector=status.phase%3DRunning");
+    endpoint.connect().await?.watch(&path).await
+}
+
 #[derive(serde::Deserialize)]
 struct Event {
     r#type: String,
+    object: Value,
 }
 
 fn spec() -> Value {
