@@ -13,7 +13,7 @@ use crate::framework::plan::merge_diff::between;
 use crate::framework::plan::{Action, Plan};
 
 const FAILURE: &str = "ReplicaFailure";
-/// A change of the spec begins the pause anew, so the status may lag only so many generations.
+/// A change of the spec restarts the pause, so the status may lag only so many generations.
 const GENERATIONS_BEHIND_MAX: i64 = 2;
 
 /// Adds the patch of the status when something differs, and the time at which it will.
