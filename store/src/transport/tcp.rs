@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use futures_util::{FutureExt, future::BoxFuture};
+use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
@@ -28,8 +28,10 @@ use crate::{
     },
 };
 
-/// For the TCP handshake: short, so that a member is found soon after a partition heals.
+/// For the TCP handshake.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The kernel repeats a lost SYN only after a second. A member is found sooner after a partition if further handshakes start meanwhile.
+const DIAL_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// For the TCP and TLS handshakes together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A peer that answers no ping this long is taken for gone, so that its streams end.
@@ -140,8 +142,51 @@ async fn connect(
     connector: &TlsConnector,
     address: &str,
 ) -> std::io::Result<Gathering<TlsStream<Box<dyn Socket>>>> {
-    let stream = tokio::time::timeout(DIAL_TIMEOUT, sockets.connect(address)).await??;
+    let stream = tokio::time::timeout(DIAL_TIMEOUT, dial(address, || sockets.connect(address))).await??;
     // The name only fills the handshake's field: the verifier checks who answers, not where.
     let name = ServerName::try_from("member").map_err(std::io::Error::other)?;
     Ok(Gathering::new(connector.connect(name, stream).await?).counted(&BETWEEN_MEMBERS))
+}
+
+/// Starts handshakes until one of them ends, and returns its outcome.
+async fn dial<F: Future>(address: &str, handshake: impl Fn() -> F) -> F::Output {
+    // Each lookup of a name blocks a thread until it ends.
+    if address.parse::<SocketAddr>().is_err() {
+        return handshake().await;
+    }
+    let mut under_way = FuturesUnordered::new();
+    loop {
+        under_way.push(handshake());
+        if let Ok(Some(outcome)) = tokio::time::timeout(DIAL_AGAIN_AFTER, under_way.next()).await {
+            return outcome;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    /// How many milliseconds a dial takes on a link that loses every SYN until it heals.
+    async fn dial_time(address: &str, heals_after: u64, round_trip: u64) -> u128 {
+        let start = Instant::now();
+        let handshake = || async move {
+            while start.elapsed() < Duration::from_millis(heals_after) {
+                sleep(Duration::from_secs(1)).await;
+            }
+            sleep(Duration::from_millis(round_trip)).await;
+        };
+        dial(address, handshake).await;
+        start.elapsed().as_millis()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_is_reached_soon_after_a_partition_heals() {
+        assert_eq!(dial_time("10.0.0.1:2380", 50, 1).await, 201);
+        assert_eq!(dial_time("[fd00::1]:2380", 450, 1).await, 601);
+        assert_eq!(dial_time("10.0.0.1:2380", 0, 300).await, 300, "a later handshake does not end an earlier one");
+        assert_eq!(dial_time("m1.example:2380", 50, 1).await, 1001, "a name is looked up once");
+    }
 }
