@@ -1,7 +1,7 @@
 //! The node's part of `make bench`: pod start latency and memory, beside Kubernetes' own kubelet with containerd.
 //!
-//! The two clusters run one after the other, each with one node that has the image already. A second table has what a node costs the
-//! masters at rest.
+//! The two clusters run one after the other, each with one node that has the image already. Further tables have what nodes cost
+//! at rest and in a rollout.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -15,7 +15,7 @@ use clap::Parser;
 use kontiki::pki::Pair;
 use test_cluster::{offline, stock::Stock};
 
-mod at_rest;
+mod costs;
 
 const API_PORT: u16 = 6443;
 
@@ -37,7 +37,7 @@ struct Arguments {
     #[arg(long, default_value_t = 10)]
     rest: u64,
     /// Real nodes, and simulated ones, whose cost to the masters is measured; 0 leaves that out
-    #[arg(long, default_value_t = 45, value_parser = clap::value_parser!(u32).range(..=48))]
+    #[arg(long, default_value_t = 45, value_parser = clap::value_parser!(u32).range(..=45))]
     nodes_at_rest: u32,
 }
 
@@ -82,7 +82,7 @@ async fn compare(arguments: &Arguments) -> Result<()> {
     row(&format!("a Deployment of {burst} pods until all run"), "s", |node| node.burst.as_secs_f64());
     row(&format!("resident memory with {all} pods, without shims"), "MiB", |node| node.resident_mebibytes);
     if arguments.nodes_at_rest > 0 {
-        let rows = at_rest::measure(&std::fs::canonicalize(&arguments.kontiki)?, arguments.nodes_at_rest).await?;
+        let rows = costs::measure(&std::fs::canonicalize(&arguments.kontiki)?, arguments.nodes_at_rest).await?;
         say(&format!("\n{}", rows.join("\n")));
     }
     Ok(())
