@@ -260,7 +260,12 @@ impl Backup {
         if let Some(name) = named {
             return Self::open(storage.get(&name).await?, url.clone(), key).await;
         }
-        let entries = storage.list().await?;
+        let mut entries = storage.list().await?;
+        let predecessors_of = |name: String| {
+            let (storage, file, key) = (&storage, location.join(&name), key.clone());
+            async move { Ok(Self::open(storage.get(&name).await?, file, key).await?.manifest.settings.predecessors) }
+        };
+        put_successor_last(&mut entries, predecessors_of).await;
         let nothing = || format!("there is no backup in {location}: give the URL that the masters had as --backup-to");
         let (newest, older) = entries.split_last().with_context(nothing)?;
         let url_of = |entry: &Entry| location.join(&entry.name.to_string());
@@ -359,6 +364,22 @@ impl Backup {
     }
 }
 
+/// Names are dated to the second, so the last backup of a cluster can be listed after the first of its successor.
+async fn put_successor_last<F>(entries: &mut [Entry], predecessors_of: impl Fn(String) -> F)
+where
+    F: Future<Output = Result<Vec<u64>>>,
+{
+    let Some(last) = entries.len().checked_sub(1) else { return };
+    for at in (0..last).rev() {
+        let (other, newest) = (&entries[at].name, &entries[last].name);
+        let is_tie = other.time == newest.time && other.cluster_id != newest.cluster_id;
+        // One that does not open stays a rival, and the user is asked to choose.
+        if is_tie && predecessors_of(other.to_string()).await.is_ok_and(|ids| ids.contains(&newest.cluster_id)) {
+            entries.swap(at, last);
+        }
+    }
+}
+
 /// The newest backup of each other cluster in a location, except those that had ended before this one succeeded them.
 fn rivals<'a>(newest: &Entry, older: &'a [Entry], predecessors: &[u64]) -> Vec<&'a Entry> {
     let own = newest.name.cluster_id;
@@ -385,6 +406,17 @@ mod tests {
         let (newest, older) = entries.split_last().unwrap();
         let predecessors: &[u64] = if newest.name.cluster_id == 2 { &[1] } else { &[] };
         rivals(newest, older, predecessors).iter().map(|entry| entry.name.cluster_id).collect()
+    }
+
+    #[tokio::test]
+    async fn a_successor_is_newer_than_its_predecessor_within_one_second() {
+        for (second, predecessor, newest) in [(5, 2, 1), (4, 2, 2), (5, 3, 2)] {
+            let entry =
+                |second, id| Entry { name: Name::new(Timestamp::from_second(second).unwrap(), id, "m1"), bytes: 1 };
+            let mut entries = [entry(second, 1), entry(5, 2)];
+            put_successor_last(&mut entries, |_| async move { Ok(vec![predecessor]) }).await;
+            assert_eq!(entries[1].name.cluster_id, newest, "at second {second}, as the successor of {predecessor}");
+        }
     }
 
     #[test]
