@@ -88,7 +88,7 @@ fn objects_data_and_manifests_move_as_the_page_says() {
     add_images(&m1, &["busybox"]);
 
     let help = m1.ok("kontiki server --help; kontiki agent --help; kontiki install server --help");
-    for flag in second_column("Flags").iter().filter_map(|span| span.split(' ').next()) {
+    for flag in second_column("Flags").iter().filter_map(|span| span.split([' ', '=']).next()) {
         assert!(!flag.starts_with("--") || help.split([' ', '\n', '[', '=']).any(|word| word == flag), "{flag}");
     }
     follow(&m1, "Create the cluster");
