@@ -216,7 +216,8 @@ fn a_damaged_file_is_refused() {
         checkout.refuses("stub", &damaged);
     }
     for file in [&tarball, &deb] {
-        checkout.alter(file, "flipped", |bytes| *bytes.iter_mut().nth_back(200).unwrap() ^= 1);
+        // This byte is part of gzip's checksum. A flipped bit in the compressed data may decode to the same bytes.
+        checkout.alter(file, "flipped", |bytes| *bytes.iter_mut().nth_back(6).unwrap() ^= 1);
         checkout.refuses("flipped", &damaged);
     }
     // Only the checksum covers the time in a gzip header.
