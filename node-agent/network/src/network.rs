@@ -39,6 +39,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use netlink_packet_route::route::RouteProtocol;
 use nix::sys::socket::SockaddrStorage;
@@ -180,6 +181,12 @@ pub struct PodNetwork {
     pub(crate) routes_in_doubt: Notify,
     /// The names of nodes that have stopped responding. The service proxy avoids their endpoints.
     pub(crate) silent_nodes: watch::Sender<BTreeSet<String>>,
+    /// Whether the kernel had no pod network when this agent started, in a cluster with other nodes. The probes reset it.
+    pub(crate) has_booted: AtomicBool,
+    /// Locked until the probes can start. After a boot, the routes to other nodes wait for that.
+    pub(crate) probes_starting: tokio::sync::Mutex<()>,
+    /// Just after a boot: the nodes that have not reported on their pods yet. The service proxy prefers the endpoints of others.
+    pub(crate) unheard_nodes: watch::Sender<BTreeSet<String>>,
     /// Why the other nodes cannot be probed, so that none is found silent. The monitor reports it.
     pub(crate) probe_failure: Mutex<Option<String>>,
     /// What this node and its neighbours know of their pods' readiness, and the API may not.
@@ -241,6 +248,9 @@ impl PodNetwork {
             tunnelled: Mutex::new(targets::tunnelled(&settings.run_dir)),
             routes_in_doubt: Notify::new(),
             silent_nodes: watch::Sender::new(BTreeSet::new()),
+            has_booted: AtomicBool::new(false),
+            probes_starting: tokio::sync::Mutex::default(),
+            unheard_nodes: watch::Sender::default(),
             probe_failure: Mutex::default(),
             pod_health: watch::Sender::default(),
             pod_cidrs: watch::Sender::default(),

@@ -7,7 +7,9 @@ mod detector;
 mod message;
 mod sockets;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -15,12 +17,15 @@ use tokio::time::MissedTickBehavior;
 
 use crate::load_balancer::NodeState;
 use crate::network::cidr::Cidr;
+use crate::network::targets::source_range;
 use crate::network::{NetworkError, PodNetwork};
-use detector::{Action, Detector, TICK};
+use detector::{Action, Detector, REPORTED_TO_MAX, TICK};
 use sockets::Sockets;
 
 /// How often a failed start is repeated, and the probe namespace's link is checked while a node is unreachable.
 const RETRY: Duration = Duration::from_secs(2);
+/// How long a booted node waits for reports. None comes from a node whose agent is stopped, or is that of 0.2.0.
+const UNHEARD_MAX: Duration = Duration::from_secs(3);
 
 /// Runs until it is dropped.
 pub fn run(network: Arc<PodNetwork>, node_name: String, state: Box<dyn NodeState>) -> BoxFuture<'static, ()> {
@@ -29,15 +34,18 @@ pub fn run(network: Arc<PodNetwork>, node_name: String, state: Box<dyn NodeState
 
 /// `is_unwatched` is [`NodeState::is_unwatched`].
 pub(crate) async fn keep_watching(network: &PodNetwork, node_name: &str, is_unwatched: &(dyn Fn() -> bool + Sync)) {
+    let mut early = open_early(network).await;
     let mut targets = network.targets.subscribe();
     loop {
         let own = targets.wait_for(|targets| !targets.peers.is_empty()).await.ok().and_then(|targets| targets.own);
         let Some(own) = own else { return };
+        let sockets = early.take().filter(|(cidr, _)| *cidr == own).map(|(_, sockets)| sockets);
         let result = tokio::select! {
-            result = watch(network, own, node_name, is_unwatched) => result,
+            result = watch(network, own, sockets, node_name, is_unwatched) => result,
             result = repair(network, own) => result,
         };
         network.silent_nodes.send_modify(|silent| silent.clear());
+        network.unheard_nodes.send_modify(|unheard| unheard.clear());
         network.pod_health.send_modify(|known| known.retain(|node, _| node == node_name));
         let error = result.err().map(|error| error.to_string());
         let before = std::mem::replace(&mut *network.probe_failure.lock(), error.clone());
@@ -48,6 +56,27 @@ pub(crate) async fn keep_watching(network: &PodNetwork, node_name: &str, is_unwa
             tokio::time::sleep(RETRY).await;
         }
     }
+}
+
+/// After a boot, opens the sockets before there is a route to another node.
+async fn open_early(network: &PodNetwork) -> Option<(Cidr, Sockets)> {
+    let _starting = network.probes_starting.lock().await;
+    let mut cidrs = network.pod_cidrs.subscribe();
+    let own = source_range(&cidrs.wait_for(|cidrs| !cidrs.is_empty()).await.ok()?);
+    let own = own.filter(|_| network.has_booted.load(Ordering::Relaxed))?;
+    // `watch` tries again, and reports a failure.
+    Some((own, Sockets::open(network, own).await.ok()?))
+}
+
+/// What took this machine's power may have taken that of others, whose pods are then still listed as ready. So after a boot,
+/// each node first has to report. A restarted agent doubts nobody, because that would move UDP flows and sticky sessions.
+fn doubt_all_after_a_boot(network: &PodNetwork) -> bool {
+    let nodes: BTreeSet<String> = network.targets.borrow().peers.iter().map(|peer| peer.node.clone()).collect();
+    let doubts = network.has_booted.swap(false, Ordering::Relaxed) && nodes.len() < REPORTED_TO_MAX;
+    if doubts {
+        network.unheard_nodes.send_replace(nodes);
+    }
+    doubts
 }
 
 /// The silence may come from another program that has removed the namespace's link or route.
@@ -66,10 +95,16 @@ async fn repair(network: &PodNetwork, own: Cidr) -> Result<(), NetworkError> {
 async fn watch(
     network: &PodNetwork,
     own: Cidr,
+    sockets: Option<Sockets>,
     node_name: &str,
     is_unwatched: &(dyn Fn() -> bool + Sync),
 ) -> Result<(), NetworkError> {
-    let sockets = Sockets::open(network, own).await?;
+    let mut is_in_doubt = doubt_all_after_a_boot(network);
+    let sockets = match sockets {
+        Some(sockets) => sockets,
+        None => Sockets::open(network, own).await?,
+    };
+    let mut patience = std::pin::pin!(tokio::time::sleep(UNHEARD_MAX));
     let mut detector = Detector::new(sockets.address, &node_agent_wireguard::config::random()?);
     *network.probe_failure.lock() = None;
     let (mut targets, mut pods) = (network.targets.subscribe(), network.pod_health.subscribe());
@@ -87,6 +122,13 @@ async fn watch(
                     return Ok(());
                 }
                 detector.set_peers(&targets.peers);
+                if is_in_doubt {
+                    detector.ask_all();
+                }
+            }
+            () = &mut patience, if is_in_doubt => {
+                is_in_doubt = false;
+                network.unheard_nodes.send_modify(|unheard| unheard.clear());
             }
             _ = ticks.tick() => {
                 sockets.replies().for_each(|(from, token)| detector.hear_echo(from, &token));
@@ -108,6 +150,9 @@ fn act(network: &PodNetwork, sockets: &Sockets, action: Action) {
         Action::Echo(to, token) => sockets.echo(to, &token),
         Action::Send(to, message) => sockets.send(to, &message),
         Action::SendThroughTunnel(target, message) => sockets.send_through_tunnel(&target, &message),
+        Action::Heard(node) => {
+            network.unheard_nodes.send_if_modified(|unheard| unheard.remove(&node));
+        }
         Action::Pods(node, pods) => network.set_pod_health(&node, pods),
         Action::Unreachable(node) => {
             tracing::warn!(node, "a node is unreachable");

@@ -170,6 +170,7 @@ fn place(inputs: &Inputs) -> Place {
         addresses: inputs.network.node_addresses(),
         zone,
         silent_nodes: inputs.network.silent_nodes.borrow().clone(),
+        unheard_nodes: inputs.network.unheard_nodes.borrow().clone(),
         pod_health: inputs.network.pod_health.borrow().clone(),
         kubelet_port: inputs.kubelet_port,
         dns_port: Some(inputs.dns_port).filter(|port| *port != 0),
@@ -180,7 +181,7 @@ fn place(inputs: &Inputs) -> Place {
 async fn follow_place(inputs: &Inputs, sender: watch::Sender<Place>) {
     let (mut node, mut pods) = (inputs.node.clone(), inputs.network.pod_health.subscribe());
     let (mut addresses, mut silent) = (inputs.network.node_ips.subscribe(), inputs.network.silent_nodes.subscribe());
-    let mut peers = inputs.network.peer_cidrs.subscribe();
+    let (mut peers, mut unheard) = (inputs.network.peer_cidrs.subscribe(), inputs.network.unheard_nodes.subscribe());
     loop {
         let now = place(inputs);
         sender.send_if_modified(|place| std::mem::replace(place, now) != *place);
@@ -188,6 +189,7 @@ async fn follow_place(inputs: &Inputs, sender: watch::Sender<Place>) {
             Ok(()) = node.changed() => {}
             _ = addresses.changed() => {}
             _ = silent.changed() => {}
+            _ = unheard.changed() => {}
             _ = peers.changed() => {}
             _ = pods.changed() => {}
         }
@@ -375,8 +377,9 @@ impl Known {
         }
         let (old, new) = (&before.pod_health, &self.place.pod_health);
         let corrected = old.keys().chain(new.keys()).filter(|node| old.get(*node) != new.get(*node));
-        let nodes: BTreeSet<&String> =
-            before.silent_nodes.symmetric_difference(&self.place.silent_nodes).chain(corrected).collect();
+        let silenced = before.silent_nodes.symmetric_difference(&self.place.silent_nodes);
+        let heard = before.unheard_nodes.symmetric_difference(&self.place.unheard_nodes);
+        let nodes: BTreeSet<&String> = silenced.chain(heard).chain(corrected).collect();
         let is_affected = |slice: &&EndpointSlice| {
             let endpoints = slice.endpoints.iter().flatten();
             endpoints.filter_map(|endpoint| endpoint.node_name.as_ref()).any(|node| nodes.contains(node))

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::atomic::Ordering;
 
 use serde::Serialize;
 
@@ -79,6 +80,8 @@ impl PodNetwork {
         for cidr in topology.own.iter().filter(|cidr| !table.refuses(cidr)) {
             routes::refuse_unused(&self.host, *cidr).await?;
         }
+        let is_first = self.peers.lock().is_none() && topology.own.iter().any(|cidr| !table.refuses(cidr));
+        self.has_booted.fetch_or(is_first && !topology.peers.is_empty(), Ordering::Relaxed);
         self.use_pod_cidrs(topology.own.clone());
         // The device is there even if all peers are on this link: one of them may be set to use VXLAN.
         let tunnel = topology.own.iter().find_map(|cidr| ipv4(cidr.network()));
@@ -101,6 +104,10 @@ impl PodNetwork {
         let routed_nodes = topology.peers.values().map(|(_, address)| *address).filter(is_routed).collect();
         let ranges = Ranges { own, direct, nodes, routed, routed_nodes, wireguard };
         self.with_firewall(move |firewall| firewall.sync(ranges)).await?;
+        if self.has_booted.load(Ordering::Relaxed) {
+            // With routes and without probes, Services would send connections to nodes that are still booting.
+            drop(self.probes_starting.lock().await);
+        }
         let peers = self.route_peers(&table, topology, tunnel).await?;
         let is_complete = peers.iter().all(|peer| peer.refused.is_none());
         self.set_targets(&topology.own, &peers);

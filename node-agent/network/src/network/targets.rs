@@ -35,6 +35,11 @@ pub(crate) struct Target {
     pub(crate) tunnel: Option<(Ipv4Addr, Ipv4Addr)>,
 }
 
+/// Which of a node's pod CIDRs has its probe namespace.
+pub(crate) fn source_range(own: &[Cidr]) -> Option<Cidr> {
+    own.iter().copied().filter(|cidr| cidr.size() >= 4).min_by_key(|cidr| cidr.network().is_ipv6())
+}
+
 /// The addresses of the nodes that an earlier agent has found to need the tunnel.
 pub(super) fn tunnelled(run_dir: &FilePath) -> BTreeSet<Ipv4Addr> {
     let entries = fs::read_dir(run_dir.join(TUNNELLED)).into_iter().flatten().flatten();
@@ -47,7 +52,7 @@ pub(super) fn forget_tunnels(run_dir: &FilePath) -> io::Result<()> {
 
 impl PodNetwork {
     pub(super) fn set_targets(&self, own: &[Cidr], peers: &[Peer]) {
-        let own = own.iter().copied().filter(|cidr| cidr.size() >= 4).min_by_key(|cidr| cidr.network().is_ipv6());
+        let own = source_range(own);
         let target = |peer: &Peer| {
             let end = peer.cidr.network();
             own.filter(|own| own.network().is_ipv4() == end.is_ipv4())?;

@@ -32,7 +32,7 @@ const KERNEL_REPLIES: u32 = 150;
 const REPORT_INTERVAL: u64 = 4;
 const REPORT_VALID: u64 = 20;
 /// With more nodes than this, a failed pod is left to the masters while there are any.
-const REPORTED_TO_MAX: usize = 100;
+pub(super) const REPORTED_TO_MAX: usize = 100;
 /// Hints are sent to so many nodes at a time, and so many subjects wait for that.
 const HINTS_MAX: usize = 256;
 const SUBJECTS_MAX: usize = 16;
@@ -46,6 +46,8 @@ pub(super) enum Action {
     SendThroughTunnel(Target, Message),
     Unreachable(String),
     Reachable(String),
+    /// The node has sent its first report. Any [`Action::Pods`] for it comes first.
+    Heard(String),
     /// What is believed of a node's pods.
     Pods(String, Corrections),
     /// The node has left the cluster.
@@ -162,6 +164,11 @@ impl Detector {
         self.by_kernel = targets.iter().map(|target| (target.kernel, target.address)).collect();
     }
 
+    /// Has every node asked for its report with its next probe.
+    pub(super) fn ask_all(&mut self) {
+        self.peers.values_mut().for_each(|(_, state)| state.has_news = true);
+    }
+
     /// Sets what to report of this node's pods.
     pub(super) fn set_pods(&mut self, pods: Corrections) {
         let has_changed = std::mem::replace(&mut self.own_pods, pods) != self.own_pods;
@@ -213,7 +220,7 @@ impl Detector {
     /// Takes in a datagram. Nodes drop what their pods send from a probe address.
     pub(super) fn hear(&mut self, from: IpAddr, message: Message) {
         let sent = if let Message::Report(token, _) = &message { self.sent(from, token) } else { None };
-        let Some((_, state)) = self.peers.get_mut(&from) else { return };
+        let Some((target, state)) = self.peers.get_mut(&from) else { return };
         match message {
             Message::Hint(subject) if subject == from => {
                 state.has_news = true;
@@ -226,8 +233,10 @@ impl Detector {
             }
             Message::Report(token, pods) => {
                 if let Some(sent) = sent.filter(|sent| *sent > state.reported) {
+                    let heard = (state.reported == 0).then(|| Action::Heard(target.node.clone()));
                     state.reported = sent;
                     self.believe(from, pods);
+                    self.actions.extend(heard);
                     self.hear_echo(from, &token);
                 }
             }

@@ -110,7 +110,7 @@ impl Cluster {
                 Action::Reachable(node) | Action::Forget(node) => self.node(from).avoids.retain(|it| *it != node),
                 Action::Pods(node, pods) => self.node(from).pods.extend([(node, pods)]),
                 Action::Tunnel(to) => self.tunnels.extend([(from, number(to.address))]),
-                Action::Send(..) | Action::SendThroughTunnel(..) | Action::CheckRoutes => {}
+                Action::Send(..) | Action::SendThroughTunnel(..) | Action::CheckRoutes | Action::Heard(_) => {}
             }
         }
     }

@@ -57,6 +57,34 @@ fn a_cut_node_is_avoided_and_one_without_an_agent_is_not() {
 }
 
 #[test]
+fn only_a_booted_node_doubts_the_others_until_they_report_or_for_a_while() {
+    let cluster = cluster([PodRouting::Auto; 3]);
+    let [a, _, c] = &cluster.nodes;
+    let await_unheard = |names: &[&str]| {
+        eventually_blocking(TIMEOUT, || {
+            let unheard = a.network.unheard_nodes.borrow();
+            unheard.iter().eq(names.iter().copied()).then_some(()).ok_or_else(|| format!("{unheard:?}"))
+        });
+    };
+    // A new link passes nothing for a moment.
+    for node in [a, c] {
+        assert_eq!(node.diagnose(&["b"])["peers"][0]["ok"], true);
+    }
+    // Only the kernel of b replies.
+    let running = [c, a].map(watch);
+    await_unheard(&["b"]);
+    await_unheard(&[]);
+    drop(running);
+    let (settings, topology) = (a.network.settings.clone(), a.topology.clone());
+    let has_booted = a.run(|_| async move {
+        let restarted = PodNetwork::open(settings).await.unwrap();
+        restarted.reconcile(&topology).await.unwrap();
+        restarted.has_booted.into_inner()
+    });
+    assert!(!has_booted);
+}
+
+#[test]
 fn a_node_without_an_agent_replies_although_its_input_policy_is_drop() {
     let cluster = cluster([PodRouting::Auto; 3]);
     let [a, b, c] = &cluster.nodes;
