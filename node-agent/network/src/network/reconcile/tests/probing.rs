@@ -67,9 +67,8 @@ fn only_a_booted_node_doubts_the_others_until_they_report_or_for_a_while() {
         });
     };
     // A new link passes nothing for a moment.
-    for node in [a, c] {
-        assert_eq!(node.diagnose(&["b"])["peers"][0]["ok"], true);
-    }
+    assert_eq!(c.diagnose(&["b"])["peers"][0]["ok"], true);
+    assert_eq!(a.diagnose(&["c"])["peers"][0]["ok"], true);
     // Only the kernel of b replies.
     let running = [c, a].map(watch);
     await_unheard(&["b"]);
