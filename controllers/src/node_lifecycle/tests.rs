@@ -1,7 +1,12 @@
-use expect_test::expect;
+use std::time::Duration;
 
-use super::CONTROLLER;
-use crate::testing::{NOW, caches, check, check_after, plan_for};
+use client::SourceEvent;
+use expect_test::expect;
+use serde_json::json;
+use tokio::time::{Instant, advance};
+
+use super::{CONTROLLER, LEASES};
+use crate::testing::{NOW, caches, check, check_after, plan_for, plan_since, see};
 
 const LEASE: &str = "
 ---
@@ -265,13 +270,31 @@ fn a_pod_that_is_marked_for_eviction_is_not_marked_again() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_is_missing_since_the_masters_started_says_so() {
     for (heard_after, created, expected) in [(0, "00:00:00", true), (11, "00:00:00", false), (0, "00:09:50", false)] {
-        let start = tokio::time::Instant::now();
-        tokio::time::advance(std::time::Duration::from_secs(heard_after)).await;
+        let start = Instant::now();
+        advance(Duration::from_secs(heard_after)).await;
         let metadata = format!("{{name: n1, creationTimestamp: '2026-01-01T{created}Z'}}");
         let caches = caches(&node("True", "").replace("{name: n1}", &metadata));
         caches.set_first_quorum(start);
         let plan = crate::testing::plan_after(10, &caches, &CONTROLLER, "nodes n1").to_string();
         assert!(plan.contains(if expected { super::disruption::NOT_BACK } else { super::STOPPED }), "{plan}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_whose_lease_is_deleted_or_emptied_gets_one_grace_period() {
+    let emptied =
+        json!({"kind": "Lease", "metadata": {"name": "n1", "namespace": "kube-node-lease", "resourceVersion": "11"}});
+    for is_deleted in [true, false] {
+        let (caches, start) = (caches(&node("True", "")), Instant::now());
+        advance(Duration::from_secs(60)).await;
+        if is_deleted {
+            caches.of(&LEASES).apply(SourceEvent::Reset(Vec::new(), 11));
+        } else {
+            see(&caches, emptied.clone());
+        }
+        assert_eq!(plan_since(&caches, &CONTROLLER, "nodes n1", start).to_string(), "wake after 10s\n");
+        advance(Duration::from_secs(10)).await;
+        assert_eq!(plan_since(&caches, &CONTROLLER, "nodes n1", start).notes[0].reason, "NodeNotReady");
     }
 }
 
@@ -287,10 +310,8 @@ fn an_announced_restart_gets_three_grace_periods() {
 #[test]
 fn a_node_that_cannot_start_pods_gets_one_taint_that_evicts_nothing() {
     for (ready, evicts) in [("True", false), ("False", true)] {
-        let conditions =
-            serde_json::json!([{"type": "Ready", "status": ready}, {"type": "PodStartFailing", "status": "True"}]);
-        let mut node: super::Node =
-            serde_json::from_value(serde_json::json!({"status": {"conditions": conditions}})).unwrap();
+        let conditions = json!([{"type": "Ready", "status": ready}, {"type": "PodStartFailing", "status": "True"}]);
+        let mut node: super::Node = serde_json::from_value(json!({"status": {"conditions": conditions}})).unwrap();
         let taints = super::taints::wanted(&node, jiff::Timestamp::UNIX_EPOCH).unwrap();
         let names: Vec<String> = taints.iter().map(|taint| format!("{}:{}", taint.key, taint.effect)).collect();
         assert_eq!(names, ["node.kubernetes.io/not-ready:NoSchedule"]);

@@ -1,11 +1,19 @@
 //! When a node last renewed its Lease. Heartbeats are kept in the leader's memory, so the cache alone does not know.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
+use client::cache::Subscription;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::resources::LEASES;
 use super::{Cached, Caches};
+
+/// A deleted Lease is forgotten after this long, which must exceed a node's grace period.
+const DELETION_KEPT: Duration = Duration::from_secs(3600);
 
 type LastRenewal = dyn Fn(&str, Instant) -> Instant + Send + Sync;
 
@@ -27,7 +35,33 @@ impl fmt::Debug for Renewals {
     }
 }
 
+/// When the nodes' Leases were deleted, by node.
+pub(super) struct LeaseDeletions {
+    times: Arc<Mutex<BTreeMap<String, Instant>>>,
+    _subscription: Subscription,
+}
+
+impl LeaseDeletions {
+    pub(super) fn watch(caches: &Caches) -> Self {
+        let times = Arc::new(Mutex::new(BTreeMap::new()));
+        let noted = times.clone();
+        let subscription = caches.of(&LEASES).subscribe(move |change| {
+            if change.after.is_none() && &*change.key.namespace == "kube-node-lease" {
+                let (mut times, now) = (noted.lock(), Instant::now());
+                times.retain(|_, deleted| now.saturating_duration_since(*deleted) < DELETION_KEPT);
+                times.insert(change.key.name.to_string(), now);
+            }
+        });
+        Self { times, _subscription: subscription }
+    }
+}
+
 impl Caches {
+    /// When a node's Lease was last deleted. The node may have renewed it until then.
+    pub(crate) fn lease_deleted(&self, node: &str) -> Option<Instant> {
+        self.inner.lease_deletions.get()?.times.lock().get(node).copied()
+    }
+
     /// Only the first call has an effect.
     pub(crate) fn set_first_quorum(&self, at: Instant) {
         self.inner.first_quorum.get_or_init(|| at);
