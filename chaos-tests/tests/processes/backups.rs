@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -78,6 +79,27 @@ fn a_backup_brings_everything_back_when_the_whole_cluster_is_gone() {
         assert!(watch.all().contains("required revision has been compacted"), "{}", watch.all());
     }
     kubectl.ok("create configmap after --from-literal=restore=works");
+}
+
+#[test]
+fn the_key_of_a_local_cluster_is_saved_privately_and_opens_the_newest_backup_of_any_master() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (cluster, key) = (Cluster::up(program(), &["--workers", "0"]), folder.path().join("recovery.key"));
+    let file = fs::File::create(&key).expect("a file");
+    file.set_permissions(fs::Permissions::from_mode(0o644)).expect("the mode that a shell gives it");
+    let status = Command::new(program()).args(["backup", "key", "--dir", text(&cluster.dir())]).stdout(file).status();
+    assert!(status.expect("the program runs").success());
+    assert_eq!(fs::metadata(&key).expect("the key").permissions().mode() & 0o777, 0o600);
+
+    // Names have whole seconds, so another master's first backup can be as new as this one.
+    eventually_blocking(TIMEOUT, || {
+        let saved = kontiki(&["backup", "save", "--dir", text(&cluster.host_dir("m2", "server"))]);
+        assert!(saved.success, "{}", saved.all());
+        let listed = kontiki(&["backup", "list", "--dir", text(&cluster.dir())]);
+        listed.out.contains("-m2.tar.age").then_some(()).ok_or_else(|| listed.all())
+    });
+    let verified = kontiki(&["backup", "verify", "--dir", text(&cluster.dir()), "--recovery-key", text(&key)]);
+    assert!(verified.success && verified.out.contains("whole and undamaged"), "{}", verified.all());
 }
 
 #[test]

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
 use http::Method;
 use kontiki_access::{
-    admin::Admin,
+    admin::{Admin, MasterDir},
     backup_record::{KEY_EXPORTED, MASTERS, Place, REQUESTS, Record, row},
     routes::{RECOVERY_KEYS_PATH, TAKE_OVER_PATH},
 };
@@ -25,8 +25,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     connection::{Connection, TargetArgs},
-    master_dir::{self, AdminArgs, own_master},
-    output::OutputArgs,
+    master_dir::{self, AdminArgs, own_master, own_masters},
+    output::{self, OutputArgs},
     restore::{self, Backup},
     restore_namespace::{self, NamespaceArgs, Source},
     volume::catalog,
@@ -175,6 +175,7 @@ async fn key(args: &AdminArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         "this master encrypts to --backup-recipient, so the private key of that is the recovery key. For backups from before \
          that flag, give --recovery-key the directory of a master"
     );
+    output::keep_private();
     say(&format!(
         "# The recovery key of the Kontiki cluster of {}. Keep it outside the cluster, and apart from the backups.\n{}",
         own.master.name,
@@ -236,16 +237,30 @@ impl SourceArgs {
         if let Some(url) = &self.url {
             return Ok((url.clone(), access));
         }
-        let own = own_master(&self.admin).context("name a directory or a bucket")?;
+        let masters = own_masters(&self.admin).context("name a directory or a bucket")?;
         let record = timeout(WRITE_TIMEOUT, async { report(&self.admin.connect().await?).await }).await;
         let destination = match record {
             Ok(Ok(Some(record))) => record.remote.map(|place| place.location),
             _ => master_dir::setting("backup-to").filter(|url| url != "off"),
         };
-        let location =
-            destination.map(|url| url.parse().map_err(|error| anyhow!("--backup-to: {error}"))).transpose()?;
-        Ok((location.unwrap_or_else(|| Location::of_directory(&own.dir.join(BACKUPS_DIR))), access))
+        let location = match destination {
+            Some(url) => url.parse().map_err(|error| anyhow!("--backup-to: {error}"))?,
+            None => with_newest_backup(&masters, &access).await.context("name a directory or a bucket")?,
+        };
+        Ok((location, access))
     }
+}
+
+/// In a local cluster, `save` asks whichever master responds first, so any of their directories may have the newest backup.
+async fn with_newest_backup(masters: &[MasterDir], access: &Access) -> Option<Location> {
+    let mut found = Vec::new();
+    for master in masters.iter().rev() {
+        let location = Location::of_directory(&master.dir.join(BACKUPS_DIR));
+        // If no directory can be read, the first master's is taken, and the caller reports its error.
+        let entries = async { location.open(access).ok()?.list().await.ok() }.await;
+        found.push((entries.into_iter().flatten().map(|entry| entry.name.time).max(), location));
+    }
+    found.into_iter().max_by_key(|(newest, _)| *newest).map(|(_, location)| location)
 }
 
 #[derive(Serialize)]

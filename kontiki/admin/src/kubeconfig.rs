@@ -17,7 +17,6 @@ use client::{Kubeconfig, kubeconfig::Parts};
 use kontiki_access::{admin::Admin, api_access::host_and_port, kubeconfig, vip_record};
 use kontiki_host::flags::long_duration;
 use kontiki_pki::{Pair, identity, join::service::MASTERS, random, records};
-use rustix::fs::{FileType, Mode};
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
 use serde::Deserialize;
 
@@ -83,7 +82,7 @@ pub async fn run(args: KubeconfigArgs) -> Result<String> {
     };
     let kubeconfig = assemble(&name, &admin.keys().cluster_bundle(), &pair, &masters, route);
     let text = kubeconfig.to_yaml().map_err(|reason| anyhow!(reason))?;
-    keep_output_private();
+    crate::output::keep_private();
     Ok(format!("# Holds the private key of the user {user:?}. Valid until {until}.\n{text}"))
 }
 
@@ -224,15 +223,6 @@ fn assemble(name: &str, authority: &str, pair: &Pair, masters: &[(String, String
         }
     }
     file
-}
-
-/// A shell creates the file of `> admin.yaml` readable by everybody.
-fn keep_output_private() {
-    let output = std::io::stdout();
-    if rustix::fs::fstat(&output).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile) {
-        // Some file systems have no modes.
-        rustix::fs::fchmod(&output, Mode::RUSR | Mode::WUSR).ok();
-    }
 }
 
 #[cfg(test)]

@@ -48,12 +48,18 @@ impl AdminArgs {
 }
 
 pub(crate) fn own_master(args: &AdminArgs) -> Result<MasterDir> {
+    own_masters(args)?.into_iter().next().context("there is no master")
+}
+
+/// This machine's master, or all masters of the local cluster. There is at least one.
+pub(crate) fn own_masters(args: &AdminArgs) -> Result<Vec<MasterDir>> {
     let dirs = args.dirs();
     for dir in &dirs {
-        let local = || Ok(Cluster::load(dir)?.and_then(|cluster| MasterDir::all_of(&cluster).into_iter().next()));
-        let found = MasterDir::load(dir).and_then(|master| master.map_or_else(local, |master| Ok(Some(master))));
-        if let Some(master) = found.context("run this as root")? {
-            return Ok(master);
+        let local = || Ok(Cluster::load(dir)?.map(|cluster| MasterDir::all_of(&cluster)).unwrap_or_default());
+        let found = MasterDir::load(dir).and_then(|master| master.map_or_else(local, |master| Ok(vec![master])));
+        let masters = found.context("run this as root")?;
+        if !masters.is_empty() {
+            return Ok(masters);
         }
     }
     let dirs: Vec<_> = dirs.iter().map(|dir| dir.display().to_string()).collect();

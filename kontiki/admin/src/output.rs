@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
+use rustix::fs::{FileType, Mode};
 use serde::Serialize;
 
 /// How a report is printed.
@@ -41,4 +42,13 @@ pub(crate) struct List<T> {
 /// A table's cell for a value that may be absent.
 pub(crate) fn cell(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+/// For commands that print a key. A shell creates the file of `> admin.yaml` readable by everybody.
+pub(crate) fn keep_private() {
+    let output = std::io::stdout();
+    if rustix::fs::fstat(&output).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile) {
+        // Some file systems have no modes.
+        rustix::fs::fchmod(&output, Mode::RUSR | Mode::WUSR).ok();
+    }
 }
