@@ -103,7 +103,7 @@ struct Inner {
     /// Held while a user namespace gets its IDs.
     allocating: tokio::sync::Mutex<()>,
     /// Whether the default AppArmor profile could be loaded.
-    default_apparmor: tokio::sync::OnceCell<Result<(), String>>,
+    default_apparmor: apparmor::DefaultProfile,
     events: broadcast::Sender<Event>,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -129,7 +129,7 @@ impl Runtime {
             pods: RwLock::default(),
             weighing: Mutex::default(),
             allocating: tokio::sync::Mutex::default(),
-            default_apparmor: tokio::sync::OnceCell::new(),
+            default_apparmor: apparmor::DefaultProfile::default(),
             events: broadcast::Sender::new(EVENTS),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),

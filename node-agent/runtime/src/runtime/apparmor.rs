@@ -1,7 +1,8 @@
 //! AppArmor: whether the node has it, which profiles are loaded, and the runtime's default profile.
 
-use std::{fs, io, path::Path, process::Stdio, time::Duration};
+use std::{fs, io, path::Path, process::Stdio, sync::OnceLock, time::Duration};
 
+use futures_util::future::{BoxFuture, FutureExt as _, Shared};
 use tokio::io::AsyncWriteExt;
 
 use super::{AppArmor, Error, Runtime, StartError, StartReason};
@@ -55,6 +56,18 @@ fn lists(profiles: &str, name: &str) -> bool {
     profiles.lines().filter_map(|line| line.rsplit_once(" (")).any(|(listed, _)| listed == name)
 }
 
+/// The one load of the default profile. It outlives a container's start that times out: on a slow machine, a parser that began again
+/// with each start would never finish.
+#[derive(Debug, Default)]
+pub(super) struct DefaultProfile(OnceLock<Shared<BoxFuture<'static, Result<(), String>>>>);
+
+impl DefaultProfile {
+    /// Only the first caller's `load` is run.
+    async fn load_once(&self, load: impl Future<Output = Result<(), String>> + Send + 'static) -> Result<(), String> {
+        self.0.get_or_init(|| load.boxed().shared()).clone().await
+    }
+}
+
 impl Runtime {
     /// The name of the profile to apply. The default one is loaded at its first use.
     pub(super) async fn apparmor_profile(&self, wanted: &AppArmor, privileged: bool) -> Result<Option<String>, Error> {
@@ -65,7 +78,7 @@ impl Runtime {
             AppArmor::Unconfined => Ok(None),
             AppArmor::DefaultIfAvailable | AppArmor::RuntimeDefault if privileged => Ok(None),
             AppArmor::DefaultIfAvailable | AppArmor::RuntimeDefault => {
-                match self.inner.default_apparmor.get_or_init(load_default).await {
+                match self.inner.default_apparmor.load_once(load_default()).await {
                     Ok(()) => Ok(Some(DEFAULT_NAME.to_owned())),
                     Err(_) if *wanted == AppArmor::DefaultIfAvailable => Ok(None),
                     Err(why) => Err(failed(format!("cannot apply the default AppArmor profile: {why}"))),
@@ -145,6 +158,15 @@ mod tests {
     ];
     /// containerd's patterns for processes and for `shm*` let these be written too.
     const STRICTER: [&str; 3] = ["/proc/bus/pci/a", "/proc/sys/kernel/sem", "/proc/sys/kernel/sysrq"];
+
+    #[tokio::test]
+    async fn a_load_goes_on_after_the_start_that_began_it_is_given_up() {
+        let (profile, (finish, finished)) = (DefaultProfile::default(), tokio::sync::oneshot::channel());
+        let first = profile.load_once(async { finished.await.map_err(|error| error.to_string()) });
+        assert_eq!(first.now_or_never(), None);
+        finish.send(()).expect("the load was not dropped");
+        assert_eq!(profile.load_once(async { Err("it began again".to_owned()) }).await, Ok(()));
+    }
 
     #[test]
     fn the_same_paths_are_denied_as_by_containerd() {
