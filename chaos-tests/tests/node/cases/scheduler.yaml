@@ -55,7 +55,8 @@
     up urgent protected
     field older '{range .status.conditions[?(@.type=="DisruptionTarget")]}{.status} {.reason} {.message}{"\n"}{end}'
     within 120 events older Preempted
-    events older Preempted | sed "s/$(field urgent '{.metadata.uid}')/URGENT/; s/$node\$/NODE/"
+    # kube-scheduler may preempt a pod again before its cache shows the first deletion.
+    events older Preempted | sed "s/$(field urgent '{.metadata.uid}')/URGENT/; s/$node\$/NODE/" | uniq
     echo "protected is deleted: $(field protected '{.metadata.deletionTimestamp}')."
   expect: |
     True PreemptionByScheduler default-scheduler: preempting to accommodate a higher priority pod
