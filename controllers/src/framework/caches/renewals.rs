@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::heartbeat;
 use client::cache::Subscription;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -46,7 +47,7 @@ impl LeaseDeletions {
         let times = Arc::new(Mutex::new(BTreeMap::new()));
         let noted = times.clone();
         let subscription = caches.of(&LEASES).subscribe(move |change| {
-            if change.after.is_none() && &*change.key.namespace == "kube-node-lease" {
+            if change.after.is_none() && &*change.key.namespace == heartbeat::NAMESPACE {
                 let (mut times, now) = (noted.lock(), Instant::now());
                 times.retain(|_, deleted| now.saturating_duration_since(*deleted) < DELETION_KEPT);
                 times.insert(change.key.name.to_string(), now);
