@@ -89,7 +89,8 @@ enum BackupCommand {
 
 #[derive(Args, Clone, Debug)]
 struct SourceArgs {
-    /// A backup, a directory or s3://BUCKET/PREFIX?endpoint=URL [default: this master's --backup-to, or else its own backups]
+    /// A backup, a directory or s3://BUCKET/PREFIX?endpoint=URL [default: this master's --backup-to, or else its own backups; in a
+    /// local cluster, those of the master that has the newest]
     url: Option<Location>,
     #[command(flatten)]
     bucket: BucketArgs,

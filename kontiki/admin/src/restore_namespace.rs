@@ -47,7 +47,7 @@ pub(crate) struct NamespaceArgs {
     #[arg(value_parser = namespace_name)]
     name: String,
     /// A backup, or a directory or s3://BUCKET/PREFIX?endpoint=URL to take the newest with the namespace from [default: this
-    /// master's --backup-to, or else its own backups]
+    /// master's --backup-to, or else its own backups; in a local cluster, those of the master that has the newest]
     #[arg(long, value_name = "URL")]
     pub(crate) from: Option<Location>,
     /// The file with the recovery key, or - for the standard input [default: the key of this machine's master]
