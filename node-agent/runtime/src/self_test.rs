@@ -12,19 +12,23 @@ use crate::runtime::{self, AppArmor, ContainerOptions, ContainerSpec, ContainerS
 const IMAGE: &str = "kontiki.io/demo:1";
 /// That of the test's sandbox.
 pub const UID: &str = "kontiki-readiness-probe";
-/// A node that needs longer than this for one container is not ready.
-const LIMIT: Duration = Duration::from_secs(20);
+/// The kubelet gives its runtime as long. A test that is given up begins again, so a machine that is slower than this never becomes Ready.
+const LIMIT: Duration = Duration::from_mins(2);
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Runs one container and removes it. Its log goes to `run_dir`.
 pub async fn once(runtime: &Runtime, images: &Images, run_dir: &Path) -> Result<(), String> {
-    let test = async {
+    within_limit(async {
         // What an earlier try has left would be in the way.
         remove(runtime).await?;
         let result = start_and_stop(runtime, images, run_dir).await;
         remove(runtime).await?;
         result
-    };
+    })
+    .await
+}
+
+async fn within_limit(test: impl Future<Output = Result<(), String>>) -> Result<(), String> {
     let tried = tokio::time::timeout(LIMIT, test).await;
     tried.unwrap_or_else(|_| Err(format!("the probe container took longer than {LIMIT:?}")))
 }
@@ -85,5 +89,21 @@ async fn start_and_stop(runtime: &Runtime, images: &Images, run_dir: &Path) -> R
             Some(ContainerState::Created | ContainerState::Running { .. }) => tokio::time::sleep(PAUSE).await,
             None => return Err("the probe container vanished".to_owned()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The load of the AppArmor profile alone may take a minute.
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_machine_passes_and_one_that_hangs_fails() {
+        let slow = async {
+            tokio::time::sleep(Duration::from_secs(90)).await;
+            Ok(())
+        };
+        assert_eq!(within_limit(slow).await, Ok(()));
+        assert!(within_limit(std::future::pending()).await.unwrap_err().contains("took longer"));
     }
 }
