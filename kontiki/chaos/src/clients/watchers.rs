@@ -36,6 +36,8 @@ pub(crate) struct Heard {
     pub(crate) name: String,
     /// Events after this revision were to be told.
     pub(crate) after: i64,
+    /// The revision of the run's end mark, at which the watcher may stop listening.
+    pub(crate) until: i64,
     /// In the order in which they were told.
     pub(crate) events: Vec<Event>,
     /// When it went on at another master, or again at the same one.
@@ -58,11 +60,20 @@ enum Source {
     Kubernetes(kubernetes::Masters),
 }
 
-/// The last revisions that there will be: of a key, and of an object.
+/// The revisions of the marks that end a run: of a key, and of an object.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Last {
     pub(crate) key: i64,
     pub(crate) object: i64,
+}
+
+impl Last {
+    fn of(self, source: &Source) -> i64 {
+        match source {
+            Source::Etcd(_) => self.key,
+            Source::Kubernetes(_) => self.object,
+        }
+    }
 }
 
 /// Why a stream ended.
@@ -77,7 +88,7 @@ enum End {
 
 /// The running watchers.
 pub(crate) struct Watchers {
-    heard: Vec<Arc<Mutex<Heard>>>,
+    heard: Vec<(Source, Arc<Mutex<Heard>>)>,
     tasks: JoinSet<()>,
     /// What a watcher has to hear before it may end, once that is known.
     last: watch::Sender<Option<Last>>,
@@ -103,7 +114,7 @@ impl Watchers {
 
     fn spawn(&mut self, name: String, first: usize, after: i64, source: Source) {
         let heard = Arc::new(Mutex::new(Heard { name, after, ..Heard::default() }));
-        self.heard.push(heard.clone());
+        self.heard.push((source.clone(), heard.clone()));
         self.tasks.spawn(watch_on(source, first, heard, self.last.subscribe()));
     }
 
@@ -114,20 +125,14 @@ impl Watchers {
         if tokio::time::timeout(limit, all).await.is_err() {
             self.tasks.abort_all();
         }
-        self.heard.iter().map(|heard| heard.lock().clone()).collect()
+        self.heard.iter().map(|(source, heard)| Heard { until: last.of(source), ..heard.lock().clone() }).collect()
     }
 }
 
 async fn watch_on(source: Source, first: usize, heard: Arc<Mutex<Heard>>, last: watch::Receiver<Option<Last>>) {
     let mut began = false;
     for turn in first.. {
-        let done = || {
-            let last = last.borrow().map(|last| match &source {
-                Source::Etcd(_) => last.key,
-                Source::Kubernetes(_) => last.object,
-            });
-            last.is_some_and(|last| heard.lock().last() >= last)
-        };
+        let done = || last.borrow().is_some_and(|last| heard.lock().last() >= last.of(&source));
         if done() {
             return;
         }

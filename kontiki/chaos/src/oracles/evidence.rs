@@ -315,6 +315,7 @@ pub(crate) mod sample {
             Heard {
                 name: writer.name.into(),
                 after: 9,
+                until: 1000,
                 events: events.collect(),
                 resumed: vec![at(epoch, 3500)],
                 stuck: None,

@@ -1,7 +1,8 @@
 //! A watch delivers every change once and in order, including across resumptions.
 //!
 //! Ordered: revisions only increase. Unique: no change is delivered twice. Complete: every acknowledged write and every
-//! final key was delivered at its revision, and all watches of one kind agree. Resumed: no watch is stuck.
+//! final key up to the run's end mark was delivered at its revision, and all watches of one kind agree. Resumed: no watch
+//! is stuck.
 
 use std::collections::BTreeSet;
 
@@ -36,20 +37,22 @@ pub(crate) fn wrongs(evidence: &Evidence) -> Wrongs {
     for api in ["etcd", "Kubernetes"] {
         let watches: Vec<&Heard> = evidence.heard.iter().filter(|heard| heard.name.starts_with(api)).collect();
         let mut happened: BTreeSet<Event> = watches.iter().flat_map(|heard| heard.events.iter().cloned()).collect();
+        let mut acknowledged = BTreeSet::new();
         for writer in evidence.writers.iter().filter(|writer| writer.name.starts_with(api)) {
             happened.extend(writer.found.iter().map(|(key, at)| Event { key: key.clone(), revision: *at }));
-            let acknowledged = writer.history.acknowledged.iter();
-            happened
-                .extend(acknowledged.filter_map(|one| Some(Event { key: one.name.clone(), revision: one.revision? })));
+            let writes = writer.history.acknowledged.iter();
+            acknowledged
+                .extend(writes.filter_map(|one| Some(Event { key: one.name.clone(), revision: one.revision? })));
         }
+        happened.extend(acknowledged.iter().cloned());
         for heard in watches {
-            one(heard, &happened, &mut wrongs);
+            one(heard, &happened, &acknowledged, &mut wrongs);
         }
     }
     wrongs
 }
 
-fn one(heard: &Heard, happened: &BTreeSet<Event>, wrongs: &mut Wrongs) {
+fn one(heard: &Heard, happened: &BTreeSet<Event>, acknowledged: &BTreeSet<Event>, wrongs: &mut Wrongs) {
     let name = &heard.name;
     let mut told = BTreeSet::new();
     let mut last = heard.after;
@@ -62,7 +65,9 @@ fn one(heard: &Heard, happened: &BTreeSet<Event>, wrongs: &mut Wrongs) {
         }
         last = last.max(*revision);
     }
-    let due = happened.iter().filter(|event| event.revision > heard.after);
+    // A write that timed out during a cut may still arrive after the end mark, because TCP goes on retransmitting it.
+    let is_in_time = |event: &&Event| event.revision <= heard.until || acknowledged.contains(event);
+    let due = happened.iter().filter(|event| event.revision > heard.after).filter(is_in_time);
     let lost = due.filter(|event| !told.contains(event));
     wrongs.lost.extend(lost.map(|event| format!("{name} never told {} at {}", event.key, event.revision)));
     wrongs.other.extend(heard.stuck.iter().map(|why| format!("{name} could not resume: {why}")));
@@ -98,6 +103,23 @@ mod tests {
         other.events.push(Event { key: "register-0".into(), revision: 900 });
         evidence.heard.push(other);
         assert!(check(&evidence).unwrap_err().contains("never told register-0 at 900"));
+    }
+
+    #[test]
+    fn a_write_is_due_up_to_the_end_mark_and_not_after_it() {
+        let mut evidence = evidence();
+        let until = evidence.heard[0].until;
+        evidence.writers[0].found.insert("register-1".into(), until + 1);
+        assert_eq!(wrongs(&evidence).lost, [""; 0]);
+        evidence.writers[0].found.insert("register-1".into(), until);
+        assert_eq!(wrongs(&evidence).lost, [format!("etcd port never told register-1 at {until}")]);
+    }
+
+    #[test]
+    fn an_acknowledged_write_is_due_whatever_the_end_mark_says() {
+        let mut evidence = evidence();
+        evidence.heard[0].until = evidence.heard[0].events.pop().unwrap().revision - 1;
+        assert_eq!(wrongs(&evidence).lost.len(), 1);
     }
 
     #[test]
