@@ -47,6 +47,7 @@ fn encryption_is_turned_on_and_off_under_traffic_and_nothing_passes_in_the_clear
     step(site, the_link_shows_no_pod_traffic);
     step(site, forgeries_are_dropped);
     step(site, earlier_pods_exchange_large_packets);
+    step(site, a_datagram_whose_checksum_is_zero_arrives);
     step(site, a_network_policy_holds);
     step(site, keys_are_replaced_without_loss);
     step(site, traffic_flows_without_the_agent);
@@ -257,6 +258,24 @@ fn a_network_policy_holds(site: &Site) {
     near.reaches(far);
     site.kubectl.ok("delete networkpolicy far --wait=false");
     far.serves(HERE, site.node_port(0, HTTP_NODE_PORT), "from-outside");
+}
+
+fn a_datagram_whose_checksum_is_zero_arrives(site: &Site) {
+    const UDP: u32 = 17;
+    const LENGTH: u32 = 8 + 2;
+    let [from, to] = site.pods.each_ref().map(|pod| pod.socket(1, 0));
+    // The sum over the pseudo-header and the header, each of which has the length. The payload is its complement.
+    let mut sum = UDP + 2 * LENGTH;
+    for socket in [&from, &to] {
+        let SocketAddr::V6(address) = socket.local_addr().unwrap() else { panic!("{socket:?} is not on IPv6") };
+        sum += address.ip().segments().into_iter().chain([address.port()]).map(u32::from).sum::<u32>();
+    }
+    let payload = (!u16::try_from(sum % 0xffff).unwrap()).to_be_bytes();
+    from.send_to(&payload, to.local_addr().unwrap()).unwrap();
+    to.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let mut received = [0; 2];
+    to.recv(&mut received).expect("the datagram arrives");
+    assert_eq!(received, payload);
 }
 
 fn keys_are_replaced_without_loss(site: &Site) {

@@ -13,7 +13,7 @@ use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::noise::{Packet, Tunn, TunnResult};
 use boringtun::x25519;
 use parking_lot::{Mutex, RwLock};
-use tun_rs::{GROTable, IDEAL_BATCH_SIZE, SyncDevice, VIRTIO_NET_HDR_LEN};
+use tun_rs::{GROTable, IDEAL_BATCH_SIZE, SyncDevice, VIRTIO_NET_HDR_LEN, VirtioNetHdr};
 
 use super::udp::{Endpoint, Socket};
 use crate::config::{self, Change, KEEPALIVE, PeerState, PrivateKey, State};
@@ -31,6 +31,10 @@ const COOKIE_REPLY: u8 = 3;
 const BATCH: usize = 64;
 /// A session's number is its peer's in the upper 24 bits.
 const INDEX_SHIFT: u32 = 8;
+/// `VIRTIO_NET_HDR_F_NEEDS_CSUM`: the kernel has left the packet's checksum to the device.
+const NEEDS_CHECKSUM: u8 = 1;
+/// Where a UDP header has its checksum.
+const UDP_CHECKSUM_OFFSET: u16 = 6;
 
 pub(super) struct Engine {
     tun: Arc<SyncDevice>,
@@ -166,6 +170,7 @@ impl Engine {
                 Err(error) if error.raw_os_error().is_none() || error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error),
             };
+            encode_zero_checksum(&VirtioNetHdr::decode(&whole[..VIRTIO_NET_HDR_LEN])?, &mut packets[0][..lengths[0]]);
             let peers = self.peers.read();
             let Some(peer) = Tunn::dst_address(&packets[0][..lengths[0]]).and_then(|to| peers.towards(to)) else {
                 continue;
@@ -258,5 +263,17 @@ impl Engine {
                 None
             }
         }
+    }
+}
+
+/// UDP sends a checksum that comes out as zero as all ones, since zero means that there is none, and IPv6 drops such a datagram.
+/// tun-rs does so only for the segments of a large packet.
+fn encode_zero_checksum(header: &VirtioNetHdr, packet: &mut [u8]) {
+    if header.flags & NEEDS_CHECKSUM == 0 || header.csum_offset != UDP_CHECKSUM_OFFSET {
+        return;
+    }
+    let at = usize::from(header.csum_start) + usize::from(header.csum_offset);
+    if let Some(checksum @ [0, 0]) = packet.get_mut(at..at + 2) {
+        checksum.fill(0xff);
     }
 }
