@@ -267,12 +267,12 @@ fn a_datagram_whose_checksum_is_zero_arrives(site: &Site) {
     // The sum over the pseudo-header and the header, each of which has the length. The payload is its complement.
     let mut sum = UDP + 2 * LENGTH;
     for socket in [&from, &to] {
-        let SocketAddr::V6(address) = socket.local_addr().unwrap() else { panic!("{socket:?} is not on IPv6") };
+        let Ok(SocketAddr::V6(address)) = socket.local_addr() else { panic!("{socket:?} is not on IPv6") };
         sum += address.ip().segments().into_iter().chain([address.port()]).map(u32::from).sum::<u32>();
     }
-    let payload = (!u16::try_from(sum % 0xffff).unwrap()).to_be_bytes();
-    from.send_to(&payload, to.local_addr().unwrap()).unwrap();
-    to.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let payload = (!u16::try_from(sum % 0xffff).expect("16 bits")).to_be_bytes();
+    to.local_addr().and_then(|address| from.send_to(&payload, address)).expect("the datagram is sent");
+    to.set_read_timeout(Some(TIMEOUT)).expect("a socket option");
     let mut received = [0; 2];
     to.recv(&mut received).expect("the datagram arrives");
     assert_eq!(received, payload);
