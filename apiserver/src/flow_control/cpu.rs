@@ -95,12 +95,12 @@ impl Cpu {
     pub(super) async fn run<F: Future>(&self, user: u64, load: Load, mut work: Pin<&mut F>) -> F::Output {
         let debt = &self.debts[usize::try_from(user % DEBT_SLOTS).unwrap_or_default()];
         let (mut allowance, mut arrival) = (ALLOWANCE, None);
+        let is_expensive = || load == Load::Heavy || load == Load::Unknown && debt.load(Relaxed) > DEBT_LIMIT;
         loop {
-            let expensive = load == Load::Heavy || load == Load::Unknown && debt.load(Relaxed) > DEBT_LIMIT;
             // A simulation has one thread, which cannot hand its tasks over.
-            let turn = if expensive && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread {
+            let turn = if is_expensive() && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread {
                 let arrival = *arrival.get_or_insert_with(|| self.arrivals.fetch_add(1, Relaxed));
-                Some(Box::pin(self.turn(user, arrival)).await)
+                Box::pin(self.turn(user, arrival, &is_expensive)).await
             } else {
                 None
             };
@@ -133,13 +133,18 @@ impl Cpu {
         }
     }
 
-    async fn turn(&self, user: u64, arrival: u64) -> Turn<'_> {
+    /// Waits for a turn while one `is_needed`. Once a debt is paid, the user's new requests take no turns, and on a busy master they
+    /// would overtake those that still wait for seconds.
+    async fn turn(&self, user: u64, arrival: u64, is_needed: &(dyn Fn() -> bool + Sync)) -> Option<Turn<'_>> {
         let (mut turn, call) = (Turn { cpu: self, user, arrival, started: None }, Arc::new(Notify::new()));
         while !self.try_start(user, arrival, &call) {
             timeout(NO_SHOW, call.notified()).await.ok();
+            if !is_needed() {
+                return None;
+            }
         }
         turn.started = Some(Instant::now());
-        turn
+        Some(turn)
     }
 
     /// Joins the queue, and starts if it is first there.
@@ -227,6 +232,10 @@ mod tests {
 
     const SOON: Duration = Duration::from_secs(20);
 
+    async fn turn(cpu: &Cpu, user: u64, arrival: u64) -> Turn<'_> {
+        cpu.turn(user, arrival, &|| true).await.expect("a turn that is needed is not given up")
+    }
+
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn work_that_never_yields_stops_neither_other_tasks_nor_another_users_heavy_work() {
         for load in [Load::Heavy, Load::Unknown] {
@@ -251,6 +260,21 @@ mod tests {
         }
     }
 
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_request_stops_waiting_for_a_turn_when_its_users_debt_is_paid() {
+        let cpu = Cpu::new(1);
+        cpu.debts[1].store(DEBT_MAX, Relaxed);
+        let _only_turn = turn(&cpu, 1, u64::MAX).await;
+        let (work, heavy_work) = (pin!(async {}), pin!(async {}));
+        let (mut request, mut heavy) =
+            (pin!(cpu.run(1, Load::Unknown, work)), pin!(cpu.run(1, Load::Heavy, heavy_work)));
+        assert!(poll!(&mut request).is_pending() && poll!(&mut heavy).is_pending());
+        cpu.debts[1].store(0, Relaxed);
+        timeout(SOON, request).await.expect("it runs without a turn");
+        assert!(poll!(&mut heavy).is_pending(), "heavy work needs a turn without any debt");
+        assert_eq!(cpu.state.lock().users[&1].waiting.len(), 1);
+    }
+
     #[tokio::test]
     async fn debt_is_cpu_time_and_not_time_without_a_cpu() {
         let (cpu, long) = (Cpu::new(1), Duration::from_micros(DEBT_LIMIT * 2));
@@ -268,19 +292,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_future_that_is_not_polled_does_not_hold_up_the_others() {
         let cpu = Cpu::new(1);
-        let first = cpu.turn(1, 0).await;
-        let mut abandoned = pin!(cpu.turn(1, 1));
+        let first = turn(&cpu, 1, 0).await;
+        let mut abandoned = pin!(turn(&cpu, 1, 1));
         assert!(poll!(&mut abandoned).is_pending());
         drop(first);
-        drop(timeout(NO_SHOW * 3, cpu.turn(1, 2)).await.expect("it is passed over"));
+        drop(timeout(NO_SHOW * 3, turn(&cpu, 1, 2)).await.expect("it is passed over"));
         timeout(NO_SHOW * 3, abandoned).await.expect("it joins again");
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_user_who_has_had_least_goes_first() {
         let cpu = Cpu::new(1);
-        let (greedy, _other) = (cpu.turn(1, 0).await, cpu.turn(2, 1).await);
-        let (mut again, mut newcomer) = (pin!(cpu.turn(1, 2)), pin!(cpu.turn(3, 3)));
+        let (greedy, _other) = (turn(&cpu, 1, 0).await, turn(&cpu, 2, 1).await);
+        let (mut again, mut newcomer) = (pin!(turn(&cpu, 1, 2)), pin!(turn(&cpu, 3, 3)));
         assert!(poll!(&mut again).is_pending() && poll!(&mut newcomer).is_pending());
         tokio::time::advance(NO_SHOW / 2).await;
         drop(greedy);

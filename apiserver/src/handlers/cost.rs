@@ -1,8 +1,10 @@
 //! Estimates what a request will cost before it runs, for flow control.
 
+use http::HeaderMap;
+
 use crate::{
     flow_control::{Cost, Load},
-    handlers::verbs::history,
+    handlers::verbs::{history, patch},
     registry::storage::read::Selection,
     request::{
         info::RequestInfo,
@@ -10,7 +12,7 @@ use crate::{
         options::ListOptions,
     },
     response::encode,
-    rest::call::Call,
+    rest::{call::Call, heartbeat},
 };
 
 /// A write takes milliseconds from this size of its body or its object on.
@@ -21,6 +23,8 @@ const HEAVY_LIST: usize = 512 * 1024;
 const COPIED_OBJECT: usize = 64;
 /// The objects whose size stands for that of a collection's objects.
 const SAMPLE: usize = 8;
+/// A Lease and a request for it count as small up to this size.
+const SMALL_LEASE: usize = 4096;
 const CHEAP: Cost = Cost { bytes: 0, response_bytes: 0, load: Load::Unknown };
 
 /// Of a path that is no resource.
@@ -39,6 +43,9 @@ pub(crate) fn of(call: &Call, body: &[u8]) -> Cost {
             ListOptions::parse(call.query(), false).map_or(CHEAP, |options| of_list(call, &options))
         }
         "get" if history::is_requested(call) => Cost { response_bytes: history::BYTES_MAX, load: Load::Heavy, ..CHEAP },
+        _ if keeps_lease(&call.info, &call.parts.headers, body) && is_small_lease(call, body) => {
+            Cost { load: Load::Trivial, ..CHEAP }
+        }
         _ if call.info.is_mutating() => {
             let bytes = body.len().max(stored_bytes(call));
             let heavy = bytes > HEAVY_WRITE || may_have_aliases(call, body) || checks_schema(call);
@@ -100,8 +107,26 @@ fn stored_bytes(call: &Call) -> usize {
     if call.info.name.is_empty() || call.info.verb == "update" && call.subresource.is_none() {
         return 0;
     }
+    size_of_named(call)
+}
+
+fn size_of_named(call: &Call) -> usize {
     let key = call.resource.key(call.namespace(), &call.info.name);
     call.server.storage.view().get(key.as_bytes()).map_or(0, |row| row.value.len())
+}
+
+/// Whether this is one of the requests by which a node or a leader keeps its Lease. They must not wait behind expensive work.
+fn keeps_lease(info: &RequestInfo, headers: &HeaderMap, body: &[u8]) -> bool {
+    info.resource == heartbeat::PLURAL
+        && info.group == heartbeat::GROUP
+        && matches!(info.verb, "get" | "update" | "patch")
+        && body.len() <= SMALL_LEASE
+        // Its copies can make a large object of a small body.
+        && negotiation::body_type(headers) != patch::JSON
+}
+
+fn is_small_lease(call: &Call, body: &[u8]) -> bool {
+    size_of_named(call) <= SMALL_LEASE && !may_have_aliases(call, body)
 }
 
 /// Checking even a small CRD can take long: its rules are evaluated on its defaults.
@@ -113,4 +138,32 @@ fn may_have_aliases(call: &Call, body: &[u8]) -> bool {
     body.contains(&b'&')
         && body.contains(&b'*')
         && (call.info.applies || negotiation::body_media(&call.parts.headers) == Some(MediaType::Yaml))
+}
+
+#[cfg(test)]
+mod tests {
+    use http::{Method, header::CONTENT_TYPE};
+
+    use super::*;
+
+    #[test]
+    fn only_small_requests_for_one_lease_keep_it() {
+        let (leases, merge) = ("/apis/coordination.k8s.io/v1/namespaces/a/leases", "application/merge-patch+json");
+        let lease = &*format!("{leases}/l");
+        for (method, path, media, bytes, expected) in [
+            (Method::PATCH, &*format!("{lease}?heartbeat=true"), merge, 100, true),
+            (Method::PUT, lease, "application/json", SMALL_LEASE, true),
+            (Method::GET, lease, "", 0, true),
+            (Method::PUT, lease, "application/json", SMALL_LEASE + 1, false),
+            (Method::PATCH, lease, patch::JSON, 100, false),
+            (Method::GET, leases, "", 0, false),
+            (Method::DELETE, lease, "", 0, false),
+            (Method::PATCH, "/apis/example.com/v1/namespaces/a/leases/l", merge, 100, false),
+            (Method::PATCH, "/api/v1/namespaces/a/configmaps/l", merge, 100, false),
+        ] {
+            let info = RequestInfo::new(&method, &path.parse().unwrap());
+            let headers = HeaderMap::from_iter([(CONTENT_TYPE, media.parse().unwrap())]);
+            assert_eq!(keeps_lease(&info, &headers, &vec![b' '; bytes]), expected, "{method} {path} {media} {bytes}");
+        }
+    }
 }
