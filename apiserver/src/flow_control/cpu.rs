@@ -43,6 +43,8 @@ const NO_SHOW: Duration = Duration::from_millis(100);
 pub(crate) enum Load {
     /// It is cheap, and never waits for a turn.
     Trivial,
+    /// It keeps a Lease, so it takes turns only if its user's other requests of this kind were slow.
+    Lease,
     Unknown,
     Heavy,
 }
@@ -51,6 +53,8 @@ pub(super) struct Cpu {
     /// The turns that one user can have at once. All users have twice as many, so that one user never makes another wait.
     cores: usize,
     debts: Box<[AtomicU64]>,
+    /// The same for [`Load::Lease`] alone.
+    lease_debts: Box<[AtomicU64]>,
     arrivals: AtomicU64,
     state: Mutex<State>,
 }
@@ -87,15 +91,21 @@ fn thread_cpu_time() -> Duration {
 
 impl Cpu {
     pub(super) fn new(cores: usize) -> Self {
-        let debts = (0..DEBT_SLOTS).map(|_| AtomicU64::new(0)).collect();
-        Self { cores, debts, arrivals: AtomicU64::new(0), state: Mutex::default() }
+        let debts = || (0..DEBT_SLOTS).map(|_| AtomicU64::new(0)).collect();
+        Self { cores, debts: debts(), lease_debts: debts(), arrivals: AtomicU64::new(0), state: Mutex::default() }
     }
 
     /// Drives `work` to its end, in turns while it is expensive.
     pub(super) async fn run<F: Future>(&self, user: u64, load: Load, mut work: Pin<&mut F>) -> F::Output {
-        let debt = &self.debts[usize::try_from(user % DEBT_SLOTS).unwrap_or_default()];
+        let slot = usize::try_from(user % DEBT_SLOTS).unwrap_or_default();
+        // The work counts towards all of these debts, and the first decides whether it takes turns.
+        let debts: &[&AtomicU64] = match load {
+            Load::Lease => &[&self.lease_debts[slot], &self.debts[slot]],
+            Load::Unknown => &[&self.debts[slot]],
+            Load::Trivial | Load::Heavy => &[],
+        };
         let (mut allowance, mut arrival) = (ALLOWANCE, None);
-        let is_expensive = || load == Load::Heavy || load == Load::Unknown && debt.load(Relaxed) > DEBT_LIMIT;
+        let is_expensive = || load == Load::Heavy || debts.first().is_some_and(|debt| debt.load(Relaxed) > DEBT_LIMIT);
         loop {
             // A simulation has one thread, which cannot hand its tasks over.
             let turn = if is_expensive() && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread {
@@ -117,13 +127,12 @@ impl Cpu {
             })
             .await;
             drop(turn);
-            if load == Load::Unknown {
-                let took = u64::try_from(took.as_micros()).unwrap_or(DEBT_MAX);
-                let excess = took.saturating_sub(allowance);
-                allowance = allowance.saturating_sub(took);
-                let repaid = if polled.is_ready() { allowance } else { 0 };
-                let settle =
-                    |old: u64| Some((old + excess).saturating_sub(repaid).min(DEBT_MAX)).filter(|new| *new != old);
+            let took = u64::try_from(took.as_micros()).unwrap_or(DEBT_MAX);
+            let excess = took.saturating_sub(allowance);
+            allowance = allowance.saturating_sub(took);
+            let repaid = if polled.is_ready() { allowance } else { 0 };
+            let settle = |old: u64| Some((old + excess).saturating_sub(repaid).min(DEBT_MAX)).filter(|new| *new != old);
+            for debt in debts {
                 debt.try_update(Relaxed, Relaxed, settle).ok();
             }
             match polled {
@@ -133,8 +142,8 @@ impl Cpu {
         }
     }
 
-    /// Waits for a turn while one `is_needed`. Once a debt is paid, the user's new requests take no turns, and on a busy master they
-    /// would overtake those that still wait for seconds.
+    /// Waits for a turn, or returns `None` once `is_needed` is false. When a debt is paid, the user's new requests run at once. On a
+    /// busy master they would keep the older ones waiting in the queue for seconds.
     async fn turn(&self, user: u64, arrival: u64, is_needed: &(dyn Fn() -> bool + Sync)) -> Option<Turn<'_>> {
         let (mut turn, call) = (Turn { cpu: self, user, arrival, started: None }, Arc::new(Notify::new()));
         while !self.try_start(user, arrival, &call) {
@@ -273,6 +282,21 @@ mod tests {
         timeout(SOON, request).await.expect("it runs without a turn");
         assert!(poll!(&mut heavy).is_pending(), "heavy work needs a turn without any debt");
         assert_eq!(cpu.state.lock().users[&1].waiting.len(), 1);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_lease_waits_for_a_turn_only_after_slow_requests_for_leases() {
+        let cpu = Cpu::new(1);
+        cpu.debts[1].store(DEBT_MAX / 2, Relaxed);
+        let _only_turn = turn(&cpu, 1, u64::MAX).await;
+        let compute = pin!(async {
+            let until = thread_cpu_time() + Duration::from_micros(DEBT_LIMIT * 2);
+            while thread_cpu_time() < until {}
+        });
+        assert!(poll!(pin!(cpu.run(1, Load::Lease, compute))).is_ready(), "the user's other debt does not hold it up");
+        assert!(cpu.debts[1].load(Relaxed) > DEBT_MAX / 2, "it counts as any other request does");
+        let next = pin!(async {});
+        assert!(poll!(pin!(cpu.run(1, Load::Lease, next))).is_pending());
     }
 
     #[tokio::test]

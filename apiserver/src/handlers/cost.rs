@@ -1,10 +1,8 @@
 //! Estimates what a request will cost before it runs, for flow control.
 
-use http::HeaderMap;
-
 use crate::{
     flow_control::{Cost, Load},
-    handlers::verbs::{history, patch},
+    handlers::verbs::history,
     registry::storage::read::Selection,
     request::{
         info::RequestInfo,
@@ -23,8 +21,6 @@ const HEAVY_LIST: usize = 512 * 1024;
 const COPIED_OBJECT: usize = 64;
 /// The objects whose size stands for that of a collection's objects.
 const SAMPLE: usize = 8;
-/// A Lease and a request for it count as small up to this size.
-const SMALL_LEASE: usize = 4096;
 const CHEAP: Cost = Cost { bytes: 0, response_bytes: 0, load: Load::Unknown };
 
 /// Of a path that is no resource.
@@ -43,9 +39,6 @@ pub(crate) fn of(call: &Call, body: &[u8]) -> Cost {
             ListOptions::parse(call.query(), false).map_or(CHEAP, |options| of_list(call, &options))
         }
         "get" if history::is_requested(call) => Cost { response_bytes: history::BYTES_MAX, load: Load::Heavy, ..CHEAP },
-        _ if keeps_lease(&call.info, &call.parts.headers, body) && is_small_lease(call, body) => {
-            Cost { load: Load::Trivial, ..CHEAP }
-        }
         _ if call.info.is_mutating() => {
             let bytes = body.len().max(stored_bytes(call));
             let heavy = bytes > HEAVY_WRITE || may_have_aliases(call, body) || checks_schema(call);
@@ -53,13 +46,19 @@ pub(crate) fn of(call: &Call, body: &[u8]) -> Cost {
                 true => Load::Heavy,
                 // The small writes of this master's own controllers.
                 false if call.fence().is_some() => Load::Trivial,
-                false => Load::Unknown,
+                false => ordinary_load(&call.info),
             };
             // The response is the object, and cannot be refused once the write has taken effect.
             Cost { bytes, response_bytes: bytes, load }
         }
-        _ => CHEAP,
+        _ => Cost { load: ordinary_load(&call.info), ..CHEAP },
     }
+}
+
+/// Sets apart the requests by which a node or a leader keeps its Lease: a late one makes the node NotReady, or ends the leadership.
+fn ordinary_load(info: &RequestInfo) -> Load {
+    let is_lease = info.resource == heartbeat::PLURAL && info.group == heartbeat::GROUP;
+    if is_lease && matches!(info.verb, "get" | "update" | "patch") { Load::Lease } else { Load::Unknown }
 }
 
 /// Of one page of a list, or of a watch's initial events.
@@ -107,26 +106,8 @@ fn stored_bytes(call: &Call) -> usize {
     if call.info.name.is_empty() || call.info.verb == "update" && call.subresource.is_none() {
         return 0;
     }
-    size_of_named(call)
-}
-
-fn size_of_named(call: &Call) -> usize {
     let key = call.resource.key(call.namespace(), &call.info.name);
     call.server.storage.view().get(key.as_bytes()).map_or(0, |row| row.value.len())
-}
-
-/// Whether this is one of the requests by which a node or a leader keeps its Lease. They must not wait behind expensive work.
-fn keeps_lease(info: &RequestInfo, headers: &HeaderMap, body: &[u8]) -> bool {
-    info.resource == heartbeat::PLURAL
-        && info.group == heartbeat::GROUP
-        && matches!(info.verb, "get" | "update" | "patch")
-        && body.len() <= SMALL_LEASE
-        // Its copies can make a large object of a small body.
-        && negotiation::body_type(headers) != patch::JSON
-}
-
-fn is_small_lease(call: &Call, body: &[u8]) -> bool {
-    size_of_named(call) <= SMALL_LEASE && !may_have_aliases(call, body)
 }
 
 /// Checking even a small CRD can take long: its rules are evaluated on its defaults.
@@ -142,28 +123,23 @@ fn may_have_aliases(call: &Call, body: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use http::{Method, header::CONTENT_TYPE};
+    use http::Method;
 
     use super::*;
 
     #[test]
-    fn only_small_requests_for_one_lease_keep_it() {
-        let (leases, merge) = ("/apis/coordination.k8s.io/v1/namespaces/a/leases", "application/merge-patch+json");
-        let lease = &*format!("{leases}/l");
-        for (method, path, media, bytes, expected) in [
-            (Method::PATCH, &*format!("{lease}?heartbeat=true"), merge, 100, true),
-            (Method::PUT, lease, "application/json", SMALL_LEASE, true),
-            (Method::GET, lease, "", 0, true),
-            (Method::PUT, lease, "application/json", SMALL_LEASE + 1, false),
-            (Method::PATCH, lease, patch::JSON, 100, false),
-            (Method::GET, leases, "", 0, false),
-            (Method::DELETE, lease, "", 0, false),
-            (Method::PATCH, "/apis/example.com/v1/namespaces/a/leases/l", merge, 100, false),
-            (Method::PATCH, "/api/v1/namespaces/a/configmaps/l", merge, 100, false),
+    fn only_requests_that_keep_a_lease_are_set_apart() {
+        for (method, group, rest, expected) in [
+            (Method::PATCH, "coordination.k8s.io", "leases/l?heartbeat=true", Load::Lease),
+            (Method::PUT, "coordination.k8s.io", "leases/l", Load::Lease),
+            (Method::GET, "coordination.k8s.io", "leases/l", Load::Lease),
+            (Method::GET, "coordination.k8s.io", "leases?watch=1", Load::Unknown),
+            (Method::DELETE, "coordination.k8s.io", "leases/l", Load::Unknown),
+            (Method::PUT, "coordination.k8s.io", "leasecandidates/l", Load::Unknown),
+            (Method::PUT, "example.com", "leases/l", Load::Unknown),
         ] {
-            let info = RequestInfo::new(&method, &path.parse().unwrap());
-            let headers = HeaderMap::from_iter([(CONTENT_TYPE, media.parse().unwrap())]);
-            assert_eq!(keeps_lease(&info, &headers, &vec![b' '; bytes]), expected, "{method} {path} {media} {bytes}");
+            let uri = format!("/apis/{group}/v1/namespaces/a/{rest}").parse().unwrap();
+            assert_eq!(ordinary_load(&RequestInfo::new(&method, &uri)), expected, "{method} {uri}");
         }
     }
 }

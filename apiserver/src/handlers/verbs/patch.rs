@@ -25,7 +25,7 @@ use crate::{
     },
 };
 
-pub(crate) const JSON: &str = "application/json-patch+json";
+const JSON: &str = "application/json-patch+json";
 const MERGE: &str = "application/merge-patch+json";
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
 /// The media type of server-side apply.
