@@ -66,7 +66,7 @@ fn one(heard: &Heard, happened: &BTreeSet<Event>, acknowledged: &BTreeSet<Event>
         last = last.max(*revision);
     }
     // A write that timed out during a cut may still arrive after the end mark, because TCP goes on retransmitting it.
-    let is_in_time = |event: &&Event| event.revision <= heard.until || acknowledged.contains(event);
+    let is_in_time = |event: &&Event| event.revision <= heard.until.max(last) || acknowledged.contains(event);
     let due = happened.iter().filter(|event| event.revision > heard.after).filter(is_in_time);
     let lost = due.filter(|event| !told.contains(event));
     wrongs.lost.extend(lost.map(|event| format!("{name} never told {} at {}", event.key, event.revision)));
@@ -113,6 +113,15 @@ mod tests {
         assert_eq!(wrongs(&evidence).lost, [""; 0]);
         evidence.writers[0].found.insert("register-1".into(), until);
         assert_eq!(wrongs(&evidence).lost, [format!("etcd port never told register-1 at {until}")]);
+    }
+
+    #[test]
+    fn a_write_after_the_end_mark_is_due_if_the_watch_told_a_later_one() {
+        let mut evidence = evidence();
+        let until = evidence.heard[0].until;
+        evidence.writers[0].found.insert("register-1".into(), until + 1);
+        evidence.heard[0].events.push(Event { key: "register-0".into(), revision: until + 2 });
+        assert_eq!(wrongs(&evidence).lost, [format!("etcd port never told register-1 at {}", until + 1)]);
     }
 
     #[test]
