@@ -52,8 +52,9 @@ pub(crate) enum Load {
 pub(super) struct Cpu {
     /// The turns that one user can have at once. All users have twice as many, so that one user never makes another wait.
     cores: usize,
+    /// The users' debts in microseconds, by slot.
     debts: Box<[AtomicU64]>,
-    /// The same for [`Load::Lease`] alone.
+    /// Their debts from [`Load::Lease`] alone.
     lease_debts: Box<[AtomicU64]>,
     arrivals: AtomicU64,
     state: Mutex<State>,
