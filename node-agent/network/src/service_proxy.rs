@@ -291,6 +291,8 @@ struct Known {
     by_service: BTreeMap<Key, BTreeSet<String>>,
     /// Services to read again.
     changed: BTreeSet<Key>,
+    /// Whether this node has learned something of the health of nodes or pods since the last update.
+    has_health_changed: bool,
     proxied: BTreeMap<Key, Proxied>,
     claims: Claims,
     balancers: Balancers,
@@ -307,6 +309,7 @@ impl Known {
             slices: BTreeMap::new(),
             by_service: BTreeMap::new(),
             changed: BTreeSet::new(),
+            has_health_changed: false,
             proxied: BTreeMap::new(),
             claims: Claims::default(),
             balancers: Balancers::default(),
@@ -380,6 +383,7 @@ impl Known {
         let silenced = before.silent_nodes.symmetric_difference(&self.place.silent_nodes);
         let heard = before.unheard_nodes.symmetric_difference(&self.place.unheard_nodes);
         let nodes: BTreeSet<&String> = silenced.chain(heard).chain(corrected).collect();
+        self.has_health_changed |= !nodes.is_empty();
         let is_affected = |slice: &&EndpointSlice| {
             let endpoints = slice.endpoints.iter().flatten();
             endpoints.filter_map(|endpoint| endpoint.node_name.as_ref()).any(|node| nodes.contains(node))
@@ -389,6 +393,7 @@ impl Known {
 
     /// Reads what has changed.
     fn refresh(&mut self, services: &Services) -> Update {
+        let is_urgent = std::mem::take(&mut self.has_health_changed) || self.changed.contains(&api_service());
         for key in std::mem::take(&mut self.changed) {
             let before = self.proxied.remove(&key).unwrap_or_default();
             self.claims.remove(&key, &before);
@@ -417,12 +422,12 @@ impl Known {
         self.zone.iter().for_each(Zone::complete);
         self.balancers.complete();
         self.protect();
-        self.claims.take_update()
+        Update { is_urgent, ..self.claims.take_update() }
     }
 
     /// Tells the claims what belongs to the cluster's machines and pods.
     fn protect(&mut self) {
-        let key = ("default".to_owned(), "kubernetes".to_owned());
+        let key = api_service();
         let names = self.by_service.get(&key).into_iter().flatten();
         let slices = names.filter_map(|name| self.slices.get(&(key.0.clone(), name.clone())));
         // Also those that are not ready, or that this node does not reach at the moment.
@@ -443,6 +448,10 @@ impl Known {
             ranges: api_vip.chain(self.place.pod_cidrs.iter().copied()).collect(),
         });
     }
+}
+
+fn api_service() -> Key {
+    ("default".to_owned(), "kubernetes".to_owned())
 }
 
 fn key(metadata: &ObjectMeta) -> Key {

@@ -47,6 +47,8 @@ pub(crate) struct Update {
     pub(crate) frontends: Vec<(Frontend, Option<Arc<Backends>>)>,
     /// Whether the address has the role.
     pub(crate) roles: Vec<((Role, IpAddr), bool)>,
+    /// Whether it may follow the failure of a node, a pod or a master, for which clients have been waiting already.
+    pub(crate) is_urgent: bool,
 }
 
 /// The claims of all Services. The cost of a change depends on the changed Service alone.
@@ -145,6 +147,7 @@ impl Claims {
         Update {
             frontends: frontends.into_iter().map(|frontend| (frontend, self.winner(&frontend).cloned())).collect(),
             roles: roles.into_iter().map(|role| (role, self.holds(role))).collect(),
+            is_urgent: false,
         }
     }
 

@@ -3,8 +3,12 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::claims::Update;
 use super::frontends::{Frontend, Protocol};
@@ -15,14 +19,23 @@ use crate::network::netfilter::conntrack::Flow;
 use crate::network::netfilter::nf_tables::Batch;
 use crate::network::netfilter::{Family, Socket};
 
+/// A search for unanswered connections walks the kernel's whole table, so the removals of this time share one. It comes before TCP
+/// repeats its first packet, after a second.
+pub(super) const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
+
 /// The packet filter.
-pub(super) struct Kernel(Arc<Mutex<State>>);
+pub(super) struct Kernel {
+    state: Arc<Mutex<State>>,
+    postponed_search: Option<AbortOnDropHandle<()>>,
+}
 
 struct State {
     socket: Option<Socket>,
     tables: Vec<Table>,
     /// The generation of nf_tables at which the tables were known to be intact.
     intact_at: Option<u32>,
+    /// Until then, only an urgent search for stale flows is made.
+    next_search: Instant,
 }
 
 /// The table of one IP version. That of IPv6 exists only while there are such Services.
@@ -48,7 +61,9 @@ impl Kernel {
             is_programmed: false,
             stale: BTreeSet::new(),
         };
-        Self(Arc::new(Mutex::new(State { socket: None, tables: families().map(table).collect(), intact_at: None })))
+        let tables = families().map(table).collect();
+        let state = State { socket: None, tables, intact_at: None, next_search: Instant::now() };
+        Self { state: Arc::new(Mutex::new(state)), postponed_search: None }
     }
 }
 
@@ -80,13 +95,29 @@ fn discard(socket: &mut Socket, family: Family, name: &str) -> io::Result<bool> 
 
 impl Filter for Kernel {
     async fn sync(&mut self, _known: &Known, update: Update, check: bool) -> io::Result<()> {
-        let state = self.0.clone();
-        tokio::task::spawn_blocking(move || state.lock().sync(&update, check)).await.map_err(io::Error::other)?
+        let state = self.state.clone();
+        let due = spawn_blocking(move || state.lock().sync(&update, check)).await.map_err(io::Error::other)??;
+        self.postponed_search = due.map(|due| AbortOnDropHandle::new(tokio::spawn(search_at(due, self.state.clone()))));
+        Ok(())
     }
 }
 
+async fn search_at(due: Instant, state: Arc<Mutex<State>>) {
+    sleep_until(due).await;
+    let search = move || {
+        let mut state = state.lock();
+        // Without a socket the last sync has failed, and its retry searches.
+        if let Some(mut socket) = state.socket.take() {
+            state.delete_stale_flows(&mut socket, false);
+            state.socket = Some(socket);
+        }
+    };
+    spawn_blocking(search).await.ok();
+}
+
 impl State {
-    fn sync(&mut self, update: &Update, check: bool) -> io::Result<()> {
+    /// Returns when to search for stale flows, if some may be left.
+    fn sync(&mut self, update: &Update, check: bool) -> io::Result<Option<Instant>> {
         // The update is taken over first: it does not come again if anything fails.
         let changes: Vec<Option<Batch>> = self.tables.iter_mut().map(|table| table.take(update)).collect();
         let mut socket = self.socket.take().map_or_else(Socket::open, Ok)?;
@@ -105,11 +136,24 @@ impl State {
             }
             is_intact = true;
         }
-        self.tables.iter_mut().for_each(|table| table.delete_stale_flows(&mut socket));
+        self.delete_stale_flows(&mut socket, update.is_urgent);
         result?;
         self.intact_at = is_intact.then_some(generation);
         self.socket = Some(socket);
-        Ok(())
+        Ok(self.stale().next().map(|_| self.next_search))
+    }
+
+    fn stale(&self) -> impl Iterator<Item = &Frontend> {
+        self.tables.iter().flat_map(|table| &table.stale)
+    }
+
+    /// A UDP flow never waits, because it loses every datagram meanwhile.
+    fn delete_stale_flows(&mut self, socket: &mut Socket, is_urgent: bool) {
+        let now = Instant::now();
+        if self.stale().any(|frontend| is_urgent || now >= self.next_search || is_udp(frontend)) {
+            self.next_search = now + SEARCH_INTERVAL;
+            self.tables.iter_mut().for_each(|table| table.delete_stale_flows(socket));
+        }
     }
 }
 

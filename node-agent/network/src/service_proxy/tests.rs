@@ -13,6 +13,8 @@ use crate::network::netfilter::nf_tables::Batch;
 use crate::network::tests::sh;
 use crate::network::{PodNetwork, Settings, netlink, netns};
 
+mod unanswered;
+
 const NODE: &str = "192.168.77.1";
 const NODE_V6: &str = "fd77::1";
 const TABLE: &str = "kontiki-services-test";
@@ -259,28 +261,6 @@ fn connections_reach_the_endpoints_of_now_and_are_refused_when_there_are_none() 
         for _ in 0..10 {
             assert!(refused(ask(Some(&c), "10.96.0.7:81")), "nobody is at the other ports, and that is said at once");
         }
-        network.clean_up().await.unwrap();
-    });
-}
-
-#[test]
-fn a_connection_that_a_removed_endpoint_has_not_answered_goes_to_another() {
-    use rustix::net::{AddressFamily, SocketFlags, SocketType};
-    on_a_host(|settings| async move {
-        let (network, [a, b, _]) = pods(settings).await;
-        let mut proxy = Proxy::start().await;
-        netns::within(&a.namespace, || {
-            Ok(sh("nft 'table ip t { chain i { type filter hook input priority 0; drop; }; }'"))
-        })
-        .unwrap();
-        proxy.serve(json!({}), &[&a]).await;
-        let socket = rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::NONBLOCK, None);
-        let waiting = TcpStream::from(socket.unwrap());
-        rustix::net::connect(&waiting, &SocketAddr::from(([10, 96, 0, 7], 80))).unwrap_err();
-        proxy.serve(json!({}), &[&b]).await;
-        testing::eventually_blocking(TIMEOUT * 4, || waiting.peer_addr());
-        waiting.set_nonblocking(false).unwrap();
-        assert!(converse(waiting).unwrap().starts_with("b "));
         network.clean_up().await.unwrap();
     });
 }

@@ -13,7 +13,7 @@ fn backends(endpoints: &[u8]) -> Backends {
 fn set(ruleset: &mut Ruleset, frontends: Vec<(Frontend, Option<Backends>)>) -> bool {
     let frontends = frontends.into_iter().map(|(frontend, backends)| (frontend, backends.map(Arc::new))).collect();
     let mut batch = Batch::new("t");
-    ruleset.update(&Update { frontends, roles: Vec::new() }, &mut batch);
+    ruleset.update(&Update { frontends, ..Update::default() }, &mut batch);
     !batch.is_empty()
 }
 

@@ -1,0 +1,93 @@
+//! Tests of connections that wait for an endpoint which has been removed.
+
+use std::cell::Cell;
+
+use rustix::net::{AddressFamily, SocketFlags, SocketType};
+
+use super::super::kernel::SEARCH_INTERVAL;
+use super::*;
+use crate::network::netfilter::Family;
+use crate::network::netfilter::conntrack::Flow;
+
+const SERVICE: ([u8; 4], u16) = ([10, 96, 0, 7], 80);
+
+fn silence(pod: &Pod) {
+    let drop_all = "nft 'table ip t { chain i { type filter hook input priority 0; drop; }; }'";
+    netns::within(&pod.namespace, || Ok(sh(drop_all))).unwrap();
+}
+
+fn begin_to_connect() -> TcpStream {
+    let socket = rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::NONBLOCK, None);
+    let waiting = TcpStream::from(socket.unwrap());
+    rustix::net::connect(&waiting, &SocketAddr::from(SERVICE)).unwrap_err();
+    waiting
+}
+
+/// Whether conntrack still sends a connection to this pod.
+fn is_awaited(pod: &Pod) -> bool {
+    let found = Cell::new(false);
+    let look = |flow: &Flow| {
+        found.set(found.get() || flow.answered_by.0.to_string() == pod.address);
+        false
+    };
+    Socket::open().unwrap().forget_unanswered(Family::V4, look).unwrap();
+    found.get()
+}
+
+#[test]
+fn a_connection_that_a_removed_endpoint_has_not_answered_goes_to_another() {
+    on_a_host(|settings| async move {
+        let (network, [a, b, _]) = pods(settings).await;
+        let mut proxy = Proxy::start().await;
+        silence(&a);
+        proxy.serve(json!({}), &[&a]).await;
+        let waiting = begin_to_connect();
+        proxy.serve(json!({}), &[&b]).await;
+        testing::eventually_blocking(TIMEOUT * 4, || waiting.peer_addr());
+        waiting.set_nonblocking(false).unwrap();
+        assert!(converse(waiting).unwrap().starts_with("b "));
+        network.clean_up().await.unwrap();
+    });
+}
+
+#[test]
+fn removals_in_quick_succession_share_a_search_unless_something_has_failed() {
+    on_a_host(|settings| async move {
+        let (network, [_, b, c]) = pods(settings).await;
+        let mut proxy = Proxy::start().await;
+        silence(&c);
+        tokio::time::pause();
+        let tcp = || json!({ "ports": [{ "name": "web", "port": 80 }] });
+        let wait_for_c = async |proxy: &mut Proxy| {
+            proxy.serve(tcp(), &[&c]).await;
+            drop(begin_to_connect());
+            assert!(is_awaited(&c));
+        };
+
+        wait_for_c(&mut proxy).await;
+        proxy.serve(tcp(), &[&b]).await;
+        assert!(!is_awaited(&c), "the first removal does not wait");
+
+        wait_for_c(&mut proxy).await;
+        proxy.serve(tcp(), &[&b, &c]).await;
+        let place = proxy.known.place.clone();
+        proxy.known.take_place(Place { silent_nodes: names(&["n2"]), ..place.clone() });
+        proxy.sync(false).await;
+        assert!(!is_awaited(&c), "nor does the failure of a node");
+        proxy.known.take_place(place);
+
+        wait_for_c(&mut proxy).await;
+        proxy.known.changed.insert(api_service());
+        proxy.serve(tcp(), &[&b]).await;
+        assert!(!is_awaited(&c), "nor a change of the masters");
+
+        wait_for_c(&mut proxy).await;
+        tokio::time::advance(SEARCH_INTERVAL * 4 / 5).await;
+        proxy.serve(tcp(), &[&b]).await;
+        assert!(is_awaited(&c), "a further removal waits for the rest of the interval");
+        let is_deleted = async || if is_awaited(&c) { Err("the entry is still there") } else { Ok(()) };
+        testing::eventually(SEARCH_INTERVAL * 2 / 5, is_deleted).await;
+        tokio::time::resume();
+        network.clean_up().await.unwrap();
+    });
+}
