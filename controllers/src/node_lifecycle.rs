@@ -230,11 +230,12 @@ fn missed_the_start(context: &Context<'_>, entry: &Cached, node: &Node) -> bool 
 fn last_heard(context: &Context<'_>, node: &Cached) -> Instant {
     let name = &*node.object.header().name;
     // Before it has a lease, its status is the sign of life. If its lease was deleted or emptied, it needs time to write another.
-    match context.caches.get(&LEASES, &Key::new(LEASE_NAMESPACE, name)) {
+    let heard = match context.caches.get(&LEASES, &Key::new(LEASE_NAMESPACE, name)) {
         Some(lease) if renewed(&lease) => context.caches.renewed(&lease),
         Some(lease) => lease.received.max(node.received),
-        None => context.caches.lease_deleted(name).map_or(node.received, |deleted| deleted.max(node.received)),
-    }
+        None => node.received,
+    };
+    context.caches.reprieved(name).map_or(heard, |reprieved| reprieved.max(heard))
 }
 
 fn all_nodes(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {

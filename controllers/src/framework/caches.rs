@@ -198,7 +198,7 @@ struct Inner {
     /// Counts the changes of the set of caches.
     grown: watch::Sender<u64>,
     first_quorum: std::sync::OnceLock<tokio::time::Instant>,
-    lease_deletions: std::sync::OnceLock<renewals::LeaseDeletions>,
+    reprieves: std::sync::OnceLock<renewals::Reprieves>,
     has_kontiki_api: AtomicBool,
 }
 
@@ -251,7 +251,7 @@ impl Caches {
             aggregated: RwLock::default(),
             grown: watch::channel(0).0,
             first_quorum: std::sync::OnceLock::new(),
-            lease_deletions: std::sync::OnceLock::new(),
+            reprieves: std::sync::OnceLock::new(),
             has_kontiki_api: AtomicBool::new(false),
         };
         let caches = Self { inner: Arc::new(inner), options: Arc::default() };
@@ -306,7 +306,7 @@ impl Caches {
         ] {
             caches.ensure(resource);
         }
-        caches.inner.lease_deletions.get_or_init(|| renewals::LeaseDeletions::watch(&caches));
+        caches.inner.reprieves.get_or_init(|| renewals::Reprieves::watch(&caches));
         caches
     }
 

@@ -298,6 +298,22 @@ async fn a_node_whose_lease_is_deleted_or_emptied_gets_one_grace_period() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_that_reports_again_without_renewing_its_lease_gets_one_grace_period() {
+    let ready = |revision: &str| {
+        let status = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+        json!({"kind": "Node", "metadata": {"name": "n1", "resourceVersion": revision}, "status": status})
+    };
+    let (caches, start) = (caches(&node("Unknown", "")), Instant::now());
+    advance(Duration::from_secs(60)).await;
+    see(&caches, ready("11"));
+    assert_eq!(plan_since(&caches, &CONTROLLER, "nodes n1", start).to_string(), "wake after 10s\n");
+    advance(Duration::from_secs(10)).await;
+    // Anybody may have made this change.
+    see(&caches, ready("12"));
+    assert_eq!(plan_since(&caches, &CONTROLLER, "nodes n1", start).notes[0].reason, "NodeNotReady");
+}
+
 #[test]
 fn an_announced_restart_gets_three_grace_periods() {
     let given = node("True", "").replace("renewTime", "holderIdentity: 'n1:restarting', renewTime");

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use apimachinery::heartbeat;
 use client::cache::Subscription;
+use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::resources::LEASES;
-use super::{Cached, Caches};
+use super::resources::{LEASES, NODES};
+use super::{Cached, Caches, decode};
 
-/// A deleted Lease is forgotten after this long, which must exceed a node's grace period.
-const DELETION_KEPT: Duration = Duration::from_secs(3600);
+/// A reprieve is forgotten after this long, which must exceed a node's grace period.
+const REPRIEVE_KEPT: Duration = Duration::from_secs(3600);
 
 type LastRenewal = dyn Fn(&str, Instant) -> Instant + Send + Sync;
 
@@ -36,31 +37,45 @@ impl fmt::Debug for Renewals {
     }
 }
 
-/// When the nodes' Leases were deleted, by node.
-pub(super) struct LeaseDeletions {
+/// When each node last got a new grace period without a renewal.
+pub(super) struct Reprieves {
     times: Arc<Mutex<BTreeMap<String, Instant>>>,
-    _subscription: Subscription,
+    _subscriptions: [Subscription; 2],
 }
 
-impl LeaseDeletions {
+impl Reprieves {
     pub(super) fn watch(caches: &Caches) -> Self {
         let times = Arc::new(Mutex::new(BTreeMap::new()));
         let noted = times.clone();
-        let subscription = caches.of(&LEASES).subscribe(move |change| {
+        let leases = caches.of(&LEASES).subscribe(move |change| {
             if change.after.is_none() && &*change.key.namespace == heartbeat::NAMESPACE {
+                // A node's Lease goes with it, so the map does not outgrow the cluster.
                 let (mut times, now) = (noted.lock(), Instant::now());
-                times.retain(|_, deleted| now.saturating_duration_since(*deleted) < DELETION_KEPT);
+                times.retain(|_, given| now.saturating_duration_since(*given) < REPRIEVE_KEPT);
                 times.insert(change.key.name.to_string(), now);
             }
         });
-        Self { times, _subscription: subscription }
+        let noted = times.clone();
+        let nodes = caches.of(&NODES).subscribe(move |change| {
+            if change.before.as_ref().is_some_and(is_unknown)
+                && change.after.as_ref().is_some_and(|node| !is_unknown(node))
+            {
+                noted.lock().insert(change.key.name.to_string(), Instant::now());
+            }
+        });
+        Self { times, _subscriptions: [leases, nodes] }
     }
 }
 
+fn is_unknown(node: &Cached) -> bool {
+    let conditions = decode::<Node>(&NODES, node).and_then(|node| node.status?.conditions);
+    conditions.iter().flatten().any(|condition| condition.type_ == "Ready" && condition.status == "Unknown")
+}
+
 impl Caches {
-    /// When a node's Lease was last deleted. The node may have renewed it until then.
-    pub(crate) fn lease_deleted(&self, node: &str) -> Option<Instant> {
-        self.inner.lease_deletions.get()?.times.lock().get(node).copied()
+    /// When a node's Lease was last deleted, which it may have renewed until then, or when it last corrected the verdict that it is silent.
+    pub(crate) fn reprieved(&self, node: &str) -> Option<Instant> {
+        self.inner.reprieves.get()?.times.lock().get(node).copied()
     }
 
     /// Only the first call has an effect.
