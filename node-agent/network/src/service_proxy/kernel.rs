@@ -167,8 +167,10 @@ impl Table {
         let (was_needed, mut batch) = (self.is_needed(), Batch::of(self.family, &self.name));
         for (frontend, now) in &update.frontends {
             let before = self.wanted.frontends().get(frontend);
+            // Connections that began before the Service existed were not translated.
+            let is_new = before.is_none() && now.is_some() && Family::of(frontend.address) == self.family;
             let mut before = before.into_iter().flat_map(|it| it.inside.iter().flatten().chain(&it.endpoints));
-            if before.any(|endpoint| now.as_ref().is_none_or(|now| !now.has(endpoint))) {
+            if is_new || before.any(|endpoint| now.as_ref().is_none_or(|now| !now.has(endpoint))) {
                 self.stale.insert(*frontend);
             }
         }

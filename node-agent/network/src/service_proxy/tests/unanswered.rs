@@ -1,4 +1,4 @@
-//! Tests of connections that wait for an endpoint which has been removed.
+//! Tests of connections that wait for an endpoint which has been removed, or for their Service.
 
 use std::cell::Cell;
 
@@ -51,6 +51,20 @@ fn a_connection_that_a_removed_endpoint_has_not_answered_goes_to_another() {
 }
 
 #[test]
+fn a_connection_that_began_before_its_service_existed_reaches_it() {
+    on_a_host(|settings| async move {
+        let (network, [a, ..]) = pods(settings).await;
+        let mut proxy = Proxy::start().await;
+        // A router that drops what it gets.
+        sh("ip neighbour add 192.168.77.254 lladdr 02:00:00:00:00:01 dev up0");
+        let waiting = begin_to_connect();
+        proxy.serve(json!({}), &[&a]).await;
+        testing::eventually_blocking(TIMEOUT * 4, || waiting.peer_addr());
+        network.clean_up().await.unwrap();
+    });
+}
+
+#[test]
 fn removals_in_quick_succession_share_a_search_unless_something_has_failed() {
     on_a_host(|settings| async move {
         let (network, [_, b, c]) = pods(settings).await;
@@ -65,6 +79,7 @@ fn removals_in_quick_succession_share_a_search_unless_something_has_failed() {
         };
 
         wait_for_c(&mut proxy).await;
+        tokio::time::advance(SEARCH_INTERVAL).await;
         proxy.serve(tcp(), &[&b]).await;
         assert!(!is_awaited(&c), "the first removal does not wait");
 
