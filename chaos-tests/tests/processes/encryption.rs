@@ -5,7 +5,8 @@ mod link;
 use std::{
     collections::BTreeSet,
     fs,
-    net::{IpAddr, SocketAddr},
+    io::{ErrorKind, Read, Write},
+    net::{IpAddr, SocketAddr, UdpSocket},
     path::PathBuf,
     process::Command,
 };
@@ -21,7 +22,7 @@ use nix::{
     unistd::Pid,
 };
 use serde_json::{Value, json};
-use testing::eventually_blocking;
+use testing::{eventually_blocking, reachability::inside};
 
 use self::link::{Capture, Clear, Forgeries, Node};
 use crate::{
@@ -202,10 +203,30 @@ fn connections_survive_turning_it_on(site: &Site) {
     let streams = FAMILIES.map(|family| Flow::stream(near.connect(far, family), MARKER));
     // They have agreed on a segment size that the tunnel has no room for.
     let idle = FAMILIES.map(|family| near.connect(far, family));
+    let of_the_node = FAMILIES.map(|family| open_flows_of_the_node(site, family));
     site.cluster.kontiki("network", &["encryption", "always"]);
     site.await_encryption();
     streams.into_iter().for_each(Flow::end);
     idle.iter().for_each(transfer);
+    of_the_node.into_iter().for_each(|check| check());
+}
+
+/// They begin with the node's address, which WireGuard does not carry. Returns a check that UDP goes on, and TCP is reset.
+fn open_flows_of_the_node(site: &Site, family: usize) -> impl FnOnce() {
+    let (far, node, address) = (&site.pods[1], network(&site.cluster, "w1"), site.nodes[0].addresses[family]);
+    let mut ends = far.accept(&node, far.at(family, TEST_PORT));
+    let (sender, receiver) = (inside(&node, || UdpSocket::bind((address, 0))).expect("a port"), far.socket(family, 0));
+    receiver.set_read_timeout(Some(TIMEOUT)).expect("a socket option");
+    let deliver = move || {
+        receiver.local_addr().and_then(|to| sender.send_to(b"?", to)).expect("the datagram is sent");
+        receiver.recv(&mut [0]).expect("the node's datagram arrives");
+    };
+    deliver();
+    move || {
+        deliver();
+        let outcome = ends[0].write_all(b"?").and_then(|()| ends[0].read_exact(&mut [0]));
+        assert_eq!(outcome.map_err(|error| error.kind()), Err(ErrorKind::ConnectionReset));
+    }
 }
 
 fn the_link_shows_no_pod_traffic(site: &Site) {

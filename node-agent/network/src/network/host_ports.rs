@@ -126,7 +126,9 @@ mod tests {
         let (node, pod, other) =
             (IpAddr::from([192, 0, 2, 1]), IpAddr::from([10, 244, 0, 2]), IpAddr::from([192, 0, 2, 9]));
         let targets = [(Listener { address: unspecified(node), protocol: UDP, port: 53 }, (pod, 5353))].into();
-        let stale = |to, answered_by| is_stale(&Flow { protocol: UDP, to, answered_by }, &[53], &[node], &targets);
+        let stale = |to, answered_by| {
+            is_stale(&Flow { protocol: UDP, to, answered_by, seen_as: node }, &[53], &[node], &targets)
+        };
         assert!(stale((node, 53), (node, 53)));
         assert!(!stale((node, 53), (pod, 5353)));
         assert!(!stale((other, 53), (other, 53)));

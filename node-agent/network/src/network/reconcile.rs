@@ -10,6 +10,8 @@ use serde::Serialize;
 
 use super::cidr::Cidr;
 use super::firewall::Ranges;
+use super::netfilter::conntrack::Flow;
+use super::netfilter::{Family, Socket};
 use super::routes::{self, Hop, Hops, Table};
 use super::wireguard::{Overlay, Way};
 use super::{NetworkError, PodNetwork, ipv4, netns, sysctl, veth, vxlan};
@@ -178,7 +180,29 @@ impl PodNetwork {
                 (_, _, why) => why,
             };
         }
+        let encrypted = peers.iter().filter(|peer| matches!(peer.path, Path::Wireguard | Path::Relayed));
+        let moved = encrypted.filter(|peer| peer.refused.is_none() && table.hop(&peer.cidr) != hops.get(&peer.cidr));
+        self.delete_refused_flows(topology.own.clone(), moved.map(|peer| peer.cidr).collect()).await;
         Ok(peers)
+    }
+
+    /// WireGuard's peers accept only this node's pod CIDRs as a source, and a flow keeps the source that it began with. So the other
+    /// flows to the ranges that have `moved` there begin again: UDP goes on, and TCP is reset instead of hanging.
+    async fn delete_refused_flows(&self, own: Vec<Cidr>, moved: Vec<Cidr>) {
+        let families: BTreeSet<Family> = moved.iter().map(|cidr| Family::of(cidr.network())).collect();
+        if families.is_empty() {
+            return;
+        }
+        let is_refused = move |flow: &Flow| {
+            !own.iter().any(|cidr| cidr.contains(flow.seen_as))
+                && moved.iter().any(|cidr| cidr.contains(flow.answered_by.0))
+        };
+        let deletion = self.with_firewall(move |_| {
+            families.into_iter().try_for_each(|family| Socket::open()?.forget(family, &is_refused).map(drop))
+        });
+        if let Err(error) = deletion.await {
+            tracing::warn!(%error, "cannot delete the conntrack entries from before a path was encrypted");
+        }
     }
 
     /// Restores the link and the route of each pod that has lost its route.

@@ -106,6 +106,11 @@ impl Table {
         self.own.push((cidr, route));
     }
 
+    /// The next hop to another node's pod CIDR.
+    pub(super) fn hop(&self, cidr: &Cidr) -> Option<&Hop> {
+        self.hops.get(cidr)
+    }
+
     /// Whether `address` can be the gateway of a route.
     pub(super) fn is_on_link(&self, address: IpAddr) -> bool {
         address.is_loopback() || self.links.iter().any(|link| link.contains(address))

@@ -31,6 +31,8 @@ pub(crate) struct Flow {
     pub(crate) to: (IpAddr, u16),
     /// Who answers: another one when the destination was translated.
     pub(crate) answered_by: (IpAddr, u16),
+    /// The source that the other end sees.
+    pub(crate) seen_as: IpAddr,
 }
 
 impl Socket {
@@ -102,6 +104,7 @@ fn flow(original: &[u8], reply: &[u8]) -> Option<Flow> {
         protocol: *find(protocol, 1)?.first()?,
         to: (address(find(ip, 2).or_else(|| find(ip, 4))?)?, port(find(protocol, 3)?)?),
         answered_by: (address(find(back_ip, 1).or_else(|| find(back_ip, 3))?)?, port(find(back_protocol, 2)?)?),
+        seen_as: address(find(back_ip, 2).or_else(|| find(back_ip, 4))?)?,
     })
 }
 
