@@ -124,9 +124,11 @@ impl Call {
     }
 
     /// The policies and webhooks, if any of them may match the change. The API server's own writes are exempt: a broken hook
-    /// must not keep a master from becoming ready, or a CRD from being deleted.
+    /// must not keep a master from becoming ready, or a CRD from being deleted. So are a node's writes of its Lease: a hook that
+    /// hangs for a few seconds would make every node NotReady, and end the fenced pods.
     pub(crate) async fn hooks(&self, change: &Change<'_>) -> Result<Option<Arc<Hooks>>> {
-        if self.user.name == API_SERVER && self.parts.extensions.get::<Fence>().is_some() {
+        let is_own = self.user.name == API_SERVER && self.parts.extensions.get::<Fence>().is_some();
+        if is_own || (super::heartbeat::concerns_node_leases(self) && self.user.node_name() == Some(change.name)) {
             return Ok(None);
         }
         self.server.admission.select(change).await

@@ -21,7 +21,7 @@ pub(crate) const PLURAL: &str = "leases";
 /// How often the Leases are stored while they are watched. With a renewal every 3 s, a Lease of 10 s never looks expired.
 const WHILE_WATCHED: Duration = Duration::from_secs(5);
 
-fn concerns_node_leases(call: &Call) -> bool {
+pub(super) fn concerns_node_leases(call: &Call) -> bool {
     let kind = call.resource.kind;
     kind.plural == PLURAL && kind.group == GROUP && matches!(call.namespace(), NAMESPACE | "")
 }

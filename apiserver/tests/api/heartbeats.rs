@@ -1,5 +1,7 @@
 //! Heartbeats are not stored until somebody looks, and whoever looks sees Leases as in Kubernetes.
 
+use apiserver::UserInfo;
+use http::Method;
 use serde_json::{Value, json};
 
 use crate::harness::Fixture;
@@ -97,4 +99,27 @@ async fn whatever_changes_more_than_the_time_of_a_nodes_lease_is_stored_at_once(
     let elsewhere = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
     let stored = create(&api, elsewhere).await;
     assert!(version(&api.merge(&format!("{elsewhere}/n?heartbeat=true"), &renewal(1)).await.expect(200)) > stored);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_webhook_does_not_keep_a_node_from_writing_its_own_lease() {
+    let api = Fixture::start().await;
+    let webhook = json!({
+        "name": "dead.example.com", "sideEffects": "None", "admissionReviewVersions": ["v1"],
+        "clientConfig": {"service": {"namespace": "default", "name": "missing"}},
+        "rules": [{"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["*"], "resources": ["leases", "nodes"]}],
+    });
+    let configuration = json!({"metadata": {"name": "dead"}, "webhooks": [webhook]});
+    api.post("/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations", &configuration).await.expect(201);
+    let (heartbeat, named) = (format!("{LEASE}?heartbeat=true"), json!({"metadata": {"name": "n"}}));
+    let node = |name: &str| Some(UserInfo::new(format!("system:node:{name}"), ["system:nodes"]));
+    let create = async |path| api.send_as(node("n"), Method::POST, path, "application/json", &named).await;
+    let renew = async |name| {
+        api.send_as(node(name), Method::PATCH, &heartbeat, "application/merge-patch+json", renewal(1)).await
+    };
+    create("/api/v1/nodes").await.expect(500);
+    create(LEASES).await.expect(201);
+    renew("n").await.expect(200);
+    renew("another").await.expect(403);
+    api.merge(&heartbeat, &renewal(2)).await.expect(500);
 }
