@@ -100,8 +100,9 @@ fn removals_in_quick_succession_share_a_search_unless_something_has_failed() {
         tokio::time::advance(SEARCH_INTERVAL * 4 / 5).await;
         proxy.serve(tcp(), &[&b]).await;
         assert!(is_awaited(&c), "a further removal waits for the rest of the interval");
-        let is_deleted = async || if is_awaited(&c) { Err("the entry is still there") } else { Ok(()) };
-        testing::eventually(SEARCH_INTERVAL * 2 / 5, is_deleted).await;
+        // The paused clock stands still while the search runs, so no real time is involved.
+        tokio::time::sleep(SEARCH_INTERVAL * 2 / 5).await;
+        assert!(!is_awaited(&c), "the search follows without another update");
         tokio::time::resume();
         network.clean_up().await.unwrap();
     });
