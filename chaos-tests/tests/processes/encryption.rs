@@ -208,7 +208,7 @@ fn connections_survive_turning_it_on(site: &Site) {
     site.await_encryption();
     streams.into_iter().for_each(Flow::end);
     idle.iter().for_each(transfer);
-    of_the_node.into_iter().for_each(|check| check());
+    site.without_leak(|| of_the_node.into_iter().for_each(|check| check()));
 }
 
 /// They begin with the node's address, which WireGuard does not carry. Returns a check that UDP goes on, and TCP is reset.
@@ -223,6 +223,7 @@ fn open_flows_of_the_node(site: &Site, family: usize) -> impl FnOnce() {
     };
     deliver();
     move || {
+        ends[1].write_all(MARKER.as_bytes()).expect("the pod sends to the address that it knows");
         deliver();
         let outcome = ends[0].write_all(b"?").and_then(|()| ends[0].read_exact(&mut [0]));
         assert_eq!(outcome.map_err(|error| error.kind()), Err(ErrorKind::ConnectionReset));

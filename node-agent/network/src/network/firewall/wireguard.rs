@@ -19,6 +19,10 @@ const UDP: u8 = 17;
 /// Adds them to the table of one family, if the node runs WireGuard.
 pub(super) fn add(batch: &mut Batch, family: Family, ranges: &Ranges, link_prefix: &str) {
     let Some(filter) = &ranges.wireguard else { return };
+    let nodes: Vec<_> =
+        ranges.routed_nodes.iter().filter(|it| Family::of(**it) == family).map(|it| octets(*it)).collect();
+    batch.add_set(ROUTED_NODES, &[Part::Address], &Values::None);
+    batch.add_elements(ROUTED_NODES, &nodes.iter().map(|node| (node.as_slice(), &Value::None)).collect::<Vec<_>>());
     accept(batch, family, filter.port);
     translate(batch, family, ranges);
     if let Some(guarded) = &filter.guarded {
@@ -70,10 +74,6 @@ fn translate(batch: &mut Batch, family: Family, ranges: &Ranges) {
         batch.add_rule(chain, &[source_in(INNER).as_slice(), &[Step::Accept]].concat());
     }
     batch.add_rule(chain, &[to_device(), Step::Marked(SERVICE_MARK), Step::TranslateSource(end)]);
-    let nodes: Vec<_> =
-        ranges.routed_nodes.iter().filter(|it| Family::of(**it) == family).map(|it| octets(*it)).collect();
-    batch.add_set(ROUTED_NODES, &[Part::Address], &Values::None);
-    batch.add_elements(ROUTED_NODES, &nodes.iter().map(|node| (node.as_slice(), &Value::None)).collect::<Vec<_>>());
     for range in within(family, own) {
         // Another node drops a pod's address on its own link, even if its network is to see pod addresses.
         let to_node = [Step::Destination(R0), Step::In(ROUTED_NODES, R0), Step::Masquerade];
@@ -102,4 +102,11 @@ fn guard(batch: &mut Batch, family: Family, routed: &[Cidr], link_prefix: &str) 
     for chain in [incoming, outgoing] {
         batch.add_rule(chain, &[Step::Destination(R0), Step::In(PODS, R0), Step::Count, Step::Drop]);
     }
+    // A pod's end of a connection from before encryption still sends to the other node's address, which is outside the tunnel.
+    let drop_pods = [Step::Source(R0), Step::In(PODS, R0), Step::Count, Step::Drop];
+    batch.add_rule(outgoing, &[[Step::Destination(R0), Step::In(ROUTED_NODES, R0)].as_slice(), &drop_pods].concat());
+    for range in within(family, routed) {
+        batch.add_rule(outgoing, &[Step::Destination(R0), range, Step::Accept]);
+    }
+    batch.add_rule(outgoing, &drop_pods);
 }

@@ -137,7 +137,7 @@ pub(crate) enum Hook {
     LateOutput,
     /// As [`Self::Postrouting`], but before it.
     EarlyPostrouting,
-    /// Every packet that leaves, before its source is translated.
+    /// Every packet that leaves, after its source is translated.
     Leaving,
 }
 
@@ -155,7 +155,7 @@ impl Hook {
             Self::LatePrerouting => (0, -99, "nat"),
             Self::LateOutput => (3, -99, "nat"),
             Self::EarlyPostrouting => (4, 99, "nat"),
-            Self::Leaving => (4, 0, "filter"),
+            Self::Leaving => (4, 110, "filter"),
         }
     }
 }
