@@ -97,6 +97,8 @@ fn a_refusal_is_explained(cluster: &Cluster, kubectl: &Kubectl) {
     ));
     await_event(kubectl, "late", "CertificateRefused", "*.late.test is a wildcard");
     await_event(kubectl, "late", "CertificateFailed", "rejectedIdentifier");
+    // The Event can come first, because the condition is not written until the order's task has ended.
+    shown(kubectl, "-n late get acmecertificate bad-acme -o jsonpath={.status.conditions}", "CertificateFailed");
     let mut why = Command::new(program());
     why.env("KUBECONFIG", cluster.dir().join("kubeconfig")).args(["why", "ingress/bad", "-n", "late"]);
     let said = run(&mut why).all();
