@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 
 use api::{
-    Object,
+    Node, Object,
     kind::Kind,
     status::{Grouped, Status},
     validation::{Errors, Path},
 };
+use apimachinery::stored::Part;
 use serde_json::Value;
 
 use super::{Change, Operation};
@@ -51,6 +52,23 @@ impl Level {
     }
 }
 
+/// A pod's spec. serde_json rejects some JSON that the API accepts, so the rest of the object is never given to it.
+struct Spec(serde_json::Result<Value>);
+
+impl Spec {
+    fn parse(json: &[u8]) -> Self {
+        Self(serde_json::from_slice(json))
+    }
+
+    /// A spec that cannot be read violates every level that forbids something.
+    fn violations(&self, level: Level, version: &str) -> Option<String> {
+        match &self.0 {
+            Ok(spec) => checks::violations(level, version, spec),
+            Err(error) => (level > Level::Privileged).then(|| format!("unreadable spec ({error})")),
+        }
+    }
+}
+
 /// Refuses pods that dare more than their namespace allows, and warns of those that dare more than it likes.
 pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     if change.is("", "namespaces") {
@@ -81,22 +99,22 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     if enforce.is_none() && warn.is_none() && audit.is_none() {
         return Ok(());
     }
-    let json: Value = serde_json::from_slice(&api::json::encode(object)).unwrap_or_default();
-    let pod = path.iter().fold(&json, |json, step| &json[*step]);
+    let spec = object.body.at(&[path, &["spec"]].concat().join(".")).and_then(Node::as_struct);
+    let spec = Spec::parse(&spec.map_or_else(|| b"{}".to_vec(), api::json::encode_struct));
     if let Some((level, version)) = audit
-        && let Some(violations) = checks::violations(level, version, &pod["spec"])
+        && let Some(violations) = spec.violations(level, version)
     {
         let text = format!("would violate PodSecurity \"{}:{version}\": {violations}", level.name());
         change.annotations.add(|| (format!("{PREFIX}audit-violations"), text));
     }
     if let Some((level, version)) = enforce
-        && let Some(violations) = checks::violations(level, version, &pod["spec"])
+        && let Some(violations) = spec.violations(level, version)
     {
         let why = format!("violates PodSecurity \"{}:{version}\": {violations}", level.name());
         return Err(Status::forbidden(Grouped::new("", "pods"), object.name(), &why).into());
     }
     if let Some((level, version)) = warn
-        && let Some(violations) = checks::violations(level, version, &pod["spec"])
+        && let Some(violations) = spec.violations(level, version)
     {
         change.warnings.add(format!("would violate PodSecurity \"{}:{version}\": {violations}", level.name()));
     }
@@ -119,8 +137,7 @@ fn warn_about_existing_pods(change: &Change<'_>, namespace: &Object) {
     let Some((level, version)) = enforced(namespace).filter(is_new) else { return };
     let (mut pods, mut left) = (BTreeMap::<String, (String, usize)>::new(), EXISTING_PODS_MAX);
     change.storage.visit_local("", "pods", namespace.name(), |_, pod| {
-        let json: Value = serde_json::from_slice(pod.json()).unwrap_or_default();
-        if let Some(violations) = checks::violations(level, version, &json["spec"]) {
+        if let Some(violations) = Spec::parse(pod.part(Part::Spec)).violations(level, version) {
             pods.entry(violations).or_insert_with(|| (pod.header().name.to_string(), 0)).1 += 1;
         }
         left -= 1;

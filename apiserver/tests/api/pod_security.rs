@@ -54,6 +54,40 @@ async fn pods_that_dare_too_much_are_refused_and_others_warned_of() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn json_that_is_hard_to_read_hides_no_violation() {
+    let api = Fixture::start().await;
+    let baseline = json!({ "pod-security.kubernetes.io/enforce": "baseline" });
+    namespace(&api, "free", json!({ "pod-security.kubernetes.io/enforce": "privileged" })).await;
+    namespace(&api, "base", baseline.clone()).await;
+    namespace(&api, "told", json!({ "pod-security.kubernetes.io/warn": "baseline" })).await;
+    let post =
+        async |namespace: &str, pod: &Value| api.post(&format!("/api/v1/namespaces/{namespace}/pods"), pod).await;
+    // serde_json stops at 128 levels, and the API at 200.
+    let deep = |privileged: bool| {
+        let fields = (0..150).fold(json!({}), |inner, _| json!({ "f:a": inner }));
+        let mut pod = pod("deep", json!({ "privileged": privileged }));
+        pod["metadata"]["managedFields"] = json!([
+            { "manager": "other", "operation": "Update", "apiVersion": "v1", "fieldsType": "FieldsV1", "fieldsV1": fields },
+        ]);
+        pod
+    };
+    let mut reserved = pod("reserved", json!({ "privileged": true }));
+    let source = json!({ "driver": "example.com", "volumeAttributes": { "$serde_json::private::RawValue": "x" } });
+    reserved["spec"]["volumes"] = json!([{ "name": "v", "csi": source }]);
+
+    let stricter = json!({ "metadata": { "labels": baseline } });
+    for (pod, violation) in [(deep(true), "privileged (container"), (reserved, "unreadable spec")] {
+        let refusal = post("base", &pod).await.refusal(403);
+        assert!(refusal.contains(violation), "{refusal}");
+        assert_eq!(post("free", &pod).await.code, 201);
+        for answer in [post("told", &pod).await, api.merge("/api/v1/namespaces/free?dryRun=All", &stricter).await] {
+            assert!(answer.warnings.concat().contains(violation), "{:?}", answer.warnings);
+        }
+    }
+    assert_eq!(post("base", &deep(false)).await.code, 201);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_label_nobody_can_read_is_refused() {
     let api = Fixture::start().await;
     let labels = json!({ "pod-security.kubernetes.io/enforce": "odd", "pod-security.kubernetes.io/warn-version": "1" });
