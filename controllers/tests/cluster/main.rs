@@ -1,6 +1,7 @@
 //! Controllers and scheduler together on a real API server over a real store, in one process.
 //!
 //! Only the nodes are simulated: their objects, their leases, and a kubelet that starts and stops pods instantly.
+//! The module `scripts` is the exception: it runs two controllers on a model of the API server.
 
 #[cfg(test)]
 mod aggregation;
@@ -18,6 +19,8 @@ mod fixture;
 mod helm;
 #[cfg(test)]
 mod ingress;
+#[cfg(test)]
+mod scripts;
 #[cfg(test)]
 mod tokens;
 #[cfg(test)]

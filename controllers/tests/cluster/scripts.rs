@@ -4,15 +4,11 @@
 //! regenerates the files. A model of the API server and the kubelet applies plans immediately. Pods start and stop, and
 //! time passes, only when the script says so.
 
-#[cfg(test)]
 mod world;
 
-#[cfg(test)]
 use expect_test::expect_file;
-#[cfg(test)]
 use world::World;
 
-#[cfg(test)]
 fn play(name: &str) {
     let path = format!("{}/tests/scripts/{name}.txt", env!("CARGO_MANIFEST_DIR"));
     let script = std::fs::read_to_string(&path).unwrap();
