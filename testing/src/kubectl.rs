@@ -12,6 +12,8 @@
 //! | `# text` | nothing |
 //!
 //! Without `!` a command must succeed.
+//!
+//! A test that only waits for a state reads it with a [`Reader`], which starts kubectl once.
 
 use std::{
     ffi::OsStr,
@@ -19,6 +21,11 @@ use std::{
     path::{Path, PathBuf},
     process::Command,
 };
+
+mod jsonpath;
+mod reader;
+
+pub use reader::{Query, Reader, Unanswered};
 
 /// Where `tools/bootstrap test` lays kubectls that are not on the PATH.
 const BOOTSTRAPPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/tools/kubectl");

@@ -5,7 +5,7 @@ use std::{
     fs, panic,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    sync::Once,
+    sync::{Arc, Mutex, Once},
     time::Duration,
 };
 
@@ -14,9 +14,12 @@ use nix::{
     unistd::Pid,
 };
 use serde_json::Value;
-use testing::eventually_blocking;
+use testing::{eventually_blocking, kubectl::Query};
 
-use crate::command::{Said, run, succeed};
+use crate::{
+    command::{Said, run, succeed},
+    polling::KeptClient,
+};
 
 /// How long anything of a scenario may take on a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -369,24 +372,25 @@ pub struct Kubectl {
     program: PathBuf,
     kubeconfig: PathBuf,
     context: Option<String>,
+    kept: Arc<Mutex<KeptClient>>,
 }
 
 impl Kubectl {
     /// A kubectl for a cluster that `kontiki up` did not make. It keeps its cache beside the kubeconfig.
     pub fn new(program: impl Into<PathBuf>, kubeconfig: impl Into<PathBuf>) -> Self {
-        Self { program: program.into(), kubeconfig: kubeconfig.into(), context: None }
+        Self { program: program.into(), kubeconfig: kubeconfig.into(), context: None, kept: Arc::default() }
     }
 
     /// The same kubectl, straight to one master.
     pub fn against(&self, master: &str) -> Self {
-        Self { context: Some(format!("kontiki-{master}")), ..self.clone() }
+        Self { context: Some(format!("kontiki-{master}")), kept: Arc::default(), ..self.clone() }
     }
 
     /// The same kubectl with another configuration, which is written beside the cluster's as `name`.
     pub fn with_config(&self, name: &str, config: &str) -> Self {
         let kubeconfig = self.kubeconfig.with_file_name(name);
         fs::write(&kubeconfig, config).expect("a kubeconfig is written");
-        Self { kubeconfig, context: None, ..self.clone() }
+        Self { kubeconfig, context: None, kept: Arc::default(), ..self.clone() }
     }
 
     /// The command with these words, split at blanks.
@@ -406,6 +410,23 @@ impl Kubectl {
     /// Runs it; it must succeed.
     pub fn ok(&self, words: &str) -> String {
         succeed(&mut self.command(words))
+    }
+
+    /// Runs a command that a wait repeats. A kept client answers a [`Query`], without warnings. Any other command starts kubectl,
+    /// and so does a query that fails. A test of credentials or of new connections needs [`Kubectl::command`] instead.
+    pub fn poll(&self, words: &str) -> Said {
+        let query = Query::parse(words.split_ascii_whitespace());
+        match query.and_then(|query| self.kept.lock().ok()?.answer(&query, self.command(""))) {
+            Some(out) => Said { success: true, code: Some(0), out, err: String::new() },
+            None => run(&mut self.command(words)),
+        }
+    }
+
+    /// The output of [`Kubectl::poll`], which must succeed.
+    pub fn read(&self, words: &str) -> String {
+        let said = self.poll(words);
+        assert!(said.success, "kubectl {words} failed:\n{}", said.all());
+        said.out
     }
 
     /// Runs it; it must fail. Gives what it said.

@@ -6,6 +6,8 @@ pub mod cluster;
 pub mod command;
 mod network;
 pub mod offline;
+mod polling;
+pub mod shell_reader;
 pub mod stock;
 
 pub use cluster::Cluster;

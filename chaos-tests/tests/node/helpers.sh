@@ -1,9 +1,25 @@
 # shellcheck shell=bash
 # The functions that cases use. README.md lists them, and the variables that the runner sets.
 set -u
-: "${ns:?}" "${API_SOCKET:?}" "${CASE_DIR:?}"
+: "${ns:?}" "${API_SOCKET:?}" "${CASE_DIR:?}" "${READER_PORT:?}" "${READER_TOKEN:?}"
 
 k() { kubectl -n "$ns" "$@"; }
+
+# look ARGUMENT...: `k get`, which the runner answers without starting kubectl if it can. It may fail without a message.
+look() {
+	local verdict=''
+	{
+		printf '%s\0' "$READER_TOKEN" -n "$ns" get "$@" >&3
+		printf '\4' >&3
+		read -r verdict <&3
+		[ "$verdict" != ok ] || cat <&3
+	} 3<>"/dev/tcp/127.0.0.1/$READER_PORT"
+	case $verdict in
+	ok) ;;
+	failed) return 1 ;;
+	*) k get "$@" ;;
+	esac
+}
 
 # api PATH [CURL ARGUMENT...]: a request to the API server; fails on an HTTP error.
 api() { curl --silent --fail --max-time 60 --unix-socket "$API_SOCKET" "http://localhost$1" "${@:2}"; }
@@ -12,7 +28,7 @@ api() { curl --silent --fail --max-time 60 --unix-socket "$API_SOCKET" "http://l
 within() {
 	local end=$((SECONDS + $1)) pause=1
 	shift
-	case $1 in api | is | ready | ended) pause=0.4 ;; esac
+	case $1 in api | look | is | ready | ended) pause=0.4 ;; esac
 	until "$@" >/dev/null 2>&1; do
 		((SECONDS < end)) || return 1
 		sleep $pause
@@ -54,25 +70,14 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: $2}}, ${3:-
 END
 }
 
-# field POD JSONPATH. kubectl evaluates the path only when the pod has changed since the last call.
-field() {
-	local object known='' key="$1$2"
-	key=$CASE_DIR/field-${key//[^[:alnum:]]/}
-	key=${key:0:200}
-	object=$(api "/api/v1/namespaces/$ns/pods/$1") || return
-	[ ! -e "$key" ] || IFS= read -rd '' known <"$key"
-	if [ "$known" != "$2$object" ]; then
-		k get pod "$1" -o "jsonpath=$2" >"$key.value" 2>/dev/null || return
-		printf '%s' "$2$object" >"$key"
-	fi
-	cat "$key.value"
-}
+# field POD JSONPATH
+field() { look pod "$1" -o "jsonpath=$2" 2>/dev/null; }
 
 # is POD JSONPATH REGEX: whether the whole field matches.
 is() { [[ $(field "$1" "$2") =~ ^($3)$ ]]; }
 
-# Asks the API server to select the pod, which needs no kubectl.
-in_phase() { [[ $(api "/api/v1/namespaces/$ns/pods?fieldSelector=metadata.name=$1,$2") == *'"uid"'* ]]; }
+# in_phase POD FIELD_SELECTOR
+in_phase() { [[ $(look --raw "/api/v1/namespaces/$ns/pods?fieldSelector=metadata.name=$1,$2") == *'"uid"'* ]]; }
 
 ready() { in_phase "$1" status.phase=Running && is "$1" '{.status.conditions[?(@.type=="Ready")].status}' True; }
 
@@ -95,7 +100,8 @@ up() {
 # output POD [SECONDS]: the log of a pod that runs to its end, in one line; else its state.
 output() {
 	if within "${2:-90}" ended "$1"; then
-		k logs "$1" 2>&1 | grep -av '^Defaulted container "' | paste -sd' '
+		# The API server refuses to choose among several containers, which kubectl does.
+		{ look --raw "/api/v1/namespaces/$ns/pods/$1/log" || k logs "$1"; } 2>&1 | grep -av '^Defaulted container "' | paste -sd' '
 	else
 		state "$1"
 	fi
@@ -104,14 +110,14 @@ output() {
 # events POD REASON: the messages of the pod's Events with this reason, one in a line; fails if there is none.
 events() {
 	local selector="involvedObject.name=$1,reason=$2"
-	[[ $(api "/api/v1/namespaces/$ns/events?fieldSelector=$selector") == *'"uid"'* ]] &&
-		k get events --field-selector "$selector" -o 'jsonpath={range .items[*]}{.message}{"\n"}{end}'
+	[[ $(look --raw "/api/v1/namespaces/$ns/events?fieldSelector=$selector") == *'"uid"'* ]] &&
+		look events --field-selector "$selector" -o 'jsonpath={range .items[*]}{.message}{"\n"}{end}'
 }
 
 # logged POD REGEX [KUBECTL ARGUMENT...]: whether a line of the pod's log matches. A pod with several containers needs -c.
 logged() {
 	case "$# ${3:-}" in
-	'2 ' | '4 -c') api "/api/v1/namespaces/$ns/pods/$1/log?container=${4:-}" ;;
+	'2 ' | '4 -c') look --raw "/api/v1/namespaces/$ns/pods/$1/log?container=${4:-}" ;;
 	*) k logs "$1" "${@:3}" ;;
 	esac | grep -E -- "$2" >/dev/null
 }
@@ -124,7 +130,7 @@ delete_and_hold() {
 	within 90 ended "$1"
 }
 
-first_node() { kubectl get nodes -o 'jsonpath={.items[0].metadata.name}'; }
+first_node() { look nodes -o 'jsonpath={.items[0].metadata.name}'; }
 
 # log_files POD: the pod's log files on the node.
 log_files() {
@@ -172,7 +178,7 @@ END
 
 begin_case() {
 	api /api/v1/namespaces --header 'Content-Type: application/json' --data "{\"metadata\": {\"name\": \"$ns\"}}" >/dev/null &&
-		within 60 api "/api/v1/namespaces/$ns/serviceaccounts/default" && return
+		within 60 look --raw "/api/v1/namespaces/$ns/serviceaccounts/default" && return
 	echo "the namespace $ns was not set up"
 	exit 1
 }

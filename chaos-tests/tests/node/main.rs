@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chaos_tests::{offline, stock::Stock};
+use test_cluster::{offline, stock::Stock};
 
 use crate::{
     runner::{Kind, Runner},

@@ -12,8 +12,8 @@ use std::{
     time::Instant,
 };
 
-use chaos_tests::{cluster::TIMEOUT, command::succeed, stock};
-use testing::{eventually_blocking, kubernetes::Process};
+use test_cluster::{command::succeed, shell_reader::ShellReader, stock};
+use testing::kubectl::Reader;
 
 use crate::table::Case;
 
@@ -36,8 +36,8 @@ pub(crate) struct Runner {
     kind: Kind,
     variables: Vec<(&'static str, OsString)>,
     started: AtomicUsize,
-    /// `kubectl proxy` on a Unix socket: polling through it with curl takes a tenth of kubectl's CPU time.
-    proxy: Option<Process>,
+    /// It serves the helpers `look` and `api`.
+    reader: Option<ShellReader>,
     work: tempfile::TempDir,
 }
 
@@ -49,13 +49,11 @@ impl Runner {
         symlink(KUBECTL, work.path().join("kubectl")).expect("a link to kubectl");
         let mut path = OsString::from(work.path());
         path.extend([":".into(), env::var_os("PATH").unwrap_or_default()]);
-        let socket = work.path().join("api");
         let dir = kubeconfig.parent().expect("an absolute path");
         let mut variables = vec![
             ("PATH", path),
             ("KUBECONFIG", kubeconfig.into()),
             ("KUBECACHEDIR", work.path().join("cache").into()),
-            ("API_SOCKET", socket.clone().into()),
             // kubectl is short-lived, and collecting garbage is a third of its CPU time.
             ("GOGC", "800".into()),
         ];
@@ -63,15 +61,15 @@ impl Runner {
             Kind::Kontiki => [("KONTIKI", program.into()), ("KONTIKI_DIR", dir.into())],
             Kind::Stock => [("STOCK", stock::SCRIPT.into()), ("STOCK_DIR", dir.into())],
         });
-        let mut runner = Self { kind, variables, started: AtomicUsize::new(0), proxy: None, work };
+        let mut runner = Self { kind, variables, started: AtomicUsize::new(0), reader: None, work };
         if kind == Kind::Kontiki {
             runner.bypass_credential_plugin(kubeconfig);
         }
-        let log = runner.work.path().join("proxy.log");
-        let mut proxy = runner.command(KUBECTL);
-        proxy.arg("proxy").arg("--unix-socket").arg(&socket);
-        runner.proxy = Some(Process::spawn(&mut proxy, &log).expect("kubectl starts"));
-        eventually_blocking(TIMEOUT, || fs::metadata(&socket).map_err(|_| read(&log)));
+        let reader = Reader::start(runner.command(KUBECTL)).expect("kubectl proxy starts");
+        runner.variables.push(("API_SOCKET", reader.socket().into()));
+        let reader = ShellReader::start(reader).expect("a port on the loopback address");
+        runner.variables.extend(reader.variables().map(|(name, value)| (name, OsString::from(value))));
+        runner.reader = Some(reader);
         runner
     }
 

@@ -54,7 +54,7 @@ fn a_power_cut_leaves_only_the_disk_and_the_ethernet_address() {
     assert!(cluster.runs("w1", "agent") && !cluster.runs("m1", "server"));
     cluster.kontiki("up", &[]);
     eventually_blocking(TIMEOUT, || {
-        let said = run(&mut kubectl.command("get --raw /api/v1/namespaces/default/pods/web:8080/proxy/"));
+        let said = kubectl.poll("get --raw /api/v1/namespaces/default/pods/web:8080/proxy/");
         if said.success { Ok(()) } else { Err(said.all()) }
     });
 }

@@ -75,7 +75,7 @@ fn a_cloud_controller_initialises_nodes_and_keeps_their_addresses_and_its_load_b
     let works = || {
         until_it_works(&kubectl, &format!("exec client -- /demo get http://{BALANCER}:80/"));
         kubectl.ok("logs web");
-        kubectl.ok("get --raw /api/v1/nodes/w1/proxy/healthz");
+        kubectl.read("get --raw /api/v1/nodes/w1/proxy/healthz");
     };
     works();
 
@@ -92,5 +92,5 @@ fn a_cloud_controller_initialises_nodes_and_keeps_their_addresses_and_its_load_b
         let node = node(&kubectl, name);
         assert_eq!((&node["status"]["addresses"], &node["spec"]["taints"]), (&listed, &Value::Null));
     }
-    assert_eq!(kubectl.ok("get service web -o jsonpath={.status.loadBalancer.ingress[*].ip}"), BALANCER);
+    assert_eq!(kubectl.read("get service web -o jsonpath={.status.loadBalancer.ingress[*].ip}"), BALANCER);
 }

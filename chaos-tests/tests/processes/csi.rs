@@ -9,7 +9,7 @@ use std::{fs, os::unix::fs::MetadataExt as _};
 use chaos_tests::{
     Cluster,
     cluster::{Kubectl, TIMEOUT},
-    command::{run, succeed},
+    command::succeed,
 };
 use nix::sys::signal::{Signal, kill};
 use testing::eventually_blocking;
@@ -78,7 +78,7 @@ fn create_pod(kubectl: &Kubectl, name: &str, source: &str) {
 /// Waits until the command succeeds with output that satisfies `holds`, and returns that.
 fn until(kubectl: &Kubectl, words: &str, holds: impl Fn(&str) -> bool) -> String {
     eventually_blocking(TIMEOUT, || {
-        let said = run(&mut kubectl.command(words));
+        let said = kubectl.poll(words);
         if said.success && holds(&said.out) { Ok(said.out) } else { Err(format!("kubectl {words}: {}", said.all())) }
     })
 }
@@ -112,7 +112,7 @@ impl Scene<'_> {
         let fields =
             "{.spec.drivers[0].nodeID},{.spec.drivers[0].topologyKeys[0]},{.spec.drivers[0].allocatable.count}";
         until(&self.kubectl, &format!("get csinode w1 -o jsonpath={fields}"), |it| it == "node-id,example.com/rack,5");
-        assert_eq!(self.kubectl.ok("get nodes -l example.com/rack=r7 -o name"), "node/w1\n");
+        assert_eq!(self.kubectl.read("get nodes -l example.com/rack=r7 -o name"), "node/w1\n");
         eventually_blocking(TIMEOUT, || self.driver.seen().is_registered.then_some(()).ok_or("the driver is not told"));
     }
 
@@ -206,7 +206,7 @@ impl Scene<'_> {
     fn goes_on_without_a_master(&self) {
         // When a later pod has come and gone, the checkpoint has all of this one.
         create_pod(&self.kubectl, "later", "emptyDir: {}");
-        let uid = self.kubectl.ok("get pod later -o jsonpath={.metadata.uid}");
+        let uid = self.kubectl.read("get pod later -o jsonpath={.metadata.uid}");
         let record = self.cluster.host_dir("w1", "agent").join(format!("state/checkpoint/pod-{uid}"));
         eventually_blocking(TIMEOUT, || record.exists().then_some(()).ok_or("not recorded"));
         self.kubectl.ok("delete pod later");

@@ -35,7 +35,7 @@ pub(crate) fn customize(kubectl: &Kubectl) -> IpAddr {
     let metadata = serde_json::json!({ "name": "coredns-custom", "namespace": "kube-system" });
     let map = serde_json::json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data });
     kubectl.with_input("create -f -", &map.to_string());
-    kubectl.ok("-n kube-system get service kube-dns -o jsonpath={.spec.clusterIP}").parse().expect("an address")
+    kubectl.read("-n kube-system get service kube-dns -o jsonpath={.spec.clusterIP}").parse().expect("an address")
 }
 
 fn send_query(name: &str, server: IpAddr) -> UdpSocket {
@@ -146,7 +146,7 @@ fn no_query_is_lost_whatever_happens_to_the_agent() {
     let kubectl = cluster.kubectl("kubectl");
     kubectl.ok("run client --image=kontiki.io/demo:1");
     kubectl.ok("wait pod/client --for=condition=Ready --timeout=60s");
-    let uid = kubectl.ok("get pod client -o jsonpath={.metadata.uid}");
+    let uid = kubectl.read("get pod client -o jsonpath={.metadata.uid}");
     let namespace = cluster.host_dir("w1", "agent").join("run/netns").join(uid);
     let server = customize(&kubectl);
     wait_for_names(&namespace, server);
@@ -182,7 +182,7 @@ fn no_query_is_lost_whatever_happens_to_the_agent() {
     let events = kubectl.ok("-n kube-system get events --field-selector reason=DNSConfigIgnored");
     assert!(events.contains("`log` is ignored"), "{events}");
     eventually_blocking(TIMEOUT, || {
-        let metrics = run(&mut kubectl.command("get --raw /api/v1/nodes/w1/proxy/metrics")).out;
+        let metrics = kubectl.poll("get --raw /api/v1/nodes/w1/proxy/metrics").out;
         let count =
             metrics.lines().find_map(|line| line.strip_prefix("kontiki_dns_responses_total{rcode=\"NOERROR\"} "));
         count.is_some_and(|count| count != "0").then_some(()).ok_or("no response is counted")

@@ -62,9 +62,9 @@ fn a_drained_worker_keeps_as_many_pods_as_their_budget_asks_for() {
     let drained = kubectl.ok("drain w1 --ignore-daemonsets --timeout=60s");
     assert!(drained.contains("node/w1 drained"), "{drained}");
     kubectl.ok("rollout status deployment/web --timeout=60s");
-    assert_eq!(kubectl.ok("get pods -l app=web -o jsonpath={.items[*].spec.nodeName}"), "w2 w2");
+    assert_eq!(kubectl.read("get pods -l app=web -o jsonpath={.items[*].spec.nodeName}"), "w2 w2");
     kubectl.ok("wait --for=jsonpath={.status.disruptionsAllowed}=1 pdb/web --timeout=30s");
-    assert_eq!(kubectl.ok("get deployment web -o jsonpath={.metadata.generation}"), "1");
+    assert_eq!(kubectl.read("get deployment web -o jsonpath={.metadata.generation}"), "1");
 
     kubectl.ok("uncordon w1");
     replicas_stay_apart(&kubectl);
@@ -75,10 +75,11 @@ fn replicas_stay_apart(kubectl: &Kubectl) {
     kubectl.with_input("create -f -", APART);
     kubectl.ok("wait --for=jsonpath={.status.readyReplicas}=2 deployment/apart --timeout=60s");
     eventually_blocking(TIMEOUT, || {
-        let events = kubectl.ok("get events --field-selector=reason=FailedScheduling -o jsonpath={.items[*].message}");
+        let events =
+            kubectl.read("get events --field-selector=reason=FailedScheduling -o jsonpath={.items[*].message}");
         if events.contains("2 node(s) didn't match pod anti-affinity rules") { Ok(()) } else { Err(events) }
     });
-    let nodes = kubectl.ok("get pods -l app=apart -o jsonpath={.items[*].spec.nodeName}");
+    let nodes = kubectl.read("get pods -l app=apart -o jsonpath={.items[*].spec.nodeName}");
     let mut nodes: Vec<&str> = nodes.split_whitespace().collect();
     nodes.sort_unstable();
     assert_eq!(nodes, ["w1", "w2"]);

@@ -127,7 +127,7 @@ fn output(kubectl: &Kubectl, name: &str, mut spec: Value, script: &str) -> Strin
         json!([{ "name": "c", "image": "busybox:1", "command": ["timeout", "30", "sh", "-c", script] }]);
     let pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name }, "spec": spec });
     kubectl.with_input("create -f -", &pod.to_string());
-    eventually_blocking(TIMEOUT, || match kubectl.ok(&format!("get pod {name} -o jsonpath={{.status.phase}}")) {
+    eventually_blocking(TIMEOUT, || match kubectl.read(&format!("get pod {name} -o jsonpath={{.status.phase}}")) {
         phase if phase == "Succeeded" || phase == "Failed" => Ok(kubectl.ok(&format!("logs {name}"))),
         _ => Err(kubectl.ok(&format!("describe pod {name}"))),
     })
@@ -184,8 +184,8 @@ fn pods_of_every_dns_policy_reach_the_outside_and_agents_keep_their_flags() {
         // Through a node port of w1 to a pod of w2, packets pass none of w1's pod links.
         kubectl.ok(r#"run web --image=kontiki.io/demo:1 --overrides={"spec":{"nodeName":"w2"}}"#);
         kubectl.ok("expose pod web --type=NodePort --port=8080");
-        let port = kubectl.ok("get service web -o jsonpath={.spec.ports[0].nodePort}");
-        let node = kubectl.ok("get pod host -o jsonpath={.status.hostIP}");
+        let port = kubectl.read("get service web -o jsonpath={.spec.ports[0].nodePort}");
+        let node = kubectl.read("get pod host -o jsonpath={.status.hostIP}");
         eventually_blocking(TIMEOUT, || {
             let said = curl(&netns(&cluster, "m1"), "2", &format!("http://{node}:{port}/")).all();
             if said.contains("pod: web") { Ok(()) } else { Err(said) }
@@ -203,7 +203,7 @@ fn a_host_port_outlasts_its_agent_and_is_opened_for_a_pod_that_had_none() {
         let pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "web" }, "spec": spec });
         kubectl.with_input("create -f -", &pod.to_string());
         kubectl.ok("wait --for=condition=Ready pod/web --timeout=60s");
-        let url = format!("http://{}/", kubectl.ok("get pod web -o jsonpath={.status.hostIP}"));
+        let url = format!("http://{}/", kubectl.read("get pod web -o jsonpath={.status.hostIP}"));
         let answers = || {
             eventually_blocking(TIMEOUT, || {
                 let said = curl(&netns(&cluster, "m1"), "2", &url).all();

@@ -160,7 +160,7 @@ fn a_worker_gets_no_administrators_token(kubectl: &Kubectl) {
     let shows = |path: &str, text: &str| {
         eventually_blocking(TIMEOUT, || {
             let found = kubectl
-                .ok(&format!("-n kube-system get pods -l helmcharts.helm.cattle.io/chart=web -o jsonpath={path}"));
+                .read(&format!("-n kube-system get pods -l helmcharts.helm.cattle.io/chart=web -o jsonpath={path}"));
             if found == text { Ok(()) } else { Err(found) }
         });
     };

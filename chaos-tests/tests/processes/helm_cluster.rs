@@ -30,7 +30,7 @@ pub(crate) fn start() -> (Cluster, Kubectl) {
 
 pub(crate) fn shows(kubectl: &Kubectl, words: &str, text: &str) {
     eventually_blocking(TIMEOUT, || {
-        let said = run(&mut kubectl.command(words));
+        let said = kubectl.poll(words);
         if said.out.contains(text) {
             return Ok(());
         }

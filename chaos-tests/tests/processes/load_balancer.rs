@@ -29,7 +29,7 @@ fn a_load_balancer_is_reached_from_outside_and_moves_without_the_masters() {
     let cluster = Cluster::up(program(), &["--masters", "1", "--dual-stack", not_ready, unreachable]);
     let kubectl = cluster.kubectl("kubectl");
     follow(&cluster, PAGE, "pod: web-");
-    assert_eq!(kubectl.ok("get pods -o jsonpath={.items[0].spec.tolerations[*].tolerationSeconds}"), "40 50");
+    assert_eq!(kubectl.read("get pods -o jsonpath={.items[0].spec.tolerations[*].tolerationSeconds}"), "40 50");
     let web = addresses(&kubectl, "web")[0];
     an_ingress_starts_the_proxy(&cluster, &kubectl);
     shares_its_address(&kubectl, web);
@@ -110,13 +110,13 @@ fn fails(address: IpAddr, port: u16, kind: io::ErrorKind) {
 #[track_caller]
 fn shows(kubectl: &Kubectl, command: &str, expected: &str) {
     eventually_blocking(TIMEOUT, || {
-        let shown = kubectl.ok(command);
+        let shown = kubectl.read(command);
         if shown.contains(expected) { Ok(()) } else { Err(shown) }
     });
 }
 
 fn addresses(kubectl: &Kubectl, service: &str) -> Vec<IpAddr> {
-    let listed = kubectl.ok(&format!("get service {service} -o jsonpath={{.status.loadBalancer.ingress[*].ip}}"));
+    let listed = kubectl.read(&format!("get service {service} -o jsonpath={{.status.loadBalancer.ingress[*].ip}}"));
     listed.split_whitespace().map(|address| address.parse().expect("an address")).collect()
 }
 
@@ -136,7 +136,7 @@ fn takes_a_requested_address_and_keeps_the_clients(kubectl: &Kubectl, web: IpAdd
     serves(fixed, 80, &format!("{machine}\n"));
     // The node's own ports are not reachable at the address.
     fails(fixed, 10250, io::ErrorKind::ConnectionRefused);
-    let port = kubectl.ok("get service fixed -o jsonpath={.spec.healthCheckNodePort}");
+    let port = kubectl.read("get service fixed -o jsonpath={.spec.healthCheckNodePort}");
     serves(beside(web, 101), port.parse().expect("a port"), "localEndpoints");
 
     let allow = |range: &str| {
@@ -151,7 +151,7 @@ fn takes_a_requested_address_and_keeps_the_clients(kubectl: &Kubectl, web: IpAdd
 
 /// With the master paused, the API calls the cut node's pods ready for good.
 fn survives_its_holder(cluster: &Cluster, kubectl: &Kubectl, web: IpAddr) {
-    let nodes = kubectl.ok("get pods -l app=web -o jsonpath={.items[*].spec.nodeName}");
+    let nodes = kubectl.read("get pods -l app=web -o jsonpath={.items[*].spec.nodeName}");
     assert_eq!(nodes.split_whitespace().collect::<BTreeSet<_>>().len(), 2, "{nodes}");
     let events = "get events --field-selector=involvedObject.name=web,reason=Announced -o jsonpath={.items[*].message}";
     shows(kubectl, events, &format!("announces {web} on eth0"));

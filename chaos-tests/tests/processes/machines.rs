@@ -30,7 +30,7 @@ const ALLOCATABLE: &str = "get nodes -o jsonpath={.items[*].status.allocatable.m
 
 fn becomes(kubectl: &Kubectl, question: &str, expected: &str) {
     eventually_blocking(TIMEOUT, || {
-        let said = run(&mut kubectl.command(question));
+        let said = kubectl.poll(question);
         if said.out == expected { Ok(()) } else { Err(format!("{question}: {}", said.all())) }
     });
 }
@@ -38,7 +38,7 @@ fn becomes(kubectl: &Kubectl, question: &str, expected: &str) {
 /// Waits until a figure of the memory of m1 is in this range.
 fn await_memory(kubectl: &Kubectl, figure: &str, range: Range<u64>) {
     eventually_blocking(TIMEOUT, || {
-        let summary = run(&mut kubectl.command("get --raw /api/v1/nodes/m1/proxy/stats/summary")).out;
+        let summary = kubectl.poll("get --raw /api/v1/nodes/m1/proxy/stats/summary").out;
         let summary: serde_json::Value = serde_json::from_str(&summary).unwrap_or_default();
         let memory = &summary["node"]["memory"];
         memory[figure].as_u64().filter(|bytes| range.contains(bytes)).ok_or_else(|| format!("{figure}: {memory}"))
@@ -53,7 +53,7 @@ fn on_host<T: Send>(cluster: &Cluster, host: &str, work: impl FnOnce() -> T + Se
 fn three_small_machines_run_as_installed_ones_do_and_survive_faults() {
     let cluster = Cluster::up(program(), &["--machines", "3", "--memory", "1GiB"]);
     let (kubectl, tag, dir) = (cluster.kubectl("kubectl"), cluster.tag(), cluster.dir());
-    assert_eq!(kubectl.ok("get nodes -o name"), "node/m1\nnode/m2\nnode/m3\n");
+    assert_eq!(kubectl.read("get nodes -o name"), "node/m1\nnode/m2\nnode/m3\n");
     assert_eq!(kubectl.ok(CAPACITIES), "1Gi 1Gi 1Gi");
 
     // The machine has room for this pod, but half of it is the master's.

@@ -5,7 +5,6 @@ use std::fs;
 use chaos_tests::{
     Cluster,
     cluster::{Kubectl, TIMEOUT},
-    command::run,
 };
 use nix::sys::signal::Signal;
 use testing::eventually_blocking;
@@ -35,7 +34,7 @@ fn write_pod(cluster: &Cluster, file: &str, text: &str) {
 #[track_caller]
 fn prints(kubectl: &Kubectl, words: &str, text: &str) -> String {
     eventually_blocking(TIMEOUT, || {
-        let said = run(&mut kubectl.command(words));
+        let said = kubectl.poll(words);
         if said.out.contains(text) { Ok(said.out) } else { Err(said.all()) }
     })
 }
@@ -105,7 +104,7 @@ fn static_pods_start_and_change_without_a_master() {
     ready_mirror(&kubectl, "host-w1");
     assert_eq!(process(&cluster, "host"), Some(host));
     fs::remove_file(agent.join("pod-manifests/host.yaml")).expect("the file");
-    eventually_blocking(TIMEOUT, || match kubectl.ok("get pods -o name") {
+    eventually_blocking(TIMEOUT, || match kubectl.read("get pods -o name") {
         left if left.is_empty() => Ok(()),
         left => Err(left),
     });

@@ -27,7 +27,7 @@ pub(crate) fn every_metric_of_the_alert_rules_is_exported(cluster: &Cluster) {
     kubectl.ok("run measured --image=kontiki.io/demo:1");
     eventually_blocking(TIMEOUT, || {
         let paths = ["/metrics", "/api/v1/nodes/w1/proxy/metrics", "/api/v1/nodes/w1/proxy/metrics/cadvisor"];
-        let text = paths.map(|path| kubectl.ok(&format!("get --raw {path}"))).concat();
+        let text = paths.map(|path| kubectl.read(&format!("get --raw {path}"))).concat();
         let missing = Vec::from_iter(metrics.iter().filter(|name| !text.contains(&format!("# TYPE {name} "))));
         if missing.is_empty() { Ok(()) } else { Err(format!("not exported: {missing:?}")) }
     });

@@ -24,14 +24,14 @@ fn services_work_through_vxlan_and_after_their_rules_were_removed() {
     kubectl.ok(r#"run web --image=kontiki.io/demo:1 --overrides={"spec":{"nodeName":"w2"}}"#);
     kubectl.ok("expose pod web --type=NodePort --port=80 --target-port=8080");
     kubectl.ok("wait --for=condition=Ready pod/web --timeout=60s");
-    let service = kubectl.ok("get service web -o jsonpath={.spec.clusterIP}");
-    let port = kubectl.ok("get service web -o jsonpath={.spec.ports[0].nodePort}");
-    let node_port = format!("{}:{port}", kubectl.ok("get node w1 -o jsonpath={.status.addresses[0].address}"));
+    let service = kubectl.read("get service web -o jsonpath={.spec.clusterIP}");
+    let port = kubectl.read("get service web -o jsonpath={.spec.ports[0].nodePort}");
+    let node_port = format!("{}:{port}", kubectl.read("get node w1 -o jsonpath={.status.addresses[0].address}"));
     let master = cluster.masters().swap_remove(0).0;
     let works = || {
         for node in ["w1", "w2"] {
             eventually_blocking(TIMEOUT, || {
-                let said = run(&mut kubectl.command(&format!("get --raw /api/v1/nodes/{node}/proxy/network")));
+                let said = kubectl.poll(&format!("get --raw /api/v1/nodes/{node}/proxy/network"));
                 let is_well = said.out.contains(r#""path":"vxlan""#) && said.out.matches(r#""ok":true"#).count() == 3;
                 if is_well { Ok(()) } else { Err(said.all()) }
             });
@@ -62,12 +62,12 @@ fn a_firewall_is_reported_with_the_rule_that_cures_it() {
     let kubectl = cluster.kubectl("kubectl");
     let on_w2 = |script: &str| succeed(&mut on(&cluster, "w2", script));
     let condition = |node: &str, kind: &str, field: &str| {
-        kubectl.ok(&format!(r#"get node {node} -o jsonpath={{.status.conditions[?(@.type=="{kind}")].{field}}}"#))
+        kubectl.read(&format!(r#"get node {node} -o jsonpath={{.status.conditions[?(@.type=="{kind}")].{field}}}"#))
     };
     let has_event = |reason: &str| {
         eventually_blocking(TIMEOUT, || {
             let events =
-                kubectl.ok(&format!("get events --field-selector=involvedObject.name=w1,reason={reason} -o name"));
+                kubectl.read(&format!("get events --field-selector=involvedObject.name=w1,reason={reason} -o name"));
             if events.is_empty() { Err(format!("no Event {reason}")) } else { Ok(()) }
         });
     };
@@ -82,7 +82,7 @@ fn a_firewall_is_reported_with_the_rule_that_cures_it() {
     assert!(message.contains("the pods of w2 (VXLAN to") && message.contains("UDP port 8472"), "{message}");
     for node in ["w1", "w2"] {
         assert_eq!(condition(node, "Ready", "status"), "True");
-        assert_eq!(kubectl.ok(&format!("get node {node} -o jsonpath={{.spec.taints}}")), "");
+        assert_eq!(kubectl.read(&format!("get node {node} -o jsonpath={{.spec.taints}}")), "");
     }
 
     // One rule for cluster DNS, and one for VXLAN.

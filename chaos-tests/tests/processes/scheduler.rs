@@ -35,7 +35,7 @@ fn a_profile_packs_pods_but_keeps_replicas_apart_that_must_not_share_a_node() {
     let kubectl = cluster.kubectl("kubectl");
     let nodes_of = |app: &str, bound: usize| {
         eventually_blocking(SOON, || {
-            let text = kubectl.ok(&format!("get pods -l app={app} -o jsonpath={{.items[*].spec.nodeName}}"));
+            let text = kubectl.read(&format!("get pods -l app={app} -o jsonpath={{.items[*].spec.nodeName}}"));
             let nodes: Vec<&str> = text.split_whitespace().collect();
             if nodes.len() == bound { Ok(BTreeSet::from_iter(nodes).len()) } else { Err(text.clone()) }
         })

@@ -38,7 +38,7 @@ impl Client {
     }
 
     fn pod(cluster: &Cluster, kubectl: &Kubectl, name: &str) -> Self {
-        let answer = kubectl.ok(&format!("get pod {name} -o jsonpath={{.spec.nodeName}}|{{.metadata.uid}}"));
+        let answer = kubectl.read(&format!("get pod {name} -o jsonpath={{.spec.nodeName}}|{{.metadata.uid}}"));
         let (node, uid) = answer.split_once('|').expect("a node and a uid");
         Self(Some(cluster.host_dir(node, "agent").join("run/netns").join(uid)))
     }
@@ -72,7 +72,7 @@ fn ask(target: SocketAddr) -> io::Result<String> {
 }
 
 fn names(kubectl: &Kubectl) -> BTreeSet<String> {
-    let names = kubectl.ok("get pods -l app=web -o jsonpath={.items[*].metadata.name}");
+    let names = kubectl.read("get pods -l app=web -o jsonpath={.items[*].metadata.name}");
     names.split_whitespace().map(str::to_owned).collect()
 }
 
@@ -101,7 +101,7 @@ fn cluster() -> (Cluster, Kubectl) {
 }
 
 fn address(kubectl: &Kubectl, service: &str, port: u16) -> SocketAddr {
-    let address = kubectl.ok(&format!("get service {service} -o jsonpath={{.spec.clusterIP}}"));
+    let address = kubectl.read(&format!("get service {service} -o jsonpath={{.spec.clusterIP}}"));
     SocketAddr::new(address.parse().expect("an address"), port)
 }
 
@@ -160,7 +160,7 @@ fn shows_the_endpoints(kubectl: &Kubectl) {
         words.sort();
         words
     };
-    let pods = sorted(kubectl.ok("get pods -l app=web -o jsonpath={.items[*].status.podIP}"));
+    let pods = sorted(kubectl.read("get pods -l app=web -o jsonpath={.items[*].status.podIP}"));
     let slices = "get endpointslices -l kubernetes.io/service-name=web -o";
     eventually_blocking(TIMEOUT, || {
         let ready = "jsonpath={.items[*].endpoints[?(@.conditions.ready==true)].addresses[0]}";
@@ -186,9 +186,9 @@ fn reaches_from_everywhere(cluster: &Cluster, kubectl: &Kubectl, service: Socket
     let said = kubectl.ok(&format!("exec on-w1 -- /demo get http://{service}/by-exec"));
     assert!(said.contains("path: /by-exec"), "{said}");
 
-    let port = kubectl.ok("get service web -o jsonpath={.spec.ports[0].nodePort}");
+    let port = kubectl.read("get service web -o jsonpath={.spec.ports[0].nodePort}");
     let port: u16 = port.parse().expect("a node port");
-    let nodes = kubectl.ok(r#"get nodes -o jsonpath={.items[*].status.addresses[?(@.type=="InternalIP")].address}"#);
+    let nodes = kubectl.read(r#"get nodes -o jsonpath={.items[*].status.addresses[?(@.type=="InternalIP")].address}"#);
     let workers: Vec<SocketAddr> =
         nodes.split_whitespace().map(|node| SocketAddr::new(node.parse().expect("an address"), port)).collect();
     assert_eq!(workers.len(), 2, "{nodes}");
@@ -243,7 +243,7 @@ fn a_dual_stack_cluster_serves_both_families() {
     };
     let (pods, only_w2) = (names(&kubectl), BTreeSet::from(["on-w2".to_owned()]));
     let (pod, outside) = (Client::pod(&cluster, &kubectl, "on-w1"), Client(None));
-    let node_port = kubectl.ok("get service both -o jsonpath={.spec.ports[0].nodePort}").parse().expect("a port");
+    let node_port = kubectl.read("get service both -o jsonpath={.spec.ports[0].nodePort}").parse().expect("a port");
     let host_ports = both_families("pod on-w2", ".status.hostIPs[*].ip", 8081);
     for (targets, clients, expected) in [
         (both_families("pod on-w2", ".status.podIPs[*].ip", 8080), [&pod, &Client::host(&cluster, "w1")], &only_w2),

@@ -39,7 +39,7 @@ fn simulate(kubeconfig: &Path, words: &str) -> Command {
 
 fn until(kubectl: &Kubectl, words: &str, expected: &str) {
     eventually_blocking(TIMEOUT, || {
-        let said = kubectl.ok(words);
+        let said = kubectl.read(words);
         if said.trim() == expected { Ok(()) } else { Err(format!("kubectl {words}: {said}")) }
     });
 }
@@ -56,14 +56,14 @@ fn simulated_nodes_run_pods_and_are_removed_again() {
     let first = start("nodes 3");
     kubectl.with_input("create -f -", WEB);
     kubectl.ok("rollout status deployment/web --timeout=60s");
-    let addresses = kubectl.ok("get pods -o jsonpath={.items[*].status.podIP}");
+    let addresses = kubectl.read("get pods -o jsonpath={.items[*].status.podIP}");
     assert_eq!(addresses.split(' ').filter(|address| address.starts_with("240.0.")).count(), 3, "{addresses}");
     let reachable = "-o jsonpath={.items[*].spec.podCIDR}{.items[*].status.addresses}";
     assert_eq!(kubectl.ok(&format!("get nodes -l kontiki.io/simulated {reachable}")).trim(), "");
     kubectl.ok("delete pods --all --timeout=20s");
     // Each node watches Services as an agent does, and nothing else in this cluster does so through the API.
     eventually_blocking(TIMEOUT, || {
-        let metrics = kubectl.ok("get --raw /metrics");
+        let metrics = kubectl.read("get --raw /metrics");
         let mut open = metrics.lines().filter(|line| line.starts_with("apiserver_longrunning_requests"));
         let watches = open.find(|line| line.contains(r#"resource="services""#));
         if watches.is_some_and(|line| line.ends_with(" 3")) { Ok(()) } else { Err(format!("{watches:?}")) }
@@ -87,5 +87,5 @@ fn simulated_nodes_run_pods_and_are_removed_again() {
     until(&kubectl, "get pods -o jsonpath={.items[*].status.phase}", "Running Running Running");
     drop(third);
     assert_eq!(succeed(&mut simulate(&kubeconfig, "remove")).trim(), "Removed 1 simulated nodes and 3 pods.");
-    assert_eq!(kubectl.ok("get nodes -o name").trim(), "node/simulated-9");
+    assert_eq!(kubectl.read("get nodes -o name").trim(), "node/simulated-9");
 }

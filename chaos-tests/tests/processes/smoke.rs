@@ -72,11 +72,11 @@ pub(crate) fn an_image_that_cannot_be_had_says_so_in_status_and_events(cluster: 
     let kubectl = cluster.kubectl("kubectl");
     kubectl.ok("run absent --image=127.0.0.1:1/no/such:image");
     eventually_blocking(TIMEOUT, || {
-        let reason = kubectl.ok("get pod absent -o jsonpath={.status.containerStatuses[0].state.waiting.reason}");
+        let reason = kubectl.read("get pod absent -o jsonpath={.status.containerStatuses[0].state.waiting.reason}");
         if reason == "ErrImagePull" || reason == "ImagePullBackOff" { Ok(()) } else { Err(reason) }
     });
     eventually_blocking(TIMEOUT, || {
-        let events = kubectl.ok("get events -o jsonpath={.items[*].message}");
+        let events = kubectl.read("get events -o jsonpath={.items[*].message}");
         if events.contains("127.0.0.1:1/no/such:image") { Ok(()) } else { Err(events) }
     });
 }
@@ -94,7 +94,7 @@ fn a_pod_talks_to_a_pod_on_the_other_worker_and_sees_nothing_of_its_host() {
     let overrides = r#"--overrides={"spec":{"nodeName":"w1","restartPolicy":"Never"}}"#;
     kubectl.ok(&format!("run client --image=kontiki.io/demo:1 {overrides} -- get http://{target}:8080/hello"));
     eventually_blocking(TIMEOUT, || {
-        let phase = kubectl.ok("get pod client -o jsonpath={.status.phase}");
+        let phase = kubectl.read("get pod client -o jsonpath={.status.phase}");
         if phase == "Succeeded" { Ok(()) } else { Err(phase) }
     });
     let logs = kubectl.ok("logs client");

@@ -49,7 +49,7 @@ fn pods_of_a_stateful_set_come_and_go_in_order_and_have_names_that_stay() {
     diary.tells(&["+db-0", "+db-1", "+db-2"]);
 
     kubectl.ok("scale statefulset db --replicas=1");
-    eventually_blocking(TIMEOUT, || expect(&kubectl.ok("get pods -l app=db -o name"), "pod/db-0\n"));
+    eventually_blocking(TIMEOUT, || expect(&kubectl.read("get pods -l app=db -o name"), "pod/db-0\n"));
     diary.tells(&["-db-2", "-db-1"]);
 
     kubectl.ok("scale statefulset db --replicas=2");
@@ -86,19 +86,19 @@ fn pods_of_a_stateful_set_come_and_go_in_order_and_have_names_that_stay() {
 fn stays_until_its_node_says_that_it_has_ended(cluster: &Cluster, kubectl: &Kubectl) {
     kubectl.ok("create deployment web --image=kontiki.io/demo:1");
     kubectl.ok("rollout status deployment/web --timeout=60s");
-    let web = kubectl.ok("get pods -l app=web -o name");
-    let uid = || kubectl.ok("get pod db-1 -o jsonpath={.metadata.uid}");
+    let web = kubectl.read("get pods -l app=web -o name");
+    let uid = || kubectl.read("get pod db-1 -o jsonpath={.metadata.uid}");
     let before = uid();
 
     cluster.cut("w1");
     kubectl.ok("delete pod db-1 --wait=false");
     kubectl.ok(&format!("delete {} --wait=false --grace-period=4", web.trim()));
     eventually_blocking(TIMEOUT, || {
-        let pods = kubectl.ok("get pods -o name");
+        let pods = kubectl.read("get pods -o name");
         if pods.contains(web.trim()) { Err(pods) } else { Ok(()) }
     });
     assert_eq!(uid(), before, "a second pod of the name was made while the first may still run");
-    let going = kubectl.ok("get pod db-1 -o jsonpath={.metadata.deletionTimestamp}");
+    let going = kubectl.read("get pod db-1 -o jsonpath={.metadata.deletionTimestamp}");
     assert!(!going.is_empty());
 
     cluster.mend("w1");
@@ -112,7 +112,7 @@ fn stays_until_its_node_says_that_it_has_ended(cluster: &Cluster, kubectl: &Kube
 }
 
 fn images(kubectl: &Kubectl) -> String {
-    kubectl.ok("get pods -l app=db --sort-by=.metadata.name -o jsonpath={.items[*].spec.containers[0].image}")
+    kubectl.read("get pods -l app=db --sort-by=.metadata.name -o jsonpath={.items[*].spec.containers[0].image}")
 }
 
 fn expect(said: &str, wanted: &str) -> Result<(), String> {

@@ -17,7 +17,7 @@ use std::{
 
 use chaos_tests::{
     cluster::{Kubectl, TIMEOUT},
-    command::{run, succeed},
+    command::succeed,
 };
 use serde_json::{Value, json};
 use testing::{eventually_blocking, reachability::inside};
@@ -62,7 +62,7 @@ pub(crate) fn shell(network: impl AsRef<Path>, script: &str) -> Command {
 
 /// The output of a kubectl command that may fail.
 pub(crate) fn attempt(kubectl: &Kubectl, words: &str) -> Result<String, String> {
-    let said = run(&mut kubectl.command(&format!("--request-timeout=20s {words}")));
+    let said = kubectl.poll(&format!("--request-timeout=20s {words}"));
     if said.success { Ok(said.out) } else { Err(format!("kubectl {words}: {}", said.all())) }
 }
 

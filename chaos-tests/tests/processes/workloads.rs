@@ -57,7 +57,7 @@ spec:
     kubectl.with_input("apply -f -", job);
     for share in [5, 20] {
         eventually_blocking(TIMEOUT, || {
-            let succeeded = kubectl.ok("get job many -o jsonpath={.status.succeeded}");
+            let succeeded = kubectl.read("get job many -o jsonpath={.status.succeeded}");
             if succeeded.parse::<u32>().is_ok_and(|count| count >= share) { Ok(()) } else { Err(succeeded) }
         });
         let leader = cluster.leader();
@@ -65,8 +65,8 @@ spec:
         cluster.kontiki("up", &[]);
     }
     kubectl.ok("wait --for=condition=complete job/many --timeout=120s");
-    assert_eq!(kubectl.ok("get job many -o jsonpath={.status.succeeded},{.status.failed}"), "40,");
-    let pods = kubectl.ok("get pods -l job-name=many -o name");
+    assert_eq!(kubectl.read("get job many -o jsonpath={.status.succeeded},{.status.failed}"), "40,");
+    let pods = kubectl.read("get pods -l job-name=many -o name");
     assert_eq!(pods.lines().count(), 40, "none was made in vain");
 }
 
@@ -75,10 +75,10 @@ fn a_job_runs_to_its_end(kubectl: &Kubectl) {
     let command = (calculation, r#"command: ["/demo", "env"]"#);
     kubectl.with_input("apply -f -", &manifest("job", "perl", Some(command)));
     kubectl.ok("wait --for=condition=complete job/pi --timeout=60s");
-    let status = kubectl.ok("get job pi -o jsonpath={.status.succeeded},{.status.active},{.status.completionTime}");
+    let status = kubectl.read("get job pi -o jsonpath={.status.succeeded},{.status.active},{.status.completionTime}");
     assert!(status.starts_with("1,,2"), "{status}");
     assert!(kubectl.ok("logs job/pi").contains("DEMO_VERSION=1"));
-    let finalizers = kubectl.ok("get pods -l job-name=pi -o jsonpath={.items[*].metadata.finalizers}");
+    let finalizers = kubectl.read("get pods -l job-name=pi -o jsonpath={.items[*].metadata.finalizers}");
     assert_eq!(finalizers, "", "who is counted is let go");
     assert!(kubectl.ok("get job pi").contains("Complete   1/1"));
     assert!(kubectl.ok("describe job pi").contains("Completed"));
@@ -100,12 +100,12 @@ spec:
 "#;
     kubectl.with_input("apply -f -", job);
     kubectl.ok("wait --for=condition=complete job/parts --timeout=60s");
-    assert_eq!(kubectl.ok("get job parts -o jsonpath={.status.completedIndexes}"), "0-2");
+    assert_eq!(kubectl.read("get job parts -o jsonpath={.status.completedIndexes}"), "0-2");
     for index in 0..3 {
         let selector = format!("job-name=parts,batch.kubernetes.io/job-completion-index={index}");
         let logs = kubectl.ok(&format!("logs -l {selector} --tail=-1"));
         assert!(logs.contains(&format!("JOB_COMPLETION_INDEX={index}")), "{logs}");
-        let hostname = kubectl.ok(&format!("get pods -l {selector} -o jsonpath={{.items[*].spec.hostname}}"));
+        let hostname = kubectl.read(&format!("get pods -l {selector} -o jsonpath={{.items[*].spec.hostname}}"));
         assert_eq!(hostname, format!("parts-{index}"));
     }
 }
@@ -126,7 +126,7 @@ spec:
 "#;
     kubectl.with_input("apply -f -", job);
     kubectl.ok("wait --for=condition=failed job/doomed --timeout=60s");
-    let status = kubectl.ok("get job doomed -o jsonpath={.status.conditions[*].reason},{.status.terminating}");
+    let status = kubectl.read("get job doomed -o jsonpath={.status.conditions[*].reason},{.status.terminating}");
     assert_eq!(status, "BackoffLimitExceeded BackoffLimitExceeded,0");
 }
 
@@ -135,7 +135,7 @@ fn a_deleted_job_takes_its_pods_with_it(kubectl: &Kubectl) {
     kubectl.ok("wait --for=jsonpath={.status.ready}=1 job/endless --timeout=60s");
     kubectl.ok("delete job endless");
     eventually_blocking(TIMEOUT, || {
-        let left = kubectl.ok("get pods -l job-name=endless -o name");
+        let left = kubectl.read("get pods -l job-name=endless -o name");
         if left.is_empty() { Ok(()) } else { Err(left) }
     });
 }
@@ -195,7 +195,7 @@ spec:
     kubectl.ok("create job by-hand --from=cronjob/tick");
     kubectl.ok("wait --for=condition=complete job/by-hand --timeout=60s");
     let begun = || {
-        let jobs = kubectl.ok("get jobs -o jsonpath={.items[*].metadata.name}");
+        let jobs = kubectl.read("get jobs -o jsonpath={.items[*].metadata.name}");
         jobs.split_whitespace().filter(|name| name.starts_with("tick-")).map(str::to_owned).collect::<Vec<_>>()
     };
     // By now a second has passed many times.

@@ -31,7 +31,7 @@
     E
     }
     within 30 create
-    told() { k get events -o 'jsonpath={.items[?(@.type=="Warning")].message}' | grep no-such-handler; }
+    told() { look events -o 'jsonpath={.items[?(@.type=="Warning")].message}' | grep no-such-handler; }
     within 60 told && echo "an Event names the handler"
     echo "started: $(field p '{.status.containerStatuses[0].containerID}')."
   expect: |

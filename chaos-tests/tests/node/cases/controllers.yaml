@@ -14,7 +14,7 @@
     within 90 has 1/1 && echo created
     first=$(k get pods -o name)
     k delete "$first" >/dev/null
-    replaced() { [[ $(k get pods -o name) == pod/web-* ]]; }
+    replaced() { [[ $(look pods -o name) == pod/web-* ]]; }
     within 60 replaced && echo replaced
     k scale rc web --replicas=0 >/dev/null
     within 60 has 0/ && echo scaled
@@ -36,7 +36,7 @@
     }
     within 60 slice && slice
     k delete endpoints db >/dev/null 2>&1
-    gone() { [[ -z $(k get endpointslices -o name) ]]; }
+    gone() { [[ -z $(look endpointslices -o name) ]]; }
     within 60 gone && echo gone
   expect: |
     192.0.2.7 6432 Endpoints

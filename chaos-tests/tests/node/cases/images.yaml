@@ -55,7 +55,7 @@
       command: [sh, -c, "cat /all/m/f; ls /part; touch /all/m/f 2>/dev/null || echo read-only"]
     E
     }
-    reason() { within 60 is "$1" '{..waiting.reason}' "$2" && echo "$1 waits"; }
+    reason() { within 60 is "$1" '{.status.containerStatuses[0].state.waiting.reason}' "$2" && echo "$1 waits"; }
     start p '{name: s}' m; output p
     start no-secret '' m; start no-path '{name: s}' absent
     reason no-secret 'ErrImagePull|ImagePullBackOff'; reason no-path CreateContainerError

@@ -70,7 +70,7 @@
     E
     k autoscale deployment web --min=1 --max=3 --cpu-percent=80 >/dev/null 2>&1
     k patch hpa web -p '{"spec": {"behavior": {"scaleDown": {"stabilizationWindowSeconds": 5}}}}' >/dev/null
-    has() { [ "$(k get "$1" web -o "jsonpath=$2")" = "$3" ]; }
+    has() { [ "$(look "$1" web -o "jsonpath=$2")" = "$3" ]; }
     within 90 has hpa '{.status.conditions[?(@.type=="ScalingActive")].reason}' ValidMetricFound && echo measured
     first=$(k get pods -o name)
     k exec "$first" -- touch /busy
