@@ -26,6 +26,10 @@ refused() {
 create() { sed '1i ---' | kubectl create --validate=false -f - >/dev/null; }
 field() { kubectl get "$1" -o "jsonpath={$2}"; }
 has() { same "$(field "$1" "$2")" "$3"; }
+
+# watch_for OBJECT PATH VALUE: one watch costs less than many attempts. It never fails, so a check has to follow it.
+watch_for() { kubectl wait "$1" "--for=jsonpath={$2}=$3" --timeout=20s >/dev/null 2>&1 || true; }
+
 told() { kubectl get events --field-selector "involvedObject.name=$1" | grep -F -- "$2"; }
 inside() { kubectl exec "$1" -- sh -c "$2"; }
 prints() { same "$(inside "$1" "$2" | xargs)" "$3"; }
@@ -54,7 +58,15 @@ pod() {
 }
 
 on() { echo "nodeSelector: {kubernetes.io/hostname: $1}"; }
-up() { for name; do eventually inside "$name" true; done; }
+
+# up POD...: waits until commands run in them.
+up() {
+	local name
+	for name; do
+		watch_for "pod/$name" .status.phase Running
+		eventually inside "$name" true
+	done
+}
 
 # counter NAME CLASS: a StatefulSet that writes each number to the file `a` and then to `b`. So `b` is never ahead of `a`.
 # It slows down once there is a file `calm`.
@@ -66,6 +78,7 @@ counter() {
     metadata: {labels: {app: $1}, annotations: {backup.kontiki.io/before: 'echo before >>/v/hooks', backup.kontiki.io/after: 'echo after >>/v/hooks'}},
     spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: $1}}],
       containers: [{name: c, image: 'busybox:1', command: [sh, -c, '$loop'], volumeMounts: [{name: v, mountPath: /v}]}]}}}}"
+	watch_for "statefulset/$1" .status.readyReplicas 1
 	eventually inside "$1-0" 'test -s /v/b'
 }
 
@@ -125,6 +138,7 @@ backups_are_objects_of_the_tenant() {
 		<<<$'---\n{apiVersion: kontiki.io/v1, kind: VolumeBackupPolicy, metadata: {name: tree}, spec: {evry: 1h}}'
 	claim copy local "dataSourceRef: {apiGroup: kontiki.io, kind: VolumeBackup, name: $backup}"
 	pod copy copy
+	watch_for pod/copy .status.phase Running
 	eventually prints copy 'cat /v/note' later
 	kubectl delete pod/copy pvc/copy --wait=false >/dev/null
 	same "$(kubectl --as tenant get kontiki 2>&1 >/dev/null)" ''
@@ -183,6 +197,7 @@ restore_the_note() {
 	kubectl delete node "$1" --ignore-not-found
 	kontiki volume restore --lost
 	pod reader notes
+	watch_for pod/reader .status.phase Running
 	eventually prints reader 'cat /v/note' kept
 }
 
@@ -302,6 +317,7 @@ shared_claims() {
 after_a_dead_client() {
 	local kept deleted
 	pod three many "$(on "$2")"
+	watch_for pod/three .status.phase Running
 	eventually prints three 'cat /v/file' shared
 	eventually told one VolumeRemounted
 
@@ -353,6 +369,7 @@ after_the_cluster_restore() {
 	kontiki volume adopt "$(listed default/newer | awk '{ print $NF }')"
 	claim newer local
 	pod newer newer
+	watch_for pod/newer .status.phase Running
 	eventually prints newer 'cat /v/file' kept
 }
 
