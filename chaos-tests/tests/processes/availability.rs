@@ -123,9 +123,7 @@ async fn only_people_get_old_data(cluster: &Cluster, survivor: &Client, missing:
     [refusal(list), refusal(one), refusal(write)].iter().for_each(|status| names_the_missing(&status.message));
 }
 
-#[test]
-fn an_odd_service_stops_no_other() {
-    let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "1"]);
+pub(crate) fn an_odd_service_stops_no_other(cluster: &Cluster) {
     let kubectl = cluster.kubectl("kubectl");
     kubectl.ok("create service clusterip odd --tcp=80");
     let condition =
@@ -151,6 +149,7 @@ fn an_odd_service_stops_no_other() {
         assert!(metrics.contains("# TYPE kontiki_unreadable_objects_total counter"), "{metrics}");
         assert!(!metrics.contains("kontiki_unreadable_objects_total{"), "{metrics}");
     }
+    kubectl.ok("delete service odd later");
 }
 
 /// Creates a ConfigMap, trying again until that succeeds.

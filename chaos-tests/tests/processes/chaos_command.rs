@@ -119,12 +119,17 @@ fn a_worker_that_loses_power_runs_its_pods_again() {
 }
 
 #[test]
-fn mistakes_are_told_with_their_fix_and_nothing_is_injected() {
+fn only_valid_commands_inject_faults() {
+    let cluster = Cluster::up(program(), &["--workers", "0"]);
+    mistakes_are_told_with_their_fix_and_nothing_is_injected(&cluster);
+    faults_by_hand_stay_until_they_are_healed(&cluster);
+}
+
+fn mistakes_are_told_with_their_fix_and_nothing_is_injected(cluster: &Cluster) {
     let nowhere = tempfile::tempdir().expect("a folder");
     let said = run(Command::new(program()).args(["chaos", "run", "--dir"]).arg(nowhere.path()));
     refused(&said, 1, "start one with `kontiki up`");
 
-    let cluster = Cluster::up(program(), &["--workers", "0"]);
     let pids = || cluster.masters().iter().map(|(master, _)| cluster.pid(master, "server")).collect::<Vec<_>>();
     let before = pids();
     let chaos = |flags: &[&str]| run(&mut cluster.chaos(&[&["run"], flags].concat()));
@@ -148,7 +153,7 @@ fn mistakes_are_told_with_their_fix_and_nothing_is_injected() {
     refused(&chaos(&[]), 1, "server on m3 does not run");
     cluster.kontiki("up", &[]);
     assert_eq!(pids()[..2], before[..2], "no process was touched");
-    is_whole(&cluster);
+    is_whole(cluster);
 }
 
 #[test]
@@ -169,9 +174,7 @@ fn a_probe_that_fails_under_a_fault_breaks_the_verdict_by_name() {
     is_whole(&cluster);
 }
 
-#[test]
-fn faults_by_hand_stay_until_they_are_healed() {
-    let cluster = Cluster::up(program(), &["--workers", "0"]);
+fn faults_by_hand_stay_until_they_are_healed(cluster: &Cluster) {
     let leader = cluster.leader();
     let said = run(&mut cluster.chaos(&["kill", "leader"]));
     assert!(said.success && said.out.contains(&format!("{leader} was killed")), "{}", said.all());
@@ -179,21 +182,26 @@ fn faults_by_hand_stay_until_they_are_healed() {
     assert!(!cluster.runs(&leader, "server"));
     let healed = run(&mut cluster.chaos(&["heal"]));
     assert!(healed.out.contains(&format!("server on {leader} runs")), "{}", healed.all());
-    is_whole(&cluster);
+    is_whole(cluster);
 
     assert!(run(&mut cluster.chaos(&["pause", "follower"])).success);
     assert!(run(&mut cluster.chaos(&["cut", &leader])).success);
     assert_eq!(cluster.network_faults(), [format!("the link of {leader} is down")]);
     // `kontiki up` undoes what was left, as it starts what does not run.
     assert!(cluster.kontiki("up", &[]).contains("Healed what `kontiki chaos` left"));
-    is_whole(&cluster);
+    is_whole(cluster);
     assert!(run(&mut cluster.chaos(&["heal"])).out.contains("nothing to heal"));
 }
 
-/// Its guard heals what a killed run left; where that is killed too, `kontiki chaos heal` does.
 #[test]
-fn a_run_that_was_killed_is_healed() {
+fn a_run_is_healed_however_it_is_stopped() {
     let cluster = Cluster::up(program(), &["--workers", "0"]);
+    a_run_that_is_interrupted_heals_and_says_so(&cluster);
+    a_run_that_was_killed_is_healed(&cluster);
+}
+
+/// Its guard heals what a killed run left; where that is killed too, `kontiki chaos heal` does.
+fn a_run_that_was_killed_is_healed(cluster: &Cluster) {
     for with_guard in [true, false] {
         let mut chaos = cluster
             .chaos(&["run", "--faults", "partition-leader,pause-leader", "--for", "120s", "--interval", "100ms"])
@@ -215,14 +223,12 @@ fn a_run_that_was_killed_is_healed() {
             let said = run(&mut cluster.chaos(&["heal"]));
             assert!(said.success && said.out.contains("Healed: "), "{}", said.all());
         }
-        is_whole(&cluster);
+        is_whole(cluster);
     }
 }
 
 /// Ctrl-C and SIGTERM end a run with everything healed, and with a verdict on what there was.
-#[test]
-fn a_run_that_is_interrupted_heals_and_says_so() {
-    let cluster = Cluster::up(program(), &["--workers", "0"]);
+fn a_run_that_is_interrupted_heals_and_says_so(cluster: &Cluster) {
     let chaos = cluster
         .chaos(&["run", "--faults", "pause-leader", "--for", "120s", "--interval", "100ms"])
         .stdout(std::process::Stdio::piped())
@@ -235,5 +241,5 @@ fn a_run_that_is_interrupted_heals_and_says_so() {
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(!output.status.success() && said.contains("it was interrupted"), "{said}");
     assert!(said.contains("0 of "), "{said}");
-    is_whole(&cluster);
+    is_whole(cluster);
 }

@@ -2,11 +2,7 @@
 
 use chaos_tests::Cluster;
 
-use crate::program;
-
-#[test]
-fn the_history_of_a_deleted_object_shows_who_changed_what() {
-    let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "0"]);
+pub(crate) fn the_history_of_a_deleted_object_shows_who_changed_what(cluster: &Cluster) {
     let kubectl = cluster.kubectl("kubectl");
     kubectl.ok("create configmap paint --from-literal=colour=blue");
     kubectl.ok(r#"patch configmap paint -p {"data":{"colour":"red"}}"#);

@@ -37,6 +37,7 @@ mod helm_cluster;
 mod history;
 #[path = "real_machines/hosts.rs"]
 mod hosts;
+mod kept_client;
 mod kube_apiserver;
 mod kube_controller;
 mod kube_rs;

@@ -4,13 +4,18 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use chaos_tests::Cluster;
 
-use crate::{admission_policy, devices, kube_controller, kube_rs, monitoring, problems, program, python_client, smoke};
+use crate::{
+    admission_policy, availability, devices, history, kept_client, kube_controller, kube_rs, monitoring, problems,
+    program, python_client, smoke, up_and_down,
+};
 
 /// It must not expect an empty cluster. The pods of the namespace `default` are deleted after it.
 type Scenario = fn(&Cluster);
 
 const SCENARIOS: &[(&str, Scenario)] = &[
     ("missing image", smoke::an_image_that_cannot_be_had_says_so_in_status_and_events),
+    ("odd Service", availability::an_odd_service_stops_no_other),
+    ("kept client", kept_client::it_prints_what_kubectl_prints),
     ("Python client", python_client::the_python_client_is_served_like_kubectl),
     ("kube", kube_rs::kube_is_served_like_kubectl),
     ("kube controller", kube_controller::a_kind_and_its_controller_are_written_with_kube),
@@ -19,6 +24,8 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("alert rules", monitoring::every_metric_of_the_alert_rules_is_exported),
     ("device plugin", devices::a_pod_gets_the_device_of_a_plugin),
     ("resource claim", devices::a_claim_is_allocated_and_its_pod_waits_for_the_driver),
+    ("history", history::the_history_of_a_deleted_object_shows_who_changed_what),
+    ("wrong token", up_and_down::a_machine_without_a_valid_token_is_told_why_and_gets_nothing),
 ];
 
 #[test]

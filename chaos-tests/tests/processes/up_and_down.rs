@@ -108,9 +108,7 @@ fn mistakes_get_a_message_that_names_the_fix_and_nothing_is_made() {
     assert_eq!(std::fs::read_dir(folder.path()).expect("the folder").count(), 1, "nothing was made");
 }
 
-#[test]
-fn a_machine_without_a_valid_token_is_told_why_and_gets_nothing() {
-    let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "0"]);
+pub(crate) fn a_machine_without_a_valid_token_is_told_why_and_gets_nothing(cluster: &Cluster) {
     let folder = tempfile::tempdir().expect("a folder");
     let netns = format!("--net=/run/netns/kontiki-{}-m1", cluster.tag());
     let address = &cluster.masters()[0].1;
