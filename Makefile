@@ -17,20 +17,20 @@ KEEP_SUDO := tools/keep-sudo $$PPID
 BENCH := $(SUDO) env "PATH=$(CURDIR)/target/tools/bin:$(PATH):/usr/sbin:/sbin"
 # The stages that `make test-slow` runs; by default, all.
 STAGES :=
-# The build that `make bench` measures: release, as `make up` runs it, or dist.
+# The build that `make bench` measures: release, as `make build` makes it, or dist.
 BUILD := release
 # A plain `cargo build` leaves the dashboard out if it cannot be built. Here that is an error.
 export KONTIKI_REQUIRE_UI := 1
-# The shim is no member of the workspace.
-SHIM := node-agent/shim/Cargo.toml
-SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 cluster debian-apt dist fuzz gate helm-image image-archives.sh install-programs isolate-test keep-sudo link-static make-fixtures package \
+SCRIPTS := $(addprefix tools/,bootstrap build-release check check-arm64 cluster compile compile-nothing debian-apt dist fuzz gate helm-image \
+	image-archives.sh install-programs isolate-test keep-sudo link-static make-fixtures no-warnings package \
 	run-tests rustc-wrapper stack-images stock storage-test systemd-test test-images test-slow ui vm-accelerator vm-image vm-test wireguard-test) \
-	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) $(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
-PYTHON_SCRIPTS := tools/list-interface tools/record-api testing/fixtures/device-plugin
+	$(wildcard tools/fixtures/* chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) $(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
+PYTHON_SCRIPTS := tools/affected tools/gate-report tools/list-interface tools/record-api testing/fixtures/device-plugin
 
-.PHONY: up down status test test-slow list-slow lint lint-workspace lint-rest bench build dist profile chaos fuzz advisories soak evidence annotations descriptions grpc
+.PHONY: up down status check test test-slow list-slow lint lint-rust lint-format lint-ui lint-scripts lint-licences \
+	bench build dist profile chaos fuzz advisories soak evidence annotations descriptions grpc
 
-up: ## Start three masters and two workers on this machine.
+up: ## Start three masters and two workers on this machine, from a quick build unless the optimised one is up to date.
 	@tools/cluster up "$(KONTIKI)"
 
 down: ## End them; nothing is left behind.
@@ -39,7 +39,7 @@ down: ## End them; nothing is left behind.
 status: ## Masters, nodes and pods in one table.
 	@tools/cluster status "$(KONTIKI)"
 
-build: ## Only produce target/release/kontiki.
+build: ## Build the optimised target/release/kontiki.
 	@tools/cluster build "$(KONTIKI)"
 
 dist: ## Build the static, fully optimised program, its tarball and its .deb in target/dist.
@@ -51,7 +51,11 @@ profile: ## The same, guided by a profile of the benchmarks; compiles twice, whi
 	@tools/dist profile
 
 # One commit has one verdict: properties are tried on the same cases each time, as the simulation is. `make chaos` draws fresh ones.
-test: export PROPTEST_RNG_SEED ?= 1
+check test: export PROPTEST_RNG_SEED ?= 1
+check: ## Lint and test what differs from main, and what depends on it: make check SINCE=HEAD CLUSTERS=no
+	@$(KEEP_SUDO)
+	@tools/check
+
 test: ## Lint and tests, with the time of each stage; asks for root where hosts are network namespaces.
 	@$(KEEP_SUDO)
 	@tools/gate
@@ -64,25 +68,28 @@ list-slow: ## The stages of test-slow, and when each last passed.
 
 lint: ## Format, clippy, shellcheck, ruff, mypy, ESLint, tsc, licences; the tidy tests are among the tests.
 	@tools/bootstrap lint
-	@$(MAKE) --no-print-directory --jobs=2 --keep-going --output-sync lint-workspace lint-rest
+	@$(MAKE) --no-print-directory --jobs=2 --keep-going --output-sync lint-rust lint-format lint-ui lint-scripts lint-licences
 
-lint-workspace:
-	cargo clippy --workspace --all-targets --locked -- -D warnings
+lint-rust:
+	tools/no-warnings --workspace --lib --bins --tests
 
-# Each of these has one thread, so they run beside clippy.
-lint-rest:
+lint-format:
 	cargo fmt --all --check
-	cargo fmt --manifest-path $(SHIM) --check
-	cargo clippy --manifest-path $(SHIM) --target-dir target/shim --all-targets --locked -- -D warnings
 	cargo fmt --manifest-path apiserver/descriptions/Cargo.toml --check
 	rustfmt --edition 2024 --check testing/fuzz/libfuzzer/main.rs
+
+lint-ui:
 	tools/ui lint
+
+lint-scripts:
 	shellcheck --shell=bash $(SCRIPTS)
 	shellcheck --shell=sh controllers/src/helm/run.sh kontiki/chaos/src/installed/fault.sh
 	target/tools/python-lint/bin/ruff format --no-cache --line-length 120 --check $(PYTHON_SCRIPTS)
 	target/tools/python-lint/bin/ruff check --no-cache --line-length 120 $(PYTHON_SCRIPTS)
 	target/tools/python-lint/bin/mypy --strict --scripts-are-modules --cache-dir target/mypy $(PYTHON_SCRIPTS)
-	target/tools/bin/cargo-deny check licenses bans sources
+
+lint-licences:
+	target/tools/bin/cargo-deny --workspace check licenses bans sources
 
 HOURS := 1
 chaos: ## The store, and the control plane on it, under faults, seed after seed from a fresh one on: make chaos HOURS=8
@@ -100,9 +107,7 @@ fuzz: ## Our own parsers under libFuzzer, with a cap on memory; the minutes are 
 
 advisories: ## Look up the Rust dependencies in the RustSec database, which is fetched from GitHub.
 	@tools/bootstrap advisories
-	for manifest in Cargo.toml $(SHIM) node-agent/demo/Cargo.toml; do \
-		target/tools/bin/cargo-deny --manifest-path $$manifest check --config $(CURDIR)/deny.toml --allow advisory-not-detected advisories || failed=1; \
-	done; exit $${failed:-0}
+	target/tools/bin/cargo-deny --workspace check advisories
 
 MINUTES := 120
 soak: ## Create and delete namespaces, pods, claims and CRDs; fails if a master or an agent keeps growing: make soak MINUTES=480
@@ -117,13 +122,13 @@ evidence: ## Regenerate the figures of docs/explanation/evidence.md: 1,000 seeds
 	@tools/evidence
 
 annotations: ## Regenerate the tables of docs/reference/annotations.md.
-	UPDATE_EXPECT=1 cargo test --locked -p api --lib the_reference_page
+	UPDATE_EXPECT=1 cargo test --locked -p api -p all-features --lib the_reference_page
 
 descriptions: ## Regenerate the descriptions of the OpenAPI documents from k8s-openapi.
 	cargo run --manifest-path apiserver/descriptions/Cargo.toml --target-dir target/descriptions
 
 grpc: ## Regenerate proto/src/generated from the .proto files.
-	UPDATE_EXPECT=1 cargo test --locked -p proto --test generated
+	UPDATE_EXPECT=1 cargo test --locked -p proto -p all-features --test generated
 
 bench: ## Figures beside etcd, kube-apiserver and the kubelet, as in docs/explanation/performance.md: make bench BUILD=dist KONTIKI_BENCH_ETCD=FILE
 	@$(KEEP_SUDO)

@@ -148,6 +148,9 @@ enum Command {
     /// Print the version and the feature levels of this binary, for `kontiki upgrade`
     #[command(hide = true, name = DESCRIBE_COMMAND)]
     DescribeBinary,
+    /// Print `quick` or `optimised`, for `make up` and the benchmarks
+    #[command(hide = true)]
+    DescribeBuild,
     /// Write the man pages, for packaging
     #[command(hide = true)]
     ManPages {
@@ -225,6 +228,7 @@ fn run(command: Command) -> Result<bool> {
         Command::Uninstall(args) => block_on(crate::install::uninstall::run(args, &mut say)),
         Command::Upgrade(args) => block_on(upgrade::run(&args, &mut say)),
         Command::DescribeBinary => serde_json::to_string(&Description::own()).map(|it| say(&it)).map_err(Into::into),
+        Command::DescribeBuild => print(if crate::profile::IS_QUICK { "quick" } else { "optimised" }),
         Command::Server(mut args) => {
             args.backup.saved_flags = crate::install::shared_flags::of_this_master(&args)?;
             kontiki_master::run(*args)

@@ -8,6 +8,7 @@ use kontiki_allocator as _;
 
 mod cli;
 mod install;
+mod profile;
 #[cfg(test)]
 mod released_formats;
 

@@ -1,7 +1,6 @@
 //! Builds the two static programs that are embedded in the agent: the shim and the demo image's server.
 //!
-//! They are separate packages with their own lock files, because they need a static C library and another profile than
-//! the workspace, which stable Cargo cannot express in one build.
+//! They need a static C library and another profile than the agent, which stable Cargo cannot express in one build.
 
 use std::{
     env,
@@ -12,40 +11,39 @@ use std::{
     process::Command,
 };
 
-fn main() -> Result<(), Box<dyn Error>> {
-    for (package, program) in [("shim", "kontiki-shim"), ("demo", "demo")] {
-        build(package, program)?;
-    }
-    Ok(())
-}
+const PROGRAMS: [&str; 2] = ["kontiki-shim", "demo"];
+const PROFILE: [&str; 3] = ["lto='fat'", "panic='abort'", "strip='symbols'"];
 
-fn build(package: &str, program: &str) -> Result<(), Box<dyn Error>> {
-    for part in ["src", "Cargo.toml", "Cargo.lock"] {
-        println!("cargo::rerun-if-changed=../{package}/{part}");
+fn main() -> Result<(), Box<dyn Error>> {
+    for source in ["../shim", "../demo", "../../Cargo.lock"] {
+        println!("cargo::rerun-if-changed={source}");
     }
     let variable = |name: &str| env::var_os(name).ok_or(format!("{name} is not set: run this through cargo"));
     let (cargo, target) = (variable("CARGO")?, variable("TARGET")?);
     let out = PathBuf::from(variable("OUT_DIR")?);
     // Clippy links nothing, and Cargo gives it an output directory of its own.
     if env::var_os("RUSTC_WORKSPACE_WRAPPER").is_some_and(|wrapper| Path::new(&wrapper).ends_with("clippy-driver")) {
-        return Ok(fs::write(out.join(program), "not built for Clippy")?);
+        return Ok(PROGRAMS.iter().try_for_each(|program| fs::write(out.join(program), "not built for Clippy"))?);
     }
     let target_dir = out.join("static");
     let mut command = Command::new(cargo);
-    command
-        .args(["build", "--release", "--locked", "--manifest-path"])
-        .arg(Path::new("..").join(package).join("Cargo.toml"));
+    command.args(["build", "--release", "--locked"]);
+    command.args(PROGRAMS.map(|program| format!("--package={program}")));
+    command.args(PROFILE.map(|setting| format!("--config=profile.release.{setting}")));
     command.arg("--target").arg(&target).arg("--target-dir").arg(&target_dir);
     // What the outer build sets for itself must not reach the inner one.
     for (name, _) in env::vars_os().filter(|(name, _)| is_outer(name)) {
         command.env_remove(name);
     }
-    command.env("RUSTFLAGS", "-Ctarget-feature=+crt-static -Crelocation-model=static");
+    // As a flag, the level also overrides those that the workspace gives to single dependencies.
+    command.env("RUSTFLAGS", "-Ctarget-feature=+crt-static -Crelocation-model=static -Copt-level=s");
     if !command.status()?.success() {
-        return Err(format!("building node-agent/{package} failed").into());
+        return Err("building node-agent/shim and node-agent/demo failed".into());
     }
-    let built = target_dir.join(&target).join("release").join(program);
-    fs::copy(&built, out.join(program)).map_err(|error| format!("{}: {error}", built.display()))?;
+    for program in PROGRAMS {
+        let built = target_dir.join(&target).join("release").join(program);
+        fs::copy(&built, out.join(program)).map_err(|error| format!("{}: {error}", built.display()))?;
+    }
     Ok(())
 }
 

@@ -113,13 +113,18 @@ fn definitions() -> Map<String, Value> {
     generator.take_definitions(true)
 }
 
-/// What the API server uses of a schema.
+/// What the API server uses of a schema, and the names of its other fields for the test of the schema tables.
 fn summary(schema: &Value) -> Value {
     let properties = schema["properties"].as_object().into_iter().flatten();
+    let undescribed = properties.clone().filter(|(_, field)| field.get("description").is_none());
+    let undescribed = Vec::from_iter(undescribed.map(|(name, _)| name));
     let fields = properties.filter_map(|(name, field)| Some((name.clone(), field.get("description")?.clone())));
     let mut summary = Map::from_iter([("fields".to_owned(), Value::Object(fields.collect()))]);
     for key in ["description", "required"] {
         summary.extend(schema.get(key).map(|value| (key.to_owned(), value.clone())));
+    }
+    if !undescribed.is_empty() {
+        summary.insert("undescribed".to_owned(), json!(undescribed));
     }
     summary.into()
 }

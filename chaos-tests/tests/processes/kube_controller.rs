@@ -10,14 +10,14 @@ use k8s_openapi::{
 use kube::{
     Api, Client, CustomResource, CustomResourceExt, Resource, ResourceExt,
     api::{DeleteParams, ListParams, Patch, PatchParams, PostParams},
-    runtime::{
-        Controller,
-        controller::Action,
-        events::{Event, EventType, Recorder, Reporter},
-        finalizer::{self, finalizer},
-        wait::{await_condition, conditions},
-        watcher,
-    },
+};
+use kube_runtime::{
+    Controller,
+    controller::Action,
+    events::{Event, EventType, Recorder, Reporter},
+    finalizer::{self, finalizer},
+    wait::{await_condition, conditions},
+    watcher,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -19,11 +19,11 @@ use kube::{
     config::{AuthInfo, KubeConfigOptions, Kubeconfig},
     core::{GroupVersionKind, PartialObjectMeta, Status},
     discovery::{Scope, verbs},
-    runtime::{
-        WatchStreamExt, predicates, reflector,
-        wait::{await_condition, conditions},
-        watcher,
-    },
+};
+use kube_runtime::{
+    WatchStreamExt, predicates, reflector,
+    wait::{await_condition, conditions},
+    watcher,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

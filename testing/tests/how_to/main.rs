@@ -67,11 +67,11 @@ fn sources() -> BTreeMap<String, String> {
     // What compares with upstream's types would build for as long as everything else together.
     let names = listed.lines().filter(|name| !name.starts_with("api/tests/"));
     let mut files: BTreeMap<String, String> = names.map(|name| (name.to_owned(), read(name))).collect();
-    let heavy = ["k8s-openapi", "k8s-pb", "prost.", "schemars"];
+    let heavy = ["k8s-openapi", "k8s-pb", "prost."];
     let manifest = without(&read("api/Cargo.toml"), |line| heavy.iter().any(|name| line.starts_with(name)));
     files.insert("api/Cargo.toml".into(), manifest);
     let workspace = read("Cargo.toml");
-    let elsewhere = ["exclude", "default-members", "base2histogram"];
+    let elsewhere = ["default-members", "base2histogram"];
     let workspace = without(&workspace, |line| elsewhere.iter().any(|name| line.starts_with(name)));
     let (head, rest) = workspace.split_once("members = [").expect("members");
     let (_, rest) = rest.split_once(']').expect("the end of the members");

@@ -36,13 +36,32 @@ fn too_little_disk_ends_both_commands_and_what_is_built_counts() {
 }
 
 #[test]
+fn the_memory_decides_how_many_compilers_run() {
+    let checkout = Checkout::new();
+    checkout.script("nproc", "echo 8");
+    checkout.script("cargo", &crate::CARGO.replace("cargo $*", "jobs $CARGO_BUILD_JOBS"));
+    checkout.set_memory(900);
+    for command in ["up", "build"] {
+        contains(
+            &checkout.make(&[command]).unwrap_err(),
+            &["too little memory", "900 MiB are available", "KONTIKI=FILE"],
+        );
+    }
+    assert_eq!(checkout.calls(), "");
+    checkout.make(&["build", "CARGO_BUILD_JOBS=1"]).unwrap();
+    checkout.set_memory(3500);
+    contains(&checkout.make(&["build"]).unwrap(), &["Using 2 of 8 cores"]);
+    assert_eq!(checkout.calls(), "jobs 1\njobs 2\n");
+}
+
+#[test]
 fn sudo_is_kept_from_asking_again_during_the_build() {
     let checkout = Checkout::new();
     checkout.sh("mkfifo renewals");
     checkout.script("sudo", r#"[ "$1" = -n ] || exec env "$@"; echo "sudo $*" 1<>renewals"#);
     // The build lasts for three renewals, and the pause between them takes no time.
     checkout.script("timeout", r#"[ "$1" = --foreground ] || exec system/timeout "$@""#);
-    let build = "timeout 60 head -n 3 <>renewals >calls && install -D given/kontiki target/release/kontiki";
+    let build = "timeout 60 head -n 3 <>renewals >calls && install -D given/kontiki target/debug/kontiki";
     checkout.script("cargo", &format!("[ $1 = build ] || exec echo cargo 999.0.0\n{build}"));
     checkout.make(&["up"]).unwrap();
     assert_eq!(checkout.calls(), "sudo -n -v\n".repeat(3));

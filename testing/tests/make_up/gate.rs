@@ -9,18 +9,26 @@ use crate::{Checkout, contains};
 /// A checkout in which the tool that is called as `call` runs `action`, and all others succeed.
 fn checkout_where(call: &str, action: &str) -> Checkout {
     let checkout = Checkout::new();
-    for tool in ["bootstrap", "run-tests", "ui", "cargo", "make"] {
+    for tool in ["bootstrap", "compile", "gate-report", "run-tests", "ui", "cargo", "make"] {
         checkout.script(tool, &format!("echo {tool} $1 >>calls\n[ \"{tool} $1\" != '{call}' ] || {{ {action}; }}"));
     }
-    checkout.sh("mv bin/bootstrap bin/run-tests bin/ui tools && which nice pkill sleep | xargs ln -sf -t system");
+    checkout.sh("mv bin/bootstrap bin/compile bin/gate-report bin/run-tests bin/ui tools");
+    checkout.sh("which nice pgrep pkill sleep | xargs ln -sf -t system");
     checkout
 }
 
 #[test]
 fn every_stage_can_fail_the_gate_and_only_the_first_two_end_it() {
-    checkout_where("nothing", "false").make(&["test"]).unwrap();
-    let calls =
-        ["bootstrap test", "run-tests --no-run", "make --no-print-directory", "run-tests ", "cargo test", "ui test"];
+    let said = checkout_where("nothing", "false").make(&["test"]).unwrap();
+    contains(&said, &["CPU seconds", "\ninstall ", "\nbuild ", "\ntests ", "\nclusters ", "\ntotal "]);
+    let calls = [
+        "bootstrap test",
+        "compile --workspace",
+        "make --no-print-directory",
+        "run-tests ",
+        "ui test",
+        "gate-report target/nextest/default/junit.xml",
+    ];
     for (number, call) in calls.into_iter().enumerate() {
         let checkout = checkout_where(call, "false");
         contains(&checkout.make(&["test"]).unwrap_err(), &["FAILED"]);
@@ -31,8 +39,11 @@ fn every_stage_can_fail_the_gate_and_only_the_first_two_end_it() {
 #[test]
 fn a_signal_ends_the_gate_and_its_test_runner() {
     // nextest handles Ctrl-C itself, and then exits as after a failure.
-    for action in ["kill -INT $PPID; exit 100", "kill -TERM $PPID; exec sleep 120 >/dev/null 2>&1"] {
-        let checkout = checkout_where("run-tests ", &format!("printf $$ >runner; {action}"));
+    for action in ["kill -INT $gate; exit 100", "kill -TERM $gate; exec sleep 120 >/dev/null 2>&1"] {
+        let checkout = checkout_where(
+            "run-tests ",
+            &format!("printf $$ >runner; gate=$(cut -d' ' -f4 /proc/$PPID/stat); {action}"),
+        );
         // A shell cannot trap a signal that its caller ignores, as a job in the background does.
         checkout.run("system/env", &["--default-signal=INT", "tools/gate"]).unwrap_err();
         assert!(!checkout.calls().contains("ui test"), "{action}");

@@ -3,6 +3,8 @@
 //! A few lines of C stand in for kontiki, and `tools/package` packs them. Scripts stand in for cargo and for everything
 //! that installs, and record their calls.
 
+mod builds;
+mod check;
 mod fresh_machine;
 mod gate;
 mod slow_tier;
@@ -33,11 +35,12 @@ int main(int count, char **words) {
 /// What cargo writes when its progress bar is forced on.
 const CARGO: &str = r#"
 [ "$1" = build ] || exec echo cargo 999.0.0
+[ "${RUSTC_WRAPPER##*/}" != compile-nothing ] || exit 101
 echo "cargo $*" >>calls
 printf '   Compiling libc v0.2.0\n' >&2
 [ "$CARGO_TERM_PROGRESS_WHEN" != always ] || printf '    Building [=>     ] 4/51: libc(build), quote     \r' >&2
 [ ! -e broken ] || { printf 'error: it does not compile' >&2; exit 101; }
-install -D given/kontiki target/release/kontiki
+install -D given/kontiki target/debug/kontiki
 "#;
 /// The only programs of this machine that are on the PATH, so that a test decides what else is installed.
 const SYSTEM: &str = "awk bash cat cc chmod cmp cp cut date dirname dpkg-deb du echo env find flock git grep gzip head \
@@ -61,6 +64,8 @@ impl Checkout {
             checkout.script(name, "");
         }
         checkout.script("df", "echo Avail; echo 99000");
+        checkout.sh("sed -i s,/proc/meminfo,meminfo, tools/compile");
+        checkout.set_memory(99000);
         checkout.script("id", "echo 1000");
         checkout.script("kubectl", r#"echo '"minor": "34"'"#);
         checkout.script("sudo", r#"[ "$1" != -n ] && exec env "$@""#);
@@ -70,6 +75,16 @@ impl Checkout {
 
     fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::create_dir_all(self.path(name).parent().expect("a parent")).expect("the directory is created");
+        fs::write(self.path(name), text).expect("the file is written");
+    }
+
+    /// Makes `/proc/meminfo` seem to have so much memory available.
+    fn set_memory(&self, mib: u32) {
+        self.write("meminfo", &format!("MemTotal: 99999999 kB\nMemAvailable: {} kB\nSwapFree: 0 kB\n", mib * 1024));
     }
 
     fn script(&self, name: &str, text: &str) {
@@ -153,10 +168,10 @@ fn contains(said: &str, parts: &[&str]) {
 fn compiling_shows_stages_and_progress_without_a_terminal() {
     let checkout = Checkout::new();
     let said = checkout.make(&["up"]).unwrap();
-    let progress = " 4 of 51 crates and build scripts done; now libc(build), quote\n";
+    let progress = " 4 of 51 done; compiling libc(build), quote\n";
     contains(&said, &["[1/3] Installing", "[2/3] Compiling", "\n0:", progress, "[3/3] Starting", "kontiki ran up"]);
     assert!(!said.contains(['\r', '\u{1b}']), "{said:?}");
-    contains(&checkout.calls(), &["cargo build --release --locked"]);
+    contains(&checkout.calls(), &["cargo build -p kontiki"]);
 
     checkout.sh("touch broken");
     let said = checkout.make(&["up"]).unwrap_err();
@@ -232,7 +247,7 @@ fn a_damaged_file_is_refused() {
 #[test]
 fn dist_compiles_only_the_program_and_only_once() {
     let checkout = Checkout::new();
-    checkout.script("cargo", &CARGO.replace("target/release", "target/dist"));
+    checkout.script("cargo", &CARGO.replace("target/debug", "target/dist"));
     contains(&checkout.run("tools/dist", &["benchmarks"]).unwrap_err(), &["run make dist"]);
     checkout.sh("mkdir -p kontiki/src && install -D given/kontiki target/dist/kontiki-bench");
     contains(&checkout.make(&["dist"]).unwrap(), &["SHA256SUMS", ".tar.gz", ".deb"]);
@@ -248,7 +263,7 @@ fn down_and_status_never_compile() {
     contains(&checkout.make(&["status"]).unwrap_err(), &["no cluster", "`make up`"]);
     // After `cargo clean` under a running cluster.
     checkout.sh("mkdir .kontiki");
-    contains(&checkout.make(&["down"]).unwrap_err(), &["`make down KONTIKI=FILE`", "`make build`"]);
+    contains(&checkout.make(&["down"]).unwrap_err(), &["`make down KONTIKI=FILE`", "`make up`"]);
     assert_eq!(checkout.make(&["down", "KONTIKI=given/kontiki"]), Ok("kontiki ran down\n".into()));
     assert_eq!(checkout.calls(), "");
 }

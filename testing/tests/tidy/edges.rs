@@ -6,6 +6,7 @@ use crate::{complain, packages};
 
 /// Each crate, and the only ones that it may use outside its tests.
 const EDGES: &str = "
+    all-features:;
     api: apimachinery cel;
     apimachinery:;
     apiserver: api apimachinery cel client-base corefile kontiki-api store tls-verifier;
@@ -17,6 +18,7 @@ const EDGES: &str = "
     client-base: apimachinery;
     controllers: apimachinery client ingress kontiki-api;
     corefile:;
+    demo:;
     fuzz: apimachinery corefile node-agent-host;
     ingress: apimachinery client kontiki-api;
     kontiki: api client kontiki-access kontiki-admin kontiki-agent kontiki-allocator kontiki-chaos kontiki-config
@@ -40,6 +42,7 @@ const EDGES: &str = "
     kontiki-pki: api apiserver client kontiki-host store;
     kontiki-preflight: apimachinery node-agent-host;
     kontiki-proxy: client ingress kontiki-access kontiki-host kontiki-pki;
+    kontiki-shim:;
     kontiki-simulate: api apimachinery client kontiki-access kontiki-host;
     kontiki-upgrade: kontiki-access kontiki-host store;
     node-agent: apimachinery client kontiki-api node-agent-host node-agent-network node-agent-runtime node-agent-sys proto;

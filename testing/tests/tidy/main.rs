@@ -1,5 +1,6 @@
 //! Rules for the source tree that the compiler cannot check: dependencies, file length and forbidden code.
 
+mod build;
 mod edges;
 mod formats;
 mod imports;

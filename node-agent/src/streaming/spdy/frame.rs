@@ -165,7 +165,7 @@ fn begin_control(kind: u16, length: usize) -> BytesMut {
 }
 
 fn put_length(frame: &mut BytesMut, length: usize) {
-    debug_assert!(length < 1 << 24, "frames are made from buffers that are far smaller");
+    assert!(length < 1 << 24, "frames are made from buffers that are far smaller");
     let [.., l2, l1, l0] = length.to_be_bytes();
     frame.put_slice(&[l2, l1, l0]);
 }
