@@ -1,11 +1,12 @@
 //! Reads processes' CPU time and memory from the kernel, asks programs for their version, and stops processes.
 
 use std::{
+    path::PathBuf,
     process::Command,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -59,6 +60,19 @@ pub fn end(pids: &[i32]) {
     while pids.iter().any(runs) && start.elapsed() < ENDING {
         std::thread::sleep(LOOK);
     }
+}
+
+/// Parses the path of the `kontiki` to measure. Releases before 0.4.0 cannot tell their build, and are accepted.
+///
+/// # Errors
+/// When it is a quick build, unless `KONTIKI_BENCH_QUICK` is 1. A missing program fails only in a benchmark that starts it.
+pub fn optimised_build(path: &str) -> Result<PathBuf> {
+    let is_quick = Command::new(path).arg("describe-build").output().is_ok_and(|said| said.stdout == b"quick\n");
+    ensure!(
+        !is_quick || std::env::var_os("KONTIKI_BENCH_QUICK").is_some_and(|value| value == "1"),
+        "it is a quick build: run `make build`, or set KONTIKI_BENCH_QUICK=1 to measure it anyway"
+    );
+    Ok(path.into())
 }
 
 /// The last word of the first line that a program prints for `--version`.

@@ -32,7 +32,7 @@ const LINES: u32 = 120;
 #[derive(Parser)]
 struct Arguments {
     /// The kontiki program
-    #[arg(long, default_value = "target/release/kontiki")]
+    #[arg(long, default_value = "target/release/kontiki", value_parser = crate::processes::optimised_build)]
     kontiki: PathBuf,
     /// The length of the run. Its first quarter has to cover the time in which history and log fill
     #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u32).range(1..))]

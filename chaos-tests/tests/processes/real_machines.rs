@@ -67,6 +67,7 @@ fn the_how_to_builds_a_cluster_across_a_router_and_removes_it() {
 
     let printed = site.follow("Create the cluster");
     assert!(printed.contains("control-plane"), "{printed}");
+    assert!(printed.contains("this is a quick build"), "{printed}");
     let tokens = printed.split_whitespace().filter(|word| word.starts_with("kontiki1.")).map(str::to_owned);
     site.tokens = ["MASTER_TOKEN", "NODE_TOKEN"].into_iter().zip(tokens).collect();
     for (_, line) in commands("Add machines") {

@@ -55,6 +55,10 @@ pub(super) async fn run(plan: &mut Plan, manager: &Manager, say: &mut dyn FnMut(
     if !warnings.is_empty() {
         say(&warnings);
     }
+    if crate::profile::IS_QUICK {
+        say("Warning: this is a quick build, which is several times slower and larger than the optimised one. \
+             For production, install the binary of `make build` or a package of `make dist`.");
+    }
     Ok(())
 }
 

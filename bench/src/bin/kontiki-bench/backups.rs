@@ -21,7 +21,7 @@ const FILE_BYTES: usize = 4 << 20;
 #[derive(Parser)]
 struct Arguments {
     /// The kontiki program
-    #[arg(long, default_value = "target/release/kontiki")]
+    #[arg(long, default_value = "target/release/kontiki", value_parser = bench::processes::optimised_build)]
     kontiki: PathBuf,
     /// The sizes of the data in MiB, one volume after another
     #[arg(long, value_delimiter = ',', default_value = "400,1200")]

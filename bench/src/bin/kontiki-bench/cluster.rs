@@ -18,7 +18,7 @@ const PODS_PER_NODE: usize = 110;
 #[derive(Parser)]
 struct Arguments {
     /// The kontiki program
-    #[arg(long, default_value = "target/release/kontiki")]
+    #[arg(long, default_value = "target/release/kontiki", value_parser = bench::processes::optimised_build)]
     kontiki: PathBuf,
     #[command(flatten)]
     etcd: etcd::Choice,

@@ -31,7 +31,7 @@ const OCI: &str = "application/vnd.oci.image";
 #[derive(Parser)]
 struct Arguments {
     /// The kontiki program
-    #[arg(long, default_value = "target/release/kontiki")]
+    #[arg(long, default_value = "target/release/kontiki", value_parser = bench::processes::optimised_build)]
     kontiki: PathBuf,
     /// How many nodes start the image
     #[arg(long, default_value_t = 10)]

@@ -29,7 +29,7 @@ const NEW_ROUTES: usize = 100;
 #[derive(Parser)]
 struct Arguments {
     /// The kontiki program
-    #[arg(long, default_value = "target/release/kontiki")]
+    #[arg(long, default_value = "target/release/kontiki", value_parser = bench::processes::optimised_build)]
     kontiki: PathBuf,
     /// The traefik program; left out if it is missing
     #[arg(long, default_value = "target/tools/bin/traefik")]

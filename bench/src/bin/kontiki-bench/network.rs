@@ -38,7 +38,7 @@ const MTU: u32 = 1420;
 #[derive(Parser)]
 struct Arguments {
     /// The kontiki program
-    #[arg(long, default_value = "target/release/kontiki")]
+    #[arg(long, default_value = "target/release/kontiki", value_parser = bench::processes::optimised_build)]
     kontiki: PathBuf,
     /// The length of one run of iperf3, in seconds
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=60))]

@@ -23,7 +23,7 @@ const API_PORT: u16 = 6443;
 #[derive(Parser)]
 struct Arguments {
     /// The kontiki program
-    #[arg(long, default_value = "target/release/kontiki")]
+    #[arg(long, default_value = "target/release/kontiki", value_parser = bench::processes::optimised_build)]
     kontiki: PathBuf,
     #[command(flatten)]
     etcd: etcd::Choice,

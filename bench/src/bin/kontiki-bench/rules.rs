@@ -39,7 +39,7 @@ const QUIET: Duration = Duration::from_millis(30);
 #[derive(Parser)]
 struct Arguments {
     /// The kontiki program
-    #[arg(long, default_value = "target/release/kontiki")]
+    #[arg(long, default_value = "target/release/kontiki", value_parser = bench::processes::optimised_build)]
     kontiki: PathBuf,
     /// Services, each with two endpoints
     #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u32).range(1..=30_000))]

@@ -52,7 +52,7 @@ struct Arguments {
     #[arg(long, default_value_t = 5)]
     seconds: u64,
     /// The kontiki program
-    #[arg(long, default_value = "target/release/kontiki")]
+    #[arg(long, default_value = "target/release/kontiki", value_parser = bench::processes::optimised_build)]
     kontiki: PathBuf,
     #[command(flatten)]
     etcd: etcd::Choice,

@@ -25,7 +25,7 @@ const SEQUENTIAL_MIB: u32 = 256;
 #[derive(Parser)]
 struct Arguments {
     /// The kontiki program
-    #[arg(long, default_value = "target/release/kontiki")]
+    #[arg(long, default_value = "target/release/kontiki", value_parser = bench::processes::optimised_build)]
     kontiki: PathBuf,
     /// Pods to start, each with a new claim
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100))]

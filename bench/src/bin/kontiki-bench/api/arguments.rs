@@ -20,7 +20,7 @@ pub(crate) struct Arguments {
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..))]
     pub(crate) runs: u32,
     /// The kontiki program
-    #[arg(long, default_value = "target/release/kontiki")]
+    #[arg(long, default_value = "target/release/kontiki", value_parser = bench::processes::optimised_build)]
     pub(crate) kontiki: PathBuf,
     #[command(flatten)]
     pub(crate) etcd: etcd::Choice,
