@@ -7,6 +7,7 @@
 //! A panic in a projection, an index or a listener is reported for its object, and the feed goes on. A version without a
 //! projection is skipped, so the cache keeps the one before it.
 
+use std::any::Any;
 use std::collections::btree_map::Entry as MapEntry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fmt;
@@ -116,22 +117,38 @@ struct Inner<P> {
     selection: Selection,
     project: Box<dyn Fn(&StoredObject) -> P + Send + Sync>,
     terms: Terms<P>,
-    state: RwLock<State<P>>,
+    state: RwLock<State>,
     /// `None` until the first list.
     revision: watch::Sender<Option<i64>>,
     /// The revision of the last list or bookmark. That of an event says less: a revision may have several.
     reached: watch::Sender<i64>,
     /// How many lists were asked for, and up to which of these requests one came.
     relists: watch::Sender<(u64, u64)>,
-    listeners: Mutex<BTreeMap<u64, Arc<Listener<P>>>>,
+    listeners: Mutex<Vec<(u64, Arc<Listener<P>>)>>,
+}
+
+/// An [`Entry`] with any projection, so that the B-trees of [`State`] are compiled once for all caches.
+trait AnyEntry: Any + Send + Sync {
+    fn object(&self) -> &Arc<StoredObject>;
+}
+
+impl<P: Send + Sync + 'static> AnyEntry for Entry<P> {
+    fn object(&self) -> &Arc<StoredObject> {
+        &self.object
+    }
+}
+
+fn typed<P: Send + Sync + 'static>(entry: &Arc<dyn AnyEntry>) -> Arc<Entry<P>> {
+    let entry: Arc<dyn Any + Send + Sync> = entry.clone();
+    entry.downcast().expect("a cache holds only its own entries")
 }
 
 /// The objects of one namespace by name.
-type Names<P> = BTreeMap<Arc<str>, Arc<Entry<P>>>;
+type Names = BTreeMap<Arc<str>, Arc<dyn AnyEntry>>;
 
-struct State<P> {
+struct State {
     /// The names of one namespace are compared without it, and share one copy of it.
-    namespaces: BTreeMap<Arc<str>, Names<P>>,
+    namespaces: BTreeMap<Arc<str>, Names>,
     by_owner: HashMap<Box<str>, BTreeSet<Key>>,
     by_term: BTreeMap<String, BTreeSet<Key>>,
     /// Newest first.
@@ -306,8 +323,9 @@ impl<P: Send + Sync + 'static> Cache<P> {
         let after = Arc::new(Entry { object, projection, received });
         let terms = self.terms(&after);
         let mut state = self.inner.state.write();
-        let Some((key, before)) = state.put(&after) else { return };
-        state.index(&key, before.as_deref(), Some(&after));
+        let Some((key, before)) = state.put(after.clone()) else { return };
+        state.index(&key, before.as_deref(), Some(&*after));
+        let before = before.as_ref().map(typed);
         state.index_terms(&key, before.as_deref().map(|before| self.terms(before)).unwrap_or_default(), terms);
         state.changed_last.truncate(CHANGED_LAST - 1);
         state.changed_last.push_front(key.clone());
@@ -319,7 +337,8 @@ impl<P: Send + Sync + 'static> Cache<P> {
         let mut state = self.inner.state.write();
         let Some((key, before)) = state.remove(key) else { return };
         state.last_deletion = Some(Instant::now());
-        state.index(&key, Some(&before), None);
+        state.index(&key, Some(&*before), None);
+        let before = typed(&before);
         state.index_terms(&key, self.terms(&before), Vec::new());
         drop(state);
         self.announce(Change { key, before: Some(before), after: None });
@@ -331,8 +350,8 @@ impl<P: Send + Sync + 'static> Cache<P> {
 
     fn announce(&self, change: Change<P>) {
         let Some(entry) = change.after.as_ref().or(change.before.as_ref()) else { return };
-        let listeners: Vec<_> = self.inner.listeners.lock().values().cloned().collect();
-        for listener in listeners {
+        let listeners = self.inner.listeners.lock().clone();
+        for (_, listener) in listeners {
             guard("an event handler", &entry.object, || listener(&change));
         }
     }
@@ -340,13 +359,13 @@ impl<P: Send + Sync + 'static> Cache<P> {
     /// Calls `listener` for every change from now on. It runs in the feed: it may only mark things.
     pub fn subscribe(&self, listener: impl Fn(&Change<P>) + Send + Sync + 'static) -> Subscription {
         let mut listeners = self.inner.listeners.lock();
-        let id = listeners.last_key_value().map_or(0, |(id, _)| id + 1);
-        listeners.insert(id, Arc::new(listener));
+        let id = listeners.last().map_or(0, |(id, _)| id + 1);
+        listeners.push((id, Arc::new(listener)));
         drop(listeners);
         let inner: Weak<Inner<P>> = Arc::downgrade(&self.inner);
         let remove = move || {
             if let Some(inner) = inner.upgrade() {
-                inner.listeners.lock().remove(&id);
+                inner.listeners.lock().retain(|(other, _)| *other != id);
             }
         };
         Subscription { remove: Some(Box::new(remove)) }
@@ -381,18 +400,18 @@ impl<P: Send + Sync + 'static> Cache<P> {
 
     /// One object.
     pub fn get(&self, key: &Key) -> Option<Arc<Entry<P>>> {
-        self.inner.state.read().get(key).cloned()
+        self.inner.state.read().get(key).map(typed)
     }
 
     /// All objects in the order of their keys.
     pub fn list(&self) -> Vec<Arc<Entry<P>>> {
-        self.inner.state.read().namespaces.values().flat_map(BTreeMap::values).cloned().collect()
+        self.inner.state.read().namespaces.values().flat_map(BTreeMap::values).map(typed).collect()
     }
 
     /// The objects of the last few changes that still exist, newest first. One may occur several times.
     pub fn changed_last(&self) -> Vec<Arc<Entry<P>>> {
         let state = self.inner.state.read();
-        state.changed_last.iter().filter_map(|key| state.get(key).cloned()).collect()
+        state.changed_last.iter().filter_map(|key| state.get(key).map(typed)).collect()
     }
 
     /// When an object last left the cache.
@@ -403,14 +422,14 @@ impl<P: Send + Sync + 'static> Cache<P> {
     /// All objects of a namespace.
     pub fn in_namespace(&self, namespace: &str) -> Vec<Arc<Entry<P>>> {
         let state = self.inner.state.read();
-        state.namespaces.get(namespace).into_iter().flat_map(BTreeMap::values).cloned().collect()
+        state.namespaces.get(namespace).into_iter().flat_map(BTreeMap::values).map(typed).collect()
     }
 
     /// All objects with an owner reference to `uid`.
     pub fn owned_by(&self, uid: &str) -> Vec<Arc<Entry<P>>> {
         let state = self.inner.state.read();
         let keys = state.by_owner.get(uid).into_iter().flatten();
-        keys.filter_map(|key| state.get(key).cloned()).collect()
+        keys.filter_map(|key| state.get(key).map(typed)).collect()
     }
 
     /// The objects of a namespace whose names begin with `prefix`.
@@ -418,13 +437,13 @@ impl<P: Send + Sync + 'static> Cache<P> {
         let state = self.inner.state.read();
         let Some(names) = state.namespaces.get(namespace) else { return Vec::new() };
         let from = names.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
-        from.take_while(|(name, _)| name.starts_with(prefix)).map(|(_, entry)| entry.clone()).collect()
+        from.take_while(|(name, _)| name.starts_with(prefix)).map(|(_, entry)| typed(entry)).collect()
     }
 
     /// The objects that have a term, in the order of their keys.
     pub fn by_term(&self, term: &str) -> Vec<Arc<Entry<P>>> {
         let state = self.inner.state.read();
-        state.by_term.get(term).into_iter().flatten().filter_map(|key| state.get(key).cloned()).collect()
+        state.by_term.get(term).into_iter().flatten().filter_map(|key| state.get(key).map(typed)).collect()
     }
 
     /// How many objects have a term.
@@ -450,16 +469,16 @@ impl<P: Send + Sync + 'static> Cache<P> {
     }
 }
 
-impl<P> State<P> {
+impl State {
     fn objects(&self) -> Vec<Arc<StoredObject>> {
-        self.namespaces.values().flat_map(BTreeMap::values).map(|entry| entry.object.clone()).collect()
+        self.namespaces.values().flat_map(BTreeMap::values).map(|entry| entry.object().clone()).collect()
     }
 
     /// Whether this revision of the object is here.
     fn has(&self, object: &StoredObject) -> bool {
         let Header { namespace, name, .. } = object.header();
         let known = self.namespaces.get(&**namespace).and_then(|names| names.get(&**name));
-        known.is_some_and(|known| known.object.revision() == object.revision())
+        known.is_some_and(|known| known.object().revision() == object.revision())
     }
 
     fn index_terms(&mut self, key: &Key, before: Vec<String>, after: Vec<String>) {
@@ -484,30 +503,30 @@ impl<P> State<P> {
         all.flat_map(|(namespace, names)| names.keys().map(|name| Key::new(namespace.clone(), name.clone())))
     }
 
-    fn get(&self, key: &Key) -> Option<&Arc<Entry<P>>> {
+    fn get(&self, key: &Key) -> Option<&Arc<dyn AnyEntry>> {
         self.namespaces.get(&key.namespace)?.get(&key.name)
     }
 
     /// The key as it stands in the map and what stood there; `None` when that is of the same revision.
-    fn put(&mut self, entry: &Arc<Entry<P>>) -> Option<(Key, Option<Arc<Entry<P>>>)> {
-        let Header { namespace, name, .. } = entry.object.header();
+    fn put(&mut self, entry: Arc<dyn AnyEntry>) -> Option<(Key, Option<Arc<dyn AnyEntry>>)> {
+        let Header { namespace, name, .. } = entry.object().header();
         let known = self.namespaces.get_key_value(&**namespace).map(|(known, _)| known.clone());
         let namespace = known.unwrap_or_else(|| Arc::from(&**namespace));
         match self.namespaces.entry(namespace.clone()).or_default().entry(Arc::from(&**name)) {
-            MapEntry::Occupied(there) if there.get().object.revision() == entry.object.revision() => None,
+            MapEntry::Occupied(there) if there.get().object().revision() == entry.object().revision() => None,
             MapEntry::Occupied(mut there) => {
                 let key = Key { namespace, name: there.key().clone() };
-                Some((key, Some(there.insert(entry.clone()))))
+                Some((key, Some(there.insert(entry))))
             }
             MapEntry::Vacant(free) => {
                 let key = Key { namespace, name: free.key().clone() };
-                free.insert(entry.clone());
+                free.insert(entry);
                 Some((key, None))
             }
         }
     }
 
-    fn remove(&mut self, key: &Key) -> Option<(Key, Arc<Entry<P>>)> {
+    fn remove(&mut self, key: &Key) -> Option<(Key, Arc<dyn AnyEntry>)> {
         let names = self.namespaces.get_mut(&key.namespace)?;
         let (name, entry) = names.remove_entry(&key.name)?;
         if names.is_empty() {
@@ -516,8 +535,8 @@ impl<P> State<P> {
         Some((Key { namespace: key.namespace.clone(), name }, entry))
     }
 
-    fn index(&mut self, key: &Key, before: Option<&Entry<P>>, after: Option<&Entry<P>>) {
-        for owner in before.iter().flat_map(|entry| entry.object.header().owner_references.iter()) {
+    fn index(&mut self, key: &Key, before: Option<&dyn AnyEntry>, after: Option<&dyn AnyEntry>) {
+        for owner in before.iter().flat_map(|entry| entry.object().header().owner_references.iter()) {
             if let Some(keys) = self.by_owner.get_mut(&*owner.uid) {
                 keys.remove(key);
                 if keys.is_empty() {
@@ -525,7 +544,7 @@ impl<P> State<P> {
                 }
             }
         }
-        for owner in after.iter().flat_map(|entry| entry.object.header().owner_references.iter()) {
+        for owner in after.iter().flat_map(|entry| entry.object().header().owner_references.iter()) {
             self.by_owner.entry(Box::from(&*owner.uid)).or_default().insert(key.clone());
         }
     }
