@@ -7,6 +7,7 @@
 pub mod cidr;
 pub mod clock;
 pub mod codec;
+pub mod collect;
 pub mod cron;
 pub mod duration;
 pub mod env;

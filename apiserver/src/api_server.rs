@@ -6,7 +6,7 @@ use std::{
 };
 
 use axum::{Router, body::Body, response::IntoResponse};
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt as _, Stream, StreamExt};
 use http::Request;
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
@@ -146,7 +146,7 @@ fn start(store: Store, config: Config, admission: Option<AdmissionOptions>) -> R
     }));
     for (at, (kind, plural)) in ROLE_KINDS.into_iter().enumerate() {
         if let Some(events) = server.local_source(RBAC, "v1", plural) {
-            server.0.tasks.spawn(feed_roles(server.clone(), at, kind, events));
+            server.0.tasks.spawn(feed_roles(server.clone(), at, kind, events).boxed());
         }
     }
     spawn_tasks(&server);
@@ -154,20 +154,20 @@ fn start(store: Store, config: Config, admission: Option<AdmissionOptions>) -> R
 }
 
 fn spawn_tasks(server: &ApiServer) {
-    server.0.tasks.spawn(server.0.watches.clone().run(server.0.storage.store().clone()));
-    server.0.tasks.spawn(server.0.authorizer.node.clone().follow(server.0.shutdown.clone()));
-    server.0.tasks.spawn(follow_revocations(server.0.clone()));
-    server.0.tasks.spawn(heartbeats::store_while_watched(server.0.clone()));
+    server.0.tasks.spawn(server.0.watches.clone().run(server.0.storage.store().clone()).boxed());
+    server.0.tasks.spawn(server.0.authorizer.node.clone().follow(server.0.shutdown.clone()).boxed());
+    server.0.tasks.spawn(follow_revocations(server.0.clone()).boxed());
+    server.0.tasks.spawn(heartbeats::store_while_watched(server.0.clone()).boxed());
     for kind in ObjectKind::ALL {
-        server.0.tasks.spawn(crate::controllers::flow_control::follow(server.0.clone(), kind));
+        server.0.tasks.spawn(crate::controllers::flow_control::follow(server.0.clone(), kind).boxed());
     }
-    server.0.tasks.spawn(crate::controllers::admission::follow(server.0.clone()));
-    server.0.tasks.spawn(crate::controllers::policy_status::run(server.0.clone()));
-    server.0.tasks.spawn(crate::controllers::revoked_nodes::run(server.0.clone()));
-    server.0.tasks.spawn(bootstrap::run(server.0.clone()));
-    server.0.tasks.spawn(crd_registry::follow(server.0.clone()));
-    server.0.tasks.spawn(crd::run(server.0.clone()));
-    server.0.tasks.spawn(crate::controllers::api_services::follow(server.0.clone()));
+    server.0.tasks.spawn(crate::controllers::admission::follow(server.0.clone()).boxed());
+    server.0.tasks.spawn(crate::controllers::policy_status::run(server.0.clone()).boxed());
+    server.0.tasks.spawn(crate::controllers::revoked_nodes::run(server.0.clone()).boxed());
+    server.0.tasks.spawn(bootstrap::run(server.0.clone()).boxed());
+    server.0.tasks.spawn(crd_registry::follow(server.0.clone()).boxed());
+    server.0.tasks.spawn(crd::run(server.0.clone()).boxed());
+    server.0.tasks.spawn(crate::controllers::api_services::follow(server.0.clone()).boxed());
 }
 
 async fn follow_revocations(server: Arc<Server>) {
@@ -238,13 +238,13 @@ impl ApiServer {
             server.hubs.space.set_limit(bytes / 16);
             let gauges = crate::memory::report::Gauges(server.memory.clone(), store.clone());
             server.registry.write().register_collector(Box::new(gauges));
-            server.tasks.spawn(crate::controllers::memory_budget::run(server.clone()));
+            server.tasks.spawn(crate::controllers::memory_budget::run(server.clone()).boxed());
         }
     }
 
     /// Runs StorageVersionMigrations whenever this master leads. As in Kubernetes, an API server alone does not.
     pub fn start_storage_version_migrator(&self) {
-        self.0.tasks.spawn(crate::controllers::storage_version_migration::run(self.0.clone()));
+        self.0.tasks.spawn(crate::controllers::storage_version_migration::run(self.0.clone()).boxed());
     }
 
     /// Makes the key that encrypts Secrets, where there is none yet: from then on the cluster has this master's master key.

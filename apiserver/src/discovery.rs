@@ -14,6 +14,7 @@ pub(crate) mod resource_metrics;
 use std::collections::BTreeMap;
 
 use api::kind::{Kind, Scope};
+use apimachinery::collect::CollectMap as _;
 use axum::body::Body;
 use axum::response::Response;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -143,7 +144,7 @@ impl Documents {
         paths.dedup();
         let root = json!({ "paths": paths });
         plain.insert(String::new(), root);
-        let plain = plain.into_iter().map(|(path, value)| (path, Document::new(value.to_string()))).collect();
+        let plain = plain.into_iter().map(|(path, value)| (path, Document::new(value.to_string()))).collect_map();
         let mut aggregated = BTreeMap::new();
         for (version, _) in AGGREGATED_VERSIONS {
             for path in ["/api", "/apis"] {

@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 
+use apimachinery::collect::CollectMap as _;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
@@ -206,7 +207,7 @@ impl Table {
         schemas.sort_by(|a, b| (a.precedence, &a.name).cmp(&(b.precedence, &b.name)));
         let fallback = schemas.iter().find(|schema| schema.name == defaults::CATCH_ALL).cloned();
         let fallback = fallback.expect("the mandatory objects are built in, and validation fixes their spec");
-        Self { schemas, fallback, levels: levels.into_iter().map(|(name, (level, _))| (name, level)).collect() }
+        Self { schemas, fallback, levels: levels.into_iter().map(|(name, (level, _))| (name, level)).collect_map() }
     }
 }
 

@@ -8,6 +8,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use api::{Object, kind::Kind, managed_fields};
+use apimachinery::collect::CollectMap as _;
 use bytes::Bytes;
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -101,7 +102,7 @@ pub(crate) fn all(storage: &Storage, view: &View, namespace: &str) -> Result<Vec
 
 /// Counts again what is used of what a quota limits, in a view.
 pub(crate) fn count(storage: &Storage, view: &View, namespace: &str, quota: &Quota) -> Result<Amounts> {
-    let mut used: Amounts = quota.hard().into_keys().map(|name| (name, resource_list::nothing())).collect();
+    let mut used: Amounts = quota.hard().into_keys().map(|name| (name, resource_list::nothing())).collect_map();
     for resource in storage.resources().iter() {
         if counts(resource.kind) && used.keys().any(|name| usage::concerns(resource.kind, name)) {
             count_one(storage, view, namespace, &resource, quota, &mut used)?;
@@ -154,7 +155,10 @@ pub(crate) fn used_by(storage: &Storage, namespace: &str, kind: &Kind, object: &
 
 /// What of `more` stands in `limited`.
 pub(crate) fn only(more: &Amounts, limited: &Amounts) -> Amounts {
-    more.iter().filter(|(name, _)| limited.contains_key(*name)).map(|(name, amount)| (name.clone(), *amount)).collect()
+    more.iter()
+        .filter(|(name, _)| limited.contains_key(*name))
+        .map(|(name, amount)| (name.clone(), *amount))
+        .collect_map()
 }
 
 /// Writers of one master take turns in a namespace that has quotas, so that they do not overtake each other all the time.

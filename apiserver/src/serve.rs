@@ -19,7 +19,10 @@ use axum::{
     body::Body,
     response::{IntoResponse, Response},
 };
-use futures_util::future::{BoxFuture, Either};
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, Either},
+};
 use http::StatusCode;
 use http_body_util::BodyExt;
 use hyper::{Request, body::Incoming};
@@ -114,7 +117,7 @@ pub async fn serve(
             accepted = accept(&port, &table) => accepted,
         };
         let Some(socket) = accepted else { continue };
-        connections.spawn(connection(socket, acceptor.clone(), router.clone(), shutdown.clone()));
+        connections.spawn(connection(socket, acceptor.clone(), router.clone(), shutdown.clone()).boxed());
     }
     drop(port);
     connections.close();

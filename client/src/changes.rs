@@ -77,7 +77,7 @@ fn decode<K: Watched>(object: &StoredObject) -> Option<K> {
 fn decode_or_placeholder<K: Watched>(object: &StoredObject) -> Option<K> {
     decode(object).or_else(|| {
         let metadata = readable::identity(&object.json_with_revision());
-        serde_json::from_value(serde_json::json!({ "metadata": metadata })).ok()
+        crate::decoders::from_value(&serde_json::json!({ "metadata": metadata })).ok()
     })
 }
 

@@ -101,7 +101,7 @@ pub fn inline_volume(volume: &Volume, pod_namespace: &str) -> Option<Result<Pers
 }
 
 fn typed(volume: Value) -> Result<PersistentVolume, String> {
-    serde_json::from_value(volume).map_err(|error| error.to_string())
+    crate::decoders::from_value(&volume).map_err(|error| error.to_string())
 }
 
 fn text(value: &Value) -> &str {

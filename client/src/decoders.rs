@@ -1,7 +1,7 @@
 //! Decoders that are not generic, so that each is compiled once, here.
 //!
 //! A generic decoder is compiled again in every crate that calls it, at that crate's optimisation level, and those of the
-//! API types are very large. A crate at level 0 or 1 reuses the instances of this crate, also when it calls
+//! API types are very large. A crate at level 0 or `s` reuses the instances of this crate, also when it calls
 //! [`crate::cache::decode`] or [`crate::readable::decode`]; a crate at a higher level has to call these functions.
 
 use apimachinery::stored::StoredObject;
@@ -36,6 +36,11 @@ decoders! {
     device_taint_rule: DeviceTaintRule,
     resource_claim: ResourceClaim,
     resource_slice: ResourceSlice,
+}
+
+/// As [`serde_json::from_value`], but with the decoder for bytes, which the kinds above have already.
+pub fn from_value<T: serde::de::DeserializeOwned>(value: &serde_json::Value) -> Result<T, serde_json::Error> {
+    serde_json::from_slice(&serde_json::to_vec(value)?)
 }
 
 /// A YAML document of any form, or what is wrong with it.

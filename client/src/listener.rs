@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, Id, JoinSet};
 
@@ -92,7 +93,7 @@ impl Listener {
             return tracing::debug!(%error, "a client disconnected immediately");
         }
         let trust = Trust::default();
-        let task = self.tasks.spawn(serve(stream, trust.clone()));
+        let task = self.tasks.spawn(serve(stream, trust.clone()).boxed());
         self.accepted += 1;
         self.open.insert(task.id(), Open { peer: peer.ip(), number: self.accepted, trust, task });
     }

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use http::HeaderValue;
 use hyper::body::Incoming;
 use parking_lot::{Mutex, RwLock};
@@ -245,9 +246,9 @@ impl Masters {
     /// Runs a task that ends with the shutdown token at the latest.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let shutdown = self.shared.shutdown.clone();
-        self.shared.tasks.spawn(async move {
+        self.shared.tasks.spawn(FutureExt::boxed(async move {
             tokio::select! { () = task => {}, () = shutdown.cancelled() => {} }
-        });
+        }));
     }
 
     /// The listed masters are now these and the seeds.

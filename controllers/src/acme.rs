@@ -12,6 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use apimachinery::collect::CollectMap as _;
 use client::{Key, panics};
 use k8s_openapi::api::core::v1::{ObjectReference, Secret};
 
@@ -128,7 +129,7 @@ fn ledgers(caches: &Caches, errors: &WriteErrors, requesters: &mut [Requester]) 
             requester.notices.add(Reason::Failed, why.clone());
         }
     }
-    all.into_iter().filter_map(|(namespace, read)| Some((namespace.clone(), read.ok()?))).collect()
+    all.into_iter().filter_map(|(namespace, read)| Some((namespace.clone(), read.ok()?))).collect_map()
 }
 
 impl Survey {

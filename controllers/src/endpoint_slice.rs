@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use apimachinery::collect::CollectMap as _;
 use client::Key;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -218,7 +219,7 @@ fn zone(node: &Cached) -> Option<&str> {
 /// The zones of the nodes of these pods.
 fn zones(caches: &Caches, pods: &[Pod]) -> BTreeMap<String, String> {
     let zone_of = |name: &str| Some((name.to_owned(), zone(&caches.get(&NODES, &Key::new("", name))?)?.to_owned()));
-    pods.iter().filter_map(|pod| pod.spec.as_ref()?.node_name.as_deref()).filter_map(zone_of).collect()
+    pods.iter().filter_map(|pod| pod.spec.as_ref()?.node_name.as_deref()).filter_map(zone_of).collect_map()
 }
 
 /// A slice that someone changed or deleted wakes its Service.

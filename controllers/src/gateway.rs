@@ -10,6 +10,7 @@ use ::ingress::translation::gateway::{
     ReferenceGrant, Route, Translation,
 };
 use ::ingress::translation::{Metadata, Reference};
+use apimachinery::collect::CollectMap as _;
 use client::built_in::Component;
 use client::{Key, Resource};
 use serde::de::DeserializeOwned;
@@ -344,7 +345,7 @@ impl Objects<Route> {
         let mut routes = Self { objects: Vec::new(), resources: Vec::new() };
         for (plural, kind) in ROUTES {
             let found = terms.iter().flat_map(|term| entries(caches, plural, Some(term)));
-            let distinct: BTreeMap<Key, Cached> = found.map(|entry| (Key::of(&entry.object), entry)).collect();
+            let distinct: BTreeMap<Key, Cached> = found.map(|entry| (Key::of(&entry.object), entry)).collect_map();
             let Self { objects, resources } = Self::of(caches, plural, distinct.into_values());
             routes.objects.extend(objects.into_iter().map(|mut route| {
                 kind.clone_into(&mut route.kind);

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use apimachinery::collect::CollectMap as _;
 use client::Key;
 use client::built_in::Component;
 use client::load_balancer::{self as status, CONDITION, POOL_ADDRESS};
@@ -112,7 +113,8 @@ fn unavailable(caches: &Caches, others: &[&Service]) -> BTreeMap<IpAddr, String>
     let nodes = caches.of(&NODES).terms_after(NODE_ADDRESS);
     let masters = endpoints(caches, &Key::new("default", "kubernetes")).into_iter().flat_map(|it| it.addresses);
     let machines = nodes.into_iter().chain(masters).filter_map(|address| address.parse::<IpAddr>().ok());
-    let mut used: BTreeMap<IpAddr, String> = machines.map(|it| (it, "a machine of the cluster".to_owned())).collect();
+    let mut used: BTreeMap<IpAddr, String> =
+        machines.map(|it| (it, "a machine of the cluster".to_owned())).collect_map();
     for service in others {
         used.extend(status::addresses(service).into_iter().map(|it| (it, format!("Service {}", key(service)))));
     }

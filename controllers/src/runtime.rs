@@ -13,6 +13,7 @@ use std::time::Duration;
 use apimachinery::env::{Planted, Surroundings};
 use client::cache::BOOKMARK_TIMEOUT;
 use client::{EventRecorder, Key, Resource, Source};
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -95,9 +96,9 @@ fn boxed(config: Config, options: Options, shutdown: CancellationToken) -> Pin<B
 async fn run_until(config: Config, options: Options, shutdown: CancellationToken) {
     let caches = Caches::new().with_options(options);
     let mut feeds = JoinSet::new();
-    feeds.spawn(caches.clone().run(config.source.clone(), config.reader.clone(), shutdown.clone()));
+    feeds.spawn(caches.clone().run(config.source.clone(), config.reader.clone(), shutdown.clone()).boxed());
     if let Some(quorum) = caches.options().quorum.clone() {
-        feeds.spawn(note_first_quorum(caches.clone(), quorum, shutdown.clone()));
+        feeds.spawn(note_first_quorum(caches.clone(), quorum, shutdown.clone()).boxed());
     }
     let mut leadership = config.leadership.clone();
     loop {
@@ -144,29 +145,32 @@ async fn act(config: &Config, caches: &Caches, term: u64) {
         Acting { caches: caches.clone(), settings, surroundings, client: client.clone(), watching_since, began_at };
     let acting = Arc::new(acting);
     let mut tasks = JoinSet::new();
-    tasks.spawn(watch_the_clock(acting.clone(), caches.options().quorum.clone()));
+    tasks.spawn(watch_the_clock(acting.clone(), caches.options().quorum.clone()).boxed());
     let (recorder, writer) = EventRecorder::new(IDENTITY.component, &config.host);
-    tasks.spawn(writer.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()));
-    tasks.spawn(client::readable::record_events(recorder));
+    tasks
+        .spawn(writer.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()).boxed());
+    tasks.spawn(client::readable::record_events(recorder).boxed());
     let _leading = metrics::lead();
     let (recorder, writer) = EventRecorder::new(autoscaler::COMPONENT, &config.host);
-    tasks.spawn(writer.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()));
-    tasks.spawn(autoscaler::run(acting.clone(), recorder));
+    tasks
+        .spawn(writer.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()).boxed());
+    tasks.spawn(autoscaler::run(acting.clone(), recorder).boxed());
     let (recorder, writer) = EventRecorder::new(acme::COMPONENT, &config.host);
-    tasks.spawn(writer.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()));
-    tasks.spawn(acme::run(acting.clone(), caches.options().acme.clone(), recorder));
+    tasks
+        .spawn(writer.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()).boxed());
+    tasks.spawn(acme::run(acting.clone(), caches.options().acme.clone(), recorder).boxed());
     let mut queues = Vec::new();
     for controller in ALL {
         let (recorder, writer) = EventRecorder::new(controller.component, &config.host);
         let writer = writer.surrounded_by(config.surroundings.clone());
-        tasks.spawn(writer.run(client.clone(), CancellationToken::new()));
+        tasks.spawn(writer.run(client.clone(), CancellationToken::new()).boxed());
         let queue = worker::queue(controller);
         let runner = worker::Runner::new(controller, acting.clone(), queue.clone(), recorder);
-        tasks.spawn(runner.run());
+        tasks.spawn(runner.run().boxed());
         queues.push((*controller, queue));
     }
-    tasks.spawn(routes::run(caches.clone(), queues));
-    tasks.spawn(wait_for_higher_feature_level(caches.clone()));
+    tasks.spawn(routes::run(caches.clone(), queues).boxed());
+    tasks.spawn(wait_for_higher_feature_level(caches.clone()).boxed());
     if let Some(Err(error)) = tasks.join_next().await {
         tracing::error!(%error, "a controller failed; restarting all controllers");
     }

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use apimachinery::collect::CollectMap as _;
 use client::Key;
 use client::matching::label_selector;
 use jiff::Timestamp;
@@ -125,10 +126,11 @@ impl<'a> Set<'a> {
         let start = spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).unwrap_or_default();
         let range = i64::from(start)..i64::from(start) + i64::from(spec.replicas.unwrap_or(1).max(0));
         let ordinal = |pod: &PodView<'_>| identity::ordinal(name(view.stateful_set), &pod.object.header().name);
-        let by_ordinal = |pods: &[PodView<'a>]| pods.iter().filter_map(|pod| Some((ordinal(pod)?, *pod))).collect();
+        let by_ordinal = |pods: &[PodView<'a>]| pods.iter().filter_map(|pod| Some((ordinal(pod)?, *pod))).collect_map();
         let pods: BTreeMap<i64, PodView<'a>> = by_ordinal(own);
         let taken = view.pods.iter().filter_map(ordinal).filter(|ordinal| !pods.contains_key(ordinal)).collect();
-        let claims = view.claims.iter().filter_map(|claim| Some((claim.metadata.name.as_deref()?, claim))).collect();
+        let claims =
+            view.claims.iter().filter_map(|claim| Some((claim.metadata.name.as_deref()?, claim))).collect_map();
         Self { view, revisions, pods, claims, taken, range }
     }
 

@@ -49,6 +49,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use futures_util::FutureExt as _;
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use tokio::{net::TcpStream, sync::Semaphore};
@@ -180,7 +181,7 @@ impl Proxy {
             proxy_protocol_from: options.proxy_protocol_from,
         });
         let closing = CancellationToken::new();
-        tokio::spawn(closing.clone().run_until_cancelled_owned(admin::serve(admin, Arc::clone(&shared))));
+        tokio::spawn(closing.clone().run_until_cancelled_owned(admin::serve(admin, Arc::clone(&shared))).boxed());
         Ok(Self {
             shared,
             state: Mutex::default(),

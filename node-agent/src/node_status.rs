@@ -107,7 +107,7 @@ pub(crate) async fn try_register(inputs: &Inputs) -> Result<String, kube::Error>
         None => {
             let metadata = json!({ "name": config.node_name, "labels": labels, "annotations": annotations });
             let object = json!({ "metadata": metadata, "spec": { "taints": taints } });
-            let mut node: Node = serde_json::from_value(object).map_err(kube::Error::SerdeError)?;
+            let mut node: Node = client::decoders::from_value(&object).map_err(kube::Error::SerdeError)?;
             inputs.cloud.prepare(&mut node);
             node.status =
                 Some(status(inputs, &NodeStatus::default(), &Readiness::starting(), apimachinery::clock::now()));
@@ -340,7 +340,7 @@ fn status(inputs: &Inputs, old: &NodeStatus, readiness: &Readiness, now: Timesta
         "nodeInfo": system::info(),
         "runtimeHandlers": handlers(inputs),
     });
-    let mut status: NodeStatus = serde_json::from_value(said).unwrap_or_default();
+    let mut status: NodeStatus = client::decoders::from_value(&said).unwrap_or_default();
     keep_extended_resources(old, &mut status);
     inputs.devices.report(old, &mut status);
     // Addresses of other types belong to whoever added them.

@@ -124,8 +124,8 @@ impl Server {
         let tunnelled = accept.clone();
         let tunnelled: Arc<client::tunnel::Accept> =
             Arc::new(move |stream: Box<dyn Socket>| tunnelled(stream, Trust::default()));
-        let _tunnels =
-            masters.map(|masters| AbortOnDropHandle::new(tokio::spawn(tunnels::keep(masters, node_ip, tunnelled))));
+        let _tunnels = masters
+            .map(|masters| AbortOnDropHandle::new(tokio::spawn(tunnels::keep(masters, node_ip, tunnelled).boxed())));
         let direct = move |stream: TcpStream, trust: Trust| accept(Box::new(stream), trust);
         let mut listener = Listener::new(listener, UNTRUSTED_MAX, TRUSTED_MAX);
         while shutdown.run_until_cancelled(listener.step(&direct)).await.is_some() {}

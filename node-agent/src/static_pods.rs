@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::collect::CollectMap as _;
 use client::EventRecorder;
 use client::changes::Change;
 use client::event_recorder::{Note, Severity, node_reference};
@@ -115,7 +116,7 @@ impl StaticPods {
         if !problems.is_empty() {
             let earlier = inputs.checkpoint.pods().await.into_iter().filter(|pod| is_static(uid(pod)));
             (pods, problems) =
-                reader.read(&directory, &earlier.map(|pod| (uid(&pod).to_owned(), Arc::new(pod))).collect());
+                reader.read(&directory, &earlier.map(|pod| (uid(&pod).to_owned(), Arc::new(pod))).collect_map());
         }
         loop {
             self.wanted.send_replace(Some(pods.clone()));

@@ -26,6 +26,7 @@ use axum::Router;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::routing::{any, get};
+use futures_util::FutureExt;
 use node_agent_runtime::runtime::{ContainerState, Runtime};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -92,12 +93,12 @@ impl Streaming {
             return Err(Refusal(StatusCode::TOO_MANY_REQUESTS, "too many streaming sessions".to_owned()));
         }
         let stop = self.stop.clone();
-        self.sessions.spawn(async move {
+        self.sessions.spawn(FutureExt::boxed(async move {
             tokio::select! {
                 () = session => {}
                 () = stop.cancelled() => {}
             }
-        });
+        }));
         Ok(())
     }
 

@@ -369,6 +369,8 @@ fn fs_group(pod: &Pod) -> Result<Option<u32>, VolumeError> {
 async fn blocking<T: Send + 'static>(
     f: impl FnOnce() -> Result<T, VolumeError> + Send + 'static,
 ) -> Result<T, VolumeError> {
+    // Boxed, so that tokio's task code is compiled for each type of result, and not for each caller.
+    let f: Box<dyn FnOnce() -> _ + Send> = Box::new(f);
     match tokio::task::spawn_blocking(f).await {
         Ok(result) => result,
         Err(error) => Err(VolumeError::Unmet(format!("the volume task ended early: {error}"))),

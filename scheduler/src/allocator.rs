@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use apimachinery::collect::CollectMap as _;
 use cel::device::Selector;
 use client::resource_claims::{rule_selects, tolerates};
 use k8s_openapi::api::resource::v1::DeviceTaint;
@@ -147,7 +148,7 @@ impl<'a> Allocator<'a> {
     /// What allocated devices leave of a pool's counters, whichever node they are on.
     fn counters_left<'p>(&self, pool: &'p Pool) -> Result<BTreeMap<&'p str, i128>, Stop> {
         let all = pool.slices.iter().flat_map(|slice| &slice.counters);
-        let mut left: BTreeMap<&str, i128> = all.map(|(name, amount)| (name.as_str(), *amount)).collect();
+        let mut left: BTreeMap<&str, i128> = all.map(|(name, amount)| (name.as_str(), *amount)).collect_map();
         self.spend(left.len())?;
         for device in pool.slices.iter().flat_map(|slice| &slice.devices).filter(|device| !device.counters.is_empty()) {
             if self.devices.use_of(&device.id).is_some() {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::collect::CollectMap as _;
 use apimachinery::pod_resources::at_most;
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -74,7 +75,7 @@ impl Resources {
         if other.others.is_empty() {
             return;
         }
-        let mut others: BTreeMap<Box<str>, i64> = std::mem::take(&mut self.others).into_iter().collect();
+        let mut others: BTreeMap<Box<str>, i64> = std::mem::take(&mut self.others).into_iter().collect_map();
         for (name, amount) in &other.others {
             let present = others.entry(name.clone()).or_default();
             *present = with(*present, *amount);

@@ -12,6 +12,7 @@ use apimachinery::env::{Defect, Planted, Surroundings};
 use client::event_recorder::{Note, Severity};
 use client::kube_client::retry_after;
 use client::{EventRecorder, Key, Source, panics};
+use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -159,21 +160,22 @@ async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
     let (mut background, mut recorders) = (JoinSet::new(), BTreeMap::new());
     for profile in &shared.configuration.profiles {
         let (recorder, events) = EventRecorder::new(&profile.name, &config.host);
-        background
-            .spawn(events.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()));
+        background.spawn(
+            events.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()).boxed(),
+        );
         recorders.insert(profile.name.as_str().into(), recorder);
     }
     shared.state.lock().snapshot.devices.stale = !has_devices;
     if !has_devices {
-        background.spawn(list_devices(shared.clone()));
+        background.spawn(list_devices(shared.clone()).boxed());
     }
     let writer = Arc::new(Writer { shared: shared.clone(), client, recorders });
-    background.spawn(evictions::rebalance(writer.clone()));
+    background.spawn(evictions::rebalance(writer.clone()).boxed());
     let mut writes = JoinSet::new();
     let spared = take_over(&mut shared.state.lock(), &shared.caches);
     for key in spared {
         let writer = writer.clone();
-        writes.spawn(async move { writer.reprieve(&key).await });
+        writes.spawn(async move { writer.reprieve(&key).await }.boxed());
     }
     loop {
         while writes.len() < BINDINGS_MAX {
@@ -186,7 +188,7 @@ async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
             if took > SLOW_CYCLE {
                 shared.state.lock().queue.pause(&job.queued.key.namespace, Instant::now() + took.min(REST_MAX));
             }
-            writes.spawn(writer.clone().carry_out(job, verdict));
+            writes.spawn(writer.clone().carry_out(job, verdict).boxed());
         }
         metrics::set_pending(shared.state.lock().queue.lengths());
         // While no write can start, a pod whose back-off has ended is no reason to wake.

@@ -104,6 +104,8 @@ impl World {
 impl Threads {
     /// Runs what blocks.
     pub(crate) async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+        // Boxed, so that tokio's task code is compiled for each type of result, and not for each caller.
+        let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
         match self {
             Self::System => tokio::task::spawn_blocking(work).await.map_err(io::Error::other),
             Self::None => Ok(work()),

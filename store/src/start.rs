@@ -4,6 +4,7 @@ pub(crate) mod consensus_thread;
 
 use std::{collections::BTreeMap, pin::Pin, sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use openraft::rt::watch::WatchReceiver as _;
 use proto::raftpb::{raft_server::RaftServer, reads_server::ReadsServer};
 use tokio::{
@@ -103,10 +104,10 @@ async fn start(config: Config) -> Result<Store, StartError> {
     let store = thread.run(starting).await.map_err(did_not_start)??;
     let over = store.inner.over.clone();
     // The thread goes with the member, or with the runtime that serves its clients.
-    tokio::spawn(async move {
+    tokio::spawn(FutureExt::boxed(async move {
         over.cancelled().await;
         drop(thread);
-    });
+    }));
     Ok(store)
 }
 

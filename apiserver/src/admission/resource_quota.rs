@@ -4,6 +4,7 @@ use api::{
     Object,
     status::{Grouped, Status},
 };
+use apimachinery::collect::CollectMap as _;
 
 use super::{Change, Operation};
 use crate::{
@@ -59,7 +60,7 @@ pub(crate) async fn charge(change: &Change<'_>, turns: &Turns, object: &Object, 
                     &all.iter()
                         .filter(|(name, _)| exceeded(name))
                         .map(|(name, amount)| (name.clone(), *amount))
-                        .collect(),
+                        .collect_map(),
                 )
             };
             let (name, requested, used, limited) = (&quota.name, of(&more), of(&booked), of(&hard));

@@ -8,6 +8,7 @@ use axum::{
     middleware::{self, Next},
     response::{IntoResponse as _, Response},
 };
+use futures_util::FutureExt as _;
 use http::HeaderValue;
 
 use super::ApiServer;
@@ -92,7 +93,7 @@ impl ApiServer {
     }
 
     fn spawn_until_shutdown(&self, work: impl Future<Output = ()> + Send + 'static) {
-        self.0.tasks.spawn(self.0.shutdown.clone().run_until_cancelled_owned(work));
+        self.0.tasks.spawn(self.0.shutdown.clone().run_until_cancelled_owned(work).boxed());
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use api::status::Status;
+use apimachinery::collect::CollectMap as _;
 use http::{HeaderMap, header, request::Parts};
 use serde::Serialize;
 use serde_json::{Value, json, value::RawValue};
@@ -120,7 +121,7 @@ fn object_ref(info: &RequestInfo) -> BTreeMap<&'static str, String> {
         ("apiVersion", &info.version),
         ("subresource", &info.subresource),
     ];
-    fields.into_iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (name, value.clone())).collect()
+    fields.into_iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (name, value.clone())).collect_map()
 }
 
 /// The connection's address is last: the client may have made up the others.

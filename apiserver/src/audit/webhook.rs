@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use prometheus_client::metrics::counter::Counter;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
@@ -113,7 +114,7 @@ impl Webhook {
     pub(super) fn start(remote: Arc<Remote>, options: &AuditWebhookOptions, lost: Counter) -> Self {
         let ((queue, entries), is_failing) = (mpsc::channel(options.buffer_size), Arc::new(AtomicBool::new(false)));
         let sender = Sender { remote, options: options.clone(), is_failing: is_failing.clone(), lost: lost.clone() };
-        tokio::spawn(sender.run(entries));
+        tokio::spawn(sender.run(entries).boxed());
         Self { queue, room: Arc::new(Semaphore::new(QUEUE_BYTES as usize)), mode: options.mode, is_failing, lost }
     }
 

@@ -5,6 +5,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
+use futures_util::FutureExt as _;
 use serde_json::Value;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -117,7 +118,7 @@ impl Issuers {
     pub(crate) fn started(mut self) -> Self {
         for issuer in self.all.iter_mut().filter(|issuer| issuer.task.is_none()) {
             let keys = issuer.keys.clone();
-            let task = tokio::spawn(async move { keys.keep_current().await });
+            let task = tokio::spawn(async move { keys.keep_current().await }.boxed());
             issuer.task = Some(Arc::new(AbortOnDropHandle::new(task)));
         }
         self

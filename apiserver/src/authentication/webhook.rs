@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use apimachinery::collect::CollectMap as _;
 use prometheus_client::{
     metrics::{counter::Counter, family::Family},
     registry::Registry,
@@ -61,7 +62,7 @@ impl From<TokenStatus> for Reviewed {
             return Self(Err(error.unwrap_or_else(|| TokenError::Foreign.to_string())));
         }
         let User { username, uid, groups, extra } = status.user.unwrap_or_default();
-        let extra = extra.into_iter().flatten().map(|(key, values)| (key, values.unwrap_or_default())).collect();
+        let extra = extra.into_iter().flatten().map(|(key, values)| (key, values.unwrap_or_default())).collect_map();
         let (name, uid, groups) = (username.unwrap_or_default(), uid.unwrap_or_default(), groups.unwrap_or_default());
         if name.is_empty() || is_reserved(&name) {
             return Self(Err(format!("the webhook gives the user name {name:?}, which is empty or reserved")));

@@ -9,7 +9,8 @@ use std::{
 };
 
 use api::{apiregistration::v1::api_service::KIND, stored::StoredObject};
-use futures_util::StreamExt;
+use apimachinery::collect::CollectMap as _;
+use futures_util::{FutureExt as _, StreamExt};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::{sync::Notify, time::Instant};
@@ -52,7 +53,9 @@ pub(crate) async fn follow(server: Arc<Server>) {
         };
         match &event {
             Some(SourceEvent::Applied(object)) => registered.extend(read(object)),
-            Some(SourceEvent::Reset(objects, _)) => registered = objects.iter().filter_map(|one| read(one)).collect(),
+            Some(SourceEvent::Reset(objects, _)) => {
+                registered = objects.iter().filter_map(|one| read(one)).collect_map()
+            }
             Some(SourceEvent::Deleted(..)) | None => {}
         }
         update(&server, &registered, written, event.is_none());
@@ -95,7 +98,7 @@ fn update(server: &Arc<Server>, registered: &Registered, written: Option<&str>, 
     before.iter().filter(|(name, old)| !is_kept(name, old)).for_each(|(_, old)| old.retired.cancel());
     server.aggregation.backends.store(Arc::new(backends));
     for backend in fresh {
-        server.tasks.spawn(check::run(server.clone(), backend));
+        server.tasks.spawn(check::run(server.clone(), backend).boxed());
     }
     publish(server);
 }

@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use apimachinery::collect::CollectMap as _;
 use apimachinery::node_network::{self, RECORD, REPORT};
 use bytes::Bytes;
 use http::{Method, StatusCode};
@@ -43,7 +44,7 @@ async fn follow(storage: &Storage, writer: &Writer) -> store::Error {
     let mut changes = storage.store().watch(range);
     // The rows to look at, and how many more times.
     let mut due: BTreeMap<Bytes, u32> = match storage.view().prefix(prefix.as_bytes(), b"", usize::MAX, 0) {
-        Ok(page) => page.kvs.into_iter().map(|row| (row.key, LOOKS_AT_START)).collect(),
+        Ok(page) => page.kvs.into_iter().map(|row| (row.key, LOOKS_AT_START)).collect_map(),
         Err(error) => return error,
     };
     let mut next = Instant::now();

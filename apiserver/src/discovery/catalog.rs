@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use api::kind::{self, Kind};
+use apimachinery::collect::CollectMap as _;
 
 use crate::{
     config::runtime_config::RuntimeConfig,
@@ -66,7 +67,7 @@ impl Catalog {
                 former.filter(|former| former.same_version(&catalog, key)).and_then(|former| former.v3.get(&key));
             (key, known.cloned().unwrap_or_default())
         };
-        catalog.v3 = versions.map(document).collect();
+        catalog.v3 = versions.map(document).collect_map();
         catalog
     }
 

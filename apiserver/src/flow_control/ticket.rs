@@ -10,7 +10,7 @@ use std::{
 use api::status::Status;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::{FutureExt, stream};
 use http::{StatusCode, Uri};
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Frame, SizeHint};
@@ -365,14 +365,14 @@ fn paced(flow_control: &FlowControl, owner: Owner, body: Body) -> Body {
 pub(super) fn close_unless_read(connection: &Arc<Connection>, bytes: usize) -> oneshot::Sender<()> {
     let ((read, is_read), connection) = (oneshot::channel(), Arc::downgrade(connection));
     let time = READ_TIME + Duration::from_secs(u64::try_from(bytes / SLOWEST_READER).unwrap_or_default());
-    tokio::spawn(async move {
+    tokio::spawn(FutureExt::boxed(async move {
         if timeout(time, is_read).await.is_err()
             && let Some(connection) = connection.upgrade()
         {
             tracing::debug!(bytes, "closing a connection whose client does not read a response");
             connection.close();
         }
-    });
+    }));
     read
 }
 

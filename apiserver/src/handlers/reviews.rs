@@ -1,11 +1,10 @@
 //! Token and access reviews. They are evaluated on creation and never stored.
 
-use std::collections::BTreeMap;
-
 use api::{
     Map, Node, Object,
     status::{Grouped, Status},
 };
+use apimachinery::collect::CollectMap as _;
 use axum::{body::Body, response::Response};
 use http::StatusCode;
 
@@ -112,11 +111,7 @@ fn subject(review: &Object) -> UserInfo {
         name: review.str_at("spec.user").to_owned(),
         uid: review.str_at("spec.uid").to_owned(),
         groups: review.at("spec.groups").map(texts).unwrap_or_default(),
-        extra: extra
-            .into_iter()
-            .flat_map(Map::iter)
-            .map(|(key, value)| (key.to_owned(), texts(value)))
-            .collect::<BTreeMap<_, _>>(),
+        extra: extra.into_iter().flat_map(Map::iter).map(|(key, value)| (key.to_owned(), texts(value))).collect_map(),
     }
 }
 

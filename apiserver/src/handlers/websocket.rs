@@ -8,7 +8,7 @@ use api::status::Status;
 use axum::{body::Body, response::Response};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use futures_util::{SinkExt, Stream, StreamExt};
+use futures_util::{FutureExt, SinkExt, Stream, StreamExt};
 use http::{HeaderValue, StatusCode, header};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -58,12 +58,12 @@ pub(crate) fn answer(
     if let Some(chosen) = upgrade::protocols(headers).next().and_then(|name| HeaderValue::from_str(name).ok()) {
         response.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, chosen);
     }
-    call.server.tasks.spawn(async move {
+    call.server.tasks.spawn(FutureExt::boxed(async move {
         let told = async { tell(TokioIo::new(client.await.map_err(io::Error::other)?), kind, messages).await };
         if let Err(error) = told.await {
             tracing::debug!(%error, "a WebSocket ended");
         }
-    });
+    }));
     Ok(response)
 }
 

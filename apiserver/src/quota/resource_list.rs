@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::{Map, Node, Object, pod_resources::at_most, quantity::Quantity};
+use apimachinery::collect::CollectMap as _;
 
 /// Quantities by resource name, in the order of the names.
 pub(crate) type Amounts = BTreeMap<String, Quantity>;
@@ -10,13 +11,13 @@ pub(crate) type Amounts = BTreeMap<String, Quantity>;
 /// The quantities of a map; what cannot be read counts as nothing, validation reports it.
 pub(crate) fn amounts(map: Option<&Node>) -> Amounts {
     let entries = map.and_then(Node::as_map).into_iter().flat_map(Map::iter);
-    entries.filter_map(|(name, text)| Some((name.to_owned(), text.as_str()?.parse().ok()?))).collect()
+    entries.filter_map(|(name, text)| Some((name.to_owned(), text.as_str()?.parse().ok()?))).collect_map()
 }
 
 /// The same from JSON.
 pub(crate) fn from_json(map: &serde_json::Value) -> Amounts {
     let entries = map.as_object().into_iter().flatten();
-    entries.filter_map(|(name, text)| Some((name.clone(), text.as_str()?.parse().ok()?))).collect()
+    entries.filter_map(|(name, text)| Some((name.clone(), text.as_str()?.parse().ok()?))).collect_map()
 }
 
 /// Amounts as a node of the kind that holds them.
@@ -70,7 +71,7 @@ fn total(pod: &Object, list: &str, status: Option<&Node>) -> Amounts {
     let path = format!("resources.{list}");
     let statuses = |name| status.map_or(&[][..], |status| status.items_at(name));
     let statuses = statuses("containerStatuses").iter().chain(statuses("initContainerStatuses"));
-    let reported: BTreeMap<&str, &Node> = statuses.map(|status| (status.str_at("name"), status)).collect();
+    let reported: BTreeMap<&str, &Node> = statuses.map(|status| (status.str_at("name"), status)).collect_map();
     let of = |container: &Node| {
         let mut own = amounts(container.at(&path));
         raise(&mut own, &amounts(reported.get(container.str_at("name")).and_then(|status| status.at(&path))));

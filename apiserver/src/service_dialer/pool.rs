@@ -6,6 +6,7 @@ use std::{
 };
 
 use axum::body::Body;
+use futures_util::FutureExt;
 use hyper::client::conn::http1::SendRequest;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -117,13 +118,13 @@ impl Pool {
             return;
         }
         let pool = Arc::downgrade(self);
-        self.tasks.spawn(async move {
+        self.tasks.spawn(FutureExt::boxed(async move {
             if sender.ready().await.is_ok()
                 && let Some(pool) = pool.upgrade()
             {
                 pool.put(&endpoint, sender);
             }
-        });
+        }));
     }
 
     fn put(self: &Arc<Self>, endpoint: &Endpoint, sender: Sender) {
@@ -135,7 +136,7 @@ impl Pool {
         let Some(entry) = state.entry(endpoint).filter(|entry| entry.idle.len() < limit) else { return };
         entry.idle.push((sender, Instant::now()));
         if !std::mem::replace(&mut state.sweeping, true) {
-            self.tasks.spawn(sweep(Arc::downgrade(self), self.shutdown.clone()));
+            self.tasks.spawn(sweep(Arc::downgrade(self), self.shutdown.clone()).boxed());
         }
     }
 

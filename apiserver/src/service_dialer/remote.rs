@@ -4,6 +4,7 @@ use std::{net::IpAddr, path::Path, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use http::{HeaderValue, Request, StatusCode, header};
 use tokio_util::task::TaskTracker;
 
@@ -45,7 +46,7 @@ impl ServiceDialer {
         let shared = remote.clone();
         let reload = move |text: &str| link(text).map(|next| shared.0.store(Arc::new(next)));
         let follow = file::follow_with(path.to_owned(), text, kubeconfig::read, reload);
-        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(follow));
+        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(follow).boxed());
         Ok(remote)
     }
 

@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, de::DeserializeOwned};
@@ -163,7 +164,7 @@ impl<T: Outcome> Reviewer<T> {
         state.open_bytes += weight;
         state.open.insert(key, open.clone());
         let this = self.clone();
-        tokio::spawn(async move {
+        tokio::spawn(FutureExt::boxed(async move {
             let outcome = this.call(review).await;
             let mut state = this.state.lock();
             state.open.remove(&key);
@@ -173,7 +174,7 @@ impl<T: Outcome> Reviewer<T> {
                 cache.insert(key, outcome.clone(), bytes);
                 result.send_replace(Some(outcome));
             }
-        });
+        }));
         Ok(Begun::Open(open))
     }
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use api::stored::StoredObject;
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt as _, Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -49,7 +49,7 @@ impl Hubs {
         running.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
             let (hub, feed) =
                 Hub::new(self.storage.clone(), resource.clone(), self.space.clone(), self.shutdown.clone());
-            self.tasks.spawn(feed);
+            self.tasks.spawn(feed.boxed());
             running.retain(|_, hub| hub.strong_count() > 0);
             running.insert(key, Arc::downgrade(&hub));
             hub

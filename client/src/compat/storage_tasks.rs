@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::collect::CollectMap as _;
 pub use apimachinery::storage_tasks::{NAMESPACE, secret_name};
 use k8s_openapi::api::core::v1::Secret;
 pub use kontiki_api::node_storage::{NewVolume, Outcome};
@@ -86,7 +87,7 @@ pub struct SharedDirectory {
 /// The tasks in a node's Secret, by key. One that cannot be read is left out.
 pub fn tasks_in(secret: Secret) -> BTreeMap<String, typed::Task> {
     let entries = secret.data.unwrap_or_default().into_iter();
-    entries.filter_map(|(key, json)| Some((key, serde_json::from_slice::<Task>(&json.0).ok()?.into()))).collect()
+    entries.filter_map(|(key, json)| Some((key, serde_json::from_slice::<Task>(&json.0).ok()?.into()))).collect_map()
 }
 
 impl From<Task> for typed::Task {

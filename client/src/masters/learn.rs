@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use apimachinery::collect::CollectMap as _;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -72,9 +73,9 @@ fn external_addresses(slice: &EndpointSlice) -> BTreeMap<SocketAddr, SocketAddr>
         let (own, external) = text.split_once('=')?;
         Some((own.parse().ok()?, external.parse().ok()?))
     };
-    let pairs: BTreeMap<IpAddr, IpAddr> = text.map_or("", String::as_str).split(',').filter_map(pair).collect();
+    let pairs: BTreeMap<IpAddr, IpAddr> = text.map_or("", String::as_str).split(',').filter_map(pair).collect_map();
     let with_external = |own: SocketAddr| Some((own, SocketAddr::new(*pairs.get(&own.ip())?, own.port())));
-    addresses(slice).into_iter().filter_map(with_external).collect()
+    addresses(slice).into_iter().filter_map(with_external).collect_map()
 }
 
 fn addresses(slice: &EndpointSlice) -> Vec<SocketAddr> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::collect::CollectMap as _;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
 use serde_json::{Map, Value};
 
@@ -33,7 +34,9 @@ pub(super) fn sizes(spec: &DeploymentSpec) -> Strings {
 /// The annotations of the deployment that its replica sets repeat.
 pub(super) fn copied(deployment: &Deployment) -> Strings {
     let all = deployment.metadata.annotations.iter().flatten();
-    all.filter(|(name, _)| !OWN.contains(&name.as_str())).map(|(name, value)| (name.clone(), value.clone())).collect()
+    all.filter(|(name, _)| !OWN.contains(&name.as_str()))
+        .map(|(name, value)| (name.clone(), value.clone()))
+        .collect_map()
 }
 
 /// Those of `wanted` that the replica set lacks, as a patch.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::collect::CollectMap as _;
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointHints, ForNode, ForZone};
@@ -91,7 +92,8 @@ fn quotas(capacity: &Capacity, count: usize) -> Option<BTreeMap<&str, i128>> {
         return None;
     }
     let least = |cpu: i128| (5 * count * cpu + 6 * total - 1) / (6 * total);
-    let mut quotas: BTreeMap<&str, i128> = capacity.iter().map(|(zone, cpu)| (zone.as_str(), least(*cpu))).collect();
+    let mut quotas: BTreeMap<&str, i128> =
+        capacity.iter().map(|(zone, cpu)| (zone.as_str(), least(*cpu))).collect_map();
     let spare = Some(count - quotas.values().sum::<i128>()).filter(|spare| *spare >= 0)?;
     for _ in 0..spare {
         let (_, quota) = quotas.iter_mut().max_by_key(|(zone, quota)| count * capacity[**zone] - total * **quota)?;

@@ -10,6 +10,7 @@ use client::built_in::Component;
 use client::cache::Entry;
 use client::resource_claims::{DEVICE_TAINT_RULES, RESOURCE_CLAIM_TEMPLATES, RESOURCE_CLAIMS, RESOURCE_SLICES};
 use client::{Cache, HttpSource, Key, Resource, Selection, Source, SourceEvent};
+use futures_util::FutureExt as _;
 use parking_lot::RwLock;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -229,7 +230,7 @@ impl Feeds {
                 cache.apply(SourceEvent::Reset(Vec::new(), 0));
             }
             let source = if is_remote { &self.remote } else { &self.local };
-            self.tasks.spawn(cache.run(source.clone(), stop));
+            self.tasks.spawn(cache.run(source.clone(), stop).boxed());
         }
         while self.tasks.try_join_next().is_some() {}
     }

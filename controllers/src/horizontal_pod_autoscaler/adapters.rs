@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::collect::CollectMap as _;
 use k8s_openapi::api::autoscaling::v2::{
     ExternalMetricSource, ExternalMetricStatus, MetricIdentifier, MetricSpec, MetricStatus, MetricTarget,
     MetricValueStatus, ObjectMetricSource, ObjectMetricStatus, PodsMetricSource, PodsMetricStatus,
@@ -51,7 +52,7 @@ impl Calculator<'_> {
         let samples = present(samples, "custom").map_err(|why| format!("unable to get metric {name}: {why}"))?;
         let target = positive(source.target.average_value.as_ref());
         let target = target.ok_or("invalid pods metric source: no average value target was set")?;
-        let values: BTreeMap<&str, i64> = samples.iter().map(|(pod, value)| (pod.as_str(), *value)).collect();
+        let values: BTreeMap<&str, i64> = samples.iter().map(|(pod, value)| (pod.as_str(), *value)).collect_map();
         let (replicas, average) = self.by_values(&values, target)?;
         let current = MetricValueStatus { average_value: Some(quantity(average)), ..MetricValueStatus::default() };
         let pods = Some(PodsMetricStatus { current, metric: source.metric.clone() });

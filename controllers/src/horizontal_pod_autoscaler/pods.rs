@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::collect::CollectMap as _;
 use apimachinery::quantity::Quantity;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
@@ -47,7 +48,7 @@ pub(crate) struct PodFacts {
 
 /// The items of a PodMetricsList. Those that cannot be read count as missing.
 pub(crate) fn read_metrics(list: &Value) -> Metrics {
-    list["items"].as_array().into_iter().flatten().filter_map(read_item).collect()
+    list["items"].as_array().into_iter().flatten().filter_map(read_item).collect_map()
 }
 
 fn read_item(item: &Value) -> Option<(String, PodMetrics)> {
@@ -83,7 +84,7 @@ impl PodMetrics {
 
 fn requests(resources: Option<&ResourceRequirements>) -> Amounts {
     let requests = resources.and_then(|resources| resources.requests.as_ref()).into_iter().flatten();
-    requests.filter_map(|(resource, amount)| Some((resource.clone(), milli(&amount.0)?))).collect()
+    requests.filter_map(|(resource, amount)| Some((resource.clone(), milli(&amount.0)?))).collect_map()
 }
 
 impl PodFacts {

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use ::ingress::route_table::parts::{self, Data, Kind};
 use ::ingress::translation::ingress::{Claims, Ingress};
+use apimachinery::collect::CollectMap as _;
 use client::Key;
 use jiff::Timestamp;
 use kontiki_api::condition::{self, Condition, Status};
@@ -59,8 +60,9 @@ impl Record {
             let object: HostClaim = entry.decode().ok()?;
             Some((object.metadata.name.clone()?, (entry, object)))
         };
-        let objects: Option<BTreeMap<_, _>> =
-            caches.has_kontiki_api().then(|| caches.of(&HOST_CLAIMS).list().into_iter().filter_map(decode).collect());
+        let objects: Option<BTreeMap<_, _>> = caches
+            .has_kontiki_api()
+            .then(|| caches.of(&HOST_CLAIMS).list().into_iter().filter_map(decode).collect_map());
         let text = TextRecord::of(caches);
         let written = text.claims();
         let is_migrated = objects.is_some() && written.is_none();
@@ -95,7 +97,7 @@ impl Record {
     }
 
     fn update_objects(&self, claims: &Claims) -> Vec<Act> {
-        let mut surplus: BTreeMap<&String, &(Cached, HostClaim)> = self.objects.iter().flatten().collect();
+        let mut surplus: BTreeMap<&String, &(Cached, HostClaim)> = self.objects.iter().flatten().collect_map();
         let mut acts: Vec<Act> = Vec::new();
         for wanted in claims.objects() {
             match wanted.metadata.name.as_ref().and_then(|name| surplus.remove(name)) {

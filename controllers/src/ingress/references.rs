@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use ::ingress::translation::Cluster;
+use apimachinery::collect::CollectMap as _;
 use bytes::Bytes;
 use client::{Key, Resource};
 
@@ -78,6 +79,6 @@ impl Cluster for CachedCluster<'_> {
     fn namespace_labels(&self, name: &str) -> BTreeMap<String, String> {
         let entry = self.caches.get(&NAMESPACES, &Key::new("", name));
         let labels = entry.iter().flat_map(|entry| entry.object.header().labels.iter());
-        labels.map(|(key, value)| (key.to_string(), value.to_string())).collect()
+        labels.map(|(key, value)| (key.to_string(), value.to_string())).collect_map()
     }
 }

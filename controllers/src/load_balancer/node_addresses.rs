@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use apimachinery::collect::CollectMap as _;
 use apimachinery::node_network::DEFAULT_PORT;
 use client::Key;
 use client::load_balancer::{self as status, NODE_ADDRESSES};
@@ -32,7 +33,7 @@ fn ports(service: &Service) -> Vec<Port<'_>> {
 /// The outcome for each of `services`, which are sorted by age.
 pub(super) fn assign(services: &[&Service], caches: &Caches, master_ports: &[u16]) -> Vec<Outcome> {
     let mut users: BTreeMap<Port<'_>, String> =
-        RESERVED.into_iter().map(|(port, user)| (port, user.to_owned())).collect();
+        RESERVED.into_iter().map(|(port, user)| (port, user.to_owned())).collect_map();
     users.extend((0..4).map(|offset: i32| (("UDP", i32::from(DEFAULT_PORT) + offset), "WireGuard".to_owned())));
     users.extend(master_ports.iter().map(|port| (("TCP", i32::from(*port)), "the masters".to_owned())));
     // Ports in a status come first, then those of Services that wait for a node or an endpoint.

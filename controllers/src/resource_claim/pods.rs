@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use apimachinery::collect::CollectMap as _;
 use client::Key;
 use client::resource_claims::{
     CONSUMERS_MAX, PodClaim, RESOURCE_CLAIM_TEMPLATES, RESOURCE_CLAIMS, consumer, generated_names,
@@ -86,7 +87,7 @@ fn generated(caches: &Caches, pod: &Key, uid: &str) -> BTreeMap<String, String> 
     });
     let metadata =
         claims.iter().rev().filter_map(|claim| Some(decode::<ResourceClaim>(&RESOURCE_CLAIMS, claim)?.metadata));
-    metadata.filter_map(|it| Some((it.annotations?.remove(POD_CLAIM_NAME)?, it.name?))).collect()
+    metadata.filter_map(|it| Some((it.annotations?.remove(POD_CLAIM_NAME)?, it.name?))).collect_map()
 }
 
 /// The name of a new claim for one entry of a pod, and the request that makes it.

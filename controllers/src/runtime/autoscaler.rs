@@ -11,7 +11,10 @@ use apimachinery::selector::LabelSelector;
 use client::event_recorder::{Note, Severity};
 use client::work_queue::BackOff;
 use client::{EventRecorder, Key, Resource, WorkQueue, panics, percent_encode};
-use futures_util::stream::{self, StreamExt};
+use futures_util::{
+    FutureExt as _,
+    stream::{self, StreamExt},
+};
 use http::Method;
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus};
 use k8s_openapi::api::core::v1::Pod;
@@ -99,7 +102,7 @@ pub(super) async fn run(acting: Arc<Acting>, recorder: EventRecorder) {
     });
     let mut workers = JoinSet::new();
     for _ in 0..WORKERS {
-        workers.spawn(autoscalers.clone().work());
+        workers.spawn(autoscalers.clone().work().boxed());
     }
     if let Some(Err(error)) = workers.join_next().await {
         tracing::error!(controller = COMPONENT, %error, "a worker failed");

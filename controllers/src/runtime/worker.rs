@@ -7,6 +7,7 @@ use std::time::Duration;
 use apimachinery::env::Planted;
 use client::work_queue::BackOff;
 use client::{EventRecorder, WorkQueue, panics};
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -90,7 +91,7 @@ impl Runner {
         let mut tasks = JoinSet::new();
         for _ in 0..workers {
             let runner = runner.clone();
-            tasks.spawn(async move { runner.work().await });
+            tasks.spawn(async move { runner.work().await }.boxed());
         }
         if let Some(Err(error)) = tasks.join_next().await {
             tracing::error!(controller = runner.controller.name, %error, "a worker failed");

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use apimachinery::collect::CollectMap as _;
 use client::Key;
 use kontiki_api::node_storage::{NodeStorage, NodeStorageStatus, Task};
 use serde_json::{Value, json};
@@ -73,14 +74,14 @@ pub(crate) fn given(caches: &Caches, node: &str, owner: &str) -> BTreeSet<String
 pub(crate) fn given_tasks(caches: &Caches, node: &str, owner: &str) -> BTreeMap<String, Task> {
     let all =
         storage_of(caches, node).into_iter().flat_map(|storage| storage.spec.tasks).chain(compat::tasks(caches, node));
-    all.filter(|(key, _)| is_own(key, owner)).collect()
+    all.filter(|(key, _)| is_own(key, owner)).collect_map()
 }
 
 /// The merge patch that turns the tasks with the keys `given` into `wanted`.
 fn changes<'a>(given: &BTreeSet<String>, wanted: &'a BTreeMap<String, Task>) -> BTreeMap<String, Option<&'a Task>> {
     let withdrawn = given.iter().filter(|key| !wanted.contains_key(*key)).map(|key| (key.clone(), None));
     let new = wanted.iter().filter(|(key, _)| !given.contains(*key)).map(|(key, task)| (key.clone(), Some(task)));
-    withdrawn.chain(new).collect()
+    withdrawn.chain(new).collect_map()
 }
 
 fn patch_spec(node: &str, spec: Value) -> Act {

@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use apimachinery::collect::CollectMap as _;
 use jiff::Timestamp;
 use kontiki_api::condition::Time;
 use kontiki_api::host_claim::{ClaimType, Claimant, Role, Subject};
@@ -40,7 +41,7 @@ fn mark<T: PartialEq>(marks: &[(T, &'static str)], meaning: &T) -> &'static str 
 impl fmt::Display for Claims {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = |subject: &Subject| format!("{}{}", mark(&PREFIXES, &subject.type_), subject.host);
-        for (name, claimants) in self.0.iter().map(|(subject, all)| (name(subject), all)).collect::<BTreeMap<_, _>>() {
+        for (name, claimants) in self.0.iter().map(|(subject, all)| (name(subject), all)).collect_map() {
             formatter.write_str(&name)?;
             for Claimant { namespace, role, unused_since, .. } in claimants {
                 write!(formatter, " {}{namespace}", mark(&MARKS, role))?;

@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use http::StatusCode;
 use hyper::{
     body::{Body, Frame, Incoming, SizeHint},
@@ -219,7 +220,7 @@ impl ResponseBody {
             Content::Download(download) => Self { text: None, download: Some(download), exchange: Some(exchange) },
             Content::Tunnel(client, backend) => {
                 let tasks = exchange.client.shared.tasks.clone();
-                tasks.spawn(tunnel(client, backend, exchange));
+                tasks.spawn(tunnel(client, backend, exchange).boxed());
                 Self { text: None, download: None, exchange: None }
             }
         }

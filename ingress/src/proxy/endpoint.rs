@@ -14,6 +14,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use futures_util::FutureExt;
 use http::{Request, Response};
 use hyper::{
     body::Incoming,
@@ -241,7 +242,7 @@ async fn begin_http1(stream: Stream) -> hyper::Result<Sender> {
     let mut builder = http1::Builder::new();
     builder.max_buf_size(BUFFER_BYTES_MAX).title_case_headers(true).allow_spaces_after_header_name_in_responses(true);
     let (mut sender, connection) = builder.handshake::<_, RequestBody>(TokioIo::new(Joining(stream))).await?;
-    tokio::spawn(connection.with_upgrades());
+    tokio::spawn(connection.with_upgrades().boxed());
     sender.ready().await?;
     Ok(Sender::Http1(sender))
 }
@@ -255,7 +256,7 @@ async fn begin_http2(stream: Stream) -> hyper::Result<Sender> {
         .max_header_list_size(64 << 10)
         .max_send_buf_size(BUFFER_BYTES_MAX);
     let (sender, connection) = builder.handshake::<_, RequestBody>(TokioIo::new(stream)).await?;
-    tokio::spawn(connection);
+    tokio::spawn(connection.boxed());
     Ok(Sender::Http2(sender, Arc::default()))
 }
 
@@ -293,11 +294,11 @@ impl Drop for Lease {
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             let (endpoint, kind) = (Arc::clone(&self.endpoint), self.kind);
-            runtime.spawn(async move {
+            runtime.spawn(FutureExt::boxed(async move {
                 if sender.ready().await.is_ok() {
                     endpoint.put(kind, Sender::Http1(sender));
                 }
-            });
+            }));
         }
     }
 }

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -71,7 +72,7 @@ pub(super) fn open(shared: &Arc<Shared>, port: u16) -> DropGuard {
     let (address, first) = (shared.address, bind(shared.address, port));
     let (owner, token) = (Arc::clone(shared), closing.clone());
     let serving = async move { serve(bound(first, port, move || bind(address, port)).await, owner, port, token).await };
-    shared.tasks.spawn(closing.clone().run_until_cancelled_owned(serving));
+    shared.tasks.spawn(closing.clone().run_until_cancelled_owned(serving).boxed());
     closing.drop_guard()
 }
 

@@ -16,6 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use http::{Request, request::Parts, uri::PathAndQuery};
 use hyper::body::{Body as _, Frame};
 use tokio::{
@@ -107,7 +108,7 @@ fn start(
     let copy = copy_of(body, &shared.mirrors);
     forward::set_framing(&mut head, protocol, &copy);
     let shared = Arc::clone(shared);
-    tokio::spawn(async move {
+    tokio::spawn(FutureExt::boxed(async move {
         let _held = (count, permit);
         let delivery = Delivery { shared: &shared, connect_timeout, service: &service, protocol, tls };
         let exchange = async {
@@ -122,7 +123,7 @@ fn start(
         if timeout(TIMEOUT, exchange).await != Ok(Some(())) {
             shared.metrics.mirror_failures.inc();
         }
-    });
+    }));
     Some(())
 }
 

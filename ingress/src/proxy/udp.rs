@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
@@ -56,10 +57,10 @@ struct Link {
 pub(super) fn open(shared: &Arc<Shared>, number: u16) -> DropGuard {
     let (closing, shared, address) = (CancellationToken::new(), Arc::clone(shared), shared.address);
     let first = bind(address, number);
-    tokio::spawn(closing.clone().run_until_cancelled_owned(async move {
+    tokio::spawn(FutureExt::boxed(closing.clone().run_until_cancelled_owned(async move {
         let socket = Arc::new(listener::bound(first, number, move || bind(address, number)).await);
         Port { shared, number, socket, sessions: HashMap::new() }.serve().await;
-    }));
+    })));
     closing.drop_guard()
 }
 
@@ -150,7 +151,7 @@ impl Port {
     fn begin(&self, client: SocketAddr, endpoint: Arc<Endpoint>) -> io::Result<Session> {
         let socket = socket(endpoint.address.ip(), |socket| net::connect(socket, &endpoint.address))?;
         let link = Arc::new(Link { socket, endpoint, active: Mutex::new(Instant::now()) });
-        let replies = tokio::spawn(Arc::clone(&link).reply(Arc::clone(&self.socket), client)).abort_handle();
+        let replies = tokio::spawn(Arc::clone(&link).reply(Arc::clone(&self.socket), client).boxed()).abort_handle();
         let count = self.shared.metrics.udp_sessions.clone();
         count.inc();
         Ok(Session { link, replies, count })

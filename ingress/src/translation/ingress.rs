@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use apimachinery::collect::CollectMap as _;
 use jiff::Timestamp;
 
 use self::annotations::{Authentication, Canary, Options};
@@ -91,7 +92,7 @@ pub fn translate_some<'a>(
             resolver: Resolver::new(cluster),
             owners: &owners,
             budget,
-            hosts: held.map(|host| (host, BTreeMap::new())).collect(),
+            hosts: held.map(|host| (host, BTreeMap::new())).collect_map(),
             incomplete: BTreeMap::new(),
             offers: BTreeMap::new(),
             secured: None,

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use apimachinery::collect::CollectMap as _;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
@@ -191,7 +192,7 @@ impl<'a> Resolver<'a> {
         let secret = self.data(self.cluster.secret(namespace, name));
         let data = secret.ok_or_else(|| format!("Secret {namespace}/{name} does not exist"))?.data.unwrap_or_default();
         let text = |encoded: Option<String>| String::from_utf8(STANDARD.decode(encoded?).ok()?).ok();
-        Ok(data.into_iter().filter_map(|(file, encoded)| Some((file, text(encoded)?))).collect())
+        Ok(data.into_iter().filter_map(|(file, encoded)| Some((file, text(encoded)?))).collect_map())
     }
 
     /// The key of the users in a Secret, and why some are left out.

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use kontiki_access::{cluster::Cluster, etcd::Access};
 use parking_lot::Mutex;
 use proto::etcdserverpb::{StatusRequest, StatusResponse, maintenance_client::MaintenanceClient};
@@ -55,7 +56,7 @@ impl Observer {
         let mut tasks = JoinSet::new();
         for host in cluster.masters() {
             let url = format!("https://{}:2379", host.address);
-            tasks.spawn(ask(host.name.clone(), url, access.clone(), seen.clone()));
+            tasks.spawn(ask(host.name.clone(), url, access.clone(), seen.clone()).boxed());
         }
         Self { seen, _tasks: tasks }
     }

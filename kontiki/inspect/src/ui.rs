@@ -20,6 +20,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use clap::Args;
+use futures_util::FutureExt;
 use http::{Method, Request, StatusCode, request::Parts};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use kontiki_access::{routes::STATUS_PATH, store_report::StoreReport};
@@ -143,10 +144,10 @@ pub async fn run(args: &UiArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
                 (Ok((socket, peer)), Ok(turn)) => {
                     let ui = ui.clone();
                     // It ends with its connection, or with the process.
-                    drop(tokio::spawn(async move {
+                    drop(tokio::spawn(FutureExt::boxed(async move {
                         serve(ui, socket, peer).await;
                         drop(turn);
-                    }));
+                    })));
                 }
                 _ => tokio::time::sleep(Duration::from_millis(50)).await,
             },

@@ -13,7 +13,7 @@ use axum::{
     response::{IntoResponse as _, Response},
     routing::{get, post},
 };
-use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{FutureExt, Stream, StreamExt as _, TryStreamExt as _, stream};
 use kontiki_access::{
     routes::{BACKUP_PATH, OWN_QUERY, SETTINGS_PATH, SNAPSHOT_PATH, STATUS_PATH},
     store_report::{self, MemberReport, MemberState, Role, StoreReport},
@@ -131,7 +131,7 @@ pub(crate) fn body_holding<E: Into<BoxError> + Send>(
     pieces: impl Stream<Item = Result<Bytes, E>> + Send + 'static,
 ) -> Body {
     let (sender, mut receiver) = mpsc::channel(1);
-    let sending = tokio::spawn(async move {
+    let sending = tokio::spawn(FutureExt::boxed(async move {
         let (_held, mut pieces) = (turn, pin!(pieces));
         while let Some(piece) = pieces.next().await {
             sender
@@ -140,7 +140,7 @@ pub(crate) fn body_holding<E: Into<BoxError> + Send>(
                 .map_err(|_| "the receiver has stalled")?;
         }
         Ok::<(), BoxError>(())
-    });
+    }));
     // An error, so that the receiver does not take a part for the whole.
     let end = stream::once(sending).filter_map(async |sent| sent.map_err(BoxError::from).flatten().err().map(Err));
     Body::from_stream(stream::poll_fn(move |context| receiver.poll_recv(context)).chain(end))

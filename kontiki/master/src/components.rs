@@ -149,10 +149,10 @@ pub(crate) fn controllers_and_scheduler(
     };
     Ok(threads::run_apart(async move {
         let mut tasks = JoinSet::new();
-        tasks.spawn(controllers.map(Ok));
-        tasks.spawn(scheduler::run_with(scheduler, profiles, stop_scheduler).map(Ok));
-        tasks.spawn(terms);
-        let _availability = AbortOnDropHandle::new(tokio::spawn(availability));
+        tasks.spawn(controllers.map(Ok).boxed());
+        tasks.spawn(scheduler::run_with(scheduler, profiles, stop_scheduler).map(Ok).boxed());
+        tasks.spawn(terms.boxed());
+        let _availability = AbortOnDropHandle::new(tokio::spawn(availability.boxed()));
         while let Some(ended) = tasks.join_next().await {
             ended??;
         }
@@ -192,7 +192,7 @@ fn client_apart(api: &ApiServer, requests: &Handle, identity: &Identity, fence: 
     let service = api.router().map_request(move |request| as_user(request, &user, fence));
     let service = service
         .map_err(|never| -> JoinError { match never {} })
-        .map_future(move |response| AbortOnDropHandle::new(requests.spawn(response)).map(Result::flatten));
+        .map_future(move |response| AbortOnDropHandle::new(requests.spawn(response.boxed())).map(Result::flatten));
     client::kube_client::over(service, identity.component)
 }
 

@@ -19,7 +19,7 @@ use axum::{
     response::{IntoResponse as _, Response},
     routing::post,
 };
-use futures_util::{StreamExt as _, stream};
+use futures_util::{FutureExt, StreamExt as _, stream};
 use k8s_openapi::api::core::v1::{ContainerImage, NodeAddress};
 use kontiki_pki::join::service::JoinService;
 use node_agent::image::peers::{self, Answer, Claim, Findings, Peer, Question, Survey};
@@ -154,10 +154,10 @@ impl SharedList {
         }
         let (members, shared) = (Arc::<[Member]>::from(list.await?), Arc::clone(&self.0));
         *kept = Some(Arc::clone(&members));
-        tokio::spawn(async move {
+        tokio::spawn(FutureExt::boxed(async move {
             sleep(LIST_LIFE).await;
             *shared.lock().await = None;
-        });
+        }));
         Ok(members)
     }
 }

@@ -17,6 +17,7 @@ use std::{convert::Infallible, net::IpAddr, path::Path, sync::Arc, time::Duratio
 
 use anyhow::{Context as _, Result, bail};
 use apiserver::{ApiServer, DirectDialer, NodeDialer};
+use futures_util::FutureExt as _;
 use kontiki_host::{clock_offset, files, machine, runtime::block_on, shutdown};
 use kontiki_pki::{
     Pair, Validity,
@@ -197,22 +198,22 @@ async fn serve(
     let mut tasks = JoinSet::new();
     // The parts are told to end only after leadership is handed over.
     let parts = CancellationToken::new();
-    tasks.spawn(tunnels.close_after(apiserver::serve_tcp(listener, serving, router, parts.clone())));
+    tasks.spawn(tunnels.close_after(apiserver::serve_tcp(listener, serving, router, parts.clone())).boxed());
     spawn_writers(&mut tasks, args, master, &join_service, crashes, &parts)?;
-    tasks.spawn(announcement::run(join_service.clone(), nodes.clone(), parts.clone()));
+    tasks.spawn(announcement::run(join_service.clone(), nodes.clone(), parts.clone()).boxed());
     let service = join_service.clone();
     let credentials =
         CredentialManager { dir: dir.clone(), master: master.clone(), service, certificate, verifier, dialer };
-    tasks.spawn(credentials.run(valid, parts.clone()));
-    tasks.spawn(signer::run(join_service.clone(), args.cluster_signing_duration, parts.clone()));
-    tasks.spawn(master_key::check(store.clone(), dir.clone(), master_key, parts.clone()));
-    tasks.spawn(rejoin::remember_peers(dir.to_path_buf(), join_service.clone(), parts.clone()));
-    tasks.spawn(systemd::report_master(api.clone(), stop.clone(), parts.clone()));
-    tasks.spawn(cluster_status::run(upgrades.clone(), parts.clone()));
-    tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()));
-    tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()));
-    tasks.spawn(backups::run(backups, api.clone(), parts.clone()));
-    tasks.spawn(crate::failure_metrics::run(api.clone(), store.clone(), parts.clone()));
+    tasks.spawn(credentials.run(valid, parts.clone()).boxed());
+    tasks.spawn(signer::run(join_service.clone(), args.cluster_signing_duration, parts.clone()).boxed());
+    tasks.spawn(master_key::check(store.clone(), dir.clone(), master_key, parts.clone()).boxed());
+    tasks.spawn(rejoin::remember_peers(dir.to_path_buf(), join_service.clone(), parts.clone()).boxed());
+    tasks.spawn(systemd::report_master(api.clone(), stop.clone(), parts.clone()).boxed());
+    tasks.spawn(cluster_status::run(upgrades.clone(), parts.clone()).boxed());
+    tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()).boxed());
+    tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()).boxed());
+    tasks.spawn(backups::run(backups, api.clone(), parts.clone()).boxed());
+    tasks.spawn(crate::failure_metrics::run(api.clone(), store.clone(), parts.clone()).boxed());
     tasks.extend(schedule.map(|schedule| snapshot_schedule::run(store.clone(), schedule, parts.clone())));
     tracing::info!(name = master.name, url = master.url(master.ports.api), "serving");
     let ended = tokio::select! {
@@ -244,16 +245,15 @@ fn spawn_writers(
 ) -> Result<()> {
     let JoinService { api, store, keys, .. } = service;
     let api_only = ApiOnly::new(api, store, &master.name, stop);
-    tasks.spawn(api_only.hold_back(components::controllers_and_scheduler(
-        api,
-        store,
-        master,
-        keys.subscribe(),
-        args,
-        stop,
-    )?));
-    tasks.spawn(api_only.hold_back(manifests::Manifests::new(&args.dir, &master.name, service).run(stop.clone())));
-    tasks.spawn(api_only.run(crashes.clone()));
+    tasks.spawn(
+        api_only
+            .hold_back(components::controllers_and_scheduler(api, store, master, keys.subscribe(), args, stop)?)
+            .boxed(),
+    );
+    tasks.spawn(
+        api_only.hold_back(manifests::Manifests::new(&args.dir, &master.name, service).run(stop.clone())).boxed(),
+    );
+    tasks.spawn(api_only.run(crashes.clone()).boxed());
     Ok(())
 }
 

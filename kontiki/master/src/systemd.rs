@@ -4,6 +4,7 @@ use std::{env, time::Duration};
 
 use anyhow::Result;
 use apiserver::ApiServer;
+use futures_util::FutureExt;
 use kontiki_host::systemd::{SOCKET_VARIABLE, is_machine_stopping, notify, query, state};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -24,13 +25,13 @@ pub(crate) fn after_pods(signal: CancellationToken) -> CancellationToken {
     let stop = CancellationToken::new();
     let guard = stop.clone().drop_guard();
     // It lives as long as the process.
-    drop(tokio::spawn(async move {
+    drop(tokio::spawn(FutureExt::boxed(async move {
         signal.cancelled().await;
         if is_machine_stopping().await {
             pods_have_ended().await;
         }
         drop(guard);
-    }));
+    })));
     stop
 }
 

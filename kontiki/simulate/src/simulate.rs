@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, bail};
 use api::quantity::Quantity;
 use clap::{Args, Subcommand};
 use client::simulated::LABEL;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use kontiki_host::shutdown;
 use tokio::task::JoinSet;
 
@@ -147,9 +147,9 @@ async fn serve(api: &Arc<Api>, nodes: &Arc<Nodes>, say: &mut dyn FnMut(&str)) ->
     while let Some(number) = registered.next().await {
         leases.spawn(nodes.clone().live(number?));
     }
-    watches.spawn(nodes.clone().stay_ready());
+    watches.spawn(nodes.clone().stay_ready().boxed());
     if !nodes.args.leave_pods_pending {
-        watches.spawn(pods::report(api.clone(), count));
+        watches.spawn(pods::report(api.clone(), count).boxed());
     }
     say(&format!("{count} simulated nodes are running. Press Ctrl-C to remove them."));
     if !nodes.args.no_taint {

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use corefile::Forward;
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, future::BoxFuture};
 use hickory_proto::ProtoError;
 use hickory_proto::op::Message;
 use hickory_proto::serialize::binary::{BinEncodable, BinEncoder};
@@ -267,11 +267,11 @@ async fn answer_datagrams(
                     continue;
                 };
                 let (resolver, socket, question) = (resolver.clone(), socket.clone(), question.to_vec());
-                tokio::spawn(async move {
+                tokio::spawn(FutureExt::boxed(async move {
                     let answer = resolver.go_on(lookup, key, &question, Transport::Udp).await;
                     send(&socket, client, &answer, &question).await;
                     drop(permit);
-                });
+                }));
             }
             Begun::Nothing => {}
         }

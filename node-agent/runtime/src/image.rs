@@ -534,6 +534,8 @@ fn is_built_in(reference: &str) -> bool {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
+    // Boxed, so that tokio's task code is compiled for each type of result, and not for each caller.
+    let work: Box<dyn FnOnce() -> _ + Send> = Box::new(work);
     let failed = |error: tokio::task::JoinError| Error::Store { what: "a task".to_owned(), message: error.to_string() };
     tokio::task::spawn_blocking(work).await.map_err(failed)?
 }

@@ -276,6 +276,8 @@ async fn ended(pod: &Pod, id: &str, timeout: Duration) -> Result<Option<Exit>, E
 
 /// Runs file operations where they may take their time.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
+    // Boxed, so that tokio's task code is compiled for each type of result, and not for each caller.
+    let work: Box<dyn FnOnce() -> _ + Send> = Box::new(work);
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,
         Err(failure) => Err(Error::Invalid(failure.to_string())),

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use apimachinery::collect::CollectMap as _;
 use bytes::Bytes;
 use node_agent_host::files::remove_all;
 use parking_lot::Mutex;
@@ -131,7 +132,7 @@ impl Directory {
 
     /// Replaces all entries. A file without any is removed.
     pub(super) fn replace(&self, file: &str, entries: impl IntoIterator<Item = (String, Bytes)>) {
-        let entries = entries.into_iter().map(|(name, value)| (name, Some(value))).collect();
+        let entries = entries.into_iter().map(|(name, value)| (name, Some(value))).collect_map();
         self.changes.lock().insert(file.to_owned(), Changes { replaces: true, entries });
         self.changed.notify_one();
     }
@@ -217,7 +218,7 @@ impl Directory {
                 writer.failed(&file, &error);
                 // An outdated file would be worse than none.
                 fs::remove_file(self.path.join(&file)).ok();
-                let entries = entries.into_iter().map(|(name, value)| (name, Some(value))).collect();
+                let entries = entries.into_iter().map(|(name, value)| (name, Some(value))).collect_map();
                 self.put_back(file, Changes { replaces: true, entries });
             }
         }

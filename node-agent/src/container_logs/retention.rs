@@ -146,6 +146,8 @@ pub(crate) async fn remove_of_finished_pods(inputs: &Inputs) {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    // Boxed, so that tokio's task code is compiled for each type of result, and not for each caller.
+    let work: Box<dyn FnOnce() -> _ + Send> = Box::new(work);
     tokio::task::spawn_blocking(work).await?
 }
 

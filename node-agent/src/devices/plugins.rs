@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::collect::CollectMap as _;
 use apimachinery::quantity::Quantity;
+use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::NodeStatus;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use prost::Message;
@@ -148,7 +150,7 @@ impl Devices {
                 continue;
             }
             let (devices, endpoint) = (self.clone(), directory.join(endpoint.trim_start_matches('/')));
-            followed.spawn(async move { devices.follow_plugin(&resource, &endpoint).await });
+            followed.spawn(async move { devices.follow_plugin(&resource, &endpoint).await }.boxed());
         }
     }
 
@@ -178,7 +180,7 @@ impl Devices {
     }
 
     fn take_list(&self, presence: &Presence<'_>, list: DeviceList) {
-        let devices: BTreeMap<String, Device> = list.devices.into_iter().map(|it| (it.id.clone(), it)).collect();
+        let devices: BTreeMap<String, Device> = list.devices.into_iter().map(|it| (it.id.clone(), it)).collect_map();
         let failed: Vec<String> = {
             let mut state = self.state.lock();
             let Some(plugin) = state.plugins.iter_mut().find(|plugin| plugin.serial == presence.serial) else { return };

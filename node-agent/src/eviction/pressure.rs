@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use apimachinery::collect::CollectMap as _;
 use node_agent_host::capacity::Amounts;
 use tokio::time::Instant;
 
@@ -127,7 +128,7 @@ pub(super) fn levels(amounts: &Amounts) -> Levels {
         (Signal::Pids, amounts.processes_max - amounts.processes, amounts.processes_max),
     ];
     let known = all.into_iter().filter(|(_, _, capacity)| *capacity > 0);
-    known.map(|(signal, available, capacity)| (signal, Level { available, capacity })).collect()
+    known.map(|(signal, available, capacity)| (signal, Level { available, capacity })).collect_map()
 }
 
 /// A threshold that calls for an eviction.

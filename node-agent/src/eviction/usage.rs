@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use apimachinery::collect::CollectMap as _;
 use apimachinery::quantity::Quantity;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
@@ -61,7 +62,7 @@ pub(crate) struct ContainerDiskUsage {
 
 impl From<PodDiskUsage> for Usage {
     fn from(disk: PodDiskUsage) -> Self {
-        let containers = disk.containers.into_iter().map(|(name, used)| (name, used.written + used.logs)).collect();
+        let containers = disk.containers.into_iter().map(|(name, used)| (name, used.written + used.logs)).collect_map();
         Self { total: disk.total, containers, volumes: disk.volumes }
     }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::response::Response;
+use futures_util::FutureExt as _;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Uri};
 use http_body_util::StreamBody;
@@ -58,7 +59,7 @@ pub(crate) async fn serve(directory: &Path, methods: Methods) {
         };
         while connections.try_join_next().is_some() {}
         if connections.len() < CONNECTIONS_MAX {
-            connections.spawn(serve_connection(stream, methods.clone()));
+            connections.spawn(serve_connection(stream, methods.clone()).boxed());
         }
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use client::Masters;
 use client::masters::Sighting;
 use client::tunnel::{self, Accept};
+use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -27,7 +28,7 @@ pub(crate) async fn keep(masters: Masters, node_ip: IpAddr, accept: Arc<Accept>)
         let known: Vec<SocketAddr> = masters.list().into_iter().map(|(address, _)| address).collect();
         tasks.retain(|address, _| known.contains(address));
         for address in known {
-            let start = || tokio::spawn(keep_one(masters.clone(), address, node_ip, accept.clone()));
+            let start = || tokio::spawn(keep_one(masters.clone(), address, node_ip, accept.clone()).boxed());
             tasks.entry(address).or_insert_with(|| AbortOnDropHandle::new(start()));
         }
         // `masters` holds the sender.

@@ -11,6 +11,7 @@ mod sysctls;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use apimachinery::collect::CollectMap as _;
 use apimachinery::pod_resources::Qos;
 use client::matching;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -75,7 +76,7 @@ impl Admission {
         let is_before = |(index, it): &(usize, &Deferred)| it.rank > rank || (it.rank == rank && *index < position);
         let mut before: Vec<&Deferred> = deferred.iter().enumerate().filter(is_before).map(|(_, it)| it).collect();
         before.sort_by_key(|waiting| Reverse(waiting.rank));
-        let mut shares: BTreeMap<&str, &Claim> = claims.iter().map(|(uid, claim)| (uid.as_str(), claim)).collect();
+        let mut shares: BTreeMap<&str, &Claim> = claims.iter().map(|(uid, claim)| (uid.as_str(), claim)).collect_map();
         for waiting in before {
             let Some(held) = shares.remove(waiting.uid.as_str()) else { continue };
             let fits = waiting.claim.fits_resized(held, &shares.values().copied().collect::<Vec<_>>(), node).is_ok();

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use k8s_openapi::api::core::v1::{Container, Probe};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -123,12 +124,12 @@ impl Probes {
             sender: self.sender.clone(),
         };
         let stop = token.clone();
-        self.tasks.spawn(async move {
+        self.tasks.spawn(FutureExt::boxed(async move {
             tokio::select! {
                 () = probe.run(startup) => {}
                 () = stop.cancelled() => {}
             }
-        });
+        }));
         self.running.insert(id.to_owned(), token.drop_guard());
         Some(state)
     }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::collect::CollectMap as _;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 
 use super::resources::inherited_limit;
@@ -22,7 +23,7 @@ impl Sizes {
     pub(crate) fn wanted(pod: &Pod) -> Self {
         let of = |container: &Container| (container.name.clone(), container.resources.clone().unwrap_or_default());
         Self {
-            containers: init_containers(pod).iter().chain(containers(pod)).map(of).collect(),
+            containers: init_containers(pod).iter().chain(containers(pod)).map(of).collect_map(),
             pod: pod.spec.as_ref().and_then(|spec| spec.resources.clone()),
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Add;
 
+use apimachinery::collect::CollectMap as _;
 use apimachinery::pod_resources::{Qos, at_most};
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Container, ContainerExtendedResourceRequest, Pod, ResourceRequirements};
@@ -100,7 +101,7 @@ fn huge_pages(pod: &Pod, amount_of: impl Fn(&str) -> Option<u64>) -> BTreeMap<u6
     let own = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
     let lists = all_containers(pod).filter_map(|container| container.resources.as_ref()).chain(own);
     let names = lists.flat_map(|list| list.limits.iter().flat_map(BTreeMap::keys));
-    names.filter_map(|name| Some((page_size(name)?, amount_of(name).filter(|bytes| *bytes > 0)?))).collect()
+    names.filter_map(|name| Some((page_size(name)?, amount_of(name).filter(|bytes| *bytes > 0)?))).collect_map()
 }
 
 /// The huge pages that a container may use; without a limit of its own it has the pod's.
@@ -183,7 +184,11 @@ pub(crate) fn of_pod(pod: &Pod) -> Resources {
 pub(crate) fn allocated(pod: &Pod) -> Option<Amounts> {
     type Parsed<'a> = BTreeMap<&'a str, Quantity>;
     fn parsed(amounts: Option<&Amounts>) -> Parsed<'_> {
-        amounts.into_iter().flatten().filter_map(|(name, text)| Some((name.as_str(), text.0.parse().ok()?))).collect()
+        amounts
+            .into_iter()
+            .flatten()
+            .filter_map(|(name, text)| Some((name.as_str(), text.0.parse().ok()?)))
+            .collect_map()
     }
     fn requests(resources: Option<&ResourceRequirements>) -> Parsed<'_> {
         parsed(resources.and_then(|own| own.requests.as_ref()))
@@ -203,7 +208,7 @@ pub(crate) fn allocated(pod: &Pod) -> Option<Amounts> {
     );
     all.extend(requests(spec.resources.as_ref()));
     merge(&mut all, &parsed(spec.overhead.as_ref()), Quantity::add);
-    (!all.is_empty()).then(|| all.into_iter().map(|(name, sum)| (name.to_owned(), Text(sum.to_string()))).collect())
+    (!all.is_empty()).then(|| all.into_iter().map(|(name, sum)| (name.to_owned(), Text(sum.to_string()))).collect_map())
 }
 
 /// The pod's limit, if it applies to a container because that has none.

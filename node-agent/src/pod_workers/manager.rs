@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::changes::Change;
+use futures_util::FutureExt;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use node_agent_network::network_policy::PodChange;
@@ -271,10 +272,10 @@ impl Manager {
         let wake = Arc::new(Notify::new());
         let worker = worker::run(self.context.clone(), receiver, wake.clone(), self.shutdown.clone());
         self.workers.insert(uid.clone(), Handle { desired: sender, wake });
-        self.tasks.spawn(async move {
+        self.tasks.spawn(FutureExt::boxed(async move {
             worker.await;
             uid
-        });
+        }));
     }
 
     /// Ends what belongs to no pod of the API: pods that were deleted while no agent ran, and leftovers of a crash.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use apimachinery::collect::CollectMap as _;
 use client::Masters;
 use client::changes::Change;
 use client::masters::{Health, Sighting};
@@ -99,7 +100,7 @@ fn is_api(slice: &EndpointSlice) -> bool {
 fn detours_in(sightings: &BTreeMap<SocketAddr, Sighting>) -> Detours {
     let pairs = sightings.iter().map(|(via, sighting)| (sighting.master, *via));
     let usable = pairs.filter(|(own, via)| own != via && own.port() == via.port() && own.is_ipv4() == via.is_ipv4());
-    usable.map(|(own, via)| (own.ip().to_string(), via.ip().to_string())).collect()
+    usable.map(|(own, via)| (own.ip().to_string(), via.ip().to_string())).collect_map()
 }
 
 /// Returns the slice as it was.

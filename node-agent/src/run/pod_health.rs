@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::collect::CollectMap as _;
 use k8s_openapi::api::core::v1::PodStatus;
 use node_agent_network::pod_health::{Corrections, PodId};
 use node_agent_runtime::runtime::SandboxState;
@@ -58,7 +59,7 @@ fn corrections(pods: &[Entry], is_unsettled: bool, lost: &mut BTreeSet<PodId>) -
         is_needed.then(|| (PodId::of(crate::pod::uid(&entry.pod)), is_ready(&entry.status)))
     };
     let kept = pods.iter().filter(|entry| entry.pod.metadata.deletion_timestamp.is_none());
-    kept.filter_map(correction).chain(lost.iter().map(|pod| (*pod, false))).collect()
+    kept.filter_map(correction).chain(lost.iter().map(|pod| (*pod, false))).collect_map()
 }
 
 fn is_ready(status: &PodStatus) -> bool {

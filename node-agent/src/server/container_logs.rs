@@ -6,6 +6,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use futures_util::FutureExt as _;
 use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
 use tokio::sync::mpsc;
@@ -91,7 +92,7 @@ async fn open(api: &Api, namespace: &str, pod: &str, container: &str, options: &
     let follow = is_set(options.follow.as_ref());
     let reader = reader.following(follow);
     // Ends with the log, or when the body is dropped; it holds nothing but the open file.
-    tokio::task::spawn(copy(reader, sender, move || follow && is_alive()));
+    tokio::task::spawn(copy(reader, sender, move || follow && is_alive()).boxed());
     Ok(Body::from_stream(tokio_stream::wrappers::ReceiverStream::new(pieces)))
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::collect::CollectMap as _;
 use client::changes::Change;
 use client::manifests::Problem;
 use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
@@ -70,7 +71,7 @@ impl Mirrors {
             Change::Reset(pods) => {
                 let (mirrors, others): (Vec<_>, Vec<_>) = pods.into_iter().partition(|pod| mirrored_uid(pod).is_some());
                 *self.known.lock() =
-                    Some(mirrors.into_iter().map(|pod| (uid(&pod).to_owned(), Arc::new(pod))).collect());
+                    Some(mirrors.into_iter().map(|pod| (uid(&pod).to_owned(), Arc::new(pod))).collect_map());
                 self.wake();
                 Some(Change::Reset(others))
             }

@@ -14,6 +14,7 @@ use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -108,7 +109,7 @@ async fn streams(mut session: Session, network: Arc<Network>) {
             continue;
         };
         let (error, data) = if is_error { (stream, other) } else { (other, stream) };
-        forwards.spawn(forward(network.clone(), port, data.input, data.output, error.output));
+        forwards.spawn(forward(network.clone(), port, data.input, data.output, error.output).boxed());
     }
 }
 
@@ -127,7 +128,7 @@ async fn channels(io: TokioIo<Upgraded>, text: bool, ports: &[u16], network: Arc
                 return;
             }
         }
-        forwards.spawn(forward(network.clone(), *port, input, data, error));
+        forwards.spawn(forward(network.clone(), *port, input, data, error).boxed());
     }
     tokio::select! {
         () = async { while forwards.join_next().await.is_some() {} } => {}

@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use std::io;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -59,7 +60,7 @@ impl Session {
         let (gone, stop) = (CancellationToken::new(), CancellationToken::new());
         let wire = Wire::new(write);
         let (ended, stopped) = (gone.clone().drop_guard(), stop.clone());
-        tokio::spawn(async move {
+        tokio::spawn(FutureExt::boxed(async move {
             let _ended = ended;
             let Ok(mut reader) = Reader::new(read, wire, sender) else { return };
             let result = tokio::select! {
@@ -69,7 +70,7 @@ impl Session {
             if let Err(error) = result {
                 tracing::debug!(%error, "a SPDY connection ended");
             }
-        });
+        }));
         Self { accepted, gone, _stop: stop.drop_guard() }
     }
 

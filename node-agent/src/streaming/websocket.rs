@@ -11,6 +11,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use ring::digest;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc;
@@ -172,7 +173,7 @@ impl Channels {
         let (ended, stopped, closing) = (gone.clone().drop_guard(), stop.clone(), wire.clone());
         let mut sorter = Sorter { reader: Reader::new(read, wire.clone()), inputs: senders, text };
         let answered = sorter.reader.answered.clone();
-        tokio::spawn(async move {
+        tokio::spawn(FutureExt::boxed(async move {
             let _ended = ended;
             let stopped = tokio::select! {
                 result = sorter.run() => {
@@ -188,7 +189,7 @@ impl Channels {
                 drop(closing);
                 wire::linger(read).await;
             }
-        });
+        }));
         Self { wire, text, inputs: receivers, gone, answered, _stop: stop.drop_guard() }
     }
 
@@ -285,7 +286,7 @@ pub(super) fn tunnel(io: impl AsyncRead + AsyncWrite + Send + 'static) -> Duplex
     let wire = Wire::new(write);
     let mut reader = Reader::new(read, wire.clone());
     let (mut from, mut to) = tokio::io::split(far);
-    tokio::spawn(async move {
+    tokio::spawn(FutureExt::boxed(async move {
         let inwards = async {
             while let Some(piece) = reader.next().await? {
                 to.write_all(&piece.bytes).await?;
@@ -315,7 +316,7 @@ pub(super) fn tunnel(io: impl AsyncRead + AsyncWrite + Send + 'static) -> Duplex
             Ok(()) => {}
             Err(error) => tracing::debug!(%error, "a tunnel in a WebSocket ended"),
         }
-    });
+    }));
     near
 }
 

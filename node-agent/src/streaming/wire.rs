@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
@@ -22,7 +23,7 @@ pub(super) struct Wire(mpsc::Sender<Bytes>);
 impl Wire {
     pub(super) fn new(mut write: impl AsyncWrite + Send + Unpin + 'static) -> Self {
         let (sender, mut frames) = mpsc::channel::<Bytes>(FRAMES_MAX);
-        tokio::spawn(async move {
+        tokio::spawn(FutureExt::boxed(async move {
             while let Some(frame) = frames.recv().await {
                 if let Err(error) = write_all(&mut write, &frame, frames.is_empty()).await {
                     return tracing::debug!(%error, "a streaming client is gone");
@@ -30,7 +31,7 @@ impl Wire {
             }
             // The client may have closed first.
             write.shutdown().await.ok();
-        });
+        }));
         Self(sender)
     }
 

@@ -23,7 +23,7 @@ use std::time::Duration;
 use apimachinery::fence;
 use client::EventRecorder;
 use client::event_recorder::{Note, Severity};
-use futures_util::future::join_all;
+use futures_util::{FutureExt as _, future::join_all};
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod, Volume};
 use node_agent_runtime::runtime::Deadline;
 use serde::{Deserialize, Serialize};
@@ -176,7 +176,7 @@ impl VolumeManager {
                 self.count_volumes();
                 let (manager, pod, volume, events) = (self.clone(), pod.clone(), volume.clone(), events.clone());
                 let job = job::Job { manager, pod, volume, key, events, released };
-                self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(job.run()));
+                self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(job.run()).boxed());
             }
         }
         self.note_fence(pod);
@@ -270,7 +270,7 @@ impl VolumeManager {
         });
         if is_first {
             let work = self.clone().unpublish_all(uid.to_owned(), events);
-            self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(work));
+            self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(work).boxed());
         }
     }
 
@@ -322,7 +322,7 @@ impl VolumeManager {
             self.count_volumes();
             for staging in self.unused() {
                 if running.insert(staging.clone()) {
-                    tasks.spawn(self.clone().unstage(staging));
+                    tasks.spawn(self.clone().unstage(staging).boxed());
                 }
             }
             tokio::select! {

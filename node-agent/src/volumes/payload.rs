@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::collect::CollectMap as _;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, DownwardAPIVolumeFile, KeyToPath, Pod, Secret};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -55,7 +56,7 @@ pub(super) fn config_map(
 ) -> Result<Payload, VolumeError> {
     let text = map.and_then(|map| map.data.as_ref()).into_iter().flatten();
     let binary = map.and_then(|map| map.binary_data.as_ref()).into_iter().flatten();
-    let mut entries: BTreeMap<&str, &[u8]> = text.map(|(key, value)| (key.as_str(), value.as_bytes())).collect();
+    let mut entries: BTreeMap<&str, &[u8]> = text.map(|(key, value)| (key.as_str(), value.as_bytes())).collect_map();
     entries.extend(binary.map(|(key, value)| (key.as_str(), value.0.as_slice())));
     select(&entries, items, access, optional, "configmap references non-existent config key")
 }
@@ -67,7 +68,7 @@ pub(super) fn secret(
     optional: bool,
 ) -> Result<Payload, VolumeError> {
     let data = secret.and_then(|secret| secret.data.as_ref()).into_iter().flatten();
-    let entries = data.map(|(key, value)| (key.as_str(), value.0.as_slice())).collect();
+    let entries = data.map(|(key, value)| (key.as_str(), value.0.as_slice())).collect_map();
     select(&entries, items, access, optional, "references non-existent secret key")
 }
 

@@ -14,6 +14,7 @@ mod static_local;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use apimachinery::collect::CollectMap as _;
 use k8s_openapi::api::core::v1::{Pod, Secret, SecretReference};
 use kontiki_api::shared_storage::Engine;
 use kube::Api;
@@ -74,7 +75,7 @@ async fn read_secret(
     let name = reference.name.as_deref().unwrap_or_default();
     let secret = api.get(name).await.map_err(VolumeError::api("secret", name))?;
     let values = secret.data.unwrap_or_default().into_iter();
-    Ok(values.map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned())).collect())
+    Ok(values.map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned())).collect_map())
 }
 
 /// Refuses a value that a helper program could take for an option or a separator. Some helpers are shell scripts.

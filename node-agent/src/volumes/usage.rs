@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use apimachinery::collect::CollectMap as _;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 
@@ -40,7 +41,7 @@ impl VolumeUsage {
     /// The `kubelet_volume_stats_*` series in Prometheus' text format, one for each claim.
     pub(crate) fn metrics(&self) -> String {
         let readings = self.readings().into_values();
-        let claims: BTreeMap<_, _> = readings.filter_map(|it| Some((it.claim?, it.statistics))).collect();
+        let claims: BTreeMap<_, _> = readings.filter_map(|it| Some((it.claim?, it.statistics))).collect_map();
         let series = [
             ("available_bytes", "Bytes available in the volume."),
             ("capacity_bytes", "The volume's capacity in bytes."),

@@ -1,7 +1,6 @@
 //! Turns the devices that were found into a claim's `status.allocation`.
 
-use std::collections::BTreeMap;
-
+use apimachinery::collect::CollectMap as _;
 use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm};
 use k8s_openapi::api::resource::v1::{
     AllocationResult, DeviceAllocationConfiguration, DeviceAllocationResult, DeviceRequestAllocationResult,
@@ -44,7 +43,7 @@ pub(crate) fn allocation(
             binding_conditions: device.binding_conditions.clone(),
             binding_failure_conditions: device.failure_conditions.clone(),
             share_id: device.is_shareable().then(|| share_id(salt, index)),
-            consumed_capacity: (!one.consumed.is_empty()).then(|| consumed.collect::<BTreeMap<_, _>>()),
+            consumed_capacity: (!one.consumed.is_empty()).then(|| consumed.collect_map()),
             skip_node_operations: one.slice.skipped_operations.clone(),
         }
     });

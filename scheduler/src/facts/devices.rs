@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use apimachinery::collect::CollectMap as _;
 use apimachinery::quantity::Quantity;
 use apimachinery::stored::StoredObject;
 use cel::device::{Attribute, Device as Description};
@@ -253,7 +254,7 @@ fn from_nanos(nanos: i128) -> Quantity {
 }
 
 fn amounts(texts: Option<&BTreeMap<String, Text>>) -> Amounts {
-    texts.into_iter().flatten().map(|(name, text)| (name.clone(), quantity(text))).collect()
+    texts.into_iter().flatten().map(|(name, text)| (name.clone(), quantity(text))).collect_map()
 }
 
 fn expressions(selectors: Option<Vec<DeviceSelector>>) -> Vec<String> {
@@ -308,10 +309,10 @@ fn device(device: resource::Device, driver: &str, pool: &str, of_slice: &Reach) 
         description: Description {
             driver: driver.to_owned(),
             allow_multiple_allocations: device.allow_multiple_allocations == Some(true),
-            attributes: attributes.map(|(name, value)| (qualified(&name), attribute(value))).collect(),
-            capacity: capacity.iter().map(|(name, capacity)| (qualified(name), capacity.value.0.clone())).collect(),
+            attributes: attributes.map(|(name, value)| (qualified(&name), attribute(value))).collect_map(),
+            capacity: capacity.iter().map(|(name, capacity)| (qualified(name), capacity.value.0.clone())).collect_map(),
         },
-        capacity: capacity.iter().map(|(name, capacity)| (name.clone(), Capacity::new(capacity))).collect(),
+        capacity: capacity.iter().map(|(name, capacity)| (name.clone(), Capacity::new(capacity))).collect_map(),
         counters: consumed.iter().flat_map(|set| counters(&set.counter_set, &set.counters)).collect(),
         taints: device.taints.unwrap_or_default(),
         binds_to_node: device.binds_to_node == Some(true),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use apimachinery::collect::CollectMap as _;
 use apimachinery::selector::{LabelSelector, Operator, Requirement};
 use apimachinery::stored::StoredObject;
 use client::storage::{self, Claim, CsiVolume, NO_PROVISIONER, Volume, WAIT_FOR_FIRST_CONSUMER, claim_name};
@@ -149,8 +150,9 @@ pub(crate) fn capacity(object: &StoredObject) -> Option<Capacity> {
 /// Nothing if no driver of the CSINode has a limit.
 pub(crate) fn limits(object: &StoredObject) -> Option<Limits> {
     let drivers = decode(object, decoders::csi_node)?.spec.drivers.into_iter();
-    let limits: Limits =
-        drivers.filter_map(|driver| Some((driver.name, usize::try_from(driver.allocatable?.count?).ok()?))).collect();
+    let limits: Limits = drivers
+        .filter_map(|driver| Some((driver.name, usize::try_from(driver.allocatable?.count?).ok()?)))
+        .collect_map();
     (!limits.is_empty()).then_some(limits)
 }
 

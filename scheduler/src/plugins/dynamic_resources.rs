@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use apimachinery::collect::CollectMap as _;
 use client::Key;
 use client::resource_claims::{CONSUMERS_MAX, PodClaim};
 use k8s_openapi::api::resource::v1::AllocationResult;
@@ -183,7 +184,8 @@ impl<'a> DeviceClaims<'a> {
             Stop::Node(reason) => reason,
             Stop::Pod(reason) => self.blocked.borrow_mut().get_or_insert(reason).clone(),
         })?;
-        let chosen: BTreeMap<_, _> = assigned.iter().map(|one| ((one.claim, one.request), one.alternative)).collect();
+        let chosen: BTreeMap<_, _> =
+            assigned.iter().map(|one| ((one.claim, one.request), one.alternative)).collect_map();
         let prioritized = chosen.into_iter().filter(|((claim, request), _)| specs[*claim].requests[*request].len() > 1);
         let score = prioritized.map(|(_, alternative)| ALTERNATIVES_MAX.saturating_sub(alternative)).sum();
         Ok(Placement { assigned, extended, score })

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use client::cache::{BOOKMARK_TIMEOUT, Change, Entry, Subscription};
 use client::{Cache, Resource, Selection, Source};
+use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -78,11 +79,11 @@ impl Caches {
 
     pub(super) fn spawn(&self, source: &Arc<dyn Source>, shutdown: &CancellationToken) -> JoinSet<()> {
         let (caches, mut feeds) = (self.clone(), JoinSet::new());
-        feeds.spawn(caches.pods.run(source.clone(), shutdown.clone()));
-        feeds.spawn(caches.nodes.run(source.clone(), shutdown.clone()));
-        feeds.spawn(caches.namespaces.run(source.clone(), shutdown.clone()));
-        feeds.spawn(caches.services.run(source.clone(), shutdown.clone()));
-        feeds.spawn(caches.budgets.run(source.clone(), shutdown.clone()));
+        feeds.spawn(caches.pods.run(source.clone(), shutdown.clone()).boxed());
+        feeds.spawn(caches.nodes.run(source.clone(), shutdown.clone()).boxed());
+        feeds.spawn(caches.namespaces.run(source.clone(), shutdown.clone()).boxed());
+        feeds.spawn(caches.services.run(source.clone(), shutdown.clone()).boxed());
+        feeds.spawn(caches.budgets.run(source.clone(), shutdown.clone()).boxed());
         caches.storage.spawn(&mut feeds, source, shutdown);
         caches.devices.spawn(&mut feeds, source, shutdown);
         feeds

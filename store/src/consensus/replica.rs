@@ -112,6 +112,11 @@ impl Replica {
 
     /// Runs a task that ends with the store.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(Box::pin(task));
+    }
+
+    /// Not generic, so that tokio's task code is compiled once.
+    fn spawn_boxed(&self, task: futures_util::future::BoxFuture<'static, ()>) {
         let shutdown = self.shutdown.clone();
         let task = self.world.part(async move {
             tokio::select! {

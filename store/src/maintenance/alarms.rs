@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt;
 use proto::{
     etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction},
     raftpb::{SessionEnd, command::Body},
@@ -85,11 +86,11 @@ impl StateChecks {
         }
         if cluster.replica.state.view().leftover() > LEFTOVER_MAX {
             let cluster = Arc::clone(cluster);
-            self.proposal.spawn(async move {
+            self.proposal.spawn(FutureExt::boxed(async move {
                 if let Err(error) = forget_compacted(&cluster.replica).await {
                     tracing::debug!(%error, "physical compaction is postponed");
                 }
-            });
+            }));
             return;
         }
         let now = Instant::now();
@@ -102,11 +103,11 @@ impl StateChecks {
             self.checked_at = Some(now);
         }
         let cluster = Arc::clone(cluster);
-        self.proposal.spawn(async move {
+        self.proposal.spawn(FutureExt::boxed(async move {
             if let Err(error) = cluster.replica.propose(body, Proposal::default()).await {
                 tracing::debug!(%error, "maintenance proposal failed; retrying");
             }
-        });
+        }));
     }
 }
 

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt;
 use openraft::{Instant as _, rt::watch::WatchReceiver as _};
 use proto::{etcdserverpb::LeaseRevokeRequest, raftpb::command};
 use tokio::{task::JoinSet, time::Instant};
@@ -85,13 +86,13 @@ fn expire_leases(cluster: &Arc<Cluster>, term: u64, revocations: &mut JoinSet<()
     for id in clock.expired(now, room) {
         clock.retry_at(id, now + REVOKE_AGAIN);
         let cluster = cluster.clone();
-        revocations.spawn(async move {
+        revocations.spawn(FutureExt::boxed(async move {
             let body = command::Body::LeaseRevoke(LeaseRevokeRequest { id });
             match cluster.replica.propose(body, Proposal { fence, ..Proposal::default() }).await {
                 Ok(_) | Err(Error::LeaseNotFound | Error::Fenced { .. }) => {}
                 Err(error) => tracing::debug!(lease = id, %error, "an expired lease could not be revoked yet"),
             }
-        });
+        }));
     }
 }
 

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use crate::{
@@ -105,10 +106,10 @@ impl Inner {
         self.replica.shutdown.cancel();
         // Not in the task that asks, which has just been cancelled: once a wait for openraft's end is given up, each call of it panics.
         let raft = self.replica.raft.clone();
-        self.replica.tasks.spawn(self.replica.world.part(async move {
+        self.replica.tasks.spawn(FutureExt::boxed(self.replica.world.part(async move {
             if let Err(error) = raft.shutdown().await {
                 tracing::error!(%error, "consensus did not stop cleanly");
             }
-        }));
+        })));
     }
 }

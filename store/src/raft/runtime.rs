@@ -50,7 +50,7 @@ impl AsyncRuntime for Runtime {
         T::Output: OptionalSend + 'static,
     {
         // Each wrapper would copy it, on the stack of the core, whose every command then pays for the room.
-        let future = Box::pin(future);
+        let future = futures_util::FutureExt::boxed(future);
         match WORLD.try_with(World::clone).ok().zip(Clock::current()) {
             Some((world, clock)) => TokioRuntime::spawn(world.part(WORLD.scope(world.clone(), clock.scope(future)))),
             // Started by a call from outside: nothing is left to chance in there.

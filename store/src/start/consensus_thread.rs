@@ -7,6 +7,7 @@
 
 use std::{io, num::NonZero, sync::mpsc, thread};
 
+use futures_util::FutureExt as _;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -52,6 +53,6 @@ impl ConsensusThread {
 
     /// Has the thread do something, and everything that this starts.
     pub(crate) async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> io::Result<T> {
-        self.runtime.spawn(work).await.map_err(io::Error::other)
+        self.runtime.spawn(work.boxed()).await.map_err(io::Error::other)
     }
 }

@@ -36,6 +36,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::{mpsc, oneshot};
@@ -118,7 +119,7 @@ impl Wal {
                 let thread = std::thread::Builder::new().name("wal".into()).spawn(move || writer.run(queue));
                 Running::Thread(thread.map_err(|source| WalError::io(dir, source))?)
             }
-            Threads::None => Running::Task(tokio::spawn(world.part(writer.run_as_task(queue)))),
+            Threads::None => Running::Task(tokio::spawn(world.part(writer.run_as_task(queue)).boxed())),
         };
         let (writer, dir) = (Arc::new(Mutex::new(Some(running))), Arc::new(dir.to_path_buf()));
         Ok(Self { shared, jobs, writer, reserve, dir, threads: world.threads })

@@ -24,7 +24,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) async fn serve(connections: impl Stream<Item = Connection>, routes: Routes, last_call: CancellationToken) {
     let (mut connections, served) = (pin!(connections), TaskTracker::new());
     while let Some(connection) = connections.next().await {
-        served.spawn(serve_connection(connection, routes.clone(), last_call.clone()));
+        served.spawn(serve_connection(connection, routes.clone(), last_call.clone()).boxed());
     }
     served.close();
     served.wait().await;

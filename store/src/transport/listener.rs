@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::Stream;
+use futures_util::{FutureExt, Stream};
 use parking_lot::Mutex;
 use rustls::server::Acceptor;
 use tokio::{
@@ -154,14 +154,14 @@ impl Listener {
     /// The accepted connections, until the last call; runs in `tasks`.
     pub(crate) fn incoming(self, tasks: &mut JoinSet<()>) -> impl Stream<Item = Connection> + use<> {
         let (accepted, connections) = mpsc::channel(ACCEPTED_MAX);
-        tasks.spawn(async move {
+        tasks.spawn(FutureExt::boxed(async move {
             let last_call = self.last_call.clone();
             tokio::select! {
                 biased;
                 () = last_call.cancelled() => {}
                 () = self.accept(accepted) => {}
             }
-        });
+        }));
         ReceiverStream::new(connections)
     }
 
@@ -191,7 +191,7 @@ impl Listener {
             let (among_newest, crowded_out) = oneshot::channel();
             newest.push_back(among_newest);
             let (listener, accepted, slots, slow) = (listener.clone(), accepted.clone(), slots.clone(), slow.clone());
-            handshakes.spawn(async move {
+            handshakes.spawn(FutureExt::boxed(async move {
                 let handshake = listener.handshake(stream, &slots, &slow, crowded_out);
                 match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
                     Ok(Ok(connection)) => {
@@ -202,7 +202,7 @@ impl Listener {
                     Ok(Err(error)) => tracing::debug!(%error, "a connection was refused"),
                     Err(_) => tracing::debug!("a connection was refused: no handshake in time"),
                 }
-            });
+            }));
         }
     }
 

@@ -113,10 +113,10 @@ impl Network for Tcp {
         let _guard = runtime.enter();
         let mut accepting = JoinSet::new();
         let incoming = listener.incoming(&mut accepting);
-        let served = runtime.spawn(async move {
+        let served = runtime.spawn(FutureExt::boxed(async move {
             http2::serve(incoming, routes, last_call).await;
             while accepting.join_next().await.is_some() {}
-        });
+        }));
         Ok(Box::pin(AbortOnDropHandle::new(served).map(drop)))
     }
 

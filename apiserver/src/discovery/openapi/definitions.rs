@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use api::kind::Kind;
 use api::schema::{self, FieldDef, FieldKind, PatchStrategy, Topology, Type, types};
+use apimachinery::collect::CollectMap as _;
 use serde_json::{Map, Value, json};
 
 use super::descriptions::Description;
@@ -298,5 +299,5 @@ pub(super) fn kinds_of_shapes(served: &[&Kind]) -> KindsOfShapes {
         }
     }
     add("", "v1", "Status", None);
-    kinds.into_iter().map(|(name, kinds)| (name, Value::from(kinds))).collect()
+    kinds.into_iter().map(|(name, kinds)| (name, Value::from(kinds))).collect_map()
 }

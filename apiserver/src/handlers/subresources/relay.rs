@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::status::Status;
 use axum::{body::Body, response::Response};
+use futures_util::FutureExt;
 use http::{StatusCode, header, request::Parts};
 use http_body_util::{BodyExt, Limited};
 use hyper::{
@@ -51,12 +52,12 @@ pub(crate) fn answer_to(server: &Server, request: &Parts, answer: http::Response
     *switched.status_mut() = answer.status();
     *switched.headers_mut() = answer.headers().clone();
     let (node, shutdown) = (hyper::upgrade::on(answer), server.shutdown.clone());
-    server.tasks.spawn(async move {
+    server.tasks.spawn(FutureExt::boxed(async move {
         tokio::select! {
             () = tie(client, node) => {}
             () = shutdown.cancelled() => {}
         }
-    });
+    }));
     Ok(switched)
 }
 

@@ -12,7 +12,7 @@ use api::{
 };
 use axum::body::Body;
 use bytes::Bytes;
-use futures_util::StreamExt as _;
+use futures_util::{FutureExt, StreamExt as _};
 use tokio::sync::Semaphore;
 
 use super::{PIECE, list::Element, stream};
@@ -79,14 +79,14 @@ pub(super) async fn list<T: Element + Send + Sync + 'static>(
     let count = items.pieces.len();
     let make = |number| {
         let items = items.clone();
-        tokio::spawn(async move {
+        tokio::spawn(FutureExt::boxed(async move {
             if count == 1 {
                 return items.piece(number);
             }
             let _turn = MAKING.acquire().await;
             tokio::task::yield_now().await;
             items.piece(number)
-        })
+        }))
     };
     let mut made = futures_util::stream::iter(0..count).map(make).buffered(TOGETHER);
     let (mut size, mut kept, mut number) = (0, Vec::new(), 0);

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 pub(super) use self::authentication::{Authentication, Basic, Place};
+use apimachinery::collect::CollectMap as _;
+
 use super::foreign::{self, Meaning};
 use crate::route_table::{Cors, PathChange, Protocol, Redirect, Timeouts};
 use crate::translation::checks::{self, quoted};
@@ -175,7 +177,7 @@ impl Options {
 
     pub(super) fn read(annotations: &BTreeMap<String, String>) -> Self {
         let nginx = annotations.iter().filter_map(|(key, value)| Some((key.strip_prefix(NGINX)?, value.as_str())));
-        let mut reader = Reader { unread: nginx.collect(), options: Self::default() };
+        let mut reader = Reader { unread: nginx.collect_map(), options: Self::default() };
         let moot = reader.passthrough();
         reader.authentication();
         reader.routing();

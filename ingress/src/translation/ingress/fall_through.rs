@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use apimachinery::collect::CollectMap as _;
+
 use super::{Builder, Route, wildcard_over};
 use crate::route_table::Host;
 
@@ -21,7 +23,7 @@ pub(super) fn rests<'r, 'a>(
     let general = hosts.iter().filter(|(host, _)| !matches!(host, Host::Exact(_)));
     let namespaces: BTreeMap<&Host, BTreeSet<&str>> = general
         .map(|(host, routes)| (host, routes.values().map(|route| route.owner.namespace.as_str()).collect()))
-        .collect();
+        .collect_map();
     let (owners, mut rests) = (builder.owners, BTreeMap::new());
     let mut selections: BTreeMap<_, Vec<&Route<'a>>> = BTreeMap::new();
     // A wildcard comes before its hosts.

@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use futures_util::FutureExt;
 use http::Method;
 use kontiki_access::cluster::Cluster;
 use kontiki_host::process::Process;
@@ -112,13 +113,13 @@ impl Applications {
         };
         until(async || this.are_ready(session).await).await?;
         let census = this.census.clone();
-        this._counting = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+        this._counting = Some(AbortOnDropHandle::new(tokio::spawn(FutureExt::boxed(async move {
             loop {
                 let census = census.clone();
                 drop(spawn_blocking(move || census.look()).await);
                 sleep(CENSUS_PERIOD).await;
             }
-        })));
+        }))));
         this.loads = this.loads_from_outside();
         for worker in cluster.workers() {
             this.loads.extend([Way::Dns, Way::Service].map(|way| this.load_from_pod(way, &worker.name)));

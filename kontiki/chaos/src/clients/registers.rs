@@ -11,6 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use kontiki_access::etcd::Access;
 use parking_lot::Mutex;
 use proto::etcdserverpb::{
@@ -68,7 +69,7 @@ impl Registers {
                 last_seen: vec![None; REGISTERS],
                 random: StdRng::seed_from_u64(seed.wrapping_add(number)),
             };
-            clients.spawn(client.run(place.period * CLIENTS, operations.clone(), stop.clone()));
+            clients.spawn(client.run(place.period * CLIENTS, operations.clone(), stop.clone()).boxed());
         }
         Self { operations, clients, stop }
     }

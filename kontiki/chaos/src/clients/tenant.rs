@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use futures_util::FutureExt as _;
 use http::Method;
 use parking_lot::Mutex;
 use rand::distr::{Alphanumeric, SampleString as _};
@@ -134,10 +135,10 @@ impl Tenant {
         self.tally.lock().accepted = 0;
         let mut tasks = JoinSet::new();
         for number in 0..writers {
-            tasks.spawn(self.clone().write_on(number, number.checked_rem(objects)));
+            tasks.spawn(self.clone().write_on(number, number.checked_rem(objects)).boxed());
         }
         for number in 0..watchers {
-            tasks.spawn(self.clone().watch_on(number));
+            tasks.spawn(self.clone().watch_on(number).boxed());
         }
         Ok(tasks)
     }

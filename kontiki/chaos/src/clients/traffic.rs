@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use client::built_in::Component;
+use futures_util::FutureExt;
 use http::Method;
 use kontiki_access::cluster::Cluster;
 use kontiki_local_cluster::up::Settings;
@@ -176,7 +177,7 @@ impl Traffic {
 impl Load {
     fn start(entry: Entry, address: IpAddr) -> Self {
         let (samples, stop) = (Arc::new(Mutex::new(Vec::new())), CancellationToken::new());
-        let task = AbortOnDropHandle::new(tokio::spawn(send(address, samples.clone(), stop.clone())));
+        let task = AbortOnDropHandle::new(tokio::spawn(send(address, samples.clone(), stop.clone()).boxed()));
         Self { entry, address, samples, stop, task }
     }
 
@@ -200,11 +201,11 @@ async fn send(address: IpAddr, samples: Arc<Mutex<Vec<Sample>>>, stop: Cancellat
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     while stop.run_until_cancelled(ticks.tick()).await.is_some() {
         let samples = samples.clone();
-        requests.spawn(async move {
+        requests.spawn(FutureExt::boxed(async move {
             let began = Instant::now();
             let failure = get(address, HOST).await.err().map(|error| format!("{error:#}"));
             samples.lock().push(Sample { began, took: began.elapsed(), failure });
-        });
+        }));
         while requests.try_join_next().is_some() {}
     }
     while requests.join_next().await.is_some() {}

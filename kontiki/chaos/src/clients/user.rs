@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use client::Kubeconfig;
+use futures_util::FutureExt;
 use http::{Method, StatusCode};
 use kontiki_access::cluster::Cluster;
 use serde_json::{Value, json};
@@ -74,10 +75,10 @@ impl User {
             healed: healed.clone(),
         };
         let began = Instant::now();
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(FutureExt::boxed(async move {
             let (commands, service) = tokio::join!(work.commands(), work.service(format!("during-cut-{number}")));
             Experience { began, commands, service }
-        });
+        }));
         Self { task, healed: healed.drop_guard() }
     }
 

@@ -4,6 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::FutureExt as _;
 use kontiki_access::etcd::Access;
 use parking_lot::Mutex;
 use tokio::{
@@ -115,7 +116,7 @@ impl Watchers {
     fn spawn(&mut self, name: String, first: usize, after: i64, source: Source) {
         let heard = Arc::new(Mutex::new(Heard { name, after, ..Heard::default() }));
         self.heard.push((source.clone(), heard.clone()));
-        self.tasks.spawn(watch_on(source, first, heard, self.last.subscribe()));
+        self.tasks.spawn(watch_on(source, first, heard, self.last.subscribe()).boxed());
     }
 
     /// Waits until all have heard of the last changes, but not for longer than this; gives what they heard.

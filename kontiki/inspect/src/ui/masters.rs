@@ -13,7 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use client::masters::Health;
-use futures_util::future::join_all;
+use futures_util::{FutureExt, future::join_all};
 use http::HeaderMap;
 use http_body_util::Empty;
 use hyper::client::conn::http1::SendRequest;
@@ -88,10 +88,10 @@ impl Monitor {
             known.full_asked = Some(Instant::now());
             let (api, known) = (self.api.clone(), self.known.clone());
             // It ends with its request's timeout.
-            drop(tokio::spawn(async move {
+            drop(tokio::spawn(FutureExt::boxed(async move {
                 let full = api.bytes(STATUS_PATH, JSON).await.ok().and_then(|body| serde_json::from_slice(&body).ok());
                 known.lock().full = full.unwrap_or_default();
-            }));
+            })));
         }
         report
     }

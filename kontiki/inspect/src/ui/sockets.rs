@@ -8,7 +8,7 @@ use axum::{body::Body, response::Response};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::{Bytes, BytesMut};
 use client::masters::Choice;
-use futures_util::{SinkExt as _, StreamExt as _};
+use futures_util::{FutureExt, SinkExt as _, StreamExt as _};
 use http::{HeaderMap, HeaderValue, StatusCode, header, request::Parts};
 use http_body_util::BodyExt as _;
 use hyper::upgrade::{OnUpgrade, Upgraded};
@@ -86,12 +86,12 @@ pub(super) async fn open(ui: &Arc<Ui>, mut parts: Parts, subresource: &str) -> R
         .header(header::SEC_WEBSOCKET_PROTOCOL, protocol);
     let api = ui.api.clone();
     // It ends when either side closes.
-    drop(tokio::spawn(async move {
+    drop(tokio::spawn(FutureExt::boxed(async move {
         if let Ok(page) = upgrade.await {
             carry(&api, &parts, protocol, kind, TokioIo::new(page)).await;
         }
         drop(turn);
-    }));
+    })));
     response.body(Body::empty()).map_err(Failure::bad_request)
 }
 

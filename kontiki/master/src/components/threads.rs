@@ -3,6 +3,7 @@
 use std::{num::NonZero, thread::available_parallelism, time::Duration};
 
 use anyhow::{Context as _, Result};
+use futures_util::FutureExt as _;
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     sync::watch,
@@ -44,7 +45,7 @@ pub(super) async fn tell_availability(
     available: watch::Sender<bool>,
 ) {
     loop {
-        let responds = timeout(STALLED, requests.spawn(async {})).await.is_ok();
+        let responds = timeout(STALLED, requests.spawn(async {}.boxed())).await.is_ok();
         let now = responds && *quorum.borrow();
         available.send_if_modified(|known| std::mem::replace(known, now) != now);
         tokio::select! {

@@ -14,6 +14,7 @@ use client::{
     masters::{Beats, Sighting},
     tunnel,
 };
+use futures_util::FutureExt;
 use http::{HeaderValue, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use kontiki_pki::join::service::JoinService;
@@ -90,7 +91,7 @@ async fn open(State(routes): State<Arc<Routes>>, mut request: Request) -> Respon
     let nat = routes.service.api.client_address(request.extensions()).filter(|_| is_behind_nat);
     let (upgrade, tunnels) = (hyper::upgrade::on(&mut request), routes.tunnels.clone());
     // It ends with the master's port, at the latest.
-    drop(tokio::spawn(async move {
+    drop(tokio::spawn(FutureExt::boxed(async move {
         let held = match upgrade.await {
             Ok(upgraded) => tunnels.hold(&name, Box::new(TokioIo::new(upgraded)), nat).await,
             Err(error) => Err(io::Error::other(error)),
@@ -98,7 +99,7 @@ async fn open(State(routes): State<Arc<Routes>>, mut request: Request) -> Respon
         if let Err(error) = held {
             tracing::debug!(node = name, %error, "a node's tunnel did not open");
         }
-    }));
+    })));
     let headers = [(header::CONNECTION, "Upgrade"), (header::UPGRADE, tunnel::PROTOCOL)];
     (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
 }

@@ -12,7 +12,7 @@ use axum::{
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse as _, Response},
 };
-use futures_util::StreamExt as _;
+use futures_util::{FutureExt, StreamExt as _};
 use kontiki_backup::{
     location::{Lasting, Storage},
     restic::id_of,
@@ -103,7 +103,7 @@ impl Transfers {
         let turn = self.turn_to_upload(node)?;
         let (content, write) = (whole(body).await?, self.writes.get(&path));
         // It is finished even if the node's connection breaks, so that the node need not send it again.
-        let store = tokio::spawn(async move {
+        let store = tokio::spawn(FutureExt::boxed(async move {
             let (_held, copy) = ((turn, write.acquire_owned().await?), content.clone());
             match id {
                 Some(id) => {
@@ -115,7 +115,7 @@ impl Transfers {
                 }
             }
             storage.write(&path, content).await
-        });
+        }));
         store.await?
     }
 

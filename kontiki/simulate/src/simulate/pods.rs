@@ -13,7 +13,7 @@ use client::{
     HttpSource, Key, Resource, Selection, Source as _, SourceEvent, WorkQueue, simulated::pod_address,
     work_queue::BackOff,
 };
-use futures_util::StreamExt as _;
+use futures_util::{FutureExt as _, StreamExt as _};
 use http::Method;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use parking_lot::Mutex;
@@ -281,7 +281,7 @@ pub(super) async fn report(api: Arc<Api>, count: u16) {
     let pending = Arc::new(Pending { queue: WorkQueue::new(BackOff::default()), writes: Mutex::default() });
     let mut writers = JoinSet::new();
     for _ in 0..WRITERS {
-        writers.spawn(write(api.clone(), pending.clone()));
+        writers.spawn(write(api.clone(), pending.clone()).boxed());
     }
     let mut reporter = Reporter { count, addresses: Addresses::default(), pending };
     let bound = Selection::all(Resource::new("", "v1", "pods")).with_fields("spec.nodeName!=");

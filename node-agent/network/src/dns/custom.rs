@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use apimachinery::collect::CollectMap as _;
 use apimachinery::node_network::{PROVIDED_ADDRESSES, agent_addresses};
 use client::changes::Change;
 use client::event_recorder::{Note, Severity};
@@ -70,10 +71,10 @@ impl Custom {
         };
         let known = || self.0.nodes.borrow().clone().unwrap_or_default().into_iter();
         let mut nodes: Nodes = match change {
-            Change::Reset(all) => all.iter().map(named).collect(),
+            Change::Reset(all) => all.iter().map(named).collect_map(),
             Change::Applied(node) if is_known(node) => return,
-            Change::Applied(node) => known().chain([named(node)]).collect(),
-            Change::Deleted(node) => known().chain([(named(node).0, Vec::new())]).collect(),
+            Change::Applied(node) => known().chain([named(node)]).collect_map(),
+            Change::Deleted(node) => known().chain([(named(node).0, Vec::new())]).collect_map(),
         };
         nodes.retain(|_, addresses| !addresses.is_empty());
         self.set_nodes(nodes);

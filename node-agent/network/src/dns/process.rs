@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use parking_lot::RwLock;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
@@ -55,7 +56,7 @@ async fn serve(first: UnixStream) -> io::Result<()> {
     let process = Arc::new(Process { settings, sockets, zone, pods: RwLock::default(), listed, serving });
     let mut terminate = signal(SignalKind::terminate())?;
     let mut agent = JoinSet::new();
-    agent.spawn(process.clone().follow(first));
+    agent.spawn(process.clone().follow(first).boxed());
     // Until then, the process that this one replaces answers, or queries wait in the sockets.
     tokio::select! {
         biased;
@@ -71,7 +72,7 @@ async fn serve(first: UnixStream) -> io::Result<()> {
             Ok((stream, _)) = listener.accept() => {
                 if stream.peer_cred().is_ok_and(|peer| peer.uid() == rustix::process::geteuid().as_raw()) {
                     agent.shutdown().await;
-                    agent.spawn(process.clone().greet_and_follow(stream));
+                    agent.spawn(process.clone().greet_and_follow(stream).boxed());
                 }
             }
             _ = terminate.recv() => break,
@@ -106,7 +107,7 @@ impl Process {
         for sockets in &self.sockets {
             let process = self.clone();
             let is_pod = move |address: IpAddr| process.pods.read().iter().any(|range| range.contains(address));
-            servers.spawn(Server::over(sockets)?.answer(is_pod, resolver.clone(), stop.clone()));
+            servers.spawn(Server::over(sockets)?.answer(is_pod, resolver.clone(), stop.clone()).boxed());
         }
         self.serving.cancel();
         Ok(servers)

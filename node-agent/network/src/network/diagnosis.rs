@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
+use apimachinery::collect::CollectMap as _;
 use hickory_proto::op::ResponseCode;
 use serde::Serialize;
 
@@ -73,7 +74,7 @@ impl PodNetwork {
         let routed = peers.iter().filter(|peer| peer.refused.is_none());
         let pod_mtu = self.pod_mtu();
         let mtu = |peer: &Peer| peer.way.as_ref().map_or(pod_mtu, |way| way.mtu.min(pod_mtu));
-        let mut nodes: BTreeMap<Cidr, _> = routed.map(|peer| (peer.cidr, (peer.address, mtu(peer)))).collect();
+        let mut nodes: BTreeMap<Cidr, _> = routed.map(|peer| (peer.cidr, (peer.address, mtu(peer)))).collect_map();
         // This node has its namespaces, so its own "host unreachable" is no success.
         nodes.insert(own, (Ipv4Addr::UNSPECIFIED.into(), pod_mtu));
         let resolve = async {

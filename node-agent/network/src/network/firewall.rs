@@ -13,6 +13,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use apimachinery::collect::CollectMap as _;
 use node_agent_host::files::write_atomically;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -111,9 +112,9 @@ impl Record {
                 let address = pod.addresses().find(|own| own.is_ipv4() == port.listener.address.is_ipv4())?;
                 Some((port.listener, (address, port.container_port)))
             };
-            pod.ports.iter().filter_map(target).collect()
+            pod.ports.iter().filter_map(target).collect_map()
         };
-        self.pods.values().flat_map(of).collect()
+        self.pods.values().flat_map(of).collect_map()
     }
 }
 

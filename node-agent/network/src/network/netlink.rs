@@ -4,7 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 
-use futures_util::{Stream, TryStreamExt};
+use futures_util::{FutureExt as _, Stream, TryStreamExt};
 use netlink_packet_route::address::AddressAttribute;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::{Handle, LinkUnspec};
@@ -46,7 +46,7 @@ impl Host {
 /// Opens a socket in the namespace this process stands in. The connection ends when the returned guard is dropped.
 pub(crate) fn open() -> io::Result<(Handle, AbortOnDropHandle<()>)> {
     let (connection, handle, _) = rtnetlink::new_connection()?;
-    Ok((handle, AbortOnDropHandle::new(tokio::task::spawn(connection))))
+    Ok((handle, AbortOnDropHandle::new(tokio::task::spawn(connection.boxed()))))
 }
 
 /// Opens a socket in the namespace at `path`: a socket stays in the namespace it was made in.

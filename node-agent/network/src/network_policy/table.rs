@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use apimachinery::collect::CollectMap as _;
+
 use super::chains::{Chain, Content, Element, Set};
 use super::peer::Member;
 use crate::network::netfilter::nf_tables::{Batch, Hook, Part, Register, Step, Value, Values};
@@ -150,7 +152,7 @@ impl Table {
     /// Describes in `batch` how many rules the table has, and how many elements the maps and some of the sets have.
     pub(super) fn describe(&mut self, batch: &mut Batch) {
         let mut counts: BTreeMap<String, usize> =
-            ISOLATED.map(str::to_owned).into_iter().zip(self.isolated()).collect();
+            ISOLATED.map(str::to_owned).into_iter().zip(self.isolated()).collect_map();
         counts.insert(HAIRPIN.to_owned(), self.subjects.len());
         let start = self.checked_sets;
         self.checked_sets = Some(start + CHECKED_SETS_MAX).filter(|next| *next < self.sets.len()).unwrap_or(0);

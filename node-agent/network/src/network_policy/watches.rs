@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::collect::CollectMap as _;
 use apimachinery::stored::StoredObject;
 use client::changes::Change;
 use client::{HttpSource, Resource, Selection, Source, SourceEvent, readable};
@@ -146,7 +147,7 @@ pub(super) fn policy(object: &StoredObject) -> Policy {
 
 pub(super) fn namespace(object: &StoredObject) -> (String, Labels) {
     let labels = object.header().labels.iter().map(|(key, value)| (key.to_string(), value.to_string()));
-    (object.header().name.to_string(), labels.collect())
+    (object.header().name.to_string(), labels.collect_map())
 }
 
 /// A pod that cannot be read has no addresses, so no rule allows it.

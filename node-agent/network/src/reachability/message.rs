@@ -9,6 +9,7 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
+use apimachinery::collect::CollectMap as _;
 use ring::hmac;
 
 use crate::pod_health::{Corrections, PodId};
@@ -80,7 +81,7 @@ impl Message {
             (3, rest) => {
                 let (token, pods) = rest.split_first_chunk()?;
                 let pods = pods.as_chunks::<9>().0.iter().take(PODS_MAX);
-                Some(Self::Report(*token, pods.map(|&[id @ .., ready]| (PodId(id), ready == 1)).collect()))
+                Some(Self::Report(*token, pods.map(|&[id @ .., ready]| (PodId(id), ready == 1)).collect_map()))
             }
             (4, rest) => Some(Self::TunnelTest(*rest.first()? == 1)),
             _ => None,

@@ -10,6 +10,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use http::{Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
@@ -132,7 +133,7 @@ impl Port {
             let never = CancellationToken::new();
             accept(listener, &never, |stream| reply(stream, answers.borrow().clone())).await;
         };
-        Self { answer: sender, _task: AbortOnDropHandle::new(tokio::spawn(serve)) }
+        Self { answer: sender, _task: AbortOnDropHandle::new(tokio::spawn(serve.boxed())) }
     }
 }
 

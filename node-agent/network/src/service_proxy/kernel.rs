@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
@@ -97,7 +98,8 @@ impl Filter for Kernel {
     async fn sync(&mut self, _known: &Known, update: Update, check: bool) -> io::Result<()> {
         let state = self.state.clone();
         let due = spawn_blocking(move || state.lock().sync(&update, check)).await.map_err(io::Error::other)??;
-        self.postponed_search = due.map(|due| AbortOnDropHandle::new(tokio::spawn(search_at(due, self.state.clone()))));
+        self.postponed_search =
+            due.map(|due| AbortOnDropHandle::new(tokio::spawn(search_at(due, self.state.clone()).boxed())));
         Ok(())
     }
 }

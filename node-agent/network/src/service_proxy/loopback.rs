@@ -9,6 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -55,7 +56,7 @@ impl<F> Loopback<F> {
                 if target.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
             match TcpListener::bind((loopback, target.port())).await {
                 Ok(listener) => {
-                    let task = tokio::spawn(serve(listener, target, self.permits.clone()));
+                    let task = tokio::spawn(serve(listener, target, self.permits.clone()).boxed());
                     self.relays.insert(target, AbortOnDropHandle::new(task));
                     self.busy.remove(&target);
                 }
@@ -94,12 +95,12 @@ async fn serve(listener: TcpListener, target: SocketAddr, permits: Arc<Semaphore
             tracing::debug!(%target, "too many connections to node ports on loopback; closed one");
             continue;
         };
-        connections.spawn(async move {
+        connections.spawn(FutureExt::boxed(async move {
             if let Err(error) = relay(client, target).await {
                 tracing::debug!(%error, %target, "a connection to a node port on loopback failed");
             }
             drop(permit);
-        });
+        }));
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
+use apimachinery::collect::CollectMap as _;
 use apimachinery::env::Surroundings;
 use client::HttpSource;
 use client::changes;
@@ -55,7 +56,7 @@ struct Observed<T>(T);
 impl<T: FnMut(Destinations) + Send> Filter for Observed<T> {
     async fn sync(&mut self, known: &Known, _update: Update, _check: bool) -> io::Result<()> {
         let by_connection = known.claims.settled().filter(|(frontend, _)| frontend.protocol == Protocol::TCP);
-        (self.0)(by_connection.filter_map(destination).collect());
+        (self.0)(by_connection.filter_map(destination).collect_map());
         Ok(())
     }
 }

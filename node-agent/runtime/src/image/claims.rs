@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
@@ -33,7 +34,7 @@ impl Claims {
             if all.len() >= CLAIMS_MAX {
                 return Vec::new();
             }
-            tokio::spawn(Arc::clone(self).expire(digest.clone()));
+            tokio::spawn(Arc::clone(self).expire(digest.clone()).boxed());
         }
         let held = all.entry(digest).or_insert(Held { leaders: Vec::new(), until });
         held.until = until;

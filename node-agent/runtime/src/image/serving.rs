@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{
-    StreamExt,
+    FutureExt, StreamExt,
     stream::{self, BoxStream},
 };
 use parking_lot::Mutex;
@@ -223,7 +223,7 @@ fn present(store: &Store, repository: &str, parts: &[String]) -> Vec<usize> {
 /// What `reader` gives. `held` is dropped when all is sent, or the receiver has gone or has read nothing for a while.
 fn pieces(mut reader: impl Read + Send + 'static, held: impl Send + 'static) -> BoxStream<'static, io::Result<Bytes>> {
     let (sender, mut receiver) = mpsc::channel::<io::Result<Bytes>>(2);
-    let sending = tokio::spawn(async move {
+    let sending = tokio::spawn(FutureExt::boxed(async move {
         let _held = held;
         loop {
             let read = move || {
@@ -240,7 +240,7 @@ fn pieces(mut reader: impl Read + Send + 'static, held: impl Send + 'static) -> 
             let sent = sender.send_timeout(Ok(piece.into()), STALL_TIMEOUT).await;
             sent.map_err(|_| io::Error::other("the receiver has stalled"))?;
         }
-    });
+    }));
     // An error, so that the receiver does not take a part for the whole.
     let end = stream::once(sending).filter_map(|sent| {
         let error = sent.map_err(io::Error::from).flatten().err();

@@ -16,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
     SendFlags, SocketAddrUnix, SocketFlags, SocketType,
@@ -104,7 +105,7 @@ pub(super) async fn spawn(program: &ShimProgram, setup: &Setup, tasks: &TaskTrac
     if result.is_err() {
         child.start_kill()?;
     }
-    tasks.spawn(async move { child.wait().await.map(drop) });
+    tasks.spawn(async move { child.wait().await.map(drop) }.boxed());
     result
 }
 
@@ -119,7 +120,7 @@ impl Shim {
         let socket = node_agent_sys::poll::register(open(pod_dir)?)?;
         let (calls, queue) = mpsc::channel(QUEUE);
         let connection = Connection { socket, queue, waiting: HashMap::new(), serial: 0, listener };
-        tasks.spawn(connection.run(stop));
+        tasks.spawn(connection.run(stop).boxed());
         Ok(Self { calls })
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use apimachinery::collect::CollectMap as _;
 use apimachinery::pod_resources::at_most;
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Container, Node, Pod, ResourceRequirements};
@@ -127,7 +128,7 @@ fn amounts(quantities: Option<&BTreeMap<String, Text>>) -> Amounts {
         let quantity: Quantity = text.0.parse().ok()?;
         Some((name.clone(), if name == "cpu" { quantity.milli_value() } else { quantity.value() }))
     };
-    quantities.into_iter().flatten().filter_map(amount).collect()
+    quantities.into_iter().flatten().filter_map(amount).collect_map()
 }
 
 fn combine(all: &mut Amounts, other: &Amounts, with: fn(i64, i64) -> i64) {

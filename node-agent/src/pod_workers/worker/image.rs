@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, ImageVolumeSource, Pod, VolumeMount};
 use node_agent_runtime::image::{Error, Image, PullPolicy, PullSecret, Pulled, Pulling, Reference, volumes};
@@ -163,7 +164,7 @@ impl Worker {
             (name.to_owned(), reference.to_owned(), self.events.clone(), self.wake.clone());
         let ended = CancellationToken::new();
         let (began, end) = (Instant::now(), ended.clone().drop_guard());
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(FutureExt::boxed(async move {
             let mut finish = std::pin::pin!(pulling.finish());
             let result = loop {
                 if let Ok(result) = tokio::time::timeout(gap, &mut finish).await {
@@ -175,7 +176,7 @@ impl Worker {
             drop(end);
             wake.notify_one();
             result.map(|pulled| (pulled, began.elapsed()))
-        });
+        }));
         Pull { reference: reference.to_owned(), ended, task: AbortOnDropHandle::new(task) }
     }
 
@@ -297,6 +298,8 @@ fn mounted_part(tree: &Path, mount: &VolumeMount, variables: &[(String, String)]
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    // Boxed, so that tokio's task code is compiled for each type of result, and not for each caller.
+    let work: Box<dyn FnOnce() -> _ + Send> = Box::new(work);
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use apimachinery::collect::CollectMap as _;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use node_agent_runtime::runtime::{
     ContainerOptions, ContainerSpec, ContainerState, ContainerStatus, Error, Resources, SandboxOptions, SandboxSpec,
@@ -69,7 +70,7 @@ impl Worker {
             host_pid: spec.and_then(|spec| spec.host_pid).unwrap_or(false),
             qos: resources::qos_class(pod),
             resources: self.pod_resources(pod),
-            sysctls: sysctls.unwrap_or_default().iter().map(|s| (s.name.clone(), s.value.clone())).collect(),
+            sysctls: sysctls.unwrap_or_default().iter().map(|s| (s.name.clone(), s.value.clone())).collect_map(),
             shm_bytes: 0,
             labels: pod.metadata.labels.clone().unwrap_or_default(),
         };
@@ -186,7 +187,7 @@ impl Worker {
     pub(super) async fn apply_resources(&mut self, pod: &Pod) -> Result<(), String> {
         let containers = (init_containers(pod).iter().chain(containers(pod)))
             .map(|container| (container.name.clone(), self.container_resources(pod, container)))
-            .collect();
+            .collect_map();
         match self.context.runtime.resize_pod(&self.uid, &self.pod_resources(pod), &containers).await {
             // A sandbox that is made later gets the new resources.
             Ok(()) | Err(Error::PodNotFound(_)) => Ok(()),
@@ -199,5 +200,5 @@ impl Worker {
 fn mount_options(container: &Container) -> BTreeMap<PathBuf, Vec<String>> {
     let mounts = container.volume_mounts.iter().flatten();
     let all = mounts.filter_map(|mount| Some((mount_target(&mount.mount_path), mount.bind_mount_options.clone()?)));
-    all.filter(|(_, options)| !options.is_empty()).collect()
+    all.filter(|(_, options)| !options.is_empty()).collect_map()
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -49,7 +50,7 @@ impl Worker {
     ) {
         let runtime = self.context.runtime.clone();
         let (uid, events) = (self.uid.clone(), self.events.clone());
-        self.stopping.spawn(async move {
+        self.stopping.spawn(FutureExt::boxed(async move {
             let begun = Instant::now();
             if let Some(place) = &hook
                 && let Some(handler) = lifecycle::pre_stop(&place.container)
@@ -68,6 +69,6 @@ impl Worker {
             if let Err(error) = runtime.stop_container(&uid, &id, grace).await {
                 tracing::debug!(%error, pod = uid, container = id, "cannot stop a container");
             }
-        });
+        }));
     }
 }

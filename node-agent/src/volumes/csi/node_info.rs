@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use apimachinery::collect::CollectMap as _;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::{CSINode, CSINodeDriver, CSINodeSpec, VolumeNodeResources};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -64,7 +65,7 @@ impl Csi {
 
     async fn write_drivers(&self) -> Result<(), VolumeError> {
         let drivers: BTreeMap<String, Driver> =
-            self.drivers.lock().iter().map(|driver| (driver.name.clone(), driver.clone())).collect();
+            self.drivers.lock().iter().map(|driver| (driver.name.clone(), driver.clone())).collect_map();
         let drivers = Vec::from_iter(drivers.into_values());
         let nodes: Api<Node> = Api::all(self.client.clone());
         let node = nodes.get(&self.node_name).await.map_err(|error| self.error(error))?;

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::collect::CollectMap as _;
+use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::Node;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -62,7 +64,7 @@ impl Csi {
             let metadata = entry.metadata().ok().filter(|metadata| metadata.file_type().is_socket())?;
             Some((entry.path(), (metadata.ino(), metadata.mtime(), metadata.mtime_nsec())))
         });
-        sockets.take(SOCKETS_MAX).collect()
+        sockets.take(SOCKETS_MAX).collect_map()
     }
 
     async fn keep_scanning(self: Arc<Self>, removals: watch::Sender<()>, others: Handler) {
@@ -81,7 +83,7 @@ impl Csi {
             });
             for (socket, identity) in present {
                 let entry = known.entry(socket.clone());
-                entry.or_insert_with(|| (identity, tasks.spawn(self.clone().serve(socket, others.clone()))));
+                entry.or_insert_with(|| (identity, tasks.spawn(self.clone().serve(socket, others.clone()).boxed())));
             }
             while tasks.try_join_next().is_some() {}
             sleep(SCAN_PERIOD).await;

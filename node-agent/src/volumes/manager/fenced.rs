@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::collect::CollectMap as _;
 use node_agent_runtime::runtime::Deadline;
 use tokio::sync::watch;
 
@@ -69,7 +70,7 @@ impl VolumeManager {
                 let wish = self.are_users_fenced(&record.staging).filter(|is_fenced| record.is_staged || !is_fenced);
                 (record.staging.clone(), wish)
             })
-            .collect();
+            .collect_map();
         if wishes.values().all(|wish| *wish != Some(true)) && guards.are_none() {
             self.guarded.send_if_modified(|guarded| !std::mem::take(guarded).is_empty());
             return Ok(());

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use apimachinery::collect::CollectMap as _;
 use futures_util::future::join_all;
 
 use super::operations::Operations;
@@ -19,7 +20,9 @@ impl VolumeManager {
         self.pods.borrow().values().for_each(|pod| pod.released.cancel());
         let records = self.operations.subscribe().borrow().clone();
         let served = records.into_iter().filter(|(_, record)| !source::is_local(&record.spec));
-        served.map(|(staging, it)| (staging, it.publications.into_values().map(|it| it.pod_uid).collect())).collect()
+        served
+            .map(|(staging, it)| (staging, it.publications.into_values().map(|it| it.pod_uid).collect()))
+            .collect_map()
     }
 
     /// Tries once, for volumes whose pods have stopped.

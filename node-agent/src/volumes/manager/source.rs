@@ -145,7 +145,7 @@ fn inline(pod: &Pod, volume: &Volume) -> Result<VolumeSpec, VolumeError> {
         name: volume.name.clone(),
         inline_in: Some(uid(pod).to_owned()),
         annotations: BTreeMap::new(),
-        source: serde_json::from_value(fields).map_err(|error| VolumeError::Unmet(error.to_string()))?,
+        source: client::decoders::from_value(&fields).map_err(|error| VolumeError::Unmet(error.to_string()))?,
         git_repo: volume.git_repo.clone(),
     })
 }

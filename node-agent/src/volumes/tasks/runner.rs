@@ -9,6 +9,7 @@ use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::collect::CollectMap as _;
 use kontiki_api::node_storage::{NodeStorageStatus, Outcome, Progress, Task};
 use node_agent_host::{files::remove_all, mount_point};
 use tokio::runtime::Handle;
@@ -171,7 +172,7 @@ impl Runner {
     pub(in crate::volumes) fn outcomes(&self) -> BTreeMap<String, Outcome> {
         let all = self.entries.iter().filter_map(|(key, entry)| Some((key.clone(), entry.outcome.clone()?)));
         let (errors, successes): (Vec<_>, Vec<_>) = all.partition(|(_, outcome)| outcome.error.is_some());
-        errors.into_iter().take(OUTCOMES_MAX).chain(successes).collect()
+        errors.into_iter().take(OUTCOMES_MAX).chain(successes).collect_map()
     }
 
     /// A change of the status wakes the reporter, so this must not change with every call.
@@ -181,7 +182,7 @@ impl Runner {
         }
         let mut all = Vec::from_iter(self.entries.iter().filter(|(_, entry)| entry.reported.0 != Progress::default()));
         all.sort_by_key(|(_, entry)| entry.due.is_some());
-        all.into_iter().take(4 * OUTCOMES_MAX).map(|(key, entry)| (key.clone(), entry.reported.0.clone())).collect()
+        all.into_iter().take(4 * OUTCOMES_MAX).map(|(key, entry)| (key.clone(), entry.reported.0.clone())).collect_map()
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use client::cache::Subscription;
 use client::resource_claims::{DEVICE_CLASSES, DEVICE_TAINT_RULES, RESOURCE_CLAIMS, RESOURCE_SLICES};
 use client::{Cache, Selection, Source};
+use futures_util::FutureExt as _;
 use k8s_openapi::api::resource::v1::DeviceTaintRuleSpec;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -63,10 +64,10 @@ impl DeviceCaches {
     }
 
     pub(super) fn spawn(self, feeds: &mut JoinSet<()>, source: &Arc<dyn Source>, shutdown: &CancellationToken) {
-        feeds.spawn(self.claims.run(source.clone(), shutdown.clone()));
-        feeds.spawn(self.slices.run(source.clone(), shutdown.clone()));
-        feeds.spawn(self.classes.run(source.clone(), shutdown.clone()));
-        feeds.spawn(self.rules.run(source.clone(), shutdown.clone()));
+        feeds.spawn(self.claims.run(source.clone(), shutdown.clone()).boxed());
+        feeds.spawn(self.slices.run(source.clone(), shutdown.clone()).boxed());
+        feeds.spawn(self.classes.run(source.clone(), shutdown.clone()).boxed());
+        feeds.spawn(self.rules.run(source.clone(), shutdown.clone()).boxed());
     }
 
     /// Returns false at once unless all have had their first list: the API may not serve them.

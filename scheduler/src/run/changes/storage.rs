@@ -6,6 +6,7 @@ use std::sync::Arc;
 use client::cache::{Change, Subscription};
 use client::storage::{Claim, Volume};
 use client::{Cache, Resource, Selection, Source};
+use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -91,13 +92,13 @@ impl StorageCaches {
     }
 
     pub(super) fn spawn(self, feeds: &mut JoinSet<()>, source: &Arc<dyn Source>, shutdown: &CancellationToken) {
-        feeds.spawn(self.claims.run(source.clone(), shutdown.clone()));
-        feeds.spawn(self.volumes.run(source.clone(), shutdown.clone()));
-        feeds.spawn(self.classes.run(source.clone(), shutdown.clone()));
-        feeds.spawn(self.drivers.run(source.clone(), shutdown.clone()));
-        feeds.spawn(self.capacities.run(source.clone(), shutdown.clone()));
-        feeds.spawn(self.limits.run(source.clone(), shutdown.clone()));
-        feeds.spawn(self.attachments.run(source.clone(), shutdown.clone()));
+        feeds.spawn(self.claims.run(source.clone(), shutdown.clone()).boxed());
+        feeds.spawn(self.volumes.run(source.clone(), shutdown.clone()).boxed());
+        feeds.spawn(self.classes.run(source.clone(), shutdown.clone()).boxed());
+        feeds.spawn(self.drivers.run(source.clone(), shutdown.clone()).boxed());
+        feeds.spawn(self.capacities.run(source.clone(), shutdown.clone()).boxed());
+        feeds.spawn(self.limits.run(source.clone(), shutdown.clone()).boxed());
+        feeds.spawn(self.attachments.run(source.clone(), shutdown.clone()).boxed());
     }
 
     pub(super) async fn reach(&self, revision: i64) {

@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::{
     task::JoinSet,
@@ -106,7 +107,7 @@ impl Load {
     ) -> Self {
         let log = Arc::new(Mutex::new(Log::default()));
         let shared = log.clone();
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(FutureExt::boxed(async move {
             let (mut requests, mut ticks) = (JoinSet::new(), tokio::time::interval(period));
             ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
             loop {
@@ -115,12 +116,12 @@ impl Load {
                 let (log, began) = (shared.clone(), Instant::now());
                 let Some(request) = request() else { continue };
                 log.lock().pending.push(began);
-                requests.spawn(async move {
+                requests.spawn(FutureExt::boxed(async move {
                     let outcome = timeout(REQUEST_TIMEOUT, request).await.unwrap_or_else(|_| Err(anyhow!(NO_RESPONSE)));
                     log.lock().end(began, outcome.err().map(|error| format!("{error:#}")));
-                });
+                }));
             }
-        });
+        }));
         Self { way, from: from.map(str::to_owned), log, _task: AbortOnDropHandle::new(task) }
     }
 

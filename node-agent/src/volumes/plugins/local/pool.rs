@@ -23,6 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use apimachinery::collect::CollectMap as _;
 use apimachinery::quantity::Quantity;
 use kontiki_api::local_storage::{Form, SNAPSHOT_PREFIX, Stored, image_size};
 use node_agent_host::files::remove_all;
@@ -95,7 +96,7 @@ impl Pool {
                 },
             )
         };
-        FORMS.into_iter().flat_map(of_form).collect()
+        FORMS.into_iter().flat_map(of_form).collect_map()
     }
 
     fn volume(&self, handle: &str, form: Form) -> Volume {

@@ -11,6 +11,7 @@ use axum::body::to_bytes;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use http::{HeaderMap, Method, StatusCode, header};
 use parking_lot::Mutex;
 use ring::rand::SystemRandom;
@@ -65,7 +66,7 @@ impl Relay {
         let stopped = CancellationToken::new();
         let shared = Arc::new(Shared { link, secret_path, parts, seen: Mutex::default(), stopped: stopped.clone() });
         let router = Router::new().fallback(serve).with_state(shared.clone());
-        tokio::spawn(stopped.clone().run_until_cancelled_owned(axum::serve(listener, router).into_future()));
+        tokio::spawn(stopped.clone().run_until_cancelled_owned(axum::serve(listener, router).into_future()).boxed());
         Ok(Self { url, shared, _stop: stopped.drop_guard() })
     }
 
