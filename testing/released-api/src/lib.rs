@@ -4,9 +4,13 @@
 #![allow(warnings, clippy::all, reason = "generated code that never runs")]
 
 mod release_0_1_1 {
-    include!("../../fixtures/63ce3151/public-items.rs.in");
+    include!(concat!(env!("OUT_DIR"), "/63ce3151.rs"));
 }
 
 mod release_0_2_0 {
-    include!("../../fixtures/8b1dca0d/public-items.rs.in");
+    include!(concat!(env!("OUT_DIR"), "/8b1dca0d.rs"));
+}
+
+mod release_0_3_0 {
+    include!(concat!(env!("OUT_DIR"), "/c56ce3ae.rs"));
 }
