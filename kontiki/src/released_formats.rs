@@ -10,9 +10,9 @@ use serde::Serialize;
 use serde_json::Value;
 use testing::fixtures::Release;
 
-fn assert_read_whole<T: Serialize>(release: Release, name: &str, load: fn(&Path) -> Result<Option<T>>) {
-    let mut written: Value = serde_json::from_slice(&fs::read(release.dir().join(name)).unwrap()).unwrap();
-    let read = serde_json::to_value(load(&release.dir()).unwrap().unwrap()).unwrap();
+fn assert_read_whole<T: Serialize>(released: &Path, name: &str, load: fn(&Path) -> Result<Option<T>>) {
+    let mut written: Value = serde_json::from_slice(&fs::read(released.join(name)).unwrap()).unwrap();
+    let read = serde_json::to_value(load(released).unwrap().unwrap()).unwrap();
     for (field, value) in written.as_object().unwrap().iter().filter(|(field, _)| *field != "format") {
         assert_eq!(&read[field], value, "{field}");
     }
@@ -29,20 +29,21 @@ fn assert_read_whole<T: Serialize>(release: Release, name: &str, load: fn(&Path)
 #[test]
 fn the_released_cluster_file_is_read_and_an_unknown_format_is_refused() {
     for release in Release::ALL {
-        assert_read_whole(*release, "cluster.json", Cluster::load);
+        assert_read_whole(&release.dir(), "cluster.json", Cluster::load);
     }
 }
 
 #[test]
 fn the_released_node_file_is_read_and_an_unknown_format_is_refused() {
     for release in Release::ALL {
-        assert_read_whole(*release, "node.json", Node::load);
+        assert_read_whole(&release.dir(), "node.json", Node::load);
     }
 }
 
 #[test]
 fn the_released_settings_are_read_and_an_unknown_format_is_refused() {
-    for release in Release::WITH_NUMBERED_FORMATS {
-        assert_read_whole(*release, "settings.json", |dir| Settings::load(dir).map(Some));
+    let of_machines = Release::WITH_FORMATS_TO_20.iter().map(|release| release.dir().join("machines"));
+    for released in Release::WITH_NUMBERED_FORMATS.iter().map(|release| release.dir()).chain(of_machines) {
+        assert_read_whole(&released, "settings.json", |dir| Settings::load(dir).map(Some));
     }
 }

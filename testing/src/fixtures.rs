@@ -16,15 +16,22 @@ impl Release {
     /// The oldest release.
     pub const FIRST: Self = Self("ed5e685");
     /// The newest release.
-    pub const LAST: Self = Self("8b1dca0d");
+    pub const LAST: Self = Self("c56ce3ae");
     /// Every release, oldest first.
-    pub const ALL: &[Self] = &[Self::FIRST, Self("63ce3151"), Self::LAST];
+    pub const ALL: &[Self] = &[Self::FIRST, Self("63ce3151"), Self("8b1dca0d"), Self::LAST];
     /// The releases that have an agent's directory among their files.
     pub const WITH_AGENT: &[Self] = Self::ALL.split_at(1).1;
     /// The releases whose command line, resources and routes are recorded.
     pub const WITH_INTERFACE: &[Self] = Self::ALL.split_at(1).1;
     /// The releases that have files of formats 3 to 9, and the settings of a local cluster.
     pub const WITH_NUMBERED_FORMATS: &[Self] = Self::ALL.split_at(2).1;
+    /// The releases that have files of formats 10 to 20.
+    pub const WITH_FORMATS_TO_20: &[Self] = Self::ALL.split_at(3).1;
+
+    /// The feature level at which its new clusters begin.
+    pub fn feature_level(self) -> u32 {
+        if Self::WITH_FORMATS_TO_20.contains(&self) { 2 } else { 1 }
+    }
 
     /// The directory of its files.
     pub fn dir(self) -> PathBuf {

@@ -77,6 +77,8 @@ pub(crate) async fn publish(limits: Limits, store: &Store) -> Result<(), store::
 
 #[cfg(test)]
 mod tests {
+    use testing::fixtures::{Release, assert_kept};
+
     use super::*;
 
     const MIB: u64 = 1 << 20;
@@ -92,6 +94,14 @@ mod tests {
         assert_eq!(Limits::of(256 * MIB, 140 * MIB, Some(upgraded)), upgraded);
         assert_eq!(Limits::of(256 * MIB, 30 * MIB, Some(upgraded)), empty);
         assert_eq!(Limits::of(1024 * MIB, 140 * MIB, Some(upgraded)).objects, 240 * MIB);
+    }
+
+    #[test]
+    fn a_released_row_is_read_whole() {
+        for release in Release::WITH_FORMATS_TO_20 {
+            let row = release.json("memory-budget.json");
+            assert_kept(&row, &serde_json::from_str(&encode(Limits::deserialize(&row).unwrap())).unwrap());
+        }
     }
 
     #[test]

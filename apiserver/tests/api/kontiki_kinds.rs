@@ -2,12 +2,16 @@
 
 use apiserver::UserInfo;
 use http::Method;
+use kontiki_api::acme_certificate::AcmeCertificate;
 use kontiki_api::backup_rehearsal::BackupRehearsal;
+use kontiki_api::cluster_status::ClusterStatus;
+use kontiki_api::host_claim::HostClaim;
 use kontiki_api::node_storage::NodeStorage;
 use kontiki_api::volume_backup::{VolumeBackup, VolumeBackupPolicy};
 use kontiki_api::volume_restore::VolumeRestore;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
+use testing::fixtures::{Release, assert_kept};
 
 use crate::harness::{Answer, Fixture};
 
@@ -35,6 +39,29 @@ fn fixtures() -> Vec<Value> {
 
 fn through<T: Serialize + DeserializeOwned>(object: &Value) -> Value {
     json!(serde_json::from_value::<T>(object.clone()).unwrap())
+}
+
+#[test]
+fn released_objects_keep_every_field_in_their_types() {
+    for release in Release::WITH_FORMATS_TO_20 {
+        for written in release.json("objects.json").as_array_mut().unwrap() {
+            // A patch that removes a node's last task leaves an empty map, which the type omits.
+            let spec = written["spec"].as_object_mut().unwrap();
+            spec.retain(|_, value| value.as_object().is_none_or(|map| !map.is_empty()));
+            let read = match written["kind"].as_str().unwrap() {
+                "AcmeCertificate" => through::<AcmeCertificate>(written),
+                "BackupRehearsal" => through::<BackupRehearsal>(written),
+                "ClusterStatus" => through::<ClusterStatus>(written),
+                "HostClaim" => through::<HostClaim>(written),
+                "NodeStorage" => through::<NodeStorage>(written),
+                "VolumeBackup" => through::<VolumeBackup>(written),
+                "VolumeBackupPolicy" => through::<VolumeBackupPolicy>(written),
+                "VolumeRestore" => through::<VolumeRestore>(written),
+                kind => panic!("add the type of {kind}"),
+            };
+            assert_kept(written, &read);
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

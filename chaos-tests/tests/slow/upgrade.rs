@@ -238,6 +238,13 @@ impl Upgrade {
 
     /// Nothing raises the feature level after an upgrade by hand, until the administrator does.
     fn commit(&self) {
+        let version = succeed(Command::new(released()).arg("--version"));
+        if !["kontiki 0.1.", "kontiki 0.2."].iter().any(|old| version.starts_with(old)) {
+            // The cluster has had the highest level from its start.
+            await_output(&self.cluster.kubectl("kubectl"), "get clusterstatus cluster -o json", "feature level is 2.");
+            assert!(!self.cluster.kontiki("status", &[]).contains("Upgrade:"));
+            return;
+        }
         let reminder = "the cluster is at feature level 1, although all masters know";
         eventually_blocking(TIMEOUT, || {
             let said = ["status", "doctor"].map(|command| self.cluster.kontiki_said(command, &[]).out);

@@ -2,6 +2,7 @@
 
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
+use testing::fixtures::{Release, assert_kept};
 
 use super::{table, translate};
 use crate::route_table::format::decode;
@@ -15,6 +16,16 @@ const LEGACY: &str = include_str!("../../../testing/fixtures/format-14/legacy.js
 fn read(documents: &str) -> Configuration {
     let (table, credentials): (&RawValue, &RawValue) = serde_json::from_str(documents).unwrap();
     Configuration { table: decode(table).unwrap(), credentials: decode(credentials).unwrap() }
+}
+
+#[test]
+fn the_secrets_of_a_released_table_are_read_whole() {
+    for release in Release::WITH_FORMATS_TO_20 {
+        let secrets: [parts::Data; 2] = serde_json::from_value(release.json("route-table.json")).unwrap();
+        let written = json!(secrets.map(|secret| parts::join::<Value>(&[secret]).unwrap()));
+        let configuration = read(&written.to_string());
+        assert_kept(&written, &json!([[14, configuration.table], [14, configuration.credentials]]));
+    }
 }
 
 #[test]

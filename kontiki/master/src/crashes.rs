@@ -138,6 +138,8 @@ fn last_run(text: &str) -> Result<(u32, Option<&'static str>)> {
 
 #[cfg(test)]
 mod tests {
+    use testing::fixtures::Release;
+
     use super::*;
 
     /// Runs a master that ends like this. Returns the minutes for which it was to serve only the API.
@@ -164,6 +166,14 @@ mod tests {
             Crashes::begin(dir.path()).0.note_end(&ended);
             let text = fs::read_to_string(dir.path().join(FILE)).unwrap_or_default();
             assert_eq!(last_run(&text).unwrap().1.is_some(), is_crash);
+        }
+    }
+
+    #[test]
+    fn a_released_record_tells_of_its_abort() {
+        for release in Release::WITH_FORMATS_TO_20 {
+            let text = fs::read_to_string(release.dir().join(FILE)).unwrap();
+            assert_eq!(last_run(&text).unwrap(), (0, Some("a panic or an abort")));
         }
     }
 

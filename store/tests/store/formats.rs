@@ -17,6 +17,7 @@ use testing::fixtures::Release;
 use crate::cluster::{Cluster, begin, get, put};
 
 struct Fixture {
+    release: Release,
     dir: TempDir,
     owner: Owner,
     /// All keys, as the released program listed them at each revision from its compaction on.
@@ -40,7 +41,7 @@ impl Fixture {
             (revision, RangeResponse::decode(Bytes::from(fs::read(path).unwrap())).unwrap())
         };
         let expected = fs::read_dir(dir.path().join("expected")).unwrap().map(|file| read(&file.unwrap().path()));
-        Self { expected: expected.collect(), owner, dir }
+        Self { expected: expected.collect(), release, owner, dir }
     }
 
     fn last_revision(&self) -> i64 {
@@ -81,7 +82,7 @@ impl Fixture {
         assert!(store.view().leases().iter().all(|lease| lease.ttl != 3600), "the revoked lease is gone");
         assert_eq!(get(&store, "/fixture/versions").await.unwrap().as_deref(), Some("four"));
         let members: Vec<_> = store.members().into_iter().map(|member| (member.id, member.learner)).collect();
-        assert_eq!((members, store.feature_level()), (vec![(member_id, false)], 1));
+        assert_eq!((members, store.feature_level()), (vec![(member_id, false)], self.release.feature_level()));
         store.shutdown().await;
     }
 }

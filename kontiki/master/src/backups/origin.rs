@@ -99,8 +99,19 @@ impl Origin {
 mod tests {
     use kontiki_backup::name::Name;
     use kontiki_pki::identity::Master;
+    use testing::fixtures::{Release, assert_kept};
 
     use super::*;
+
+    #[test]
+    fn a_released_copy_stays_a_copy() {
+        for release in Release::WITH_FORMATS_TO_20 {
+            let row = release.json("origin.json");
+            let origin = Origin::decode(row.to_string().as_bytes()).unwrap();
+            assert!(origin.is_copy());
+            assert_kept(&row, &serde_json::json!(origin));
+        }
+    }
 
     #[test]
     fn a_copy_of_format_18_knows_the_originals_location_by_its_name_or_its_backups() {

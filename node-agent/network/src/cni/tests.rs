@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use nix::mount::{MsFlags, mount};
 use serde_json::{Value, json};
+use testing::fixtures::{Release, assert_kept};
 
 use super::*;
 use crate::network::Settings;
@@ -390,5 +391,9 @@ fn a_record_of_format_20_is_read_whole_and_a_later_one_is_refused() {
     assert!(is_complete);
     assert_eq!(json!(attachment), serde_json::from_str::<Value>(text).unwrap());
     assert_eq!(attachment.reported_addresses(None).unwrap(), attachment.addresses);
+    for release in Release::WITH_FORMATS_TO_20 {
+        let written = release.json("attachment.json");
+        assert_kept(&written, &json!(read(&written.to_string()).unwrap()[0].0));
+    }
     assert!(read(&text.replace(": 20,", ": 21,")).unwrap_err().to_string().contains("of a later release"));
 }

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::json;
-use testing::eventually_blocking;
+use testing::{eventually_blocking, fixtures::Release};
 
 use super::super::detach_loop_devices;
 use super::test_disk::{Disk, MIB};
@@ -267,13 +267,15 @@ fn an_image_gets_no_wrapper_if_it_is_small_or_its_class_or_cluster_or_room_forbi
 
 #[test]
 fn a_volume_of_format_17_is_mounted() {
-    let disk = Disk::new("mkfs.ext4 -m0", 2500);
-    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/fixtures/format-17/volume.tar.xz");
-    assert!(Command::new("tar").args(["-xf", fixture]).current_dir(disk.root()).status().unwrap().success());
-    let node = node_on(&disk);
-    let root = node.stage(&node.spec("kept", "image", "Filesystem", "1Gi")).unwrap();
-    assert_eq!(fs::read_to_string(root.join("note")).unwrap(), "kept\n");
-    assert!(disk.pool.reserve_images().unwrap()["kept"] > 1100 * MIB, "the sparse copy is reserved again");
+    for release in Release::WITH_FORMATS_TO_20 {
+        let disk = Disk::new("mkfs.ext4 -m0", 2500);
+        let fixture = release.dir().join("volume.tar.xz");
+        assert!(Command::new("tar").arg("-xf").arg(fixture).current_dir(disk.root()).status().unwrap().success());
+        let node = node_on(&disk);
+        let root = node.stage(&node.spec("kept", "image", "Filesystem", "1Gi")).unwrap();
+        assert_eq!(fs::read_to_string(root.join("note")).unwrap(), "kept\n");
+        assert!(disk.pool.reserve_images().unwrap()["kept"] > 1100 * MIB, "the sparse copy is reserved again");
+    }
 }
 
 #[test]

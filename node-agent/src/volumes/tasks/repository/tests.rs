@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
+use testing::fixtures::Release;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
@@ -330,4 +331,14 @@ fn a_backup_waits_for_an_exclusive_lock_and_ignores_a_reader() {
     bench.master.lock().keeps_locks = true;
     bench.task.keep = 1;
     assert_eq!((bench.back_up().len(), bench.names("snapshots/").len()), (1, 1));
+}
+
+#[test]
+fn a_released_snapshot_names_its_cluster_namespace_and_capacity() {
+    for release in Release::WITH_FORMATS_TO_20 {
+        let [snapshot]: [kontiki_api::snapshot::Snapshot; 1] =
+            serde_json::from_value(release.json("snapshots.json")).unwrap();
+        assert!(snapshot.is_good() && snapshot.cluster().is_some() && snapshot.namespace_uid().is_some());
+        assert_eq!(snapshot.capacity(), Some(1 << 30));
+    }
 }
