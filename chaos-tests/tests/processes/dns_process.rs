@@ -12,7 +12,6 @@ use std::{
 use chaos_tests::{
     Cluster,
     cluster::{Kubectl, TIMEOUT},
-    command::run,
 };
 use nix::{
     sched::{CloneFlags, setns},
