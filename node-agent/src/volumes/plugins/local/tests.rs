@@ -270,11 +270,13 @@ fn a_volume_of_format_17_is_mounted() {
     for release in Release::WITH_FORMATS_TO_20 {
         let disk = Disk::new("mkfs.ext4 -m0", 2500);
         let fixture = release.dir().join("volume.tar.xz");
-        assert!(Command::new("tar").arg("-xf").arg(fixture).current_dir(disk.root()).status().unwrap().success());
+        let unpacked = Command::new("tar").arg("-xvf").arg(fixture).current_dir(disk.root()).output().unwrap();
+        assert!(unpacked.status.success());
+        let handle = str::from_utf8(&unpacked.stdout).unwrap().strip_suffix(".ext4-xfs\n").unwrap();
         let node = node_on(&disk);
-        let root = node.stage(&node.spec("kept", "image", "Filesystem", "1Gi")).unwrap();
+        let root = node.stage(&node.spec(handle, "image", "Filesystem", "1Gi")).unwrap();
         assert_eq!(fs::read_to_string(root.join("note")).unwrap(), "kept\n");
-        assert!(disk.pool.reserve_images().unwrap()["kept"] > 1100 * MIB, "the sparse copy is reserved again");
+        assert!(disk.pool.reserve_images().unwrap()[handle] > 1100 * MIB, "the sparse copy is reserved again");
     }
 }
 
