@@ -3,6 +3,9 @@
 SHELL := /bin/bash
 # Where rustup puts cargo, also when it was installed a moment ago.
 export PATH := $(HOME)/.cargo/bin:$(PATH)
+# The tools and the manual name files in target/. Settings for other projects would make them use stale ones.
+override export CARGO_TARGET_DIR := $(CURDIR)/target
+unexport CARGO_BUILD_TARGET
 # A binary, tarball or .deb of this version to use instead of compiling: make up KONTIKI=FILE
 KONTIKI :=
 # Building needs no root; network namespaces do.
@@ -68,6 +71,7 @@ list-slow: ## The stages of test-slow, and when each last passed.
 
 lint: ## Format, clippy, shellcheck, ruff, mypy, ESLint, tsc, licences; the tidy tests are among the tests.
 	@tools/bootstrap lint
+	@tools/compile --workspace --lib --bins --tests --profile test
 	@$(MAKE) --no-print-directory --jobs=2 --keep-going --output-sync lint-rust lint-format lint-ui lint-scripts lint-licences
 
 lint-rust:
@@ -113,7 +117,7 @@ MINUTES := 120
 soak: ## Create and delete namespaces, pods, claims and CRDs; fails if a master or an agent keeps growing: make soak MINUTES=480
 	@$(KEEP_SUDO)
 	@tools/bootstrap bench
-	cargo build --release --locked -p kontiki -p bench --bins
+	tools/compile --release -p kontiki -p bench --bins
 	@$(BENCH) target/release/kontiki-bench-soak --kontiki target/release/kontiki --minutes $(MINUTES)
 
 evidence: ## Regenerate the figures of docs/explanation/evidence.md: 1,000 seeds, every fault, a hundred leader kills.
@@ -136,7 +140,7 @@ bench: ## Figures beside etcd, kube-apiserver and the kubelet, as in docs/explan
 ifeq ($(BUILD),dist)
 	@tools/dist benchmarks
 else
-	cargo build --release --locked -p kontiki -p bench --bins
+	tools/compile --release -p kontiki -p bench --bins
 endif
 	@echo "Figures of the $(BUILD) build."
 	@$(BENCH) target/$(BUILD)/kontiki-bench --kontiki target/$(BUILD)/kontiki

@@ -95,3 +95,24 @@ fn only_a_crate_that_is_compiled_again_is_incremental() {
     checkout.sh("echo '# A comment' >>Cargo.toml && echo 'pub fn added() {}' >apart/src/lib.rs");
     assert_eq!(incremental(), "apart\n");
 }
+
+#[test]
+fn lint_fails_on_a_build_that_clippy_has_not_seen() {
+    let checkout = workspace();
+    contains(
+        &checkout.make(&["lint-rust", "RUSTC_WORKSPACE_WRAPPER="]).unwrap_err(),
+        &["unset RUSTC_WORKSPACE_WRAPPER"],
+    );
+    checkout.sh("mv bin/clippy-driver .");
+    checkout.make(&["up"]).unwrap();
+    checkout.sh("mv clippy-driver bin");
+    contains(&checkout.make(&["lint-rust"]).unwrap_err(), &["Clippy was missing", "remove target/debug"]);
+    checkout.sh("rm -r target/debug");
+    checkout.make(&["lint-rust"]).unwrap();
+}
+
+#[test]
+fn cargo_settings_for_other_projects_do_not_move_the_build() {
+    let words = ["CARGO_TARGET_DIR=elsewhere", "CARGO_BUILD_TARGET=wasm32-wasip2", "make", "up"];
+    contains(&workspace().run("system/env", &words).unwrap(), &["the quick one ran"]);
+}

@@ -18,7 +18,7 @@ fn committed() -> Checkout {
 #[test]
 fn the_changed_packages_come_first_and_whole_clusters_last() {
     let checkout = committed();
-    contains(&checkout.make(&["check"]).unwrap(), &["Nothing differs from main"]);
+    contains(&checkout.make(&["check"]).unwrap(), &["only uncommitted changes", "nothing was tested"]);
     let library = "base\nlint-format\ntesting\nkontiki\nchaos-tests\n";
     for (change, rounds) in [
         ("echo >>base/src/lib.rs", library),
