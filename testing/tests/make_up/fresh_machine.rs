@@ -49,7 +49,7 @@ fn the_memory_decides_how_many_compilers_run() {
     }
     assert_eq!(checkout.calls(), "");
     checkout.make(&["build", "CARGO_BUILD_JOBS=1"]).unwrap();
-    checkout.set_memory(3500);
+    checkout.set_memory(5000);
     contains(&checkout.make(&["build"]).unwrap(), &["Using 2 of 8 cores"]);
     assert_eq!(checkout.calls(), "jobs 1\njobs 2\n");
 }
