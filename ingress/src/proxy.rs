@@ -25,6 +25,7 @@ mod metrics;
 mod mirror;
 mod origin;
 mod path;
+mod peer;
 mod request;
 mod routes;
 mod small_writes;

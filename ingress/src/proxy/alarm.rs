@@ -42,7 +42,7 @@ impl Alarm {
 pub(super) struct Alarms {
     /// For the route's timeouts.
     pub(super) response: Alarm,
-    /// For the tests of a silent endpoint.
+    /// For the checks of a silent connection.
     pub(super) silence: Alarm,
 }
 

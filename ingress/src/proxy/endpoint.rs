@@ -1,11 +1,12 @@
 //! Endpoints: the choice among those of a Service, their pools of connections, and whether they are alive.
 //!
-//! The table lists the endpoints of a dead node for seconds. So an endpoint that does not accept a connection is avoided
-//! for a while, and one that is silent about a request is tested with a new connection.
+//! The table lists the endpoints of a dead node for seconds. So an endpoint that does not accept a connection, or does
+//! not acknowledge a request, is avoided for a while.
 
 use std::{
     io,
     net::SocketAddr,
+    os::fd::{AsFd, OwnedFd},
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -22,16 +23,14 @@ use hyper::{
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
-use tokio::{
-    net::TcpStream,
-    time::{Instant, timeout},
-};
+use tokio::{net::TcpStream, time::Instant};
 
 use super::{
     Stream,
     body::RequestBody,
     connection::{BUFFER_BYTES_MAX, STREAM_WINDOW},
     listener,
+    peer::Peer,
     small_writes::Joining,
     tls::Trust,
 };
@@ -39,8 +38,6 @@ use crate::route_table::Protocol;
 
 /// How long a connection may take while there is another endpoint to try.
 pub(super) const QUICK_CONNECT: Duration = Duration::from_millis(150);
-/// After so much silence about a request, its endpoint is tested.
-pub(super) const SILENCE: Duration = Duration::from_millis(200);
 const AVOIDED_FOR: Duration = Duration::from_secs(5);
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// A request that cannot be repeated takes no connection that has been idle for longer: the backend may be closing it.
@@ -99,13 +96,9 @@ impl Service {
 pub(super) struct Endpoint {
     pub(super) address: SocketAddr,
     state: Mutex<State>,
-    /// Held during a test, so that many waiting requests cause one.
-    testing: tokio::sync::Mutex<()>,
 }
 
 struct State {
-    /// The last sign of life.
-    heard: Instant,
     avoided_until: Option<Instant>,
     /// Idle HTTP/1 connections, the most recently used last, and all HTTP/2 connections.
     pool: Vec<Pooled>,
@@ -114,6 +107,7 @@ struct State {
 struct Pooled {
     kind: Kind,
     sender: Sender,
+    peer: Peer,
     used: Instant,
 }
 
@@ -149,8 +143,8 @@ impl Sender {
 
 impl Endpoint {
     pub(super) fn new(address: SocketAddr) -> Self {
-        let state = State { heard: Instant::now(), avoided_until: None, pool: Vec::new() };
-        Self { address, state: Mutex::new(state), testing: tokio::sync::Mutex::default() }
+        let state = State { avoided_until: None, pool: Vec::new() };
+        Self { address, state: Mutex::new(state) }
     }
 
     pub(super) fn is_avoided(&self) -> bool {
@@ -165,22 +159,7 @@ impl Endpoint {
 
     /// Notes a sign of life.
     pub(super) fn heard(&self) {
-        let mut state = self.state.lock();
-        (state.heard, state.avoided_until) = (Instant::now(), None);
-    }
-
-    /// Tells a slow endpoint from a dead one, which is avoided from then on. The kernel of a busy one still responds.
-    pub(super) async fn test(&self) {
-        let _turn = self.testing.lock().await;
-        if self.is_avoided() || self.state.lock().heard.elapsed() < SILENCE / 2 {
-            return;
-        }
-        match timeout(QUICK_CONNECT, TcpStream::connect(self.address)).await {
-            Ok(Err(error)) if error.kind() == io::ErrorKind::HostUnreachable => self.avoid(),
-            // One that refuses may be finishing its requests before it stops.
-            Ok(_) => self.heard(),
-            Err(_) => self.avoid(),
-        }
+        self.state.lock().avoided_until = None;
     }
 
     pub(super) fn close_idle_connections(&self) {
@@ -199,25 +178,25 @@ impl Endpoint {
                 state.pool.remove(index);
             } else if let Some(sender) = pooled.sender.share() {
                 pooled.used = Instant::now();
-                return Some(self.lease(kind, sender));
+                return Some(self.lease(kind, sender, pooled.peer.clone()));
             } else {
                 let pooled = state.pool.remove(index);
                 let is_fresh = can_retry || pooled.used.elapsed() < IDLE_MAX_WITHOUT_RETRY;
-                return is_fresh.then(|| self.lease(kind, pooled.sender));
+                return is_fresh.then(|| self.lease(kind, pooled.sender, pooled.peer));
             }
         }
     }
 
-    fn lease(self: &Arc<Self>, kind: Kind, sender: Sender) -> Lease {
-        Lease { endpoint: Arc::clone(self), kind, sender: Some(sender) }
+    fn lease(self: &Arc<Self>, kind: Kind, sender: Sender, peer: Peer) -> Lease {
+        Lease { endpoint: Arc::clone(self), kind, sender: Some(sender), peer }
     }
 
-    fn put(&self, kind: Kind, sender: Sender) {
+    fn put(&self, kind: Kind, sender: Sender, peer: Peer) {
         let mut state = self.state.lock();
         if state.pool.len() >= POOL_MAX {
             state.pool.remove(0);
         }
-        state.pool.push(Pooled { kind, sender, used: Instant::now() });
+        state.pool.push(Pooled { kind, sender, peer, used: Instant::now() });
     }
 
     pub(super) async fn connect(&self) -> io::Result<TcpStream> {
@@ -226,28 +205,34 @@ impl Endpoint {
 
     /// Begins HTTP on a new connection. Its task ends when the pool and all requests have let go of it.
     pub(super) async fn handshake(self: &Arc<Self>, stream: Stream, kind: Kind) -> io::Result<Lease> {
+        let socket = match &stream {
+            Stream::Left(plain) => plain,
+            Stream::Right(tls) => tls.get_ref().0,
+        };
+        let socket = Arc::new(socket.as_fd().try_clone_to_owned()?);
+        let peer = Peer(Arc::downgrade(&socket));
         let sender = match kind.0 {
-            Protocol::Http1 | Protocol::Http1Tls => begin_http1(stream).await,
-            Protocol::Http2 | Protocol::Http2Tls => begin_http2(stream).await,
+            Protocol::Http1 | Protocol::Http1Tls => begin_http1(stream, socket).await,
+            Protocol::Http2 | Protocol::Http2Tls => begin_http2(stream, socket).await,
         };
         let sender = sender.map_err(io::Error::other)?;
         if let Some(shared) = sender.share() {
-            self.put(kind, shared);
+            self.put(kind, shared, peer.clone());
         }
-        Ok(self.lease(kind, sender))
+        Ok(self.lease(kind, sender, peer))
     }
 }
 
-async fn begin_http1(stream: Stream) -> hyper::Result<Sender> {
+async fn begin_http1(stream: Stream, socket: Arc<OwnedFd>) -> hyper::Result<Sender> {
     let mut builder = http1::Builder::new();
     builder.max_buf_size(BUFFER_BYTES_MAX).title_case_headers(true).allow_spaces_after_header_name_in_responses(true);
     let (mut sender, connection) = builder.handshake::<_, RequestBody>(TokioIo::new(Joining(stream))).await?;
-    tokio::spawn(connection.with_upgrades().boxed());
+    tokio::spawn(connection.with_upgrades().map(|_| drop(socket)).boxed());
     sender.ready().await?;
     Ok(Sender::Http1(sender))
 }
 
-async fn begin_http2(stream: Stream) -> hyper::Result<Sender> {
+async fn begin_http2(stream: Stream, socket: Arc<OwnedFd>) -> hyper::Result<Sender> {
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .initial_stream_window_size(STREAM_WINDOW)
@@ -256,7 +241,7 @@ async fn begin_http2(stream: Stream) -> hyper::Result<Sender> {
         .max_header_list_size(64 << 10)
         .max_send_buf_size(BUFFER_BYTES_MAX);
     let (sender, connection) = builder.handshake::<_, RequestBody>(TokioIo::new(stream)).await?;
-    tokio::spawn(connection.boxed());
+    tokio::spawn(connection.map(|_| drop(socket)).boxed());
     Ok(Sender::Http2(sender, Arc::default()))
 }
 
@@ -265,6 +250,7 @@ pub(super) struct Lease {
     endpoint: Arc<Endpoint>,
     kind: Kind,
     sender: Option<Sender>,
+    pub(super) peer: Peer,
 }
 
 impl Lease {
@@ -288,15 +274,16 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         let Some(Sender::Http1(mut sender)) = self.sender.take() else { return };
+        let peer = self.peer.clone();
         if sender.is_ready() {
-            self.endpoint.put(self.kind, Sender::Http1(sender));
+            self.endpoint.put(self.kind, Sender::Http1(sender), peer);
         } else if !sender.is_closed()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             let (endpoint, kind) = (Arc::clone(&self.endpoint), self.kind);
             runtime.spawn(FutureExt::boxed(async move {
                 if sender.ready().await.is_ok() {
-                    endpoint.put(kind, Sender::Http1(sender));
+                    endpoint.put(kind, Sender::Http1(sender), peer);
                 }
             }));
         }

@@ -21,10 +21,11 @@ use super::{
     Shared, Stream,
     alarm::{Alarm, Alarms},
     body::{Content, Download, RequestBody, TOO_LARGE, Timeouts},
-    endpoint::{Endpoint, Kind, Lease, QUICK_CONNECT, SILENCE, Service},
+    endpoint::{Endpoint, Kind, Lease, QUICK_CONNECT, Service},
     exchange::{Exchange, Refusal},
     headers, mirror,
     origin::Origin,
+    peer::Peer,
     request::{Asked, BAD_HOST, BAD_PATH},
     routes::{self, Backend, Forward},
     tls::Connector,
@@ -33,8 +34,9 @@ use super::{
 use crate::route_table::Protocol;
 
 const ATTEMPTS_MAX: u32 = 5;
-/// The longest pause between two tests of an endpoint that is silent about a request.
-const TEST_INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// After so much silence about a request, its connection is checked.
+const SILENCE: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 pub(super) const INVALID_BACKEND: Refusal =
     Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the route's backend is invalid");
@@ -203,10 +205,11 @@ impl<'a> Delivery<'a> {
                 }
             };
             let copy = can_repeat.then(|| copy_head(&request));
+            let peer = lease.peer.clone();
             let result = tokio::select! {
                 biased;
                 result = lease.send(request) => result,
-                () = self.found_dead(&endpoint, &failed, can_repeat && attempt < ATTEMPTS_MAX, alarm) => Err(None),
+                () = self.not_received(&endpoint, &peer, &failed, can_repeat && attempt < ATTEMPTS_MAX, alarm) => Err(None),
             };
             request = match result {
                 Ok(response) => {
@@ -291,17 +294,30 @@ impl<'a> Delivery<'a> {
         Err(refusal)
     }
 
-    /// Tests the endpoint while a request waits for it. Returns if it is dead and the request can go elsewhere.
-    async fn found_dead(&self, endpoint: &Endpoint, failed: &[SocketAddr], can_move: bool, alarm: &Alarm) {
+    /// Watches a request's own connection. Returns if the request has not arrived and can go elsewhere.
+    async fn not_received(
+        &self,
+        endpoint: &Endpoint,
+        peer: &Peer,
+        failed: &[SocketAddr],
+        can_move: bool,
+        alarm: &Alarm,
+    ) {
         let mut pause = SILENCE;
+        let mut probes = None;
         loop {
             alarm.until(Instant::now() + pause).await;
-            pause = TEST_INTERVAL_MAX.min(pause * 2);
-            if self.service.has_other(endpoint, failed) {
-                Box::pin(endpoint.test()).await;
-                if can_move && endpoint.is_avoided() {
+            pause = CHECK_INTERVAL_MAX.min(pause * 2);
+            if !self.service.has_other(endpoint, failed) {
+                continue;
+            }
+            if Box::pin(peer.is_deaf()).await {
+                endpoint.avoid();
+                if can_move && peer.discard_at_close() {
                     return;
                 }
+            } else if can_move && probes.is_none() {
+                probes = peer.probe_quickly();
             }
         }
     }

@@ -19,8 +19,8 @@ const BIND_RETRY: Duration = Duration::from_secs(1);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// The kernel ends the connection of a client that takes no data for so long.
 const SEND_TIMEOUT_MILLIS: u32 = 60_000;
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
+pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_PROBES: u32 = 3;
 
 /// A socket that sends small writes at once and notices a dead peer. Accepted connections inherit both.

@@ -10,3 +10,4 @@ pub mod mapped_file;
 pub mod name_service;
 pub mod packet;
 pub mod poll;
+pub mod tcp;

@@ -20,7 +20,7 @@ const EDGES: &str = "
     corefile:;
     demo:;
     fuzz: apimachinery corefile node-agent-host;
-    ingress: apimachinery client kontiki-api;
+    ingress: apimachinery client kontiki-api node-agent-sys;
     kontiki: api client kontiki-access kontiki-admin kontiki-agent kontiki-allocator kontiki-chaos kontiki-config
         kontiki-host kontiki-inspect kontiki-local-cluster kontiki-master kontiki-pki kontiki-preflight kontiki-proxy
         kontiki-backup kontiki-simulate kontiki-upgrade node-agent;

@@ -1,5 +1,7 @@
 //! Pools, and endpoints that are missing, slow or dead.
 
+use std::os::fd::AsFd;
+
 use super::*;
 
 /// Fills a listener's queue, so that it ignores further connections as a dead machine does.
@@ -9,6 +11,12 @@ async fn deafen(address: SocketAddr) -> Vec<TcpStream> {
         queued.push(stream.unwrap());
     }
     queued
+}
+
+/// Drops all packets that arrive for a socket, so that the kernel acknowledges none.
+fn unplug(socket: &impl AsFd) {
+    const RETURN: u16 = 6;
+    node_agent_sys::packet::attach_filter(socket.as_fd(), &[(RETURN, 0, 0, 0)]).unwrap();
 }
 
 /// Accepts one connection, and responds to its first request.
@@ -104,27 +112,48 @@ async fn a_pooled_connection_to_a_dead_machine_does_not_hold_a_request() {
     let address = dying.local_addr().unwrap();
     fixture.endpoints.insert("web".into(), vec![address, web.address]);
     fixture.rules(vec![prefix("", to("web"))]);
-    let (reply, _silent) = tokio::join!(fixture.get("/"), respond_once(&dying));
+    let (reply, pooled) = tokio::join!(fixture.get("/"), respond_once(&dying));
     assert_eq!(reply.summary(), "once");
-    let _queued = deafen(address).await;
+    unplug(&dying);
+    unplug(&pooled);
     for _ in 0..4 {
         assert_eq!(fixture.get("/").await.summary(), "web GET /");
     }
+    // The kernel must not keep the request for the machine's return.
+    let ends = format!(":{:04X} 0100007F:{:04X} ", pooled.peer_addr().unwrap().port(), address.port());
+    let is_kept = || std::fs::read_to_string("/proc/net/tcp").unwrap().contains(&ends);
+    eventually(TIMEOUT, async || (!is_kept()).then_some(()).ok_or("the proxy's socket remains")).await;
 }
 
 #[tokio::test]
-async fn a_slow_endpoint_is_not_taken_for_dead() {
+async fn a_request_stays_with_a_busy_endpoint_and_leaves_one_that_dies_after_receiving_it() {
     let mut fixture = Fixture::new();
-    let (slow, other) = (Echo::start("slow", false), Echo::start("other", false));
-    fixture.endpoints.insert("web".into(), vec![slow.address, other.address]);
-    fixture.rules(vec![prefix("", to("web"))]);
-    let release = async {
-        let is_tested = async || (slow.connections.load(Ordering::Relaxed) > 1).then_some(()).ok_or("not tested yet");
-        eventually(TIMEOUT, is_tested).await;
-        slow.release.cancel();
+    let web = fixture.backend("web");
+    let (busy, dying) = (listen(1), listen(1));
+    for (name, socket) in [("busy", &busy), ("dying", &dying)] {
+        fixture.endpoints.insert(name.into(), vec![socket.local_addr().unwrap(), web.address]);
+    }
+    fixture.rules(vec![prefix("/busy", to("busy")), prefix("/dying", to("dying"))]);
+    let receive = async |socket: &TcpListener| {
+        let (mut stream, _) = socket.accept().await.unwrap();
+        read_until(&mut stream, "\r\n\r\n").await;
+        // To new connections, a full listen queue looks like a dead machine.
+        unplug(socket);
+        stream
     };
-    assert_eq!(tokio::join!(fixture.get("/wait"), release).0.summary(), "slow GET /wait");
-    assert_eq!(other.requests.load(Ordering::Relaxed), 0);
+    let work = async {
+        let mut working = receive(&busy).await;
+        // The work lasts as long as the proxy needs to give up a dead endpoint.
+        let die = async {
+            let stream = receive(&dying).await;
+            unplug(&stream);
+            stream
+        };
+        assert_eq!(tokio::join!(fixture.get("/dying"), die).0.summary(), "web GET /dying");
+        working.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nbusy").await.unwrap();
+    };
+    assert_eq!(tokio::join!(fixture.ask("DELETE /busy", "Host: a\r\n", ""), work).0.summary(), "busy");
+    assert_eq!(web.requests.load(Ordering::Relaxed), 1);
 }
 
 #[tokio::test]
