@@ -1,4 +1,4 @@
-//! The limits on an object that is written: its [size](crate::size), and the lengths of its lists.
+//! The limits on an object that is written: its [size](crate::size), its depth, and the lengths of its lists.
 //!
 //! Validation compares the items of many lists with each other, so lists are short unless [`LONG`] says otherwise. Add a list there
 //! only if the work on it grows no faster than its length. Lists in custom resources are limited by size alone.
@@ -7,13 +7,15 @@ use crate::schema::{FieldDef, FieldKind, Type};
 use crate::size::Size;
 use crate::status::{Grouped, Reason, Status};
 use crate::validation::{Errors, Path};
-use crate::{Node, Object, Struct};
+use crate::{Node, Object, Struct, json};
 
 /// The items of one list, or of one map of resources.
 pub const ITEMS_MAX: usize = 1000;
 /// The items of all lists of an object that are not in [`LONG`].
 pub const ALL_ITEMS_MAX: usize = 10_000;
 const ANY: usize = usize::MAX;
+/// The lists and maps around a value. The JSON decoder reads no more.
+const DEPTH_MAX: usize = 200;
 
 /// Lists with a limit of their own: the type, the field (empty for all of them) and the limit.
 const LONG: &[(&str, &str, usize)] = &[
@@ -63,6 +65,12 @@ pub fn check(kind: Grouped<'_>, object: &Object, old: Option<&Object>) -> Result
     let size = size_of(object);
     let checked = size.check().or_else(|error| size.check_growth(size_of(old.ok_or(error)?)));
     checked.map_err(|error| too_large(&error))?;
+    if let Err(error) = check_readable(object)
+        && old.is_none_or(|old| check_readable(old).is_ok())
+    {
+        let fix = format!("nest at most {DEPTH_MAX} levels, and keep numbers in the range of a float");
+        return Err(Status::bad_request(format!("{error}: {fix}")).into());
+    }
     if size.values <= SHORTEST_LIMIT {
         return Ok(());
     }
@@ -74,6 +82,25 @@ pub fn check(kind: Grouped<'_>, object: &Object, old: Option<&Object>) -> Result
         return Err(too_large(&format!("the limit is {ALL_ITEMS_MAX} items in all lists of one object")).into());
     }
     Err(Status::invalid(kind, object.name(), &lists.errors).into())
+}
+
+/// The decoder passes over free-form JSON, and defaults are added after it, so it cannot ensure that an object can be read again.
+fn check_readable(object: &Object) -> Result<(), json::Error> {
+    // The field manager limits `managedFields`, which lie deeper than the fields that they name.
+    let mut fields = object.body.iter().filter(|(field, _)| field.name != "metadata");
+    // The map of the fields that a custom resource's schema does not name is no level in JSON.
+    fields.try_for_each(|(field, value)| check_levels(value, DEPTH_MAX - usize::from(!field.is_rest())))
+}
+
+fn check_levels(value: &Node, levels: usize) -> Result<(), json::Error> {
+    let inner = |value: &Node| check_levels(value, levels.checked_sub(1).ok_or(json::Error::TooDeep)?);
+    match value {
+        Node::Raw(text) => json::to_exact_value(text.as_bytes(), levels).map(drop),
+        Node::Struct(fields) => fields.iter().try_for_each(|(_, value)| inner(value)),
+        Node::Map(map) => map.iter().try_for_each(|(_, value)| inner(value)),
+        Node::List(items) => items.iter().try_for_each(inner),
+        _ => Ok(()),
+    }
 }
 
 /// The refusal of a body or an object that passes a limit.
@@ -136,7 +163,7 @@ impl Lists {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::json::{self, Options};
+    use crate::json::Options;
 
     fn pod(spec: &str) -> Object {
         let ty = crate::schema::object_type("", "v1", "Pod").unwrap();

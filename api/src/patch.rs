@@ -44,7 +44,7 @@ pub enum Error {
 pub fn json_patch(object: &Object, patch: &[u8]) -> Result<Decoded, Error> {
     let mut problems = vec![];
     let operations = json_patch::parse(document::parse(patch, &mut problems)?)?;
-    let mut document = tree(object)?;
+    let mut document = tree(&json::encode(object))?;
     json_patch::apply(&mut document, operations)?;
     result(object, &document.to_string(), problems)
 }
@@ -83,9 +83,8 @@ fn over_limit(limit: &dyn std::fmt::Display) -> Error {
     Error::Result(json::Error::Text(limit.to_string()))
 }
 
-fn tree(object: &Object) -> Result<Value, Error> {
-    // Our own writer made the text; the parser can only agree.
-    serde_json::from_slice(&json::encode(object)).map_err(|error| Error::Malformed(error.to_string()))
+fn tree(text: &[u8]) -> Result<Value, Error> {
+    json::to_exact_value(text, json::VALUE_DEPTH).map_err(|error| Error::Malformed(error.to_string()))
 }
 
 fn result(object: &Object, text: &str, mut problems: Vec<Problem>) -> Result<Decoded, Error> {

@@ -78,7 +78,7 @@ impl<'d> Definition<'d> {
     /// `spec.conversion.webhook` as JSON, if that is the strategy.
     pub fn conversion_webhook(&self) -> Option<Value> {
         let webhook = self.0.at("spec.conversion.webhook").and_then(Node::as_struct);
-        serde_json::from_slice(&json::encode_struct(webhook.filter(|_| self.has_conversion_webhook())?)).ok()
+        json::to_value(&json::encode_struct(webhook.filter(|_| self.has_conversion_webhook())?)).ok()
     }
 
     /// All versions, in their order.
@@ -164,8 +164,8 @@ impl<'d> Version<'d> {
     /// `openAPIV3Schema` as JSON; null if there is none.
     pub fn schema(&self) -> Value {
         let schema = self.0.at("schema.openAPIV3Schema").and_then(Node::as_struct);
-        let parsed = schema.map(|schema| serde_json::from_slice(&json::encode_struct(schema)));
-        // Our own writer made the text; the parser can only agree.
+        let parsed = schema.map(|schema| json::to_value(&json::encode_struct(schema)));
+        // The encoder writes well-formed JSON, all of which is read.
         parsed.and_then(Result::ok).unwrap_or_default()
     }
 

@@ -41,7 +41,7 @@ pub fn renew_last_applied(manager: &str, object: &mut Object, config: &[u8]) {
     if manager != KUBECTL || object.annotation(ANNOTATION).is_none_or(str::is_empty) {
         return;
     }
-    let Ok(mut config) = serde_json::from_slice::<Value>(config) else { return };
+    let Ok(mut config) = crate::json::to_exact_value(config, crate::json::VALUE_DEPTH) else { return };
     if let Some(annotations) = config.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
         annotations.remove(ANNOTATION);
     }

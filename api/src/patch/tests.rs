@@ -196,7 +196,7 @@ fn a_patch_of_the_named_members_equals_one_of_the_whole_tree() {
     let mut object = pod(r#"{"containers":[{"name":"a","image":"1"}],"nodeName":"n"}"#);
     object.set_annotation("note", "a \"quoted\" }, text");
     object.set("status.phase", "Pending");
-    let whole = || tree(&object).unwrap().as_object().unwrap().clone();
+    let whole = || tree(&json::encode(&object)).unwrap().as_object().unwrap().clone();
     let decoded =
         |document: serde_json::Map<String, Value>| result(&object, &Value::Object(document).to_string(), vec![]);
     for text in [

@@ -89,7 +89,7 @@ fn write(text: &mut String, untouched: &[&str], named: &Fields, of_metadata: &[&
 }
 
 fn parse(text: &str) -> Result<Value, Error> {
-    serde_json::from_str(text).map_err(malformed)
+    super::tree(text.as_bytes())
 }
 
 /// Our own writer made the text, so this is for one that is nested too deeply.

@@ -8,6 +8,7 @@ mod decode;
 mod encode;
 mod scalar;
 mod scan;
+mod value;
 mod words;
 
 pub use decode::check_object;
@@ -18,6 +19,7 @@ pub use encode::{absent_is_omitted, omitted, push_int};
 pub use encode::{encode, encode_struct, pretty, write_node, write_object, write_string, write_struct};
 pub(crate) use scalar::{check_quantity, check_year, format_duration, format_time, parse_duration, parse_time};
 pub use scan::{Scanner, compact};
+pub use value::{VALUE_DEPTH, to_exact_value, to_value};
 
 /// Why a JSON document could not be read, worded as Go words it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

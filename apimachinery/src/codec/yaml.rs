@@ -18,6 +18,8 @@ const DEPTH_MAX: usize = 210;
 /// The parser recurses, with over 10 KiB of stack a level. So many levels fit on any thread; more get one of their own.
 const SHALLOW: usize = 64;
 const DEEP_STACK_BYTES: usize = 32 << 20;
+/// The writer recurses too.
+const WRITTEN_DEPTH_MAX: usize = 127;
 
 /// Why a YAML document could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -59,7 +61,7 @@ pub fn from_json(json: Vec<u8>) -> Vec<u8> {
     if json::indented(&json).is_none() {
         return json;
     }
-    let value: Option<serde_json::Value> = serde_json::from_slice(&json).ok();
+    let value = json::to_exact_value(&json, WRITTEN_DEPTH_MAX).ok();
     let yaml = value.and_then(|value| serde_saphyr::to_string(&value).ok());
     yaml.map_or(json, String::into_bytes)
 }

@@ -1,5 +1,6 @@
 //! Conversion between values and the nodes of API objects.
 
+use apimachinery::codec::json::{VALUE_DEPTH, to_exact_value};
 use apimachinery::{Node, Object};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
@@ -145,7 +146,9 @@ fn misfit(node: &Node, shape: &Shape) -> Error {
 }
 
 fn parse_json(text: &str) -> Result<Node, Error> {
-    serde_json::from_str(text).map(json_node).map_err(|error| Error::new(format!("invalid data: {error}")))
+    to_exact_value(text.as_bytes(), VALUE_DEPTH)
+        .map(json_node)
+        .map_err(|error| Error::new(format!("invalid data: {error}")))
 }
 
 fn json_node(value: serde_json::Value) -> Node {

@@ -191,6 +191,9 @@ impl<'a> Decoder<'a> {
     }
 
     fn fields(&mut self, ty: Type, mut meta: Option<&mut TypeMeta>) -> Result<Struct, Error> {
+        if self.path.len() > DEPTH_MAX {
+            return Err(Error::TooDeep);
+        }
         let mut more = self.scan.open(b'}')?;
         let mut fields: Vec<(u16, Node)> = Vec::with_capacity(if more { ty.fields.len().min(8) } else { 0 });
         let mut seen_late = std::collections::BTreeSet::new();
@@ -289,9 +292,6 @@ impl<'a> Decoder<'a> {
             (FieldKind::OrBool(_), b'f') => self.scan.literal("false").map(|()| Node::Bool(false)),
             (FieldKind::OrList(ty), b'[') => self.structs(ty),
             (FieldKind::Struct(ty) | FieldKind::OrBool(ty) | FieldKind::OrList(ty), b'{') => {
-                if self.path.len() > DEPTH_MAX {
-                    return Err(Error::TooDeep);
-                }
                 self.fields(ty, None).map(Node::Struct)
             }
             (FieldKind::List(element), b'[') => self.list(element),

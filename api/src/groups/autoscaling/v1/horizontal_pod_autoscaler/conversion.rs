@@ -134,5 +134,5 @@ fn read(ty: Type, value: &Value) -> Option<Struct> {
 
 fn value(node: &Node) -> Value {
     let text = node.as_struct().map(json::encode_struct).unwrap_or_default();
-    serde_json::from_slice(&text).unwrap_or_default()
+    json::to_value(&text).unwrap_or_default()
 }
