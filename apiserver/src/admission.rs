@@ -2,6 +2,7 @@
 //!
 //! Each plugin is one file with upstream's name, and [`mutate`] and [`validate`] run them in upstream's order. Plugins
 //! read the local replica, and use a read barrier only before they reject. Policies and webhooks are in [`dynamic`].
+//! A plugin that cannot read an object returns the error, and so refuses the request.
 
 use std::sync::Arc;
 
@@ -137,34 +138,34 @@ impl Change<'_> {
         namespace: &str,
         name: &str,
     ) -> Result<Option<serde_json::Value>> {
-        let read = || self.storage.local_json(group, plural, namespace, name);
-        if let Some(found) = read() {
+        let read = || self.storage.lookup_json(group, plural, namespace, name);
+        if let Some(found) = read()? {
             return Ok(Some(found));
         }
         self.storage.barrier().await?;
-        Ok(read())
+        read()
     }
 }
 
 /// An object as JSON, the form in which the local replica gives others.
-fn json_of(object: &Object) -> Result<serde_json::Value> {
-    Ok(serde_json::from_slice(&api::json::encode(object)).map_err(api::status::Status::internal)?)
+pub(crate) fn json_of(object: &Object) -> Result<serde_json::Value> {
+    Ok(api::json::to_value(&api::json::encode(object)).map_err(api::status::Status::internal)?)
 }
 
 /// Plugins that may change the object. They run again if a policy or webhook changes it.
 pub(crate) async fn mutate(change: &Change<'_>, object: &mut Object) -> Result<()> {
     namespace_lifecycle::admit(change).await?;
-    limit_ranger::mutate(change, object);
+    limit_ranger::mutate(change, object)?;
     service_account::admit(change, object).await?;
     node_restriction::admit(change, Some(object))?;
     node_network::pod_cidrs(change, object).await?;
     taint_nodes_by_condition::admit(change, object);
     priority::admit(change, object).await?;
     default_toleration_seconds::admit(change, object);
-    default_storage_class::admit(change, object);
+    default_storage_class::admit(change, object)?;
     storage_object_in_use::admit(change, object);
     runtime_class::admit(change, object).await?;
-    default_ingress_class::admit(change, object);
+    default_ingress_class::admit(change, object)?;
     pod_topology_labels::admit(change, object);
     Ok(())
 }
@@ -180,7 +181,7 @@ pub(crate) async fn complete(change: &Change<'_>, object: &mut Object) -> Result
 /// Plugins that look at the object as it is about to be stored.
 pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
     limit_ranger::validate(change, object)?;
-    service_account::limit_secrets(change, object)?;
+    service_account::limit_secrets(change, object).await?;
     pod_security::admit(change, object)?;
     shared_volumes::admit(change, object)?;
     priority::validate(change, object)?;

@@ -19,7 +19,10 @@ use tokio::sync::OwnedMutexGuard;
 use crate::{
     error::Result,
     quota::resource_list::Amounts,
-    registry::{resource::Resource, storage::Storage},
+    registry::{
+        resource::Resource,
+        storage::{Storage, value_of},
+    },
     response::encode,
 };
 
@@ -87,7 +90,7 @@ pub(crate) fn all(storage: &Storage, view: &View, namespace: &str) -> Result<Vec
     let rows = view.prefix(resource.prefix(namespace).as_bytes(), b"", usize::MAX, 0)?;
     let read = |row: &store::mvccpb::KeyValue| {
         let stored = storage.decode(&resource, row)?;
-        let json: Value = serde_json::from_slice(stored.json()).unwrap_or_default();
+        let json = value_of(&stored)?;
         let name = stored.header().name.to_string();
         Ok(Quota {
             key: resource.key(namespace, &name),
@@ -137,7 +140,7 @@ fn count_one(
     for row in view.prefix(prefix.as_bytes(), b"", usize::MAX, 0)?.kvs {
         let object = encode::decode(resource, &storage.decode(resource, &row)?)?;
         if scope::matches(&quota.spec, resource.kind, &object) {
-            let own = only(&used_by(storage, namespace, resource.kind, &object), used);
+            let own = only(&used_by(storage, namespace, resource.kind, &object)?, used);
             resource_list::add(used, &own);
         }
     }
@@ -145,12 +148,12 @@ fn count_one(
 }
 
 /// What an object uses. For a ResourceClaim that depends on other objects.
-pub(crate) fn used_by(storage: &Storage, namespace: &str, kind: &Kind, object: &Object) -> Amounts {
+pub(crate) fn used_by(storage: &Storage, namespace: &str, kind: &Kind, object: &Object) -> Result<Amounts> {
     let mut used = usage::of(kind, object);
     if devices::is_claim(kind) {
-        used.extend(devices::of(storage, namespace, object));
+        used.extend(devices::of(storage, namespace, object)?);
     }
-    used
+    Ok(used)
 }
 
 /// What of `more` stands in `limited`.

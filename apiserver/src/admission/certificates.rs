@@ -155,12 +155,17 @@ fn check_request(change: &Change<'_>, object: &Object) -> Result<()> {
                 refuse("x509: signature does not match the key of the request".to_owned());
             }
             let subject = &parsed.certification_request_info.subject;
-            let names = subject.iter_organization().filter_map(|name| name.as_str().ok());
-            names.map(str::to_owned).collect()
+            subject.iter_organization().map(|name| name.as_str().map(str::to_owned)).collect()
         }
     };
     invalid(change, object, &errors)?;
-    if object.str_at("spec.signerName") == CLIENT_SIGNER && organizations.iter().any(|name| name == MASTERS) {
+    if object.str_at("spec.signerName") != CLIENT_SIGNER {
+        return Ok(());
+    }
+    if organizations.iter().any(Result::is_err) {
+        return forbidden(change, object, "an organization in the subject cannot be read: encode it as UTF8String");
+    }
+    if organizations.iter().flatten().any(|name| name == MASTERS) {
         let why = format!("use of {CLIENT_SIGNER} signer with {MASTERS} group is not allowed");
         return forbidden(change, object, &why);
     }

@@ -1,14 +1,13 @@
 //! Finds the default class: the newest one marked as default, with ties broken by name.
 
-use serde_json::Value;
-
 use super::Change;
+use crate::{error::Result, registry::storage::value_of};
 
 /// The name of the default class, where there is one. `marks` are the annotations that say so.
-pub(super) fn find(change: &Change<'_>, group: &str, plural: &str, marks: &[&str]) -> Option<String> {
+pub(super) fn find(change: &Change<'_>, group: &str, plural: &str, marks: &[&str]) -> Result<Option<String>> {
     let mut found: Option<(String, String)> = None;
-    change.storage.visit_local(group, plural, "", |_, class| {
-        let json: Value = serde_json::from_slice(class.json()).unwrap_or_default();
+    for class in change.storage.lookup_all(group, plural, "")? {
+        let json = value_of(&class)?;
         let metadata = &json["metadata"];
         if marks.iter().any(|mark| metadata["annotations"][*mark] == "true") {
             let text = |field: &str| metadata[field].as_str().unwrap_or_default().to_owned();
@@ -18,7 +17,6 @@ pub(super) fn find(change: &Change<'_>, group: &str, plural: &str, marks: &[&str
                 found = Some((made, name));
             }
         }
-        true
-    });
-    found.map(|(_, name)| name)
+    }
+    Ok(found.map(|(_, name)| name))
 }

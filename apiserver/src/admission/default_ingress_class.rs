@@ -3,6 +3,7 @@
 use api::Object;
 
 use super::{Change, Operation, default_class};
+use crate::error::Result;
 
 const GROUP: &str = "networking.k8s.io";
 const CLASS: &str = "spec.ingressClassName";
@@ -10,14 +11,15 @@ const CLASS: &str = "spec.ingressClassName";
 const OLD: &str = "kubernetes.io/ingress.class";
 pub(super) const MARK: &str = "ingressclass.kubernetes.io/is-default-class";
 
-pub(super) fn admit(change: &Change<'_>, ingress: &mut Object) {
+pub(super) fn admit(change: &Change<'_>, ingress: &mut Object) -> Result<()> {
     if !change.is(GROUP, "ingresses") || change.operation != Operation::Create {
-        return;
+        return Ok(());
     }
     if ingress.at(CLASS).is_some() || ingress.annotation(OLD).is_some() {
-        return;
+        return Ok(());
     }
-    if let Some(class) = default_class::find(change, GROUP, "ingressclasses", &[MARK]) {
+    if let Some(class) = default_class::find(change, GROUP, "ingressclasses", &[MARK])? {
         ingress.set(CLASS, class);
     }
+    Ok(())
 }

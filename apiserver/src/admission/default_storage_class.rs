@@ -3,6 +3,7 @@
 use api::Object;
 
 use super::{Change, Operation, default_class};
+use crate::error::Result;
 
 const CLASS: &str = "spec.storageClassName";
 /// How claims named their class before there was a field for it.
@@ -10,15 +11,16 @@ const OLD: &str = "volume.beta.kubernetes.io/storage-class";
 const MARKS: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 
-pub(super) fn admit(change: &Change<'_>, claim: &mut Object) {
+pub(super) fn admit(change: &Change<'_>, claim: &mut Object) -> Result<()> {
     if !change.is("", "persistentvolumeclaims") || change.operation != Operation::Create {
-        return;
+        return Ok(());
     }
     // An empty name is a word of its own: no class at all.
     if claim.at(CLASS).is_some() || claim.annotation(OLD).is_some() {
-        return;
+        return Ok(());
     }
-    if let Some(class) = default_class::find(change, "storage.k8s.io", "storageclasses", &MARKS) {
+    if let Some(class) = default_class::find(change, "storage.k8s.io", "storageclasses", &MARKS)? {
         claim.set(CLASS, class);
     }
+    Ok(())
 }

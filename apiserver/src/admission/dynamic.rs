@@ -60,6 +60,7 @@ impl Dynamic {
     pub(crate) async fn select(&self, change: &Change<'_>) -> Result<Option<Arc<Hooks>>> {
         loop {
             if let Some(hooks) = &*self.hooks.load() {
+                hooks.check_complete(change)?;
                 return Ok(hooks.may_match(change).then(|| hooks.clone()));
             }
             Box::pin(self.wait_until_loaded(change.storage)).await?;

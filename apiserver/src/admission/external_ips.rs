@@ -10,13 +10,17 @@ use std::{
 use api::{
     Node, Object,
     status::Status,
+    stored::Part,
     validation::{Errors, Path},
 };
-use apimachinery::node_network::{DEFAULT_PORT, Record};
+use apimachinery::node_network::{DEFAULT_PORT, RECORD, Record};
 use serde_json::Value;
 
 use super::Change;
-use crate::error::Result;
+use crate::{
+    error::Result,
+    registry::storage::{cannot_read, value_of},
+};
 
 const NODE_PORTS: [(Port<'static>, &str); 3] =
     [(("TCP", 22), "SSH"), (("TCP", 10250), "the node agent"), (("UDP", 8472), "the pod network")];
@@ -87,9 +91,9 @@ pub(super) async fn admit(change: &Change<'_>, service: &Object) -> Result<()> {
         change.storage.barrier().await?;
     }
     let mut findings = Findings { new, old, refused: BTreeMap::new(), tolerated: BTreeMap::new() };
-    check_ranges(change, &mut findings);
-    check_machines(change, &mut findings);
-    check_services(change, &mut findings);
+    check_ranges(change, &mut findings)?;
+    check_machines(change, &mut findings)?;
+    check_services(change, &mut findings)?;
     let mut errors = Errors::default();
     let spec = Path::Root.field("spec");
     let list = spec.field("externalIPs");
@@ -108,9 +112,9 @@ pub(super) async fn admit(change: &Change<'_>, service: &Object) -> Result<()> {
 }
 
 /// Addresses that are taken on every port.
-fn check_ranges(change: &Change<'_>, findings: &mut Findings<'_>) {
+fn check_ranges(change: &Change<'_>, findings: &mut Findings<'_>) -> Result<()> {
     let is_old = findings.new.ports.is_subset(&findings.old.ports);
-    let services = super::service_address::ranges::all(change);
+    let services = super::service_address::ranges::all(change)?;
     for address in findings.new.addresses.clone() {
         let what = match () {
             () if change.options.virtual_address == Some(address) => "the API's virtual address",
@@ -120,9 +124,10 @@ fn check_ranges(change: &Change<'_>, findings: &mut Findings<'_>) {
         };
         findings.add(address, is_old, || format!("it is {what}: choose another address"));
     }
+    Ok(())
 }
 
-fn check_machines(change: &Change<'_>, findings: &mut Findings<'_>) {
+fn check_machines(change: &Change<'_>, findings: &mut Findings<'_>) -> Result<()> {
     let members = change.storage.store().members();
     let urls = members.iter().flat_map(|member| member.peer_urls.iter().chain(&member.client_urls));
     let own = SocketAddr::new(change.config.advertise_address, change.config.port);
@@ -130,19 +135,20 @@ fn check_machines(change: &Change<'_>, findings: &mut Findings<'_>) {
         urls.filter_map(|url| url.strip_prefix("https://")?.parse().ok()).chain([own]).collect();
     let mut machines: Vec<IpAddr> = sockets.iter().map(SocketAddr::ip).collect();
     let mut nodes: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
-    change.storage.visit_local("", "nodes", "", |_, node| {
-        let Machine { metadata, status } = serde_json::from_slice(node.json()).unwrap_or_default();
+    for node in change.storage.lookup_all("", "nodes", "")? {
+        let part =
+            |part| api::json::to_value(node.part(part)).map_err(|error| cannot_read(&node.header().name, &error));
+        let status = part(Part::Status)?;
         let addresses: Vec<IpAddr> =
-            status.addresses.iter().filter_map(|it| it["address"].as_str()?.parse().ok()).collect();
+            items(&status["addresses"]).filter_map(|it| it["address"].as_str()?.parse().ok()).collect();
         if addresses.iter().any(|address| findings.new.addresses.contains(address)) {
-            if let Ok(record) = Record::parse(&metadata.annotations.record) {
+            if let Some(Ok(record)) = part(Part::Annotations)?[RECORD].as_str().map(Record::parse) {
                 findings.used(&addresses, wireguard_ports(record.port), "WireGuard");
             }
             machines.extend(&addresses);
             nodes.insert(node.header().name.to_string(), addresses);
         }
-        true
-    });
+    }
     findings.used(&machines, sockets.iter().map(|socket| ("TCP", socket.port().into())), "the masters");
     for (port, user) in NODE_PORTS {
         findings.used(&machines, [port].into_iter(), user);
@@ -152,7 +158,7 @@ fn check_machines(change: &Change<'_>, findings: &mut Findings<'_>) {
     let is_node_port = |(_, port): &Port<'_>| u16::try_from(*port).is_ok_and(|port| range.contains(&port));
     findings.used(&machines, findings.new.ports.clone().into_iter().filter(is_node_port), "node ports");
     if nodes.is_empty() {
-        return;
+        return Ok(());
     }
     visit_others(change, "pods", "\"hostPort\"", |name, pod| {
         let has_ended = matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
@@ -162,7 +168,7 @@ fn check_machines(change: &Change<'_>, findings: &mut Findings<'_>) {
             let ports = containers.flat_map(|container| ports(container, "hostPort"));
             findings.used(addresses, ports, &format!("pod {name}"));
         }
-    });
+    })
 }
 
 /// A node uses two ports for its keys, and two for relayed traffic.
@@ -170,34 +176,7 @@ fn wireguard_ports(first: u16) -> impl Iterator<Item = Port<'static>> {
     (0..4).map(move |offset: i64| ("UDP", i64::from(first) + offset))
 }
 
-/// What is read of a Node.
-#[derive(Default, serde::Deserialize)]
-#[serde(default)]
-struct Machine {
-    metadata: MachineMetadata,
-    status: MachineStatus,
-}
-
-#[derive(Default, serde::Deserialize)]
-#[serde(default)]
-struct MachineMetadata {
-    annotations: MachineAnnotations,
-}
-
-#[derive(Default, serde::Deserialize)]
-#[serde(default)]
-struct MachineAnnotations {
-    #[serde(rename = "kontiki.io/network")]
-    record: String,
-}
-
-#[derive(Default, serde::Deserialize)]
-#[serde(default)]
-struct MachineStatus {
-    addresses: Vec<Value>,
-}
-
-fn check_services(change: &Change<'_>, findings: &mut Findings<'_>) {
+fn check_services(change: &Change<'_>, findings: &mut Findings<'_>) -> Result<()> {
     for mention in ["\"externalIPs\"", "\"ingress\""] {
         visit_others(change, "services", mention, |name, other| {
             if other["spec"]["type"] == "ExternalName" || other["spec"]["clusterIP"] == "None" {
@@ -207,20 +186,20 @@ fn check_services(change: &Change<'_>, findings: &mut Findings<'_>) {
             let addresses = items(&other["spec"]["externalIPs"]).chain(balanced);
             let addresses: Vec<IpAddr> = addresses.filter_map(|address| address.as_str()?.parse().ok()).collect();
             findings.used(&addresses, ports(&other["spec"], "port"), &format!("Service {name}"));
-        });
+        })?;
     }
+    Ok(())
 }
 
 /// Shows the objects of other namespaces that contain `text`, each with its namespace and name.
-fn visit_others(change: &Change<'_>, plural: &str, text: &str, mut visit: impl FnMut(&str, &Value)) {
-    change.storage.visit_local_containing("", plural, "", text, |_, object| {
+fn visit_others(change: &Change<'_>, plural: &str, text: &str, mut visit: impl FnMut(&str, &Value)) -> Result<()> {
+    for object in change.storage.lookup_containing("", plural, "", text)? {
         let header = object.header();
         if *header.namespace != *change.namespace {
-            let whole = serde_json::from_slice(object.json()).unwrap_or_default();
-            visit(&format!("{}/{}", header.namespace, header.name), &whole);
+            visit(&format!("{}/{}", header.namespace, header.name), &value_of(&object)?);
         }
-        true
-    });
+    }
+    Ok(())
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {

@@ -63,16 +63,15 @@ pub(super) fn warn(change: &Change<'_>, ingress: &Object) {
 
 fn claimants(change: &Change<'_>, subject: &Subject) -> Option<Vec<Claimant>> {
     let stored = change.storage.local(kontiki_api::GROUP, "hostclaims", "", &subject.object_name())?;
-    let claim: HostClaim = serde_json::from_slice(stored.json()).ok()?;
+    let claim: HostClaim = serde_json::from_value(api::json::to_value(stored.json()).ok()?).ok()?;
     (claim.subject() == *subject).then_some(claim.spec.claimants)
 }
 
 fn is_built_in(change: &Change<'_>, ingress: &Value) -> bool {
     let annotated = || ingress["metadata"]["annotations"]["kubernetes.io/ingress.class"].as_str();
-    let class =
-        ingress["spec"]["ingressClassName"].as_str().or_else(annotated).map(str::to_owned).or_else(|| {
-            super::default_class::find(change, GROUP, "ingressclasses", &[super::default_ingress_class::MARK])
-        });
+    let class = ingress["spec"]["ingressClassName"].as_str().or_else(annotated).map(str::to_owned).or_else(|| {
+        super::default_class::find(change, GROUP, "ingressclasses", &[super::default_ingress_class::MARK]).ok()?
+    });
     let class = class.and_then(|name| change.storage.local_json(GROUP, "ingressclasses", "", &name));
     class.is_some_and(|class| [CONTROLLER, SEPARATE_CONTROLLER].iter().any(|it| class["spec"]["controller"] == *it))
 }
@@ -94,7 +93,7 @@ fn names(ingress: &Object, host: &str) -> bool {
 /// Shows the Ingresses that contain `text` and have `host`, until `visit` says false.
 fn visit_users(change: &Change<'_>, namespace: &str, text: &str, host: &str, mut visit: impl FnMut(&Value) -> bool) {
     change.storage.visit_local_containing(GROUP, "ingresses", namespace, text, |_, object| {
-        let ingress: Value = serde_json::from_slice(object.json()).unwrap_or_default();
+        let ingress = api::json::to_value(object.json()).unwrap_or_default();
         !(hosts(&ingress).contains(host) && is_built_in(change, &ingress)) || visit(&ingress)
     });
 }

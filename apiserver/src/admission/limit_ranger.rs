@@ -11,20 +11,20 @@ use super::{Change, Operation};
 use crate::{
     error::Result,
     quota::resource_list::{self, Amounts},
+    registry::storage::value_of,
 };
 
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 const LISTS: [(&str, &str); 2] = [("spec.containers", "container"), ("spec.initContainers", "init container")];
 
 /// Every limit of the change's namespace, range by range in the order of their names.
-fn limits(change: &Change<'_>) -> Vec<Value> {
+fn limits(change: &Change<'_>) -> Result<Vec<Value>> {
     let mut limits = Vec::new();
-    change.storage.visit_local("", "limitranges", change.namespace, |_, range| {
-        let json: Value = serde_json::from_slice(range.json()).unwrap_or_default();
+    for range in change.storage.lookup_all("", "limitranges", change.namespace)? {
+        let json = value_of(&range)?;
         limits.extend(json["spec"]["limits"].as_array().cloned().unwrap_or_default());
-        true
-    });
-    limits
+    }
+    Ok(limits)
 }
 
 fn concerns(change: &Change<'_>) -> bool {
@@ -36,12 +36,12 @@ fn concerns(change: &Change<'_>) -> bool {
 }
 
 /// Gives containers what they do not ask for.
-pub(super) fn mutate(change: &Change<'_>, pod: &mut Object) {
+pub(super) fn mutate(change: &Change<'_>, pod: &mut Object) -> Result<()> {
     if !change.is("", "pods") || change.operation != Operation::Create {
-        return;
+        return Ok(());
     }
     let (mut requests, mut given) = (Amounts::new(), Amounts::new());
-    for limit in limits(change).iter().filter(|limit| limit["type"] == "Container") {
+    for limit in limits(change)?.iter().filter(|limit| limit["type"] == "Container") {
         for (name, amount) in resource_list::from_json(&limit["defaultRequest"]) {
             requests.entry(name).or_insert(amount);
         }
@@ -50,9 +50,10 @@ pub(super) fn mutate(change: &Change<'_>, pod: &mut Object) {
         }
     }
     if requests.is_empty() && given.is_empty() {
-        return;
+        return Ok(());
     }
     give(pod, &requests, &given);
+    Ok(())
 }
 
 fn give(pod: &mut Object, requests: &Amounts, limits: &Amounts) {
@@ -95,7 +96,7 @@ pub(super) fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
     if !concerns(change) {
         return Ok(());
     }
-    let limits = limits(change);
+    let limits = limits(change)?;
     let complaints = if change.kind.plural == "pods" { pod(&limits, object) } else { claim(&limits, object) };
     let why = match complaints.as_slice() {
         [] => return Ok(()),

@@ -20,10 +20,10 @@ pub(super) async fn admit(change: &Change<'_>) -> Result<()> {
     if change.kind.plural == "localsubjectaccessreviews" {
         return Ok(());
     }
-    let mut found = change.storage.local_namespace(change.namespace);
+    let mut found = change.storage.local_namespace(change.namespace)?;
     if found.is_none() {
         change.storage.barrier().await?;
-        found = change.storage.local_namespace(change.namespace);
+        found = change.storage.local_namespace(change.namespace)?;
     }
     match found {
         None => Err(Status::not_found(Grouped::new("", "namespaces"), change.namespace).into()),

@@ -4,17 +4,20 @@
 use api::{
     Node, Object,
     status::{Grouped, Status},
+    stored::Part,
     validation::{ErrorType, Errors, Path},
 };
 use apimachinery::{
     cidr::Cidr,
     node_network::{CONFIG_MAP, NAMESPACE, PublicKey, RECORD, Record, Setting},
 };
-use serde::Deserialize;
 use serde_json::Value;
 
 use super::Change;
-use crate::error::{Error, Result};
+use crate::{
+    error::{Error, Result},
+    registry::storage::cannot_read,
+};
 
 /// So many characters of a key's text do not depend on its last byte.
 const KEY_PREFIX_LENGTH: usize = 40;
@@ -68,8 +71,8 @@ async fn keys(change: &Change<'_>, node: &Object) -> Result<()> {
     // A key that has just been published through another master counts.
     change.storage.barrier().await?;
     for key in added {
-        let owns = |other: &Value| has_key(other["metadata"]["annotations"][RECORD].as_str(), key);
-        if let Some(owner) = find_other(change, node, &key.to_string()[..KEY_PREFIX_LENGTH], owns) {
+        let owns = |annotations: &Value| has_key(annotations[RECORD].as_str(), key);
+        if let Some(owner) = find_other(change, node, &key.to_string()[..KEY_PREFIX_LENGTH], Part::Annotations, owns)? {
             let fix = "each node needs its own, so do not copy an agent's directory or a Node's annotations";
             return Err(refuse(node, &format!("the WireGuard key {key} belongs to node \"{owner}\": {fix}")));
         }
@@ -93,18 +96,6 @@ fn has_key(record: Option<&str>, key: PublicKey) -> bool {
     record.is_some_and(|record| record.keys.iter().any(|other| is_same(other.public)))
 }
 
-/// What is read of another Node for its ranges.
-#[derive(Deserialize)]
-struct Ranged {
-    spec: Ranges,
-}
-
-#[derive(Deserialize)]
-struct Ranges {
-    #[serde(rename = "podCIDRs")]
-    pod_cidrs: Vec<String>,
-}
-
 /// A node with a part of another's range would get that traffic. Equal ranges are refused for everybody, by the allocator.
 ///
 /// This runs before validation, so that the owner is named also to a node that has a range already.
@@ -121,10 +112,11 @@ pub(super) async fn pod_cidrs(change: &Change<'_>, node: &Object) -> Result<()> 
     let fix = "leave spec.podCIDRs empty, and the masters assign a free one";
     // Validation refuses more than two.
     for range in ranges.iter().take(2).filter_map(|range| range.as_str()?.parse::<Cidr>().ok()) {
-        let overlaps = |other: &Ranged| {
-            other.spec.pod_cidrs.iter().any(|text| text.parse::<Cidr>().is_ok_and(|theirs| theirs.overlaps(range)))
+        let overlaps = |spec: &Value| {
+            let mut texts = spec["podCIDRs"].as_array().into_iter().flatten().filter_map(Value::as_str);
+            texts.any(|text| text.parse::<Cidr>().is_ok_and(|theirs| theirs.overlaps(range)))
         };
-        if let Some(owner) = find_other(change, node, "\"podCIDRs\"", overlaps) {
+        if let Some(owner) = find_other(change, node, "\"podCIDRs\"", Part::Spec, overlaps)? {
             return Err(refuse(node, &format!("the pod CIDR {range} overlaps that of node \"{owner}\": {fix}")));
         }
         // Other nodes would route it to this one, and with encryption drop its packets on their own links.
@@ -136,22 +128,22 @@ pub(super) async fn pod_cidrs(change: &Change<'_>, node: &Object) -> Result<()> 
     Ok(())
 }
 
-/// The name of another Node that passes the test. Only those whose JSON contains `text` are decoded.
-fn find_other<T: serde::de::DeserializeOwned>(
+/// The name of another Node whose `part` passes the test. Only those whose JSON contains `text` are decoded.
+fn find_other(
     change: &Change<'_>,
     node: &Object,
     text: &str,
-    test: impl Fn(&T) -> bool,
-) -> Option<String> {
-    let mut found = None;
-    change.storage.visit_local_containing("", "nodes", "", text, |_, other| {
+    part: Part,
+    test: impl Fn(&Value) -> bool,
+) -> Result<Option<String>> {
+    for other in change.storage.lookup_containing("", "nodes", "", text)? {
         let name: &str = &other.header().name;
-        if name != node.name() && serde_json::from_slice::<T>(other.json()).is_ok_and(|other| test(&other)) {
-            found = Some(name.to_owned());
+        let value = api::json::to_value(other.part(part)).map_err(|error| cannot_read(name, &error))?;
+        if name != node.name() && test(&value) {
+            return Ok(Some(name.to_owned()));
         }
-        found.is_none()
-    });
-    found
+    }
+    Ok(None)
 }
 
 fn refuse(node: &Object, why: &str) -> Error {

@@ -10,7 +10,6 @@ use api::{
     validation::{Errors, Path},
 };
 use apimachinery::stored::Part;
-use serde_json::Value;
 
 use super::{Change, Operation};
 use crate::error::Result;
@@ -52,29 +51,11 @@ impl Level {
     }
 }
 
-/// A pod's spec. serde_json rejects some JSON that the API accepts, so the rest of the object is never given to it.
-struct Spec(serde_json::Result<Value>);
-
-impl Spec {
-    fn parse(json: &[u8]) -> Self {
-        Self(serde_json::from_slice(json))
-    }
-
-    /// A spec that cannot be read violates every level that forbids something.
-    fn violations(&self, level: Level, version: &str) -> Option<String> {
-        match &self.0 {
-            Ok(spec) => checks::violations(level, version, spec),
-            Err(error) => (level > Level::Privileged).then(|| format!("unreadable spec ({error})")),
-        }
-    }
-}
-
 /// Refuses pods that dare more than their namespace allows, and warns of those that dare more than it likes.
 pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     if change.is("", "namespaces") {
         labels(object)?;
-        warn_about_existing_pods(change, object);
-        return Ok(());
+        return warn_about_existing_pods(change, object);
     }
     let is_pod = change.is("", "pods") || change.is_part("pods", "ephemeralcontainers");
     let Some(path) = pod_path(change.kind).filter(|_| is_pod || change.subresource.is_empty()) else {
@@ -83,7 +64,11 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     if change.operation == Operation::Update && is_pod && !matters(object, change.old) {
         return Ok(());
     }
-    let Some(namespace) = change.storage.local_namespace(change.namespace) else { return Ok(()) };
+    let Some(namespace) = change.storage.local_namespace(change.namespace)? else {
+        // The level is unknown. Other kinds only get warnings.
+        let missing = Status::not_found(Grouped::new("", "namespaces"), change.namespace);
+        return if is_pod { Err(missing.into()) } else { Ok(()) };
+    };
     let label = |name: String| namespace.header().label(&name);
     let wanted = |mode: &str| {
         let level = Level::parse(label(format!("{PREFIX}{mode}"))?);
@@ -100,49 +85,51 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
         return Ok(());
     }
     let spec = object.body.at(&[path, &["spec"]].concat().join(".")).and_then(Node::as_struct);
-    let spec = Spec::parse(&spec.map_or_else(|| b"{}".to_vec(), api::json::encode_struct));
+    let spec = spec.map_or_else(|| b"{}".to_vec(), api::json::encode_struct);
+    let spec = api::json::to_value(&spec).map_err(Status::internal)?;
     if let Some((level, version)) = audit
-        && let Some(violations) = spec.violations(level, version)
+        && let Some(violations) = checks::violations(level, version, &spec)
     {
         let text = format!("would violate PodSecurity \"{}:{version}\": {violations}", level.name());
         change.annotations.add(|| (format!("{PREFIX}audit-violations"), text));
     }
     if let Some((level, version)) = enforce
-        && let Some(violations) = spec.violations(level, version)
+        && let Some(violations) = checks::violations(level, version, &spec)
     {
         let why = format!("violates PodSecurity \"{}:{version}\": {violations}", level.name());
         return Err(Status::forbidden(Grouped::new("", "pods"), object.name(), &why).into());
     }
     if let Some((level, version)) = warn
-        && let Some(violations) = spec.violations(level, version)
+        && let Some(violations) = checks::violations(level, version, &spec)
     {
         change.warnings.add(format!("would violate PodSecurity \"{}:{version}\": {violations}", level.name()));
     }
     Ok(())
 }
 
-/// Whether the namespace enforces `baseline` or more.
-pub(super) fn is_confined(change: &Change<'_>) -> bool {
-    let Some(namespace) = change.storage.local_namespace(change.namespace) else { return false };
-    namespace.header().label(&format!("{PREFIX}enforce")).is_some_and(|level| Level::parse(level) > Level::Privileged)
+/// Whether the namespace enforces `baseline` or more. One that is missing might.
+pub(super) fn is_confined(change: &Change<'_>) -> Result<bool> {
+    let Some(namespace) = change.storage.local_namespace(change.namespace)? else { return Ok(true) };
+    let level = namespace.header().label(&format!("{PREFIX}enforce"));
+    Ok(level.is_some_and(|level| Level::parse(level) > Level::Privileged))
 }
 
 /// Names the pods that a namespace's new `enforce` level would refuse. They keep running.
-fn warn_about_existing_pods(change: &Change<'_>, namespace: &Object) {
+fn warn_about_existing_pods(change: &Change<'_>, namespace: &Object) -> Result<()> {
     fn enforced(namespace: &Object) -> Option<(Level, &str)> {
         let level = Level::parse(namespace.label(&format!("{PREFIX}enforce"))?);
         Some((level, namespace.label(&format!("{PREFIX}enforce-version")).unwrap_or("latest")))
     }
     let is_new = |policy: &(Level, &str)| change.old.is_some_and(|old| enforced(old) != Some(*policy));
-    let Some((level, version)) = enforced(namespace).filter(is_new) else { return };
-    let (mut pods, mut left) = (BTreeMap::<String, (String, usize)>::new(), EXISTING_PODS_MAX);
-    change.storage.visit_local("", "pods", namespace.name(), |_, pod| {
-        if let Some(violations) = Spec::parse(pod.part(Part::Spec)).violations(level, version) {
+    let Some((level, version)) = enforced(namespace).filter(is_new) else { return Ok(()) };
+    let mut pods = BTreeMap::<String, (String, usize)>::new();
+    let existing = change.storage.lookup_all("", "pods", namespace.name())?;
+    for pod in existing.iter().take(EXISTING_PODS_MAX) {
+        let spec = api::json::to_value(pod.part(Part::Spec)).map_err(Status::internal)?;
+        if let Some(violations) = checks::violations(level, version, &spec) {
             pods.entry(violations).or_insert_with(|| (pod.header().name.to_string(), 0)).1 += 1;
         }
-        left -= 1;
-        left > 0
-    });
+    }
     if !pods.is_empty() {
         let (name, level) = (namespace.name(), level.name());
         change.warnings.add(format!(
@@ -157,9 +144,10 @@ fn warn_about_existing_pods(change: &Change<'_>, namespace: &Object) {
         };
         change.warnings.add(format!("{first}{others}: {violations}"));
     }
-    if left == 0 {
+    if existing.len() > EXISTING_PODS_MAX {
         change.warnings.add(format!("only the first {EXISTING_PODS_MAX} pods were checked against the new level"));
     }
+    Ok(())
 }
 
 /// Where an object of the kind holds a pod.

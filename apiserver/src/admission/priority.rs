@@ -8,7 +8,10 @@ use api::{
 use serde_json::Value;
 
 use super::{Change, Operation};
-use crate::error::{Error, Result};
+use crate::{
+    error::{Error, Result},
+    registry::storage::value_of,
+};
 
 const GROUP: &str = "scheduling.k8s.io";
 const CLASSES: &str = "priorityclasses";
@@ -58,7 +61,7 @@ async fn create(change: &Change<'_>, pod: &mut Object) -> Result<()> {
     let asked = pod.str_at("spec.priorityClassName").to_owned();
     let class = if asked.is_empty() {
         let nobodys = || Class { name: String::new(), value: 0, preemption: PREEMPTS.to_owned() };
-        everybodys(change).as_ref().map_or_else(nobodys, Class::read)
+        everybodys(change)?.as_ref().map_or_else(nobodys, Class::read)
     } else {
         let found = change.find(GROUP, CLASSES, "", &asked).await?;
         let class = found.as_ref().map(Class::read).or_else(|| Class::of_system(&asked));
@@ -89,17 +92,16 @@ async fn create(change: &Change<'_>, pod: &mut Object) -> Result<()> {
 }
 
 /// The class of pods that name none: of several the one with the lowest value.
-fn everybodys(change: &Change<'_>) -> Option<Value> {
+fn everybodys(change: &Change<'_>) -> Result<Option<Value>> {
     let mut found: Option<Value> = None;
-    change.storage.visit_local(GROUP, CLASSES, "", |_, class| {
-        let json: Value = serde_json::from_slice(class.json()).unwrap_or_default();
+    for class in change.storage.lookup_all(GROUP, CLASSES, "")? {
+        let json = value_of(&class)?;
         let lower = |found: &Value| json["value"].as_i64() < found["value"].as_i64();
         if json["globalDefault"] == true && found.as_ref().is_none_or(lower) {
             found = Some(json);
         }
-        true
-    });
-    found
+    }
+    Ok(found)
 }
 
 /// Refuses a second class that is everybody's.
@@ -107,7 +109,7 @@ pub(super) fn validate(change: &Change<'_>, class: &Object) -> Result<()> {
     if !change.is(GROUP, CLASSES) || class.body.bool_at("globalDefault") != Some(true) {
         return Ok(());
     }
-    let Some(other) = everybodys(change) else { return Ok(()) };
+    let Some(other) = everybodys(change)? else { return Ok(()) };
     let other = other["metadata"]["name"].as_str().unwrap_or_default();
     if change.operation == Operation::Update && other == class.name() {
         return Ok(());

@@ -81,7 +81,7 @@ pub(super) fn guard_deletion(change: &Change<'_>) -> Result<()> {
         return Ok(());
     }
     let Some(name) = old.name().strip_prefix("kontiki-ingress-") else { return Ok(()) };
-    let class = change.storage.local_json("networking.k8s.io", "ingressclasses", "", name);
+    let class = change.storage.lookup_json("networking.k8s.io", "ingressclasses", "", name)?;
     let is_separate = class.is_some_and(|class| class["spec"]["controller"] == SEPARATE_CONTROLLER);
     if is_separate && json_of(old)?["metadata"]["labels"][PROXY_LABEL] == old.name() {
         let why = format!(

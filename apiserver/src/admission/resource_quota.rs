@@ -39,7 +39,7 @@ pub(crate) async fn charge(change: &Change<'_>, turns: &Turns, object: &Object, 
     let mut sums = Vec::new();
     for quota in quota::all(change.storage, &view, change.namespace)? {
         let hard = quota.hard();
-        let mut more = increase(change, object, &quota, &hard);
+        let mut more = increase(change, object, &quota, &hard)?;
         let limits_bytes = hard.contains_key(object_bytes::NAME) && object_bytes::counts(change.kind.storage());
         if growth > 0 && limits_bytes && scope::matches(&quota.spec, change.kind, object) {
             more.insert(object_bytes::NAME.to_owned(), object_bytes::amount(growth));
@@ -80,19 +80,19 @@ fn has_quotas(change: &Change<'_>) -> bool {
 }
 
 /// What the change uses more of what a quota limits.
-fn increase(change: &Change<'_>, object: &Object, quota: &Quota, hard: &Amounts) -> Amounts {
-    let used = |object: Option<&Object>| {
+fn increase(change: &Change<'_>, object: &Object, quota: &Quota, hard: &Amounts) -> Result<Amounts> {
+    let used = |object: Option<&Object>| -> Result<Amounts> {
         let counted = object.filter(|object| scope::matches(&quota.spec, change.kind, object));
         let all = counted.map(|object| quota::used_by(change.storage, change.namespace, change.kind.storage(), object));
-        quota::only(&all.unwrap_or_default(), hard)
+        Ok(quota::only(&all.transpose()?.unwrap_or_default(), hard))
     };
-    let before = used(change.old);
-    let mut more = used(Some(object));
+    let before = used(change.old)?;
+    let mut more = used(Some(object))?;
     for (name, amount) in &mut more {
         *amount = *amount - before.get(name).copied().unwrap_or_else(resource_list::nothing);
     }
     more.retain(|_, amount| amount.sign() > 0);
-    more
+    Ok(more)
 }
 
 /// Refuses a pod that does not say how much it needs of what a quota limits.

@@ -46,7 +46,7 @@ fn role(change: &Change<'_>, object: &Object) -> Result<()> {
     if may(change, "escalate", change.kind.plural, object.name()) {
         return Ok(());
     }
-    let Rules { rules } = serde_json::from_slice(&api::json::encode(object)).map_err(Status::internal)?;
+    let Rules { rules } = Rules::deserialize(super::json_of(object)?).map_err(Status::internal)?;
     holds(change, object, &rules.unwrap_or_default())?;
     let selects = |role: &Object| !role.body.items_at("aggregationRule.clusterRoleSelectors").is_empty();
     // Who could take the selectors away could keep a role from being tightened.

@@ -53,13 +53,17 @@ pub(super) async fn admit(change: &Change<'_>, pod: &mut Object) -> Result<()> {
 }
 
 /// Keeps a new pod, and the ephemeral containers that join one, to the Secrets of an account that asks for that.
-pub(super) fn limit_secrets(change: &Change<'_>, pod: &Object) -> Result<()> {
+pub(super) async fn limit_secrets(change: &Change<'_>, pod: &Object) -> Result<()> {
     let is_new = change.is("", "pods") && change.operation == Operation::Create;
     if !is_new && !change.is_part("pods", "ephemeralcontainers") {
         return Ok(());
     }
     let name = pod.str_at("spec.serviceAccountName");
-    let account = change.storage.local_json("", "serviceaccounts", change.namespace, name).unwrap_or_default();
+    // A mirror pod has no account.
+    if name.is_empty() {
+        return Ok(());
+    }
+    let account = account(change, name).await?;
     if !matches!(account["metadata"]["annotations"][LIMIT].as_str(), Some("1" | "t" | "T" | "true" | "True" | "TRUE")) {
         return Ok(());
     }
@@ -98,12 +102,7 @@ fn check_mirror(change: &Change<'_>, pod: &serde_json::Value) -> Result<()> {
 
 /// The account, as JSON; a pod may come a moment after its namespace, so absence is believed only after a barrier.
 async fn account(change: &Change<'_>, name: &str) -> Result<serde_json::Value> {
-    let read = || change.storage.local_json("", "serviceaccounts", change.namespace, name);
-    if let Some(account) = read() {
-        return Ok(account);
-    }
-    change.storage.barrier().await?;
-    read().ok_or_else(|| {
+    change.find("", "serviceaccounts", change.namespace, name).await?.ok_or_else(|| {
         let place = format!("{}/{name}", change.namespace);
         let why = format!("error looking up service account {place}: serviceaccount \"{name}\" not found");
         Error::from(Status::forbidden(Grouped::new("", "pods"), change.name, &why))

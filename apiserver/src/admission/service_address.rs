@@ -68,14 +68,16 @@ fn addresses(change: &Change<'_>, service: &mut Object) -> Result<()> {
 
 /// An address from the first range of this one's family that is not full.
 fn free_address(change: &Change<'_>, first: &Cidr) -> Result<String> {
-    let added = || ranges::all(change).into_iter().filter(|range| range != first && range.is_ipv4() == first.is_ipv4());
-    free_address_in(change, first).or_else(|| added().find_map(|range| free_address_in(change, &range))).ok_or_else(
-        || {
-            let why =
-                format!("failed to allocate a serviceIP: range {first} is full; add a range by creating a ServiceCIDR");
-            Status::internal(why).into()
-        },
-    )
+    if let Some(address) = free_address_in(change, first) {
+        return Ok(address);
+    }
+    let mut added =
+        ranges::all(change)?.into_iter().filter(|range| range != first && range.is_ipv4() == first.is_ipv4());
+    added.find_map(|range| free_address_in(change, &range)).ok_or_else(|| {
+        let why =
+            format!("failed to allocate a serviceIP: range {first} is full; add a range by creating a ServiceCIDR");
+        Status::internal(why).into()
+    })
 }
 
 fn free_address_in(change: &Change<'_>, range: &Cidr) -> Option<String> {
@@ -97,7 +99,7 @@ fn check(change: &Change<'_>, service: &Object, ips: &[String]) -> Result<()> {
     let is_new = |ip: &&String| !had.iter().any(|had| had.as_str() == Some(ip));
     let outside: Vec<&String> =
         ips.iter().filter(is_new).filter(|ip| !is_in(&change.config.service_cidrs, ip)).collect();
-    let ranges = if outside.is_empty() { Vec::new() } else { ranges::all(change) };
+    let ranges = if outside.is_empty() { Vec::new() } else { ranges::all(change)? };
     let mut errors = Errors::default();
     for ip in outside.into_iter().filter(|ip| !is_in(&ranges, ip)) {
         let known = ranges.iter().map(Cidr::to_string).collect::<Vec<_>>().join(", ");

@@ -7,10 +7,9 @@ use api::{
     status::{Grouped, Status},
 };
 use kontiki_api::shared_storage::{DRIVER, Engine};
-use serde_json::Value;
 
 use super::{Change, Operation, pod_security};
-use crate::error::Result;
+use crate::{error::Result, registry::storage::value_of};
 
 const ALLOW: &str = "kontiki.io/allow-inline-volumes";
 
@@ -26,7 +25,10 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     let volumes = object.body.items_at(&[path, &["spec", "volumes"]].concat().join("."));
     for kind in Engine::ALL.map(Engine::name) {
         let Some(volume) = volumes.iter().find(|volume| volume.at(kind).is_some()) else { continue };
-        let Some(class) = guarded_class(change, kind).filter(|_| pod_security::is_confined(change)) else { continue };
+        if !pod_security::is_confined(change)? {
+            return Ok(());
+        }
+        let Some(class) = guarded_class(change, kind)? else { continue };
         let why = format!(
             "the inline {kind} volume {:?} could reach all claims of StorageClass {class}: use a claim, or have an \
              administrator annotate that class with {ALLOW}=true",
@@ -41,15 +43,13 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
 }
 
 /// The name of a shared class of this type that does not allow inline volumes.
-fn guarded_class(change: &Change<'_>, kind: &str) -> Option<String> {
-    let mut found = None;
-    change.storage.visit_local_containing("storage.k8s.io", "storageclasses", "", DRIVER, |_, stored| {
-        let class: Value = serde_json::from_slice(stored.json()).unwrap_or_default();
+fn guarded_class(change: &Change<'_>, kind: &str) -> Result<Option<String>> {
+    for stored in change.storage.lookup_containing("storage.k8s.io", "storageclasses", "", DRIVER)? {
+        let class = value_of(&stored)?;
         let is_of_kind = class["parameters"]["type"].as_str().is_some_and(|it| it.trim() == kind);
         if class["provisioner"] == DRIVER && is_of_kind && class["metadata"]["annotations"][ALLOW] != "true" {
-            found = Some(stored.header().name.to_string());
+            return Ok(Some(stored.header().name.to_string()));
         }
-        found.is_none()
-    });
-    found
+    }
+    Ok(None)
 }

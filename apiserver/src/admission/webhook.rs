@@ -85,7 +85,7 @@ impl Webhooks {
 pub(crate) struct Webhook {
     configuration: String,
     name: String,
-    client_config: Value,
+    client_config: Result<Value, json::Error>,
     client: OnceLock<WebhookClient>,
     /// The version of AdmissionReview.
     protocol: &'static str,
@@ -102,7 +102,7 @@ impl Webhook {
         Self {
             configuration: configuration.to_owned(),
             name: webhook.str_at("name").to_owned(),
-            client_config: serde_json::from_slice(&client_config.unwrap_or_default()).unwrap_or_default(),
+            client_config: json::to_value(client_config.as_deref().unwrap_or(b"{}")),
             client: OnceLock::new(),
             protocol: protocol.unwrap_or("v1"),
             timeout_seconds: webhook.i64_at("timeoutSeconds").map_or(10, i64::unsigned_abs),
@@ -177,7 +177,8 @@ impl Webhook {
     /// An error is one to which the failure policy applies.
     async fn review(&self, invocation: &Invocation<'_>, mutating: bool) -> Result<Verdict, String> {
         let change = &invocation.request.change;
-        let client = self.client.get_or_init(|| change.webhooks.dialer.webhook(&self.client_config));
+        let config = self.client_config.as_ref().map_err(|error| format!("clientConfig cannot be read: {error}"))?;
+        let client = self.client.get_or_init(|| change.webhooks.dialer.webhook(config));
         let uid = random::uuid(&change.config.surroundings);
         let request = review::request(self.protocol, &uid, invocation);
         let response = client.post(request.into(), self.timeout_seconds).await;

@@ -178,8 +178,8 @@ impl NodeAuthorizer {
 
     /// True when one of the node's storage tasks names the Secret.
     fn has_task_with(&self, node: &str, namespace: &str, name: &str) -> bool {
-        let stored = self.storage.local(GROUP, "nodestorages", "", node);
-        let Some(Ok(storage)) = stored.map(|it| serde_json::from_slice::<NodeStorage>(it.json())) else { return false };
+        let stored = self.storage.local_json(GROUP, "nodestorages", "", node);
+        let Some(Ok(storage)) = stored.map(serde_json::from_value::<NodeStorage>) else { return false };
         let mut secrets = storage.spec.tasks.values().filter_map(|task| task.directory()?.secret_ref.as_ref());
         secrets.any(|secret| secret.namespace == namespace && secret.name == name)
     }
@@ -190,7 +190,7 @@ impl NodeAuthorizer {
             return false;
         }
         let needs_secret = |volume: &StoredObject| {
-            serde_json::from_slice::<Value>(volume.json())
+            api::json::to_value(volume.json())
                 .is_ok_and(|volume| references::secrets_of_volume(&volume).contains(&(namespace, name)))
         };
         self.pods_by_node.any(node, "", |pod| {
@@ -203,7 +203,7 @@ impl NodeAuthorizer {
 
 /// The names of the objects of a resource that a pod gives its node access to.
 fn referenced_by(pod: &StoredObject, resource: &str) -> Vec<String> {
-    match serde_json::from_slice::<Value>(pod.json()) {
+    match api::json::to_value(pod.json()) {
         // A node makes its mirror pods itself, so they grant it nothing.
         Ok(pod) if !references::is_mirror(&pod) => references::of_pod(&pod, resource),
         _ => Vec::new(),
@@ -216,7 +216,7 @@ fn node_of(pods: &Resource, pod: &StoredObject) -> Option<String> {
 
 /// `namespace/name` of the claim that a PersistentVolume belongs to.
 fn claim_of(_: &Resource, volume: &StoredObject) -> Option<String> {
-    let volume: Value = serde_json::from_slice(volume.json()).ok()?;
+    let volume = api::json::to_value(volume.json()).ok()?;
     let claim = &volume["spec"]["claimRef"];
     let namespace = claim["namespace"].as_str().filter(|namespace| !namespace.contains('/'))?;
     Some(format!("{namespace}/{}", claim["name"].as_str()?))

@@ -43,7 +43,7 @@ async fn run(server: &Server) {
     while let Some(batch) = batches.next().await {
         for (index, event) in batch {
             listed[index] |= matches!(event, SourceEvent::Reset(..));
-            revisions[index] = apply(&mut configurations, index, event);
+            revisions[index] = apply(server, &mut configurations, index, event);
         }
         if listed.iter().all(|listed| *listed) {
             server.admission.publish(configurations.hooks(), revisions);
@@ -52,7 +52,7 @@ async fn run(server: &Server) {
 }
 
 /// Applies an event of the resource at `index`, and returns its revision.
-fn apply(configurations: &mut Configurations, index: usize, event: SourceEvent) -> i64 {
+fn apply(server: &Server, configurations: &mut Configurations, index: usize, event: SourceEvent) -> i64 {
     match event {
         SourceEvent::Applied(object) => {
             insert(configurations, index, &object);
@@ -60,6 +60,10 @@ fn apply(configurations: &mut Configurations, index: usize, event: SourceEvent) 
         }
         SourceEvent::Deleted(object, revision) => {
             configurations.retain(index, &|name| *name != *object.header().name);
+            // A row that is overwritten with something unreadable is reported as deleted.
+            if server.storage.lookup(GROUP, RESOURCES[index], "", &object.header().name).is_err() {
+                configurations.mark_unreadable(index, &object.header().name);
+            }
             revision
         }
         SourceEvent::Reset(objects, revision) => {
@@ -74,6 +78,9 @@ fn insert(configurations: &mut Configurations, index: usize, stored: &StoredObje
     let Some(kind) = api::kind::lookup(GROUP, "v1", RESOURCES[index]) else { return };
     match stored.to_object(kind.ty) {
         Ok(object) => configurations.insert(index, &object),
-        Err(error) => tracing::error!(%error, name = &*stored.header().name, "a {} cannot be read", kind.kind),
+        Err(error) => {
+            tracing::error!(%error, name = &*stored.header().name, "a {} cannot be read", kind.kind);
+            configurations.mark_unreadable(index, &stored.header().name);
+        }
     }
 }

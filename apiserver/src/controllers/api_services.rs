@@ -66,7 +66,7 @@ pub(crate) async fn follow(server: Arc<Server>) {
 }
 
 fn read(object: &StoredObject) -> Option<(String, (Spec, Value))> {
-    let json: Value = serde_json::from_slice(object.json()).ok()?;
+    let json = api::json::to_value(object.json()).ok()?;
     Some((object.header().name.to_string(), (Spec::of(&json)?, json)))
 }
 

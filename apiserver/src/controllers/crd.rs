@@ -98,7 +98,7 @@ fn path(definition: &Object) -> String {
 
 /// The definition as it was written; `None` when it was not.
 async fn write_status(writer: &Writer, settled: &Object) -> Option<Arc<Object>> {
-    let object: Value = serde_json::from_slice(&json::encode(settled)).unwrap_or_default();
+    let object = json::to_value(&json::encode(settled)).unwrap_or_default();
     let patch = json!({
         "metadata": { "resourceVersion": settled.resource_version() },
         "status": {

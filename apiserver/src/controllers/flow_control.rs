@@ -35,7 +35,7 @@ pub(crate) async fn follow(server: Arc<Server>, kind: ObjectKind) {
 
 fn insert(objects: &mut Objects, object: &StoredObject) {
     let name = object.header().name.to_string();
-    match serde_json::from_slice(object.json()) {
+    match api::json::to_value(object.json()) {
         Ok(value) => drop(objects.insert(name, value)),
         Err(error) => tracing::error!(%error, name, "a flow control object cannot be read"),
     }

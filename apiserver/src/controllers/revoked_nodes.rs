@@ -103,7 +103,7 @@ fn accepted_keys(row: &KeyValue) -> Option<Vec<String>> {
 fn annotations(storage: &Storage, node: &KeyValue) -> Option<Value> {
     let json = storage.text(node).ok()?;
     let text = std::str::from_utf8(&json).ok().filter(|text| text.contains(RECORD) || text.contains(REPORT))?;
-    let mut node: Value = serde_json::from_str(text).ok()?;
+    let mut node = api::json::to_value(text.as_bytes()).ok()?;
     Some(node.pointer_mut("/metadata/annotations")?.take())
 }
 

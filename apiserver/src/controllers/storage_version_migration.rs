@@ -65,7 +65,7 @@ impl Migrator<'_> {
             loop {
                 let mut open = Vec::new();
                 self.server.storage.visit_local(KIND.group, KIND.plural, "", |_, migration| {
-                    open.extend(serde_json::from_slice::<Value>(migration.json()).ok().filter(|it| !is_over(it)));
+                    open.extend(api::json::to_value(migration.json()).ok().filter(|it| !is_over(it)));
                     true
                 });
                 cursors.retain(|uid, _| open.iter().any(|migration| migration["metadata"]["uid"] == uid.as_str()));

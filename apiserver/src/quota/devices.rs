@@ -3,7 +3,7 @@
 use api::{Node, Object, kind::Kind, quantity::Quantity};
 
 use super::resource_list::{self, Amounts};
-use crate::{registry::storage::Storage, response::encode};
+use crate::{error::Result, registry::storage::Storage, response::encode};
 
 const GROUP: &str = "resource.k8s.io";
 const BY_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
@@ -23,23 +23,23 @@ pub(super) fn concerns(name: &str) -> bool {
 }
 
 /// What a claim uses.
-pub(super) fn of(storage: &Storage, namespace: &str, claim: &Object) -> Amounts {
+pub(super) fn of(storage: &Storage, namespace: &str, claim: &Object) -> Result<Amounts> {
     let (mut used, mut extended) = (Amounts::new(), Amounts::new());
     for (class, devices) in by_class(claim) {
         used.insert(format!("{class}{BY_CLASS}"), devices);
         extended.insert(format!("{IMPLICIT}{class}"), devices);
-        let class = storage.local_json(GROUP, "deviceclasses", "", &class).unwrap_or_default();
+        let class = storage.lookup_json(GROUP, "deviceclasses", "", &class)?.unwrap_or_default();
         if let Some(name) = class["spec"]["extendedResourceName"].as_str() {
             resource_list::add(&mut extended, &Amounts::from([(format!("requests.{name}"), devices)]));
         }
     }
-    let charged = charged_to_pod(storage, namespace, claim).unwrap_or_default();
+    let charged = charged_to_pod(storage, namespace, claim)?.unwrap_or_default();
     let rest = extended.into_iter().map(|(name, devices)| {
         let rest = devices - charged.get(&name).copied().unwrap_or_default();
         (name, rest)
     });
     used.extend(rest.filter(|(_, rest)| rest.sign() > 0));
-    used
+    Ok(used)
 }
 
 /// Of a request's alternatives, the largest of each class counts.
@@ -65,23 +65,23 @@ fn by_class(claim: &Object) -> Amounts {
 
 /// What a pod uses, if this is the one claim for its extended resources. Anybody can write the annotation, so the pod must name the
 /// claim, or still wait for a node and own no other like it.
-fn charged_to_pod(storage: &Storage, namespace: &str, claim: &Object) -> Option<Amounts> {
-    claim.annotation(EXTENDED).filter(|value| *value == "true")?;
+fn charged_to_pod(storage: &Storage, namespace: &str, claim: &Object) -> Result<Option<Amounts>> {
     let mut owners = claim.body.items_at("metadata.ownerReferences").iter();
-    let owner = owners.find(|owner| owner.bool_at("controller") == Some(true))?;
-    let (pods, uid) = (storage.resources().get("", "pods")?, owner.str_at("uid"));
-    let stored = storage.local("", "pods", namespace, owner.str_at("name")).filter(|pod| *pod.header().uid == *uid)?;
-    let pod = encode::decode(&pods, &stored).ok()?;
+    let owner = owners.find(|owner| owner.bool_at("controller") == Some(true));
+    let Some(owner) = owner.filter(|_| claim.annotation(EXTENDED) == Some("true")) else { return Ok(None) };
+    let uid = owner.str_at("uid");
+    let stored = storage.lookup("", "pods", namespace, owner.str_at("name"))?.filter(|pod| *pod.header().uid == *uid);
+    let Some((pods, stored)) = storage.resources().get("", "pods").zip(stored) else { return Ok(None) };
+    let pod = encode::decode(&pods, &stored)?;
     let named = pod.str_at("status.extendedResourceClaimStatus.resourceClaimName");
     let is_open = named.is_empty() && pod.str_at("spec.nodeName").is_empty();
-    let mut is_the_one = is_open || (!named.is_empty() && named == claim.name());
-    if is_open {
-        storage.visit_local_containing(GROUP, "resourceclaims", namespace, EXTENDED, |_, other| {
+    let is_the_one = if is_open {
+        storage.lookup_containing(GROUP, "resourceclaims", namespace, EXTENDED)?.iter().all(|other| {
             let header = other.header();
-            is_the_one =
-                *header.name == *claim.name() || header.owner_references.iter().all(|owner| *owner.uid != *uid);
-            is_the_one
-        });
-    }
-    is_the_one.then(|| super::usage::of(pods.kind, &pod))
+            *header.name == *claim.name() || header.owner_references.iter().all(|owner| *owner.uid != *uid)
+        })
+    } else {
+        !named.is_empty() && named == claim.name()
+    };
+    Ok(is_the_one.then(|| super::usage::of(pods.kind, &pod)))
 }

@@ -306,10 +306,56 @@ impl Storage {
         Ok(id)
     }
 
+    /// An object as the local replica has it. One that cannot be read is an error, so a guard does not take it for absent.
+    pub(crate) fn lookup(
+        &self,
+        group: &str,
+        plural: &str,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<StoredObject>> {
+        let Some(resource) = self.0.resources.get(group, plural) else { return Ok(None) };
+        self.get_in(&self.view(), &resource, namespace, name)
+    }
+
+    /// The same as JSON.
+    pub(crate) fn lookup_json(
+        &self,
+        group: &str,
+        plural: &str,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<serde_json::Value>> {
+        self.lookup(group, plural, namespace, name)?.as_ref().map(value_of).transpose()
+    }
+
+    /// The same for the objects of a namespace, or of all if it is empty.
+    pub(crate) fn lookup_all(&self, group: &str, plural: &str, namespace: &str) -> Result<Vec<StoredObject>> {
+        self.lookup_containing(group, plural, namespace, "")
+    }
+
+    /// The same for those whose JSON contains `text`; the others are not decoded.
+    pub(crate) fn lookup_containing(
+        &self,
+        group: &str,
+        plural: &str,
+        namespace: &str,
+        text: &str,
+    ) -> Result<Vec<StoredObject>> {
+        let mut found = Vec::new();
+        let Some(resource) = self.0.resources.get(group, plural) else { return Ok(found) };
+        for row in self.view().prefix(resource.prefix(namespace).as_bytes(), b"", usize::MAX, 0)?.kvs {
+            let lacks_text = std::str::from_utf8(&self.text(&row)?).is_ok_and(|json| !json.contains(text));
+            if !lacks_text {
+                found.push(self.decode(&resource, &row)?);
+            }
+        }
+        Ok(found)
+    }
+
+    /// [`Self::lookup`] for callers that allow nothing because an object is absent. This and the following skip what cannot be read.
     pub(crate) fn local(&self, group: &str, plural: &str, namespace: &str, name: &str) -> Option<StoredObject> {
-        let resource = self.0.resources.get(group, plural)?;
-        let row = self.view().get(resource.key(namespace, name).as_bytes())?;
-        self.decode(&resource, &row).ok()
+        self.lookup(group, plural, namespace, name).ok()?
     }
 
     /// The uid of an object, as the local replica has it.
@@ -339,7 +385,7 @@ impl Storage {
         namespace: &str,
         name: &str,
     ) -> Option<serde_json::Value> {
-        serde_json::from_slice(self.local(group, plural, namespace, name)?.json()).ok()
+        self.lookup_json(group, plural, namespace, name).ok()?
     }
 
     /// Shows the objects of a namespace as the local replica has them, until `visit` says false.
@@ -376,8 +422,18 @@ impl Storage {
     }
 }
 
+/// A stored object as JSON.
+pub(crate) fn value_of(object: &StoredObject) -> Result<serde_json::Value> {
+    api::json::to_value(object.json()).map_err(|error| cannot_read(&object.header().name, &error))
+}
+
 fn unreadable(row: &KeyValue, error: &api::stored::Error) -> Error {
-    Status::internal(format!("{}: {error}", String::from_utf8_lossy(&row.key))).into()
+    cannot_read(&String::from_utf8_lossy(&row.key), error)
+}
+
+/// The error for a stored object that the API cannot have written, and so cannot change either.
+pub(crate) fn cannot_read(name: &str, error: &dyn std::fmt::Display) -> Error {
+    Status::internal(format!("{name}: {error}: repair or delete it with etcdctl")).into()
 }
 
 fn missing(what: &str) -> Error {

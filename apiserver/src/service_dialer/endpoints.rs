@@ -41,7 +41,7 @@ pub(super) fn resolve(storage: &Storage, target: &Target) -> Result<Vec<Endpoint
     let mut slices: Vec<Value> = Vec::new();
     storage.visit_local_containing("discovery.k8s.io", "endpointslices", namespace, name, |_, slice| {
         if slice.header().label(SERVICE_LABEL) == Some(name.as_str()) {
-            slices.extend(serde_json::from_slice::<Value>(slice.json()).ok());
+            slices.extend(api::json::to_value(slice.json()).ok());
         }
         true
     });

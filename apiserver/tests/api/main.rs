@@ -20,6 +20,7 @@ mod encryption_at_rest;
 mod field_validation;
 mod flow_control;
 mod generate_name;
+mod guards;
 mod harness;
 mod health;
 mod heartbeats;

@@ -170,7 +170,8 @@ async fn accept(api: &Fixture, rows: &[(&str, &str)]) {
 }
 
 async fn annotations(api: &Fixture, node: &str) -> Value {
-    api.get(&format!("{NODES}/{node}")).await.expect(200)["metadata"]["annotations"].take()
+    let node = api.get(&format!("{NODES}/{node}")).await;
+    api::json::to_value(&node.body).unwrap()["metadata"]["annotations"].take()
 }
 
 async fn until_dropped(api: &Fixture, node: &str) {
@@ -187,6 +188,8 @@ async fn a_revoked_node_loses_its_record_and_one_that_joined_again_keeps_its_new
     for (name, byte) in [("a-renewed", 1), ("b-published", 2), ("c-silent", 3), ("d-revoked", 4), ("e-later", 5)] {
         add_node(&first, name, byte).await;
     }
+    let deep = json!({ "metadata": { "managedFields": crate::guards::deep_fields() } });
+    assert_eq!(as_node(&first, "d-revoked", Method::PATCH, "/api/v1/nodes/d-revoked", &deep).await.code, 200);
     // No server acts on these.
     first.server.shutdown().await;
     accept(&first, &[("a-renewed", "old"), ("b-published", ""), ("c-silent", ""), ("d-revoked", "")]).await;

@@ -76,7 +76,8 @@ async fn json_that_is_hard_to_read_hides_no_violation() {
     reserved["spec"]["volumes"] = json!([{ "name": "v", "csi": source }]);
 
     let stricter = json!({ "metadata": { "labels": baseline } });
-    for (pod, violation) in [(deep(true), "privileged (container"), (reserved, "unreadable spec")] {
+    let violation = "privileged (container";
+    for pod in [deep(true), reserved] {
         let refusal = post("base", &pod).await.refusal(403);
         assert!(refusal.contains(violation), "{refusal}");
         assert_eq!(post("free", &pod).await.code, 201);

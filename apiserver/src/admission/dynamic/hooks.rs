@@ -1,6 +1,9 @@
 //! The compiled snapshot of all policies, bindings and webhook configurations.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use api::Object;
 
@@ -10,7 +13,7 @@ use super::{
     validating_policy::Validations,
     webhooks::Hook,
 };
-use crate::admission::Change;
+use crate::{admission::Change, error::Result, registry::storage::cannot_read};
 
 /// The API group of the configurations.
 pub(crate) const GROUP: &str = "admissionregistration.k8s.io";
@@ -30,9 +33,26 @@ pub(crate) struct Hooks {
     pub(super) mutating_webhooks: Vec<Arc<Hook>>,
     pub(super) validating_policies: Vec<Bound<Validations>>,
     pub(super) validating_webhooks: Vec<Arc<Hook>>,
+    /// The resource and name of each configuration that could not be read.
+    unreadable: BTreeSet<(&'static str, String)>,
 }
 
 impl Hooks {
+    /// Fails for as long as a configuration is unreadable, because it may forbid the change. Nodes still renew their Leases.
+    pub(super) fn check_complete(&self, change: &Change<'_>) -> Result<()> {
+        if change.is("coordination.k8s.io", "leases") && change.user.node_name().is_some() {
+            return Ok(());
+        }
+        for (plural, name) in &self.unreadable {
+            if let Some(stored) = change.storage.lookup(GROUP, plural, "", name)?
+                && let Some(kind) = api::kind::lookup(GROUP, "v1", plural)
+            {
+                stored.to_object(kind.ty).map_err(|error| cannot_read(&format!("{plural}/{name}"), &error))?;
+            }
+        }
+        Ok(())
+    }
+
     /// False if certainly no rule matches.
     pub(super) fn may_match(&self, change: &Change<'_>) -> bool {
         self.mutating_webhooks.iter().chain(&self.validating_webhooks).any(|hook| hook.matcher.may_match(change))
@@ -50,12 +70,14 @@ pub(crate) struct Configurations {
     validating_policies: BTreeMap<String, Arc<Policy<Validations>>>,
     mutating_bindings: BTreeMap<String, Arc<Binding>>,
     validating_bindings: BTreeMap<String, Arc<Binding>>,
+    unreadable: BTreeSet<(&'static str, String)>,
 }
 
 impl Configurations {
     /// Adds or replaces an object of the resource at `index` in [`RESOURCES`].
     pub(crate) fn insert(&mut self, index: usize, object: &Object) {
         let name = object.name().to_owned();
+        self.unreadable.remove(&(RESOURCES[index], name.clone()));
         let webhooks = || -> Vec<Arc<Hook>> {
             object.body.items_at("webhooks").iter().map(|webhook| Arc::new(Hook::new(object.name(), webhook))).collect()
         };
@@ -67,6 +89,11 @@ impl Configurations {
             4 => drop(self.mutating_bindings.insert(name, Arc::new(Binding::new(object)))),
             _ => drop(self.validating_bindings.insert(name, Arc::new(Binding::new(object)))),
         }
+    }
+
+    /// Notes that an object of the resource at `index` in [`RESOURCES`] cannot be read.
+    pub(crate) fn mark_unreadable(&mut self, index: usize, name: &str) {
+        self.unreadable.insert((RESOURCES[index], name.to_owned()));
     }
 
     /// Removes the objects of the resource at `index` in [`RESOURCES`] whose name `keep` rejects.
@@ -88,6 +115,7 @@ impl Configurations {
             mutating_webhooks: self.mutating_webhooks.values().flatten().cloned().collect(),
             validating_policies: bind(&self.validating_policies, &self.validating_bindings),
             validating_webhooks: self.validating_webhooks.values().flatten().cloned().collect(),
+            unreadable: self.unreadable.clone(),
         }
     }
 }

@@ -103,11 +103,11 @@ impl Request<'_> {
         if name.is_empty() {
             return Ok(None);
         }
-        if let Some(namespace) = storage.local_namespace(name) {
+        if let Some(namespace) = storage.local_namespace(name)? {
             return Ok(Some(namespace));
         }
         storage.barrier().await?;
-        let namespace = storage.local_namespace(name);
+        let namespace = storage.local_namespace(name)?;
         Ok(Some(namespace.ok_or_else(|| Status::not_found(Grouped::new("", "namespaces"), name))?))
     }
 

@@ -67,9 +67,9 @@ fn owned_by_node(change: &Change<'_>, pod: &Value, node: &str) -> Result<()> {
     with(owner["controller"] == true, "a controller")?;
     let why = format_args!("node \"{node}\" must not set blockOwnerDeletion on an owner reference");
     require(change, owner["blockOwnerDeletion"] != true, why)?;
-    let uid = change.storage.local_uid("", "nodes", "", node);
+    let stored = change.storage.lookup("", "nodes", "", node)?;
     let why = format_args!("node {node} UID mismatch: no Node has the UID of the owner reference");
-    require(change, uid.is_some_and(|uid| owner["uid"] == uid), why)
+    require(change, stored.is_some_and(|stored| owner["uid"] == *stored.header().uid), why)
 }
 
 /// A resource of the API that the pod depends on. A mirror pod stands for a file, and may depend on none.

@@ -6,28 +6,26 @@ use api::{
     validation::{Errors, Path},
 };
 use apimachinery::cidr::Cidr;
-use serde_json::Value;
 
 use crate::admission::{Change, Operation};
-use crate::error::Result;
+use crate::{error::Result, registry::storage::value_of};
 
 const GROUP: &str = "networking.k8s.io";
 const PLURAL: &str = "servicecidrs";
 
 /// The ranges in the order in which they are filled. A ServiceCIDR that is being deleted gives out no addresses.
-pub(in crate::admission) fn all(change: &Change<'_>) -> Vec<Cidr> {
+pub(in crate::admission) fn all(change: &Change<'_>) -> Result<Vec<Cidr>> {
     let mut ranges = change.config.service_cidrs.clone();
-    change.storage.visit_local(GROUP, PLURAL, "", |_, object| {
-        let json: Value = serde_json::from_slice(object.json()).unwrap_or_default();
+    for object in change.storage.lookup_all(GROUP, PLURAL, "")? {
+        let json = value_of(&object)?;
         let texts = json["spec"]["cidrs"].as_array().filter(|_| !object.header().deleting).into_iter().flatten();
         for range in texts.filter_map(|text| text.as_str()?.parse().ok()) {
             if !ranges.contains(&range) && pod_range_in(change, range).is_none() {
                 ranges.push(range);
             }
         }
-        true
-    });
-    ranges
+    }
+    Ok(ranges)
 }
 
 fn pod_range_in<'a>(change: &Change<'a>, range: Cidr) -> Option<&'a Cidr> {

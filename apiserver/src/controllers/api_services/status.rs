@@ -27,7 +27,7 @@ pub(crate) async fn keep(writer: &Writer, server: &Server) {
         changes.mark_unchanged();
         let mut stored: Vec<(Value, i64)> = Vec::new();
         server.storage.visit_local(KIND.group, KIND.plural, "", |_, object| {
-            stored.extend(serde_json::from_slice::<Value>(object.json()).ok().map(|json| (json, object.revision())));
+            stored.extend(api::json::to_value(object.json()).ok().map(|json| (json, object.revision())));
             true
         });
         let mut done = true;

@@ -80,7 +80,7 @@ pub(super) fn service(server: &Server, former: Option<String>) -> Option<Value> 
 fn has_stand_in(server: &Server, address: &str) -> bool {
     let mut found = false;
     server.storage.visit_local("", "services", NAMESPACE, |_, stored| {
-        let service: Value = serde_json::from_slice(stored.json()).unwrap_or_default();
+        let service = api::json::to_value(stored.json()).unwrap_or_default();
         let mut ports = service["spec"]["ports"].as_array().into_iter().flatten();
         found = service["metadata"]["name"] != NAME
             && service["spec"]["clusterIP"] == address
@@ -155,7 +155,7 @@ async fn write(writer: &Writer, server: &Server, needs_slices: bool) -> bool {
 fn slices(server: &Server) -> Vec<Value> {
     let mut by_family = [("IPv4", Vec::new()), ("IPv6", Vec::new())];
     server.storage.visit_local("", "nodes", "", |_, stored| {
-        let node: Value = serde_json::from_slice(stored.json()).unwrap_or_default();
+        let node = api::json::to_value(stored.json()).unwrap_or_default();
         let listed = node["status"]["addresses"].as_array().into_iter().flatten();
         let listed = listed.filter_map(|entry| entry["type"].as_str().zip(entry["address"].as_str()));
         let addresses = agent_addresses(node["metadata"]["annotations"][PROVIDED_ADDRESSES].as_str(), listed);

@@ -76,7 +76,7 @@ impl Writer {
     fn get(&self, desired: &Value) -> Option<(Value, i64)> {
         let [group, plural, namespace, name] = self.identity(desired)?;
         let object = self.server.storage.local(group, plural, namespace, name)?;
-        Some((serde_json::from_slice(object.json()).ok()?, object.revision()))
+        Some((api::json::to_value(object.json()).ok()?, object.revision()))
     }
 
     /// The object's key in the store.

@@ -26,7 +26,7 @@ pub(super) fn list_name(kind: &Kind) -> String {
 
 /// The definition of an object.
 pub(super) fn definition(custom: &Custom, dialect: Dialect) -> Value {
-    let mut schema: Value = serde_json::from_str(&custom.schema).unwrap_or_default();
+    let mut schema = api::json::to_value(custom.schema.as_bytes()).unwrap_or_default();
     // A client of version 2 refuses every field that a list of properties lacks.
     if !schema.is_object() || dialect == Dialect::V2 && is_set(&schema, PRESERVE_UNKNOWN) {
         schema = json!({ "type": "object" });

@@ -28,7 +28,7 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     if !eviction.name().is_empty() && eviction.name() != call.info.name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object").into());
     }
-    let json: serde_json::Value = serde_json::from_slice(&api::json::encode(&eviction)).unwrap_or_default();
+    let json = admission::json_of(&eviction)?;
     let mut options = match json.get("deleteOptions") {
         Some(options) => DeleteOptions::parse("", Some(options))?,
         None => DeleteOptions::default(),

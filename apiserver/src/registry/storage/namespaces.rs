@@ -40,16 +40,16 @@ impl Storage {
     }
 
     /// A namespace, as the local replica has it.
-    pub(crate) fn local_namespace(&self, name: &str) -> Option<Arc<StoredObject>> {
-        let resource = self.0.resources.get("", "namespaces")?;
+    pub(crate) fn local_namespace(&self, name: &str) -> Result<Option<Arc<StoredObject>>> {
+        let Some(resource) = self.0.resources.get("", "namespaces") else { return Ok(None) };
         let row_of = |name: &str| self.view().get(resource.key("", name).as_bytes());
-        let row = row_of(name)?;
+        let Some(row) = row_of(name) else { return Ok(None) };
         let mut remembered = self.0.namespaces.0.lock();
         if let Some(known) = remembered.get(name).filter(|known| known.revision() == row.mod_revision) {
-            return Some(known.clone());
+            return Ok(Some(known.clone()));
         }
-        let namespace = Arc::new(self.decode(&resource, &row).ok()?);
+        let namespace = Arc::new(self.decode(&resource, &row)?);
         remembered.insert(name.into(), namespace.clone(), |name, _| row_of(name).is_some());
-        Some(namespace)
+        Ok(Some(namespace))
     }
 }

@@ -116,7 +116,7 @@ async fn hang_if(condition: bool) {
 async fn serve(state: Arc<State>, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
     hang_if(state.frozen.load(Ordering::Relaxed)).await;
     let path = request.uri().path()[1..].to_owned();
-    let review: Value = serde_json::from_slice(&request.into_body().collect().await.unwrap().to_bytes()).unwrap();
+    let review = apimachinery::codec::json::to_value(&request.into_body().collect().await.unwrap().to_bytes()).unwrap();
     state.requests.lock().push((path.clone(), review.clone()));
     let request = &review["request"];
     let object =

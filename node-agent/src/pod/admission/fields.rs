@@ -57,7 +57,10 @@ fn summary(sentences: &[String]) -> Option<String> {
 /// Looks at every field that the pod sets. Volumes that no container uses are not set up, so they do not count.
 pub(crate) fn check(pod: &Pod) -> Findings {
     let mut findings = Findings::default();
-    let Ok(mut spec) = serde_json::to_value(&pod.spec) else { return findings };
+    let mut spec = match serde_json::to_value(&pod.spec) {
+        Ok(spec) => spec,
+        Err(error) => return Findings { refused: vec![format!("the spec cannot be checked: {error}")], ..findings },
+    };
     let used = used_volumes(pod);
     for volume in spec.get_mut("volumes").and_then(Value::as_array_mut).into_iter().flatten() {
         if !volume["name"].as_str().is_some_and(|name| used.contains(name)) {

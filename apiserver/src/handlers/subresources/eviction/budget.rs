@@ -52,18 +52,21 @@ pub(super) async fn spend(call: &Call, pod: &Object, dry_run: bool) -> Result<()
 /// The budgets that select a pod, each with its revision.
 fn budgets_of(call: &Call, pod: &Object) -> Result<Vec<(Object, i64)>> {
     let mut found = Vec::new();
-    call.server.storage.visit_local("policy", "poddisruptionbudgets", call.namespace(), |resource, stored| {
-        found.push(encode::decode(resource, stored).map(|budget| (budget, stored.revision())));
-        true
-    });
-    let budgets: Vec<(Object, i64)> = found.into_iter().collect::<Result<_>>()?;
-    Ok(budgets.into_iter().filter(|(budget, _)| selects(budget, pod)).collect())
+    let storage = &call.server.storage;
+    let Some(resource) = storage.resources().get("policy", "poddisruptionbudgets") else { return Ok(found) };
+    for stored in storage.lookup_all("policy", "poddisruptionbudgets", call.namespace())? {
+        let budget = encode::decode(&resource, &stored)?;
+        if selects(&budget, pod) {
+            found.push((budget, stored.revision()));
+        }
+    }
+    Ok(found)
 }
 
-/// No selector selects nothing, an empty one everything.
+/// No selector selects nothing, an empty or malformed one everything.
 fn selects(budget: &Object, pod: &Object) -> bool {
-    let selector = budget.at("spec.selector").and_then(LabelSelector::from_object);
-    selector.is_some_and(|selector| selector.matches(|key| pod.label(key)))
+    let Some(selector) = budget.at("spec.selector") else { return false };
+    LabelSelector::from_object(selector).is_none_or(|selector| selector.matches(|key| pod.label(key)))
 }
 
 /// Whether the pod, which is not ready, is none of those that keep the budget.

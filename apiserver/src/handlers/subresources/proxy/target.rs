@@ -146,7 +146,7 @@ fn port_name(service: &Object, asked: &str) -> Option<String> {
 fn slices(call: &Call, namespace: &str, service: &str) -> Vec<Value> {
     let mut found = Vec::new();
     call.server.storage.visit_local("discovery.k8s.io", "endpointslices", namespace, |_, slice| {
-        let slice: Value = serde_json::from_slice(slice.json()).unwrap_or_default();
+        let slice = api::json::to_value(slice.json()).unwrap_or_default();
         if slice["metadata"]["labels"][SERVICE_LABEL] == service {
             found.push(slice);
         }
