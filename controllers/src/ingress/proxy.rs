@@ -197,7 +197,7 @@ impl Proxy<'_> {
 
     pub(super) fn secret(&self, kind: Kind, index: usize) -> Option<Secret> {
         let entry = self.caches.get(&SECRETS, &self.secret_key(kind, index))?;
-        Some(serde_json::from_slice(entry.object.json()).unwrap_or_default())
+        Some(client::readable::decode(entry.object.json()).unwrap_or_default())
     }
 
     /// The steps that write a document: the first part last, since proxies watch that one. Then surplus parts go.

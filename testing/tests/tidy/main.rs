@@ -3,6 +3,7 @@
 mod build;
 mod edges;
 mod formats;
+mod guards;
 mod imports;
 mod layers;
 mod mechanisms;

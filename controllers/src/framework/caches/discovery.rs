@@ -27,7 +27,7 @@ pub(crate) struct AggregatedApi {
 impl AggregatedApi {
     /// The API of an APIService, if that names a Service.
     pub(super) fn of(api_service: &Cached) -> Option<Self> {
-        let json: Value = serde_json::from_slice(api_service.object.json()).ok()?;
+        let json: Value = client::readable::decode(api_service.object.json()).ok()?;
         let (group, version) = (json["spec"]["group"].as_str()?, json["spec"]["version"].as_str()?);
         let api = Self { group: group.to_owned(), version: version.to_owned(), ..Self::default() };
         json["spec"]["service"].is_object().then_some(api)

@@ -258,7 +258,7 @@ impl Nodes {
                 SourceEvent::Applied(node) => vec![node],
                 SourceEvent::Deleted(..) | SourceEvent::Bookmark(_) => continue,
             };
-            let nodes = nodes.iter().filter_map(|node| serde_json::from_slice::<Node>(node.json()).ok());
+            let nodes = nodes.iter().filter_map(|node| client::readable::decode::<Node>(node.json()).ok());
             let lost = nodes.filter(|node| !is_ready(node)).filter_map(|node| number(node.metadata.name.as_ref()?));
             let lost: Vec<u16> = lost.filter(|number| *number <= self.args.count).collect();
             stream::iter(lost).for_each_concurrent(CONCURRENCY, |number| self.revive(number)).await;

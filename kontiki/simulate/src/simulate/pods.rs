@@ -232,7 +232,7 @@ struct Reporter {
 impl Reporter {
     /// A pod and its node's number, if it is on one of these nodes.
     fn read(&self, object: &StoredObject) -> Option<(u16, Pod)> {
-        let pod: Pod = serde_json::from_slice(object.json()).ok()?;
+        let pod: Pod = client::readable::decode(object.json()).ok()?;
         Some((nodes::number(&pod.spec.node_name).filter(|number| *number <= self.count)?, pod))
     }
 

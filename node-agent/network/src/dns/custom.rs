@@ -52,7 +52,7 @@ impl Custom {
                     SourceEvent::Deleted(..) => None,
                     SourceEvent::Bookmark(_) => continue,
                 };
-                let map: ConfigMap = object.and_then(|it| serde_json::from_slice(it.json()).ok()).unwrap_or_default();
+                let map: ConfigMap = object.and_then(|it| client::readable::decode(it.json()).ok()).unwrap_or_default();
                 let warnings = self.set_entries(map.data.unwrap_or_default());
                 if !warnings.is_empty() {
                     let note = note(map.metadata.uid, warnings.join("; "));

@@ -298,3 +298,11 @@ fn a_watch_that_is_behind_a_consistent_read_is_noticed() {
     state.take_policies(Change::Applied(policy(10)), 10);
     assert!(state.has_reached(&snapshot(9, Some(7))));
 }
+
+#[test]
+fn a_policy_with_deep_managed_fields_is_read() {
+    let mut policy = deny_all("shop");
+    let fields = (0..150).fold(json!({}), |inner, _| json!({ "f:a": inner }));
+    policy["metadata"]["managedFields"] = json!([{ "fieldsV1": fields }]);
+    assert!(watches::policy(&stored(&policy, 1)).problem.is_none());
+}

@@ -139,7 +139,7 @@ fn change<T>(event: SourceEvent, read: fn(&StoredObject) -> T) -> Option<(Change
 pub(super) fn policy(object: &StoredObject) -> Policy {
     let header = object.header();
     let mut policy = Policy::closed(&header.namespace, &header.name, &header.uid, object.revision());
-    let typed = serde_json::from_slice::<NetworkPolicy>(object.json());
+    let typed = readable::decode_as::<NetworkPolicy>("networking.k8s.io/v1", "NetworkPolicy", object.json());
     let spec = typed.map(|typed| typed.spec.unwrap_or_default()).map_err(|error| format!("it cannot be read: {error}"));
     policy.problem = spec.and_then(|spec| policy.read(&spec)).err();
     policy

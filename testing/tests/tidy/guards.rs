@@ -1,0 +1,108 @@
+//! A guard that cannot read its input refuses, and objects are read by parsers that read all that the API accepts.
+
+use std::path::Path;
+
+use crate::{complain, sources};
+
+/// Code that allows a request unless it finds a reason against it. Authorizers need a reason to allow one.
+const GUARDS: &[&str] = &[
+    "apiserver/src/admission",
+    "apiserver/src/handlers/subresources/eviction",
+    "apiserver/src/quota",
+    "node-agent/src/pod/admission",
+];
+
+/// Files among these in which a skipped object allows nothing.
+const MAY_SKIP: &[&str] = &[
+    // It only warns.
+    "apiserver/src/admission/ingress_hosts.rs",
+    // It allows only what it finds.
+    "apiserver/src/admission/node_restriction/credentials.rs",
+    // It only copies labels.
+    "apiserver/src/admission/pod_topology_labels.rs",
+];
+
+/// Files that parse an object into a struct without free-form JSON. serde_json skips the other fields at any depth.
+const NARROW_READERS: &[&str] = &[
+    "controllers/src/framework/caches.rs",
+    "controllers/src/pod_gc/terminated.rs",
+    "controllers/src/service_account_token.rs",
+    "kontiki/master/src/compat/acme_status.rs",
+    "kontiki/master/src/failure_metrics/not_ready.rs",
+];
+
+/// The statements of a file before its tests, without comments and white space.
+fn statements(text: &str) -> Vec<String> {
+    let lines = text.split("\nmod tests {").take(1).flat_map(str::lines);
+    let code: String =
+        lines.filter(|line| !line.trim_start().starts_with("//")).flat_map(str::split_whitespace).collect();
+    code.split([';', '}']).map(str::to_owned).collect()
+}
+
+fn has_any(text: &str, patterns: &[&str]) -> bool {
+    patterns.iter().any(|pattern| text.contains(pattern))
+}
+
+fn drops_an_error(statement: &str) -> bool {
+    let reads = [
+        "serde_json::from_",
+        "to_value(",
+        "to_exact_value(",
+        "value_of(",
+        "json_of(",
+        "::decode(",
+        "::deserialize(",
+        ".to_object(",
+        ".lookup",
+        ".local_namespace(",
+    ];
+    let is_dropped = |(before, after): (&str, &str)| {
+        let until_returned = after.split('?').next().unwrap_or(after);
+        before.contains("letOk(")
+            || has_any(until_returned, &[".ok()", ".unwrap_or", ".is_ok", ".map_or", ".flatten()"])
+    };
+    has_any(statement, &[".local(", ".local_json(", ".local_uid(", ".local_field(", ".visit_local"])
+        || reads.iter().filter_map(|read| statement.split_once(read)).any(is_dropped)
+}
+
+fn parses_an_object_with_serde(statement: &str) -> bool {
+    let is_object = |(_, input): (&str, &str)| has_any(input, &[".json()", ".json_with_revision()", "json::encode"]);
+    statement.split_once("serde_json::from_slice").is_some_and(is_object)
+}
+
+fn offences(applies: impl Fn(&str) -> bool, offends: fn(&str) -> bool) -> Vec<String> {
+    let is_checked = |name: &Path| name.to_str().is_some_and(|name| !name.contains("test") && applies(name));
+    let mut found = Vec::new();
+    for (name, text) in sources().into_iter().filter(|(name, _)| is_checked(name)) {
+        let offending = statements(&text).into_iter().filter(|statement| offends(statement));
+        found.extend(offending.map(|statement| format!("{}: {statement}", name.display())));
+    }
+    found
+}
+
+#[test]
+fn a_guard_drops_no_error_of_a_read() {
+    let found = offences(|name| has_any(name, GUARDS) && !MAY_SKIP.contains(&name), drops_an_error);
+    complain("read with the `lookup` methods of `Storage`, and return the error", &found);
+}
+
+#[test]
+fn objects_are_not_parsed_by_serde_json_alone() {
+    let found = offences(|name| !NARROW_READERS.contains(&name), parses_an_object_with_serde);
+    complain("use `json::to_value` of apimachinery, or `readable::decode` of client", &found);
+}
+
+#[test]
+fn the_rules_find_planted_mistakes() {
+    for (code, drops, uses_serde) in [
+        ("let pod: Value = serde_json::from_slice(&api::json::encode(object)).unwrap_or_default();", true, true),
+        ("let pod: Pod = serde_json::from_slice(\n    stored.json(),\n)?;", false, true),
+        ("let range = value_of(&stored)\n    .ok()?;", true, false),
+        ("let Ok(spec) = serde_json::to_value(&pod.spec) else { return findings };", true, false),
+        ("storage.visit_local(group, plural, namespace, visit);", true, false),
+        ("let class = storage.lookup_json(group, plural, namespace, name)?.unwrap_or_default();", false, false),
+    ] {
+        let finds = |rule: fn(&str) -> bool| statements(code).iter().any(|statement| rule(statement));
+        assert_eq!((finds(drops_an_error), finds(parses_an_object_with_serde)), (drops, uses_serde), "{code}");
+    }
+}
