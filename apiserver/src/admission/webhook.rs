@@ -97,12 +97,13 @@ pub(crate) struct Webhook {
 impl Webhook {
     pub(crate) fn new(configuration: &str, webhook: &Node) -> Self {
         let client_config = webhook.get("clientConfig").and_then(Node::as_struct).map(json::encode_struct);
+        let client_config = client_config.map_or(Ok(Value::Null), |text| json::to_value(&text));
         let mut accepted = webhook.items_at("admissionReviewVersions").iter().filter_map(Node::as_str);
         let protocol = accepted.find_map(|version| ["v1", "v1beta1"].into_iter().find(|known| *known == version));
         Self {
             configuration: configuration.to_owned(),
             name: webhook.str_at("name").to_owned(),
-            client_config: json::to_value(client_config.as_deref().unwrap_or(b"{}")),
+            client_config,
             client: OnceLock::new(),
             protocol: protocol.unwrap_or("v1"),
             timeout_seconds: webhook.i64_at("timeoutSeconds").map_or(10, i64::unsigned_abs),
