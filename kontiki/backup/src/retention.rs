@@ -24,10 +24,17 @@ pub fn newest_first(entries: &mut [Entry], now: Timestamp) {
 
 impl Retention {
     /// The backups to delete. The oldest of the others go too while all take more than `bytes_max`, but never the newest.
+    ///
+    /// Backups from after `now` are counted apart from the others: if it is `now` that is wrong, they are the newest.
     pub fn expired(self, mut entries: Vec<Entry>, now: Timestamp, bytes_max: u64) -> Vec<Entry> {
         newest_first(&mut entries, now);
+        let first_ahead = entries.partition_point(|entry| entry.name.time <= now);
         let (mut days, mut bytes, mut expired) = (BTreeSet::new(), 0_u64, Vec::new());
-        for (rank, entry) in entries.into_iter().enumerate() {
+        for (index, entry) in entries.into_iter().enumerate() {
+            let rank = index.checked_sub(first_ahead).unwrap_or(index);
+            if rank == 0 {
+                days.clear();
+            }
             let is_daily = days.len() < self.daily && days.insert(entry.name.time.as_second().div_euclid(DAY_SECONDS));
             let is_wanted = is_daily || self.newest == 0 || rank < self.newest;
             if is_wanted {
@@ -67,8 +74,15 @@ mod tests {
     #[test]
     fn a_pause_or_a_wrong_clock_expires_no_more_than_usual() {
         assert_eq!(after([0, 24, 48, 9000], 1, 3, u64::MAX), [24, 48, 9000]);
-        assert_eq!(after([9000, 10, 11], 2, 0, u64::MAX), [10, 11]);
+        assert_eq!(after([9000, 10, 11], 2, 0, u64::MAX), [9000, 10, 11]);
         assert_eq!(after([9000, 9024, 1, 2, 3], 1, 3, u64::MAX), [9000, 9024, 3]);
+    }
+
+    #[test]
+    fn a_clock_that_is_set_back_expires_none_of_the_newest() {
+        assert_eq!(after((0..100).chain([72]), 3, 3, u64::MAX), [71, 95, 97, 98, 99, 72]);
+        assert_eq!(after([98, 99, 1, 2, 3], 2, 0, u64::MAX), [98, 99, 2, 3]);
+        assert_eq!(after([98, 99, 1], 2, 0, 0), [99, 1]);
     }
 
     #[test]
