@@ -185,6 +185,11 @@ fn machines_are_removed(site: &Site, before: &[String]) {
     for name in ["m2", "m1", "m1"] {
         let said = site.host(name).ok("kontiki uninstall --purge");
         assert!(!said.contains("warning"), "{said}");
+        assert_eq!(
+            site.host(name).var_lib().join("kontiki-keys").exists(),
+            name == "m1",
+            "the last master keeps the keys"
+        );
     }
     for (host, before) in site.hosts.iter().zip(before).filter(|(host, _)| host.name != "laptop") {
         assert_eq!((host.files(), &host.state()), (String::new(), before), "{}", host.name);

@@ -1,6 +1,11 @@
 //! `kontiki uninstall`: stops the services and removes pods, mounts, links and rules. Data and configuration stay unless purged.
 
-use std::{ffi::OsString, fs, path::Path};
+use std::{
+    ffi::OsString,
+    fs,
+    io::{self, IsTerminal as _},
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use kontiki_access::admin::MasterDir;
@@ -10,7 +15,7 @@ use kontiki_config::{Config, Service};
 use kontiki_host::files;
 use kontiki_local_cluster::down;
 use kontiki_master::{ServerArgs, leaving};
-use kontiki_pki::identity::Node;
+use kontiki_pki::{identity::Node, join::token};
 use kube::api::DeleteParams;
 use tokio::time::timeout;
 
@@ -24,6 +29,10 @@ use super::{
 };
 use crate::install::args::UninstallArgs;
 
+/// Where a purge keeps the keys that nobody has agreed to delete.
+const KEPT_KEYS_DIR: &str = "/var/lib/kontiki-keys";
+const MASTER_KEY: &str = "master.key";
+
 /// Removes whatever is installed; with nothing installed, it succeeds too.
 pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let _lock = super::lock()?;
@@ -33,11 +42,16 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
     let server: ServerArgs = config.args_of(Service::Server)?;
     let agent: AgentArgs = config.args_of(Service::Agent)?;
     let (is_master, node) = (server.dir.join("master.json").exists(), Node::load(&agent.dir)?);
+    let has_keys = args.purge && server.dir.join(MASTER_KEY).try_exists()?;
+    let mut keeps_keys = has_keys && !args.delete_keys && !confirm(say)?;
     remove_node(&manager, &agent).await?;
     let mut has_left = false;
     if args.purge && is_master && !leaving::is_requested(&server.dir) {
         match leave(&server.dir, Some(&agent)).await {
-            Ok(()) => has_left = true,
+            Ok(has_other_masters) => {
+                has_left = true;
+                keeps_keys &= !has_other_masters;
+            }
             Err(error) => say(&format!(
                 "warning: this master could not leave its cluster ({error:#}). If the cluster lives on, remove the member with \
                  `etcdctl member remove`, or install a new master at this address."
@@ -45,6 +59,14 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
         }
     }
     remove_master(&manager, &server).await?;
+    if keeps_keys {
+        let kept = keep_keys(&server.dir).context("cannot keep the keys, so no data was deleted: see --delete-keys")?;
+        say(&format!(
+            "The keys that open this cluster's backups are kept in {}, for --recovery-key or --keys-from. Move them to a safe \
+             place or delete them; --delete-keys keeps none.",
+            kept.display()
+        ));
+    }
     if args.purge {
         for (dir, is_ours) in [(&agent.dir, node.is_some()), (&server.dir, is_master)] {
             if is_ours || dir.parent() == Some(Path::new(DATA_DIR)) {
@@ -73,6 +95,38 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
     Ok(())
 }
 
+/// Asks whether the keys may go, and fails unless they may. False if there is no terminal to ask at.
+fn confirm(say: &mut dyn FnMut(&str)) -> Result<bool> {
+    if !(io::stdin().is_terminal() && io::stdout().is_terminal()) {
+        return Ok(false);
+    }
+    say(
+        "This deletes this master's data, local volumes, local backups and keys. Once no master has the keys, only the recovery key \
+         opens the backups of the cluster and its volumes.\nGo on? [y/N]",
+    );
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).context("cannot read the answer")?;
+    ensure!(
+        ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()),
+        "nothing was changed. To keep the recovery key, run `kontiki backup key > recovery.key`"
+    );
+    Ok(true)
+}
+
+/// Copies what backups and snapshots need. The directory is named after the key, so it replaces no other cluster's.
+fn keep_keys(dir: &Path) -> Result<PathBuf> {
+    let kept = Path::new(KEPT_KEYS_DIR).join(format!("key-{:.16}", token::hash(&fs::read(dir.join(MASTER_KEY))?)));
+    files::private_folder(&kept)?;
+    files::private_folder(&kept.join("pki"))?;
+    let pki = super::names_in(&dir.join("pki")).into_iter().map(|name| Path::new("pki").join(name));
+    // An interrupted purge has copied and deleted some already.
+    for name in pki.chain(["master.json", MASTER_KEY].map(PathBuf::from)).filter(|name| dir.join(name).is_file()) {
+        files::write_durably(&kept.join(&name), &fs::read(dir.join(&name))?, 0o600)?;
+    }
+    kept.ancestors().take(3).try_for_each(|new| fs::File::open(new)?.sync_all())?;
+    Ok(kept)
+}
+
 /// Removes the agent's service, and everything that the agent created outside its directory.
 pub(super) async fn remove_node(manager: &Manager, args: &AgentArgs) -> Result<()> {
     manager.remove(Service::Agent).await?;
@@ -97,8 +151,9 @@ pub(super) async fn remove_master(manager: &Manager, args: &ServerArgs) -> Resul
     files::remove_durably(&args.dir.join(STAMP))
 }
 
-/// Takes a master, running or not, and the Node of its stopped agent out of the cluster. The only master has nobody to tell.
-pub(super) async fn leave(dir: &Path, agent: Option<&AgentArgs>) -> Result<()> {
+/// Takes a master, running or not, and the Node of its stopped agent out of the cluster. False for the only master, which has
+/// nobody to tell.
+pub(super) async fn leave(dir: &Path, agent: Option<&AgentArgs>) -> Result<bool> {
     let own = MasterDir::load(dir)?.context("there is no master")?;
     let (access, own_url) = (own.etcd_access()?, own.master.url(own.master.ports.client));
     let others = kontiki_master::other_stores(dir, &own.master);
@@ -111,10 +166,10 @@ pub(super) async fn leave(dir: &Path, agent: Option<&AgentArgs>) -> Result<()> {
     }
     let Some((url, members)) = found else {
         ensure!(others.is_empty(), "no master with a quorum responds");
-        return Ok(());
+        return Ok(false);
     };
     if members.iter().all(|member| member.id == own.master.member_id) {
-        return Ok(());
+        return Ok(false);
     }
     if let Some(node) = agent.map(|agent| Node::load(&agent.dir)).transpose()?.flatten() {
         let connection = Connection::as_admin(dir, &own.master)?;
@@ -128,7 +183,7 @@ pub(super) async fn leave(dir: &Path, agent: Option<&AgentArgs>) -> Result<()> {
     } else if members.iter().any(|member| member.id == own.master.member_id) {
         access.remove_member(url, own.master.member_id).await?;
     }
-    Ok(())
+    Ok(true)
 }
 
 /// Deletes a directory's contents except for the entries named in `kept`, and the directory too if that is possible.
