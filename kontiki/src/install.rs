@@ -74,6 +74,9 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
     match installed {
         Ok(()) => {
             restored_files.keep();
+            if let Some(server) = &plan.server {
+                files::remove_durably(&server.dir.join(restore::UNFINISHED))?;
+            }
             output::finish(&plan, &manager, say).await
         }
         Err(error) => {
@@ -164,6 +167,11 @@ impl Installation<'_> {
             let _lock = files::lock(&args.dir)?;
             match &self.plan.backup {
                 Some(backup) => {
+                    files::write_durably(
+                        &args.dir.join(restore::UNFINISHED),
+                        self.plan.restore_stamp.as_bytes(),
+                        0o600,
+                    )?;
                     backup.saved.plant(&args.dir, &args.master, None, say).await?;
                     self.upload_hold = Some(kontiki_master::hold_uploads(&args.dir)?);
                 }

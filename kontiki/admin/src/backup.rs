@@ -312,7 +312,7 @@ async fn restore_namespace(args: &NamespaceArgs, say: &mut dyn FnMut(&str)) -> R
 }
 
 async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
-    kontiki_master::ensure_empty(&args.dir)?;
+    restore::prepare_dir(&args.dir)?;
     let mut backup = Backup::fetch(&args.url, &args.bucket.access(), RecoveryKey::read(&args.recovery_key)?).await?;
     backup.saved.set_takes_over(args.take_over);
     say(&backup.describe());

@@ -42,6 +42,28 @@ const CLOCK_SKEW_MAX: Duration = Duration::from_secs(300);
 /// Where a cluster says which authority its pods are to trust. Only administrators write in that namespace.
 const ROOT_CA_KEY: &[u8] = b"/registry/configmaps/kube-system/kube-root-ca.crt";
 
+/// A file in a new master's directory, from before its data is written until it has its identity. The restore keeps it locked.
+const RESTORING: &str = "restoring";
+
+fn lock_marker(dir: &Path) -> Result<File> {
+    let marker = File::create(dir.join(RESTORING)).with_context(|| format!("cannot write in {}", dir.display()))?;
+    marker.try_lock().with_context(|| format!("another restore is writing {}: wait until it ends", dir.display()))?;
+    Ok(marker)
+}
+
+/// Removes the data of a restore that was killed, and refuses a directory that holds any other part of a master.
+pub fn prepare_dir(dir: &Path) -> Result<()> {
+    if dir.join(RESTORING).exists() {
+        let _marker = lock_marker(dir)?;
+        let data = dir.join("data");
+        if data.exists() && !dir.join("master.json").try_exists()? {
+            fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
+        }
+        files::remove_durably(&dir.join(RESTORING))?;
+    }
+    kontiki_master::ensure_empty(dir)
+}
+
 /// Reads and checks a whole snapshot.
 pub(crate) async fn inspect(file: &Path) -> Result<(View, Contents)> {
     ensure!(!archive::is_backup(file), "{} is an encrypted backup: use `kontiki backup verify`", file.display());
@@ -194,7 +216,7 @@ impl Saved {
         say: &mut dyn FnMut(&str),
     ) -> Result<Master> {
         let Self { keys, view, contents, takes_over } = self;
-        kontiki_master::ensure_empty(dir)?;
+        prepare_dir(dir)?;
         let mut settings = keys.settings.succeeded(random::random_id()?);
         if !settings.predecessors.contains(&contents.owner.cluster_id) {
             settings.predecessors.push(contents.owner.cluster_id);
@@ -204,6 +226,8 @@ impl Saved {
         let skip = skip.unwrap_or_else(|| restore::revisions_to_skip(contents.revision, api::clock::system_time()));
         let (key, origin) = kontiki_master::origin_row(view, &master.settings, *takes_over)?;
         files::private_folder(dir)?;
+        let _marker = lock_marker(dir)?;
+        File::open(dir)?.sync_all()?;
         // Not on another thread: a caller that is interrupted removes the directory next.
         let made = tokio::task::block_in_place(|| {
             let row = Some((key.as_bytes(), &origin[..]));
@@ -211,7 +235,10 @@ impl Saved {
             kontiki_master::save(dir, &master, &keys.shared, &keys.master_key).map(|()| planted)
         });
         // So that the same command works once the reason is gone. The reason is worth telling, not what could not be removed.
-        let planted = made.inspect_err(|_| drop(fs::remove_dir_all(&data)))?;
+        let planted = made.inspect_err(|_| drop(fs::remove_dir_all(&data)));
+        let unmarked = files::remove_durably(&dir.join(RESTORING));
+        let planted = planted?;
+        unmarked?;
         say(&format!(
             "Restored {} keys at revision {} as {}; the new cluster is {:016x}, and masters of {:016x} are refused.",
             contents.keys, contents.revision, planted.revision, planted.owner.cluster_id, contents.owner.cluster_id
@@ -274,13 +301,8 @@ impl Backup {
         let rivals = rivals(newest, older, predecessors.unwrap_or_default());
         let listed =
             |entries: &[&Entry]| entries.iter().map(|entry| format!("\n  {}", url_of(entry))).collect::<String>();
-        let is_ahead = |entry: &Entry| entry.name.time > api::clock::now() + CLOCK_SKEW_MAX;
-        let last_in_the_past = older.iter().rev().find(|entry| !is_ahead(entry)).filter(|_| is_ahead(newest));
         match opened {
-            Ok(_) if let Some(other) = last_in_the_past => bail!(
-                "the last backup is dated in the future, so a clock is or was wrong: name the one to use, for example{}",
-                listed(&[newest, other])
-            ),
+            Ok(_) if let Err(error) = check_dates(&location, &entries) => Err(error),
             Ok(backup) if rivals.is_empty() => Ok(backup),
             Ok(_) => bail!(
                 "{location} holds the backups of several clusters: name the one to use. The newest of each are:{}",
@@ -364,6 +386,19 @@ impl Backup {
     }
 }
 
+/// Fails if the dates of these sorted backups cannot tell which is the newest.
+pub(crate) fn check_dates(location: &Location, entries: &[Entry]) -> Result<()> {
+    let limit = api::clock::now() + CLOCK_SKEW_MAX;
+    let (past, future) = entries.split_at(entries.partition_point(|entry| entry.name.time <= limit));
+    let Some((future, past)) = future.last().zip(past.last()) else { return Ok(()) };
+    bail!(
+        "the last backup is dated in the future, so a clock is or was wrong: set the clock, delete the backups with wrong dates, \
+         or name the one to use, for example\n  {}\n  {}",
+        location.join(&future.name.to_string()),
+        location.join(&past.name.to_string())
+    )
+}
+
 /// Names are dated to the second, so the last backup of a cluster can be listed after the first of its successor.
 async fn put_successor_last<F>(entries: &mut [Entry], predecessors_of: impl Fn(String) -> F)
 where
@@ -406,6 +441,23 @@ mod tests {
         let (newest, older) = entries.split_last().unwrap();
         let predecessors: &[u64] = if newest.name.cluster_id == 2 { &[1] } else { &[] };
         rivals(newest, older, predecessors).iter().map(|entry| entry.name.cluster_id).collect()
+    }
+
+    #[test]
+    fn only_the_data_of_a_killed_restore_is_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let (dir, data) = (dir.path(), dir.path().join("data"));
+        fs::create_dir(&data).unwrap();
+        assert!(prepare_dir(dir).is_err() && data.exists(), "no restore has written it");
+        let marker = lock_marker(dir).unwrap();
+        assert!(prepare_dir(dir).is_err() && data.exists(), "the restore still runs");
+        drop(marker);
+        assert!(prepare_dir(dir).is_ok() && !data.exists());
+
+        fs::create_dir(&data).unwrap();
+        fs::write(dir.join("master.json"), "").unwrap();
+        drop(lock_marker(dir).unwrap());
+        assert!(prepare_dir(dir).is_err() && data.exists(), "the master is complete");
     }
 
     #[tokio::test]

@@ -169,7 +169,7 @@ pub async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Result<Ma
 
 /// The same, and `takes_over` is as `--take-over`.
 pub async fn restore_as(args: &RestoreArgs, takes_over: bool, say: &mut dyn FnMut(&str)) -> Result<Master> {
-    kontiki_master::ensure_empty(&args.dir)?;
+    crate::restore::prepare_dir(&args.dir)?;
     let mut saved = Saved::read(&args.file, &args.keys_from).await?;
     saved.set_takes_over(takes_over);
     saved.plant(&args.dir, &args.master, args.skip_revisions, say).await

@@ -21,8 +21,8 @@ use kontiki_pki::{
 
 use super::{Manager, Plan, plan::lasting_only};
 
-/// What a new master's directory may hold: a user's manifests, and what a refused start or a new file system leaves.
-const OF_NEW_MASTER: &[&str] = &[MANIFESTS_DIR, "lock", "lost+found"];
+/// What a new master's directory may hold: a user's manifests, and what a refused or killed start or a new file system leaves.
+const OF_NEW_MASTER: &[&str] = &[MANIFESTS_DIR, "installing.new", "lock", "lost+found"];
 /// What a new node's may hold: what a user prepares for images and static pods, and the keys of an interrupted join.
 const OF_NEW_NODE: &[&str] = &["images", "registries.yaml", "pod-manifests", "pki", "lost+found"];
 pub(super) const DATA_DIR: &str = "/var/lib/kontiki";
@@ -81,7 +81,9 @@ async fn master(
             "say which cluster: --init creates one, --join https://<master>:6443 --token <token> joins one, and --restore URL \
              brings one back from a backup"
         );
-        check_empty(&args.dir, OF_NEW_MASTER, "--dir")?;
+        if !(restores && args.dir.join(super::restore::UNFINISHED).exists()) {
+            check_empty(&args.dir, OF_NEW_MASTER, "--dir")?;
+        }
         machine::name(args.master.name.as_deref())?;
         let toward_master = reach(args.join.as_deref(), token).await?;
         args.master.advertise_address = Some(given.or(toward_master).map_or_else(machine::address, Ok)?);

@@ -28,6 +28,8 @@ pub(super) struct Plan {
     pub(super) disabled_agent: Option<AgentArgs>,
     /// The backup of `--restore`.
     pub(super) backup: Option<Backup>,
+    /// With a backup: the hash of `--restore` and `--take-over`, by which a repeated command is recognised.
+    pub(super) restore_stamp: String,
     /// Whether this command says where backups go, or how they get there.
     pub(super) sets_backups: bool,
 }
@@ -76,7 +78,17 @@ impl Plan {
         let text = config.to_text(former_text.as_deref().unwrap_or(HEADER));
         let sets_backups =
             ["backup-to", "backup-credentials", "backup-ca-file"].iter().any(|key| given.0.contains_key(*key));
-        Ok(Self { former_text, text, config, server, agent, disabled_agent, backup: None, sets_backups })
+        Ok(Self {
+            former_text,
+            text,
+            config,
+            server,
+            agent,
+            disabled_agent,
+            backup: None,
+            restore_stamp: String::new(),
+            sets_backups,
+        })
     }
 
     /// The files that a service's flags name.

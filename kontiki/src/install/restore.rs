@@ -6,13 +6,17 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use kontiki_admin::restore::{Backup, FILES_DIR};
+use kontiki_admin::restore::{Backup, FILES_DIR, prepare_dir};
 use kontiki_agent::AgentArgs;
 use kontiki_backup::key::RecoveryKey;
 use kontiki_config::Config;
 use kontiki_host::{machine, text::printable};
+use kontiki_master::ServerArgs;
 
 use super::{CONFIG_DIR, Plan, args::InstallArgs, shared_flags};
+
+/// A file in a master's directory, until the installation that restores it has succeeded. It holds [`Plan::restore_stamp`].
+pub(super) const UNFINISHED: &str = "installing";
 
 /// Where the files go that a backup's settings name.
 pub(super) fn files_dir() -> PathBuf {
@@ -43,22 +47,33 @@ fn is_node(agent: &AgentArgs) -> bool {
     agent.dir.join("node.json").exists()
 }
 
+/// Returns whether an interrupted run of the same command has created the master already.
+fn check_master(server: &ServerArgs, stamp: &str) -> Result<bool> {
+    ensure!(
+        !server.init && server.join.is_none(),
+        "--restore creates the cluster: remove init and join from the settings"
+    );
+    let unfinished = fs::read_to_string(server.dir.join(UNFINISHED)).ok();
+    let is_master = server.dir.join("master.json").exists();
+    ensure!(
+        !is_master || unfinished.as_deref() == Some(stamp),
+        "this machine is a master already. To start it, leave --restore out. To replace its cluster with the backup, follow \
+         docs/how-to/back-up-and-restore.md#roll-a-cluster-back"
+    );
+    if unfinished.is_some() && !is_master {
+        prepare_dir(&server.dir)?;
+    }
+    Ok(is_master)
+}
+
 /// The plan, with the backup that it is to restore. A flag or the present configuration file wins over the backup's settings.
 pub(super) async fn plan(mut args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<(Plan, Files)> {
     let mut files = Files { is_new: false };
     let Some(source) = args.restore.take() else { return Ok((Plan::new(args)?, files)) };
     let given = Plan::new(args.clone())?;
     let server = given.server.as_ref().context("only a master can be restored")?;
-    ensure!(
-        !server.init && server.join.is_none(),
-        "--restore creates the cluster: remove init and join from the settings"
-    );
-    ensure!(
-        !server.dir.join("master.json").exists(),
-        "this machine is a master already. To start it, leave --restore out; to replace its cluster with the backup, first run \
-         `kontiki uninstall --purge`, which also deletes the backups in {}",
-        server.dir.display()
-    );
+    let stamp = kontiki_pki::join::token::hash(format!("{} {}", source.url, source.take_over).as_bytes());
+    let is_master = check_master(server, &stamp)?;
     let fetch = async {
         Backup::fetch(&source.url, &server.backup.bucket.access(), RecoveryKey::read(&source.recovery_key)?).await
     };
@@ -77,7 +92,10 @@ pub(super) async fn plan(mut args: InstallArgs, say: &mut dyn FnMut(&str)) -> Re
         is_node || given.agent.is_none() || !backup.saved.has_worker(&name),
         "{name} is a worker in the backup, and this machine would take over its Node and its pods: give another --name"
     );
-    say(&format!("Restoring {}", backup.origin()));
+    say(&match is_master {
+        true => "Finishing an interrupted restore. The master keeps the state that it has now.".to_owned(),
+        false => format!("Restoring {}", backup.origin()),
+    });
     backup.volumes(&server.backup.bucket.access()).await.inspect(|text| say(text));
     files.is_new = !files_dir().exists();
     let is_wanted = |key: &str| {
@@ -108,5 +126,6 @@ pub(super) async fn plan(mut args: InstallArgs, say: &mut dyn FnMut(&str)) -> Re
     }
     let mut plan = Plan::new(args)?;
     plan.backup = Some(backup);
+    plan.restore_stamp = stamp;
     Ok((plan, files))
 }
