@@ -1,4 +1,5 @@
-//! A rehearsal restores real backups on another node, and one that fails is loud until the next succeeds.
+//! A rehearsal restores real backups on another node, and one that fails is loud until the next succeeds. Then the
+//! cluster is rolled back to the rehearsed backup.
 
 use chaos_tests::offline::close_network;
 
@@ -21,7 +22,7 @@ kontiki backup save
 says 'Last good rehearsal: never' kontiki status
 refused 'no namespace shpo' kontiki backup rehearse -n shpo
 refused Forbidden kubectl --as tenant get backuprehearsals
-kontiki backup rehearse --every 7d | tee printed
+kontiki backup rehearse --every 7d --allow-partial | tee printed
 grep -E '^default/data +[0-9a-f]{8} .* m1 +[0-9]+ +[0-9]{7} +verified' printed
 grep -F "The cluster's newest backup is verified" printed
 grep -F 'NO backup (1): default/bare' printed
@@ -39,8 +40,41 @@ says 'backuprehearsal/all: has failed' kontiki status
 refused default/data kontiki why
 says 'kontiki_object_failing.resource="backuprehearsals"' kubectl get --raw /metrics
 mv pack "$pack"
-kontiki backup rehearse | grep -F 'again every 7d'
+if kontiki backup rehearse >printed 2>&1; then false; fi
+grep -F 'again every 7d' printed
+grep -F 'left out the claims that have no backup' printed
 says 'ok +volumes' kontiki doctor
+"#;
+
+/// The recipe for a rollback, by a user who has not kept the recovery key and whose restore is killed.
+const ROLLS_BACK: &str = r#"
+kontiki snapshot save snapshot
+kubectl create configmap later
+refused 'nothing was changed' script -qec 'kontiki uninstall --purge' /dev/null <<<n
+kubectl get configmap later
+kontiki uninstall --purge
+keys=$(echo /var/lib/kontiki-keys/*)
+same "$(stat -c %a $keys)" 700
+kontiki snapshot restore snapshot --keys-from $keys --dir from-snapshot
+restore="kontiki install server --restore $SAFE --recovery-key $keys --take-over"
+# This is what an attempt leaves that is killed before the master has its identity.
+mkdir -p /var/lib/kontiki/server
+cp -r from-snapshot/{data,pki,master.key} /var/lib/kontiki/server
+touch /var/lib/kontiki/server/{installing,restoring}
+$restore >printed 2>&1 &
+POLL=0.01 eventually test -s /run/kontiki/server.pid
+kill -KILL $!
+wait
+refused 'a master already' ${restore% *}
+$restore | tee printed
+grep -F 'Finishing an interrupted restore' printed
+grep -F $SAFE /etc/kontiki/config.yaml
+kubectl get pvc data
+refused NotFound kubectl get configmap later
+refused 'a master already' $restore
+rm -r /var/lib/kontiki-keys
+script -qec 'kontiki uninstall --purge' /dev/null <<<y
+test ! -e /var/lib/kontiki-keys -a ! -e /var/lib/kontiki
 "#;
 
 #[test]
@@ -50,4 +84,5 @@ fn a_rehearsal_restores_on_another_node_and_its_failure_is_loud() {
     let safe = safe.path().display();
     install(&[&m1, &w1], &format!("--backup-to {safe}"), &["busybox"]);
     steps(&m1, &format!("SAFE={safe}{SUCCEEDS}{FAILS}"));
+    steps(&m1, &format!("SAFE={safe}{ROLLS_BACK}"));
 }

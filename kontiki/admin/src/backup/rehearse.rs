@@ -40,6 +40,9 @@ pub(super) struct RehearseArgs {
     /// The file with the recovery key, or - for the standard input [default: the key of this machine's master]
     #[arg(long, value_name = "FILE")]
     recovery_key: Option<PathBuf>,
+    /// Succeed although a claim has no backup, or this machine cannot verify the cluster's own
+    #[arg(long)]
+    allow_partial: bool,
     #[command(flatten)]
     bucket: BucketArgs,
     #[command(flatten)]
@@ -77,6 +80,15 @@ pub(super) async fn run(args: &RehearseArgs, say: &mut dyn FnMut(&str)) -> Resul
     ensure!(ready.status == Status::True, "the rehearsal has failed: {}", printable(&ready.message));
     let verified = verified.context("the cluster's newest backup cannot be restored")?;
     ensure!(verified.is_ok() || run.restored > 0, "nothing was rehearsed: make a backup with `kontiki volume backup`");
+    if !args.allow_partial {
+        ensure!(
+            run.without_backup == 0,
+            "the rehearsal has left out the claims that have no backup: run `kontiki volume backup`, or give --allow-partial"
+        );
+        if let Err(why) = verified {
+            bail!("the rehearsal has left out the cluster's own backup, because {why}. --allow-partial accepts that");
+        }
+    }
     Ok(())
 }
 
