@@ -59,6 +59,35 @@ the_shop_is_open() {
 	apply_settings 2
 }
 
+no_backup_is_chosen_in_doubt() {
+	local name=01-01T00-00-00Z-0000000000000001-m1.tar.age
+	cp -r /var/lib/kontiki/server/backups doubtful
+	touch "doubtful/2999-$name"
+	refused 'dated in the future' restore --dry-run --from "$PWD/doubtful"
+	mv "doubtful/2999-$name" "doubtful/2000-$name"
+	refused 'may hold an earlier namespace' restore --dry-run --from "$PWD/doubtful"
+}
+
+# The cordon keeps the claim waiting.
+a_restore_loses_its_request() {
+	kubectl cordon m1
+	refused 'keep the claim, and repeat the command' restore &
+	eventually kubectl get pod db-0
+	kubectl delete volumerestores --all
+	wait $!
+	kubectl uncordon m1
+}
+
+# Neither claim has a backup of its own yet.
+the_backup_that_filled_a_claim_restores_it() {
+	local NS
+	for NS in shop copy; do
+		inside db-0 'echo spoiled >/v/note'
+		kontiki volume restore -n $NS v-db-0
+		eventually prints db-0 'cat /v/note' orders
+	done
+}
+
 a_deleted_namespace_returns() {
 	local address
 	address=$(field service/db .spec.clusterIP)
@@ -71,6 +100,8 @@ a_deleted_namespace_returns() {
 	refused NotFound kubectl get namespace shop
 	refused NotFound kubectl get namespace copy
 
+	no_backup_is_chosen_in_doubt
+	a_restore_loses_its_request
 	restore
 	the_shop_is_open
 	eventually prints bare 'cat /v/note' newer

@@ -125,7 +125,7 @@ pub(crate) async fn run(
     let uid = restore.begin(&saved, live.namespace.as_ref()).await?;
     let created = restore.create_objects(&plan, &uid).await?;
     (restore.say)(&format!("Created {created} objects."));
-    restore.await_volumes(&uid).await?;
+    restore.await_volumes(&plan, &uid).await?;
     say(&format!("The namespace {} is restored.", names.target));
     Ok(())
 }

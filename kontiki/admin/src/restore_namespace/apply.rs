@@ -5,16 +5,16 @@ use std::{collections::BTreeMap, time::Duration};
 use anyhow::{Context as _, Result, bail, ensure};
 use http::Method;
 use kontiki_access::api_access::Refusal;
-use kontiki_api::{GROUP, volume_restore::VolumeRestore};
+use kontiki_api::{GROUP, volume_backup::annotation::RESTORED_FROM, volume_restore::VolumeRestore};
 use kontiki_host::text::printable;
 use kube::Resource as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    claims::Data,
-    object::{CLAIMS, Names, Object, RESTORED, RESTORING, give_up_taken, items, own_metadata, remove},
-    plan::{Action, Plan, Step, is_filling},
+    claims::{Data, is_from_restore, origin_text, restore_of},
+    object::{CLAIMS, Names, Object, RESTORED, RESTORING, give_up_taken, items, own_metadata, remove, segment},
+    plan::{Action, Plan, Step},
     saved::Saved,
 };
 use crate::{
@@ -27,12 +27,39 @@ pub(super) const VOLUMES: &str = "/api/v1/persistentvolumes";
 const POLL: Duration = Duration::from_millis(500);
 /// Between two lines on the progress of the volumes.
 const REPORT_PAUSE: Duration = Duration::from_secs(5);
+/// For the controller to let go of a deleted VolumeRestore.
+const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(60);
 const CONFLICTS_MAX: usize = 20;
 /// The fields of the account `default` that its users set.
 const ACCOUNT_FIELDS: [&str; 2] = ["imagePullSecrets", "automountServiceAccountToken"];
 
 pub(super) fn restores_path() -> String {
     VolumeRestore::url_path(&(), None)
+}
+
+fn is_owned_by(restore: &Value, namespace_uid: &str) -> bool {
+    items(&restore["metadata"]["ownerReferences"]).any(|owner| owner["uid"] == namespace_uid)
+}
+
+/// One that has ended or is being deleted fills no further claim.
+fn is_active(restore: &Value) -> bool {
+    let parsed = serde_json::from_value::<VolumeRestore>(restore.clone());
+    parsed.is_ok_and(|it| !it.has_ended() && it.metadata.deletion_timestamp.is_none())
+}
+
+/// Whether a claim that starts from a backup has its data. It fails if waiting cannot bring that about.
+pub(super) fn is_filled(name: &str, claims: &[Value], restores: &[Value]) -> Result<bool> {
+    let claim =
+        claims.iter().find(|it| it["metadata"]["name"] == name && it["metadata"]["deletionTimestamp"].is_null());
+    let claim = claim.filter(|claim| is_from_restore(claim)).with_context(|| {
+        format!("the claim {name} was deleted or got another volume, so it lacks its backup: repeat the command")
+    })?;
+    let is_bound = claim["status"]["phase"] == "Bound";
+    ensure!(
+        is_bound || restores.iter().any(|it| it["metadata"]["name"].as_str() == restore_of(claim) && is_active(it)),
+        "the VolumeRestore that fills {name} was deleted or has failed: keep the claim, and repeat the command"
+    );
+    Ok(is_bound)
 }
 
 pub(super) struct Restore<'a> {
@@ -67,8 +94,8 @@ impl Restore<'_> {
     /// Returns how many objects it has created. It fails unless all of the plan's objects exist.
     pub(super) async fn create_objects(&mut self, plan: &Plan<'_>, namespace_uid: &str) -> Result<usize> {
         let restore = plan.volume_restore(self.names, namespace_uid);
-        if let Some(restore) = &restore {
-            self.request_volumes(restore).await?;
+        for request in plan.earlier_restores(self.names, namespace_uid).iter().chain(&restore) {
+            self.request_volumes(request, namespace_uid).await?;
         }
         // The new UID of each object by its saved one; `None` until it exists.
         let mut uids: BTreeMap<&str, Option<Value>> = plan.steps.iter().map(|step| (step.object.uid(), None)).collect();
@@ -119,6 +146,11 @@ impl Restore<'_> {
         let (object, target) = (step.object, self.names.target);
         let mut body = match &step.action {
             Action::Create(body) => body.clone(),
+            // The backup that an earlier run chose may have expired, or have been found damaged.
+            Action::Leave(_) if let Some(Data::Backup(backup)) = &step.data => {
+                let origin = json!({"metadata": {"annotations": {RESTORED_FROM: origin_text(backup)}}});
+                return self.cluster.patch(&object.path(target), &origin).await;
+            }
             Action::Leave(live) => return self.complete_account(object, live.clone()).await,
             Action::Postpone => bail!(Refusal::new(http::StatusCode::NOT_FOUND, "the cluster does not serve its kind")),
         };
@@ -207,12 +239,22 @@ impl Restore<'_> {
         bail!("something else keeps changing it")
     }
 
-    /// One that has ended serves no further claim, so it is replaced.
-    async fn request_volumes(&self, restore: &Value) -> Result<()> {
-        let name = text(&restore["metadata"]["name"]);
-        let present = self.cluster.get(&format!("{}/{name}", restores_path())).await?;
-        if present.map(serde_json::from_value::<VolumeRestore>).transpose()?.is_some_and(|it| it.has_ended()) {
-            self.withdraw(name).await?;
+    /// Creates the request, unless it is at work. One of its name that would not fill these claims is replaced.
+    async fn request_volumes(&self, restore: &Value, namespace_uid: &str) -> Result<()> {
+        let name = segment(text(&restore["metadata"]["name"]));
+        let deadline = Instant::now() + WITHDRAW_TIMEOUT;
+        while let Some(present) = self.cluster.get(&format!("{}/{name}", restores_path())).await? {
+            ensure!(
+                is_owned_by(&present, namespace_uid),
+                "a claim waits for the VolumeRestore {name}, which is not of this restore: give --exclude that claim"
+            );
+            let is_listed = |claim: &Value| items(&present["spec"]["claims"]).any(|listed| listed == claim);
+            if is_active(&present) && items(&restore["spec"]["claims"]).all(is_listed) {
+                return Ok(());
+            }
+            ensure!(Instant::now() < deadline, "the VolumeRestore {name} is still being deleted: repeat the command");
+            self.withdraw(&name).await?;
+            sleep(POLL).await;
         }
         self.cluster.create(&restores_path(), restore).await.map(drop)
     }
@@ -225,28 +267,32 @@ impl Restore<'_> {
     }
 
     /// Waits for the claims that are being filled, and deletes the requests for them.
-    pub(super) async fn await_volumes(&mut self, namespace_uid: &str) -> Result<()> {
+    pub(super) async fn await_volumes(&mut self, plan: &Plan<'_>, namespace_uid: &str) -> Result<()> {
         let path = format!("{NAMESPACES}/{}", self.names.target);
         let (mut last_report, mut reported) = (String::new(), None::<Instant>);
         loop {
             let mut restores = self.cluster.list(&restores_path()).await?;
-            restores.retain(|it| items(&it["metadata"]["ownerReferences"]).any(|owner| owner["uid"] == namespace_uid));
-            let mut claims = self.cluster.list(&format!("{path}/{CLAIMS}")).await?;
-            claims.retain(is_filling);
+            restores.retain(|it| is_owned_by(it, namespace_uid));
+            let claims = self.cluster.list(&format!("{path}/{CLAIMS}")).await?;
             let namespace = self.cluster.get(&path).await?.unwrap_or_default();
             let is_there = namespace["metadata"]["uid"] == namespace_uid && namespace["status"]["phase"] == "Active";
             ensure!(is_there, "the namespace {} was deleted meanwhile", self.names.target);
-            if claims.is_empty() {
-                for restore in &restores {
-                    self.withdraw(text(&restore["metadata"]["name"])).await?;
+            let mut waiting = Vec::new();
+            for claim in plan.steps.iter().filter_map(Step::restored_claim) {
+                if !is_filled(&claim.name, &claims, &restores)? {
+                    waiting.push(claim.name);
+                }
+            }
+            if waiting.is_empty() {
+                for name in restores.iter().map(|restore| text(&restore["metadata"]["name"])) {
+                    // A claim that only this run excludes may still need it.
+                    if claims.iter().all(|it| restore_of(it) != Some(name) || it["status"]["phase"] == "Bound") {
+                        self.withdraw(name).await?;
+                    }
                 }
                 return Ok(());
             }
-            let names = Vec::from_iter(claims.iter().map(|claim| text(&claim["metadata"]["name"]))).join(", ");
-            ensure!(
-                !restores.is_empty(),
-                "no VolumeRestore fills {names}: delete these claims, and repeat the command"
-            );
+            let names = waiting.join(", ");
             let states = restores.iter().flat_map(|restore| items(&restore["status"]["conditions"]));
             let states = Vec::from_iter(states.filter(|it| it["status"] != "True").map(|it| text(&it["message"])));
             let report = printable(format!("Waiting for {names}. {}", states.join("; ")).trim_end());

@@ -3,16 +3,16 @@
 use client::storage::size_text;
 use jiff::Timestamp;
 use kontiki_api::{
+    GROUP,
     local_storage::DRIVER,
     repository::{Catalog, Listed},
     snapshot::Snapshot,
-    volume_backup::annotation::RESTORED_FROM,
 };
 use kontiki_host::text::{age, printable};
 use serde_json::Value;
 
 use super::object::{Names, items};
-use crate::volume_objects::{annotation, node_of, text};
+use crate::volume_objects::{annotation, node_of, origin_of, text};
 
 /// What the cluster has for claims.
 pub(super) struct Storage {
@@ -46,6 +46,27 @@ pub(super) enum Obstacle {
 pub(super) fn when(time: Timestamp) -> String {
     let seconds = u64::try_from(api::clock::now().duration_since(time).as_secs()).unwrap_or(0);
     format!("{time:.0} ({} ago)", age(seconds))
+}
+
+/// The value of the annotation that names a claim's backup.
+pub(super) fn origin_text(backup: &Snapshot) -> String {
+    format!("{} of {:.0}", backup.summary().id, backup.time)
+}
+
+/// The name of the VolumeRestore that is a claim's data source.
+pub(super) fn restore_of(claim: &Value) -> Option<&str> {
+    let source = &claim["spec"]["dataSourceRef"];
+    (source["apiGroup"] == GROUP && source["kind"] == "VolumeRestore").then(|| text(&source["name"]))
+}
+
+/// The name that a volume gets if it is provisioned for this claim.
+pub(super) fn provisioned_name(claim: &Value) -> String {
+    format!("pvc-{}", text(&claim["metadata"]["uid"]))
+}
+
+/// Whether a claim gets or has the data of a VolumeRestore. One that is bound to an existing volume ignores its data source.
+pub(super) fn is_from_restore(claim: &Value) -> bool {
+    restore_of(claim).is_some() && ["", &provisioned_name(claim)].contains(&text(&claim["spec"]["volumeName"]))
 }
 
 fn bytes(quantity: &Value) -> u64 {
@@ -88,8 +109,36 @@ impl Storage {
     pub(super) fn backup_of(&self, claim: &Value) -> Option<&Snapshot> {
         let mut all = self.repository(claim)?.backups.iter().filter(|it| it.is_good());
         let own = all.clone().filter(|it| claim["metadata"]["uid"] == *it.hostname).max_by_key(|it| it.time);
-        let origin = annotation(claim, RESTORED_FROM).split(' ').next();
-        own.or_else(|| all.find(|it| origin == Some(&it.summary().id)))
+        own.or_else(|| all.find(|it| origin_of(claim) == Some(&it.summary().id)))
+    }
+
+    /// The backup that a live claim or volume names as its origin, if that is a good one of the saved claim.
+    pub(super) fn backup_named_by(&self, live: &Value, claim: &Value) -> Option<&Snapshot> {
+        let owner = &self.backup_of(claim)?.hostname;
+        let mut own = self.repository(claim)?.backups.iter().filter(|it| it.is_good() && it.hostname == *owner);
+        own.find(|it| origin_of(live) == Some(&it.summary().id))
+    }
+
+    /// Whether the present claim has the saved one's volume, or a volume that was restored from a backup of it.
+    pub(super) fn has_data_of(&self, present: &Value, claim: &Value) -> bool {
+        let bound = text(&present["spec"]["volumeName"]);
+        self.volumes.iter().filter(|volume| volume["metadata"]["name"] == bound).any(|volume| {
+            claim["spec"]["volumeName"] == bound
+                || provisioned_name(claim) == bound
+                || self.backup_named_by(volume, claim).is_some()
+        })
+    }
+
+    /// A free volume to which this new claim could be bound instead of being filled.
+    pub(super) fn free_volume_for(&self, claim: &Value) -> Option<&str> {
+        let fits = |volume: &&Value| {
+            let (spec, holder) = (&volume["spec"], &volume["spec"]["claimRef"]);
+            let is_reserved = ["namespace", "name"].iter().all(|field| holder[field] == claim["metadata"][field]);
+            volume["status"]["phase"] == "Available"
+                && (is_reserved || (holder.is_null() && spec["storageClassName"] == claim["spec"]["storageClassName"]))
+                && bytes(&spec["capacity"]["storage"]) >= bytes(&claim["spec"]["resources"]["requests"]["storage"])
+        };
+        self.volumes.iter().find(fits).map(|volume| text(&volume["metadata"]["name"]))
     }
 
     /// The claim's volume, if that has outlived it and nobody else has taken it.
@@ -103,7 +152,7 @@ impl Storage {
                 && ["namespace", "name"].iter().all(|field| holder[field] == metadata[field]);
             let is_named = volume["metadata"]["name"] == claim["spec"]["volumeName"];
             // The second name is that of a volume which was provisioned after the objects were saved.
-            let is_its_own = is_named || volume["metadata"]["name"] == format!("pvc-{}", text(&metadata["uid"]));
+            let is_its_own = is_named || volume["metadata"]["name"] == provisioned_name(claim);
             let is_free = holder["uid"] == metadata["uid"] || (is_its_own && (is_reserved || holder.is_null()));
             let is_lost = spec["csi"]["driver"] == DRIVER && !self.nodes.iter().any(|node| node == node_of(volume));
             is_free && !is_doomed && !is_lost

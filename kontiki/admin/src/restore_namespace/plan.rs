@@ -6,7 +6,7 @@ use std::{
 };
 
 use kontiki_api::{
-    GROUP, build,
+    build,
     volume_backup::annotation::RESTORED_FROM,
     volume_restore::{Mode, RestoredClaim, VolumeRestore, VolumeRestoreSpec},
 };
@@ -14,11 +14,11 @@ use kontiki_host::text::{align, printable};
 use serde_json::{Value, json};
 
 use super::{
-    claims::{Data, Obstacle, Storage, size_for, when},
+    claims::{Data, Obstacle, Storage, is_from_restore, origin_text, restore_of, size_for, when},
     object::{CLAIMS, Names, Object, RESTORED, items, mentions, segment},
     saved::Saved,
 };
-use crate::volume_objects::{annotation, text};
+use crate::volume_objects::{annotation, origin_of, text};
 
 /// The fields that name a class, and the API group and resource of each.
 const CLASSES: [(&str, &str, &str); 5] = [
@@ -59,7 +59,7 @@ pub(super) enum Action {
 pub(super) struct Step<'a> {
     pub(super) object: &'a Object,
     pub(super) action: Action,
-    /// Only for a claim that is to be created.
+    /// Only for a claim that is to be created, or that an earlier run has created and that still waits for its backup.
     pub(super) data: Option<Data>,
 }
 
@@ -105,10 +105,26 @@ pub(super) fn referrer_path(object: &Object) -> String {
     object.path(text(&object.json["metadata"]["namespace"]))
 }
 
-/// Whether a claim waits for the data of a VolumeRestore.
-pub(super) fn is_filling(claim: &Value) -> bool {
-    let source = &claim["spec"]["dataSourceRef"];
-    source["apiGroup"] == GROUP && source["kind"] == "VolumeRestore" && claim["status"]["phase"] != "Bound"
+impl Step<'_> {
+    /// What a VolumeRestore must say, if this is a claim that starts from a backup.
+    pub(super) fn restored_claim(&self) -> Option<RestoredClaim> {
+        let Some(Data::Backup(backup)) = &self.data else { return None };
+        Some(build!(RestoredClaim { name: self.object.name().to_owned(), backup: Some(backup.summary().id) }))
+    }
+}
+
+/// A request to fill claims. It goes with the namespace, so that no later one inherits it.
+fn fill_request(name: Option<&str>, claims: Vec<RestoredClaim>, names: Names<'_>, namespace_uid: &str) -> Value {
+    let (namespace, source_namespace) = (names.target.to_owned(), Some(names.source.to_owned()));
+    let spec = build!(VolumeRestoreSpec { namespace, source_namespace, claims, mode: Mode::Fill });
+    // A repeated command finds its own request again.
+    let mut hasher = DefaultHasher::new();
+    (namespace_uid, json!(spec).to_string()).hash(&mut hasher);
+    let derived = format!("{}-{:012x}", names.target, hasher.finish() >> 16);
+    let mut restore = json!(VolumeRestore::new(name.unwrap_or(&derived), spec));
+    restore["metadata"]["ownerReferences"] =
+        json!([{"apiVersion": "v1", "kind": "Namespace", "name": names.target, "uid": namespace_uid}]);
+    restore
 }
 
 impl<'a> Plan<'a> {
@@ -172,28 +188,11 @@ impl<'a> Plan<'a> {
         let (claim, name, names) = (&step.object.json, step.object.name(), request.names);
         let body = match &mut step.action {
             Action::Create(body) => body,
-            Action::Leave(present) if !is_filling(present) => {
-                let is_restored = present["spec"]["dataSourceRef"]["kind"] == "VolumeRestore";
-                let fix = match storage.backup_of(claim) {
-                    _ if is_restored => return true,
-                    // It is the saved claim, or has its volume again.
-                    None if present["spec"]["volumeName"] == claim["spec"]["volumeName"] => return true,
-                    None => format!(
-                        "the saved claim has no backup; see `kontiki volume backups -n {} {name}`",
-                        names.source
-                    ),
-                    Some(backup) if present["status"]["phase"] == "Bound" && !names.differ() => format!(
-                        "for the backup of {}, run `kontiki volume restore -n {} {name} --backup {}`",
-                        when(backup.time),
-                        names.target,
-                        backup.summary().id
-                    ),
-                    Some(_) => "for the backup, delete the claim and repeat this command".to_owned(),
-                };
-                self.notes.push(format!("the claim {name} exists, and does not get the saved data: {fix}"));
+            Action::Leave(present) => {
+                step.data = self.check_present(step.object, present, storage, request);
                 return true;
             }
-            Action::Leave(_) | Action::Postpone => return true,
+            Action::Postpone => return true,
         };
         let is_unwanted = request.empty.iter().any(|it| it == name);
         match if is_unwanted { Ok(Data::Empty) } else { storage.data_for(claim, names) } {
@@ -201,8 +200,11 @@ impl<'a> Plan<'a> {
                 match &data {
                     Data::Backup(backup) => {
                         body["spec"]["resources"]["requests"]["storage"] = size_for(claim, backup);
-                        body["metadata"]["annotations"][RESTORED_FROM] =
-                            format!("{} of {:.0}", backup.summary().id, backup.time).into();
+                        body["metadata"]["annotations"][RESTORED_FROM] = origin_text(backup).into();
+                        self.obstacles.extend(storage.free_volume_for(body).map(|volume| format!(
+                            "the claim {name} could be bound to the free volume {volume} instead of getting its backup: reserve \
+                             that volume for another claim with spec.claimRef"
+                        )));
                     }
                     Data::Volume(volume) => {
                         body["spec"]["volumeName"] = volume["metadata"]["name"].clone();
@@ -224,6 +226,48 @@ impl<'a> Plan<'a> {
             }
         }
         true
+    }
+
+    /// Returns the backup for which an existing claim still waits. One that lacks the saved data is an obstacle, because the
+    /// restored workloads would start on it.
+    fn check_present(
+        &mut self,
+        saved: &Object,
+        present: &Value,
+        storage: &Storage,
+        request: Request<'_>,
+    ) -> Option<Data> {
+        let (claim, name, names) = (&saved.json, saved.name(), request.names);
+        let is_bound = present["status"]["phase"] == "Bound";
+        let is_ours = is_from_restore(present) && origin_of(present).is_some();
+        let is_unwanted = request.empty.iter().any(|it| it == name);
+        let start_again = "delete first the workload that uses it, which might create an empty one, and then the claim";
+        let replace = storage.backup_of(claim).filter(|_| is_bound && !names.differ()).map(|backup| {
+            let command = format!("kontiki volume restore -n {} {name} --backup {}", names.target, backup.summary().id);
+            format!("for the backup of {}, run `{command}`", when(backup.time))
+        });
+        let problem = if !present["metadata"]["deletionTimestamp"].is_null() {
+            "is being deleted: delete the workload that uses it, which might create an empty one".to_owned()
+        } else if is_ours && !is_bound {
+            match (storage.backup_named_by(present, claim).or(storage.backup_of(claim)), &storage.catalog) {
+                _ if is_unwanted => format!("waits for a backup: for --empty, {start_again}"),
+                (Some(backup), _) => return Some(Data::Backup(backup.clone())),
+                (None, Err(error)) => format!("waits for a backup, and its backups cannot be listed: {error}"),
+                (None, Ok(_)) => {
+                    format!("waits for a backup, and has none: see `kontiki volume backups -n {}`", names.source)
+                }
+            }
+        } else if is_ours || is_unwanted || storage.data_for(claim, names) == Ok(Data::Unused) {
+            return None;
+        } else if present["metadata"]["uid"] == saved.uid() || storage.has_data_of(present, claim) {
+            self.notes.extend(replace.map(|fix| format!("the claim {name} exists, and keeps its data: {fix}")));
+            return None;
+        } else {
+            let fix = replace.as_deref().unwrap_or(start_again);
+            format!("exists without the saved data: {fix}. To keep it as it is, give --exclude {CLAIMS}/{name}")
+        };
+        self.obstacles.push(format!("the claim {name} {problem}"));
+        None
     }
 
     fn note_objects(&mut self, live: &Live, Names { source, target }: Names<'_>) {
@@ -293,24 +337,22 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// The request for the claims that start from backups. It goes with the namespace, so that no later one inherits it.
+    /// The request for the new claims that start from backups.
     pub(super) fn volume_restore(&self, names: Names<'_>, namespace_uid: &str) -> Option<Value> {
-        let claim = |step: &Step<'_>| match &step.data {
-            Some(Data::Backup(backup)) => {
-                Some(build!(RestoredClaim { name: step.object.name().to_owned(), backup: Some(backup.summary().id) }))
+        let new = self.steps.iter().filter(|step| matches!(step.action, Action::Create(_)));
+        let claims = Vec::from_iter(new.filter_map(Step::restored_claim));
+        (!claims.is_empty()).then(|| fill_request(None, claims, names, namespace_uid))
+    }
+
+    /// The requests for which the claims of earlier runs wait. A claim's data source cannot change, so these keep their names.
+    pub(super) fn earlier_restores(&self, names: Names<'_>, namespace_uid: &str) -> Vec<Value> {
+        let mut waiting = BTreeMap::<_, Vec<_>>::new();
+        for step in &self.steps {
+            if let (Action::Leave(present), Some(claim)) = (&step.action, step.restored_claim()) {
+                waiting.entry(restore_of(present)).or_default().push(claim);
             }
-            _ => None,
-        };
-        let claims = Some(Vec::from_iter(self.steps.iter().filter_map(claim))).filter(|all| !all.is_empty())?;
-        let (namespace, source_namespace) = (names.target.to_owned(), Some(names.source.to_owned()));
-        let spec = build!(VolumeRestoreSpec { namespace, source_namespace, claims, mode: Mode::Fill });
-        // A repeated command finds its own request again.
-        let mut hasher = DefaultHasher::new();
-        (namespace_uid, json!(spec).to_string()).hash(&mut hasher);
-        let mut restore = json!(VolumeRestore::new(&format!("{}-{:012x}", names.target, hasher.finish() >> 16), spec));
-        restore["metadata"]["ownerReferences"] =
-            json!([{"apiVersion": "v1", "kind": "Namespace", "name": names.target, "uid": namespace_uid}]);
-        Some(restore)
+        }
+        waiting.into_iter().map(|(name, claims)| fill_request(name, claims, names, namespace_uid)).collect()
     }
 
     pub(super) fn describe(&self) -> String {

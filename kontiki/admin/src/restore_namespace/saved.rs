@@ -9,14 +9,16 @@ use kontiki_backup::{
     archive::{self, Head, OpenError},
     key::RecoveryKey,
     location::{Access, Location, Storage},
-    retention::newest_first,
 };
 use kontiki_host::text::printable;
 use serde_json::Value;
 use store::{View, snapshot::SnapshotSink, state_machine::StateMachine};
 
 use super::object::{Object, RESTORED, RESTORING};
-use crate::volume_objects::{annotation, text};
+use crate::{
+    restore::check_dates,
+    volume_objects::{annotation, text},
+};
 
 const ROOT: &str = "/registry/";
 /// The resources whose objects may depend on a namespace that they are not in.
@@ -84,11 +86,11 @@ impl Reader<'_> {
     /// If the backups hold two namespaces of the name, the later one may be an empty replacement. Then the user must choose.
     async fn newest(&self) -> Result<Saved> {
         let (name, location) = (self.name, &self.location);
-        let mut entries = self.storage.list().await?;
+        let entries = self.storage.list().await?;
         ensure!(!entries.is_empty(), "there is no backup in {location}: give --from the masters' --backup-to");
-        newest_first(&mut entries, api::clock::now());
+        check_dates(location, &entries).context("give --from")?;
         let (mut locked, mut newest) = (BTreeSet::new(), None::<Saved>);
-        for entry in entries.iter().map(|entry| &entry.name) {
+        for entry in entries.iter().rev().map(|entry| &entry.name) {
             if locked.contains(&entry.cluster_id) || newest.as_ref().is_some_and(|it| entry.time > it.began()) {
                 continue;
             }
@@ -118,7 +120,13 @@ impl Reader<'_> {
                     earlier.file,
                     later.file
                 ),
-                (Ok(_), _) | (Err(_), Some(_)) => {}
+                (Err(error), Some(later)) => bail!(
+                    "{error:#}\nThat backup may hold an earlier namespace {name}. For the one that was created at {:.0}, give \
+                     --from {}",
+                    later.began(),
+                    later.file
+                ),
+                (Ok(_), _) => {}
             }
         }
         newest.with_context(|| match locked.is_empty() {

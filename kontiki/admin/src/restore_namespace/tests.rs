@@ -232,7 +232,95 @@ fn another_namespace_of_the_name_needs_a_flag_and_keeps_its_claims() {
         .for_each(|all| drop(all.insert("data".to_owned(), json!({"status": {"phase": "Bound"}}))));
     let plan = Plan::new(&saved, &live, SAME);
     assert!(matches!(plan.steps[0].action, Action::Leave(_)) && plan.volume_restore(SAME.names, "u").is_none());
-    assert!(plan.notes[0].ends_with("`kontiki volume restore -n shop data --backup abc`"), "{:?}", plan.notes);
+    assert!(plan.obstacles[0].contains("`kontiki volume restore -n shop data --backup abc`"), "{:?}", plan.obstacles);
+}
+
+/// The claim `data` as an earlier run has created it, for the backup `old`.
+fn waiting_claim() -> Value {
+    let line =
+        "v1 persistentvolumeclaims/data {metadata: {annotations: {backup.kontiki.io/restored-from: old of then}},
+        spec: {dataSourceRef: {apiGroup: kontiki.io, kind: VolumeRestore, name: first}}}";
+    let mut claim = object(line).json;
+    claim["metadata"]["uid"] = "second".into();
+    claim
+}
+
+fn with_claim(mut live: Live, claim: Value) -> Live {
+    live.objects.values_mut().next().unwrap().insert("data".to_owned(), claim);
+    live
+}
+
+#[test]
+fn a_waiting_claim_gets_its_request_again_with_a_backup_of_the_saved_claim() {
+    let saved = saved(&[CLAIM]);
+    for (first, expected) in
+        [(("old", "uid-data", 1), "old"), (("other", "uid-data", 1), "new"), (("old", "stranger", 1), "new")]
+    {
+        let live = with_claim(live(&saved, SAME, &[first, ("new", "uid-data", 2)]), waiting_claim());
+        let plan = Plan::new(&saved, &live, SAME);
+        assert!(plan.obstacles.is_empty() && plan.volume_restore(SAME.names, "u").is_none());
+        let request = plan.earlier_restores(SAME.names, "u").remove(0);
+        assert_eq!(request["metadata"]["name"], "first");
+        assert_eq!(request["spec"]["claims"], json!([{"name": "data", "backup": expected}]));
+    }
+    let live = with_claim(live(&saved, SAME, &[]), waiting_claim());
+    assert!(Plan::new(&saved, &live, SAME).obstacles[0].contains("waits for a backup, and has none"));
+}
+
+#[test]
+fn an_existing_claim_passes_only_with_the_saved_data_or_on_request() {
+    let saved = saved(&[CLAIM]);
+    let passes = |metadata: Value, volume: &str, origin: &str, request| {
+        let claim = json!({"metadata": metadata, "spec": {"volumeName": volume}, "status": {"phase": "Bound"}});
+        let mut live = with_claim(live(&saved, SAME, &[("a", "uid-data", 1), ("moved", "second", 2)]), claim);
+        live.storage
+            .volumes
+            .push(json!({"metadata": {"name": volume, "annotations": {"backup.kontiki.io/restored-from": origin}}}));
+        Plan::new(&saved, &live, request).obstacles.is_empty()
+    };
+    let second = || json!({"uid": "second"});
+    assert!(!passes(second(), "new", "", SAME) && !passes(second(), "new", "moved of then", SAME));
+    assert!(passes(second(), "pv", "", SAME) && passes(second(), "new", "a of then", SAME));
+    assert!(!passes(json!({"uid": "uid-data", "deletionTimestamp": "now"}), "pv", "", SAME));
+    let (empty, excluded) = (["data".to_owned()], [format!("{CLAIMS}/data")]);
+    assert!(passes(second(), "new", "", Request { empty: &empty, ..SAME }));
+    assert!(passes(second(), "new", "", Request { excluded: &excluded, ..SAME }));
+}
+
+#[test]
+fn a_free_volume_that_would_take_the_place_of_a_backup_is_an_obstacle() {
+    let saved = saved(&[CLAIM]);
+    for (class, size, obstacles) in [("local", "2Gi", 1), ("local", "1Gi", 0), ("other", "2Gi", 0)] {
+        let mut live = live(&saved, SAME, &[("a", "uid-data", 1)]);
+        let spec = json!({"storageClassName": class, "capacity": {"storage": size}});
+        live.storage
+            .volumes
+            .push(json!({"metadata": {"name": "free"}, "spec": spec, "status": {"phase": "Available"}}));
+        assert_eq!(Plan::new(&saved, &live, SAME).obstacles.len(), obstacles, "{class} {size}");
+    }
+}
+
+#[test]
+fn a_claim_is_filled_only_once_it_is_bound_to_its_restored_volume() {
+    let verdict = |claims: &[Value], step: &str| {
+        let restore = json!({"metadata": {"name": "first"}, "spec": {"namespace": "shop", "claims": []}, "status": {"step": step}});
+        apply::is_filled("data", claims, &[restore]).ok()
+    };
+    let bound = |mut claim: Value, volume: &str| {
+        claim["spec"]["volumeName"] = volume.into();
+        claim["status"]["phase"] = "Bound".into();
+        [claim]
+    };
+    assert_eq!(verdict(&[waiting_claim()], "Restoring"), Some(false));
+    assert_eq!(verdict(&bound(waiting_claim(), "pvc-second"), "Succeeded"), Some(true));
+    assert_eq!(verdict(&[waiting_claim()], "Failed"), None);
+    assert_eq!(verdict(&[], "Restoring"), None);
+    assert_eq!(verdict(&bound(waiting_claim(), "free"), "Restoring"), None);
+    assert_eq!(
+        verdict(&bound(object(CLAIM).json, "pvc-uid-data"), "Restoring"),
+        None,
+        "a workload has created it again"
+    );
 }
 
 #[test]

@@ -1,13 +1,13 @@
 //! `restore` and `move`: they create VolumeRestores, and show how far the controller has come with them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use client::claim_users::{User, WORKLOADS};
 use http::Method;
 use kontiki_api::build;
 use kontiki_api::condition::{self, READY};
-use kontiki_api::repository::Repository;
+use kontiki_api::repository::{Listed, Repository};
 use kontiki_api::snapshot::Snapshot;
 use kontiki_api::volume_restore::{Mode, RestoredClaim, Step, VolumeRestore, VolumeRestoreSpec};
 use kontiki_host::{shutdown, text::printable};
@@ -15,9 +15,11 @@ use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use super::backups::state_of;
 use super::cluster::{Cluster, POLL, has_code};
 use super::inventory::is_lost;
 use super::{catalog, compat, node_of, text};
+use crate::volume_objects::origin_of;
 
 /// A refusal lists so many backups.
 const LISTED_MAX: usize = 10;
@@ -41,6 +43,27 @@ fn request(namespace: &str, mode: Mode, claims: Vec<RestoredClaim>, to: Option<&
         &name,
         build!(VolumeRestoreSpec { namespace: namespace.to_owned(), mode, claims, node: to.map(str::to_owned) }),
     )
+}
+
+/// A claim with its backup.
+struct Choice {
+    claim: RestoredClaim,
+    /// The namespace that has the backup, unless that is the claim's.
+    source: Option<String>,
+}
+
+/// One request reads the backups of one namespace.
+fn replacements(namespace: &str, choices: Vec<Choice>, to: Option<&str>) -> Vec<VolumeRestore> {
+    let mut by_source = BTreeMap::<_, Vec<_>>::new();
+    for Choice { claim, source } in choices {
+        by_source.entry(source).or_default().push(claim);
+    }
+    let replacement = |(source, claims)| {
+        let mut request = request(namespace, Mode::Replace, claims, to);
+        request.spec.source_namespace = source;
+        request
+    };
+    by_source.into_iter().map(replacement).collect()
 }
 
 /// Whether this user can create VolumeRestores in this cluster. If not, the command does the work itself.
@@ -77,7 +100,7 @@ pub(super) async fn restore(
         claims.push(choose(cluster, name, wishes, true).await?);
     }
     let namespace = names.first().map_or("", |name| &name.namespace);
-    carry_out(cluster, vec![request(namespace, Mode::Replace, claims, wishes.to)], say).await
+    carry_out(cluster, replacements(namespace, claims, wishes.to), say).await
 }
 
 pub(super) async fn restore_lost(cluster: &Cluster, wishes: Wishes<'_>, say: &mut dyn FnMut(&str)) -> Result<()> {
@@ -106,7 +129,7 @@ pub(super) async fn restore_lost(cluster: &Cluster, wishes: Wishes<'_>, say: &mu
         }
         failures += count - claims.len();
         // If one of a pod's claims is left out, the controller says what to do about the others.
-        requests.extend((!claims.is_empty()).then(|| request(namespace, Mode::Replace, claims, wishes.to)));
+        requests.extend(replacements(namespace, claims, wishes.to));
     }
     carry_out(cluster, requests, say).await?;
     ensure!(failures == 0, "{failures} of the lost claims cannot be restored");
@@ -174,11 +197,25 @@ fn together(users: &[Value], first: &str, counts: impl Fn(&str) -> bool) -> Vec<
 }
 
 /// Checks that the repository has the backup, and finds the size that it needs.
-async fn choose(cluster: &Cluster, name: &Repository, wishes: Wishes<'_>, asks: bool) -> Result<RestoredClaim> {
+async fn choose(cluster: &Cluster, name: &Repository, wishes: Wishes<'_>, asks: bool) -> Result<Choice> {
     let (claim, volume) = cluster.local_claim(name).await?;
-    let listed =
+    let mut listed =
         catalog::fetch(cluster, Some(&name.namespace), Some(&name.claim)).await?.items.pop().unwrap_or_default();
-    let recorded = match meant(&listed.backups, text(&claim["metadata"]["uid"]), wishes.backup, asks) {
+    let uid = text(&claim["metadata"]["uid"]);
+    let (mut backup, mut source) = (wishes.backup, None);
+    if let Some(origin) = stand_in(&volume, &listed, uid).filter(|_| backup.is_none()) {
+        let has_origin =
+            |it: &Listed| it.repository.claim == name.claim && it.backups.iter().any(|it| it.id.starts_with(origin));
+        // A copy of a namespace was filled from the original's repository.
+        if !has_origin(&listed)
+            && let Some(other) = catalog::fetch(cluster, None, None).await?.items.into_iter().find(has_origin)
+        {
+            source = Some(other.repository.namespace.clone());
+            listed = other;
+        }
+        backup = has_origin(&listed).then_some(origin);
+    }
+    let recorded = match meant(&listed.backups, uid, backup, asks) {
         Ok(backup) => backup.capacity().and_then(|bytes| i64::try_from(bytes).ok()),
         // The node may be able to read what the masters could not.
         Err(_) if listed.error.is_some() && listed.backups.is_empty() => None,
@@ -193,7 +230,14 @@ async fn choose(cluster: &Cluster, name: &Repository, wishes: Wishes<'_>, asks: 
         .size
         .map(str::to_owned)
         .or_else(|| recorded.filter(|bytes| *bytes > present).map(|bytes| bytes.to_string()));
-    Ok(build!(RestoredClaim { name: name.claim.clone(), backup: wishes.backup.map(str::to_owned), size }))
+    let claim = build!(RestoredClaim { name: name.claim.clone(), backup: backup.map(str::to_owned), size });
+    Ok(Choice { claim, source })
+}
+
+/// The ID of the backup that has filled a volume, if its claim is known to have had no backup of its own.
+fn stand_in<'a>(volume: &'a Value, listed: &Listed, uid: &str) -> Option<&'a str> {
+    let has_own = !state_of(volume).backups.is_empty() || listed.backups.iter().any(|it| it.hostname == uid);
+    origin_of(volume).filter(|_| !has_own && listed.error.is_none())
 }
 
 /// The backup to restore. With `asks`, there is no default if several claims have had the name.
@@ -349,6 +393,19 @@ async fn after_cancellation(cluster: &Cluster, Followed { claims, object, .. }: 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_backup_that_filled_a_claim_never_stands_in_for_a_newer_one() {
+        let mut volume =
+            json!({"metadata": {"annotations": {"backup.kontiki.io/restored-from": "aa of 2026-01-01T00:00:00Z"}}});
+        let listed = |claim: &str| build!(Listed { backups: vec![build!(Snapshot { hostname: claim.to_owned() })] });
+        assert_eq!(stand_in(&volume, &listed("old"), "new"), Some("aa"));
+        assert_eq!(stand_in(&volume, &listed("new"), "new"), None);
+        assert_eq!(stand_in(&volume, &build!(Listed { error: Some("unreadable".to_owned()) }), "new"), None);
+        let state = json!({"backups": [{"id": "bb", "time": "2026-01-02T00:00:00Z"}]});
+        volume["metadata"]["annotations"][kontiki_api::repository::STATE] = state.to_string().into();
+        assert_eq!(stand_in(&volume, &listed("old"), "new"), None, "its own backup is damaged or gone");
+    }
 
     #[test]
     fn the_backups_of_an_earlier_claim_are_offered_and_never_chosen_unasked() {
