@@ -193,9 +193,6 @@ impl Cluster {
         for (host, _) in self.masters() {
             let link = succeed(Command::new("ip").args(["-n", &fabric, "-o", "link", "show", &format!("p-{host}")]));
             found.extend((!link.contains("state UP")).then(|| format!("the link of {host} is down")));
-            let netns = format!("kontiki-{}-{host}", self.tag());
-            let tables = succeed(Command::new("ip").args(["netns", "exec", &netns, "nft", "list", "tables"]));
-            found.extend(tables.contains("kontiki_chaos").then(|| format!("{host} drops packets")));
         }
         let tables = succeed(Command::new("ip").args(["netns", "exec", &fabric, "nft", "list", "tables"]));
         found.extend(tables.contains("kontiki_chaos").then(|| "the bridge drops packets".to_owned()));

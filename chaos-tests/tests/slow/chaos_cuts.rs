@@ -77,8 +77,9 @@ fn an_eviction_and_a_cut_that_is_not_in_place_break_the_verdict() {
     let said = once(&cluster, "3s", &["--faults", "split-masters-nodes", "--workload", &evict]);
     assert_broken(&said, &["no pod is evicted"]);
 
-    let flush = format!("ip netns exec {} nft flush chain inet kontiki_chaos out", netns(&cluster, "w1"));
-    let leak = during_the_cut(&format!("until {flush}; do sleep 0.05; done"));
+    let rule = "bridge kontiki_chaos_w1 between iifname p-w1 accept";
+    let spare = format!("ip netns exec {} nft insert rule {rule}", netns(&cluster, "fabric"));
+    let leak = during_the_cut(&format!("until {spare}; do sleep 0.05; done"));
     let said = once(&cluster, "3s", &["--faults", "split-nodes-clients", "--workload", &leak]);
     assert_broken(&said, &["every fault took effect"]);
     assert!(said.out.contains("packets from w1 still reach the clients"), "{}", said.all());

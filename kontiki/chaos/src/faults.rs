@@ -37,6 +37,9 @@ pub(crate) mod traffic;
 pub(crate) mod upgrade;
 pub(crate) mod victims;
 
+/// The environment variable by which the containers of a run are found on their hosts.
+pub(crate) const POD_VARIABLE: &str = "KONTIKI_CHAOS";
+
 /// A fault that can be named.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
@@ -130,10 +133,6 @@ pub(crate) enum Lost {
     All,
     /// All that it should receive; what it sends arrives.
     Incoming,
-    /// All that it sends; what it should receive arrives.
-    Outgoing,
-    /// All that it should receive on the API port.
-    ApiRequests,
     /// All, both ways, with one other master only.
     WithOneMaster,
     /// Each one with this probability, in percent, both ways.

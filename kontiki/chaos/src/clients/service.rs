@@ -1,4 +1,4 @@
-//! The run's test Service: a few pods, probed continuously from every worker with a new connection each time.
+//! The run's test Service: a pod for each worker, probed continuously from every worker with a new connection each time.
 //!
 //! Masters without an agent have no service proxy, so they do not probe.
 
@@ -14,6 +14,7 @@ use super::{
     probes::{Probe, Probed, Prober},
     session::Session,
 };
+use crate::faults::POD_VARIABLE;
 
 const NAME: &str = "service";
 const PORT: u16 = 80;
@@ -44,7 +45,7 @@ impl Service {
         if hosts.is_empty() {
             return Ok(None);
         }
-        let address = make(session, hosts.len().clamp(2, 4)).await.context("cannot create the run's own Service")?;
+        let address = make(session, hosts.len().max(2)).await.context("cannot create the run's own Service")?;
         let probe = |host: &&str| Prober::start(Probe::of_address(host, address.clone(), PERIOD), cluster);
         Ok(Some(Self { clients: hosts.iter().map(probe).collect::<Result<_>>()? }))
     }
@@ -106,6 +107,7 @@ fn deployment(replicas: usize) -> Value {
                     }],
                     "containers": [{
                         "name": "demo", "image": "kontiki.io/demo:1", "resources": { "requests": { "cpu": "50m" } },
+                        "env": [{ "name": POD_VARIABLE, "value": NAME }],
                         "readinessProbe": { "httpGet": { "path": "/", "port": POD_PORT }, "periodSeconds": 1 },
                     }],
                 },

@@ -1,13 +1,12 @@
 //! Cuts between clients, nodes and masters: one master loses one group, or two whole groups lose each other.
 //!
-//! Clients are on this machine, nodes are the workers that are not masters. The filter is on the hosts that the fault targets, and
-//! directions are seen from there.
+//! Clients are on this machine, nodes are the workers that are not masters. Directions are seen from the hosts that the fault targets.
 
 use std::{net::Ipv4Addr, time::Duration};
 
 use kontiki_access::cluster::{Cluster, Host};
 
-use super::{Action, Fault, Lost, Target};
+use super::{Action, Fault, Target};
 
 /// The name that stands for all cuts in `--faults`.
 pub(crate) const GROUP: &str = "cuts";
@@ -67,16 +66,6 @@ impl Group {
             Self::Clients => vec![End { host: None, address: cluster.gateway() }],
             Self::Nodes => others.filter(|host| !host.master).map(End::of).collect(),
             Self::Masters => others.filter(|host| host.master).map(End::of).collect(),
-        }
-    }
-}
-
-impl Direction {
-    pub(crate) fn lost(self) -> Lost {
-        match self {
-            Self::Both => Lost::All,
-            Self::In => Lost::Incoming,
-            Self::Out => Lost::Outgoing,
         }
     }
 }

@@ -1,115 +1,149 @@
-//! Packet faults: an nftables table in the host's network namespace, or on the bridge between the hosts, drops and counts packets.
+//! Packet faults: nftables drops and counts frames on the bridge between the hosts, with a table for each victim.
 //!
-//! The addresses are set elements with a timeout, so the kernel removes them even if nothing heals the fault.
+//! The rules match the bridge's ports, so they hit hosts, pods, tunnels and both IP families alike, and senders get no error.
+//! The links are set elements with a timeout, so the kernel removes them even if nothing heals the fault.
 
 use std::{
     io::Write as _,
-    net::Ipv4Addr,
     os::unix::process::CommandExt as _,
     process::{Command, Stdio},
     time::Duration,
 };
 
 use anyhow::{Context as _, Result, ensure};
-use kontiki_access::cluster::{Cluster, Host};
+use kontiki_access::cluster::Cluster;
 use kontiki_local_cluster::network::FABRIC;
 
-use super::{Lost, record};
+use super::{
+    Action, Lost,
+    cuts::{Direction, End, Group},
+    machines,
+    record::{self, Undo},
+};
 
-/// The table's name in the host's namespace.
+/// What the tables' names begin with.
 const TABLE: &str = "kontiki_chaos";
 /// Where masters serve the Kubernetes API.
 pub(crate) const API_PORT: u16 = 6443;
-/// How much longer than planned the kernel keeps the addresses.
+/// How much longer than planned the kernel keeps a filter.
 pub(crate) const EXPIRY_MARGIN: Duration = Duration::from_secs(30);
 
-/// Drops packets between a host and these addresses. A filter that is there already is replaced.
-pub(crate) fn add(cluster: &Cluster, host: &str, lost: Lost, others: &[Ipv4Addr], lasts: Duration) -> Result<()> {
-    nft(cluster, host, &rules(lost, others, lasts))
+/// Which packets of a link are dropped.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Packets {
+    All,
+    /// Each one with this probability, in percent.
+    Some(u8),
+    /// All but ARP and neighbour discovery, without which a one-way cut would soon work both ways.
+    Traffic,
+    /// Those to the API port.
+    ApiRequests,
 }
 
-/// Makes the bridge drop this share of the frames between these hosts and all others, whatever addresses they carry. Senders get
-/// no error. It counts and is removed as a filter of the host [`FABRIC`].
-pub(crate) fn add_between(cluster: &Cluster, hosts: &[String], percent: u8, lasts: Duration) -> Result<()> {
-    let names = || cluster.hosts.iter().map(|host| &host.name);
-    let links = names().flat_map(|from| names().map(move |to| (from, to)));
-    let hit = links.filter(|(from, to)| from != to && (hosts.contains(from) || hosts.contains(to)));
-    let elements: Vec<String> = hit.map(|(from, to)| format!("\"p-{from}\" . \"p-{to}\"")).collect();
-    let (elements, expiry) = (elements.join(", "), (lasts + EXPIRY_MARGIN).as_secs());
-    let share = if percent < 100 { format!("numgen random mod 100 < {percent}") } else { String::new() };
-    let rules = format!(
-        "table bridge {TABLE} {{\n\
-         set links {{ type ifname . ifname; timeout {expiry}s; elements = {{ {elements} }}; }}\n\
-         counter dropped {{ }}\n\
-         chain between {{ type filter hook forward priority 0; iifname . oifname @links {share} counter name dropped drop; }}\n}}\n"
-    );
-    nft(cluster, FABRIC, &rules)
+/// What a fault drops.
+pub(crate) struct Filter {
+    /// Each victim with each end that it loses, victim by victim.
+    pub(crate) links: Vec<(End, End)>,
+    pub(crate) direction: Direction,
+    pub(crate) packets: Packets,
 }
 
-fn family(host: &str) -> &'static str {
-    if host == FABRIC { "bridge" } else { "inet" }
-}
-
-/// Lets everything pass again, if anything was dropped.
-pub(crate) fn remove(cluster: &Cluster, host: &str) -> Result<()> {
-    // Adding a table that is there changes nothing, and lets `delete` succeed where none is.
-    nft(cluster, host, &format!("add table {0} {TABLE}\ndelete table {0} {TABLE}\n", family(host)))
-}
-
-/// How many packets were dropped.
-pub(crate) fn dropped(cluster: &Cluster, host: &str) -> Result<u64> {
-    let netns = cluster.netns(host);
-    // The table and not the counter alone: for that nft looks at all tables of the host, and it ends itself at those of the
-    // service proxy, whose keys have numbers in them (nft 1.0.6).
-    let list = ["netns", "exec", &netns, "nft", "list", "table", family(host), TABLE];
-    let output = Command::new("ip").args(list).output().context("cannot run `ip`")?;
-    ensure!(output.status.success(), "nft: {}", String::from_utf8_lossy(&output.stderr).trim());
-    packets(&String::from_utf8_lossy(&output.stdout)).context("nft shows no counter")
-}
-
-/// Whom a host loses; `pick` chooses where one is lost.
-pub(crate) fn others(cluster: &Cluster, host: &str, lost: Lost, pick: u64) -> Vec<Ipv4Addr> {
-    let is_other = |other: &&Host| other.name != host;
-    match lost {
-        Lost::WithOneMaster => {
-            let masters: Vec<&Host> = cluster.masters().filter(is_other).collect();
-            let picked = usize::try_from(pick % masters.len().max(1) as u64).unwrap_or(0);
-            masters.get(picked).map(|other| other.address).into_iter().collect()
+impl Filter {
+    /// One between these hosts and the members of these groups.
+    pub(crate) fn new(
+        cluster: &Cluster,
+        victims: &[String],
+        from: &[Group],
+        direction: Direction,
+        packets: Packets,
+    ) -> Self {
+        let mut links = Vec::new();
+        for victim in cluster.hosts.iter().filter(|host| victims.contains(&host.name)) {
+            let others = from.iter().flat_map(|group| group.ends(cluster, &victim.name));
+            links.extend(others.map(|other| (End::of(victim), other)));
         }
-        // This machine itself, where clients are, is on the other side too.
-        Lost::All | Lost::Incoming | Lost::Outgoing | Lost::ApiRequests | Lost::Some(_) => {
-            let hosts = cluster.hosts.iter().filter(is_other).map(|other| other.address);
-            hosts.chain([cluster.gateway()]).collect()
+        Self { links, direction, packets }
+    }
+
+    /// The filter of an action, if it has one. `pick` chooses where one master is lost, among those without a fault in `unhealed`.
+    pub(crate) fn of(
+        cluster: &Cluster,
+        action: Action,
+        victims: &[String],
+        pick: u64,
+        unhealed: &[Undo],
+    ) -> Option<Self> {
+        const HOSTS: &[Group] = &[Group::Masters, Group::Nodes];
+        const EVERYBODY: &[Group] = &[Group::Masters, Group::Nodes, Group::Clients];
+        let new = |from: &[Group], direction, packets| Self::new(cluster, victims, from, direction, packets);
+        Some(match action {
+            Action::Filter(Lost::All) => new(EVERYBODY, Direction::Both, Packets::All),
+            Action::Filter(Lost::Incoming) => new(EVERYBODY, Direction::In, Packets::Traffic),
+            Action::Filter(Lost::Some(percent)) => new(EVERYBODY, Direction::Both, Packets::Some(percent)),
+            Action::Filter(Lost::WithOneMaster) => {
+                let mut filter = new(&[Group::Masters], Direction::Both, Packets::All);
+                filter.links.retain(|(_, other)| !unhealed.contains(&Undo::Unfilter(other.name().to_owned())));
+                let picked = usize::try_from(pick % filter.links.len().max(1) as u64).unwrap_or(0);
+                filter.links = Vec::from_iter(filter.links.get(picked).cloned());
+                filter
+            }
+            Action::Cut(cut) => new(&[cut.from], cut.direction, Packets::Traffic),
+            Action::Isolate => new(HOSTS, Direction::Both, Packets::All),
+            // Every host is a victim, so this covers each direction once.
+            Action::Busy => new(HOSTS, Direction::Out, Packets::Some(machines::LOSS_PERCENT)),
+            _ => return None,
+        })
+    }
+
+    /// Puts it in place, instead of any filter that its victims have.
+    pub(crate) fn add(&self, cluster: &Cluster, lasts: Duration) -> Result<()> {
+        let by_victim = self.links.chunk_by(|one, next| one.0 == next.0);
+        nft(cluster, &by_victim.map(|links| self.rules(links, lasts)).collect::<String>())
+    }
+
+    fn rules(&self, links: &[(End, End)], lasts: Duration) -> String {
+        let port = |end: &End| end.host.as_ref().map_or("root".to_owned(), |host| format!("p-{host}"));
+        let mut elements = Vec::new();
+        for (victim, other) in links.iter().map(|(victim, other)| (port(victim), port(other))) {
+            elements.extend((self.direction != Direction::Out).then(|| format!("\"{other}\" . \"{victim}\"")));
+            elements.extend((self.direction != Direction::In).then(|| format!("\"{victim}\" . \"{other}\"")));
         }
+        let only = match self.packets {
+            Packets::All => String::new(),
+            Packets::Some(percent) => format!("numgen random mod 100 < {percent}"),
+            Packets::Traffic => {
+                "ether type arp accept; icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept;".to_owned()
+            }
+            Packets::ApiRequests => format!("tcp dport {API_PORT}"),
+        };
+        let (victim, elements, expiry) = (links[0].0.name(), elements.join(", "), (lasts + EXPIRY_MARGIN).as_secs());
+        format!(
+            "{}table bridge {TABLE}_{victim} {{\n\
+             set links {{ type ifname . ifname; timeout {expiry}s; elements = {{ {elements} }}; }}\n\
+             counter dropped {{ }}\n\
+             chain between {{ type filter hook forward priority 0; {only} iifname . oifname @links counter name dropped drop; }}\n}}\n",
+            removal(victim)
+        )
     }
 }
 
-fn rules(lost: Lost, others: &[Ipv4Addr], lasts: Duration) -> String {
-    let expiry = (lasts + EXPIRY_MARGIN).as_secs();
-    let elements: Vec<String> = others.iter().map(|address| format!("{address} timeout {expiry}s")).collect();
-    let only = match lost {
-        Lost::Some(percent) => format!("numgen random mod 100 < {percent} "),
-        Lost::ApiRequests => format!("tcp dport {API_PORT} "),
-        Lost::All | Lost::Incoming | Lost::Outgoing | Lost::WithOneMaster => String::new(),
-    };
-    let chain = |name: &str, hook: &str, address: &str| {
-        format!(
-            "chain {name} {{ type filter hook {hook} priority -300; ip {address} @others {only}counter name dropped drop; }}\n"
-        )
-    };
-    let (incoming, outgoing) = (chain("in", "prerouting", "saddr"), chain("out", "postrouting", "daddr"));
-    let chains = match lost {
-        Lost::Incoming | Lost::ApiRequests => incoming,
-        Lost::Outgoing => outgoing,
-        Lost::All | Lost::WithOneMaster | Lost::Some(_) => incoming + &outgoing,
-    };
-    format!(
-        "add table inet {TABLE}\ndelete table inet {TABLE}\ntable inet {TABLE} {{\n\
-         set others {{ type ipv4_addr; flags timeout; elements = {{ {} }}; }}\n\
-         counter dropped {{ }}\n\
-         {chains}}}\n",
-        elements.join(", ")
-    )
+/// Lets all packets of a host pass again, if any were dropped.
+pub(crate) fn remove(cluster: &Cluster, host: &str) -> Result<()> {
+    nft(cluster, &removal(host))
+}
+
+fn removal(host: &str) -> String {
+    // Adding a table that is there changes nothing, and lets `delete` succeed where none is.
+    format!("add table bridge {TABLE}_{host}\ndelete table bridge {TABLE}_{host}\n")
+}
+
+/// How many packets of a host were dropped.
+pub(crate) fn dropped(cluster: &Cluster, host: &str) -> Result<u64> {
+    let (netns, table) = (cluster.netns(FABRIC), format!("{TABLE}_{host}"));
+    let list = ["netns", "exec", &netns, "nft", "list", "table", "bridge", &table];
+    let output = Command::new("ip").args(list).output().context("cannot run `ip`")?;
+    ensure!(output.status.success(), "nft: {}", String::from_utf8_lossy(&output.stderr).trim());
+    packets(&String::from_utf8_lossy(&output.stdout)).context("nft shows no counter")
 }
 
 fn packets(listing: &str) -> Option<u64> {
@@ -118,8 +152,8 @@ fn packets(listing: &str) -> Option<u64> {
     words.next()?.parse().ok()
 }
 
-fn nft(cluster: &Cluster, host: &str, rules: &str) -> Result<()> {
-    let netns = cluster.netns(host);
+fn nft(cluster: &Cluster, rules: &str) -> Result<()> {
+    let netns = cluster.netns(FABRIC);
     let mut child = Command::new("ip")
         .args(["netns", "exec", &netns, "nft", "-f", "-"])
         .stdin(Stdio::piped())
@@ -131,7 +165,11 @@ fn nft(cluster: &Cluster, host: &str, rules: &str) -> Result<()> {
         .context("cannot run `ip`: install iproute2 (`apt-get install iproute2`)")?;
     child.stdin.take().context("a pipe was asked for")?.write_all(rules.as_bytes())?;
     let output = child.wait_with_output()?;
-    ensure!(output.status.success(), "nft on {host}: {}", String::from_utf8_lossy(&output.stderr).trim());
+    ensure!(
+        output.status.success(),
+        "nft cannot filter on the bridge, for which the kernel needs CONFIG_NF_TABLES_BRIDGE: {}",
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
     Ok(())
 }
 
@@ -139,28 +177,25 @@ fn nft(cluster: &Cluster, host: &str, rules: &str) -> Result<()> {
 mod tests {
     use super::*;
 
-    fn cluster() -> Cluster {
-        Cluster::plan("/tmp/a".into(), 7, 40_000, 3, 1, false)
+    fn rules(lost: Lost, pick: u64, unhealed: &[Undo]) -> String {
+        let cluster = Cluster::plan("/tmp/a".into(), 7, 40_000, 3, 1, false);
+        let filter = Filter::of(&cluster, Action::Filter(lost), &["m2".into()], pick, unhealed).unwrap();
+        filter.rules(&filter.links, Duration::from_secs(3)).replace('"', "")
     }
 
     #[test]
-    fn whom_a_host_loses_includes_this_machine_and_never_itself() {
-        let address = |last| Ipv4Addr::new(10, 213, 7, last);
-        let all = others(&cluster(), "m2", Lost::All, 0);
-        assert_eq!(all, [address(11), address(13), address(101), address(1)]);
-        assert_eq!(others(&cluster(), "m2", Lost::WithOneMaster, 4), [address(11)]);
-        assert_eq!(others(&cluster(), "m2", Lost::WithOneMaster, 5), [address(13)]);
+    fn rules_expire_and_name_the_ports_of_all_others_in_the_direction_that_was_asked_for() {
+        let incoming = "timeout 33s; elements = { p-m1 . p-m2, p-m3 . p-m2, p-w1 . p-m2, root . p-m2 }";
+        assert!(rules(Lost::Incoming, 0, &[]).contains(incoming));
+        assert!(rules(Lost::All, 0, &[]).contains("root . p-m2, p-m2 . root"));
+        assert!(rules(Lost::Some(20), 0, &[]).contains("numgen random mod 100 < 20 iifname"));
     }
 
     #[test]
-    fn rules_expire_and_drop_in_the_directions_that_were_asked_for() {
-        let rules = |lost| rules(lost, &[Ipv4Addr::LOCALHOST], Duration::from_secs(3));
-        assert!(rules(Lost::All).contains("127.0.0.1 timeout 33s"));
-        assert!(rules(Lost::All).contains("prerouting") && rules(Lost::All).contains("postrouting"));
-        assert!(!rules(Lost::Incoming).contains("postrouting"));
-        assert!(!rules(Lost::Outgoing).contains("prerouting") && rules(Lost::Outgoing).contains("postrouting"));
-        assert!(rules(Lost::ApiRequests).contains("tcp dport 6443 counter"));
-        assert!(rules(Lost::Some(20)).contains("numgen random mod 100 < 20 counter"));
+    fn a_partial_partition_takes_one_master_that_is_not_cut_off_already() {
+        assert!(rules(Lost::WithOneMaster, 4, &[]).contains("{ p-m1 . p-m2, p-m2 . p-m1 }"));
+        assert!(rules(Lost::WithOneMaster, 5, &[]).contains("{ p-m3 . p-m2, p-m2 . p-m3 }"));
+        assert!(rules(Lost::WithOneMaster, 4, &[Undo::Unfilter("m1".into())]).contains("{ p-m3 . p-m2, p-m2 . p-m3 }"));
     }
 
     #[test]

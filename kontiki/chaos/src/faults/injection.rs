@@ -8,7 +8,7 @@ use kontiki_access::{
     etcd::Access,
 };
 use kontiki_host::process::Process;
-use kontiki_local_cluster::{network::FABRIC, power::RunDir};
+use kontiki_local_cluster::power::RunDir;
 use nix::sys::signal::Signal;
 use proto::etcdserverpb::{MoveLeaderRequest, maintenance_client::MaintenanceClient};
 use tokio::{
@@ -20,10 +20,10 @@ use super::{
     Action, Fault, Target,
     cgroup::{self, Short},
     clock::{self, Moved, Seen},
-    cuts::{Cut, End},
-    datagrams::{self, Delivery},
+    datagrams::Flows,
     descriptors::{self, Crowd},
-    filter, flushes, link, machines, power, process,
+    filter::{self, Filter},
+    flushes, link, machines, power, process,
     record::{self, Undo},
     steering,
 };
@@ -60,8 +60,8 @@ struct Before {
     groups: Vec<PathBuf>,
     /// How many flushes of the log had taken long.
     long_flushes: u64,
-    /// What the links of a cut delivered.
-    deliveries: Vec<Delivery>,
+    /// The links that a filter will hit, and what they delivered.
+    filter: Option<(Filter, Flows)>,
     /// A client that could not be made to prefer the victim of a cut.
     elsewhere: Option<String>,
 }
@@ -99,9 +99,13 @@ impl Injection {
 
     async fn look(&self, cluster: &Cluster) -> Result<Before> {
         let mut before = Before::default();
+        let unhealed = record::load(cluster)?;
+        if let Some(filter) = Filter::of(cluster, self.fault.action, &self.hosts, self.pick, &unhealed) {
+            let flows = block_in_place(|| Flows::open(cluster, &filter, !unhealed.is_empty()))?;
+            before.filter = Some((filter, flows));
+        }
         match self.fault.action {
-            Action::Cut(cut) => {
-                before.deliveries = self.deliveries(cluster, cut)?;
+            Action::Cut(_) => {
                 if let (Target::EachMaster, [victim]) = (self.fault.target, self.hosts.as_slice()) {
                     before.elsewhere = steering::steer(cluster, known(cluster, victim)?).await?.err();
                 }
@@ -136,8 +140,7 @@ impl Injection {
                 ending.map(|(host, process)| Undo::Restart(host.clone(), role(), *process)).collect()
             }
             Action::Pause => self.processes.iter().map(|process| Undo::Continue(*process)).collect(),
-            Action::Filter(_) | Action::Cut(_) => hosts(Undo::Unfilter),
-            Action::Isolate | Action::Busy => vec![Undo::Unfilter(FABRIC.to_owned())],
+            Action::Filter(_) | Action::Cut(_) | Action::Isolate | Action::Busy => hosts(Undo::Unfilter),
             Action::Flap => hosts(Undo::PlugIn),
             Action::Slow => hosts(Undo::Unslow),
             Action::Clock(_) => hosts(Undo::SetClock),
@@ -170,15 +173,9 @@ impl Injection {
             Action::Stop => self.signal_all(Signal::SIGTERM).await,
             Action::PowerOff => self.power_off(cluster).await,
             Action::Pause => self.signal_all(Signal::SIGSTOP).await,
-            Action::Filter(lost) => self.hosts.iter().try_for_each(|host| {
-                filter::add(cluster, host, lost, &filter::others(cluster, host, lost, self.pick), self.lasts)
-            }),
-            Action::Cut(cut) => self.hosts.iter().try_for_each(|host| {
-                let others: Vec<_> = cut.from.ends(cluster, host).iter().map(|end| end.address).collect();
-                filter::add(cluster, host, cut.direction.lost(), &others, self.lasts)
-            }),
-            Action::Isolate => filter::add_between(cluster, &self.hosts, 100, self.lasts),
-            Action::Busy => filter::add_between(cluster, &self.hosts, machines::LOSS_PERCENT, self.lasts),
+            Action::Filter(_) | Action::Cut(_) | Action::Isolate | Action::Busy => {
+                self.filter()?.0.add(cluster, self.lasts)
+            }
             Action::Flap => self.hosts.iter().try_for_each(|host| link::set(cluster, host, false)),
             Action::Slow => self.hosts.iter().try_for_each(|host| link::slow(cluster, host)),
             Action::Transfer => self.transfer(cluster, access).await,
@@ -316,9 +313,7 @@ impl Injection {
                 ensure!(self.processes.iter().all(process::is_stopped), "a process was not stopped");
                 Ok(format!("{} was paused", listed(&self.processes)))
             }
-            Action::Filter(_) => count("packets dropped", self.sum(|host| filter::dropped(cluster, host))?),
-            Action::Isolate | Action::Busy => count("packets dropped", filter::dropped(cluster, FABRIC)?),
-            Action::Cut(cut) => self.proof_of_cut(cluster, cut),
+            Action::Filter(_) | Action::Cut(_) | Action::Isolate | Action::Busy => self.proof_of_filter(cluster),
             Action::Slow => count("packets held back", self.sum(|host| link::held_back(cluster, host))?),
             Action::Flap => {
                 let changes = self.sum(|host| link::changes(cluster, host))?;
@@ -345,26 +340,25 @@ impl Injection {
         }
     }
 
-    fn proof_of_cut(&self, cluster: &Cluster, cut: Cut) -> Result<String> {
+    fn proof_of_filter(&self, cluster: &Cluster) -> Result<String> {
         if let Some(elsewhere) = &self.before.elsewhere {
             bail!("{elsewhere}");
         }
-        datagrams::check(cut.direction, &self.before.deliveries, &self.deliveries(cluster, cut)?)?;
+        // A cut never has another fault beside it, so nothing else may be lost.
+        let ((filter, flows), is_cut) = (self.filter()?, self.fault.cut().is_some());
+        let lost = block_in_place(|| flows.proof(is_cut))?;
         let dropped = count("packets dropped", self.sum(|host| filter::dropped(cluster, host))?)?;
-        Ok(if self.fault.target == Target::EachMaster {
-            format!("all clients preferred it; {dropped}")
-        } else {
-            dropped
+        Ok(match filter.links.as_slice() {
+            _ if is_cut && self.fault.target == Target::EachMaster => {
+                format!("all clients preferred it; {dropped}; {lost}")
+            }
+            [(_, other)] => format!("{dropped} on the link to {}; {lost}", other.name()),
+            _ => format!("{dropped}; {lost}"),
         })
     }
 
-    fn deliveries(&self, cluster: &Cluster, cut: Cut) -> Result<Vec<Delivery>> {
-        let mut links = Vec::new();
-        for host in &self.hosts {
-            let victim = End::of(known(cluster, host)?);
-            links.extend(cut.from.ends(cluster, host).into_iter().map(|other| (victim.clone(), other)));
-        }
-        block_in_place(|| datagrams::exchange(cluster, &links))
+    fn filter(&self) -> Result<&(Filter, Flows)> {
+        self.before.filter.as_ref().context("the fault has no filter")
     }
 
     fn sum(&self, of: impl Fn(&str) -> Result<u64>) -> Result<u64> {

@@ -16,9 +16,8 @@ use kontiki_host::process::Process;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Lost,
-    cuts::Group,
-    filter::{self, API_PORT},
+    cuts::{Direction, Group},
+    filter::{API_PORT, Filter, Packets},
     process,
     record::{self, Undo},
 };
@@ -42,18 +41,15 @@ type Connections = BTreeMap<Ipv4Addr, usize>;
 /// Moves all clients to `victim`. The outer error is a failure of the harness; the inner one names a client that did not move.
 pub(crate) async fn steer(cluster: &Cluster, victim: &Host) -> Result<Result<(), String>> {
     let clients = clients(cluster)?;
-    let others: Vec<&Host> = cluster.masters().filter(|host| host.name != victim.name).collect();
-    let groups = [Group::Clients, Group::Nodes].into_iter();
-    let sources: Vec<Ipv4Addr> =
-        groups.flat_map(|group| group.ends(cluster, &victim.name)).map(|end| end.address).collect();
-    let undo: Vec<Undo> = others.iter().map(|host| Undo::Unfilter(host.name.clone())).collect();
+    let others: Vec<String> =
+        cluster.masters().map(|host| host.name.clone()).filter(|name| *name != victim.name).collect();
+    let filter = Filter::new(cluster, &others, &[Group::Clients, Group::Nodes], Direction::In, Packets::ApiRequests);
+    let undo: Vec<Undo> = others.iter().cloned().map(Undo::Unfilter).collect();
     let prefers = |connections: &Connections| prefers(connections, victim.address);
     let mut elsewhere = None;
     for _ in 0..ATTEMPTS {
         record::add(cluster, &undo)?;
-        for other in &others {
-            filter::add(cluster, &other.name, Lost::ApiRequests, &sources, LEAVE_TIMEOUT)?;
-        }
+        filter.add(cluster, LEAVE_TIMEOUT)?;
         wait_for(&clients, LEAVE_TIMEOUT, |connections| connections.len() == 1 && prefers(connections)).await?;
         record::heal_one(cluster, &undo)?;
         // A client that does not find the others again is for the oracles to notice.

@@ -7,7 +7,8 @@ use kontiki_host::process::Process;
 use kontiki_local_cluster::down::in_pods_of;
 use parking_lot::Mutex;
 
-use super::manifests::{Role, VARIABLE};
+use super::manifests::Role;
+use crate::faults::POD_VARIABLE;
 
 /// One run of a container.
 #[derive(Clone, Debug)]
@@ -90,7 +91,9 @@ impl Census {
             return Some(Role::Proxy);
         }
         let variables = (line.first()? == "/demo").then(|| words(process, "environ"))?;
-        Role::OWN.into_iter().find(|role| variables.contains(&format!("{VARIABLE}={}/{}", self.namespace, role.name())))
+        Role::OWN
+            .into_iter()
+            .find(|role| variables.contains(&format!("{POD_VARIABLE}={}/{}", self.namespace, role.name())))
     }
 }
 

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
+use crate::faults::POD_VARIABLE;
+
 /// The label of their pods; its value is the workload's name.
 pub(super) const LABEL: &str = "kontiki-chaos-application";
-/// The variable by which a process is recognised on its host: `<namespace>/<workload>`.
-pub(super) const VARIABLE: &str = "KONTIKI_CHAOS";
 /// What the names of all objects begin with.
 pub(super) const PREFIX: &str = "app-";
 pub(super) const HOST: &str = "applications.chaos.test";
@@ -118,7 +118,7 @@ fn workload(namespace: &str, kind: &str, role: Role, args: &[&str]) -> Value {
         // Without a request a pod has the least CPU weight, and a busy machine would look like an outage.
         "resources": { "requests": { "cpu": "100m" } },
         "env": [
-            { "name": VARIABLE, "value": format!("{namespace}/{}", role.name()) },
+            { "name": POD_VARIABLE, "value": format!("{namespace}/{}", role.name()) },
             { "name": "SECRET", "valueFrom": { "secretKeyRef": source } },
             { "name": "SETTING", "valueFrom": { "configMapKeyRef": source } },
             { "name": "DEMO_VERSION", "value": "$(SECRET)+$(SETTING)" },
