@@ -56,6 +56,9 @@ fn faults_reach_installed_machines_through_ssh_and_end_by_themselves() {
     let is_whole = || eventually(m1, "test $(kontiki store status | grep -c follower) = 2");
     is_whole();
     mistakes_and_a_no_change_nothing(m1, m2);
+    a_cut_separates_pods_even_at_the_port_of_ssh(m1, m2);
+    a_cut_that_drops_nothing_fails(m1, m2);
+    is_whole();
 
     let pids = || ["server", "agent"].map(|role| m2.pid(role));
     let reach = "curl --silent --insecure --max-time 2 https://10.0.0.2:6443/livez";
@@ -84,6 +87,34 @@ fn faults_reach_installed_machines_through_ssh_and_end_by_themselves() {
     is_whole();
     let said = m1.ok(&at_terminal("y", "pause leader --for 2s --kubeconfig /root/.kube/config"));
     assert!(said.contains(" is back.") && !said.contains("no quorum"), "{said}");
+}
+
+fn a_cut_separates_pods_even_at_the_port_of_ssh(m1: &Host, m2: &Host) {
+    for node in ["m1", "m2"] {
+        let spec = serde_json::json!({ "spec": { "nodeName": node } });
+        eventually(m1, &format!("kubectl run {node} --image=kontiki.io/demo:1 --overrides='{spec}'"));
+    }
+    m1.ok("kubectl wait pod m1 m2 --for=condition=Ready --timeout=90s");
+    let in_pod = "nsenter --net --target $(pgrep --oldest --full ^/demo)";
+    let redirect = "chain in { type nat hook prerouting priority -100; tcp dport 22 redirect to 8080; }";
+    m2.ok(&format!("{in_pod} nft 'table ip test {{ {redirect}; }}'"));
+    let address = m1.ok("kubectl get pod m2 -o jsonpath={.status.podIP}");
+    let requests = [22, 8080].map(|port| format!("{in_pod} curl --silent --max-time 1 http://{address}:{port}/"));
+    requests.iter().for_each(|request| eventually(m1, request));
+    let command = begin(m1, "cut m2 --for 1h");
+    assert_eq!(requests.map(|request| m1.run(&request).success), [false; 2]);
+    m1.ok(&format!("kill -TERM {command}"));
+    eventually(m1, "cat said; grep -q 'm2 is back' said");
+}
+
+/// An earlier filter leaves it nothing to drop.
+fn a_cut_that_drops_nothing_fails(m1: &Host, m2: &Host) {
+    let chains = [("prerouting", "dport"), ("postrouting", "sport")].map(|(hook, port)| {
+        format!("chain {hook} {{ type filter hook {hook} priority -400; tcp {port} 2222 accept; drop; }};")
+    });
+    m2.ok(&format!("nft 'table inet planted {{ {} }}'", chains.concat()));
+    refused(&m1.run(&format!("kontiki chaos cut m2 --for 1s --yes {VIA}")), 1, "the cut dropped no packet");
+    assert!(!m2.ok("nft delete table inet planted; nft list tables").contains("kontiki_chaos"));
 }
 
 /// The signal comes while the command hangs after its first login, and while its first login is held back.

@@ -94,6 +94,7 @@ hold() {
 	if [ "$1" = cut ]; then
 		echo "nft 'add table inet kontiki_chaos; delete table inet kontiki_chaos'" >"$dir/undo"
 		nft -f "$dir/rules"
+		await_drop
 	else
 		signal_services "$1"
 	fi
@@ -103,6 +104,18 @@ hold() {
 	while [ "$now" -lt $deadline ] && [ ! -e "$dir/cancelled" ]; do
 		sleep 0.2
 		read_clock
+	done
+}
+
+# A machine of a cluster talks to the others every few seconds, so a cut that drops nothing has missed them.
+await_drop() {
+	read_clock
+	deadline=$((now + 1000))
+	until nft list table inet kontiki_chaos | grep -q 'packets [1-9]'; do
+		read_clock
+		[ "$now" -lt $deadline ] ||
+			fail "the cut dropped no packet in 10 s: check the other machines' addresses with \`kubectl get nodes -o wide\`"
+		sleep 0.1
 	done
 }
 

@@ -104,7 +104,7 @@ impl Inventory {
     }
 
     /// The nftables rules that cut a machine from the others and their pods. The kernel forgets the addresses by itself. The
-    /// operator may be on one of those machines, so the ports that the script puts into `$ssh` stay open.
+    /// operator may be on one of those machines, so the ports that the script puts into `$ssh` stay open, but not those of pods.
     pub(super) fn cut_rules(&self, victim: &Victim, seconds: u64) -> Result<String, Usage> {
         let peers = || self.machines.values().filter(|machine| machine.addresses.first() != Some(&victim.address));
         let hosts = peers().flat_map(|peer| &peer.addresses).map(|address| (*address, address.to_string()));
@@ -126,11 +126,13 @@ impl Inventory {
         for (hook, link, port, peer) in
             [("prerouting", "iif", "dport", "saddr"), ("postrouting", "oif", "sport", "daddr")]
         {
+            let drop = format!("ip {peer} @peers4 counter drop; ip6 {peer} @peers6 counter drop;");
             rules.push(format!(
                 "chain {hook} {{ type filter hook {hook} priority -300; {link} lo accept; \
                  tcp {port} $ssh accept; icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} accept; \
-                 ip {peer} @peers4 drop; ip6 {peer} @peers6 drop; }}"
+                 {drop} }}"
             ));
+            rules.push(format!("chain forward_{peer} {{ type filter hook forward priority -300; {drop} }}"));
         }
         Ok(rules.join("\n") + "\n}")
     }
