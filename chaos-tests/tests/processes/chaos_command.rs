@@ -127,8 +127,18 @@ fn only_valid_commands_inject_faults() {
 
 fn mistakes_are_told_with_their_fix_and_nothing_is_injected(cluster: &Cluster) {
     let nowhere = tempfile::tempdir().expect("a folder");
-    let said = run(Command::new(program()).args(["chaos", "run", "--dir"]).arg(nowhere.path()));
-    refused(&said, 1, "start one with `kontiki up`");
+    let mut command = Command::new(program());
+    command.args(["chaos", "run", "--dir"]).arg(nowhere.path());
+    let reports = ["junit", "summary", "report"].map(|flag| {
+        let file = nowhere.path().join(flag);
+        fs::write(&file, "All promises kept").expect("an earlier report");
+        command.arg(format!("--{flag}")).arg(&file);
+        file
+    });
+    refused(&run(&mut command), 1, "start one with `kontiki up`");
+    for report in reports.map(|file| fs::read_to_string(file).expect("a report")) {
+        assert!(report.contains("there is no cluster") && !report.contains("All promises kept"), "{report}");
+    }
 
     let pids = || cluster.masters().iter().map(|(master, _)| cluster.pid(master, "server")).collect::<Vec<_>>();
     let before = pids();
@@ -157,8 +167,27 @@ fn mistakes_are_told_with_their_fix_and_nothing_is_injected(cluster: &Cluster) {
 }
 
 #[test]
-fn a_probe_that_fails_under_a_fault_breaks_the_verdict_by_name() {
-    let cluster = Cluster::up(program(), &["--workers", "0"]);
+fn a_failed_check_and_a_partition_that_spares_pods_break_the_verdict() {
+    let cluster = Cluster::up(program(), &[]);
+    a_probe_and_a_final_check_that_fail_are_named(&cluster);
+    a_partition_counts_only_if_it_separates_pods(&cluster);
+}
+
+fn a_partition_counts_only_if_it_separates_pods(cluster: &Cluster) {
+    let flags = ["run", "--seed", "1", "--for", "3100ms", "--interval", "100ms", "--faults", "partition-worker"];
+    let said = run(cluster.chaos(&flags).args(["--max-app-outage", "30s"]));
+    assert!(said.success && said.out.contains("lost between hosts and between pods"), "{}", said.all());
+
+    let nft = format!("ip netns exec kontiki-{}-fabric nft", cluster.tag());
+    let rule = "between ip saddr 10.244.0.0/16 ip daddr 10.244.0.0/16 accept";
+    let spare_pods = |host| format!("{nft} insert rule bridge kontiki_chaos_{host} {rule}");
+    let leak = format!("until {} || {}; do sleep 0.05; done", spare_pods("w1"), spare_pods("w2"));
+    let said = run(cluster.chaos(&flags).args(["--workload", &leak]));
+    assert!(!said.success && said.out.contains("had no effect: packets from a pod on w"), "{}", said.all());
+    is_whole(cluster);
+}
+
+fn a_probe_and_a_final_check_that_fail_are_named(cluster: &Cluster) {
     let marker = cluster.dir().join("was-hurt");
     // It holds until the first process of a master is gone, and never again.
     let pids: Vec<String> = cluster.masters().iter().map(|(m, _)| cluster.pid(m, "server").to_string()).collect();
@@ -166,12 +195,14 @@ fn a_probe_that_fails_under_a_fault_breaks_the_verdict_by_name() {
 
     let said = run(cluster
         .chaos(&["run", "--seed", "1", "--for", "5s", "--interval", "1s", "--faults", "kill-follower"])
+        .args(["--workload", "trap 'echo 7 writes were lost; exit 1' TERM; sleep 600 & wait"])
         .args(["--max-outage", "500ms", "--probe", &format!("liar={liar}")]));
 
     assert!(!said.success, "{}", said.all());
     assert!(said.out.contains("BROKEN: writes and probes go on soon: the probe liar failed"), "{}", said.all());
     assert!(said.out.contains("0 of "), "the rest is judged as well:\n{}", said.all());
-    is_whole(&cluster);
+    assert!(said.out.contains("runs on: exit status: 1 after SIGTERM: 7 writes were lost"), "{}", said.all());
+    is_whole(cluster);
 }
 
 fn faults_by_hand_stay_until_they_are_healed(cluster: &Cluster) {
@@ -203,8 +234,12 @@ fn a_run_is_healed_however_it_is_stopped() {
 /// Its guard heals what a killed run left; where that is killed too, `kontiki chaos heal` does.
 fn a_run_that_was_killed_is_healed(cluster: &Cluster) {
     for with_guard in [true, false] {
+        let junit = cluster.dir().join("junit.xml");
+        fs::write(&junit, "failures=\"0\"").expect("an earlier report");
         let mut chaos = cluster
             .chaos(&["run", "--faults", "partition-leader,pause-leader", "--for", "120s", "--interval", "100ms"])
+            .arg("--junit")
+            .arg(&junit)
             .stdout(std::process::Stdio::null())
             .spawn()
             .expect("it starts");
@@ -216,6 +251,7 @@ fn a_run_that_was_killed_is_healed(cluster: &Cluster) {
         }
         chaos.kill().expect("it is killed");
         chaos.wait().expect("it has ended");
+        assert!(fs::read_to_string(junit).expect("a report").contains("failures=\"1\""));
         if with_guard {
             eventually_blocking(TIMEOUT, || if record.exists() { Err("the guard has not healed") } else { Ok(()) });
         } else {

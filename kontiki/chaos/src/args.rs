@@ -115,13 +115,13 @@ pub(crate) struct RunArgs {
     /// Check this every 200 ms: name=http://..., name=COMMAND, or name@HOST=... from a host's network; repeatable
     #[arg(long, value_name = "NAME=WHAT")]
     pub(crate) probe: Vec<String>,
-    /// Run this shell command during the faults; it must not fail
+    /// Run this shell command during the faults; it must not fail, nor may a final check that it makes at SIGTERM
     #[arg(long, value_name = "COMMAND")]
     pub(crate) workload: Option<String>,
     /// The longest time that a writer may wait for an acknowledgement
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     pub(crate) max_gap: Duration,
-    /// The longest time that a probe may fail continuously
+    /// The longest time that a probe may fail or stall
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) max_outage: Duration,
     /// The longest outage of the run's Services, its Ingress and cluster DNS when a host fails, and when it returns

@@ -4,7 +4,7 @@ use self::evidence::Evidence;
 
 mod acknowledged_writes;
 pub(crate) mod applications;
-mod bounded_outages;
+pub(crate) mod bounded_outages;
 mod equal_state;
 pub(crate) mod evidence;
 pub(crate) mod faults_took_effect;
@@ -36,6 +36,8 @@ pub(crate) struct Finding {
 
 /// The promise whose figures the terminal shows even when it is kept.
 pub(crate) const OUTSIDE_TRAFFIC: &str = "requests from outside succeed, within 1 s of a power cut too";
+/// The promise that a run without a verdict has broken.
+pub(crate) const RUN_COMPLETED: &str = "the run was made to its end";
 
 type Check = fn(&Evidence) -> Result<String, String>;
 
@@ -69,7 +71,7 @@ const ALL: &[(&str, Check)] = &[
     ("the user's workload runs on", users_workload::check),
     ("every fault took effect", faults_took_effect::check),
     ("the cluster recovers from every fault", recovery::check),
-    ("the run was made to its end", run_completed::check),
+    (RUN_COMPLETED, run_completed::check),
 ];
 
 /// Asks all of them.

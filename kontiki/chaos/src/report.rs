@@ -1,10 +1,13 @@
 //! The reports of a run: a verdict line, JUnit XML, a Markdown summary and an HTML page.
 
-use std::{path::Path, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
 
-use crate::oracles::{Finding, evidence::Evidence};
+use crate::{
+    args::RunArgs,
+    oracles::{Finding, evidence::Evidence},
+};
 
 mod chart;
 mod gaps;
@@ -41,24 +44,27 @@ impl Report<'_> {
         verdict::lines(self)
     }
 
-    /// Writes the JUnit file.
-    pub(crate) fn write_junit(&self, path: &Path) -> Result<()> {
-        write(path, &junit::file(self))
-    }
-
-    /// Writes the summary.
-    pub(crate) fn write_summary(&self, path: &Path) -> Result<()> {
-        write(path, &markdown::page(self))
-    }
-
-    /// Writes the page.
-    pub(crate) fn write_html(&self, path: &Path) -> Result<()> {
-        write(path, &html::page(self))
+    /// Writes the reports that were asked for.
+    pub(crate) fn write(&self, args: &RunArgs) -> Result<()> {
+        write(args, |_| true, [&|| junit::file(self), &|| markdown::page(self), &|| html::page(self)])
     }
 }
 
-fn write(path: &Path, text: &str) -> Result<()> {
-    std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+/// Replaces the reports by failed ones that say why there is no verdict. Pipes and terminals cannot be rewritten, and get nothing.
+pub(crate) fn write_unfinished(args: &RunArgs, why: &str) -> Result<()> {
+    let is_no_stream = |path: &Path| !path.exists() || path.is_file() || path.is_dir();
+    write(args, is_no_stream, [&|| junit::unfinished(why), &|| markdown::unfinished(why), &|| html::unfinished(why)])
+}
+
+/// A file that cannot be written does not keep the others from being replaced.
+fn write(args: &RunArgs, is_wanted: impl Fn(&Path) -> bool, texts: [&dyn Fn() -> String; 3]) -> Result<()> {
+    let mut outcome = Ok(());
+    for (path, text) in [&args.junit, &args.summary, &args.report].into_iter().zip(texts) {
+        let Some(path) = path.as_deref().filter(|path| is_wanted(path)) else { continue };
+        let hint = || format!("cannot write {}: name a file in a folder that exists", path.display());
+        outcome = outcome.and(fs::write(path, text()).with_context(hint));
+    }
+    outcome
 }
 
 /// The tables that only some runs have, with their titles. The first row is the heading, and a run without one has no rows.

@@ -32,7 +32,7 @@ use crate::{
         self,
         evidence::{API_WRITER, Evidence, Injected, Written, rebooted},
     },
-    report::Report,
+    report::{Report, write_unfinished},
     usage::cluster,
 };
 
@@ -50,13 +50,24 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// Runs; true when every promise was kept.
 pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
+    // A run that is killed must not leave the reports of an earlier one.
+    write_unfinished(args, "the run is still under way, or was killed")?;
+    let outcome = attempt(args, say).await;
+    if let Err(error) = &outcome
+        && let Err(unwritten) = write_unfinished(args, &format!("{error:#}"))
+    {
+        say(&format!("{unwritten:#}"));
+    }
+    outcome
+}
+
+async fn attempt(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
     // Mistakes on the command line are told even where there is no cluster.
     let known = Cluster::load(&args.folder.dir)?;
     let plan = Plan::read(args, known.as_ref(), Fault::machine_lacks, || u64::from(rand::random::<u32>()))?;
     let cluster = cluster(&args.folder.dir)?;
     preflight::programs(&plan.faults())?;
     let program = upgrade::program(args.upgrade_to.as_deref()).await?;
-    preflight::writable(args.junit.iter().chain(&args.summary).chain(&args.report))?;
     let held = preflight::take(&cluster, say)?;
     let began = jiff::Timestamp::now();
     // A killed run's namespace may still be on its way out: a run that follows at once needs another name.
@@ -195,7 +206,7 @@ impl Clients {
             sleep(PAUSE).await;
         }
         let machines = self.machines.map(Machines::finish);
-        let operations = self.registers.finish().await;
+        let operations = self.registers.finish().await.context("a client of the registers failed")?;
         let traffic = OptionFuture::from(self.traffic.map(Traffic::finish)).await.transpose()?.unwrap_or_default();
         let applications = OptionFuture::from(self.applications.map(Applications::finish)).await;
         let Self { watchers, etcd, api, service, probers, workload, .. } = self;
@@ -294,15 +305,7 @@ fn report(
         began,
         cluster: format!("{masters} masters{with_pods}, {workers} workers"),
     };
-    if let Some(path) = &args.junit {
-        report.write_junit(path)?;
-    }
-    if let Some(path) = &args.summary {
-        report.write_summary(path)?;
-    }
-    if let Some(path) = &args.report {
-        report.write_html(path)?;
-    }
+    let written = report.write(args);
     report.lines().iter().for_each(|line| say(line));
-    Ok(report.passed())
+    written.map(|()| report.passed())
 }

@@ -34,6 +34,8 @@ const PERIOD: Duration = Duration::from_millis(200);
 /// A look that takes longer has failed. A command starts a program first, which takes its time on a crowded machine.
 const URL_TIMEOUT: Duration = Duration::from_secs(2);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+/// A success that takes longer than this is shown as an outage, even if the limit allows it.
+const STALL: Duration = Duration::from_secs(1);
 /// Between two looks at a command that runs.
 const POLL: Duration = Duration::from_millis(5);
 
@@ -72,7 +74,7 @@ pub(crate) struct Probed {
     pub(crate) samples: Vec<Sample>,
 }
 
-/// A time in which every look failed.
+/// A time without a success.
 #[derive(Clone, Debug)]
 pub(crate) struct Outage {
     pub(crate) from: Instant,
@@ -192,36 +194,25 @@ impl Prober {
     pub(crate) fn finish(self) -> Probed {
         self.stop.store(true, Ordering::Relaxed);
         if self.thread.join().is_err() {
-            tracing::error!(probe = self.name, "a probe's thread panicked");
+            let failure = Some("its thread panicked".to_owned());
+            self.samples.lock().push(Sample { began: Instant::now(), took: Duration::ZERO, failure });
         }
         Probed { name: self.name, samples: std::mem::take(&mut self.samples.lock()) }
     }
 }
 
 impl Probed {
-    /// All outages: from the first failed look to the next one that succeeded, or to the end.
-    pub(crate) fn outages(&self) -> Vec<Outage> {
-        let mut outages: Vec<Outage> = Vec::new();
-        let mut failing = false;
-        for sample in &self.samples {
-            match (&sample.failure, failing) {
-                (Some(reason), false) => {
-                    outages.push(Outage { from: sample.began, lasted: sample.took, reason: reason.clone() });
-                    failing = true;
-                }
-                (Some(_), true) => {
-                    if let Some(outage) = outages.last_mut() {
-                        outage.lasted = (sample.began + sample.took).duration_since(outage.from);
-                    }
-                }
-                (None, true) => {
-                    if let Some(outage) = outages.last_mut() {
-                        outage.lasted = sample.began.duration_since(outage.from);
-                    }
-                    failing = false;
-                }
-                (None, false) => {}
-            }
+    /// All outages. One lasts from when a look was due until the next success has ended, or until the last look has. Without a failed
+    /// look, that time counts if it exceeds `limit` or [`STALL`].
+    pub(crate) fn outages(&self, limit: Duration) -> Vec<Outage> {
+        let (mut outages, mut due) = (Vec::new(), None::<Instant>);
+        for looks in self.samples.split_inclusive(|sample| sample.failure.is_none()) {
+            let (first, last) = (&looks[0], &looks[looks.len() - 1]);
+            let (from, ended) = (due.map_or(first.began, |due| due.min(first.began)), last.began + last.took);
+            let lasted = ended.duration_since(from);
+            let reason = first.failure.clone().or_else(|| (lasted > limit.min(STALL)).then(|| "it stalled".to_owned()));
+            outages.extend(reason.map(|reason| Outage { from, lasted, reason }));
+            due = Some(ended + PERIOD);
         }
         outages
     }
@@ -280,7 +271,9 @@ fn run(command: &str, kubeconfig: &PathBuf) -> Result<()> {
             }
             let mut said = Vec::new();
             if let Some(stderr) = &mut child.stderr {
-                stderr.take(2000).read_to_end(&mut said)?;
+                // Not to the pipe's end, which a process in the background could keep from coming.
+                let written = rustix::io::ioctl_fionread(&*stderr)?;
+                stderr.take(written.min(2000)).read_to_end(&mut said)?;
             }
             let said = String::from_utf8_lossy(&said);
             return Err(anyhow!("{status}: {}", said.lines().last().unwrap_or_default()));
@@ -357,8 +350,15 @@ mod tests {
         };
         let samples = [(0, false), (200, true), (400, true), (600, false), (800, true)];
         let samples = samples.map(|(millis, failed)| sample(millis, failed)).to_vec();
-        let outages = Probed { name: "web".into(), samples }.outages();
+        let outages = Probed { name: "web".into(), samples }.outages(STALL);
         let lasted: Vec<u128> = outages.iter().map(|outage| outage.lasted.as_millis()).collect();
-        assert_eq!(lasted, [400, 10]);
+        assert_eq!(lasted, [410, 10]);
+    }
+
+    #[test]
+    fn a_failed_command_is_reported_while_its_background_process_runs() {
+        let failure = run("sleep 60 & echo $! >&2; false", &PathBuf::new()).unwrap_err().to_string();
+        let pid = failure.rsplit(' ').next().unwrap().parse().unwrap();
+        kontiki_host::process::Process::find(pid).expect("it still runs").signal(Signal::SIGKILL).unwrap();
     }
 }

@@ -20,7 +20,7 @@ use proto::etcdserverpb::{
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::{
-    task::JoinSet,
+    task::{JoinError, JoinSet},
     time::{MissedTickBehavior, interval, timeout},
 };
 use tokio_util::sync::CancellationToken;
@@ -75,10 +75,10 @@ impl Registers {
     }
 
     /// Ends them and gives what they did.
-    pub(crate) async fn finish(mut self) -> Vec<Operation> {
+    pub(crate) async fn finish(mut self) -> Result<Vec<Operation>, JoinError> {
         self.stop.cancel();
-        while self.clients.join_next().await.is_some() {}
-        std::mem::take(&mut self.operations.lock())
+        while self.clients.join_next().await.transpose()?.is_some() {}
+        Ok(std::mem::take(&mut self.operations.lock()))
     }
 }
 

@@ -1,8 +1,11 @@
 //! The user's `--workload` command, which runs during the faults.
+//!
+//! At the end its process group gets SIGTERM, and may make a final check. A shell dies of that signal at once, so this process adopts
+//! the shell's children to learn how they end.
 
 use std::{
-    fs::File,
-    os::unix::process::CommandExt as _,
+    fs::{self, File},
+    os::unix::process::{CommandExt as _, ExitStatusExt as _},
     path::PathBuf,
     process::{Child, Command, ExitStatus, Stdio},
     time::{Duration, Instant},
@@ -10,16 +13,22 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use kontiki_access::cluster::Cluster;
+use kontiki_host::process::Process;
 use nix::{
     errno::Errno,
-    sys::signal::{Signal, killpg},
-    unistd::Pid,
+    sys::{
+        prctl::set_child_subreaper,
+        signal::{Signal, killpg},
+    },
+    unistd::{Pid, getpgid},
 };
+use rustix::process::{WaitOptions, waitpgid};
 
-use crate::faults::record;
+use crate::faults::{process::is_stopped, record};
 
 /// How long it may take to end after SIGTERM.
-const GRACE: Duration = Duration::from_secs(5);
+const GRACE: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The running command; dropping it ends it.
@@ -33,7 +42,7 @@ pub(crate) struct Workload {
 pub(crate) enum Ended {
     /// It ran until it was told to end.
     Asked,
-    /// It ended by itself, with success.
+    /// It exited with success.
     Done,
     /// It failed, and said this last.
     Failed(String),
@@ -59,42 +68,77 @@ impl Workload {
 
     /// Ends it if it runs, and tells how it went.
     pub(crate) fn finish(mut self) -> Result<Ended> {
-        Ok(match self.child.try_wait()? {
-            None => {
-                self.end()?;
-                Ended::Asked
-            }
-            Some(status) if status.success() => Ended::Done,
-            Some(status) => Ended::Failed(self.last_words(status)),
+        self.end(GRACE)
+    }
+
+    fn end(&mut self, grace: Duration) -> Result<Ended> {
+        if let Some(status) = self.child.try_wait()? {
+            return Ok(if status.success() { Ended::Done } else { self.failed(&status.to_string()) });
+        }
+        set_child_subreaper(true)?;
+        let ended = self.terminate(grace);
+        set_child_subreaper(false)?;
+        ended
+    }
+
+    fn terminate(&mut self, grace: Duration) -> Result<Ended> {
+        let group = Pid::from_raw(i32::try_from(self.child.id())?);
+        // A shell that is waiting could collect the status of a quick check just before it dies. One that was stopped dies first.
+        signal(group, Signal::SIGSTOP)?;
+        until(STOP_TIMEOUT, || Ok(members(group)?.iter().all(is_stopped)))?;
+        signal(group, Signal::SIGTERM)?;
+        signal(group, Signal::SIGCONT)?;
+        let mut statuses = Vec::new();
+        let in_time = until(grace, || self.collect(&mut statuses));
+        signal(group, Signal::SIGKILL)?;
+        self.child.wait()?;
+        Ok(match statuses.iter().find(|status| !status.success()) {
+            Some(status) => self.failed(&format!("{status} after SIGTERM")),
+            None if !in_time? => self.failed(&format!("it did not end within {} s of SIGTERM", grace.as_secs())),
+            None if statuses.is_empty() => Ended::Asked,
+            None => Ended::Done,
         })
     }
 
-    fn last_words(&self, status: ExitStatus) -> String {
-        let said = std::fs::read_to_string(&self.log).unwrap_or_default();
-        format!("{status}: {} (see {})", said.lines().last().unwrap_or_default(), self.log.display())
-    }
-
-    fn end(&mut self) -> Result<()> {
-        let group = Pid::from_raw(i32::try_from(self.child.id())?);
-        signal(group, Signal::SIGTERM)?;
-        let deadline = Instant::now() + GRACE;
-        while self.child.try_wait()?.is_none() {
-            if Instant::now() > deadline {
-                signal(group, Signal::SIGKILL)?;
-                self.child.wait()?;
-            } else {
-                pause();
+    /// Adds the statuses that are verdicts: the shell's own, or else those of the processes that it left. True when no more will come.
+    fn collect(&mut self, statuses: &mut Vec<ExitStatus>) -> Result<bool> {
+        let Some(own) = self.child.try_wait()? else { return Ok(false) };
+        if is_verdict(&own) {
+            statuses.push(own);
+            return Ok(true);
+        }
+        loop {
+            match waitpgid(rustix::process::Pid::from_child(&self.child), WaitOptions::NOHANG) {
+                Ok(Some((_, status))) => {
+                    statuses.extend(Some(ExitStatus::from_raw(status.as_raw())).filter(is_verdict))
+                }
+                Ok(None) => return Ok(false),
+                Err(rustix::io::Errno::CHILD) => return Ok(true),
+                Err(error) => return Err(error).context("cannot wait for the workload"),
             }
         }
-        Ok(())
     }
+
+    fn failed(&self, how: &str) -> Ended {
+        let said = fs::read(&self.log).unwrap_or_default();
+        let said = String::from_utf8_lossy(&said);
+        Ended::Failed(format!("{how}: {} (see {})", said.lines().last().unwrap_or_default(), self.log.display()))
+    }
+}
+
+/// Whether a status says more than that SIGTERM ended the process, which shells and Java report as 143.
+fn is_verdict(status: &ExitStatus) -> bool {
+    status.signal() != Some(Signal::SIGTERM as i32) && status.code() != Some(143)
+}
+
+fn members(group: Pid) -> Result<Vec<Process>> {
+    let pids = fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    Ok(pids.filter(|pid| getpgid(Some(Pid::from_raw(*pid))) == Ok(group)).filter_map(Process::find).collect())
 }
 
 impl Drop for Workload {
     fn drop(&mut self) {
-        if matches!(self.child.try_wait(), Ok(None))
-            && let Err(error) = self.end()
-        {
+        if let Err(error) = self.end(GRACE) {
             tracing::warn!(%error, "the workload could not be stopped");
         }
     }
@@ -107,9 +151,17 @@ fn signal(group: Pid, signal: Signal) -> Result<()> {
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "the pause between two looks at a condition that has a deadline")]
-fn pause() {
-    std::thread::sleep(PAUSE);
+/// Whether the condition came to hold within the limit.
+fn until(limit: Duration, mut holds: impl FnMut() -> Result<bool>) -> Result<bool> {
+    let deadline = Instant::now() + limit;
+    while !holds()? {
+        if Instant::now() > deadline {
+            return Ok(false);
+        }
+        #[allow(clippy::disallowed_methods, reason = "the pause between two looks at a condition that has a deadline")]
+        std::thread::sleep(PAUSE);
+    }
+    Ok(true)
 }
 
 #[cfg(test)]
@@ -126,5 +178,23 @@ mod tests {
         failing.child.wait().unwrap();
         let Ended::Failed(why) = failing.finish().unwrap() else { panic!("it did not fail") };
         assert!(why.contains("no luck") && why.contains('4'), "{why}");
+
+        for (at_sigterm, grace, wanted) in [
+            ("echo 7 lost; exit 1", GRACE, "exit status: 1 after SIGTERM: 7 lost"),
+            ("sleep 0.2; exit 2", GRACE, "exit status: 2 after SIGTERM"),
+            ("kill -KILL $$", GRACE, "(SIGKILL) after SIGTERM"),
+            ("sleep 60", Duration::from_millis(100), "it did not end within"),
+            ("exit 0", GRACE, "Done"),
+            ("exit 143", GRACE, "Asked"),
+        ] {
+            let script = format!("trap '{at_sigterm}' TERM; echo ready; while :; do sleep 0.05; done");
+            fs::write(dir.path().join("check"), &script).unwrap();
+            for command in [&script, "cd $KONTIKI_DIR; sh check; true", "sh -c 'sh $KONTIKI_DIR/check; true' & wait"] {
+                let mut workload = Workload::start(command, &cluster).unwrap();
+                assert!(until(GRACE, || Ok(fs::metadata(&workload.log)?.len() > 0)).unwrap());
+                let ended = format!("{:?}", workload.end(grace).unwrap());
+                assert!(ended.contains(wanted), "{command} with {at_sigterm}: {ended}");
+            }
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::Evidence;
-use crate::linearizability::{self, Step, Verdict};
+use crate::linearizability::{self, Effect, Step, Verdict};
 
 pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
     let mut registers: BTreeMap<&str, Vec<Step<String>>> = BTreeMap::new();
@@ -32,6 +32,9 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
             }
         }
     }
+    if !evidence.operations.iter().any(|operation| matches!(operation.effect, Effect::Read(_))) {
+        return Err("no read was answered: nothing is proven".into());
+    }
     let unknown = evidence.operations.iter().filter(|operation| operation.ended.is_none()).count();
     Ok(format!(
         "{} operations on {} registers, {unknown} of unknown outcome",
@@ -43,7 +46,7 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{linearizability::Effect, oracles::evidence::sample::evidence};
+    use crate::oracles::evidence::sample::evidence;
 
     #[test]
     fn a_stale_read_is_found_and_an_unknown_write_excuses_what_it_explains() {
@@ -54,5 +57,12 @@ mod tests {
         assert!(check(&evidence).unwrap_err().contains("no order"), "what came before the run has an order, too");
         evidence.operations[1].ended = None;
         check(&evidence).unwrap();
+    }
+
+    #[test]
+    fn a_history_without_a_read_proves_nothing() {
+        let mut evidence = evidence();
+        evidence.operations.pop();
+        assert!(check(&evidence).unwrap_err().contains("nothing is proven"));
     }
 }

@@ -1,17 +1,12 @@
 //! The HTML report: one self-contained file without scripts.
 
 use super::{Report, escape, gaps, shown, style, tables, thousands, timeline, verdict};
-use crate::oracles::{evidence::Injected, watches};
+use crate::oracles::{bounded_outages, evidence::Injected, watches};
 
 /// All of it.
 pub(super) fn page(report: &Report<'_>) -> String {
     let title = if report.passed() { "passed" } else { "broken" };
-    format!(
-        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
-         <meta name=\"viewport\" content=\"width=device-width,initial-scale=1\">\n\
-         <title>kontiki chaos: {title}, seed {}</title>\n<style>{}</style>\n</head>\n<body>\n<main>\n{}{}{}{}{}{}{}{}</main>\n</body>\n</html>\n",
-        report.seed,
-        style::SHEET,
+    let parts = [
         header(report),
         cards(report),
         pictures(report),
@@ -20,6 +15,22 @@ pub(super) fn page(report: &Report<'_>) -> String {
         schedule(report),
         kinds(report),
         repeat(report),
+    ];
+    document(&format!("{title}, seed {}", report.seed), &parts.concat())
+}
+
+/// The page of a run without a verdict.
+pub(super) fn unfinished(why: &str) -> String {
+    let header = format!("<header><h1><span class=\"badge bad\">No verdict</span><br>{}</h1></header>\n", escape(why));
+    document("no verdict", &header)
+}
+
+fn document(title: &str, main: &str) -> String {
+    format!(
+        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
+         <meta name=\"viewport\" content=\"width=device-width,initial-scale=1\">\n\
+         <title>kontiki chaos: {title}</title>\n<style>{}</style>\n</head>\n<body>\n<main>\n{main}</main>\n</body>\n</html>\n",
+        style::SHEET,
     )
 }
 
@@ -54,7 +65,12 @@ fn cards(report: &Report<'_>) -> String {
     let events: usize = evidence.heard.iter().map(|heard| heard.events.len()).sum();
     let gap = evidence.longest_gap().map(|(name, _, gap)| (name, shown(gap)));
     let (writer, gap) = gap.unwrap_or_default();
-    let outage = evidence.probes.iter().flat_map(|probe| probe.outages()).map(|outage| outage.lasted).max();
+    let outage = evidence
+        .probes
+        .iter()
+        .flat_map(|probe| probe.outages(evidence.limits.outage))
+        .map(|outage| outage.lasted)
+        .max();
     let card = |is_good: bool, number: String, text: String| {
         let class = if is_good { "" } else { " bad" };
         format!("<div class=\"card{class}\"><b>{}</b><span>{}</span></div>\n", escape(&number), escape(&text))
@@ -80,7 +96,7 @@ fn cards(report: &Report<'_>) -> String {
             1 => format!("longest outage of the probe {}", probe.name),
             count => format!("longest outage of {count} probes"),
         };
-        let within = outage.is_none_or(|outage| outage <= evidence.limits.outage);
+        let within = evidence.probes.iter().all(|probe| bounded_outages::violation(evidence, probe).is_none());
         cards.push_str(&card(within, outage.map_or_else(|| "none".into(), shown), text));
     }
     format!("<div class=\"cards\">{cards}</div>\n")

@@ -1,7 +1,7 @@
 //! The JUnit report: one test case per oracle and per probe.
 
-use super::{Report, escape, shown, verdict};
-use crate::oracles::evidence::Injected;
+use super::{Report, escape, verdict};
+use crate::oracles::{RUN_COMPLETED, bounded_outages, evidence::Injected};
 
 /// The file's text.
 pub(super) fn file(report: &Report<'_>) -> String {
@@ -11,17 +11,13 @@ pub(super) fn file(report: &Report<'_>) -> String {
     }
     for injected in &report.evidence.injected {
         let at = report.evidence.seconds(injected.began);
-        let of = |one: &Injected| format!("{} of {}", one.planned.fault.name, one.hosts.join(", "));
-        let others: Vec<String> = report.evidence.beside(injected).map(of).collect();
+        let others: Vec<String> = report.evidence.beside(injected).map(Injected::title).collect();
         let beside = if others.is_empty() { String::new() } else { format!(" beside {}", others.join(" and ")) };
-        let name = format!("{} at {at:.1} s{beside}", of(injected));
+        let name = format!("{} at {at:.1} s{beside}", injected.title());
         case(&mut cases, "faults", &name, injected.proof.as_ref().err());
     }
-    let limit = report.evidence.limits.outage;
     for probe in &report.evidence.probes {
-        let longest = probe.outages().into_iter().max_by_key(|outage| outage.lasted);
-        let why = longest.filter(|outage| outage.lasted > limit);
-        let why = why.map(|outage| format!("it failed for {}: {}", shown(outage.lasted), outage.reason));
+        let why = bounded_outages::violation(report.evidence, probe);
         case(&mut cases, "probes", &probe.name, why.as_ref());
     }
     let failures = cases.matches("<failure").count();
@@ -38,6 +34,16 @@ pub(super) fn file(report: &Report<'_>) -> String {
         report.seed,
         escape(report.repeat),
         escape(&verdict::line(report)),
+    )
+}
+
+/// The file of a run without a verdict.
+pub(super) fn unfinished(why: &str) -> String {
+    let mut cases = String::new();
+    case(&mut cases, "promises", RUN_COMPLETED, Some(&why.to_owned()));
+    format!(
+        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n\
+         <testsuite name=\"kontiki chaos\" tests=\"1\" failures=\"1\" errors=\"0\" skipped=\"0\">\n{cases}</testsuite>\n</testsuites>\n"
     )
 }
 
@@ -87,5 +93,14 @@ mod tests {
         assert!(file.contains("value=\"kontiki chaos run --seed 7\""));
         assert!(file.contains("0 &lt;packets&gt; dropped"));
         assert!(file.contains("name=\"kill-leader of m1 at 3.0 s\"") && file.contains("name=\"web\""));
+    }
+
+    #[test]
+    fn the_case_of_a_probe_fails_if_its_last_look_did_or_if_there_was_none() {
+        let mut evidence = evidence();
+        evidence.probes[0].samples[49].failure = Some("down".into());
+        assert!(file(&report(&evidence, &[])).contains("name=\"web\"><failure"));
+        evidence.probes[0].samples.clear();
+        assert!(file(&report(&evidence, &[])).contains("name=\"web\"><failure"));
     }
 }

@@ -6,6 +6,7 @@ use super::{Report, gaps, tables, verdict};
 pub(super) fn page(report: &Report<'_>) -> String {
     let mark = if report.passed() { "All promises kept" } else { "Broken" };
     let mut page = format!("**{mark}.** {}\n\n{}, seed {}.\n\n", verdict::line(report), report.cluster, report.seed);
+    page.push_str(&format!("    {}\n\n", report.repeat.replace('\n', "\n    ")));
     page.push_str("| promise | |\n|---|---|\n");
     for finding in report.findings {
         let outcome = match &finding.outcome {
@@ -18,6 +19,12 @@ pub(super) fn page(report: &Report<'_>) -> String {
         page.push_str(&format!("\n{}{}", row(heads.iter().cloned()), row(heads.iter().map(|_| "---".to_owned()))));
         page.extend(rows.iter().cloned().map(row));
     }
+    page.push_str("\n| at | fault and victims | leader before | effect |\n|---|---|---|---|\n");
+    for one in &report.evidence.injected {
+        let effect = one.proof.clone().unwrap_or_else(|why| format!("**none**: {why}"));
+        let at = format!("{:.1} s", report.evidence.seconds(one.began));
+        page.push_str(&row([at, one.title(), one.leaders.0.clone(), effect]));
+    }
     let writers = report.evidence.writers.iter();
     let heads: Vec<String> =
         writers.map(|writer| format!("gap through the {}: median, 99 %, worst", writer.name)).collect();
@@ -28,6 +35,11 @@ pub(super) fn page(report: &Report<'_>) -> String {
         page.push_str(&row(cells.chain(kind.gaps.iter().map(|gaps| gaps.join(", ")))));
     }
     page
+}
+
+/// The summary of a run without a verdict.
+pub(super) fn unfinished(why: &str) -> String {
+    format!("**No verdict.**\n\n    {}\n", why.replace('\n', "\n    "))
 }
 
 fn row(cells: impl IntoIterator<Item = String>) -> String {
@@ -50,12 +62,13 @@ mod tests {
             evidence: &evidence,
             findings: &findings,
             seed: 7,
-            repeat: "",
+            repeat: "kontiki chaos run",
             began: jiff::Timestamp::UNIX_EPOCH,
             cluster: "3 masters, 0 workers".into(),
         });
         assert!(page.starts_with("**Broken.** 0 of 200 acknowledged writes lost;"), "{page}");
-        assert!(page.contains("\n3 masters, 0 workers, seed 7.\n"), "{page}");
+        assert!(page.contains("\n3 masters, 0 workers, seed 7.\n\n    kontiki chaos run\n"), "{page}");
+        assert!(page.contains("\n| 3.0 s | kill-leader of m1 | m1 | **none**: "), "{page}");
         assert!(
             page.contains("\n| every fault took effect | **BROKEN**: ") && page.contains("0 \\| packets dropped"),
             "{page}"

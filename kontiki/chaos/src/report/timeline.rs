@@ -223,7 +223,7 @@ fn looks(lanes: &mut Chart, evidence: &Evidence, probe: &Probed, name: &str, sca
     let samples = good.map(|sample| (evidence.seconds(sample.began), sample.took));
     latency(lanes, samples, evidence.length, (y, bottom - 12.0), scale, "var(--probe)");
     lanes.bar((scale.x(0.0), bottom - 9.0, END - GUTTER, 8.0), "var(--probe)", "available");
-    for outage in probe.outages() {
+    for outage in probe.outages(evidence.limits.outage) {
         let from = scale.x(evidence.seconds(outage.from));
         let to = scale.x(evidence.seconds(outage.from + outage.lasted));
         let title = format!("out for {}: {}", shown(outage.lasted), outage.reason);

@@ -11,7 +11,7 @@ pub(super) fn lines(report: &Report<'_>) -> Vec<String> {
     });
     let mut lines: Vec<String> = broken.collect();
     for probe in &report.evidence.probes {
-        let outages = probe.outages();
+        let outages = probe.outages(report.evidence.limits.outage);
         let longest = outages.iter().map(|outage| outage.lasted).max().unwrap_or_default();
         lines.push(match outages.len() {
             0 => format!("probe {}: {} looks, no outage", probe.name, thousands(probe.samples.len())),

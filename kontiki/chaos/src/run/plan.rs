@@ -247,7 +247,7 @@ fn lacks(cluster: &Cluster, fault: &Fault) -> Option<String> {
         .then(|| "a worker, and this cluster has none".to_owned())
 }
 
-/// The flags that matter for what happens, as a shell takes them.
+/// The flags that matter for what happens and for the verdict, as a shell takes them.
 fn repeat(args: &RunArgs, seed: u64) -> String {
     let mut command = format!(
         "kontiki chaos run --seed {seed} --faults {} --for {} --interval {}",
@@ -277,6 +277,10 @@ fn repeat(args: &RunArgs, seed: u64) -> String {
     if let Some(workload) = &args.workload {
         add("workload", workload);
     }
+    add("max-gap", &text(args.max_gap));
+    add("max-outage", &text(args.max_outage));
+    add("max-app-outage", &text(args.max_app_outage));
+    add("max-boot", &text(args.max_boot));
     add("dir", &args.folder.dir.to_string_lossy());
     command
 }
@@ -436,7 +440,22 @@ mod tests {
         let plan = Plan::read(&args, None, able, || 0).unwrap();
         assert_eq!(
             plan.repeat,
-            "kontiki chaos run --seed 7 --faults pause,flap --for 60s --interval 1500ms --at-once 2 --probe 'web=curl -f '\\''x'\\''' --dir .kontiki"
+            "kontiki chaos run --seed 7 --faults pause,flap --for 60s --interval 1500ms --at-once 2 --probe 'web=curl -f '\\''x'\\''' \
+             --max-gap 1s --max-outage 1s --max-app-outage 1s --max-boot 5s --dir .kontiki"
         );
+    }
+
+    #[test]
+    fn the_command_that_repeats_a_run_has_every_flag_but_those_of_reports() {
+        use clap::{Args as _, FromArgMatches as _};
+        let given = "kontiki chaos run --seed 3 --faults a,b --for 9s --interval 7ms --at-once 2 --keep-run-dir --victim m2 \
+                     --measure-at m1,m3 --upgrade-to new --probe a=b --workload c --max-gap 2s --max-outage 3s \
+                     --max-app-outage 4ms --max-boot 6s --dir d";
+        let command = RunArgs::augment_args(clap::Command::new("run"));
+        let flags = command.get_arguments().filter_map(clap::Arg::get_long);
+        let left_out = Vec::from_iter(flags.filter(|flag| !given.contains(&format!("--{flag} "))));
+        assert_eq!(left_out, ["junit", "summary", "report"]);
+        let args = RunArgs::from_arg_matches(&command.try_get_matches_from(given.split(' ').skip(2)).unwrap()).unwrap();
+        assert_eq!(repeat(&args, 3), given);
     }
 }

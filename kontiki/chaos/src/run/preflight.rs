@@ -1,8 +1,8 @@
 //! Preflight checks before the first fault. Every error names its fix.
 
-use std::{collections::BTreeSet, fs::OpenOptions, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use kontiki_access::{cluster::Cluster, objects};
 use tokio::time::{Instant, sleep};
 
@@ -28,15 +28,6 @@ pub(crate) fn programs(faults: &[&'static Fault]) -> Result<()> {
             folders.any(|folder| folder.join(program).exists()),
             "there is no `{program}` on this machine: install it (`apt-get install {package}`)"
         );
-    }
-    Ok(())
-}
-
-/// What is to be written in the end can be written.
-pub(crate) fn writable<'a>(files: impl Iterator<Item = &'a PathBuf>) -> Result<()> {
-    for file in files {
-        let opened = OpenOptions::new().create(true).append(true).open(file);
-        opened.with_context(|| format!("cannot write {}: name a file in a folder that exists", file.display()))?;
     }
     Ok(())
 }
