@@ -1,6 +1,7 @@
 //! A running Raft replica: proposals, linearizable reads, elections and leadership.
 
 pub(crate) mod deferred;
+pub(crate) mod divergence;
 pub(crate) mod election;
 pub(crate) mod feature_level;
 pub(crate) mod latency_probe;

@@ -47,7 +47,7 @@ mod storage;
 mod transport;
 
 pub use config::{Config, Limits, Owner, Start, Timing, Tls};
-pub use consensus::{leadership::Leadership, proposals::Proposal};
+pub use consensus::{divergence::WritesInDoubt, leadership::Leadership, proposals::Proposal};
 pub use error::{
     Error,
     start::{StartError, TlsError},

@@ -9,7 +9,7 @@ pub(crate) mod status;
 pub(crate) mod stop;
 pub(crate) mod store;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::{sync::watch, task::JoinSet};
@@ -17,7 +17,9 @@ use tokio_util::sync::CancellationToken;
 
 use self::removal::Departure;
 use crate::{
-    consensus::replica::Replica, maintenance::log_compaction::Compactor, membership::Cluster,
+    consensus::{divergence::WritesInDoubt, replica::Replica},
+    maintenance::log_compaction::Compactor,
+    membership::Cluster,
     storage::persistence::Persistence,
 };
 
@@ -34,6 +36,8 @@ pub(crate) struct Inner {
     pub(crate) over: CancellationToken,
     /// Why the member left the cluster, if it did.
     pub(crate) departure: watch::Sender<Option<Departure>>,
+    /// Set before the departure, if a leader contradicted the member.
+    pub(crate) writes_in_doubt: OnceLock<WritesInDoubt>,
 }
 
 impl Inner {
@@ -49,6 +53,7 @@ impl Inner {
             last_call: replica.shutdown.child_token(),
             over: CancellationToken::new(),
             departure: watch::Sender::new(None),
+            writes_in_doubt: OnceLock::new(),
             replica,
         }
     }

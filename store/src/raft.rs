@@ -13,6 +13,7 @@ pub(crate) mod guards;
 mod heartbeat;
 pub(crate) mod latency;
 pub(crate) mod log_storage;
+pub(crate) mod marks;
 pub(crate) mod network;
 pub(crate) mod peer_rtt;
 pub(crate) mod peers;

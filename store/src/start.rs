@@ -18,7 +18,9 @@ use crate::{
     command::Features,
     config::{Config, Owner},
     consensus::{
-        deferred, election, latency_probe,
+        deferred,
+        divergence::Disputes,
+        election, latency_probe,
         leadership::{self, Leadership},
         peer_probe,
         proposals::Proposals,
@@ -180,7 +182,7 @@ async fn assemble(
     let (applied, awaited) = (machine.applied(), machine.awaited());
     let peers = Peers::new(world.network.clone(), config.introduced.clone());
     let (id, log) = (config.member_id, LogStorage::new(wal.clone()));
-    let network = Network::new(peers.clone(), world.threads);
+    let network = Network::new(peers.clone(), wal.clone(), world.threads);
     let raft =
         Runtime::within(world.clone(), peers.latency.clock.clone(), Raft::new(id, raft_config, network, log, machine));
     let raft = raft.await.map_err(did_not_start)?;
@@ -208,6 +210,7 @@ async fn assemble(
         reads,
         confirmations: Confirmations::default(),
         deferred,
+        disputes: Disputes::default(),
         tasks,
         shutdown,
         runtime: Handle::current(),

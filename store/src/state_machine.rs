@@ -16,7 +16,7 @@ use std::{
     collections::VecDeque,
     sync::{
         Arc,
-        atomic::{AtomicU32, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
 };
 
@@ -122,6 +122,8 @@ struct Inner {
     noted: Mutex<VecDeque<HashCheck>>,
     /// The last hash check at which the leader held another state; 0 when there is none.
     differs_at: AtomicU64,
+    /// A leader with a quorum has another history.
+    contradicted: AtomicBool,
     /// The highest level of a command that is applied.
     feature_level: AtomicU32,
 }
@@ -144,6 +146,7 @@ impl StateMachine {
             hub,
             noted: Mutex::default(),
             differs_at: AtomicU64::default(),
+            contradicted: AtomicBool::default(),
             feature_level: FEATURE_LEVEL.into(),
         };
         Self { inner: Arc::new(inner) }
@@ -270,8 +273,17 @@ impl StateMachine {
         self.inner.noted.lock().iter().find(|note| note.index == index).copied().unwrap_or_default()
     }
 
-    /// Whether a hash check found this member's state to differ from the leader's, and the leader has not been found wrong.
+    /// Whether this member's state or history differs from the leader's, and the leader has not been found wrong.
     pub fn is_corrupt(&self) -> bool {
+        self.hash_differs() || self.inner.contradicted.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_contradicted(&self, contradicted: bool) {
+        self.inner.contradicted.store(contradicted, Ordering::Relaxed);
+    }
+
+    /// Whether a hash check found this member's state to differ from the leader's, and the leader has not been found wrong.
+    pub(crate) fn hash_differs(&self) -> bool {
         self.inner.differs_at.load(Ordering::Relaxed) != 0
     }
 

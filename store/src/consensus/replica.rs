@@ -27,6 +27,7 @@ use crate::{
     config::{Config, Timing},
     consensus::{
         deferred::Deferred,
+        divergence::Disputes,
         election::Election,
         leadership::Leadership,
         proposals::{Proposal, Proposals},
@@ -76,6 +77,7 @@ pub(crate) struct Replica {
     pub(crate) reads: ReadIndexQueue,
     pub(crate) confirmations: Confirmations,
     pub(crate) deferred: Deferred,
+    pub(crate) disputes: Disputes,
     pub(crate) tasks: TaskTracker,
     pub(crate) shutdown: CancellationToken,
     /// What the member's own tasks run on, whoever starts them.
@@ -338,7 +340,7 @@ impl Replica {
         }
         let wait = async { self.reads.wait().await };
         match tokio::time::timeout(timeout, wait).await {
-            Ok(result) => result,
+            Ok(result) => result.and_then(|()| self.check_sound()),
             Err(_) if self.leadership.borrow().leader.is_none() => Err(Error::NoLeader),
             Err(_) => Err(Error::Timeout),
         }

@@ -33,7 +33,7 @@ impl Agreement {
     /// Whether a majority of the voters holds another state than this member. Asks them where that is in question.
     pub(crate) async fn is_outvoted(&mut self, replica: &Replica) -> bool {
         let ours = replica.state.hash_check();
-        let differs = replica.state.is_corrupt();
+        let differs = replica.state.hash_differs();
         let is_due = differs || replica.leadership.borrow().acting && ours.index > self.agreed_at;
         // While the voters change, a majority of all of them need not be a quorum.
         if !is_due || replica.voters_changing() || self.asked_at.is_some_and(|at| at.elapsed() < ASK_EVERY) {

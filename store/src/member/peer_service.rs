@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, io, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, TryStreamExt as _, future};
+use futures_util::{Stream, StreamExt, TryStreamExt as _, future, stream};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -17,10 +17,12 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::{
     consensus::{deferred::Flush, read_index::Witness},
     env::Subject,
+    error::Error,
     member::Inner,
     raft::{
         codec,
         guards::snapshot_install::Installer,
+        marks,
         network::{CallKind, SnapshotHeader},
         type_config::{Types, Vote},
     },
@@ -88,20 +90,28 @@ impl raft_server::Raft for Server {
 
     async fn append(&self, request: Request<Streaming<Frame>>) -> Result<Response<Out<Frame>>, Status> {
         let sender = sender(&request)?;
-        let (election, quorum) = (self.store.replica.election.clone(), self.store.replica.peers.quorum.clone());
+        let replica = Arc::downgrade(&self.store.replica);
+        let mut marks = marks::of_call(&request).ok_or_else(|| invalid("the marks of the log cannot be read"))?;
         // Of the requests under way, in their order: whether the sender waits to hear that they were accepted.
         let waited_for = Arc::<Mutex<VecDeque<bool>>>::default();
         let asked = waited_for.clone();
-        // A broken frame ends the input; what came before it is answered.
+        let refusal = Arc::<Mutex<Option<Status>>>::default();
+        let refused = refusal.clone();
+        // A frame that is broken or refused ends the input; what came before it is answered.
         let input = request.into_inner().scan((), move |(), frame| {
             let kind = frame.as_ref().map_or(0, |frame| frame.kind);
-            let request = decode_append(frame, sender).inspect(|request| {
-                election.heard(request.vote);
-                let is_notice = kind == CallKind::Commit as u32;
-                if !is_notice {
-                    quorum.hear_leader(request.vote.leader_id.term, kind != CallKind::AppendWithoutQuorum as u32);
+            let is_notice = kind == CallKind::Commit as u32;
+            let has_quorum = (!is_notice).then_some(kind != CallKind::AppendWithoutQuorum as u32);
+            let request = decode_append(frame, sender).and_then(|request| {
+                let replica = replica.upgrade().ok_or(Error::Stopped)?;
+                let checked = replica.check_append(&request, std::mem::take(&mut marks), has_quorum);
+                checked.inspect_err(|error| *refused.lock() = Some(unavailable(error)))?;
+                replica.election.heard(request.vote);
+                if let Some(has_quorum) = has_quorum {
+                    replica.peers.quorum.hear_leader(request.vote.leader_id.term, has_quorum);
                 }
                 asked.lock().push_back(!is_notice);
+                Ok(request)
             });
             future::ready(request.inspect_err(|status| tracing::debug!(%status, "a stream of entries ended")).ok())
         });
@@ -115,7 +125,9 @@ impl raft_server::Raft for Server {
                 Err(fatal) => Some(Err(unavailable(fatal))),
             })
         });
-        Ok(Response::new(Box::pin(answers)))
+        // After an error, the leader pauses before it tries again.
+        let refusal = stream::iter(std::iter::from_fn(move || refusal.lock().take().map(Err)));
+        Ok(Response::new(Box::pin(answers.chain(refusal))))
     }
 
     async fn call(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
@@ -151,6 +163,7 @@ impl raft_server::Raft for Server {
             }
             Some(CallKind::Append) => {
                 let question = decode_append(Ok(Frame { kind, body }), sender)?;
+                self.store.replica.check_append(&question, Vec::new(), None)?;
                 let question = self.installer.clone().admit(question).await;
                 let answer: AppendEntriesResponse<Types> = raft.append_entries(question).await.map_err(unavailable)?;
                 encode(&answer)?
@@ -193,6 +206,7 @@ impl raft_server::Raft for Server {
         let Some(first) = chunks.message().await? else { return Err(invalid("a snapshot without a header")) };
         let header: SnapshotHeader = decode(&first.data)?;
         check_speaker(&header.vote, sender)?;
+        self.store.replica.check_snapshot_end(header.vote, header.meta.last_log_id)?;
         let blocks = chunks.map(|chunk| chunk.map(|chunk| chunk.data).map_err(io::Error::other));
         let received =
             self.store.persistence.receive(header.transfer(), header.first, blocks, self.store.replica.state.view());
@@ -200,6 +214,7 @@ impl raft_server::Raft for Server {
             tracing::warn!(%error, "a snapshot was not received completely");
             Status::data_loss(error.to_string())
         })?;
+        self.store.replica.check_snapshot(header.vote, &received).await?;
         let answer = self.installer.install(&self.store.replica.raft, header.vote, header.meta, received);
         let answer = answer.await.map_err(unavailable)?;
         Ok(Response::new(Frame { kind: 0, body: encode(&answer)? }))

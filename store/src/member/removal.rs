@@ -34,7 +34,7 @@ pub enum Departure {
     Removed,
     /// Its group was replaced by another one, of this cluster id.
     Succeeded(u64),
-    /// Its state was found to differ from that of a majority.
+    /// Its state or history was found to differ from that of a majority.
     Corrupt,
 }
 
@@ -62,12 +62,15 @@ pub(crate) async fn run(store: Weak<Inner>) {
         let Some(store) = store.upgrade() else { return };
         let by = successor.as_ref().and_then(|successor| *successor.borrow());
         if let Some(by) = by {
-            return store.depart(Departure::Succeeded(by));
+            return store.depart(Departure::Succeeded(by)).await;
+        }
+        if store.replica.settle_disputes() {
+            return store.depart(Departure::Corrupt).await;
         }
         if agreement.is_outvoted(&store.replica).await {
             // It must neither answer nor vote any more; if it leads, one of the others does first.
             store.replica.resign().await;
-            return store.depart(Departure::Corrupt);
+            return store.depart(Departure::Corrupt).await;
         }
         let now = Instant::now();
         let nodes = store.replica.nodes();
@@ -81,7 +84,7 @@ pub(crate) async fn run(store: Weak<Inner>) {
         }
         asked_at = Some(now);
         if is_removed(&store).await {
-            return store.depart(Departure::Removed);
+            return store.depart(Departure::Removed).await;
         }
     }
 }
@@ -100,7 +103,10 @@ async fn is_removed(store: &Arc<Inner>) -> bool {
 
 impl Inner {
     /// Ends the member: it neither answers nor votes any more.
-    fn depart(&self, why: Departure) {
+    async fn depart(&self, why: Departure) {
+        if let Some(writes) = self.replica.writes_in_doubt().await {
+            self.writes_in_doubt.get_or_init(|| writes);
+        }
         tracing::error!(member = format!("{:016x}", self.replica.id()), %why, "this member is stopping");
         self.departure.send_replace(Some(why));
         self.replica.shutdown.cancel();

@@ -41,7 +41,7 @@ pub struct Status {
     pub learner: bool,
     /// A change of the voters is under way: until it ends, both the old and the new ones must agree to everything.
     pub voters_changing: bool,
-    /// A hash check found its state to differ from the leader's, and nobody has told yet who is right: it serves no reads.
+    /// Its state or history differs from the leader's, and nobody has told yet who is right: it serves no reads.
     pub corrupt: bool,
 }
 

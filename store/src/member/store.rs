@@ -21,6 +21,7 @@ use crate::{
     command::{FIRST_FEATURE_LEVEL, is_brief_txn, is_read_only, is_serializable, validate_range, validate_txn},
     config::{Config, Owner, Tls},
     consensus::{
+        divergence::WritesInDoubt,
         leadership::Leadership,
         peer_probe,
         proposals::{Proposal, TIMEOUT},
@@ -78,6 +79,11 @@ impl Store {
     /// Why this member belongs to its group no more, if so: it has stopped then, and does not start again.
     pub fn departure(&self) -> Option<Departure> {
         *self.inner.departure.borrow()
+    }
+
+    /// The writes that the cluster may have lost, if this member left while the leader's history contradicted its own.
+    pub fn writes_in_doubt(&self) -> Option<&WritesInDoubt> {
+        self.inner.writes_in_doubt.get()
     }
 
     /// Writes what this member has to a file: all of it, durably, or nothing. Blocks.

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use proto::raftpb::{Frame, raft_client::RaftClient};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Response, Status};
+use tonic::{Request, Response, Status};
 
 use super::{
     codec,
@@ -39,9 +39,10 @@ pub(super) struct Heartbeats {
 
 impl Heartbeats {
     /// The stream is opened by the first heartbeat, which does not wait for that.
-    pub(super) fn new(mut client: RaftClient<PeerChannel>) -> Self {
+    pub(super) fn new(mut client: RaftClient<PeerChannel>, call: Request<()>) -> Self {
         let (requests, queue) = mpsc::channel(QUEUE_MAX);
-        let open = async move { client.append(ReceiverStream::new(queue)).await.map(Response::into_inner) };
+        let open =
+            async move { client.append(call.map(|()| ReceiverStream::new(queue))).await.map(Response::into_inner) };
         Self::over(requests, stream::once(open).try_flatten().boxed())
     }
 

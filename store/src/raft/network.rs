@@ -26,6 +26,7 @@ use super::{
     codec,
     commit_delay::Follower,
     heartbeat::Heartbeats,
+    marks,
     snapshot::{SnapshotSource, blocks},
     state_machine::SnapshotData,
     type_config::{MemberInfo, SnapshotMeta, Types, Vote},
@@ -37,7 +38,10 @@ use crate::{
         peers::Peers,
         quorum::Quorum,
     },
-    storage::persistence::incoming::{KEPT_FOR, Transfer},
+    storage::{
+        persistence::incoming::{KEPT_FOR, Transfer},
+        wal::Wal,
+    },
 };
 
 /// A stream on which no answer comes for this long while requests are outstanding is given up.
@@ -131,17 +135,18 @@ pub(super) fn broken(error: &(impl std::error::Error + 'static)) -> RPCError<Typ
 /// Makes the connections openraft asks for.
 pub(crate) struct Network {
     peers: Peers,
+    wal: Wal,
     threads: Threads,
 }
 
 impl Network {
-    pub(crate) fn new(peers: Peers, threads: Threads) -> Self {
-        Self { peers, threads }
+    pub(crate) fn new(peers: Peers, wal: Wal, threads: Threads) -> Self {
+        Self { peers, wal, threads }
     }
 
     fn peer(&self, id: u64, info: &MemberInfo, traffic: Traffic) -> Peer {
         self.peers.learn(id, info);
-        Peer { id, traffic, peers: self.peers.clone(), threads: self.threads, heartbeats: None }
+        Peer { id, traffic, peers: self.peers.clone(), wal: self.wal.clone(), threads: self.threads, heartbeats: None }
     }
 }
 
@@ -163,6 +168,7 @@ pub(crate) struct Peer {
     traffic: Traffic,
     /// Asked for every call: a member's address may change.
     peers: Peers,
+    wal: Wal,
     threads: Threads,
     /// Boxed, like the calls: openraft has room for peers in the future of each of its commands, and copies that.
     heartbeats: Option<Box<Heartbeats>>,
@@ -206,7 +212,10 @@ impl Peer {
         // Taken out: one that is given up on the way, or fails, is not used again, since its next answer would be to this.
         let mut exchange = match self.heartbeats.take() {
             Some(exchange) => exchange,
-            None => Box::new(Heartbeats::new(self.client()?)),
+            None => {
+                let marked = marks::call(&self.wal, &request).map_err(|error| broken(&error))?;
+                Box::new(Heartbeats::new(self.client()?, marked))
+            }
         };
         let sent = self.peers.acknowledgements.send(request.vote.leader_id.term);
         let body = codec::encode_append(&request).map_err(|error| broken(&error))?;
@@ -361,9 +370,10 @@ impl RaftNetworkV2<Types> for Peer {
             let asked = outstanding.clone();
             // The pause after a failure is in the input: it must be asked before the call, or a dead peer is dialled all the time.
             let mut input = self.peers.latency.clock.clone().scope_stream(input).peekable();
-            if Pin::new(&mut input).peek().await.is_none() {
+            let Some(first) = Pin::new(&mut input).peek().await else {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
-            }
+            };
+            let marked = marks::call(&self.wal, first).map_err(|error| broken(&error))?;
             let follower = Follower::new(id, self.peers.clone());
             let input = follower.clone().thin_out(input);
             let quorum = self.peers.quorum.clone();
@@ -378,7 +388,7 @@ impl RaftNetworkV2<Types> for Peer {
                 let frame = frame.inspect_err(|error| tracing::error!(member = id, %error, "cannot encode entries"));
                 std::future::ready(frame.ok())
             });
-            let mut client = self.client()?;
+            let (mut client, frames) = (self.client()?, marked.map(|()| frames));
             let call = self.peers.open_calls.open(id);
             let opened =
                 call.run(tokio::time::timeout(self.peers.latency.at_least(IDLE_TIMEOUT), client.append(frames))).await;

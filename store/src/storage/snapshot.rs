@@ -351,7 +351,7 @@ fn check_crc(bytes: &[u8], crc: u32) -> Result<(), Damage> {
 #[derive(Debug)]
 pub struct Restored {
     owner: Owner,
-    state: Released<Box<State>>,
+    pub(super) state: Released<Box<State>>,
 }
 
 impl Restored {

@@ -25,7 +25,7 @@ mod writer;
 
 pub(crate) use crate::error::wal::WalError;
 pub(crate) use latency::{Flushes, SLOW_FLUSH};
-pub(crate) use record::{Entry, EntryKind, Position, Vote};
+pub(crate) use record::{Entry, EntryKind, Mark, Position, Vote, fingerprint};
 pub(crate) use recovery::salvage::{Part, salvage};
 
 use std::{
@@ -198,6 +198,17 @@ impl Wal {
     /// The last entry, or the last purged position when there is none.
     pub(crate) fn last(&self) -> Option<Position> {
         self.shared.index.lock().last()
+    }
+
+    /// The entry at this index, if it is in the log or the last purged one.
+    pub(crate) fn mark(&self, index: u64) -> Option<Mark> {
+        self.shared.index.lock().mark(index)
+    }
+
+    /// The first two entries and the last one of each recent term. Two histories part where one of them begins a term, and a term's
+    /// first entry is blank.
+    pub(crate) fn term_marks(&self) -> Vec<Mark> {
+        self.shared.index.lock().term_marks()
     }
 
     /// Bytes of entries not purged yet.

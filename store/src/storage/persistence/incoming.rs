@@ -15,7 +15,7 @@ use tokio::{
 use super::Persistence;
 use crate::{
     env::GrowingFile,
-    state_machine::View,
+    state_machine::{State, View},
     storage::snapshot::{Restored, SnapshotSink},
 };
 
@@ -46,6 +46,12 @@ pub(super) struct Incoming {
 pub(crate) struct Received {
     pub(super) restored: Restored,
     pub(super) file: OwnedMutexGuard<Option<Incoming>>,
+}
+
+impl Received {
+    pub(crate) fn state(&self) -> &State {
+        &self.restored.state
+    }
 }
 
 impl Persistence {

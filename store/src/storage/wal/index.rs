@@ -8,12 +8,14 @@ use std::{
 
 use super::{
     blocks::Blocks,
-    record::{Entry, Position, Vote},
+    record::{Entry, EntryKind, Mark, Position, Vote, fingerprint},
     segment::{Run, Segment},
 };
 
 /// One read from disk is at most this long, so that a reader never holds more than a few of them.
 const RUN_BYTES_MAX: usize = 1 << 20;
+/// So many of the last terms are sampled.
+const MARKED_TERMS: usize = 8;
 
 /// An entry's place.
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,19 +27,21 @@ pub(super) struct Location {
 }
 
 #[derive(Clone, Copy, Debug)]
+#[repr(C, packed(4))]
 struct Slot {
     term: u64,
+    fingerprint: u32,
     cost: u32,
-    // Its location, taken apart: so a slot has 32 bytes instead of 48, and there may be a million.
+    // Its location, taken apart: so a slot has 36 bytes instead of 48, and there may be a million.
     segment: u64,
     offset: u64,
     length: u32,
 }
 
 impl Slot {
-    fn new(term: u64, cost: u32, location: Option<Location>) -> Self {
+    fn new(term: u64, fingerprint: u32, cost: u32, location: Option<Location>) -> Self {
         let Location { segment, offset, length } = location.unwrap_or_default();
-        Self { term, cost, segment, offset, length }
+        Self { term, fingerprint, cost, segment, offset, length }
     }
 
     /// `None` until the writer has flushed it; such an entry is always in memory.
@@ -97,6 +101,37 @@ impl Index {
         Position { term: self.slots[slot].term, index: self.first + slot as u64 }
     }
 
+    pub(super) fn mark(&self, index: u64) -> Option<Mark> {
+        if let Some(purged) = self.purged.filter(|purged| purged.index == index) {
+            return Some(Mark { term: purged.term, index, fingerprint: None });
+        }
+        let at = usize::try_from(index.checked_sub(self.first)?).ok().filter(|at| *at < self.slots.len())?;
+        let Slot { term, fingerprint, .. } = self.slots[at];
+        Some(Mark { term, index, fingerprint: Some(fingerprint) })
+    }
+
+    pub(super) fn term_marks(&self) -> Vec<Mark> {
+        let (mut marks, mut end) = (Vec::new(), self.slots.len());
+        for _ in 0..MARKED_TERMS {
+            let Some(last) = end.checked_sub(1) else { break };
+            let start = self.start_of_term(last);
+            marks.extend([start, start + 1, last].into_iter().filter_map(|at| self.mark(self.first + at as u64)));
+            end = start;
+        }
+        marks
+    }
+
+    /// The first slot that has the term of this one.
+    fn start_of_term(&self, slot: usize) -> usize {
+        let (mut low, mut high) = (0, slot);
+        while low < high {
+            let middle = usize::midpoint(low, high);
+            (low, high) =
+                if self.slots[middle].term < self.slots[slot].term { (middle + 1, high) } else { (low, middle) };
+        }
+        low
+    }
+
     pub(super) fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
         for entry in entries {
             if self.next().is_some_and(|next| next != entry.index) {
@@ -128,7 +163,8 @@ impl Index {
             self.first = entry.index;
         }
         let cost = u32::try_from(entry.cost()).unwrap_or(u32::MAX);
-        self.slots.push_back(Slot::new(entry.term, cost, location));
+        let command = (entry.kind == EntryKind::Command).then_some(&entry.data[..]);
+        self.slots.push_back(Slot::new(entry.term, fingerprint(command), cost, location));
         self.retained_bytes += u64::from(cost);
         self.recent_bytes += entry.cost();
         self.recent.push_back(entry);
@@ -200,7 +236,7 @@ impl Index {
                 continue;
             };
             if let Some(slot) = self.slots.get_mut(slot).filter(|slot| slot.term == position.term) {
-                *slot = Slot::new(slot.term, slot.cost, Some(*location));
+                *slot = Slot::new(slot.term, slot.fingerprint, slot.cost, Some(*location));
             }
         }
         self.shrink();

@@ -24,6 +24,21 @@ pub(crate) struct Position {
     pub(crate) index: u64,
 }
 
+/// What identifies an entry, even if a rolled-back disk has caused its term to be used twice. Members exchange it as JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Mark {
+    pub(crate) term: u64,
+    pub(crate) index: u64,
+    /// `None` if only the position is known.
+    pub(crate) fingerprint: Option<u32>,
+}
+
+/// Tells commands apart by their first bytes, which hold a random session and a sequence number. Other entries all get the same
+/// value, since releases encode a membership differently. Members compare the result: keep the formula.
+pub(crate) fn fingerprint(command: Option<&[u8]>) -> u32 {
+    command.map_or(0, |bytes| crc32fast::hash(&bytes[..bytes.len().min(32)]))
+}
+
 /// Whom this member voted for, and whether that one leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Vote {

@@ -55,6 +55,23 @@ fn segments(dir: &TempDir) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
+async fn marks_sample_each_term_and_outlast_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let wal = open(&dir).unwrap();
+    append(&wal, (0..30).map(|index| entry(index / 10, index)).collect()).await;
+    wal.purge(position(0, 4)).await.unwrap();
+    let marks = wal.term_marks();
+    assert_eq!(Vec::from_iter(marks.iter().map(|mark| mark.index)), [20, 21, 29, 10, 11, 19, 5, 6, 9]);
+    assert_eq!(
+        [3, 4, 30].map(|index| wal.mark(index)),
+        [None, Some(Mark { term: 0, index: 4, fingerprint: None }), None]
+    );
+    wal.close().await;
+    assert_eq!(open(&dir).unwrap().term_marks(), marks);
+    assert_eq!(fingerprint(Some(b"123456789")), 0xCBF4_3926, "other releases compute the same");
+}
+
+#[tokio::test]
 async fn what_was_written_is_there_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let wal = open(&dir).unwrap();

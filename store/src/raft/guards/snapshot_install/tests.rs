@@ -73,7 +73,7 @@ impl Follower {
         let (state, persistence) =
             Persistence::open(world.clone(), dir.path(), Owner { cluster_id: 1, member_id: 2 }).unwrap();
         let persistence = Arc::new(persistence);
-        let network = Network::new(Peers::new(world.network.clone(), BTreeMap::new()), world.threads);
+        let network = Network::new(Peers::new(world.network.clone(), BTreeMap::new()), wal.clone(), world.threads);
         let config = Arc::new(raft::config(1, Timing::default()).unwrap());
         let machine = Machine::new(state.clone(), persistence.clone());
         let raft = Raft::new(2, config, network, LogStorage::new(wal), machine).await.unwrap();
