@@ -119,7 +119,7 @@ impl ApiOnly {
                 match self.announce(&message).await {
                     Ok(()) => {
                         is_announced = true;
-                        recorder.record(self.note(Severity::Warning, "APIOnly", format!("{message}: {ADVICE}")));
+                        recorder.record(note(&self.name, Severity::Warning, "APIOnly", format!("{message}: {ADVICE}")));
                     }
                     Err(error) => tracing::warn!(%error, "cannot announce that this master serves only the API"),
                 }
@@ -151,7 +151,7 @@ impl ApiOnly {
         if masters(&self.client).await?.iter().any(|(name, _)| *name == self.name) {
             send(&self.client, Method::DELETE, &format!("{LEASES}/{}", self.lease()), Vec::new()).await?;
             let message = format!("master {} runs the controllers and the scheduler again", self.name);
-            recorder.record(self.note(Severity::Normal, "APIOnlyEnded", message));
+            recorder.record(note(&self.name, Severity::Normal, "APIOnlyEnded", message));
         }
         Ok(())
     }
@@ -165,14 +165,15 @@ impl ApiOnly {
             }
         }
     }
+}
 
-    fn note(&self, severity: Severity, reason: &str, message: String) -> Note {
-        let about = ObjectReference {
-            kind: Some("Master".to_owned()),
-            namespace: Some("kube-system".to_owned()),
-            name: Some(self.name.clone()),
-            ..ObjectReference::default()
-        };
-        Note { about, severity, reason: reason.to_owned(), message }
-    }
+/// An Event about a master.
+pub(crate) fn note(master: &str, severity: Severity, reason: &str, message: String) -> Note {
+    let about = ObjectReference {
+        kind: Some("Master".to_owned()),
+        namespace: Some("kube-system".to_owned()),
+        name: Some(master.to_owned()),
+        ..ObjectReference::default()
+    };
+    Note { about, severity, reason: reason.to_owned(), message }
 }

@@ -15,6 +15,7 @@ mod components;
 mod crashes;
 mod creation;
 mod credentials;
+mod diverged;
 mod failure_metrics;
 mod first_tokens;
 mod image_sharing;

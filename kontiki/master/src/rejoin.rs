@@ -11,7 +11,7 @@
 //! <dir>/started         the member whose data was here once: where it is missing, it is lost
 //! <dir>/peers.json      where the other masters were last
 //! <dir>/rejoining.json  the member that this master wants to be, and, once it is admitted, all that it needs to be it
-//! <dir>/data.set-aside  the data of the member before; one is kept
+//! <dir>/data.set-aside  the data of the member before; one is kept, unless it has writes in doubt (see `diverged`)
 //! ```
 
 use std::{
@@ -40,7 +40,7 @@ use store::{Departure, world::RealDisk};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::{args::ServerArgs, creation};
+use crate::{args::ServerArgs, creation, diverged};
 
 const REJOINING: &str = "rejoining.json";
 const SET_ASIDE: &str = "data.set-aside";
@@ -337,7 +337,7 @@ pub(crate) fn finish(dir: &Path) -> Result<()> {
     };
     // Once the new member has its name here, the data is its own.
     if Master::load(dir)?.is_none_or(|named| named.member_id != member.member_id) {
-        set_data_aside(dir)?;
+        set_data_aside(dir, former)?;
     }
     let master = creation::accept(dir, member, admission)?;
     give_up(dir)?;
@@ -360,9 +360,9 @@ pub(crate) fn give_up(dir: &Path) -> Result<()> {
     removed.with_context(|| format!("cannot remove {}", path.display()))
 }
 
-/// The data of the former member goes out of the way; of those that were set aside earlier nothing is kept.
-fn set_data_aside(dir: &Path) -> Result<()> {
-    let (data, aside) = (dir.join("data"), dir.join(SET_ASIDE));
+/// The data of the former member goes out of the way; of those that were set aside earlier, only diverged ones are kept.
+fn set_data_aside(dir: &Path, former: u64) -> Result<()> {
+    let (data, aside) = (dir.join("data"), diverged::place(dir, former).unwrap_or_else(|| dir.join(SET_ASIDE)));
     if !data.exists() {
         return Ok(());
     }
@@ -431,6 +431,17 @@ mod tests {
     }
 
     #[test]
+    fn data_with_writes_in_doubt_outlasts_later_rejoins() {
+        let (dir, _) = begun();
+        let dir = dir.path();
+        fs::write(dir.join("data").join(diverged::LIST), "").unwrap();
+        set_data_aside(dir, 2).unwrap();
+        fs::create_dir(dir.join("data")).unwrap();
+        set_data_aside(dir, 3).unwrap();
+        assert!(dir.join("data.diverged-0000000000000002/of").exists() && dir.join(SET_ASIDE).exists());
+    }
+
+    #[test]
     fn a_state_known_to_be_wrong_is_not_started_again() {
         let (dir, _) = begun();
         assert!(known_loss(dir.path(), &Master::sample()).unwrap().is_none(), "damaged data is tried again");
@@ -465,7 +476,7 @@ mod tests {
             rejoining.admission = Some(admission());
             rejoining.save(dir).unwrap();
             if steps > 0 {
-                set_data_aside(dir).unwrap();
+                set_data_aside(dir, 2).unwrap();
             }
             if steps > 1 {
                 creation::accept(dir, rejoining.member.clone(), admission()).unwrap();

@@ -44,6 +44,7 @@ use crate::{
     crashes::Crashes,
     creation::{self, check_unchanged},
     credentials::CredentialManager,
+    diverged,
     first_tokens::first_tokens,
     image_sharing, leaving, manifests, recovery,
     rejoin::{self, Loss},
@@ -208,6 +209,7 @@ async fn serve(
     tasks.spawn(signer::run(join_service.clone(), args.cluster_signing_duration, parts.clone()).boxed());
     tasks.spawn(master_key::check(store.clone(), dir.clone(), master_key, parts.clone()).boxed());
     tasks.spawn(rejoin::remember_peers(dir.to_path_buf(), join_service.clone(), parts.clone()).boxed());
+    tasks.spawn(diverged::remind(dir.clone(), master.name.clone(), api.clone(), parts.clone()).boxed());
     tasks.spawn(systemd::report_master(api.clone(), stop.clone(), parts.clone()).boxed());
     tasks.spawn(cluster_status::run(upgrades.clone(), parts.clone()).boxed());
     tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()).boxed());
@@ -227,6 +229,7 @@ async fn serve(
     parts.cancel();
     finish(tasks, &api).await;
     store.shutdown().await;
+    diverged::record(dir, &store)?;
     match store.departure() {
         Some(departure) => Ok(End::Lost(departure.into())),
         None => ended.map(|()| End::Stopped),
