@@ -280,6 +280,18 @@ impl Cluster {
         self.state.lock().machines[&member].disk.clone()
     }
 
+    /// Gives a member that is down another disk, and returns the one that it had.
+    pub(crate) fn swap_disk(&self, member: Place, disk: Platter) -> Platter {
+        std::mem::replace(&mut self.state.lock().machines.get_mut(&member).expect("the machine is there").disk, disk)
+    }
+
+    /// While no disk forgets, no delay and no fault may make a member believe that it differs from the leader.
+    pub(crate) fn expect_sound(&self, member: Place, store: &Store) {
+        if self.settings.planted.is_none() && store.check_sound().is_err() {
+            self.fail(format!("no false alarm: {member} believes that it has diverged"));
+        }
+    }
+
     /// The member that most of the running ones take for the leader.
     pub(crate) fn leader(&self) -> Option<Place> {
         let members: Vec<_> = self.places().into_iter().filter_map(|place| self.member(place)).collect();

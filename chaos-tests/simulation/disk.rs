@@ -91,6 +91,15 @@ impl Platter {
         Self { state: Arc::default(), rng }
     }
 
+    /// Another disk with the same contents, as a snapshot of the file system makes it.
+    pub(crate) fn copy(&self) -> Self {
+        let state = self.state.lock();
+        let files = state.files.iter().map(|(path, file)| (path.clone(), Arc::new(Mutex::new(file.lock().clone()))));
+        let rows = state.rows.iter().map(|(path, rows)| (path.clone(), rows.copy()));
+        let copy = State { files: files.collect(), rows: rows.collect(), ..State::default() };
+        Self { state: Arc::new(Mutex::new(copy)), rng: self.rng.fork() }
+    }
+
     /// As one process sees it, until that process dies.
     pub(crate) fn mount(&self, alive: CancellationToken) -> Arc<dyn Disk> {
         Arc::new(Mounted { platter: self.clone(), alive })

@@ -13,6 +13,7 @@ mod minority;
 mod network;
 mod record;
 mod rng;
+mod rolled_back;
 mod run;
 mod seeds;
 mod table;

@@ -17,8 +17,12 @@ use crate::{
 const MOMENT: Duration = Duration::from_millis(30);
 
 /// A cluster in which everybody votes and knows what is committed, its leader, and the others.
-async fn settled(members: u64, planted: Option<Planted>) -> Result<(Cluster, Place, Vec<Place>), String> {
-    let cluster = Cluster::create(&Rng::new(1), Settings { members, limits: LIMITS, planted, tenant: None }).await;
+pub(crate) async fn settled(
+    rng: &Rng,
+    members: u64,
+    planted: Option<Planted>,
+) -> Result<(Cluster, Place, Vec<Place>), String> {
+    let cluster = Cluster::create(rng, Settings { members, limits: LIMITS, planted, tenant: None }).await;
     let (places, pause) = (cluster.places(), Duration::from_millis(100));
     within(Duration::from_secs(30), pause, async || {
         let mut statuses = places.iter().map(|place| cluster.member(*place).expect("it runs").status());
@@ -57,7 +61,7 @@ async fn count(member: Store, key: &'static str) -> Option<i64> {
 /// What a follower finds of the majority's key, when it is cut off together with a leader of five.
 fn read_by_the_follower(planted: Option<Planted>) -> Option<i64> {
     let story = async {
-        let (cluster, leader, others) = settled(5, planted).await?;
+        let (cluster, leader, others) = settled(&Rng::new(1), 5, planted).await?;
         let _closing = cluster.net.closing();
         let member = |place| cluster.member(place).expect("it runs");
         let (follower, majority) = (others[0], &others[1..]);
@@ -80,7 +84,7 @@ fn two_of_five_serve_no_read() {
 /// What a deposed leader finds of its successor's key, when the answers to its last entries arrive during the read.
 fn read_while_late_answers_come(planted: Option<Planted>) -> Option<i64> {
     let story = async {
-        let (cluster, leader, followers) = settled(3, planted).await?;
+        let (cluster, leader, followers) = settled(&Rng::new(1), 3, planted).await?;
         let _closing = cluster.net.closing();
         let member = |place| cluster.member(place).expect("it runs");
         followers.iter().for_each(|follower| cluster.net.cut(*follower, leader));
@@ -110,7 +114,7 @@ fn late_answers_confirm_no_read() {
 /// Whether a new leader begins to remove its predecessor while it can send heartbeats, but no entries.
 fn changes_before_its_first_commit(planted: Option<Planted>) -> bool {
     let story = async {
-        let (cluster, former, _) = settled(3, planted).await?;
+        let (cluster, former, _) = settled(&Rng::new(1), 3, planted).await?;
         let _closing = cluster.net.closing();
         cluster.net.refuse_entries();
         cluster.crash(former, Crash::Process);
@@ -138,7 +142,7 @@ fn a_new_leader_commits_an_entry_before_it_changes_the_voters() {
 #[test]
 fn a_follower_that_has_stopped_applying_acknowledges_no_deferred_put() {
     let story = async {
-        let (cluster, leader, followers) = settled(3, None).await?;
+        let (cluster, leader, followers) = settled(&Rng::new(1), 3, None).await?;
         let _closing = cluster.net.closing();
         let (member, lagging) = (|place| cluster.member(place).expect("it runs"), followers[0]);
         let revision = member(leader).view().get(b"first").ok_or("the key is missing")?.mod_revision;

@@ -199,6 +199,7 @@ pub(crate) async fn observe(
             if heard.insert(place, generation) != Some(generation) {
                 truth.listen(&store, place, keys);
             }
+            cluster.expect_sound(place, &store);
             let leadership = *store.leadership().borrow();
             if leadership.acting {
                 let mut leaders = leaders.lock();

@@ -56,7 +56,7 @@ impl Cluster {
     }
 
     /// A member whose data is damaged comes back under another id, with an empty disk.
-    pub(super) fn replace(&self, member: Place) {
+    pub(crate) fn replace(&self, member: Place) {
         {
             let mut state = self.state.lock();
             state.machines.get_mut(&member).expect("the machine is there").gone = true;

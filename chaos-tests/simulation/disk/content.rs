@@ -17,7 +17,7 @@ struct Undo {
     length: usize,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Content {
     pub(super) bytes: Vec<u8>,
     unflushed: Vec<Undo>,

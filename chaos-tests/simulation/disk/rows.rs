@@ -12,7 +12,7 @@ type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 /// What the rows of a batch were before it.
 type Undo = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct State {
     rows: Map,
     /// For each unflushed batch.
@@ -36,6 +36,11 @@ pub(super) fn failed(error: impl ToString) -> EngineError {
 impl Rows {
     pub(super) fn new(rng: Rng) -> Self {
         Self { state: Arc::default(), rng, alive: CancellationToken::new() }
+    }
+
+    /// Another directory with the same rows.
+    pub(super) fn copy(&self) -> Self {
+        Self { state: Arc::new(Mutex::new(self.state.lock().clone())), ..Self::new(self.rng.fork()) }
     }
 
     pub(super) fn opened(mut self, alive: CancellationToken) -> Self {

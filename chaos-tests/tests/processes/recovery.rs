@@ -200,9 +200,50 @@ fn slip_a_key_in(dir: &Path) {
     checkpoint.write(&state.view()).expect("the changed checkpoint");
 }
 
+/// m1 and m2 acknowledge a write. Then m2 returns from an older copy and goes on with m3, and m1 comes back.
+fn a_write_that_a_rollback_loses_is_kept_and_reported(cluster: &Cluster) {
+    let kubectl = cluster.kubectl("kubectl");
+    let until_it_says = |host: &str, command: &str, expected: &str| {
+        eventually_blocking(TIMEOUT, || {
+            let said = run(&mut kubectl.against(host).command(command)).all();
+            if said.contains(expected) { Ok(()) } else { Err(said) }
+        });
+    };
+    let (holder, data) = (cluster.host_dir("m1", "server"), cluster.host_dir("m2", "server").join("data"));
+    let older = data.with_extension("older");
+    until_members(&holder, (3, 3));
+    eventually_blocking(TIMEOUT, || if holder.join("peers.json").exists() { Ok(()) } else { Err("no peers.json yet") });
+    cluster.power_off("m3");
+    cluster.power_off("m2");
+    succeed(Command::new("cp").arg("-a").arg(&data).arg(&older));
+    cluster.power_on("m2");
+    // The second write records that the first is committed.
+    until_it_says("m1", "create configmap lost", "already exists");
+    until_it_says("m1", "create configmap later", "already exists");
+    cluster.power_off("m1");
+    cluster.power_off("m2");
+    fs::remove_dir_all(&data).and_then(|()| fs::rename(&older, &data)).expect("the older copy is put back");
+    cluster.power_on("m2");
+    cluster.power_on("m3");
+    until_it_says("m3", "create configmap instead", "already exists");
+
+    cluster.power_on("m1");
+    until_it_says("m1", "get --raw /readyz?verbose", "readyz check passed");
+    let lost = run(&mut kubectl.against("m1").command("get configmap lost")).all();
+    assert!(lost.contains("NotFound"), "m1 is ready with another history: {lost}");
+    until_it_says("m3", "-n kube-system get events --field-selector reason=WritesInDoubt", "master m1");
+    let mut files = fs::read_dir(&holder).expect("its directory").map(|file| file.expect("a file").path());
+    let kept = files.find(|path| path.to_string_lossy().contains("data.diverged-")).expect("its data is kept");
+    let list = fs::read_to_string(kept.join("writes-in-doubt.txt")).expect("the list");
+    assert!(list.contains("configmaps/default/lost\n"), "{list}");
+    succeed(Command::new(program()).args(["snapshot", "verify"]).arg(kept.join("diverged.snapshot")));
+    until_members(&holder, (3, 3));
+}
+
 #[test]
 fn a_master_whose_state_differs_finds_that_out_and_gets_the_majoritys() {
     let cluster = Cluster::up(program(), &["--workers", "0"]);
+    a_write_that_a_rollback_loses_is_kept_and_reported(&cluster);
     let stop = |host: &str| {
         cluster.signal(host, "server", Signal::SIGTERM);
         eventually_blocking(TIMEOUT, || if cluster.runs(host, "server") { Err("it runs on") } else { Ok(()) });
