@@ -21,10 +21,11 @@ use store::{Owner, Status, Store, WritesInDoubt, world::RealDisk};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::{api_only, components};
+use crate::{
+    api_only, components,
+    rejoin::{DIVERGED, IN_DOUBT},
+};
 
-const KEPT: &str = "data.diverged-";
-pub(crate) const LIST: &str = "writes-in-doubt.txt";
 /// Often enough that the Event never expires.
 const REMIND_EVERY: Duration = Duration::from_secs(600);
 
@@ -34,9 +35,9 @@ pub(crate) fn record(dir: &Path, store: &Store) -> Result<()> {
     let (data, Status { cluster_id, member_id, .. }) = (dir.join("data"), store.status());
     tracing::error!(
         keys = writes.keys.len(),
-        "the cluster may have lost acknowledged writes: see {LIST} in this master's data"
+        "the cluster may have lost acknowledged writes: see {IN_DOUBT} in this master's data"
     );
-    files::write_durably(&data.join(LIST), list(writes).as_bytes(), 0o600)?;
+    files::write_durably(&data.join(IN_DOUBT), list(writes).as_bytes(), 0o600)?;
     let owner = Owner { cluster_id, member_id };
     if let Err(error) = store::snapshot::save(&RealDisk, &data.join("diverged.snapshot"), store.view(), owner) {
         tracing::error!(%error, "cannot save a snapshot of the diverged state; its log and checkpoint are kept");
@@ -57,22 +58,17 @@ fn list(writes: &WritesInDoubt) -> String {
     text
 }
 
-/// Where this member's data is to be kept, if it has writes in doubt.
-pub(crate) fn place(dir: &Path, member: u64) -> Option<PathBuf> {
-    dir.join("data").join(LIST).exists().then(|| dir.join(format!("{KEPT}{member:016x}")))
-}
-
 /// Repeats a warning Event for each kept copy, until the operator has removed it. Runs until told to end.
 pub(crate) async fn remind(dir: PathBuf, name: String, api: ApiServer, stop: CancellationToken) -> Result<()> {
     let mut copies = fs::read_dir(dir)?.collect::<Result<Vec<_>, _>>()?;
-    copies.retain(|entry| entry.file_name().to_string_lossy().starts_with(KEPT));
+    copies.retain(|entry| entry.file_name().to_string_lossy().starts_with(DIVERGED));
     let (recorder, writer) = EventRecorder::new("kontiki-server", &name);
     let reminders = async {
         while !api.is_ready() {
             sleep(Duration::from_secs(1)).await;
         }
         loop {
-            for path in copies.iter().map(|copy| copy.path().join(LIST)).filter(|path| path.exists()) {
+            for path in copies.iter().map(|copy| copy.path().join(IN_DOUBT)).filter(|path| path.exists()) {
                 let message = format!(
                     "master {name} had acknowledged writes that the cluster may have lost: check the keys in {}, then \
                      remove that directory",

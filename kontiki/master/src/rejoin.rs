@@ -40,10 +40,13 @@ use store::{Departure, world::RealDisk};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::{args::ServerArgs, creation, diverged};
+use crate::{args::ServerArgs, creation};
 
 const REJOINING: &str = "rejoining.json";
 const SET_ASIDE: &str = "data.set-aside";
+/// With the former member's ID, the name of data that is set aside and has the file [`IN_DOUBT`].
+pub(crate) const DIVERGED: &str = "data.diverged-";
+pub(crate) const IN_DOUBT: &str = "writes-in-doubt.txt";
 const PEERS: &str = "peers.json";
 const STARTED: &str = "started";
 /// How often the addresses of the other masters are looked at.
@@ -362,7 +365,12 @@ pub(crate) fn give_up(dir: &Path) -> Result<()> {
 
 /// The data of the former member goes out of the way; of those that were set aside earlier, only diverged ones are kept.
 fn set_data_aside(dir: &Path, former: u64) -> Result<()> {
-    let (data, aside) = (dir.join("data"), diverged::place(dir, former).unwrap_or_else(|| dir.join(SET_ASIDE)));
+    let data = dir.join("data");
+    let aside = if data.join(IN_DOUBT).try_exists()? {
+        dir.join(format!("{DIVERGED}{former:016x}"))
+    } else {
+        dir.join(SET_ASIDE)
+    };
     if !data.exists() {
         return Ok(());
     }
@@ -434,7 +442,7 @@ mod tests {
     fn data_with_writes_in_doubt_outlasts_later_rejoins() {
         let (dir, _) = begun();
         let dir = dir.path();
-        fs::write(dir.join("data").join(diverged::LIST), "").unwrap();
+        fs::write(dir.join("data").join(IN_DOUBT), "").unwrap();
         set_data_aside(dir, 2).unwrap();
         fs::create_dir(dir.join("data")).unwrap();
         set_data_aside(dir, 3).unwrap();
