@@ -19,8 +19,8 @@ pub(super) fn save(work: &Work, task: &BackupTask) -> Result<Outcome, VolumeErro
         Ok((apimachinery::clock::now(), capture::for_backup(work, &volume, directory.path(), task.pause_seconds)?))
     })?;
     work.attempt.take_turn()?;
-    let (has_new_inodes, is_live) = (captured.has_new_inodes(), captured.is_live());
-    let new = writer.upload(&Source { time, has_new_inodes, is_live, check: &|| captured.check() })?;
+    let (epoch, is_live) = (captured.epoch(), captured.is_live());
+    let new = writer.upload(&Source { time, epoch, is_live, check: &|| captured.check() })?;
     let warning = captured.warning();
     drop(captured);
     let mut outcome = writer.finish(new)?;

@@ -21,6 +21,7 @@ use super::copy::reflink::Reflink;
 use super::copy::{self, Source};
 use super::target::{DATA, mount};
 use crate::volumes::VolumeError;
+use crate::volumes::plugins::local::ext4;
 use crate::volumes::plugins::local::image::Image;
 use crate::volumes::plugins::local::pool::Volume;
 use crate::volumes::plugins::unmet;
@@ -47,6 +48,7 @@ pub(super) struct Captured {
     data: PathBuf,
     form: Form,
     way: Way,
+    epoch: Option<String>,
     warning: Option<String>,
 }
 
@@ -58,12 +60,26 @@ pub(super) fn for_backup(
     pause_seconds: u32,
 ) -> Result<Captured, VolumeError> {
     let source = Source::hold(work, volume, pause_seconds)?;
-    let mut captured = Captured { data: directory.join(DATA), form: volume.form, way: Way::Copy, warning: None };
+    let mut captured =
+        Captured { data: directory.join(DATA), form: volume.form, way: Way::Copy, epoch: None, warning: None };
     match volume.form {
         Form::Directory => captured.show_directory(&source)?,
         Form::FileSystem | Form::Block => captured.show_image(&source, directory)?,
     }
     Ok(captured)
+}
+
+/// Names the time within which every write to a file changes its timestamps (docs/decisions/0133). `image` is what was captured.
+fn epoch(source: &Source<'_>, image: &Path) -> Option<String> {
+    // Only after a freeze does the next write through a mapping set them. A move's last backup finds no container.
+    if source.volume.form != Form::FileSystem || !source.is_used || !source.has_running_container() {
+        return None;
+    }
+    // The time of the boot also changes whenever the clock is set.
+    let statistics = fs::read_to_string("/proc/stat").ok()?;
+    let boot = statistics.lines().find_map(|line| line.strip_prefix("btime "))?;
+    let (time, count) = ext4::last_mount(image).ok()?;
+    Some(format!("{} {boot} {time} {count}", source.volume.handle))
 }
 
 impl Captured {
@@ -72,6 +88,7 @@ impl Captured {
         if volume.is_wrapped() || work.pool.has_reflinks() {
             match source.reflink(directory) {
                 Ok(reflink) => {
+                    self.epoch = epoch(source, &reflink.path);
                     let shown = self.show(&reflink.image, &reflink.path);
                     self.way = Way::Reflink(Box::new(reflink));
                     return shown;
@@ -87,6 +104,7 @@ impl Captured {
         }
         let copy = directory.join("image");
         source.copy_image(&copy)?;
+        self.epoch = epoch(source, &copy);
         self.warning = (work.paused.get() > PAUSE_HARMLESS).then(|| {
             let seconds = work.paused.get().as_secs();
             format!("the volume's pods were paused for {seconds} s: {}", copy::advice(work, volume))
@@ -147,9 +165,9 @@ impl Captured {
         }
     }
 
-    /// Whether the inodes and times of the files prove nothing about their content.
-    pub(super) fn has_new_inodes(&self) -> bool {
-        self.form == Form::Block || self.form == Form::Directory && matches!(self.way, Way::Copy)
+    /// `None` if the timestamps of the files prove nothing about their content.
+    pub(super) fn epoch(&self) -> Option<&str> {
+        self.epoch.as_deref()
     }
 
     /// Whether files may change or vanish while they are read.

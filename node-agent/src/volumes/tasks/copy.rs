@@ -139,6 +139,11 @@ impl<'a> Source<'a> {
         Ok(source)
     }
 
+    pub(super) fn has_running_container(&self) -> bool {
+        let pods = self.held.pods.iter().filter_map(|uid| self.work.node.runtime.pod(uid));
+        pods.flat_map(|pod| pod.containers).any(|container| super::hooks::is_running(&container))
+    }
+
     /// `directory` is that of the task.
     pub(super) fn reflink(&self, directory: &Path) -> Result<Reflink, VolumeError> {
         let mut reflink = Reflink::prepare(self.volume, directory, self.work.node.kept_free)?;

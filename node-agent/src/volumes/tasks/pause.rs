@@ -16,10 +16,12 @@ use crate::volumes::plugins::unmet;
 const SHELL: Program = Program { name: "sh", package: "dash" };
 const FSFREEZE: Program = Program { name: "fsfreeze", package: "util-linux" };
 const POLL: Duration = Duration::from_millis(1);
+/// It lasts for a tick of the kernel's clock at least, so that no write after it gets the timestamp of one before it.
 const FILE_SYSTEM: &str = r#"
 trap '' HUP INT TERM PIPE
 fsfreeze --freeze "$2" 2>&1 || exit
 echo
+sleep 0.01
 timeout -s KILL "$1" cat
 fsfreeze --unfreeze "$2""#;
 const CGROUPS: &str = r#"
@@ -66,6 +68,7 @@ impl Pause {
 
     fn begin(script: &str, paths: &[PathBuf], seconds: u32) -> Result<Self, VolumeError> {
         let (end, mut command) = (Instant::now() + Duration::from_secs(seconds.into()), SHELL.command()?);
+        // `kontiki down` and `kontiki chaos power-off` know the shell by this name.
         command.args(["-c", script, "kontiki-volume-pause", &seconds.max(1).to_string()]).args(paths).process_group(0);
         let shell = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
         let shell = shell.map_err(|error| unmet(format!("cannot run sh: {error}")))?;

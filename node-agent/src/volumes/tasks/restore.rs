@@ -30,7 +30,6 @@ struct Restore<'a> {
     volume: Volume,
     capacity: u64,
     directory: &'a Path,
-    is_rehearsal: bool,
 }
 
 pub(super) fn run(work: &Work, task: &RestoreTask, is_rehearsal: bool) -> Result<Outcome, VolumeError> {
@@ -48,15 +47,7 @@ pub(super) fn run(work: &Work, task: &RestoreTask, is_rehearsal: bool) -> Result
     if snapshot.is_block() != (task.to.form == Form::Block) {
         return Err(unmet("the backup is of a volume with another volumeMode: create the claim with that one"));
     }
-    let restore = Restore {
-        work,
-        restic,
-        snapshot,
-        volume,
-        capacity: task.to.capacity,
-        directory: directory.path(),
-        is_rehearsal,
-    };
+    let restore = Restore { work, restic, snapshot, volume, capacity: task.to.capacity, directory: directory.path() };
     let target = restore.fill()?;
     remove_all(&kept).map_err(VolumeError::io(&kept))?;
     if !is_rehearsal {
@@ -82,10 +73,7 @@ impl Restore<'_> {
         }
         match result {
             Ok(target) => Ok(target),
-            Err(Fault::Unreadable(why)) => Err(unmet(format!(
-                "{UNREADABLE}: choose another than {}, or have `kontiki volume backup --verify` repair it from the volume ({why})",
-                self.snapshot.summary().id
-            ))),
+            Err(Fault::Unreadable(why)) => Err(self.report_damage(&why)),
             Err(Fault::Full) if self.volume.form != Form::FileSystem => {
                 Err(unmet("the backup does not fit: free some space on the node"))
             }
@@ -96,6 +84,15 @@ impl Restore<'_> {
                 target.ok_or_else(|| too_small(larger.unwrap_or(whole.max(self.capacity) / 4 * 5)))
             }
         }
+    }
+
+    /// The report makes the claim's next backup verify the repository.
+    fn report_damage(&self, why: &VolumeError) -> VolumeError {
+        let id = self.snapshot.summary().id;
+        self.work.attempt.report.set_damage(format!("the backup {id} cannot be read"));
+        unmet(format!(
+            "{UNREADABLE}: choose another than {id}, or have `kontiki volume backup --verify` repair it from the volume ({why})"
+        ))
     }
 
     fn target(&self) -> Result<Target, VolumeError> {
@@ -111,13 +108,7 @@ impl Restore<'_> {
         let target = self.target()?;
         // Nothing else limits a directory.
         let check = || if self.volume.form == Form::Directory { self.work.pool.require_room(1 << 20) } else { Ok(()) };
-        let restored = repository::restore(
-            &self.restic,
-            &self.snapshot,
-            &self.directory.join("target"),
-            self.is_rehearsal,
-            &check,
-        )?;
+        let restored = repository::restore(&self.restic, &self.snapshot, &self.directory.join("target"), &check)?;
         Ok(restored.map(|()| target))
     }
 
@@ -127,10 +118,10 @@ impl Restore<'_> {
         self.work.pool.require_room(bytes).map_err(|error| {
             unmet(format!("the backup has sparse files: install restic 0.15 or later, which keeps their holes. Without it, {error}"))
         })?;
-        match repository::restore(&self.restic, &self.snapshot, &whole, self.is_rehearsal, &|| Ok(()))? {
+        match repository::restore(&self.restic, &self.snapshot, &whole, &|| Ok(()))? {
             Ok(()) => {}
             Err(Fault::Full) => return Ok(None),
-            Err(Fault::Unreadable(why)) => return Err(why),
+            Err(Fault::Unreadable(why)) => return Err(self.report_damage(&why)),
         }
         // Another node has written the backup, and a link would lead out of it.
         if !fs::symlink_metadata(whole.join(DATA)).is_ok_and(|root| root.is_dir()) {

@@ -16,6 +16,8 @@ const REPAIR_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// The superblock's `s_state`, and its bit for "the kernel has found errors".
 const STATE_OFFSET: u64 = 1024 + 58;
 const HAS_ERRORS: u8 = 2;
+/// The superblock's `s_mtime` and `s_mnt_count`.
+const MOUNT_OFFSETS: (u64, u64) = (1024 + 44, 1024 + 52);
 
 /// Formats a new file of zeros. The layout is fixed, because `image_size` allows for it and the host's defaults vary.
 pub(in crate::volumes) fn format(image: &Path, capacity: u64) -> Result<(), VolumeError> {
@@ -29,6 +31,14 @@ pub(in crate::volumes) fn format(image: &Path, capacity: u64) -> Result<(), Volu
 pub(in crate::volumes) fn mount(device: &Path, target: &Path, options: &[String]) -> Result<(), VolumeError> {
     // The inode tables are zeros already, and zeroing them again would punch holes into the image.
     device::mount(device, target, "ext4", &[&["noinit_itable".to_owned()][..], options].concat())
+}
+
+/// The time and the number of the last mount for writing, as the kernel has recorded them in the image.
+pub(in crate::volumes) fn last_mount(image: &Path) -> std::io::Result<(u32, u16)> {
+    let (file, mut time, mut count) = (std::fs::File::open(image)?, [0; 4], [0; 2]);
+    file.read_exact_at(&mut time, MOUNT_OFFSETS.0)?;
+    file.read_exact_at(&mut count, MOUNT_OFFSETS.1)?;
+    Ok((u32::from_le_bytes(time), u16::from_le_bytes(count)))
 }
 
 /// Checks an unmounted file system in which the kernel has found errors. After a crash, mounting replays the journal.

@@ -290,3 +290,17 @@ fn a_volume_on_btrfs_overwrites_its_data_on_a_full_disk() {
     disk.fill(0);
     overwrite(&root.join("table"), 60);
 }
+
+#[test]
+fn an_image_tells_each_mount_from_the_one_before() {
+    let node = Node::new();
+    let spec = node.spec("counted", "image", "Filesystem", "8Mi");
+    let last_mount = || ext4::last_mount(&node.plugin.volume(&spec).unwrap().path()).unwrap();
+    let root = node.stage(&spec).unwrap();
+    let first = last_mount();
+    fs::write(root.join("file"), "written").unwrap();
+    node.unstage(&spec);
+    assert_eq!(last_mount(), first);
+    node.stage(&spec).unwrap();
+    assert_eq!(last_mount().1, first.1 + 1);
+}

@@ -56,22 +56,21 @@ pub(in crate::volumes::tasks) fn choose(
     })
 }
 
-/// Writes `data` in `target`. With `verifies`, it reads every file back and compares it with the backup's digests.
+/// Writes `data` in `target`. It then reads every file back and compares it with the backup's digests.
 pub(in crate::volumes::tasks) fn restore(
     restic: &Restic<'_>,
     snapshot: &Snapshot,
     target: &Path,
-    verifies: bool,
     check: Check<'_>,
 ) -> Result<Result<(), Fault>, VolumeError> {
     restic.attempt.report.set_activity(&format!("restoring the backup {}", snapshot.summary().id));
     let target = std::path::absolute(target).map_err(VolumeError::io(target))?;
     // Without a lock, a restore needs no right to write.
-    let mut arguments =
-        ["restore", "--no-lock", "--include", "/data", &snapshot.id, "--target"].map(std::ffi::OsStr::new).to_vec();
+    let mut arguments = ["restore", "--no-lock", "--verify", "--include", "/data", &snapshot.id, "--target"]
+        .map(std::ffi::OsStr::new)
+        .to_vec();
     arguments.push(target.as_os_str());
     arguments.extend(restic.keeps_holes().then_some(std::ffi::OsStr::new("--sparse")));
-    arguments.extend(verifies.then_some(std::ffi::OsStr::new("--verify")));
     let run = restic.run_checked(&arguments, check)?;
     // Some versions succeed although they could not write a file.
     if run.code == Some(0) && !run.output.contains("ignoring error") {
@@ -79,6 +78,10 @@ pub(in crate::volumes::tasks) fn restore(
     }
     if run.output.contains("no space left") {
         return Ok(Err(Fault::Full));
+    }
+    // A restic that was killed, or has run out of memory, proves nothing about the backup.
+    if !matches!(run.code, Some(0 | 1)) && run.seen.missing.is_none() {
+        return Err(run.error());
     }
     restic.parts.iter().for_each(|parts| parts.discard());
     Ok(Err(Fault::Unreadable(run.error())))

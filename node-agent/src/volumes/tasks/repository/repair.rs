@@ -41,8 +41,8 @@ pub(super) enum Finding {
     Damaged(String),
 }
 
-/// Reads the packs that are due, or all, and moves the corrupt ones to `aside`. Returns their number, if any were due.
-pub(super) fn read_packs(
+/// Reads the files that are due, or all, and moves the corrupt ones to `aside`. Returns their number, if any were due.
+pub(super) fn read_files(
     restic: &Restic<'_>,
     cursor: &mut Cursor,
     (now, reads_all): (Timestamp, bool),
@@ -55,7 +55,9 @@ pub(super) fn read_packs(
     let mut packs = restic.ask(restic.link.list("data"))?;
     packs.sort_by(|a, b| (a.name <= cursor.name, &a.name).cmp(&(b.name <= cursor.name, &b.name)));
     let total: u64 = packs.iter().map(|pack| pack.size).sum();
-    let (mut left, mut corrupt) = ((total / CYCLE_DAYS).max(DAILY_BYTES_LEAST) * days.min(CATCH_UP_DAYS), 0);
+    let mut left = (total / CYCLE_DAYS).max(DAILY_BYTES_LEAST) * days.min(CATCH_UP_DAYS);
+    // restic's own check takes these from its cache, which another node does not have.
+    let mut corrupt = read_metadata(restic, aside)?;
     for pack in packs {
         if left == 0 && !reads_all {
             break;
@@ -106,13 +108,19 @@ pub(super) fn rebuild_index(restic: &Restic<'_>) -> &'static [&'static str] {
 
 /// Makes the repository usable for a backup. Returns the number of corrupt files that it has removed.
 pub(super) fn clear_up(restic: &Restic<'_>, aside: &Path) -> Result<usize, VolumeError> {
+    let corrupt = read_metadata(restic, aside)?;
+    restic.run_when_unlocked(rebuild_index(restic), &|| Ok(()))?.require_success()?;
+    Ok(corrupt)
+}
+
+/// Moves the corrupt index and snapshot files to `aside`, and returns their number.
+fn read_metadata(restic: &Restic<'_>, aside: &Path) -> Result<usize, VolumeError> {
     let mut corrupt = 0;
     for directory in ["index", "snapshots"] {
         for file in restic.ask(restic.link.list(directory))? {
             corrupt += usize::from(remove_if_corrupt(restic, directory, &file.name, aside)?);
         }
     }
-    restic.run_when_unlocked(rebuild_index(restic), &|| Ok(()))?.require_success()?;
     Ok(corrupt)
 }
 

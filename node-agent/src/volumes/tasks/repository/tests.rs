@@ -103,6 +103,7 @@ struct Bench {
     client: kube::Client,
     task: BackupTask,
     now: Timestamp,
+    epoch: Option<&'static str>,
     report: Report,
     random: StdRng,
 }
@@ -137,6 +138,7 @@ impl Bench {
             client,
             task,
             now,
+            epoch: Some("first"),
             report: Report::default(),
             random: StdRng::seed_from_u64(seed),
         }
@@ -163,7 +165,7 @@ impl Bench {
         (self.now, self.report) = (self.now + SignedDuration::from_mins(1), Report::default());
         self.attempt(|surroundings| {
             let mut writer = Writer::prepare(surroundings, &self.task, self.now)?;
-            let new = writer.upload(&Source { time: self.now, has_new_inodes: false, is_live: false, check })?;
+            let new = writer.upload(&Source { time: self.now, epoch: self.epoch, is_live: false, check })?;
             writer.finish(new)
         })
     }
@@ -180,7 +182,7 @@ impl Bench {
         let restored = self.attempt(|surroundings| {
             let parts = Parts { directory: self.path("parts"), has_room: Box::new(|_| false) };
             let restic = Restic::open_to_read(surroundings, &task.repository, parts)?;
-            restore(&restic, &choose(&restic, &task, self.now)?, target.path(), true, &|| Ok(()))
+            restore(&restic, &choose(&restic, &task, self.now)?, target.path(), &|| Ok(()))
         });
         restored.map_err(|error| error.to_string())?.map_err(|fault| format!("{fault:?}"))?;
         Ok(files_in(&target.path().join(DATA)))
@@ -307,6 +309,71 @@ fn a_changed_bit_is_found_within_a_day_or_on_request() {
         assert!(bench.report.progress().damage.unwrap().contains("a file had changed"));
         assert!(bench.restore(&id) == bench.data());
     }
+}
+
+#[test]
+fn a_changed_index_is_found_although_the_cache_has_a_good_copy() {
+    let mut bench = Bench::new(0);
+    bench.write("file", 100);
+    let id = bench.back_up().pop().unwrap();
+    for index in bench.names("index/") {
+        let mut content = bench.master.lock().files[&index].to_vec();
+        content[40] ^= 1;
+        bench.master.lock().files.insert(index, content.into());
+    }
+    bench.task.verify = true;
+    bench.back_up();
+    assert!(bench.report.progress().damage.unwrap().contains("a file had changed"));
+    fs::remove_dir_all(bench.path("restic-cache")).unwrap();
+    assert!(bench.restore(&id) == bench.data());
+}
+
+#[test]
+fn a_file_is_skipped_only_within_one_epoch() {
+    let mut bench = Bench::new(0);
+    bench.write("file", 100);
+    // The fixture's backup stands for one of an earlier release.
+    for (epoch, verify, skips) in [
+        (Some("first"), false, false),
+        (Some("first"), false, true),
+        (Some("first"), true, false),
+        (Some("second"), false, false),
+        (None, false, false),
+        (None, false, false),
+    ] {
+        (bench.epoch, bench.task.verify, bench.task.keep) = (epoch, verify, 9);
+        let id = bench.back_up().pop().unwrap();
+        let show = |it: Surroundings<'_>| {
+            Restic::open_to_write(it, &bench.task.repository)?
+                .run(&["cat", "--no-lock", "snapshot", &id])?
+                .require_success()
+        };
+        assert_eq!(bench.attempt(show).unwrap().output.contains("\"parent\""), skips, "{epoch:?} {verify}");
+    }
+}
+
+#[test]
+fn a_restic_that_is_killed_has_found_no_damage() {
+    let bench = Bench::new(0);
+    let task = build!(RestoreTask { repository: bench.task.repository.clone() });
+    // Only this bench's restic works in its directory.
+    let kill = || {
+        let is_own =
+            |it: &fs::DirEntry| fs::read_link(it.path().join("cwd")).is_ok_and(|it| it == bench.directory.path());
+        for process in fs::read_dir("/proc").unwrap().flatten().filter(is_own) {
+            let pid = rustix::process::Pid::from_raw(process.file_name().to_str().unwrap().parse().unwrap());
+            rustix::process::kill_process(pid.unwrap(), rustix::process::Signal::KILL).ok();
+        }
+        Ok(())
+    };
+    let restored = bench.attempt(|surroundings| {
+        let parts = Parts { directory: bench.path("parts"), has_room: Box::new(|_| false) };
+        let restic = Restic::open_to_read(surroundings, &task.repository, parts)?;
+        let snapshot = choose(&restic, &task, bench.now)?;
+        let _unanswered = bench.master.lock();
+        restore(&restic, &snapshot, &bench.path("target"), &kill)
+    });
+    assert!(restored.unwrap_err().to_string().contains("SIGKILL"));
 }
 
 #[test]

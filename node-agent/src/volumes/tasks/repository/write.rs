@@ -29,14 +29,22 @@ struct Notes {
     /// Whether the data of deleted snapshots is still there.
     needs_pruning: bool,
     read: Cursor,
+    parent: Option<Parent>,
+}
+
+/// This node's last backup. The next one of the same epoch skips the files whose timestamps have not changed since.
+#[derive(Serialize, Deserialize)]
+struct Parent {
+    id: String,
+    epoch: String,
 }
 
 /// The data in restic's working directory.
 pub(in crate::volumes::tasks) struct Source<'a> {
     /// The moment that it shows.
     pub(in crate::volumes::tasks) time: Timestamp,
-    /// Whether its files are copies, whose times and inodes prove nothing.
-    pub(in crate::volumes::tasks) has_new_inodes: bool,
+    /// The timestamps of its files can be compared with those of a backup of the same epoch, and of no other.
+    pub(in crate::volumes::tasks) epoch: Option<&'a str>,
     /// Whether files may vanish meanwhile.
     pub(in crate::volumes::tasks) is_live: bool,
     pub(in crate::volumes::tasks) check: Check<'a>,
@@ -81,11 +89,11 @@ impl<'a> Writer<'a> {
             // Somebody's prune would look like damage. This command takes a shared lock.
             restic.run_when_unlocked(&["list", "keys"], &|| Ok(()))?.require_success()?;
         }
-        let corrupt = repair::read_packs(restic, &mut self.notes.read, (now, self.task.verify), &aside)?;
+        let corrupt = repair::read_files(restic, &mut self.notes.read, (now, self.task.verify), &aside)?;
         let is_known = |all: Vec<Snapshot>| corrupt.is_none() && all.iter().any(|it| it.has(DAMAGED));
         self.damage = match repair::check(restic)? {
+            _ if corrupt > Some(0) => Some("a file had changed".to_owned()),
             Finding::Sound => None,
-            Finding::Damaged(_) if corrupt > Some(0) => Some("a file had changed".to_owned()),
             Finding::Damaged(what) => Some(what),
             Finding::Doubtful if restic.snapshots().is_ok_and(is_known) => None,
             Finding::Doubtful => Some(String::new()),
@@ -117,6 +125,8 @@ impl<'a> Writer<'a> {
 
     /// Returns the new snapshot, which is complete and in the repository.
     pub(in crate::volumes::tasks) fn upload(&mut self, source: &Source<'_>) -> Result<Snapshot, VolumeError> {
+        let epoch = source.epoch.filter(|_| self.damage.is_none() && !self.task.verify);
+        self.notes.parent.take_if(|parent| Some(parent.epoch.as_str()) != epoch);
         self.notes.is_unfinished = true;
         self.save_notes();
         let (restic, task) = (&self.restic, self.task);
@@ -125,8 +135,8 @@ impl<'a> Writer<'a> {
         let time = source.time.strftime("%F %T").to_string();
         let mut arguments = vec!["backup", "--host", &task.claim_uid, "--time", &time, DATA];
         arguments.extend(tags.iter().flat_map(|tag| ["--tag", tag]));
-        let parent = self.earlier.iter().rfind(|it| it.is_good() && retention::is_own(it, task, &restic.session));
-        match parent.filter(|_| !source.has_new_inodes && self.damage.is_none()) {
+        let parent = self.notes.parent.as_ref();
+        match parent.filter(|parent| self.earlier.iter().any(|it| it.id == parent.id && it.is_good())) {
             Some(parent) => arguments.extend(["--parent", &parent.id]),
             None => arguments.push("--force"),
         }
@@ -141,6 +151,7 @@ impl<'a> Writer<'a> {
         run.seen.locks.iter().try_for_each(|lock| restic.ask(restic.link.delete(lock))).ok();
         let time = Timestamp::from_second(source.time.as_second()).unwrap_or(source.time);
         let new = build!(Snapshot { id: saved?, time, hostname: task.claim_uid.clone(), tags });
+        self.notes.parent = source.epoch.map(|epoch| Parent { id: new.id.clone(), epoch: epoch.to_owned() });
         self.notes.is_unfinished = false;
         self.save_notes();
         Ok(new)
