@@ -159,6 +159,7 @@ fn reconcile_node(context: &Context<'_>, name: &str) -> Plan {
     to_delete.extend(work.tend_volumes(&volumes));
     work.warn_of_orphans(&volumes, &claims);
     work.rehearse();
+    work.suspect_repositories();
     work.tell_waiting();
     work.publish_capacity();
     if !work.node.is_null() {

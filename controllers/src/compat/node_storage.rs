@@ -31,6 +31,11 @@ pub(crate) fn encode(task: &Task) -> String {
     released::Task::of(task.clone()).map_or_else(|| json!(task), |task| json!(task)).to_string()
 }
 
+/// Agents up to 0.3.0 say only in its error that a restore has met damage.
+pub(crate) fn tells_of_damage(error: &str) -> bool {
+    error.contains(kontiki_api::repository::UNREADABLE)
+}
+
 fn secret_key(node: &str) -> Key {
     Key::new(NAMESPACE, secret_name(node).unwrap_or_default())
 }

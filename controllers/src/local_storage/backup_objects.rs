@@ -20,6 +20,7 @@ use kube::ResourceExt;
 use serde::Serialize;
 use serde_json::json;
 
+use super::backup_damage::{SUSPECTED, SUSPICION, Suspicion};
 use super::backup_progress::{LATE, describe};
 use super::backup_settings::BackupSettings;
 use super::{about, backup_damage};
@@ -59,11 +60,13 @@ const PENDING: Readiness<'_> = (Status::Unknown, "Pending", "the backup has not 
 const QUEUED: Readiness<'_> = (Status::Unknown, "Pending", "it waits for the backup of an earlier request");
 const NOT_LISTED: Readiness<'_> =
     (Status::Unknown, "NotListed", "the claim's volume lists no such backup; a restore looks for it in the repository");
+const UNVERIFIED: Readiness<'_> = (Status::Unknown, "Unverified", SUSPECTED);
 
 /// What a volume records of its backups.
 struct Record {
     state: State,
     damage: Option<String>,
+    is_suspected: bool,
 }
 
 fn backups_of(caches: &Caches, claim: &Key) -> Vec<VolumeBackup> {
@@ -163,6 +166,9 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
     for (id, object) in objects.iter().filter_map(|object| Some((object.id()?, object))) {
         let is_of_claim = object.status.as_ref().is_some_and(|status| status.claim_uid == claim_uid);
         acts.extend(match listed.iter().find(|backup| backup.id == id) {
+            Some(_) if is_of_claim && record.as_ref().is_ok_and(|record| record.is_suspected) => {
+                set_ready(object, UNVERIFIED, context.now)
+            }
             Some(backup) => set_saved(object, backup, claim_uid.clone(), context.now),
             None if is_of_claim && !listed.is_empty() => Some(delete(VOLUME_BACKUPS, object)),
             None if ready_of(object).is_none() => set_ready(object, NOT_LISTED, context.now),
@@ -191,7 +197,8 @@ fn record_of(context: &Context<'_>, claim: &Claim) -> Result<Record, Readiness<'
     spec.csi.as_ref().filter(|csi| csi.driver == DRIVER).ok_or(NOT_LOCAL)?;
     let annotation = |name: &str| volume.annotations().get(name).map_or("", String::as_str);
     let damage = backup_damage::message(name, annotation(DAMAGE), context.now);
-    Ok(Record { state: State::parse(annotation(STATE)), damage })
+    let is_suspected = Suspicion::parse(annotation(SUSPICION)).is_open;
+    Ok(Record { state: State::parse(annotation(STATE)), damage, is_suspected })
 }
 
 /// A claim gets a policy when it asks for backups by annotation, or has had or requested one. That policy goes again unless a user has filled it in.
@@ -204,8 +211,8 @@ fn tend_policy(
 ) -> Option<Act> {
     let every = settings.map(BackupSettings::every);
     let is_scheduled = every.is_some_and(|every| every != "off");
-    let is_needed =
-        is_scheduled || record.as_ref().is_ok_and(|record| has_requests || record.state != State::default());
+    let is_needed = is_scheduled
+        || record.as_ref().is_ok_and(|record| has_requests || record.is_suspected || record.state != State::default());
     let Some(policy) = context.caches.typed::<VolumeBackupPolicy>(&VOLUME_BACKUP_POLICIES, key) else {
         let empty = VolumeBackupPolicy::new(&key.name, VolumeBackupPolicySpec::default());
         return is_needed.then(|| create(VOLUME_BACKUP_POLICIES, key, empty));
@@ -218,6 +225,7 @@ fn tend_policy(
     let (status, reason, message) = match record {
         Err(obstacle) => *obstacle,
         Ok(Record { state: State { error: Some(error), .. }, .. }) => (Status::False, FAILED_REASON, error.as_str()),
+        Ok(Record { is_suspected: true, .. }) => (Status::False, backup_damage::REASON, SUSPECTED),
         Ok(Record { damage: Some(damage), .. }) => (Status::False, backup_damage::REASON, damage.as_str()),
         Ok(_) if !is_scheduled => (Status::True, "NotScheduled", "backups are made only on request"),
         Ok(_) if newest.is_some() => (Status::True, "BackedUp", "the last backup has succeeded"),

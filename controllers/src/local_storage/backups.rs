@@ -16,6 +16,7 @@ use kontiki_api::volume_backup::annotation::{DAMAGE, REQUEST};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
+use super::backup_damage::{SUSPICION, Suspicion};
 use super::backup_objects::{FAILED_EVENT, FAILED_REASON, next_requests, set_ready, set_saved};
 use super::backup_progress::{Headway, LATE, Schedule, age};
 use super::backup_settings::BackupSettings;
@@ -83,6 +84,9 @@ impl NodePlan<'_> {
                 if let Some(damage) = damage.or_else(|| has_vanished.then(|| backup_damage::VANISHED.to_owned())) {
                     changes[DAMAGE] = backup_damage::record(&damage, now).into();
                 }
+                if let Some(closed) = Suspicion::parse(annotation(volume, SUSPICION)).closed() {
+                    changes[SUSPICION] = closed.into();
+                }
                 (state.ended, state.backups) = (Some(now), backups);
                 if requests.is_empty() {
                     state.request = annotated;
@@ -138,7 +142,7 @@ impl NodePlan<'_> {
         if let Some(loss) = self.loss_of(volume) {
             return Err(loss);
         }
-        let claim = settings.key();
+        let (claim, suspicion) = (settings.key(), Suspicion::parse(annotation(volume, SUSPICION)));
         let namespace = self.caches.get(&NAMESPACES, &Key::new("", claim.namespace.clone()));
         let task = Task::Backup(build!(BackupTask {
             handle: handle(volume).to_owned(),
@@ -148,10 +152,11 @@ impl NodePlan<'_> {
             keep: settings.keep()?,
             keep_daily: settings.keep_daily()?,
             pause_seconds: settings.pause_seconds()?,
-            occasion,
+            // A backup that has begun before the damage was known begins again.
+            occasion: occasion + suspicion.newest(),
             namespace_uid: namespace.map(|it| it.object.header().uid.to_string()).unwrap_or_default(),
             capacity: capacity(volume),
-            verify: verify || backup_damage::is_suspected(self.caches, &claim, last_ended(volume)),
+            verify: verify || suspicion.is_open,
         }));
         let key = storage_tasks::key(LOCAL_OWNER, &task);
         match self.want(task) {

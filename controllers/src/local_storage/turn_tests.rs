@@ -208,25 +208,62 @@ fn damage_is_loud_for_a_day_or_until_it_is_acknowledged() {
     }
 }
 
+/// The key of the backup that the node has, and whether it verifies.
+fn backup_task(caches: &Caches) -> Option<(String, bool)> {
+    tasks(caches).into_iter().find_map(|(key, task)| match task {
+        Task::Backup(task) => Some((key, task.verify)),
+        _ => None,
+    })
+}
+
 #[test]
-fn a_backup_reads_the_whole_repository_after_a_rehearsal_has_met_damage() {
-    for (error, verifies) in [("no node has room", false), (kontiki_api::repository::UNREADABLE, true)] {
+fn a_backup_begins_again_and_verifies_after_a_restore_or_rehearsal_has_met_damage() {
+    for (kind, error, damage, verifies) in [
+        ("restore", "no room", None, false),
+        ("restore", "it has failed", Some("a pack"), true),
+        ("rehearse", "it has failed", Some("a pack"), true),
+        ("rehearse", kontiki_api::repository::UNREADABLE, None, true),
+    ] {
         let caches = backed_up();
         with_node_storage(&caches, "n1");
-        let mut run = kontiki_api::backup_rehearsal::Run::default();
-        run.results.push(kontiki_api::build!(kontiki_api::backup_rehearsal::Trial {
-            claim: "a/data".into(),
-            error: Some(error.into())
-        }));
-        let metadata = json!({"name": "all"});
-        update(
-            &caches,
-            json!({"apiVersion": "kontiki.io/v1", "kind": "BackupRehearsal", "metadata": metadata, "spec": {}, "status": {"run": run}}),
-        );
         annotate(&caches, &json!({REQUEST: "now"}));
         settle(&caches);
-        assert!(matches!(tasks(&caches).pop_first(), Some((_, Task::Backup(task))) if task.verify == verifies));
+        // Nothing wants this task any more, as after a VolumeRestore was undone.
+        let mut task = json!(kontiki_api::node_storage::RestoreTask::default());
+        task["repository"] = json!({"namespace": "a", "claim": "data"});
+        let status = json!({"outcomes": {"local.r": {"error": error}}, "progress": {"local.r": {"damage": damage}}});
+        let failed = json!({"spec": {"tasks": {"local.r": {kind: task}}}, "status": status});
+        change(&caches, &NODE_STORAGES, &Key::new("", "n1"), &failed);
+        settle(&caches);
+        assert_eq!((tasks(&caches).len(), backup_task(&caches).unwrap().1), (1, verifies), "{kind}: {error}");
     }
+}
+
+#[test]
+fn damage_that_a_restore_has_met_is_shown_until_one_backup_has_verified() {
+    let caches = backed_up();
+    with_node_storage(&caches, "n1");
+    let mut copy = pending_restore(&caches, "a", "copy");
+    copy["spec"]["dataSourceRef"]["name"] = "data".into();
+    update(&caches, copy);
+    settle(&caches);
+    report(&caches, "progress", &json!({"damage": "a pack"}));
+    report(&caches, "outcomes", &json!({"error": "it has failed"}));
+    settle(&caches);
+    assert_eq!(shown(&caches, &VOLUME_BACKUP_POLICIES), ["data  RepositoryDamaged"]);
+    assert_eq!(shown(&caches, &VOLUME_BACKUPS)[1], "data-00000002 00000002 Unverified");
+
+    update(&caches, own("VolumeBackup", "now", &json!({"claimName": "data"})));
+    settle(&caches);
+    let (key, verifies) = backup_task(&caches).unwrap();
+    assert!(verifies);
+    let saved = json!({"status": {"outcomes": {key: {"backups": listed(&["00000002", "00000003"])}}}});
+    change(&caches, &NODE_STORAGES, &Key::new("", "n1"), &saved);
+    settle(&caches);
+    // The restore still shows its failure.
+    assert_eq!((tasks(&caches).len(), backup_task(&caches)), (1, None));
+    assert_eq!(shown(&caches, &VOLUME_BACKUP_POLICIES), ["data  BackedUp"]);
+    assert_eq!(shown(&caches, &VOLUME_BACKUPS), ["data-00000002 00000002 Saved", "now 00000003 Saved"]);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use client::Key;
 use kontiki_api::build;
 use kontiki_api::local_storage::{DRIVER, POOL};
 use kontiki_api::volume_restore::{RestoredClaim, RestoredVolume, Step, VolumeRestore};
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::super::volumes::{has_lost, is_provisioned};
@@ -19,10 +20,20 @@ impl Restore<'_> {
     pub(super) fn start(&mut self) -> Result<Turn, String> {
         let described = self.spec.claims.iter().enumerate().map(|(index, claim)| self.describe(index, claim));
         let (records, volumes): (Vec<_>, Vec<_>) = described.collect::<Result<Vec<_>, _>>()?.into_iter().unzip();
+        if let Some(rival) = self.rival(&records) {
+            let name = rival.name_any();
+            let is_ending = matches!(rival.step(), Some(Step::Exchanging | Step::Undoing));
+            return match is_ending || rival.metadata.deletion_timestamp.is_some() {
+                true => Ok(Turn::Busy(format!("waiting for the VolumeRestore {name} to end"))),
+                false => {
+                    Err(format!("the VolumeRestore {name} is at work on the same claim: wait for it, or delete it"))
+                }
+            };
+        }
         self.status.volumes = records;
         let first = self.first_step(&volumes);
         if first.is_err() {
-            // There is nothing to undo, and the volumes may be another restore's.
+            // There is nothing to undo.
             self.status.volumes.clear();
         }
         first.map(Turn::Next)
@@ -59,7 +70,6 @@ impl Restore<'_> {
     }
 
     fn first_step(&mut self, volumes: &[Value]) -> Result<Step, String> {
-        self.check_alone()?;
         let (needs, records) = (self.needs(volumes), &self.status.volumes);
         let is_well = |(record, volume): (&RestoredVolume, &Value)| {
             let (node, report) = (&record.former_node, report_of(self.caches, &record.former_node));
@@ -87,14 +97,12 @@ impl Restore<'_> {
         }
     }
 
-    fn check_alone(&self) -> Result<(), String> {
+    /// Another restore that works on one of these volumes.
+    fn rival(&self, records: &[RestoredVolume]) -> Option<VolumeRestore> {
         let all = self.caches.of(&VOLUME_RESTORES).list();
         let mut others = all.iter().filter_map(|entry| decode::<VolumeRestore>(&VOLUME_RESTORES, entry));
-        let is_ours = |theirs: &RestoredVolume| self.status.volumes.iter().any(|own| own.name == theirs.name);
-        let rival = others.find(|it| !it.has_ended() && it.status.iter().flat_map(|it| &it.volumes).any(is_ours));
-        rival.and_then(|rival| rival.metadata.name).map_or(Ok(()), |name| {
-            Err(format!("the VolumeRestore {name} is at work on the same claim: wait for it, or delete it"))
-        })
+        let is_ours = |theirs: &RestoredVolume| records.iter().any(|own| own.name == theirs.name);
+        others.find(|it| !it.has_ended() && it.status.iter().flat_map(|it| &it.volumes).any(is_ours))
     }
 
     pub(super) fn check_move(&self, needs: &Needs<'_>) -> Result<(), String> {

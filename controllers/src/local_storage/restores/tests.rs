@@ -183,6 +183,20 @@ fn a_deletion_at_any_moment_undoes_all_of_it_or_none() {
 }
 
 #[test]
+fn a_repeated_move_waits_until_the_interrupted_one_is_undone() {
+    for (step, end) in [("Undoing", MOVED), ("Restoring", UNCHANGED)] {
+        let mut world = World::new(&json!({"mode": "Move"}));
+        let status = json!({"step": step, "volumes": [{"name": "data"}]});
+        let earlier = json!({"metadata": {"name": "earlier"}, "spec": world.restore().spec, "status": status});
+        world.add("kontiki.io/v1", "VolumeRestore", earlier);
+        (0..5).for_each(|_| world.step());
+        assert!(world.message().contains("VolumeRestore earlier"), "{}", world.message());
+        world.change(&VOLUME_RESTORES, &Key::new("", "earlier"), &json!({"status": {"step": "Failed"}}));
+        assert_eq!(world.finish(), end);
+    }
+}
+
+#[test]
 fn a_failing_restore_leaves_the_pod_running() {
     let mut world = World { outcome: json!({"error": "request at least 2Gi"}), ..World::new(&json!({})) };
     assert_eq!((world.finish(), world.pods), (format!("{UNCHANGED}{}", DISCARDED[1]), 1));
