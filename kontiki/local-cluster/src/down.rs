@@ -15,7 +15,10 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use kontiki_access::cluster::Cluster;
 use kontiki_host::process::Process;
-use nix::mount::{MntFlags, umount2};
+use nix::{
+    mount::{MntFlags, umount2},
+    sys::signal::Signal,
+};
 use node_agent_host::mountinfo;
 
 use crate::{
@@ -29,6 +32,7 @@ pub(crate) fn remove_except(cluster: &Cluster, kept: &[OsString]) -> Result<()> 
     let cgroups = cgroups(&cluster.cgroup_root());
     let hosts = cluster.hosts.iter().map(|host| host.name.as_str()).chain([FABRIC]);
     let namespaces = namespaces(hosts.map(|host| cluster.netns_path(host)), &cluster.dir);
+    cluster.hosts.iter().try_for_each(|host| end_pauses(cluster, &host.name))?;
     kill_all(|| {
         let mut found: Vec<Process> = in_cgroups(&cgroups);
         found.extend(in_namespaces(&namespaces));
@@ -61,9 +65,27 @@ fn remove_files(dir: &Path, kept: &[OsString]) -> std::io::Result<()> {
 
 /// Ends a host's processes, and removes its mounts and cgroups.
 pub(crate) fn end_host(cluster: &Cluster, host: &str) -> Result<()> {
+    end_pauses(cluster, host)?;
     kill_all(|| found_on(cluster, host))?;
     unmount_all(&cluster.host_dir(host))?;
     remove_cgroups(&cgroups_of(cluster, host))
+}
+
+/// Kills a host's server and agent, upon which a shell that pauses a volume thaws it. If that shell were killed too, the volume
+/// would stay frozen in the shared kernel, and its writers could never exit.
+fn end_pauses(cluster: &Cluster, host: &str) -> Result<()> {
+    for (.., process) in cluster.running().into_iter().filter(|(name, ..)| name == host) {
+        process.signal(Signal::SIGKILL)?;
+    }
+    let is_pause = |process: &Process| {
+        let arguments = fs::read_to_string(format!("/proc/{}/cmdline", process.pid()));
+        arguments.is_ok_and(|arguments| arguments.contains("\0kontiki-volume-pause\0"))
+    };
+    let start = Instant::now();
+    while found_on(cluster, host).iter().any(is_pause) && start.elapsed() < KILL_DEADLINE {
+        pause();
+    }
+    Ok(())
 }
 
 /// How many processes a host has, those of its pods included.
