@@ -4,7 +4,7 @@ use chaos_tests::offline::close_network;
 
 use crate::{
     hosts::Host,
-    volume_steps::{install, steps},
+    volume_steps::{install, steps, with_power_cuts},
 };
 
 #[track_caller]
@@ -33,4 +33,13 @@ fn a_new_claim_or_namespace_gets_earlier_data_only_when_an_administrator_asks() 
     m1.ok("mkdir /var/lib/safe");
     install(&[&m1], "--backup-to /var/lib/safe", &["busybox"]);
     run(&m1, "a_new_claim_is_offered_the_old_backups; a_later_owner_of_a_namespace_inherits_nothing");
+}
+
+/// `KONTIKI_SEED` runs one seed.
+#[test]
+fn every_kind_of_volume_survives_power_cuts() {
+    let only = std::env::var("KONTIKI_SEED").ok().map(|seed| seed.parse::<u32>().expect("a number"));
+    for seed in only.map_or(1..=8, |seed| seed..=seed) {
+        with_power_cuts(&format!("power_cuts {seed}; cut_during_a_pause"));
+    }
 }

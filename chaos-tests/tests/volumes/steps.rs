@@ -1,8 +1,10 @@
 //! Runs the shell functions of `steps.sh` on a machine.
 
-use std::path::Path;
+use std::{path::Path, process::Command};
 
-use crate::hosts::Host;
+use chaos_tests::{Cluster, command::succeed, offline::close_network};
+
+use crate::{hosts::Host, program};
 
 /// Runs a script that may call the steps, and returns its output.
 #[track_caller]
@@ -26,4 +28,16 @@ pub(crate) fn install(hosts: &[&Host], flags: &str, images: &[&str]) {
     let join = printed.lines().find(|line| line.contains("install agent --join")).expect("a join line");
     hosts[1..].iter().for_each(|host| drop(host.ok(join)));
     steps(hosts[0], "eventually kubectl get serviceaccount/default storageclass/local");
+}
+
+/// Runs a script that may call the steps of `power.sh`, beside a new cluster whose hosts have disks of their own.
+pub(crate) fn with_power_cuts(script: &str) {
+    close_network();
+    let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "2"]);
+    let mut bash = Command::new("bash");
+    bash.current_dir(env!("CARGO_MANIFEST_DIR")).env("KONTIKI", program()).env("CLUSTER", cluster.dir());
+    succeed(bash.arg("-c").arg(format!(
+        r#". tests/volumes/steps.sh; . tests/volumes/power.sh
+        cp ../target/tools/images/busybox.tar "$CLUSTER/images"; own_disks; {script}"#
+    )));
 }

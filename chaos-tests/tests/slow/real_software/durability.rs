@@ -15,10 +15,6 @@ use testing::eventually_blocking;
 
 use crate::outside::sh;
 
-/// `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH`: whatever has not reached the device is lost.
-const DROP_CACHED_WRITES: &str =
-    r#"open(my $root, "<", $ARGV[0]) or die $!; my $how = pack("I", 2); ioctl($root, 0x8004587D, $how) or die $!"#;
-
 pub(super) fn no_committed_row_is_lost(cluster: &Cluster, kubectl: &Kubectl) {
     let node = kubectl.ok("-n shop get pod db-0 -o jsonpath={.spec.nodeName}");
     survives(kubectl, "a restart of the agent", || {
@@ -27,7 +23,7 @@ pub(super) fn no_committed_row_is_lost(cluster: &Cluster, kubectl: &Kubectl) {
     });
     survives(kubectl, "the deletion of its pod", || drop(kubectl.ok("-n shop delete pod db-0 --timeout=120s")));
     survives(kubectl, "a power loss", || {
-        cut_power(cluster, &node);
+        cut_power(cluster, &node, &kubectl.ok("-n shop get pvc data-db-0 -o jsonpath={.spec.volumeName}"));
         cluster.kontiki("up", &["--offline=false"]);
     });
     assert!(kubectl.ok("-n shop logs db-0").contains("automatic recovery in progress"));
@@ -52,13 +48,15 @@ fn query(kubectl: &Kubectl, sql: &str) -> String {
 }
 
 /// Loses the volume's page cache, and ends the node's processes and mounts.
-fn cut_power(cluster: &Cluster, node: &str) {
+fn cut_power(cluster: &Cluster, node: &str, handle: &str) {
     let host = cluster.dir().join("hosts").join(node);
     let mounts = sh(&format!("findmnt -rn -o TARGET,SOURCE | grep '^{}/'", host.display()));
     let mounts = Vec::from_iter(mounts.lines().filter_map(|line| line.split_once(' ')));
-    let volume = mounts.iter().find(|(_, source)| source.starts_with("/dev/loop")).expect("the volume is mounted");
+    let image = host.join(format!("agent/state/local-volumes/{handle}.ext4")).display().to_string();
+    let device = sh(&format!("losetup -nO NAME -j {image}"));
+    let volume = mounts.iter().find(|(_, source)| *source == device.trim()).expect("the volume is mounted");
     cluster.signal(node, "agent", Signal::SIGKILL);
-    sh(&format!("perl -e '{DROP_CACHED_WRITES}' {}", volume.0));
+    sh(&format!("bash -c '. {}/tests/volumes/power.sh; stop_disk {} {image}'", env!("CARGO_MANIFEST_DIR"), volume.0));
     let cgroup = format!("{}/{node}/", cluster.tag());
     eventually_blocking(TIMEOUT, || {
         let pids =
