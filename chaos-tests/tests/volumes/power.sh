@@ -61,12 +61,15 @@ pid_on() { grep -ohP '"pid": *\K\d+' "$CLUSTER/hosts/$1"/*.pid; }
 
 # cut_power HOST: also ends the command that runs in the background, and boots the host again.
 cut_power() {
-	local disk=$CLUSTER/hosts/$1 command=$!
+	local disk=$CLUSTER/hosts/$1 command=$! pid
+	pid=$(pid_on "$1")
 	echo "cutting the power of $1"
 	# Without power, it could not report the errors of its disk.
-	kill -STOP "$(pid_on "$1")"
+	kill -STOP "$pid"
 	echo unflushed >"$disk/canary-$command"
 	stop_disk "$disk" "$1.disk"
+	# Its ID cannot be read from the disk any more.
+	kill -KILL "$pid"
 	power_off "$1"
 	! jobs -rp | grep -qx "$command" || kill -KILL "$command" || true
 	wait "$command" 2>/dev/null || true
