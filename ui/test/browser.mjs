@@ -50,7 +50,7 @@ async function startUi(cluster) {
 
 async function checkProblems(page, origin) {
   await page.goto(`${origin}/?namespace=kube-system`);
-  await page.getByText("No problems found.").waitFor();
+  await page.getByText("No problems found in namespace kube-system.").waitFor();
   await page.goto(`${origin}/?namespace=broken`);
   const problems = page.getByRole("region", { name: "Problems" });
   await problems.getByText("broken/stuck").first().click();
@@ -102,6 +102,20 @@ async function checkPodTraffic(cluster, page, origin) {
   await checkAccessible(page);
   await page.goto(`${origin}/resources/nodes`);
   await page.getByRole("cell", { name: "clear", exact: true }).first().waitFor();
+}
+
+/** No agent reports for the node `remote`, so its pod keeps its status as after a power cut. */
+async function checkLostNode(cluster, page, origin) {
+  const [path, container] = ["/api/v1/namespaces/default/pods/stranded", { name: "app", image: "busybox:1" }];
+  await cluster.create(object("v1", "Pod", "default/stranded", { spec: { nodeName: "remote", containers: [container] } }));
+  const containerStatuses = [{ ...container, imageID: "", restartCount: 0, ready: true, state: { running: {} } }];
+  await cluster.api("PATCH", `${path}/status`, { status: { phase: "Running", containerStatuses } });
+  await page.goto(`${origin}/?namespace=default`);
+  const nodes = page.getByRole("region", { name: "Nodes" });
+  await nodes.locator('.bad[title^="default/stranded: Running"]').waitFor();
+  await nodes.locator('.good[title="default/shell: Running"]').waitFor();
+  await nodes.getByText("1 pod, 1 not ready").waitFor();
+  await cluster.api("DELETE", `${path}?gracePeriodSeconds=0`);
   await cluster.api("DELETE", "/api/v1/nodes/remote");
 }
 
@@ -127,6 +141,7 @@ async function checkViewer(cluster, browser) {
   const [ui, viewer] = [await cluster.ui(["--no-browser", "--kubeconfig", kubeconfig]), await profile(browser)];
   const page = await viewer.open(await ui.link());
   await page.getByText("You do not have permission to see their state").waitFor();
+  await page.getByText("Not checked: masters: ").waitFor();
   for (const view of ["deployments.apps/default/web", "pods/default/shell"]) {
     await page.goto(`${ui.origin}/resources/${view}`);
     await page.getByRole("link", { name: "Logs", exact: true }).waitFor();
@@ -161,6 +176,7 @@ async function run(cluster, browser) {
   await check("a first session by keyboard", () => byKeyboard(cluster, page));
   await check("markup and escape sequences stay text", () => checkText(cluster, page, ui.origin));
   await check("a node shows its paths", () => checkPodTraffic(cluster, page, ui.origin));
+  await check("the pods of a lost node are not green", () => checkLostNode(cluster, page, ui.origin));
   await check("a Secret is hidden until asked for", () => checkSecret(cluster, page, ui.origin));
   await check("a viewer is offered no action", () => checkViewer(cluster, browser));
   await check("strangers get nothing", async () => {

@@ -63,6 +63,7 @@ async function killLeader(cluster, overview) {
   assert.ok(delay <= PROMISED_MS + Math.max(0, elected - ELECTION_MS), "the page shows the new leader too late");
   await masters.getByRole("listitem", { name: `${killed}: Not responding` }).waitFor();
   await masters.getByText("No master may fail").waitFor();
+  await overview.getByRole("region", { name: "Problems" }).getByText(`master ${killed} does not respond`).first().waitFor();
 }
 
 export async function checkFailover(cluster, user, origin) {

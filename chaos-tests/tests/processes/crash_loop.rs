@@ -42,8 +42,9 @@ fn masters_that_keep_crashing_serve_only_the_api_for_a_while() {
         prints("-n kube-system get events --field-selector reason=APIOnly", &format!("{host} has crashed 3 times"));
     }
     kubectl.ok("create namespace later");
-    let doctor = cluster.kontiki_said("doctor", &[]);
-    assert!(!doctor.success && doctor.out.contains("master m2 has crashed 3 times"), "{}", doctor.all());
+    crate::problems::all_name(&cluster, "master m2 has crashed 3 times");
+    let status = cluster.kontiki("status", &["--wait", "1m"]);
+    assert!(status.contains("Restart: risky; these masters keep crashing: m1, m2, m3"), "{status}");
     assert_eq!(kubectl.ok("-n later get serviceaccounts -o name"), "");
     assert!(servers.iter().all(|server| !server.log().contains("started on this leader")));
 

@@ -62,8 +62,10 @@ pub(crate) fn finds_planted_faults(cluster: &Cluster) {
     plant(cluster, "w2", "forward", &format!("ip saddr {w1} meta length > 1000 drop"));
     plant(cluster, "w1", "input", "udp dport 10053 drop");
     fs::write(cluster.dir().join("hosts/w2/clock"), "600000").expect("the host has a directory");
-    let expected = ["traffic: w1 -> w2: small packets arrive", "dns: w1: queries", "clocks: node w2 is "];
+    let expected = ["clocks: node w2 is ", "traffic: w1 -> w2: small packets arrive", "dns: w1: queries"];
     fails_with(cluster, &expected);
+    let why = cluster.kontiki_said("why", &[]);
+    assert!(why.code == Some(1) && why.out.contains("cluster/clocks: node w2 is "), "{}", why.all());
 
     fs::remove_file(cluster.dir().join("hosts/w2/clock")).expect("it was written");
     plant(cluster, "w2", "forward", &format!("ip saddr {w1} drop"));

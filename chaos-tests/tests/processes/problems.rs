@@ -1,4 +1,4 @@
-//! A failing backup and a broken pod are equally loud in `why`, `status`, `doctor` and the metrics, and every list has a JSON form.
+//! Every problem is equally loud in `why`, `status`, `doctor` and the metrics, and every list has a JSON form.
 
 use std::process::Command;
 
@@ -35,6 +35,36 @@ fn says(cluster: &Cluster, words: &str, code: i32, parts: &[&str]) {
         let is_right = said.code == Some(code) && parts.iter().all(|part| said.all().contains(part));
         if is_right { Ok(()) } else { Err(format!("kontiki {words} ended with {:?}:\n{}", said.code, said.all())) }
     });
+}
+
+/// Waits until all three commands name a problem.
+pub(crate) fn all_name(cluster: &Cluster, problem: &str) {
+    says(cluster, "why", 1, &[problem]);
+    says(cluster, "doctor", 1, &[problem]);
+    says(cluster, "status", 0, &["Problems: ", problem]);
+}
+
+/// The user may see the masters, the nodes and what the role `view` allows.
+fn what_a_user_may_not_see_is_not_called_fine(cluster: &Cluster) {
+    let (kubectl, file) = (cluster.kubectl("kubectl"), tempfile::NamedTempFile::new().expect("a file"));
+    std::fs::write(file.path(), kontiki(cluster, "kubeconfig --user onlooker").out).expect("it is written");
+    kubectl.ok("create clusterrole onlooker-masters --verb=get --non-resource-url=/kontiki/v1/store/status");
+    kubectl.ok("create clusterrole onlooker-nodes --verb=list --resource=nodes");
+    for role in ["view", "onlooker-masters", "onlooker-nodes"] {
+        kubectl.ok(&format!("create clusterrolebinding onlooker-{role} --clusterrole={role} --user=onlooker"));
+    }
+    for (words, code, part) in [
+        ("why", 1, "may not test nodes"),
+        ("doctor", 1, "may not test nodes"),
+        ("status", 0, "may not test nodes"),
+        ("why -n kube-public", 0, "httproutes"),
+    ] {
+        eventually_blocking(TIMEOUT, || {
+            let said = run(Command::new(program()).args(words.split(' ')).arg("--kubeconfig").arg(file.path()));
+            assert!(!said.out.contains("Nothing"), "{}", said.out);
+            if said.code == Some(code) && said.out.contains(part) { Ok(()) } else { Err(format!("{words}: {said:?}")) }
+        });
+    }
 }
 
 fn has_metric(cluster: &Cluster, value: u8) {
@@ -77,6 +107,7 @@ pub(crate) fn a_failing_backup_is_reported_everywhere_until_it_is_mended(cluster
     says(cluster, "why -n shop", 0, &["Nothing in namespace shop is broken."]);
     says(cluster, "why -n shpo", 1, &["not found"]);
     has_metric(cluster, 0);
+    what_a_user_may_not_see_is_not_called_fine(cluster);
     kubectl.ok("delete namespace shop --wait=false");
 }
 

@@ -48,6 +48,7 @@ fn three_masters_run_a_deployment_and_survive_the_loss_of_their_leader_in_a_roll
         if images == BTreeSet::from(["kontiki.io/demo:2".to_owned()]) { Ok(()) } else { Err(format!("{images:?}")) }
     });
     assert!(images.contains("kontiki.io/demo:2"), "{images:?}");
+    crate::problems::all_name(&cluster, &format!("master {leader} does not respond"));
 
     cluster.kontiki("up", &[]);
     eventually_blocking(TIMEOUT, || {

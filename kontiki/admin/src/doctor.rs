@@ -1,15 +1,8 @@
 //! `kontiki doctor`: checks a machine before Kontiki is installed on it, and a cluster afterwards.
 
-mod backups;
-mod crashes;
-mod encryption;
 mod hardening;
-mod hosts;
 mod machine;
-mod masters;
 mod matrix;
-mod nodes;
-mod upgrade;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -24,14 +17,12 @@ use crate::{
     connection::{Connection, NoCluster, TargetArgs},
     node_loss,
     output::Output,
-    problems::{Finder, Problems},
+    problems::{Finder, Survey, Timeouts, nodes},
 };
 
 /// Each of them probes all nodes, so the matrix of a larger cluster has only some rows.
 const ROWS_MAX: usize = 64;
-/// How many names a message lists.
-const NAMES_MAX: usize = 8;
-const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUTS: Timeouts = Timeouts { request: Duration::from_secs(20), total: Duration::from_secs(120) };
 
 /// Flags of `kontiki doctor`.
 #[derive(Args, Clone, Debug)]
@@ -69,8 +60,10 @@ enum Role {
 /// The output of `-o json`.
 #[derive(Default, Serialize)]
 struct Report {
-    /// No check failed.
+    /// No check failed, and `unchecked` is empty.
     ok: bool,
+    /// What could not be looked at in the cluster, and why.
+    unchecked: Vec<String>,
     machine: Findings,
     cluster: Findings,
     /// It has a part in `ok` only with `--hardened`.
@@ -81,7 +74,7 @@ struct Report {
     node_loss: node_loss::Report,
 }
 
-/// Runs the checks and prints the report. Returns whether no check failed.
+/// Runs the checks and prints the report. Returns whether all could be made, and none failed.
 pub async fn run(args: DoctorArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
     let mut report = Report::default();
     let dir = args.target.dir.as_deref();
@@ -98,7 +91,8 @@ pub async fn run(args: DoctorArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
             Err(error) => without_cluster(&args, error, &mut report).await?,
         },
     }
-    report.ok = !(report.machine.failed() || report.cluster.failed() || args.hardened && report.hardening.failed());
+    let failed = report.machine.failed() || report.cluster.failed() || args.hardened && report.hardening.failed();
+    report.ok = !failed && report.unchecked.is_empty();
     say(&match args.output {
         Output::Json => serde_json::to_string_pretty(&report)?,
         Output::Table => report.text(args.hardened),
@@ -120,70 +114,37 @@ async fn without_cluster(args: &DoctorArgs, error: anyhow::Error, report: &mut R
 }
 
 async fn check_cluster(connection: &Connection, args: &DoctorArgs, report: &mut Report) -> Result<()> {
-    let (access, chosen, findings) = (connection.api()?, &args.nodes, &mut report.cluster.0);
-    let store = match connection.store_report().await {
-        Ok(store) => store,
+    let (access, store) = (connection.api()?, connection.store_report().await);
+    let objects = args.problems.map(|find| find(access.clone()));
+    let survey = Survey::of(connection, &store, objects, TIMEOUTS).await?;
+    (report.cluster.0, report.unchecked) = (survey.findings(), survey.problems().unchecked);
+    let (Ok(store), Some(agents)) = (store, survey.agents) else { return Ok(()) };
+    let stop = CancellationToken::new();
+    let _stop_probing = stop.clone().drop_guard();
+    let kube = access.client("kontiki-doctor", stop).await?;
+    report.hardening.0 = hardening::check(&kube, &survey.masters, &agents.hosts).await;
+    probe_traffic(&kube, agents, &args.nodes, report).await?;
+    match node_loss::analyse(&kube, &store.members, &args.nodes).await {
+        Ok(losses) => report.node_loss = losses,
         Err(error) => {
-            findings.push(masters::unreachable(&error));
-            return Ok(());
+            let message = format!("cannot list nodes, pods and volumes: {}", nodes::refusal(&error.into()).1);
+            report.cluster.0.push(Finding::skipped("node-loss", message));
         }
-    };
-    let (has_quorum, of_store) = masters::judge(&store);
-    findings.extend(of_store);
-    findings.extend(backups::judge(store.backup.as_ref(), matches!(connection, Connection::Local(..))));
-    let (mut hosts, of_api) = masters::ask(&access, &store).await?;
-    findings.extend(of_api);
-    if has_quorum {
-        let stop = CancellationToken::new();
-        let _stop_probing = stop.clone().drop_guard();
-        let kube = access.client("kontiki-doctor", stop).await?;
-        findings.extend(crashes::check(&kube, &store).await);
-        findings.push(upgrade::check(access.clone(), &store).await);
-        let nodes = check_nodes(&kube, chosen, report).await?;
-        report.hardening.0 = hardening::check(&kube, &hosts, &nodes).await;
-        hosts.extend(nodes);
-        if let Some(finder) = args.problems {
-            report.cluster.0.extend(match Problems::find(finder, connection, PROBLEMS_TIMEOUT).await {
-                Ok(problems) => problems.findings(),
-                Err(error) => vec![Finding::skipped("workloads", format!("{error:#}"))],
-            });
-        }
-        match node_loss::analyse(&kube, &store.members, chosen).await {
-            Ok(losses) => report.node_loss = losses,
-            Err(error) => {
-                let message = format!("cannot list nodes, pods and volumes: {}", nodes::refusal(&error.into()).1);
-                report.cluster.0.push(Finding::skipped("node-loss", message));
-            }
-        }
-    } else {
-        findings.push(Finding::skipped("nodes", "without a quorum, nodes and pod traffic cannot be checked"));
     }
-    let authority = hosts::expiry_of_pem(access.authority.as_bytes());
-    let own = access.identity.as_ref().and_then(|pair| hosts::expiry_of_pem(pair.cert.as_bytes()));
-    report.cluster.0.extend(hosts::certificates(&hosts, authority, own, api::clock::now()));
-    report.cluster.0.extend(hosts::clocks(&hosts));
-    report.cluster.0.push(hosts::versions(&hosts));
     Ok(())
 }
 
-async fn check_nodes(kube: &kube::Client, chosen: &[String], report: &mut Report) -> Result<Vec<hosts::Host>> {
-    let findings = &mut report.cluster.0;
-    let objects = match nodes::list(kube).await {
-        Ok(objects) => objects,
-        Err(error) => {
-            let fix = "use an admin's kubeconfig, and check that the masters' API ports are open";
-            findings.push(Finding::failed("nodes", format!("cannot list nodes: {}", nodes::refusal(&error).1), fix));
-            return Ok(Vec::new());
-        }
-    };
-    let all: Vec<nodes::Node> = objects.iter().map(nodes::read).collect();
+/// Has the agents probe all paths now. The list of problems has what their regular probes have found.
+async fn probe_traffic(
+    kube: &kube::Client,
+    agents: nodes::Agents,
+    chosen: &[String],
+    report: &mut Report,
+) -> Result<()> {
+    let (nodes::Agents { nodes: all, mut responding, unreachable, .. }, findings) = (agents, &mut report.cluster.0);
     for name in chosen {
         ensure!(all.iter().any(|node| node.name == *name), "there is no node {name:?}: see `kontiki status`");
     }
-    findings.extend(nodes::conditions(&all));
-    findings.extend(encryption::check(kube, &objects).await);
-    let nodes::Agents { hosts, mut responding, unreachable, findings: of_agents } = nodes::ask_agents(kube, &all).await;
-    findings.extend(of_agents);
     responding.retain(|name| chosen.is_empty() || chosen.contains(name));
     if responding.len() > ROWS_MAX {
         let message = format!("probing from {ROWS_MAX} of {} nodes; choose others with --node", responding.len());
@@ -197,7 +158,7 @@ async fn check_nodes(kube: &kube::Client, chosen: &[String], report: &mut Report
     let (matrix, of_matrix) = matrix::measure(kube, &responding, &ready).await;
     findings.extend(of_matrix);
     report.matrix = matrix;
-    Ok(hosts)
+    Ok(())
 }
 
 impl Report {
@@ -213,26 +174,8 @@ impl Report {
         let sections: Vec<String> = sections.map(|(title, text)| format!("{title}\n{}", text.trim_end())).collect();
         let counted = self.machine.0.iter().chain(&self.cluster.0).chain(self.hardening.0.iter().filter(|_| hardened));
         let count = |level: Level| counted.clone().filter(|it| it.status == level).count();
-        format!("{}\n\nFailures: {}. Warnings: {}.", sections.join("\n\n"), count(Level::Failed), count(Level::Warning))
-    }
-}
-
-/// The first names, and how many more there are.
-fn listed(names: &[impl AsRef<str>]) -> String {
-    let shown: Vec<&str> = names.iter().take(NAMES_MAX).map(AsRef::as_ref).collect();
-    match names.len() - shown.len() {
-        0 => shown.join(", "),
-        more => format!("{} and {more} more", shown.join(", ")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_long_list_is_cut() {
-        assert_eq!(listed(&["a", "b"]), "a, b");
-        assert_eq!(listed(&["n"; 11]), "n, n, n, n, n, n, n, n and 3 more");
+        let (failures, warnings) = (count(Level::Failed), count(Level::Warning));
+        let rest = if self.unchecked.is_empty() { "" } else { " There may be more: see the skipped checks." };
+        format!("{}\n\nFailures: {failures}. Warnings: {warnings}.{rest}", sections.join("\n\n"))
     }
 }

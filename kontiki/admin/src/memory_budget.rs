@@ -1,4 +1,4 @@
-//! Asks the masters about their memory budget, for `kontiki status` and `kontiki doctor`.
+//! Asks the masters about their memory budget.
 
 use std::time::Duration;
 
@@ -8,12 +8,10 @@ use kontiki_access::api_access::ApiAccess;
 use kontiki_preflight::Finding;
 use tokio::time::timeout;
 
-const TIMEOUT: Duration = Duration::from_secs(2);
-
 /// One report with the writers of all masters. There is none if no master responds, or all are of a release without a budget.
-pub(crate) async fn ask(access: &ApiAccess) -> Option<MemoryReport> {
-    let addresses = timeout(TIMEOUT, access.addresses()).await.ok()?.ok()?;
-    let ask = |address| timeout(TIMEOUT, access.get_json::<MemoryReport>(address, MemoryReport::PATH));
+pub(crate) async fn ask(access: &ApiAccess, limit: Duration) -> Option<MemoryReport> {
+    let addresses = timeout(limit, access.addresses()).await.ok()?.ok()?;
+    let ask = |address| timeout(limit, access.get_json::<MemoryReport>(address, MemoryReport::PATH));
     let reports = join_all(addresses.into_iter().map(ask)).await;
     reports.into_iter().flatten().flatten().reduce(|mut all, mut next| {
         next.problems.retain(|problem| !all.problems.contains(problem));

@@ -1,22 +1,35 @@
-//! What is broken among the cluster's objects, as `kontiki status` and `kontiki doctor` show it.
+//! The one list of a cluster's problems, for `kontiki status`, `doctor`, `why` and the dashboard.
 //!
-//! One analysis serves these two, `kontiki why` and the dashboard, so that they cannot disagree. It lives in `kontiki-inspect`,
-//! which depends on this crate; the command line therefore passes it in as a [`Finder`].
+//! All four get it from `Survey::of`, so they cannot disagree. The analysis of the objects lives in `kontiki-inspect`, which depends
+//! on this crate; the callers therefore pass it in. **A check that could not look is listed as such, and never counts as passed.**
+
+mod backups;
+mod crashes;
+mod encryption;
+pub(crate) mod hosts;
+mod masters;
+pub(crate) mod nodes;
+mod survey;
+mod upgrade;
 
 use std::{future::Future, pin::Pin, time::Duration};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use kontiki_access::api_access::ApiAccess;
 use kontiki_host::text::printable;
-use kontiki_preflight::Finding;
+use kontiki_preflight::{Finding, Level};
 use serde::Serialize;
 
+pub(crate) use self::survey::{Survey, Timeouts};
 use crate::connection::Connection;
 
 /// So many problems are named in `status`, and for each check of `doctor`.
 const NAMED_MAX: usize = 8;
+/// How many names a message lists.
+const NAMES_MAX: usize = 8;
+const TIMEOUTS: Timeouts = Timeouts { request: Duration::from_secs(10), total: Duration::from_secs(120) };
 
-/// Analyses a cluster.
+/// Analyses the objects of a cluster.
 pub type Finder = fn(ApiAccess) -> Pin<Box<dyn Future<Output = Result<Problems>>>>;
 
 /// What a problem is about, with the most severe first.
@@ -24,7 +37,13 @@ pub type Finder = fn(ApiAccess) -> Pin<Box<dyn Future<Output = Result<Problems>>
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum Topic {
-    /// The backups of a claim fail.
+    /// A check of the cluster itself fails, such as that of its masters, backups or clocks.
+    Cluster,
+    /// A node is not Ready, or cannot run pods.
+    Node,
+    /// A node's probes of the pod network keep failing.
+    Network,
+    /// A backup or a restore of a claim fails, or has found damage.
     VolumeBackup,
     /// A certificate is not issued or renewed by the ACME CA.
     Certificate,
@@ -32,71 +51,128 @@ pub enum Topic {
     Workload,
 }
 
-#[derive(Debug, Serialize)]
-struct Problem {
-    topic: Topic,
-    message: String,
-    fix: String,
+impl Topic {
+    /// Its check in `doctor`.
+    fn check(self) -> &'static str {
+        match self {
+            Self::Cluster => "cluster",
+            Self::Node => "nodes",
+            Self::Network => "traffic",
+            Self::VolumeBackup => "volumes",
+            Self::Certificate => "acme",
+            Self::Workload => "workloads",
+        }
+    }
 }
 
-/// The result of an analysis.
-#[derive(Debug, Default, Serialize)]
+/// One thing that is broken.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Problem {
+    /// What it is about.
+    pub topic: Topic,
+    /// The check of `doctor` that shows it.
+    pub check: &'static str,
+    /// The culprit and the symptom.
+    pub message: String,
+    /// The remedy.
+    pub fix: String,
+}
+
+/// The result of an analysis. Nothing is broken only if both `items` and `unchecked` are empty.
+#[derive(Clone, Debug, Default, Serialize)]
 #[non_exhaustive]
 pub struct Problems {
-    items: Vec<Problem>,
+    /// What is broken.
+    pub items: Vec<Problem>,
     /// The resources that the user may not list, so that there may be more problems.
     pub unreadable: Vec<String>,
+    /// Everything that could not be looked at, each with the reason.
+    pub unchecked: Vec<String>,
+}
+
+/// Checks a cluster through its API. `objects` analyses its objects, and is dropped if there is no quorum.
+pub async fn find(access: ApiAccess, objects: impl Future<Output = Result<Problems>>) -> Result<Problems> {
+    let connection = Connection::Remote(access);
+    let store = connection.store_report().await;
+    Ok(Survey::of(&connection, &store, Some(objects), TIMEOUTS).await?.problems())
 }
 
 impl Problems {
     /// Adds a problem. Its message names the object.
     pub fn add(&mut self, topic: Topic, message: String, fix: String) {
-        self.items.push(Problem { topic, message, fix });
+        self.items.push(Problem { topic, check: topic.check(), message, fix });
     }
 
-    pub(crate) async fn find(finder: Finder, connection: &Connection, limit: Duration) -> Result<Self> {
-        let found = tokio::time::timeout(limit, finder(connection.api()?)).await;
-        let mut found = found.with_context(|| format!("the analysis takes more than {} s", limit.as_secs()))??;
-        found.items.sort_by_key(|problem| problem.topic);
-        Ok(found)
+    /// Adds the checks that have failed or were skipped. A warning is advice about something that works.
+    fn with_checks(mut self, checks: &[Finding]) -> Self {
+        for Finding { check, status, message, fix } in checks.iter().cloned() {
+            let fix = fix.unwrap_or_default();
+            match status {
+                Level::Failed => self.items.push(Problem { topic: Topic::Cluster, check, message, fix }),
+                Level::Skipped => self.unchecked.push(format!("{check}: {message}")),
+                Level::Ok | Level::Warning => {}
+            }
+        }
+        self.unchecked.extend(self.refusal());
+        self.items.sort_by_key(|problem| problem.topic);
+        self
     }
 
-    /// The lines of `status`, if there is a problem.
+    /// Says what is `unreadable`, if anything is.
+    pub fn refusal(&self) -> Option<String> {
+        (!self.unreadable.is_empty()).then(|| format!("you may not list {}", self.unreadable.join(", ")))
+    }
+
+    /// The lines of `status`, unless nothing is broken.
     pub(crate) fn summary(&self) -> Option<String> {
-        let count = Some(self.items.len()).filter(|count| *count > 0)?;
-        let named = self.items.iter().take(NAMED_MAX).map(|problem| format!("\n  {}", printable(&problem.message)));
-        Some(format!("Problems: {count}. `kontiki why` explains them.{}\n", String::from_iter(named)))
+        let count = self.items.len();
+        let mut lines = Vec::from_iter((count > 0).then(|| format!("Problems: {count}. `kontiki why` explains them.")));
+        lines.extend(self.items.iter().take(NAMED_MAX).map(|problem| format!("  {}", problem.message)));
+        lines.extend(self.unchecked.iter().map(|what| format!("Not checked: {what}")));
+        (!lines.is_empty()).then(|| lines.iter().map(|line| printable(line) + "\n").collect())
     }
 
-    /// The checks of `doctor`. Backups and certificates are Kontiki's own work, so they fail it. A tenant's broken pod only warns.
-    pub(crate) fn findings(&self) -> Vec<Finding> {
+    /// The objects' problems as checks of `doctor`. Kontiki's own work fails it, and a tenant's broken pod only warns. So do the
+    /// nodes' reports of the network, which `doctor` probes again.
+    fn findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
-        for (topic, check, fine) in [
-            (Topic::VolumeBackup, "volumes", "no claim's backups are failing"),
-            (Topic::Certificate, "acme", "no certificate is refused by the CA"),
-            (Topic::Workload, "workloads", "no workload, claim, Service or route is broken"),
+        for (topic, status, fine) in [
+            (Topic::Cluster, Level::Failed, None),
+            (Topic::Node, Level::Failed, None),
+            (Topic::Network, Level::Warning, None),
+            (Topic::VolumeBackup, Level::Failed, Some("no claim's backups or restores are failing")),
+            (Topic::Certificate, Level::Failed, Some("no certificate is refused by the CA")),
+            (Topic::Workload, Level::Warning, Some("no workload, claim, Service or route is broken")),
         ] {
-            let finding = |message: String, fix: &str| match topic {
-                Topic::Workload => Finding::warning(check, message, fix),
-                Topic::VolumeBackup | Topic::Certificate => Finding::failed(check, message, fix),
-            };
+            let check = topic.check();
+            let finding = |message: String, fix: &str| Finding { check, status, message, fix: Some(fix.to_owned()) };
             let own = Vec::from_iter(self.items.iter().filter(|problem| problem.topic == topic));
             findings.extend(own.iter().take(NAMED_MAX).map(|problem| finding(problem.message.clone(), &problem.fix)));
-            match own.len() {
-                0 if self.unreadable.is_empty() => findings.push(Finding::ok(check, fine)),
-                0 => findings.push(Finding::skipped(check, format!("you may not list {}", self.unreadable.join(", ")))),
-                1..=NAMED_MAX => {}
-                count => findings.push(finding(format!("and {} more", count - NAMED_MAX), "see `kontiki why`")),
+            if own.len() > NAMED_MAX {
+                findings.push(finding(format!("and {} more", own.len() - NAMED_MAX), "see `kontiki why`"));
+            }
+            match (fine, self.refusal()) {
+                (Some(_), Some(refusal)) => findings.push(Finding::skipped(check, refusal)),
+                (Some(fine), None) if own.is_empty() => findings.push(Finding::ok(check, fine)),
+                _ => {}
             }
         }
         findings
     }
 }
 
+/// The first names, and how many more there are.
+pub(crate) fn listed(names: &[impl AsRef<str>]) -> String {
+    let shown: Vec<&str> = names.iter().take(NAMES_MAX).map(AsRef::as_ref).collect();
+    match names.len() - shown.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use kontiki_preflight::Level;
-
     use super::*;
 
     fn levels(problems: &Problems) -> Vec<(&'static str, Level)> {
@@ -119,6 +195,7 @@ mod tests {
     fn what_could_not_be_read_is_not_called_fine() {
         let problems = Problems { unreadable: vec!["pods".to_owned()], ..Problems::default() };
         assert!(levels(&problems).iter().all(|(_, level)| *level == Level::Skipped));
+        assert_eq!(problems.with_checks(&[]).summary().unwrap(), "Not checked: you may not list pods\n");
     }
 
     #[test]
@@ -128,5 +205,11 @@ mod tests {
         problems.findings().last().unwrap().assert(Level::Warning, &["and 12 more"]);
         let summary = problems.summary().unwrap();
         assert!(summary.starts_with("Problems: 20.") && summary.lines().count() == 9 && !summary.contains('\x1b'));
+    }
+
+    #[test]
+    fn a_long_list_is_cut() {
+        assert_eq!(listed(&["a", "b"]), "a, b");
+        assert_eq!(listed(&["n"; 11]), "n, n, n, n, n, n, n, n and 3 more");
     }
 }

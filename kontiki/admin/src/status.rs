@@ -8,6 +8,7 @@ use kontiki_access::{
     backup_report::BackupReport,
     objects,
     store_report::{self, MemberReport, Role, StoreReport},
+    target::Target,
 };
 use kontiki_host::{
     flags::long_duration,
@@ -21,11 +22,9 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     backup::rehearse,
     connection::{Connection, TargetArgs, is_denied, kontiki_version},
-    memory_budget,
     output::Output,
     pod_traffic::PodTraffic,
-    problems::{Finder, Problems},
-    upgrade,
+    problems::{Finder, Problems, Survey, Timeouts},
 };
 
 mod restart;
@@ -33,9 +32,9 @@ mod restart;
 use restart::Restart;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Asking for the state of an upgrade or a rehearsal needs a quorum, and the rest of the output does not.
-const UPGRADE_TIMEOUT: Duration = Duration::from_secs(2);
-const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(10);
+/// Asking for the state of a rehearsal needs a quorum, and the table of masters does not.
+const REHEARSAL_TIMEOUT: Duration = Duration::from_secs(2);
+const TIMEOUTS: Timeouts = Timeouts { request: Duration::from_secs(5), total: Duration::from_secs(10) };
 const WAIT_PAUSE: Duration = Duration::from_millis(250);
 
 /// Flags of `kontiki status`.
@@ -70,7 +69,7 @@ struct Status {
     workload: Workload,
     /// When a rehearsal of the backups last succeeded; `None` if that is not known.
     rehearsal: Option<String>,
-    /// `None` if they are not known.
+    /// `None` if none was found, but the objects could not be analysed.
     problems: Option<Problems>,
     /// Why the command fails.
     error: Option<String>,
@@ -110,39 +109,40 @@ struct NodeRow {
 /// Prints the masters and the nodes. Without a quorum it prints what is known, and then fails with what to do.
 pub async fn show(args: &StatusArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let connection = Connection::find(&args.target)?;
-    let report = with_local_hosts(&connection, wait_until_settled(&connection, args.wait).await)?;
+    let store = wait_until_settled(&connection, args.wait).await;
+    let report = match (&connection, &store) {
+        (Connection::Local(_, target), _) => with_local_hosts(target, store.as_ref().ok()),
+        (_, Ok(report)) => report.clone(),
+        (_, Err(_)) => return store.map(drop),
+    };
+    let (access, mut workload) = (connection.api()?, Workload::default());
+    let (survey, rehearsal, mut outcome) = tokio::join!(
+        Survey::of(&connection, &store, args.problems.map(|find| find(access)), TIMEOUTS),
+        last_rehearsal(&connection, &report),
+        read_workload(&connection, &report, &mut workload)
+    );
+    let survey = survey?;
+    let (problems, crashing) = (survey.problems(), survey.crashing.as_deref());
+    let summary = problems.summary();
     let row = |member: &MemberReport| MasterRow {
         member: member.clone(),
-        may_restart: restart::may_restart(&report, member),
+        may_restart: restart::may_restart(&report, crashing, member),
     };
-    let memory = async { memory_budget::ask(&connection.api().ok()?).await };
-    let (memory, upgrade, rehearsal) =
-        tokio::join!(memory, open_upgrade(&connection, &report), last_rehearsal(&connection, &report));
     let mut status = Status {
         masters: report.members.iter().map(row).collect(),
-        restart: Restart::of(&report, VERSION),
+        restart: Restart::of(&report, VERSION).unless_crashing(crashing),
         api_vip: report.api_vip,
         backup: report.backup.clone(),
-        memory,
-        upgrade,
+        memory: survey.memory,
+        upgrade: survey.upgrade.filter(|summary| summary.verdict != Verdict::Closed).map(|summary| summary.line()),
         warnings: report.warnings.clone(),
-        workload: Workload::default(),
+        workload,
         rehearsal,
-        problems: None,
+        problems: Some(problems).filter(|found| survey.objects.is_some() || !found.items.is_empty()),
         error: None,
     };
     if args.output == Output::Table {
         say(&master_table(&status));
-    }
-    let mut outcome = read_workload(&connection, &report, &mut status.workload).await;
-    let mut summary = None;
-    if let Some(finder) = args.problems.filter(|_| outcome.is_ok() && status.workload.nodes.is_some()) {
-        let found = Problems::find(finder, &connection, PROBLEMS_TIMEOUT).await;
-        summary = match &found {
-            Ok(problems) => problems.summary(),
-            Err(error) => Some(printable(&format!("Problems: not known, because {error:#}. See `kontiki why`."))),
-        };
-        status.problems = found.ok();
     }
     if let Some(wait) = args.wait.filter(|_| !status.restart.settled) {
         outcome = Err(anyhow!(
@@ -159,15 +159,9 @@ pub async fn show(args: &StatusArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     outcome
 }
 
-async fn open_upgrade(connection: &Connection, report: &StoreReport) -> Option<String> {
-    report.members.iter().find(|member| member.role == Role::Leader)?;
-    let summary = upgrade::summary(connection.api().ok()?, &report.members, UPGRADE_TIMEOUT).await.ok()?;
-    (summary.verdict != Verdict::Closed).then(|| summary.line())
-}
-
 async fn last_rehearsal(connection: &Connection, report: &StoreReport) -> Option<String> {
     report.members.iter().find(|member| member.role == Role::Leader)?;
-    timeout(UPGRADE_TIMEOUT, rehearse::last_success(connection)).await.ok()?.ok()
+    timeout(REHEARSAL_TIMEOUT, rehearse::last_success(connection)).await.ok()?.ok()
 }
 
 /// The first report in which every member is healthy, or the last one within the time.
@@ -187,9 +181,8 @@ async fn wait_until_settled(connection: &Connection, wait: Option<Duration>) -> 
 }
 
 /// A local cluster shows all of its masters, even those that are not members or when none responds.
-fn with_local_hosts(connection: &Connection, report: Result<StoreReport>) -> Result<StoreReport> {
-    let Connection::Local(_, target) = connection else { return report };
-    let (voter, mut report) = (report.is_err(), report.unwrap_or_default());
+fn with_local_hosts(target: &Target, report: Option<&StoreReport>) -> StoreReport {
+    let (voter, mut report) = (report.is_none(), report.cloned().unwrap_or_default());
     for (name, url) in &target.masters {
         if !report.members.iter().any(|member| member.name == *name) {
             let (name, address) = (name.clone(), store_report::host(url));
@@ -197,7 +190,7 @@ fn with_local_hosts(connection: &Connection, report: Result<StoreReport>) -> Res
         }
     }
     report.members.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(report)
+    report
 }
 
 /// Fills in the nodes. Without a quorum it fills in the last known ones, and fails.

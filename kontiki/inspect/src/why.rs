@@ -9,7 +9,7 @@ use anyhow::Result;
 use futures_util::{StreamExt as _, stream};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kontiki_access::api_access::ApiAccess;
-use kontiki_admin::problems::Problems;
+use kontiki_admin::problems::{self, Problems};
 use kontiki_host::text::{printable, terminal_json};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, value::RawValue};
@@ -63,7 +63,7 @@ pub(crate) struct Explanation {
     unreadable: Vec<String>,
 }
 
-/// Prints the explanation of an object, or else all problems. False if the object is not healthy, or there is a problem.
+/// Prints the explanation of an object, or else all problems. False if the object is not healthy, or there may be a problem.
 pub async fn run(args: &ObjectArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
     let stop = CancellationToken::new();
     let _stop_probing = stop.clone().drop_guard();
@@ -100,16 +100,16 @@ async fn list_problems(api: &Api, args: &ObjectArgs, say: &mut dyn FnMut(&str)) 
         Format::Json => say(&terminal_json(&found)?),
         Format::Text => say(&found.render(namespace)),
     }
-    Ok(found.problems.is_empty())
+    Ok(found.passes())
 }
 
-/// The same analysis for `kontiki status` and `kontiki doctor`; a [`Finder`](kontiki_admin::problems::Finder).
+/// The analysis of the objects for `kontiki status` and `kontiki doctor`; a [`Finder`](kontiki_admin::problems::Finder).
 pub fn find_problems(access: ApiAccess) -> Pin<Box<dyn Future<Output = Result<Problems>>>> {
     Box::pin(async move {
         let stop = CancellationToken::new();
         let _stop_probing = stop.clone().drop_guard();
         let api = Api::of(access, stop).await?;
-        Ok(solve(&api, World::new(api::clock::now(), false), overview::summarise).await?)
+        Ok(broken_objects(&api, "").await?.summary)
     })
 }
 
@@ -124,8 +124,27 @@ pub(crate) async fn explain(api: &Api, subject: &Subject) -> Result<Explanation,
     solve(api, World::new(api::clock::now(), true), |world| Explanation::of(world, subject, &object)).await
 }
 
-/// Everything that is broken in a namespace, or in all if that is empty.
+/// Everything that is broken in a namespace, or in the whole cluster if that is empty.
 pub(crate) async fn problems(api: &Api, namespace: &str) -> Result<overview::Problems, Failure> {
+    if !namespace.is_empty() {
+        return broken_objects(api, namespace).await;
+    }
+    // The masters of the kubeconfig may be the ones that are down.
+    let mut access = api.access.clone();
+    access.servers.extend(api.masters().list().iter().map(|(address, _)| format!("https://{address}")));
+    let mut found = Err(Failure::unavailable("the objects cannot be read in time: name a namespace"));
+    let objects = async {
+        found = broken_objects(api, "").await;
+        Ok(found.as_ref().map_err(Failure::clone)?.summary.clone())
+    };
+    let all = problems::find(access, objects).await.map_err(|error| Failure::unavailable(format!("{error:#}")))?;
+    match found {
+        Err(failure) if all.items.is_empty() => Err(failure),
+        found => Ok(found.unwrap_or_default().within_cluster(all)),
+    }
+}
+
+async fn broken_objects(api: &Api, namespace: &str) -> Result<overview::Problems, Failure> {
     solve(api, World::new(api::clock::now(), false), |world| overview::problems(world, namespace)).await
 }
 
@@ -141,7 +160,7 @@ async fn solve<T>(api: &Api, mut world: World, analyse: impl Fn(&World) -> T) ->
             world.insert(query, reply?);
         }
     }
-    Ok(analyse(&world))
+    Err(Failure::new(500, "InternalError", "the chain of causes is too long: ask about an object further down"))
 }
 
 async fn fetch(api: &Api, query: Query) -> (Query, Result<Reply, Failure>) {

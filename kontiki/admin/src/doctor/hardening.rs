@@ -7,12 +7,12 @@ use client::control_plane;
 use kontiki_preflight::{Finding, Findings, Level};
 use serde_json::{Value, json};
 
-use super::{
-    hosts::Host,
+use crate::network::setting_in;
+use crate::problems::{
+    hosts::{self, Host},
     listed,
     nodes::{get, refusal},
 };
-use crate::network::setting_in;
 
 const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
 const BUILT_IN_NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
@@ -117,7 +117,7 @@ fn departure(check: &'static str, what: &str, names: &[&str], fix: &str) -> Opti
 }
 
 fn or_ok(findings: impl IntoIterator<Item = Option<Finding>>, check: &'static str, message: &str) -> Vec<Finding> {
-    super::hosts::or_ok(findings.into_iter().flatten().collect(), check, message.to_owned())
+    hosts::or_ok(findings.into_iter().flatten().collect(), check, message.to_owned())
 }
 
 fn settings(check: &'static str, hosts: &[Host], wanted: &[Setting]) -> Vec<Finding> {

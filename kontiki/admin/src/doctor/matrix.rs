@@ -7,16 +7,14 @@ use kontiki_host::text::align;
 use kontiki_preflight::{Finding, Level};
 use serde::{Deserialize, Serialize};
 
-use super::{
+use crate::problems::{
     hosts::or_ok,
     listed,
-    nodes::{get, refusal},
+    nodes::{failure, get, refusal},
 };
 
 /// A wider table is not printed; the findings and the JSON output have its content.
 const COLUMNS_MAX: usize = 24;
-/// Between a problem and its fix in an agent's report.
-const SEPARATORS: [&str; 2] = [": ", "; "];
 
 /// The response of an agent's `GET /network`.
 #[derive(Deserialize, Serialize)]
@@ -99,13 +97,6 @@ pub(super) async fn measure(kube: &kube::Client, from: &[String], ready: &BTreeS
     }
     findings.extend(matrix.findings());
     (matrix, findings)
-}
-
-/// A failure at `places`, from an agent's text, which says what happens and then what to do.
-pub(super) fn failure(check: &'static str, places: &[String], problem: &str) -> Finding {
-    let split = SEPARATORS.iter().filter_map(|it| problem.split_once(*it)).min_by_key(|(what, _)| what.len());
-    let (what, fix) = split.unwrap_or((problem, "fix that node's other failures, and read its agent's log"));
-    Finding::failed(check, format!("{}: {what}", listed(places)), fix)
 }
 
 impl Matrix {

@@ -41,12 +41,24 @@ impl Restart {
         }
         Self { safe, settled: true, next, message }
     }
+
+    /// A master that keeps crashing responds in between, and may fail again during the restart of another.
+    pub(super) fn unless_crashing(self, crashing: Option<&[String]>) -> Self {
+        let message = match crashing {
+            _ if !self.safe => return self,
+            Some([]) => return self,
+            Some(names) => format!("risky; these masters keep crashing: {}", names.join(", ")),
+            None => "not known; cannot check whether a master keeps crashing".to_owned(),
+        };
+        Self { safe: false, next: None, message, ..self }
+    }
 }
 
 /// Whether every other member is healthy, and they have a quorum without this one.
-pub(super) fn may_restart(report: &StoreReport, member: &MemberReport) -> bool {
+pub(super) fn may_restart(report: &StoreReport, crashing: Option<&[String]>, member: &MemberReport) -> bool {
     let others = || report.members.iter().filter(|other| other.voter && !std::ptr::eq(*other, member));
-    others().all(|other| other.problem().is_none()) && others().count() > report.voters() / 2
+    let is_stable = |other: &MemberReport| crashing.is_some_and(|names| !names.contains(&other.name));
+    others().all(|other| other.problem().is_none() && is_stable(other)) && others().count() > report.voters() / 2
 }
 
 /// The numbers of a version, and whether it is a release: `0.2.0-rc1` comes before `0.2.0`.
@@ -77,7 +89,10 @@ mod tests {
     fn check(members: &[(Role, &str)], message: &str, allowed: &[bool]) {
         let report = report(members);
         assert_eq!(Restart::of(&report, "0.9.0").message, message);
-        assert_eq!(report.members.iter().map(|member| may_restart(&report, member)).collect::<Vec<_>>(), allowed);
+        assert_eq!(
+            report.members.iter().map(|member| may_restart(&report, Some(&[]), member)).collect::<Vec<_>>(),
+            allowed
+        );
     }
 
     #[test]
@@ -89,6 +104,18 @@ mod tests {
         let alone = "interrupts the API; avoiding that takes 3 voters, and the cluster has 1";
         check(&[leader, learner], alone, &[false, true]);
         assert!(!Restart::of(&report(&[follower; 3]), "0.9.0").settled);
+    }
+
+    #[test]
+    fn a_restart_is_safe_only_if_it_is_known_that_no_other_master_keeps_crashing() {
+        let report = report(&[Role::Leader, Role::Follower, Role::Follower].map(|role| (role, "0.9.0")));
+        let of = |crashing: Option<&[String]>| {
+            let allowed = [0, 1, 2].map(|at| may_restart(&report, crashing, &report.members[at]));
+            (Restart::of(&report, "0.9.0").unless_crashing(crashing).safe, allowed)
+        };
+        assert_eq!(of(Some(&[])), (true, [true; 3]));
+        assert_eq!(of(Some(&["m2".to_owned()])), (false, [false, true, false]));
+        assert_eq!(of(None), (false, [false; 3]));
     }
 
     #[test]

@@ -44,7 +44,7 @@ impl Masters {
         Ok(Self { addresses: access.addresses().await?, access, preferred: AtomicUsize::new(0) })
     }
 
-    async fn any<T>(&self, ask: impl AsyncFn(SocketAddr) -> Result<T>) -> Result<T> {
+    async fn any<T, F: Future<Output = Result<T>>>(&self, ask: impl Fn(SocketAddr) -> F) -> Result<T> {
         let mut failures = Vec::new();
         for (at, address) in
             self.addresses.iter().enumerate().cycle().skip(self.preferred.load(Relaxed)).take(self.addresses.len())
@@ -69,7 +69,7 @@ impl Masters {
     }
 
     pub(super) async fn status(&self) -> Result<Status> {
-        self.any(async |address| self.access.get_json(address, PATH).await).await
+        self.any(|address| self.access.get_json(address, PATH)).await
     }
 
     pub(super) async fn request(&self, request: &Request) -> Result<()> {

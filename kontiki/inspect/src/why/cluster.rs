@@ -54,8 +54,8 @@ pub(super) fn node(node: &Node) -> Finding {
             return finding.fix(format!("free {what} on it, or move pods away"));
         }
     }
-    let sick = node.condition("PodStartFailing");
-    if sick.is_true() {
+    let causes = ["PodStartFailing", "NetworkUnavailable"].map(|r#type| node.condition(r#type));
+    if let Some(sick) = causes.iter().find(|condition| condition.is_true()) {
         let finding = Finding::new(&it, Cause::NodeSick, "cannot start pods").detail(sick.message);
         return finding.fix("repair that, and the node takes pods again by itself");
     }

@@ -27,7 +27,7 @@ macro_rules! causes {
 
 causes! {
     Healthy "healthy" Dependent "dependent" Unknown "unknown" InProgress "in-progress" Condition "condition"
-    Undecodable "undecodable" Annotation "annotation"
+    Undecodable "undecodable" Annotation "annotation" Cluster "cluster"
     SchedulingGate "scheduling-gate" NoScheduler "no-scheduler" NoNodes "no-nodes" Insufficient "insufficient-resources"
     NodeSelector "node-selector" Taint "taint" Cordoned "cordoned" HostPort "host-port" PodAffinity "pod-affinity"
     VolumePlacement "volume-placement" ResourceClaim "resource-claim" NoDevices "no-devices" Unschedulable "unschedulable"

@@ -1,9 +1,13 @@
-//! Everything that is broken: for the dashboard's overview, `kontiki why` without an object, `status` and `doctor`.
+//! Finds the broken objects for the [list of problems](kontiki_admin::problems), and shows that list as chains of causes.
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::{api::core::v1::PersistentVolumeClaim as Claim, apimachinery::pkg::apis::meta::v1::OwnerReference};
+use k8s_openapi::{
+    api::core::v1::{Node, PersistentVolumeClaim as Claim},
+    apimachinery::pkg::apis::meta::v1::OwnerReference,
+};
 use kontiki_admin::problems::{self as summary, Topic};
+use kontiki_api::cluster_status;
 use serde::Serialize;
 
 use super::{
@@ -26,16 +30,46 @@ static PRIMARY: [&Type; 9] =
 static SECONDARY: [&Type; 3] = [&CLAIMS, &SERVICES, &INGRESSES];
 /// So are these, which a user need not be allowed to list.
 static OPTIONAL: [&Type; 5] = [&GATEWAYS, &HTTP_ROUTES, &GRPC_ROUTES, &STORAGE_CLASSES, &acme::CERTIFICATES];
+/// What a check of the cluster is about. The API has no such kind.
+static CLUSTER: Type = Type::new("", "Cluster", "", false);
 
 /// The response of `/ui/problems`, and the output of `kontiki why -o json`.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 pub(crate) struct Problems {
     pub(super) problems: Vec<Finding>,
     total: usize,
     unreadable: Vec<String>,
+    /// What could not be looked at, and why.
+    unchecked: Vec<String>,
+    /// One line for each broken object, without a limit.
+    #[serde(skip)]
+    pub(super) summary: summary::Problems,
+    /// Only the Gateway API of a namespace is unchecked, which the standard roles of tenants do not cover.
+    #[serde(skip)]
+    is_excused: bool,
 }
 
 impl Problems {
+    /// Puts the other problems of the whole list before these broken objects.
+    pub(super) fn within_cluster(self, all: summary::Problems) -> Self {
+        let finding = |problem: summary::Problem| {
+            let (r#type, name, cause) = match problem.check {
+                "backups" | "upgrade" => (&own_kinds::CLUSTER_STATUSES, cluster_status::NAME, Cause::Condition),
+                check => (&CLUSTER, check, Cause::Cluster),
+            };
+            Finding::new(&Subject::new(r#type, "", name), cause, problem.message).fix(problem.fix)
+        };
+        let total = all.items.len();
+        let of_cluster = all.items.into_iter().filter(|problem| problem.topic == Topic::Cluster).map(finding);
+        let problems = of_cluster.chain(self.problems).take(SHOWN_MAX).collect();
+        Self { problems, total, unchecked: all.unchecked, ..self }
+    }
+
+    /// Whether `kontiki why` exits with 0.
+    pub(super) fn passes(&self) -> bool {
+        self.total == 0 && (self.unchecked.is_empty() || self.is_excused)
+    }
+
     pub(super) fn lacks_pods(&self) -> bool {
         self.unreadable.iter().any(|resource| *resource == PODS.resource)
     }
@@ -49,57 +83,71 @@ impl Problems {
         }
         let within = if namespace.is_empty() { String::new() } else { format!(" in namespace {namespace}") };
         lines.push(match self.total {
-            0 => format!("Nothing{within} is broken."),
+            0 if self.unchecked.is_empty() => format!("Nothing{within} is broken."),
+            0 => format!(
+                "It is not known whether anything{within} is broken. The checks that could be made have passed."
+            ),
             total @ ..=SHOWN_MAX => format!("Problems{within}: {total}."),
             total => format!("Problems{within}: {total}, of which {SHOWN_MAX} are shown. -n narrows the list."),
         });
-        for_terminal(lines, &self.unreadable)
+        lines.extend(self.unchecked.iter().map(|what| format!("Not checked: {what}")));
+        let unnamed = self.unreadable.iter().filter(|resource| !self.summary.unreadable.contains(resource));
+        for_terminal(lines, &Vec::from_iter(unnamed.cloned()))
     }
 }
 
 pub(super) fn problems(world: &World, namespace: &str) -> Problems {
-    let (mut problems, mut total) = (Vec::new(), 0);
-    visit_problems(world, namespace, |finding| {
-        total += 1;
-        problems.extend((total <= SHOWN_MAX).then_some(finding));
-    });
-    Problems { problems, total, unreadable: world.unreadable() }
-}
-
-/// One line for each problem of the cluster. Those of nodes and of the ClusterStatus are left out, since `status` and `doctor`
-/// show these anyway, also when the API is down.
-pub(super) fn summarise(world: &World) -> summary::Problems {
-    let mut all = summary::Problems::default();
-    visit_problems(world, "", |finding| {
-        let topic = |leaf: &Finding| match leaf.cause {
-            Cause::Backup => Topic::VolumeBackup,
-            Cause::Acme => Topic::Certificate,
-            _ if leaf.object.r#type == own_kinds::NODE_STORAGES => Topic::VolumeBackup,
-            _ => Topic::Workload,
-        };
-        let leaves = finding.leaves().into_iter().filter(|leaf| leaf.needs_attention());
-        let is_shown_anyway = [&NODES, &own_kinds::CLUSTER_STATUSES].contains(&&finding.object.r#type);
-        let Some(leaf) = leaves.min_by_key(|leaf| topic(leaf)).filter(|_| !is_shown_anyway) else {
-            return;
-        };
-        let culprit = (leaf.object != finding.object).then(|| leaf.object.label());
-        let parts =
-            [Some(finding.object.describe()), culprit, Some(leaf.message.clone()), leaf.details.first().cloned()];
-        let fix = leaf.fix.clone().unwrap_or_else(|| format!("see `kontiki why {}`", finding.object.arguments()));
-        all.add(topic(leaf), Vec::from_iter(parts.into_iter().flatten()).join(": "), fix);
-    });
-    all.unreadable = world.unreadable();
-    all
-}
-
-fn visit_problems(world: &World, namespace: &str, mut visit: impl FnMut(Finding)) {
     let required = PRIMARY.iter().chain(&SECONDARY).map(|r#type| (*r#type, world.objects(r#type, namespace)));
-    let optional =
-        OPTIONAL.iter().chain(&own_kinds::TYPES).map(|r#type| (*r#type, world.optional_objects(r#type, namespace)));
-    let lists = Vec::from_iter(required.chain(optional).map(|(r#type, objects)| (r#type, objects.unwrap_or_default())));
+    // The ClusterStatus only repeats the checks of the backups and the upgrade.
+    let optional = OPTIONAL.iter().chain(&own_kinds::TYPES).filter(|r#type| ***r#type != own_kinds::CLUSTER_STATUSES);
+    let lists =
+        Vec::from_iter(required.chain(optional.map(|r#type| (*r#type, world.optional_objects(r#type, namespace)))));
+    let (mut problems, mut summary) = (Vec::new(), summary::Problems::default());
+    visit_problems(world, namespace, &lists, |finding| {
+        summarise(world, &finding, &mut summary);
+        problems.extend((problems.len() < SHOWN_MAX).then_some(finding));
+    });
+    // What is outside a namespace, such as the nodes or the Ingress proxy, does not leave the verdict on it open.
+    let unlisted = lists.iter().filter(|(_, objects)| objects.is_none()).map(|(r#type, _)| (*r#type, namespace));
+    let counts = |(r#type, within): &(&Type, &str)| namespace.is_empty() || (r#type.namespaced && *within == namespace);
+    let unread = BTreeSet::from_iter(unlisted.chain(world.forbidden()).filter(counts).map(|(r#type, _)| r#type));
+    let is_excused = !namespace.is_empty() && unread.iter().all(|r#type| r#type.group() == GATEWAYS.group());
+    summary.unreadable = unread.iter().map(|r#type| r#type.resource.to_string()).collect();
+    let (total, unchecked) = (summary.items.len(), Vec::from_iter(summary.refusal()));
+    Problems { problems, total, unreadable: world.unreadable(), unchecked, summary, is_excused }
+}
+
+/// Adds the line of one problem, with the gravest of its causes.
+fn summarise(world: &World, finding: &Finding, all: &mut summary::Problems) {
+    let is_simulated = |node: &Node| node.metadata.labels.iter().any(|all| all.contains_key(client::simulated::LABEL));
+    let is_machine = finding.object.r#type == NODES && !world.get(&finding.object).typed().is_some_and(is_simulated);
+    let topic = |leaf: &Finding| match leaf.cause {
+        Cause::NodeNotReady | Cause::NodePressure | Cause::NodeSick if is_machine => Topic::Node,
+        Cause::NodeNetwork => Topic::Network,
+        Cause::Backup => Topic::VolumeBackup,
+        Cause::Acme => Topic::Certificate,
+        _ if [&own_kinds::NODE_STORAGES, &own_kinds::RESTORES].contains(&&leaf.object.r#type) => Topic::VolumeBackup,
+        _ => Topic::Workload,
+    };
+    let leaves = finding.leaves().into_iter().filter(|leaf| leaf.needs_attention());
+    let leaf = leaves.min_by_key(|leaf| topic(leaf)).unwrap_or(finding);
+    let culprit = (leaf.object != finding.object).then(|| leaf.object.label());
+    let parts = [Some(finding.object.describe()), culprit, Some(leaf.message.clone()), leaf.details.first().cloned()];
+    let fix = leaf.fix.clone().unwrap_or_else(|| format!("see `kontiki why {}`", finding.object.arguments()));
+    all.add(topic(leaf), Vec::from_iter(parts.into_iter().flatten()).join(": "), fix);
+}
+
+fn visit_problems(
+    world: &World,
+    namespace: &str,
+    lists: &[(&Type, Option<&[Object]>)],
+    mut visit: impl FnMut(Finding),
+) {
     let mut shown = BTreeSet::<(Subject, &str)>::new();
-    for (r#type, objects) in lists {
-        for finding in objects.iter().flat_map(|object| examine(world, namespace, r#type, object)).flatten() {
+    for &(r#type, objects) in lists {
+        for finding in
+            objects.into_iter().flatten().flat_map(|object| examine(world, namespace, r#type, object)).flatten()
+        {
             let known = shown.len();
             shown.extend(finding.leaves().into_iter().map(|leaf| (leaf.object.clone(), leaf.cause.id())));
             if shown.len() > known || PRIMARY.contains(&r#type) {

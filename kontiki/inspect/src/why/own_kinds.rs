@@ -42,6 +42,11 @@ pub(super) fn failing_backup(claim: &Subject, why: String) -> Finding {
     Finding::new(claim, Cause::Backup, "is not being backed up as it asks").detail(why).fix(BACKUP_FIX)
 }
 
+pub(super) fn damaged_backups(claim: &Subject, damage: &str) -> Finding {
+    let fix = "see which backups are left with `kontiki volume backups`, and try them with `kontiki backup rehearse`";
+    Finding::new(claim, Cause::Backup, "has had damaged backups").detail(damage).fix(fix)
+}
+
 /// The failure that the object reports.
 pub(super) fn failure(it: &Subject, object: &Generic) -> Option<Finding> {
     let Condition { reason, message, .. } = ready(object).filter(|ready| ready.status == Status::False)?;
@@ -49,19 +54,20 @@ pub(super) fn failure(it: &Subject, object: &Generic) -> Option<Finding> {
         let fix = "correct that, and repeat `kontiki backup rehearse`; or delete this object";
         return Some(Finding::new(it, Cause::Backup, "has failed").detail(message).fix(fix));
     }
+    if it.r#type == RESTORES {
+        let fix = format!(
+            "correct that, and repeat the command; a restore that has ended is listed for a day, or until `kubectl delete {}`",
+            it.label()
+        );
+        return Some(Finding::new(it, Cause::Condition, "has failed").detail(message).fix(fix));
+    }
     if ![&BACKUP_POLICIES, &BACKUPS].contains(&&it.r#type) {
         return Some(Finding::new(it, Cause::Condition, "is not ready").detail(format!("{reason}: {message}")));
     }
     let claim = BackupSpec::deserialize(&object.spec).map_or_else(|_| it.name.clone(), |spec| spec.claim_name);
     Some(match reason.as_str() {
         "ClaimNotFound" => Finding::new(it, Cause::Backup, format!("has no claim {claim} to back up")).detail(message),
-        "RepositoryDamaged" => Finding::new(
-            &Subject::new(&CLAIMS, &it.namespace, &claim),
-            Cause::Backup,
-            "has had damaged backups",
-        )
-        .detail(message)
-        .fix("see which backups are left with `kontiki volume backups`, and try them with `kontiki backup rehearse`"),
+        "RepositoryDamaged" => damaged_backups(&Subject::new(&CLAIMS, &it.namespace, &claim), &message),
         _ => failing_backup(&Subject::new(&CLAIMS, &it.namespace, &claim), message),
     })
 }

@@ -5,7 +5,10 @@ use k8s_openapi::api::{
     core::v1::{Event, Node, PersistentVolumeClaim as Claim, PersistentVolumeSpec, Pod},
     storage::v1::StorageClass,
 };
-use kontiki_api::repository::{STATE, State};
+use kontiki_api::{
+    repository::{STATE, State},
+    volume_backup::annotation::DAMAGE,
+};
 use serde::Deserialize as _;
 
 use super::{
@@ -79,7 +82,8 @@ pub(super) fn claim(world: &World, claim: &Claim) -> Finding {
         "Bound" => return bound(world, claim),
         "Lost" => {
             let finding = Finding::new(&it, Cause::ClaimLost, format!("has lost its volume {volume}"));
-            return finding.fix("restore that PersistentVolume, or delete the claim and create it again");
+            return finding
+                .fix(format!("create that PersistentVolume again; or create the claim again, and {}", restore(&it)));
         }
         _ => {}
     }
@@ -194,7 +198,7 @@ fn lost_node(world: &World, claim: &Claim) -> Option<Finding> {
         true => condition.message,
         false => recent_warning(world, claim, &["VolumeNodeGone", "VolumeNodeUnreachable"])?.message.or_empty(),
     };
-    let (state, fix) = message.split_once(". Bring")?;
+    let (state, _) = message.split_once(". Bring")?;
     let own = state.split(' ').nth(1)?;
     let node = world.get(&Subject::new(&NODES, "", own));
     let is_missing = matches!(node, Found::Missing);
@@ -209,7 +213,12 @@ fn lost_node(world: &World, claim: &Claim) -> Option<Finding> {
         return None;
     }
     let finding = Finding::new(&subject(claim), Cause::ClaimLost, "has its data on a lost node");
-    Some(finding.detail(state).fix(format!("bring{fix}")))
+    Some(finding.detail(state).fix(format!("bring the node back with its disk, or {}", restore(&subject(claim)))))
+}
+
+/// The repository may have backups of which the volume has no record. The command looks there, and advises if there is none.
+fn restore(claim: &Subject) -> String {
+    format!("go back to a backup with `kontiki volume restore -n {} {}`", claim.namespace, claim.name)
 }
 
 /// The claim's policy reports a failure for exactly as long as it lasts. Before an upgrade is committed, there is none: the volume's
@@ -223,7 +232,13 @@ pub(super) fn failing_backup(world: &World, claim: &Claim) -> Option<Finding> {
         return own_kinds::failure(&Subject::new(&BACKUP_POLICIES, &it.namespace, &it.name), policy);
     }
     let why = match world.optional_objects(&VOLUMES, "") {
-        Some(_) => State::parse(annotation(volume_of(world, claim)?.metadata(), STATE)?).error?,
+        Some(_) => {
+            let volume = volume_of(world, claim)?.metadata();
+            match annotation(volume, STATE).and_then(|state| State::parse(state).error) {
+                Some(error) => error,
+                None => return Some(own_kinds::damaged_backups(&it, annotation(volume, DAMAGE)?)),
+            }
+        }
         None => {
             let event = recent_warning(world, claim, &BACKUP_EVENTS)?;
             event.message.clone().filter(|_| event.reason.or_empty() != BACKED_UP)?

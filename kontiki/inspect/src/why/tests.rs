@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use kontiki_admin::problems::Topic;
 use serde_json::json;
 
 use super::*;
@@ -135,6 +136,10 @@ fn solved<T>(objects: &[Value], is_thorough: bool, analyse: impl Fn(&World) -> T
     panic!("the analysis keeps asking");
 }
 
+fn overview(objects: &[Value], namespace: &str) -> overview::Problems {
+    solved(objects, false, |world| overview::problems(world, namespace))
+}
+
 fn explained(case: &Case) -> Explanation {
     let object = case.objects.iter().find(|it| it["metadata"]["uid"] == case.question).unwrap();
     let r#type = type_of(text(&object["kind"])).unwrap();
@@ -167,7 +172,9 @@ fn every_broken_cluster_is_explained_as_the_table_says() {
 
 #[test]
 fn every_cause_has_a_cluster_and_is_documented() {
-    let tested: BTreeSet<&str> = cases().iter().filter_map(|case| case.title.split(':').next()).collect();
+    let mut tested: BTreeSet<&str> = cases().iter().filter_map(|case| case.title.split(':').next()).collect();
+    // It is about no object, and has a test of its own.
+    tested.insert(Cause::Cluster.id());
     assert_eq!(tested, Cause::ALL.iter().map(|cause| cause.id()).collect());
     for cause in tested {
         assert!(GUIDE.contains(&format!("`{cause}`")), "{cause} is not in docs/how-to/why.md");
@@ -209,7 +216,7 @@ fn without_an_object_each_problem_is_shown_with_its_namespace_and_summed_up_in_a
     );
     assert!(text("shop").starts_with("persistentvolumeclaim/data: is") && text("shop").ends_with("shop: 1."));
     assert_eq!(text("blog"), "Nothing in namespace blog is broken.");
-    let summary = json!(solved(&case.objects, false, overview::summarise));
+    let summary = json!(overview(&case.objects, "").summary);
     let message = "persistentvolumeclaim/data in namespace shop: is not being backed up as it asks: the bucket is full";
     assert_eq!(
         (&summary["items"][0]["topic"], &summary["items"][0]["message"]),
@@ -223,9 +230,52 @@ fn a_failing_backup_is_not_hidden_by_many_other_problems() {
         cases().into_iter().find(|case| case.title == "backup: as the volume records it").unwrap().objects;
     let failed = |number| object(&format!("pod/p{number}: {{spec: {{containers: []}}, status: {{phase: Failed}}}}"));
     objects.extend((0..60).map(failed));
-    let summary = json!(solved(&objects, false, overview::summarise));
+    let summary = json!(overview(&objects, "").summary);
     let topics = Vec::from_iter(summary["items"].as_array().unwrap().iter().map(|item| text(&item["topic"])));
     assert_eq!((topics.len(), topics.last()), (61, Some(&"volumeBackup")));
+}
+
+#[test]
+fn nodes_restores_and_damage_are_not_mere_workloads() {
+    let topics = |objects: &[Value]| Vec::from_iter(overview(objects, "").summary.items.iter().map(|it| it.topic));
+    let of = |title: &str| topics(&cases().into_iter().find(|case| case.title == title).unwrap().objects);
+    assert_eq!(of("node-not-ready: under a pod"), [Topic::Node, Topic::Workload]);
+    assert_eq!(of("node-sick: without a pod network"), [Topic::Node]);
+    assert_eq!(of("condition: a restore that has failed"), [Topic::VolumeBackup]);
+    assert_eq!(of("backup: damage, of a claim without a policy"), [Topic::VolumeBackup]);
+    assert_eq!(topics(&[object("node/s1: {metadata: {labels: {kontiki.io/simulated: 'true'}}}")]), [Topic::Workload]);
+}
+
+#[test]
+fn a_failed_or_skipped_check_of_the_cluster_counts_although_no_object_is_broken() {
+    let (mut failed, mut skipped) = (Problems::default(), Problems::default());
+    failed.add(Topic::Cluster, "master m2 does not respond".to_owned(), "start it".to_owned());
+    failed.items[0].check = "masters";
+    skipped.unchecked.push("crashes: timed out".to_owned());
+    let [failed, skipped, fine] =
+        [failed, skipped, Problems::default()].map(|all| overview(&[], "").within_cluster(all));
+    assert_eq!(failed.render(""), "cluster/masters: master m2 does not respond\n  fix: start it\n\nProblems: 1.");
+    assert_eq!(failed.problems[0].cause, Cause::Cluster);
+    assert!(skipped.render("").ends_with("have passed.\nNot checked: crashes: timed out"));
+    assert_eq!([failed.passes(), skipped.passes(), fine.passes()], [false, false, true]);
+}
+
+#[test]
+fn nothing_is_broken_only_if_every_kind_in_question_could_be_listed() {
+    for (resource, namespace, is_known, passes) in [
+        ("deployments", "shop", false, false),
+        ("volumebackuppolicies", "shop", false, false),
+        ("httproutes", "shop", false, true),
+        ("nodes", "shop", true, true),
+        ("nodes", "", false, false),
+        ("httproutes", "", false, false),
+        ("volumerestores", "", false, false),
+    ] {
+        let found = overview(&[object(&format!("forbidden/{resource}: {{}}"))], namespace);
+        let text = found.render(namespace);
+        assert_eq!((text.starts_with("Nothing"), found.passes()), (is_known, passes), "{text}");
+        assert_eq!(text.matches(resource).count(), 1, "{text}");
+    }
 }
 
 #[test]

@@ -96,15 +96,21 @@ impl World {
         std::mem::take(self.lacking.get_mut())
     }
 
-    /// The resources for which a request was forbidden.
-    pub(super) fn unreadable(&self) -> Vec<String> {
+    /// The type and the namespace of each forbidden request, except for the types that the analysis can do without.
+    pub(super) fn forbidden(&self) -> impl Iterator<Item = (&Type, &str)> {
         let forbidden = self.replies.iter().filter(|(_, reply)| matches!(reply, Reply::Forbidden));
-        let names = forbidden.filter_map(|(query, _)| match query {
+        forbidden.filter_map(|(query, _)| match query {
             Query::List(r#type, ..) if self.optional.lock().contains(r#type) => None,
-            Query::Get(Subject { r#type, .. }) | Query::List(r#type, ..) => Some(r#type.resource.to_string()),
+            Query::Get(Subject { r#type, namespace, .. }) | Query::List(r#type, namespace, _) => {
+                Some((r#type, namespace.as_str()))
+            }
             Query::Types | Query::Log(_) => None,
-        });
-        names.collect::<BTreeSet<_>>().into_iter().collect()
+        })
+    }
+
+    /// The names of their resources.
+    pub(super) fn unreadable(&self) -> Vec<String> {
+        BTreeSet::from_iter(self.forbidden().map(|(r#type, _)| r#type.resource.to_string())).into_iter().collect()
     }
 
     /// The fetched objects that cannot be decoded, each with the error. Typed lookups leave them out.

@@ -10,14 +10,28 @@ import type { Node } from "../../api/types";
 import type { Row } from "../../api/watch";
 import { Badge, Card, Empty, Meter, ObjectLink, Unavailable } from "../../components/basics";
 import { bytes, compare, cores, count, naturalKey, number } from "../../lib/format";
-import { podTone, toneOf } from "../../lib/objects";
+import { podTone, type Tone, toneOf } from "../../lib/objects";
 import { listHref, namespace, navigate, objectHref } from "../../lib/router";
 
 const NODES_MAX = 8;
 const SQUARES_MAX = 120;
 
+interface Pods {
+  pods: Snapshot;
+  rows: Row[];
+  /** Their node is not ready. */
+  lost?: boolean;
+}
+
+/** The pods of a lost node keep the status that it reported last. Only those that had ended are still as it says. */
+function toneOn({ pods, lost }: Pods, row: Row): Tone {
+  const tone = podTone(cell(pods.columns, row, "Status"), cell(pods.columns, row, "Ready"));
+  return lost && tone !== "idle" ? "bad" : tone;
+}
+
 /** Shortcuts for the mouse; the link beside them leads to the same pods. */
-function PodSquares({ pods, rows }: { pods: Snapshot; rows: Row[] }) {
+function PodSquares(props: Pods) {
+  const { pods, rows, lost } = props;
   const resource = resourceById("pods");
   return (
     <div class="squares" aria-hidden="true">
@@ -27,8 +41,8 @@ function PodSquares({ pods, rows }: { pods: Snapshot; rows: Row[] }) {
         return (
           <span
             key={row.key}
-            class={podTone(status, cell(pods.columns, row, "Ready"))}
-            title={`${row.key}: ${status}`}
+            class={toneOn(props, row)}
+            title={`${row.key}: ${status}${lost ? ", but its node is not ready" : ""}`}
             onClick={open}
           />
         );
@@ -37,10 +51,9 @@ function PodSquares({ pods, rows }: { pods: Snapshot; rows: Row[] }) {
   );
 }
 
-function PodCount({ pods, rows, to }: { pods: Snapshot; rows: Row[]; to: string }) {
-  const isUnwell = (row: Row) =>
-    !["good", "idle"].includes(podTone(cell(pods.columns, row, "Status"), cell(pods.columns, row, "Ready")));
-  const unwell = rows.filter(isUnwell).length;
+function PodCount(props: Pods & { to: string }) {
+  const { pods, rows, to } = props;
+  const unwell = rows.filter((row) => !["good", "idle"].includes(toneOn(props, row))).length;
   return pods.loaded ? (
     <a class="pods" href={to}>
       {count(rows.length, "pod")}
@@ -85,7 +98,7 @@ export function NodesCard({ nodes, usages }: { nodes: Snapshot<Node>; usages?: M
           <Unavailable error={nodes.error} />
         ))}
       <ul class="nodes">
-        {ordered.slice(0, NODES_MAX).map(({ row: { key, object }, status }) => {
+        {ordered.slice(0, NODES_MAX).map(({ row: { key, object }, status, ready }) => {
           const [usage, room] = [usages?.get(key), parseUsage(object.status?.allocatable)];
           const rows = byNode.get(object.metadata.name) ?? [];
           return (
@@ -93,7 +106,9 @@ export function NodesCard({ nodes, usages }: { nodes: Snapshot<Node>; usages?: M
               <div class="head">
                 <ObjectLink to={{ kind: "Node", name: object.metadata.name }} />
                 <Badge tone={toneOf(status)}>{status.replace(",SchedulingDisabled", ", cordoned")}</Badge>
-                {nodeKind && <PodCount pods={pods} rows={rows} to={objectHref(targetOf(nodeKind, object), "pods")} />}
+                {nodeKind && (
+                  <PodCount pods={pods} rows={rows} lost={!ready} to={objectHref(targetOf(nodeKind, object), "pods")} />
+                )}
               </div>
               {usage && (
                 <div class="meters">
@@ -111,7 +126,7 @@ export function NodesCard({ nodes, usages }: { nodes: Snapshot<Node>; usages?: M
                   />
                 </div>
               )}
-              {rows.length > 0 && <PodSquares pods={pods} rows={rows} />}
+              {rows.length > 0 && <PodSquares pods={pods} rows={rows} lost={!ready} />}
             </li>
           );
         })}

@@ -14,7 +14,7 @@ import { namespace } from "../../lib/router";
 interface Report {
   problems: Finding[];
   total: number;
-  unreadable: string[];
+  unchecked: string[];
 }
 
 const SHOWN_FIRST = 5;
@@ -56,9 +56,7 @@ export function Problems() {
     3000,
   );
   const [all, setAll] = useState(false);
-  const unchecked = value?.unreadable.length
-    ? `Not checked, because you may not read them: ${value.unreadable.join(", ")}.`
-    : "";
+  const unchecked = value?.unchecked.length ? <Prose text={`Not checked: ${value.unchecked.join(". ")}.`} /> : null;
 
   if (!value?.problems.length) {
     if (noQuorum.value) return null;
@@ -69,13 +67,22 @@ export function Problems() {
         </Notice>
       );
     if (!value) return <Notice tone="busy">Checking for problems…</Notice>;
+    if (unchecked)
+      return (
+        <Notice tone="idle">
+          <strong>Could not check everything.</strong> The other checks have passed. {unchecked}
+        </Notice>
+      );
     return (
-      <Notice tone={unchecked ? "idle" : "good"}>
-        <strong>No problems found.</strong> {unchecked}
+      <Notice tone="good">
+        <strong>No problems found{query.namespace && ` in namespace ${printable(query.namespace)}`}.</strong>
       </Notice>
     );
   }
   const shown = all ? value.problems : value.problems.slice(0, SHOWN_FIRST);
+  // One check of the cluster can fail for several machines.
+  const keys = shown.map(findingKey);
+  const keyAt = (index: number) => `${keys[index]}/${keys.slice(0, index).filter((key) => key === keys[index]).length}`;
   return (
     <Card
       title="Problems"
@@ -87,8 +94,8 @@ export function Problems() {
       }
       flush
     >
-      {shown.map((finding) => (
-        <Problem key={findingKey(finding)} finding={finding} />
+      {shown.map((finding, index) => (
+        <Problem key={keyAt(index)} finding={finding} />
       ))}
       {shown.length < value.problems.length && (
         <button type="button" class="more" onClick={() => setAll(true)}>

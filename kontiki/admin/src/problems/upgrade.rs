@@ -9,10 +9,10 @@ use kontiki_upgrade::summary::{Summary, Verdict};
 const NAME: &str = "upgrade";
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) async fn check(access: ApiAccess, store: &StoreReport) -> Finding {
+pub(super) async fn check(access: ApiAccess, store: &StoreReport) -> (Option<Summary>, Finding) {
     match crate::upgrade::summary(access, &store.members, TIMEOUT).await {
-        Ok(summary) => judge(summary),
-        Err(error) => Finding::skipped(NAME, format!("{error:#}")),
+        Ok(summary) => (Some(summary.clone()), judge(summary)),
+        Err(error) => (None, Finding::skipped(NAME, format!("{error:#}"))),
     }
 }
 

@@ -10,8 +10,7 @@ use serde_json::Value;
 use super::{
     hosts::or_ok,
     listed,
-    matrix::failure,
-    nodes::{get, refusal},
+    nodes::{failure, get, refusal},
 };
 use crate::{
     network::{setting_in, setting_path},

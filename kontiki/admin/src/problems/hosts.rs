@@ -17,15 +17,15 @@ const EXPIRY_NEAR: SignedDuration = SignedDuration::from_hours(7 * 24);
 
 /// What is known of one master or node.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Host {
+pub(crate) struct Host {
     /// Such as `master m1`.
-    pub(super) name: String,
-    pub(super) version: Option<String>,
+    pub(crate) name: String,
+    pub(crate) version: Option<String>,
     /// How far its clock is at least ahead of this machine's.
-    pub(super) offset: Option<SignedDuration>,
-    pub(super) certificate_expires: Option<Timestamp>,
+    pub(crate) offset: Option<SignedDuration>,
+    pub(crate) certificate_expires: Option<Timestamp>,
     /// Those that the hardened configuration has; null if it has not told them.
-    pub(super) settings: serde_json::Value,
+    pub(crate) settings: serde_json::Value,
 }
 
 /// The offset of a clock that showed `time` between `sent` and `received`. Latency is never counted as offset.
@@ -60,7 +60,7 @@ pub(super) fn clocks(hosts: &[Host]) -> Vec<Finding> {
 }
 
 /// `findings`, or else one that says that all is well.
-pub(super) fn or_ok(findings: Vec<Finding>, check: &'static str, message: String) -> Vec<Finding> {
+pub(crate) fn or_ok(findings: Vec<Finding>, check: &'static str, message: String) -> Vec<Finding> {
     if findings.is_empty() { vec![Finding::ok(check, message)] } else { findings }
 }
 

@@ -13,7 +13,7 @@ use http::{Request, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use jiff::{SignedDuration, Timestamp};
 use kontiki_access::{
-    api_access::{ApiAccess, Refusal},
+    api_access::ApiAccess,
     routes::SETTINGS_PATH,
     store_report::{MemberReport, Role, StoreReport},
 };
@@ -23,7 +23,7 @@ use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::hosts::{self, Host};
-use crate::memory_budget;
+use crate::connection::is_denied;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -32,10 +32,11 @@ const START: &str = "`systemctl start kontiki-server`, or `kontiki up`";
 
 /// The finding when there is no report of the store at all.
 pub(super) fn unreachable(error: &anyhow::Error) -> Finding {
-    let fix = match error.is::<Refusal>() {
-        true => "use an admin's kubeconfig, from `kontiki kubeconfig` on a master".to_owned(),
-        false => format!("start the masters ({START}), and open their ports to this machine"),
-    };
+    if is_denied(error) {
+        let fix = "use an admin's kubeconfig, from `kontiki kubeconfig` on a master";
+        return Finding::skipped("masters", format!("{error:#}; {fix}"));
+    }
+    let fix = format!("start the masters ({START}), and open their ports to this machine");
     Finding::failed("masters", format!("{error:#}"), fix)
 }
 
@@ -108,7 +109,7 @@ fn member(member: &MemberReport) -> Option<Finding> {
     Some(Finding::warning("masters", message, "put its directory on an SSD that nothing else keeps busy"))
 }
 
-/// Reads the certificate, the clock and the memory budget of each master that is up, at its API port.
+/// Reads the certificate, the clock and the settings of each master that is up, at its API port.
 pub(super) async fn ask(access: &ApiAccess, store: &StoreReport) -> Result<(Vec<Host>, Vec<Finding>)> {
     let known = access.addresses().await?;
     let port = known.first().context("no master's address is known")?.port();
@@ -118,9 +119,8 @@ pub(super) async fn ask(access: &ApiAccess, store: &StoreReport) -> Result<(Vec<
         let address = known.iter().copied().find(|it| it.ip() == ip).unwrap_or(SocketAddr::new(ip, port));
         requests.push(ask_one(access, member, address));
     }
-    let (replies, memory) = tokio::join!(join_all(requests), memory_budget::ask(access));
-    let (hosts, findings): (Vec<Host>, Vec<Option<Finding>>) = replies.into_iter().unzip();
-    Ok((hosts, findings.into_iter().flatten().chain(memory_budget::findings(memory.as_ref())).collect()))
+    let (hosts, findings): (Vec<Host>, Vec<Option<Finding>>) = join_all(requests).await.into_iter().unzip();
+    Ok((hosts, findings.into_iter().flatten().collect()))
 }
 
 async fn ask_one(access: &ApiAccess, member: &MemberReport, address: SocketAddr) -> (Host, Option<Finding>) {

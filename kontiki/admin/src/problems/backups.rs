@@ -16,7 +16,9 @@ pub(super) fn judge(report: Option<&BackupReport>, is_local: bool) -> Vec<Findin
     };
     let last = format!("last good backup: {}", report.summary);
     let state = match report.remote || is_local {
-        true if report.problems.iter().any(|problem| problem.failing) => Finding::skipped(NAME, last),
+        true if report.problems.iter().any(|problem| problem.failing) => {
+            Finding::warning(NAME, last, "correct the failure below")
+        }
         true => Finding::ok(NAME, last),
         false => Finding::warning(NAME, last, "give every master --backup-to, with a bucket or a mounted directory"),
     };

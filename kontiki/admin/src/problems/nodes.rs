@@ -1,0 +1,177 @@
+//! Checks of nodes: how many are Ready, and what their agents tell through the API server's node proxy.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use futures_util::{StreamExt as _, stream};
+use jiff::Timestamp;
+use kontiki_preflight::Finding;
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::Value;
+
+use super::{
+    Problems, Topic,
+    hosts::{self, Host},
+    listed,
+};
+
+/// An agent's own tests take about 6 s.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+const PARALLEL_REQUESTS: usize = 64;
+/// Between a problem and its fix in an agent's report.
+const SEPARATORS: [&str; 2] = [": ", "; "];
+
+/// A node, from its API object.
+pub(crate) struct Node {
+    pub(crate) name: String,
+    pub(crate) ready: bool,
+    version: Option<String>,
+}
+
+/// The response of an agent's `GET /diagnosis`.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Identity {
+    time: Timestamp,
+    certificate_expires: Option<Timestamp>,
+    #[serde(default)]
+    settings: Value,
+}
+
+pub(crate) async fn get<T: DeserializeOwned>(kube: &kube::Client, path: String) -> Result<T> {
+    let request = http::Request::get(path).body(Vec::new())?;
+    Ok(tokio::time::timeout(REQUEST_TIMEOUT, kube.request(request)).await.context("timed out")??)
+}
+
+/// The HTTP status with which a request was refused, and the reason in words.
+pub(crate) fn refusal(error: &anyhow::Error) -> (Option<u16>, String) {
+    match error.downcast_ref::<kube::Error>() {
+        Some(kube::Error::Api(status)) => (Some(status.code), status.message.clone()),
+        _ => (None, format!("{error:#}")),
+    }
+}
+
+/// A failure at `places`, from an agent's text, which says what happens and then what to do.
+pub(crate) fn failure(check: &'static str, places: &[String], problem: &str) -> Finding {
+    let split = SEPARATORS.iter().filter_map(|it| problem.split_once(*it)).min_by_key(|(what, _)| what.len());
+    let (what, fix) = split.unwrap_or((problem, "fix that node's other failures, and read its agent's log"));
+    Finding::failed(check, format!("{}: {what}", listed(places)), fix)
+}
+
+pub(super) async fn list(kube: &kube::Client) -> Result<Vec<Value>> {
+    // Simulated nodes have no agent.
+    let mut list: Value = get(kube, format!("/api/v1/nodes?labelSelector=%21{}", client::simulated::LABEL)).await?;
+    Ok(list["items"].as_array_mut().map(std::mem::take).unwrap_or_default())
+}
+
+fn read(object: &Value) -> Node {
+    let node = kontiki_access::objects::node(object);
+    Node { name: node.name, ready: node.ready, version: hosts::version_of(&node.version) }
+}
+
+/// How many nodes are Ready, unless the analysis of the objects names the broken ones with their causes.
+pub(super) fn count(nodes: &[Node], objects: Option<&Problems>) -> Option<Finding> {
+    if objects.is_some_and(|found| found.items.iter().any(|problem| problem.topic == Topic::Node)) {
+        return None;
+    }
+    let down = Vec::from_iter(nodes.iter().filter(|node| !node.ready).map(|node| &node.name));
+    Some(match nodes.len() {
+        0 => Finding::warning("nodes", "there is no node to run pods", "add one with `kontiki install agent`"),
+        all if down.is_empty() => Finding::ok("nodes", format!("{all} of {all} Ready")),
+        _ => Finding::failed(
+            "nodes",
+            format!("these nodes are not Ready: {}", listed(&down)),
+            "see `kontiki why node/NAME`",
+        ),
+    })
+}
+
+/// What the agents of the Ready nodes told.
+#[derive(Default)]
+pub(crate) struct Agents {
+    /// Also those that are not Ready.
+    pub(crate) nodes: Vec<Node>,
+    pub(crate) hosts: Vec<Host>,
+    /// The names of those that can test traffic.
+    pub(crate) responding: Vec<String>,
+    pub(crate) unreachable: Vec<String>,
+    pub(crate) findings: Vec<Finding>,
+}
+
+pub(super) async fn ask_agents(kube: &kube::Client, objects: &[Value], limit: Duration) -> Agents {
+    let nodes = Vec::from_iter(objects.iter().map(read));
+    let ready: Vec<&Node> = nodes.iter().filter(|node| node.ready).collect();
+    let requests: Vec<_> = ready.iter().map(|node| identify(kube, node, limit)).collect();
+    let results: Vec<Result<Host>> = stream::iter(requests).buffered(PARALLEL_REQUESTS).collect().await;
+    let (mut agents, mut old, mut forbidden) = (Agents::default(), Vec::new(), false);
+    for (node, result) in ready.into_iter().zip(results) {
+        let error = match result {
+            Ok(host) => {
+                agents.hosts.push(host);
+                agents.responding.push(node.name.clone());
+                continue;
+            }
+            Err(error) => error,
+        };
+        agents.hosts.push(host(node));
+        match refusal(&error) {
+            (Some(404), _) => old.push(node.name.as_str()),
+            (Some(403), _) => forbidden = true,
+            (_, why) => {
+                agents.unreachable.push(node.name.clone());
+                agents.findings.push(Finding::failed(
+                    "agents",
+                    format!("the masters cannot reach node {}, so `kubectl logs` and `exec` fail: {why}", node.name),
+                    format!(
+                        "check that the agent of {} runs, and allow TCP port 10250 from the masters. A node that they \
+                         cannot reach keeps a tunnel to each master's API port, so let it connect to all of them",
+                        node.name
+                    ),
+                ));
+            }
+        }
+    }
+    if !old.is_empty() {
+        let message = format!("not tested, because their agents are too old: {}", listed(&old));
+        agents.findings.push(Finding::warning("agents", message, "upgrade Kontiki on those nodes"));
+    }
+    if forbidden {
+        let fix = "use an admin's kubeconfig, or get the permission to get nodes/proxy";
+        agents.findings.push(Finding::skipped("agents", format!("you may not test nodes; {fix}")));
+    }
+    Agents { nodes, ..agents }
+}
+
+fn host(node: &Node) -> Host {
+    Host { name: format!("node {}", node.name), version: node.version.clone(), ..Host::default() }
+}
+
+async fn identify(kube: &kube::Client, node: &Node, limit: Duration) -> Result<Host> {
+    let sent = api::clock::now();
+    let request = get(kube, format!("/api/v1/nodes/{}/proxy/diagnosis", node.name));
+    let identity: Identity = tokio::time::timeout(limit, request).await.context("timed out")??;
+    let offset = Some(hosts::offset(identity.time, sent, api::clock::now()));
+    Ok(Host { offset, certificate_expires: identity.certificate_expires, settings: identity.settings, ..host(node) })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use kontiki_preflight::Level;
+
+    #[test]
+    fn a_node_that_is_not_ready_is_reported_once_even_without_the_analysis() {
+        let nodes = |ready: &str| {
+            [read(&json!({"metadata": {"name": "w1"}, "status": {"conditions": [{"type": "Ready", "status": ready}]}}))]
+        };
+        count(&nodes("True"), None).unwrap().assert(Level::Ok, &["1 of 1 Ready"]);
+        count(&nodes("Unknown"), None).unwrap().assert(Level::Failed, &["not Ready: w1"]);
+        count(&[], None).unwrap().assert(Level::Warning, &["no node"]);
+        let mut objects = Problems::default();
+        objects.add(Topic::Node, "node/w1: is not ready".to_owned(), "start it".to_owned());
+        assert_eq!(count(&nodes("False"), Some(&objects)), None);
+        objects.findings()[0].assert(Level::Failed, &["nodes", "node/w1"]);
+    }
+}

@@ -1,0 +1,188 @@
+//! Runs every check of a cluster. A new check goes here, and so reaches `status`, `doctor`, `why` and the dashboard.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use apiserver::MemoryReport;
+use kontiki_access::{api_access::ApiAccess, store_report::StoreReport};
+use kontiki_preflight::Finding;
+use kontiki_upgrade::summary::Summary;
+use tokio_util::sync::CancellationToken;
+
+use super::{Problems, backups, crashes, encryption, hosts, masters, nodes, upgrade};
+use crate::{
+    connection::{Connection, is_denied},
+    memory_budget,
+};
+
+/// The results of all checks, and what they have read.
+#[derive(Default)]
+pub(crate) struct Survey {
+    /// Of everything but the objects. A check is skipped only if it could not look.
+    pub(crate) checks: Vec<Finding>,
+    /// `None` if the objects were not analysed.
+    pub(crate) objects: Option<Problems>,
+    pub(crate) memory: Option<MemoryReport>,
+    pub(crate) upgrade: Option<Summary>,
+    /// The masters that keep crashing; `None` if they are not known.
+    pub(crate) crashing: Option<Vec<String>>,
+    pub(crate) masters: Vec<hosts::Host>,
+    /// `None` if the nodes are not known.
+    pub(crate) agents: Option<nodes::Agents>,
+}
+
+/// How long a survey waits.
+#[derive(Clone, Copy)]
+pub(crate) struct Timeouts {
+    /// For the response of a master or an agent.
+    pub(crate) request: Duration,
+    /// For all nodes, and for all objects.
+    pub(crate) total: Duration,
+}
+
+async fn within<T>(limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::time::timeout(limit, work).await.with_context(|| format!("it takes more than {} s", limit.as_secs()))?
+}
+
+impl Survey {
+    /// Checks the cluster whose masters gave the report `store`. `objects` analyses its objects, if there is a quorum.
+    pub(crate) async fn of(
+        connection: &Connection,
+        store: &Result<StoreReport>,
+        objects: Option<impl Future<Output = Result<Problems>>>,
+        timeouts: Timeouts,
+    ) -> Result<Self> {
+        let (has_quorum, checks) = match store {
+            Ok(store) => masters::judge(store),
+            // A user who may not see the masters may still see the objects.
+            Err(error) => (is_denied(error), vec![masters::unreachable(error)]),
+        };
+        let mut survey = Self { checks, ..Self::default() };
+        let objects = async { Some(within(timeouts.total, objects.filter(|_| has_quorum)?).await) };
+        let hosts = async {
+            let Ok(store) = store else { return Ok(()) };
+            Box::pin(survey.check_hosts(connection, store, has_quorum, timeouts)).await
+        };
+        let (objects, hosts) = tokio::join!(objects, hosts);
+        hosts?;
+        match objects.transpose() {
+            Ok(objects) => survey.objects = objects,
+            Err(error) => survey.skip("workloads", "cannot analyse the objects", &error),
+        }
+        if let Some(agents) = &survey.agents {
+            survey.checks.extend(nodes::count(&agents.nodes, survey.objects.as_ref()));
+        }
+        Ok(survey)
+    }
+
+    fn skip(&mut self, check: &'static str, what: &str, error: &anyhow::Error) {
+        self.checks.push(Finding::skipped(check, format!("{what}: {}", nodes::refusal(error).1)));
+    }
+
+    async fn check_hosts(
+        &mut self,
+        connection: &Connection,
+        store: &StoreReport,
+        has_quorum: bool,
+        timeouts: Timeouts,
+    ) -> Result<()> {
+        let access = connection.api()?;
+        let current = access.current().await?;
+        self.checks.extend(backups::judge(store.backup.as_ref(), matches!(connection, Connection::Local(..))));
+        let through_api = async {
+            if has_quorum {
+                return self.check_through_api(&access, store, timeouts).await;
+            }
+            self.checks.push(Finding::skipped("nodes", "without a quorum, nodes and workloads cannot be checked"));
+            Ok(())
+        };
+        let (asked, memory, through_api) =
+            tokio::join!(masters::ask(&current, store), memory_budget::ask(&access, timeouts.request), through_api);
+        let (masters, of_ports) = through_api.and(asked)?;
+        self.checks.extend(of_ports);
+        self.checks.extend(memory_budget::findings(memory.as_ref()));
+        let hosts = Vec::from_iter(masters.iter().chain(self.agents.iter().flat_map(|agents| &agents.hosts)).cloned());
+        let authority = hosts::expiry_of_pem(access.authority.as_bytes());
+        let own = current.identity.as_ref().and_then(|pair| hosts::expiry_of_pem(pair.cert.as_bytes()));
+        self.checks.extend(hosts::certificates(&hosts, authority, own, api::clock::now()));
+        self.checks.extend(hosts::clocks(&hosts));
+        self.checks.push(hosts::versions(&hosts));
+        (self.masters, self.memory) = (masters, memory);
+        Ok(())
+    }
+
+    /// The checks that need a quorum.
+    async fn check_through_api(&mut self, access: &ApiAccess, store: &StoreReport, timeouts: Timeouts) -> Result<()> {
+        let stop = CancellationToken::new();
+        let _stop_probing = stop.clone().drop_guard();
+        let kube = access.client("kontiki-doctor", stop).await?;
+        let of_nodes = async {
+            let objects = nodes::list(&kube).await?;
+            Ok(tokio::join!(encryption::check(&kube, &objects), nodes::ask_agents(&kube, &objects, timeouts.request)))
+        };
+        let ((crashing, of_crashes), (upgrade, of_upgrade), of_nodes) = tokio::join!(
+            crashes::check(&kube, store),
+            upgrade::check(access.clone(), store),
+            within(timeouts.total, of_nodes)
+        );
+        (self.crashing, self.upgrade) = (crashing, upgrade);
+        self.checks.extend(of_crashes);
+        self.checks.push(of_upgrade);
+        match of_nodes {
+            Ok((of_encryption, mut agents)) => {
+                self.checks.extend(of_encryption);
+                self.checks.append(&mut agents.findings);
+                self.agents = Some(agents);
+            }
+            Err(error) => self.skip("nodes", "cannot check the nodes", &error),
+        }
+        Ok(())
+    }
+
+    /// The one list of problems.
+    pub(crate) fn problems(&self) -> Problems {
+        self.objects.clone().unwrap_or_default().with_checks(&self.checks)
+    }
+
+    /// The same as checks of `doctor`, together with those that pass or only warn.
+    pub(crate) fn findings(&self) -> Vec<Finding> {
+        self.checks.iter().cloned().chain(self.objects.iter().flat_map(Problems::findings)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use anyhow::anyhow;
+    use http::StatusCode;
+    use kontiki_access::api_access::Refusal;
+    use kontiki_preflight::Level;
+
+    use super::*;
+
+    /// Without a report of the store, no request is sent.
+    async fn survey(error: anyhow::Error, objects: impl Future<Output = Result<Problems>>) -> Survey {
+        let access = ApiAccess { servers: Vec::new(), authority: String::new(), identity: None, token: None };
+        let timeouts = Timeouts { request: Duration::ZERO, total: Duration::ZERO };
+        Survey::of(&Connection::Remote(access), &Err(error), Some(objects), timeouts).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn what_is_forbidden_late_or_unreadable_is_not_called_fine() {
+        let forbidden = || anyhow!(Refusal::new(StatusCode::FORBIDDEN, "forbidden"));
+        let (late, garbled) =
+            (survey(forbidden(), pending()).await, survey(forbidden(), ready(Err(anyhow!("not JSON")))).await);
+        for (survey, reason) in [(late, "takes more than 0 s"), (garbled, "not JSON")] {
+            let unchecked = survey.problems().unchecked;
+            assert!(unchecked[0].starts_with("masters: forbidden") && unchecked[1].contains(reason), "{unchecked:?}");
+            assert!(survey.findings().iter().all(|finding| finding.status == Level::Skipped));
+        }
+    }
+
+    #[tokio::test]
+    async fn masters_that_do_not_respond_are_the_problem() {
+        let problems = survey(anyhow!("no master responds"), pending()).await.problems();
+        assert_eq!(problems.summary().unwrap(), "Problems: 1. `kontiki why` explains them.\n  no master responds\n");
+    }
+}
