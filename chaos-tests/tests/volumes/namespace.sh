@@ -81,6 +81,9 @@ a_restore_loses_its_request() {
 # Neither claim has a backup of its own yet.
 the_backup_that_filled_a_claim_restores_it() {
 	local NS
+	kontiki backup rehearse --allow-partial | tee printed
+	grep -E '^shop/v-db-0 .* verified' printed
+	grep -E 'NO backup.*copy/v-db-0' printed
 	for NS in shop copy; do
 		inside db-0 'echo spoiled >/v/note'
 		kontiki volume restore -n $NS v-db-0

@@ -15,7 +15,7 @@ use kontiki_api::condition::{self, Condition, Status, Time};
 use kontiki_api::local_storage::{Form, image_size};
 use kontiki_api::node_storage::{NewVolume, NodeStorageStatus, RestoreTask, Task};
 use kontiki_api::repository::{Repository, STATE, State};
-use kontiki_api::volume_backup::parse_every;
+use kontiki_api::volume_backup::{annotation::RESTORED_FROM, parse_every};
 use kube::ResourceExt as _;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -158,7 +158,19 @@ impl Pass<'_> {
         self.run.running.push(trial);
     }
 
+    fn record_no_backup(&mut self, claim: String) {
+        self.run.without_backup += 1;
+        self.run.claims_without_backup.push(claim);
+        self.run.claims_without_backup.truncate(LISTED_MAX);
+    }
+
     fn record(&mut self, trial: Trial) {
+        let (namespace, name) = trial.claim.split_once('/').unwrap_or_default();
+        let volume = local_volume(self.caches, &Key::new(namespace, name));
+        // The backup that has filled a volume may be in another claim's repository, or have expired.
+        if trial.error.is_some() && volume.is_some_and(|(volume, _)| origin_of(&volume) == Some(&trial.backup)) {
+            return self.record_no_backup(trial.claim);
+        }
         let run = &mut self.run;
         *(if trial.error.is_some() { &mut run.failed } else { &mut run.restored }) += 1;
         run.transferred_bytes = run.transferred_bytes.saturating_add(trial.transferred_bytes);
@@ -177,17 +189,18 @@ impl Pass<'_> {
         left.sort();
         for (claim, key) in left {
             let Some((volume, home)) = local_volume(self.caches, &key) else { continue };
-            if State::parse(annotation(&volume, STATE)).backups.is_empty() {
-                self.run.without_backup += 1;
-                self.run.claims_without_backup.push(claim.clone());
-                self.run.claims_without_backup.truncate(LISTED_MAX);
-            } else {
-                let backup = text(&volume["spec"]["claimRef"]["uid"]).to_owned();
+            let backup = match State::parse(annotation(&volume, STATE)).backups.is_empty() {
+                true => origin_of(&volume),
+                false => Some(text(&volume["spec"]["claimRef"]["uid"])),
+            };
+            if let Some(backup) = backup.map(str::to_owned) {
                 let trial =
                     build!(Trial { claim: claim.clone(), backup, form: form_of(&volume), capacity: capacity(&volume) });
                 if self.run.running.len() >= RUNNING_MAX || !self.place(trial, &home) {
                     return false;
                 }
+            } else {
+                self.record_no_backup(claim.clone());
             }
             self.run.reached = claim;
         }
@@ -271,6 +284,11 @@ impl Pass<'_> {
         }
         status.run = Some(run);
     }
+}
+
+/// The ID of the backup that has filled a volume.
+fn origin_of(volume: &Value) -> Option<&str> {
+    annotation(volume, RESTORED_FROM).split_whitespace().next()
 }
 
 /// A node with its report, if it is ready and its agent knows rehearsals.
