@@ -93,7 +93,7 @@ impl Signers<'_> {
 
     /// False if the request has to be looked at again, even without a change.
     async fn handle(&self, object: &StoredObject) -> Result<bool> {
-        let mut csr: Value = serde_json::from_slice(&object.json_with_revision())?;
+        let mut csr: Value = client::readable::decode(&object.json_with_revision())?;
         let Some(signer) = Signer::named(csr["spec"]["signerName"].as_str().unwrap_or_default()) else {
             return Ok(true);
         };

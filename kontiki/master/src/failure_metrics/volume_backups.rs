@@ -62,7 +62,7 @@ fn labels(namespace: String, claim: String) -> Labels {
 }
 
 fn read_policy(stored: &StoredObject) -> Option<Backups> {
-    let VolumeBackupPolicy { metadata, status, .. } = serde_json::from_slice(stored.json()).ok()?;
+    let VolumeBackupPolicy { metadata, status, .. } = client::readable::decode(stored.json()).ok()?;
     let (labels, status) = (labels(metadata.namespace?, metadata.name?), status?);
     let newest = status.last_backup_time.map_or(0, |time| time.0.as_second());
     Some(Backups { labels, is_failing: condition::failure(&status.conditions).is_some(), newest })
@@ -95,7 +95,7 @@ struct Status {
 }
 
 fn read_volume(stored: &StoredObject) -> Option<Backups> {
-    let Object { metadata: Metadata { annotations }, spec, status } = serde_json::from_slice(stored.json()).ok()?;
+    let Object { metadata: Metadata { annotations }, spec, status } = client::readable::decode(stored.json()).ok()?;
     // A retained volume still names its former claim, which may have another volume by now.
     let state = State::parse(annotations.get(STATE).filter(|_| status.phase == "Bound")?);
     let claim = Repository { namespace: spec.claim_ref.namespace?, claim: spec.claim_ref.name? };
