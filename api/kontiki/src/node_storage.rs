@@ -106,7 +106,7 @@ pub struct Progress {
     pub transferred_bytes: u64,
     /// How long the attempt has worked, without the time in which it waited for its turn.
     pub seconds: u64,
-    /// The damage that a backup has found in the repository, and what was done about it.
+    /// The damage that a backup or a restore has found in the repository, and what was done about it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub damage: Option<String>,
 }

@@ -95,7 +95,7 @@ pub struct VolumeBackupPolicySpec {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct VolumeBackupPolicyStatus {
-    /// Ready is False while the backup that is due cannot be made, and for a day after damage was found in the repository.
+    /// Ready is False while the backup that is due cannot be made, and from damage in the repository until a day after its repair.
     #[serde(default)]
     pub conditions: Vec<Condition>,
     /// The interval that is in effect.
@@ -159,7 +159,7 @@ pub struct VolumeBackupSpec {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct VolumeBackupStatus {
-    /// Ready is True once the backup is saved, and False while attempts fail.
+    /// Ready is True once the backup is saved, False while attempts fail, and Unknown while its repository may be damaged.
     #[serde(default)]
     pub conditions: Vec<Condition>,
     /// The backup's ID in the repository.
