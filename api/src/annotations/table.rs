@@ -76,6 +76,7 @@ pub(super) const SET_BY_USERS: &[Setting] = &[
 #[rustfmt::skip]
 pub(super) const WRITTEN_BY_KONTIKI: &[(&str, &str, &str)] = &[
     ("backup.kontiki.io/damage", "PersistentVolume", "Damage that a backup has found in its repository; remove it to acknowledge that"),
+    ("backup.kontiki.io/failed-restores", "PersistentVolume", "The restores that have met damage, and whether a backup has verified its repository since"),
     ("backup.kontiki.io/restored-from", "PersistentVolume, PersistentVolumeClaim", "The backup that it was created from, and its time"),
     ("backup.kontiki.io/restored-namespace", "Namespace", "The UID of the namespace that was [restored](../how-to/restore-a-namespace.md) into it"),
     ("backup.kontiki.io/restoring", "Namespace, its objects", "The restore of the namespace is unfinished"),
@@ -83,6 +84,7 @@ pub(super) const WRITTEN_BY_KONTIKI: &[(&str, &str, &str)] = &[
     ("kontiki.io/acme-directory kontiki.io/issued-by", "Secret", "The CA of its certificate, and the label that lets Kontiki renew it"),
     ("kontiki.io/acme-status", "Ingress, Gateway", "Why a certificate is missing or is not renewed"),
     ("kontiki.io/api-only kontiki.io/message", "Lease", "The label of a master that serves only the API, and the reason"),
+    ("kontiki.io/writes-in-doubt", "Lease", "The label of a master that keeps writes which the cluster may have lost"),
     ("kontiki.io/api-vip kontiki.io/external-addresses", "EndpointSlice", "The masters' virtual and external addresses"),
     ("kontiki.io/applied-generation kontiki.io/applied-hash kontiki.io/last-applied kontiki.io/release kontiki.io/reported",
         "the objects of a proxy", "What its controller last wrote and reported"),
