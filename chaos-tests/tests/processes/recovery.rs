@@ -231,13 +231,21 @@ fn a_write_that_a_rollback_loses_is_kept_and_reported(cluster: &Cluster) {
     until_it_says("m1", "get --raw /readyz?verbose", "readyz check passed");
     let lost = run(&mut kubectl.against("m1").command("get configmap lost")).all();
     assert!(lost.contains("NotFound"), "m1 is ready with another history: {lost}");
-    until_it_says("m3", "-n kube-system get events --field-selector reason=WritesInDoubt", "master m1");
+    let until_listed = |expected: bool| {
+        eventually_blocking(TIMEOUT, || {
+            let said = cluster.kontiki_said("why", &[]).all();
+            if said.contains("master m1 had acknowledged writes") == expected { Ok(()) } else { Err(said) }
+        });
+    };
+    until_listed(true);
     let mut files = fs::read_dir(&holder).expect("its directory").map(|file| file.expect("a file").path());
     let kept = files.find(|path| path.to_string_lossy().contains("data.diverged-")).expect("its data is kept");
     let list = fs::read_to_string(kept.join("writes-in-doubt.txt")).expect("the list");
     assert!(list.contains("configmaps/default/lost\n"), "{list}");
     succeed(Command::new(program()).args(["snapshot", "verify"]).arg(kept.join("diverged.snapshot")));
     until_members(&holder, (3, 3));
+    fs::remove_dir_all(kept).expect("the operator removes the copy");
+    until_listed(false);
 }
 
 #[test]

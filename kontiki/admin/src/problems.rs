@@ -4,11 +4,11 @@
 //! on this crate; the callers therefore pass it in. **A check that could not look is listed as such, and never counts as passed.**
 
 mod backups;
-mod crashes;
 mod encryption;
 pub(crate) mod hosts;
 mod masters;
 pub(crate) mod nodes;
+mod notices;
 mod survey;
 mod upgrade;
 

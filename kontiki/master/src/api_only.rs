@@ -10,47 +10,32 @@ use client::{
     EventRecorder,
     event_recorder::{Note, Severity},
 };
-use http::{Method, Request, header};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
-use serde_json::{Value, json};
 use store::Store;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     components,
     crashes::{CrashLoop, Crashes},
+    notice::Notice,
 };
 
 /// What an administrator can do about a master that serves only the API.
 pub const ADVICE: &str = "delete the object that was changed just before the first crash, or give the master more memory; \
     restart the master to end the wait";
 
-const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
-const LABEL: &str = "kontiki.io/api-only";
-const MESSAGE: &str = "kontiki.io/message";
+const NOTICE: Notice = Notice { label: "kontiki.io/api-only", component: COMPONENT };
 const USER: &str = "system:kontiki:api-only";
 const COMPONENT: &str = "kontiki-api-only";
 const POLL: Duration = Duration::from_secs(1);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Crashes are forgotten once everything has run for this long.
 const STABLE: Duration = Duration::from_secs(600);
 
 /// The names of the masters that say that they serve only the API, each with its explanation. One may have left the cluster since.
 pub async fn masters(client: &kube::Client) -> Result<Vec<(String, String)>> {
-    let list = send(client, Method::GET, &format!("{LEASES}?labelSelector={LABEL}"), Vec::new()).await?;
-    let read = |lease: &Value| {
-        let message = lease["metadata"]["annotations"][MESSAGE].as_str()?;
-        Some((lease["spec"]["holderIdentity"].as_str()?.to_owned(), message.to_owned()))
-    };
-    Ok(list["items"].as_array().into_iter().flatten().filter_map(read).collect())
-}
-
-async fn send(client: &kube::Client, method: Method, path: &str, body: Vec<u8>) -> Result<Value> {
-    let kind = if method == Method::PATCH { "application/apply-patch+yaml" } else { "application/json" };
-    let request = Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, kind).body(body)?;
-    Ok(timeout(REQUEST_TIMEOUT, client.request(request)).await??)
+    NOTICE.list(client).await
 }
 
 pub(crate) struct ApiOnly {
@@ -116,10 +101,10 @@ impl ApiOnly {
         // The clock may be set in either direction meanwhile.
         while began.elapsed() < *period && api::clock::now() < until {
             if !is_announced && self.api.is_ready() {
-                match self.announce(&message).await {
+                match NOTICE.post(&self.client, &self.name, &message).await {
                     Ok(()) => {
                         is_announced = true;
-                        recorder.record(note(&self.name, Severity::Warning, "APIOnly", format!("{message}: {ADVICE}")));
+                        recorder.record(self.note(Severity::Warning, "APIOnly", format!("{message}: {ADVICE}")));
                     }
                     Err(error) => tracing::warn!(%error, "cannot announce that this master serves only the API"),
                 }
@@ -133,25 +118,10 @@ impl ApiOnly {
         tracing::info!("starting the controllers and the scheduler again");
     }
 
-    fn lease(&self) -> String {
-        format!("{COMPONENT}-{}", self.name)
-    }
-
-    async fn announce(&self, message: &str) -> Result<()> {
-        let metadata = json!({"name": self.lease(), "labels": {LABEL: "true"}, "annotations": {MESSAGE: message}});
-        let spec = json!({"holderIdentity": self.name});
-        let lease =
-            json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec});
-        let path = format!("{LEASES}/{}?fieldManager={COMPONENT}&force=true", self.lease());
-        send(&self.client, Method::PATCH, &path, lease.to_string().into_bytes()).await.map(drop)
-    }
-
-    /// Deletes the Lease, which may be that of an earlier run.
     async fn withdraw(&self, recorder: &EventRecorder) -> Result<()> {
-        if masters(&self.client).await?.iter().any(|(name, _)| *name == self.name) {
-            send(&self.client, Method::DELETE, &format!("{LEASES}/{}", self.lease()), Vec::new()).await?;
+        if NOTICE.withdraw(&self.client, &self.name).await? {
             let message = format!("master {} runs the controllers and the scheduler again", self.name);
-            recorder.record(note(&self.name, Severity::Normal, "APIOnlyEnded", message));
+            recorder.record(self.note(Severity::Normal, "APIOnlyEnded", message));
         }
         Ok(())
     }
@@ -165,15 +135,14 @@ impl ApiOnly {
             }
         }
     }
-}
 
-/// An Event about a master.
-pub(crate) fn note(master: &str, severity: Severity, reason: &str, message: String) -> Note {
-    let about = ObjectReference {
-        kind: Some("Master".to_owned()),
-        namespace: Some("kube-system".to_owned()),
-        name: Some(master.to_owned()),
-        ..ObjectReference::default()
-    };
-    Note { about, severity, reason: reason.to_owned(), message }
+    fn note(&self, severity: Severity, reason: &str, message: String) -> Note {
+        let about = ObjectReference {
+            kind: Some("Master".to_owned()),
+            namespace: Some("kube-system".to_owned()),
+            name: Some(self.name.clone()),
+            ..ObjectReference::default()
+        };
+        Note { about, severity, reason: reason.to_owned(), message }
+    }
 }

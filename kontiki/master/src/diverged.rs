@@ -14,20 +14,25 @@ use std::{
 };
 
 use anyhow::Result;
-use apiserver::ApiServer;
-use client::{EventRecorder, event_recorder::Severity};
+use apiserver::{ApiServer, MASTERS, UserInfo};
 use kontiki_host::files;
 use store::{Owner, Status, Store, WritesInDoubt, world::RealDisk};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    api_only, components,
+    components,
+    notice::Notice,
     rejoin::{DIVERGED, IN_DOUBT},
 };
 
-/// Often enough that the Event never expires.
-const REMIND_EVERY: Duration = Duration::from_secs(600);
+/// What an administrator can do about writes in doubt.
+pub const ADVICE: &str = "repeat the listed changes that matter, then remove that directory; see \
+    docs/how-to/masters.md#after-a-disk-was-rolled-back-or-cloned";
+
+const NOTICE: Notice = Notice { label: "kontiki.io/writes-in-doubt", component: "kontiki-writes-in-doubt" };
+const USER: &str = "system:kontiki:writes-in-doubt";
+const POLL: Duration = Duration::from_secs(2);
 
 /// Adds the list and the snapshot to the data of a store that has stopped, if it has writes in doubt.
 pub(crate) fn record(dir: &Path, store: &Store) -> Result<()> {
@@ -58,32 +63,36 @@ fn list(writes: &WritesInDoubt) -> String {
     text
 }
 
-/// Repeats a warning Event for each kept copy, until the operator has removed it. Runs until told to end.
-pub(crate) async fn remind(dir: PathBuf, name: String, api: ApiServer, stop: CancellationToken) -> Result<()> {
-    let mut copies = fs::read_dir(dir)?.collect::<Result<Vec<_>, _>>()?;
-    copies.retain(|entry| entry.file_name().to_string_lossy().starts_with(DIVERGED));
-    let (recorder, writer) = EventRecorder::new("kontiki-server", &name);
-    let reminders = async {
-        while !api.is_ready() {
-            sleep(Duration::from_secs(1)).await;
+/// The names of the masters that keep such data, each with its explanation. One may have left the cluster since.
+pub async fn masters(client: &kube::Client) -> Result<Vec<(String, String)>> {
+    NOTICE.list(client).await
+}
+
+/// Keeps the notice posted until the operator has removed every kept copy. Runs until told to end.
+pub(crate) async fn report(dir: PathBuf, name: String, api: ApiServer, stop: CancellationToken) -> Result<()> {
+    let client = components::in_process_as(&api, UserInfo::new(USER, [MASTERS]), NOTICE.component, None);
+    while stop.run_until_cancelled(sleep(POLL)).await.is_some() {
+        if !api.is_ready() {
+            continue;
         }
-        loop {
-            for path in copies.iter().map(|copy| copy.path().join(IN_DOUBT)).filter(|path| path.exists()) {
-                let message = format!(
-                    "master {name} had acknowledged writes that the cluster may have lost: check the keys in {}, then \
-                     remove that directory",
-                    path.display()
-                );
-                tracing::warn!("{message}");
-                recorder.record(api_only::note(&name, Severity::Warning, "WritesInDoubt", message));
-            }
-            sleep(REMIND_EVERY).await;
+        match stop.run_until_cancelled(update_notice(&dir, &name, &client)).await {
+            Some(Ok(true)) => {}
+            Some(Ok(false)) | None => break,
+            Some(Err(error)) => tracing::warn!(%error, "cannot report whether this master has writes in doubt"),
         }
-    };
-    let client = components::in_process(&api, &controllers::IDENTITY, None);
-    tokio::select! {
-        () = reminders => {}
-        () = Box::pin(writer.run(client, stop)) => {}
     }
+    stop.cancelled().await;
     Ok(())
+}
+
+/// Returns whether a copy is kept.
+async fn update_notice(dir: &Path, name: &str, client: &kube::Client) -> Result<bool> {
+    let entries = fs::read_dir(dir)?.collect::<Result<Vec<_>, _>>()?;
+    let Some(copy) = entries.iter().find(|entry| entry.file_name().to_string_lossy().starts_with(DIVERGED)) else {
+        return NOTICE.withdraw(client, name).await.map(|_| false);
+    };
+    let list = copy.path().join(IN_DOUBT);
+    let message =
+        format!("master {name} had acknowledged writes that the cluster may have lost: see {}", list.display());
+    NOTICE.post(client, name, &message).await.map(|()| true)
 }

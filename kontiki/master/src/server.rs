@@ -209,7 +209,7 @@ async fn serve(
     tasks.spawn(signer::run(join_service.clone(), args.cluster_signing_duration, parts.clone()).boxed());
     tasks.spawn(master_key::check(store.clone(), dir.clone(), master_key, parts.clone()).boxed());
     tasks.spawn(rejoin::remember_peers(dir.to_path_buf(), join_service.clone(), parts.clone()).boxed());
-    tasks.spawn(diverged::remind(dir.clone(), master.name.clone(), api.clone(), parts.clone()).boxed());
+    tasks.spawn(diverged::report(dir.clone(), master.name.clone(), api.clone(), parts.clone()).boxed());
     tasks.spawn(systemd::report_master(api.clone(), stop.clone(), parts.clone()).boxed());
     tasks.spawn(cluster_status::run(upgrades.clone(), parts.clone()).boxed());
     tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()).boxed());

@@ -9,7 +9,7 @@ use kontiki_preflight::Finding;
 use kontiki_upgrade::summary::Summary;
 use tokio_util::sync::CancellationToken;
 
-use super::{Problems, backups, crashes, encryption, hosts, masters, nodes, upgrade};
+use super::{Problems, backups, encryption, hosts, masters, nodes, notices, upgrade};
 use crate::{
     connection::{Connection, is_denied},
     memory_budget,
@@ -120,13 +120,13 @@ impl Survey {
             let objects = nodes::list(&kube).await?;
             Ok(tokio::join!(encryption::check(&kube, &objects), nodes::ask_agents(&kube, &objects, timeouts.request)))
         };
-        let ((crashing, of_crashes), (upgrade, of_upgrade), of_nodes) = tokio::join!(
-            crashes::check(&kube, store),
+        let ((crashing, of_notices), (upgrade, of_upgrade), of_nodes) = tokio::join!(
+            notices::check(&kube, store),
             upgrade::check(access.clone(), store),
             within(timeouts.total, of_nodes)
         );
         (self.crashing, self.upgrade) = (crashing, upgrade);
-        self.checks.extend(of_crashes);
+        self.checks.extend(of_notices);
         self.checks.push(of_upgrade);
         match of_nodes {
             Ok((of_encryption, mut agents)) => {

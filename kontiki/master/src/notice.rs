@@ -1,0 +1,60 @@
+//! What a master tells the operator about itself: a labelled Lease in `kube-system`, for as long as the matter lasts.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use http::{Method, Request, header};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
+const MESSAGE: &str = "kontiki.io/message";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// One kind of notice.
+pub(crate) struct Notice {
+    pub(crate) label: &'static str,
+    /// The field manager, and the start of the Leases' names.
+    pub(crate) component: &'static str,
+}
+
+impl Notice {
+    /// The names of the masters that have posted it, each with its message.
+    pub(crate) async fn list(&self, client: &kube::Client) -> Result<Vec<(String, String)>> {
+        let list = send(client, Method::GET, &format!("{LEASES}?labelSelector={}", self.label), Vec::new()).await?;
+        let read = |lease: &Value| {
+            let message = lease["metadata"]["annotations"][MESSAGE].as_str()?;
+            Some((lease["spec"]["holderIdentity"].as_str()?.to_owned(), message.to_owned()))
+        };
+        Ok(list["items"].as_array().into_iter().flatten().filter_map(read).collect())
+    }
+
+    pub(crate) async fn post(&self, client: &kube::Client, master: &str, message: &str) -> Result<()> {
+        let name = self.lease(master);
+        let metadata = json!({"name": name, "labels": {self.label: "true"}, "annotations": {MESSAGE: message}});
+        let spec = json!({"holderIdentity": master});
+        let lease =
+            json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec});
+        let path = format!("{LEASES}/{name}?fieldManager={}&force=true", self.component);
+        send(client, Method::PATCH, &path, lease.to_string().into_bytes()).await.map(drop)
+    }
+
+    /// Deletes the Lease, which may be that of an earlier run. Returns whether there was one.
+    pub(crate) async fn withdraw(&self, client: &kube::Client, master: &str) -> Result<bool> {
+        let is_posted = self.list(client).await?.iter().any(|(name, _)| name == master);
+        if is_posted {
+            send(client, Method::DELETE, &format!("{LEASES}/{}", self.lease(master)), Vec::new()).await?;
+        }
+        Ok(is_posted)
+    }
+
+    fn lease(&self, master: &str) -> String {
+        format!("{}-{master}", self.component)
+    }
+}
+
+async fn send(client: &kube::Client, method: Method, path: &str, body: Vec<u8>) -> Result<Value> {
+    let kind = if method == Method::PATCH { "application/apply-patch+yaml" } else { "application/json" };
+    let request = Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, kind).body(body)?;
+    Ok(timeout(REQUEST_TIMEOUT, client.request(request)).await??)
+}
