@@ -1,6 +1,9 @@
 # shellcheck shell=bash
 # The steps of the tests of `kontiki backup restore-namespace`. They need those of steps.sh.
 
+# More levels than serde_json reads.
+DEEP=$(printf '[%.0s' {1..150})1$(printf ']%.0s' {1..150})
+
 kubectl() { command kubectl --namespace "${NS:-shop}" "$@"; }
 restore() { timeout 150 kontiki backup restore-namespace shop "$@"; }
 
@@ -29,6 +32,7 @@ open_the_shop() {
 	kubectl create namespace shop
 	define_widgets
 	create <<<'{apiVersion: example.com/v1, kind: Widget, metadata: {name: blue}, spec: {size: 3}}'
+	kubectl patch widget blue --type merge -p "{\"spec\": {\"deep\": $DEEP}}"
 	create <<<"{apiVersion: v1, kind: Secret, stringData: {password: hunter2}, metadata: {name: db,
     ownerReferences: [{apiVersion: example.com/v1, kind: Widget, name: blue, uid: $(field widget/blue .metadata.uid)}]}}"
 	create <<<'{apiVersion: v1, kind: Service, metadata: {name: db},
@@ -53,6 +57,7 @@ the_shop_is_open() {
 	# shellcheck disable=SC2016 # for the container's shell
 	eventually prints db-0 'cat /v/note; echo $password' 'orders hunter2'
 	has widget/blue .spec.size 3
+	[ "$(field widget/blue .spec.deep)" = "$DEEP" ]
 	has secret/db '.metadata.ownerReferences[*].uid' "$(field widget/blue .metadata.uid)"
 	has pvc/v-db-0 '.metadata.ownerReferences[*].uid' "$(field statefulset/db .metadata.uid)"
 	has serviceaccount/default '.imagePullSecrets[0].name' registry

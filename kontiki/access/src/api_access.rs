@@ -188,7 +188,9 @@ fn explain(error: std::io::Error) -> anyhow::Error {
 async fn json<T: DeserializeOwned>(response: Response<Incoming>) -> Result<T> {
     let body = timeout(RESPONSE_TIMEOUT, Limited::new(response.into_body(), JSON_BYTES_MAX).collect()).await?;
     let body = body.map_err(|error| anyhow!("cannot read the response: {error}"))?.to_bytes();
-    serde_json::from_slice(&body).context("the response is not understood: upgrade this kontiki")
+    // serde_json's own parser refuses some objects that the API accepts.
+    let decode = || anyhow::Ok(serde_json::from_value(api::json::to_value(&body)?)?);
+    decode().context("the response is not understood: upgrade this kontiki")
 }
 
 /// The host, without brackets, and the port of `https://host[:port]`.

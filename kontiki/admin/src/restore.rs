@@ -147,7 +147,7 @@ impl Keys {
     fn are_trusted_in(&self, view: &View) -> bool {
         let published = view.get(ROOT_CA_KEY).and_then(|row| {
             let json = row.value.strip_prefix(&[api::stored::FORMAT_JSON])?;
-            serde_json::from_slice::<serde_json::Value>(json).ok()
+            api::json::to_value(json).ok()
         });
         published.is_some_and(|map| {
             map["data"]["ca.crt"].as_str().is_some_and(|it| it.contains(&self.shared.authorities.cluster.cert))

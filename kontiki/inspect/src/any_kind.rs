@@ -259,7 +259,7 @@ impl Api {
 
     /// The same, decoded.
     pub(crate) async fn get(&self, path: &str, accept: &str) -> Result<Value, Failure> {
-        let decoded = serde_json::from_slice(&self.bytes(path, accept).await?);
+        let decoded = api::json::to_value(&self.bytes(path, accept).await?);
         decoded
             .map_err(|error| Failure::new(502, "BadGateway", format!("cannot decode the response to {path}: {error}")))
     }

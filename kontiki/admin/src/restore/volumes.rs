@@ -17,7 +17,7 @@ use crate::volume_objects::{node_of, text};
 const VOLUME_OBJECTS: &[u8] = b"/registry/persistentvolumes/";
 
 fn object(row: &KeyValue) -> Option<Value> {
-    serde_json::from_slice(row.value.strip_prefix(&[FORMAT_JSON])?).ok()
+    api::json::to_value(row.value.strip_prefix(&[FORMAT_JSON])?).ok()
 }
 
 /// A Node's row without its attached volumes. Another node may have got one since, so the attach controller must list them again.

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, fs::File, io};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use api::json::{VALUE_DEPTH, to_exact_value, to_value};
 use apiserver::{DATA_KEYS, Reencryption};
 use jiff::Timestamp;
 use kontiki_backup::{
@@ -213,7 +214,13 @@ impl Saved {
         for row in rows(ROOT)? {
             let Some(place) = Place::of(&row.key) else { continue };
             let key = String::from_utf8_lossy(&row.key);
-            let decode = || anyhow::Ok(serde_json::from_slice(&api::stored::text(&keys.open(&key, &row.value)?)?)?);
+            let decode = || {
+                let opened = keys.open(&key, &row.value)?;
+                let text = api::stored::text(&opened)?;
+                // The objects of others are only searched, and must not be able to prevent the restore.
+                let is_restored = place.namespace == name || place.is_namespace(name);
+                anyhow::Ok(if is_restored { to_exact_value(&text, VALUE_DEPTH)? } else { to_value(&text)? })
+            };
             let json = decode().with_context(|| format!("cannot read {} in {file}", printable(&key)))?;
             let object = Object { group: place.group.to_owned(), plural: place.plural.to_owned(), json };
             if place.is_namespace(name) {
