@@ -126,6 +126,10 @@ pub(crate) async fn run(
     let created = restore.create_objects(&plan, &uid).await?;
     (restore.say)(&format!("Created {created} objects."));
     restore.await_volumes(&plan, &uid).await?;
+    ensure!(
+        !plan.is_partial,
+        "the saved objects are back, but a newer backup of a volume was left out: see the notes above"
+    );
     say(&format!("The namespace {} is restored.", names.target));
     Ok(())
 }

@@ -44,7 +44,8 @@ pub(super) async fn describe(view: &View, mut storage: Option<&Storage>) -> Opti
                 Err(_) => storage = None,
             }
         }
-        let last = last.map_or_else(|| "none".to_owned(), |time| format!("{time:.0}"));
+        let absent = if storage.is_some() { "none" } else { "none recorded" };
+        let last = last.map_or_else(|| absent.to_owned(), |time| format!("{time:.0}"));
         rows.push(vec![repository.to_string(), node_of(&volume).to_owned(), last]);
     }
     (rows.len() > 1).then(|| {

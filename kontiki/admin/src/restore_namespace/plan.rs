@@ -69,6 +69,8 @@ pub(super) struct Plan<'a> {
     /// How many objects of each resource are left out, by the reason.
     omitted: BTreeMap<&'static str, BTreeMap<String, usize>>,
     pub(super) notes: Vec<String>,
+    /// Whether a note names a volume's backup that is not restored.
+    pub(super) is_partial: bool,
     /// With any of these, nothing is changed.
     pub(super) obstacles: Vec<String>,
 }
@@ -324,11 +326,13 @@ impl<'a> Plan<'a> {
         let is_known = |uid: &str| saved.objects.iter().any(|object| object.is(CLAIMS) && object.uid() == uid);
         for listed in live.storage.repositories() {
             if let Some(error) = listed.error.as_ref().filter(|_| !listed.backups.is_empty()) {
+                self.is_partial = true;
                 self.notes.push(format!("{} may have a newer backup that cannot be read: {error}", listed.repository));
             }
             let own = listed.backups.iter().rfind(|backup| backup.namespace_uid() == Some(saved.uid()));
             if let Some(backup) = own.filter(|backup| backup.time > saved.made && !is_known(&backup.hostname)) {
                 let (claim, id) = (&listed.repository.claim, backup.summary().id);
+                self.is_partial = true;
                 self.notes.push(format!(
                     "a claim {claim} was created after the objects were saved, and its backup {id} is not restored: once the claim \
                      is bound, run `kontiki volume restore -n {source} {claim} --backup {id}`"

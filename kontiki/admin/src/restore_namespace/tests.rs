@@ -164,7 +164,7 @@ fn a_claim_gets_its_own_newest_backup_and_room_for_it() {
         json!({"namespace": "copy", "sourceNamespace": "shop", "mode": "Fill", "claims": claims})
     );
     assert_ne!(restore["metadata"]["name"], plan.volume_restore(COPY.names, "later").unwrap()["metadata"]["name"]);
-    assert!(plan.notes[0].contains("its backup empty is not restored"), "{:?}", plan.notes);
+    assert!(plan.is_partial && plan.notes[0].contains("its backup empty is not restored"), "{:?}", plan.notes);
 }
 
 #[test]
