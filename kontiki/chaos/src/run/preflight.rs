@@ -115,6 +115,8 @@ async fn until(limit: Duration, mut look: impl AsyncFnMut() -> Result<()>) -> Re
 
 #[cfg(test)]
 mod tests {
+    use anyhow::Context as _;
+
     use super::*;
     use crate::clients::probes::Probe;
 
