@@ -228,8 +228,13 @@ async fn serve(
     step_aside(&store, &api).await;
     parts.cancel();
     finish(tasks, &api).await;
+    stop_store(dir, &store, ended).await
+}
+
+/// Stops the store. If its member has left the cluster, that is how the run has ended.
+async fn stop_store(dir: &Path, store: &Store, ended: Result<()>) -> Result<End> {
     store.shutdown().await;
-    diverged::record(dir, &store)?;
+    diverged::record(dir, store)?;
     match store.departure() {
         Some(departure) => Ok(End::Lost(departure.into())),
         None => ended.map(|()| End::Stopped),
