@@ -1,11 +1,12 @@
 //! The user's `--workload` command, which runs during the faults.
 //!
-//! At the end its process group gets SIGTERM, and may make a final check. A shell dies of that signal at once, so this process adopts
+//! At the end every process of its session gets SIGTERM, and may make a final check. A shell dies of that signal at once, so this process adopts
 //! the shell's children to learn how they end.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File},
-    os::unix::process::{CommandExt as _, ExitStatusExt as _},
+    os::unix::process::ExitStatusExt as _,
     path::PathBuf,
     process::{Child, Command, ExitStatus, Stdio},
     time::{Duration, Instant},
@@ -20,7 +21,7 @@ use nix::{
         prctl::set_child_subreaper,
         signal::{Signal, killpg},
     },
-    unistd::{Pid, getpgid},
+    unistd::{Pid, getpgid, getsid},
 };
 use rustix::process::{WaitOptions, waitpgid};
 
@@ -34,6 +35,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// The running command; dropping it ends it.
 pub(crate) struct Workload {
     child: Child,
+    /// The ID of the shell, of its process group and of its session. Programs such as `timeout` leave the group.
+    session: Pid,
     log: PathBuf,
 }
 
@@ -49,21 +52,22 @@ pub(crate) enum Ended {
 }
 
 impl Workload {
-    /// Starts it in a process group of its own, with the cluster's kubeconfig and with its output in a file.
+    /// Starts it in a session of its own, with the cluster's kubeconfig and with its output in a file.
     pub(crate) fn start(command: &str, cluster: &Cluster) -> Result<Self> {
         let log = record::folder(cluster)?.join("workload.log");
         let output = File::create(&log).with_context(|| format!("cannot write {}", log.display()))?;
-        let child = Command::new("sh")
-            .args(["-c", command])
+        let child = Command::new("setsid")
+            .args(["sh", "-c", command])
             .env("KUBECONFIG", cluster.dir.join("kubeconfig"))
             .env("KONTIKI_DIR", &cluster.dir)
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
             .stderr(output)
-            .process_group(0)
             .spawn()
-            .context("cannot run sh")?;
-        Ok(Self { child, log })
+            .context("cannot run setsid: install util-linux")?;
+        let session = Pid::from_raw(i32::try_from(child.id())?);
+        until(GRACE, || Ok(getsid(Some(session))? == session))?;
+        Ok(Self { child, session, log })
     }
 
     /// Ends it if it runs, and tells how it went.
@@ -73,7 +77,12 @@ impl Workload {
 
     fn end(&mut self, grace: Duration) -> Result<Ended> {
         if let Some(status) = self.child.try_wait()? {
-            return Ok(if status.success() { Ended::Done } else { self.failed(&status.to_string()) });
+            let left = self.signal_all(Signal::SIGKILL)?;
+            return Ok(match status.success() {
+                true if left.is_empty() => Ended::Done,
+                true => self.failed("it left processes whose result is not known; let it `wait` for them"),
+                false => self.failed(&status.to_string()),
+            });
         }
         set_child_subreaper(true)?;
         let ended = self.terminate(grace);
@@ -82,15 +91,15 @@ impl Workload {
     }
 
     fn terminate(&mut self, grace: Duration) -> Result<Ended> {
-        let group = Pid::from_raw(i32::try_from(self.child.id())?);
+        let group = self.session;
         // A shell that is waiting could collect the status of a quick check just before it dies. One that was stopped dies first.
         signal(group, Signal::SIGSTOP)?;
-        until(STOP_TIMEOUT, || Ok(members(group)?.iter().all(is_stopped)))?;
-        signal(group, Signal::SIGTERM)?;
+        until(STOP_TIMEOUT, || Ok(members(group)?.iter().all(|(own, member)| *own != group || is_stopped(member))))?;
+        let groups = self.signal_all(Signal::SIGTERM)?;
         signal(group, Signal::SIGCONT)?;
         let mut statuses = Vec::new();
-        let in_time = until(grace, || self.collect(&mut statuses));
-        signal(group, Signal::SIGKILL)?;
+        let in_time = until(grace, || self.collect(&groups, &mut statuses));
+        self.signal_all(Signal::SIGKILL)?;
         self.child.wait()?;
         Ok(match statuses.iter().find(|status| !status.success()) {
             Some(status) => self.failed(&format!("{status} after SIGTERM")),
@@ -100,23 +109,33 @@ impl Workload {
         })
     }
 
+    /// Returns the process groups that got the signal.
+    fn signal_all(&self, which: Signal) -> Result<BTreeSet<Pid>> {
+        let groups = BTreeSet::from_iter(members(self.session)?.into_iter().map(|(group, _)| group));
+        groups.iter().try_for_each(|group| signal(*group, which))?;
+        Ok(groups)
+    }
+
     /// Adds the statuses that are verdicts: the shell's own, or else those of the processes that it left. True when no more will come.
-    fn collect(&mut self, statuses: &mut Vec<ExitStatus>) -> Result<bool> {
+    fn collect(&mut self, groups: &BTreeSet<Pid>, statuses: &mut Vec<ExitStatus>) -> Result<bool> {
         let Some(own) = self.child.try_wait()? else { return Ok(false) };
         if is_verdict(&own) {
             statuses.push(own);
             return Ok(true);
         }
-        loop {
-            match waitpgid(rustix::process::Pid::from_child(&self.child), WaitOptions::NOHANG) {
-                Ok(Some((_, status))) => {
-                    statuses.extend(Some(ExitStatus::from_raw(status.as_raw())).filter(is_verdict))
+        // The end of one process hands its children over, so only a pass that finds nothing is the last.
+        let mut is_last = true;
+        for group in groups.iter().filter_map(|group| rustix::process::Pid::from_raw(group.as_raw())) {
+            match waitpgid(group, WaitOptions::NOHANG) {
+                Ok(ended) => {
+                    statuses.extend(ended.map(|(_, status)| ExitStatus::from_raw(status.as_raw())).filter(is_verdict));
+                    is_last = false;
                 }
-                Ok(None) => return Ok(false),
-                Err(rustix::io::Errno::CHILD) => return Ok(true),
+                Err(rustix::io::Errno::CHILD) => {}
                 Err(error) => return Err(error).context("cannot wait for the workload"),
             }
         }
+        Ok(is_last)
     }
 
     fn failed(&self, how: &str) -> Ended {
@@ -131,9 +150,11 @@ fn is_verdict(status: &ExitStatus) -> bool {
     status.signal() != Some(Signal::SIGTERM as i32) && status.code() != Some(143)
 }
 
-fn members(group: Pid) -> Result<Vec<Process>> {
+/// The processes of a session, each after its group.
+fn members(session: Pid) -> Result<Vec<(Pid, Process)>> {
     let pids = fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    Ok(pids.filter(|pid| getpgid(Some(Pid::from_raw(*pid))) == Ok(group)).filter_map(Process::find).collect())
+    let own = pids.map(Pid::from_raw).filter(|pid| getsid(Some(*pid)) == Ok(session));
+    Ok(own.filter_map(|pid| getpgid(Some(pid)).ok().zip(Process::find(pid.as_raw()))).collect())
 }
 
 impl Drop for Workload {
@@ -167,6 +188,23 @@ fn until(limit: Duration, mut holds: impl FnMut() -> Result<bool>) -> Result<boo
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_checker_in_another_process_group_or_in_the_background_does_not_pass_unseen() {
+        let dir = tempfile::tempdir().unwrap();
+        let cluster = Cluster::plan(dir.path().into(), 7, 40_000, 1, 0, false);
+        fs::write(dir.path().join("check"), "trap 'exit 3' TERM; echo ready; while :; do sleep 0.05; done").unwrap();
+        for (end, wanted) in [("; true", "exit status: 3 after SIGTERM"), (" &", "result is not known")] {
+            let mut workload = Workload::start(&format!("timeout 60 sh $KONTIKI_DIR/check{end}"), &cluster).unwrap();
+            assert!(until(GRACE, || Ok(fs::metadata(&workload.log)?.len() > 0)).unwrap());
+            if end == " &" {
+                workload.child.wait().unwrap();
+            }
+            let ended = format!("{:?}", workload.end(GRACE).unwrap());
+            assert!(ended.contains(wanted), "{ended}");
+            assert!(until(GRACE, || Ok(members(workload.session)?.is_empty())).unwrap());
+        }
+    }
 
     #[test]
     fn a_command_that_fails_is_told_from_one_that_was_ended() {
