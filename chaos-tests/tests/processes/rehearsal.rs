@@ -40,6 +40,10 @@ says 'backuprehearsal/all: has failed' kontiki status
 refused default/data kontiki why
 says 'kontiki_object_failing.resource="backuprehearsals"' kubectl get --raw /metrics
 mv pack "$pack"
+mkdir aside && mv $SAFE/*.age aside
+refused 'newest backup cannot be restored' kontiki backup rehearse
+refused 'newest backup cannot be restored' kontiki why
+mv aside/* $SAFE
 if kontiki backup rehearse >printed 2>&1; then false; fi
 grep -F 'again every 7d' printed
 grep -F 'left out the claims that have no backup' printed

@@ -83,6 +83,13 @@ a_restore_loses_its_request() {
 	kubectl uncordon m1
 }
 
+spoil_the_backups() {
+	cp -a "$SAFE/volumes/shop/v-db-0/data" packs
+	find "$SAFE/volumes/shop/v-db-0/data" -type f -exec shred --exact --iterations 1 {} +
+}
+
+mend_the_backups() { cp -a packs/. "$SAFE/volumes/shop/v-db-0/data" && rm -r packs; }
+
 # Neither claim has a backup of its own yet.
 the_backup_that_filled_a_claim_restores_it() {
 	local NS
@@ -94,6 +101,9 @@ the_backup_that_filled_a_claim_restores_it() {
 		kontiki volume restore -n $NS v-db-0
 		eventually prints db-0 'cat /v/note' orders
 	done
+	spoil_the_backups
+	refused 'the backup is damaged' kontiki backup rehearse --allow-partial
+	mend_the_backups
 }
 
 a_deleted_namespace_returns() {

@@ -142,7 +142,12 @@ impl Pass<'_> {
                         (format!("{:.64}", backup.id), Some(Time::in_seconds(backup.time)));
                 }
             }
-            self.record(trial);
+            // The backup that has filled a volume may be in another claim's repository, or have expired.
+            if trial.error.is_some() && progress.damage.is_none() && self.is_of_origin(&trial) {
+                self.record_no_backup(trial.claim);
+            } else {
+                self.record(trial);
+            }
         }
         for trial in stranded {
             let (namespace, name) = trial.claim.split_once('/').unwrap_or_default();
@@ -164,13 +169,13 @@ impl Pass<'_> {
         self.run.claims_without_backup.truncate(LISTED_MAX);
     }
 
-    fn record(&mut self, trial: Trial) {
+    fn is_of_origin(&self, trial: &Trial) -> bool {
         let (namespace, name) = trial.claim.split_once('/').unwrap_or_default();
         let volume = local_volume(self.caches, &Key::new(namespace, name));
-        // The backup that has filled a volume may be in another claim's repository, or have expired.
-        if trial.error.is_some() && volume.is_some_and(|(volume, _)| origin_of(&volume) == Some(&trial.backup)) {
-            return self.record_no_backup(trial.claim);
-        }
+        volume.is_some_and(|(volume, _)| origin_of(&volume) == Some(&trial.backup))
+    }
+
+    fn record(&mut self, trial: Trial) {
         let run = &mut self.run;
         *(if trial.error.is_some() { &mut run.failed } else { &mut run.restored }) += 1;
         run.transferred_bytes = run.transferred_bytes.saturating_add(trial.transferred_bytes);

@@ -65,7 +65,8 @@ pub(super) async fn run(args: &RehearseArgs, say: &mut dyn FnMut(&str)) -> Resul
         "--recovery-key works only with a master's --dir: elsewhere, give it to `kontiki backup verify URL`"
     );
     let cluster = Cluster::connect(&connection, "kontiki-backup").await?;
-    let (path, generation) = ask(&cluster, args).await?;
+    let (path, asked) = ask(&cluster, args).await?;
+    let generation = asked.metadata.generation.unwrap_or_default();
     let verified = verify(args, dir).await;
     say(&match &verified {
         Ok(Ok(description)) => format!("The cluster's newest backup is verified.\n{description}"),
@@ -78,7 +79,15 @@ pub(super) async fn run(args: &RehearseArgs, say: &mut dyn FnMut(&str)) -> Resul
         say(&format!("The claims are rehearsed again every {}; `--every off` ends that.", printable(&every)));
     }
     ensure!(ready.status == Status::True, "the rehearsal has failed: {}", printable(&ready.message));
-    let verified = verified.context("the cluster's newest backup cannot be restored")?;
+    let verified = verified.context("the cluster's newest backup cannot be restored");
+    if let Err(error) = &verified {
+        // The controller knows only of the claims, and has recorded a success.
+        let failure = Condition::ready(Status::False, "ClusterBackupFailed", &format!("{error:#}"), api::clock::now());
+        let earlier = asked.status.and_then(|status| status.last_success_time);
+        let change = json!({"status": {"conditions": [failure], "lastSuccessTime": earlier}});
+        cluster.patch(&format!("{path}/status"), &change).await.context("cannot record the failure")?;
+    }
+    let verified = verified?;
     ensure!(verified.is_ok() || run.restored > 0, "nothing was rehearsed: make a backup with `kontiki volume backup`");
     if !args.allow_partial {
         ensure!(
@@ -92,8 +101,8 @@ pub(super) async fn run(args: &RehearseArgs, say: &mut dyn FnMut(&str)) -> Resul
     Ok(())
 }
 
-/// Begins a run, and returns the object's path and the generation that asks for it.
-async fn ask(cluster: &Cluster, args: &RehearseArgs) -> Result<(String, i64)> {
+/// Begins a run, and returns the object's path and the object as it was then.
+async fn ask(cluster: &Cluster, args: &RehearseArgs) -> Result<(String, BackupRehearsal)> {
     if let Some(namespace) = &args.namespace {
         let is_name = Repository { namespace: namespace.clone(), claim: namespace.clone() }.is_valid();
         let exists = is_name && cluster.get(&format!("/api/v1/namespaces/{namespace}")).await?.is_some();
@@ -108,7 +117,7 @@ async fn ask(cluster: &Cluster, args: &RehearseArgs) -> Result<(String, i64)> {
     let created = cluster.create(&all, &json!(BackupRehearsal::new(&name, spec))).await;
     created.context("cannot create a BackupRehearsal, which needs an administrator and masters of this release")?;
     let object = cluster.patch(&path, &change).await?;
-    Ok((path, object["metadata"]["generation"].as_i64().unwrap_or_default()))
+    Ok((path, serde_json::from_value(object)?))
 }
 
 /// The description of the newest backup of the cluster, or why this machine cannot open it.
