@@ -103,6 +103,8 @@ the_backup_that_filled_a_claim_restores_it() {
 	done
 	spoil_the_backups
 	refused 'the backup is damaged' kontiki backup rehearse --allow-partial
+	refused 'with --backup CLAIM=ID' restore --as third --empty kept --exclude pods/bare
+	kubectl delete namespace third --wait=false
 	mend_the_backups
 }
 

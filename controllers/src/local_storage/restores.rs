@@ -81,6 +81,8 @@ enum Turn {
     Waiting(String),
     /// An attempt has failed, and is repeated.
     Failing(String),
+    /// The same, because a backup is damaged.
+    Damaged(String),
     /// The step is complete, and has no write outstanding.
     Next(Step),
 }
@@ -184,6 +186,7 @@ impl Restore<'_> {
             Turn::Busy(message) => (Status::Unknown, step.as_str(), message),
             Turn::Waiting(message) => (Status::Unknown, "Waiting", message),
             Turn::Failing(message) => (Status::False, "Failing", message),
+            Turn::Damaged(message) => (Status::False, "BackupDamaged", message),
             Turn::Next(Step::Succeeded) => (Status::True, step.as_str(), self.summary()),
             Turn::Next(Step::Failed) => (Status::False, step.as_str(), self.status.error.clone().unwrap_or_default()),
             Turn::Next(_) => (Status::Unknown, step.as_str(), String::new()),

@@ -65,6 +65,9 @@ pub(crate) struct NamespaceArgs {
     /// Create these claims without their data
     #[arg(long, value_name = "CLAIM", value_delimiter = ',')]
     empty: Vec<String>,
+    /// Fill these claims from these backups [default: the newest of each]
+    #[arg(long, value_name = "CLAIM=ID", value_delimiter = ',')]
+    backup: Vec<String>,
     /// Leave these objects out
     #[arg(long, value_name = "RESOURCE[/NAME]", value_delimiter = ',')]
     exclude: Vec<String>,
@@ -97,7 +100,9 @@ pub(crate) async fn run(
 
     let mut live = survey(&cluster, &saved, request).await?;
     let needs_key = open_with_saved_key(&mut live.storage, &saved, source).await;
+    let chosen = args.backup.iter().map(|choice| live.storage.choose(choice)).collect::<Result<Vec<_>>>()?;
     let mut plan = Plan::new(&saved, &live, request);
+    plan.require_filling(&chosen);
     if needs_key {
         plan.notes
             .push("this cluster is given the saved cluster's recovery key, to read its volumes' backups".to_owned());

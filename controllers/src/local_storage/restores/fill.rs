@@ -38,9 +38,12 @@ impl Restore<'_> {
             _ => {}
         }
         let [mut failing, mut waiting, mut busy] = [Vec::new(), Vec::new(), Vec::new()];
+        let mut is_damaged = false;
         for claim in &self.spec.claims {
-            match self.fill_claim(&claim.name).unwrap_or_else(Turn::Failing) {
-                Turn::Failing(why) => failing.push(format!("{}: {why}", claim.name)),
+            let turn = self.fill_claim(&claim.name).unwrap_or_else(Turn::Failing);
+            is_damaged |= matches!(turn, Turn::Damaged(_));
+            match turn {
+                Turn::Failing(why) | Turn::Damaged(why) => failing.push(format!("{}: {why}", claim.name)),
                 Turn::Waiting(why) => waiting.push(format!("{}: {why}", claim.name)),
                 Turn::Busy(what) => busy.push(format!("{}: {what}", claim.name)),
                 Turn::Next(_) => {}
@@ -51,6 +54,7 @@ impl Restore<'_> {
         let message = format!("{} of {all} claims are filled; {}", all - left, remarks.join("; "));
         Ok(match () {
             () if left == 0 => Turn::Next(Step::Succeeded),
+            () if is_damaged => Turn::Damaged(message),
             () if !failing.is_empty() => Turn::Failing(message),
             () if busy.is_empty() => Turn::Waiting(message),
             () => Turn::Busy(message),
@@ -89,7 +93,9 @@ impl Restore<'_> {
         let report = report_of(self.caches, node)
             .ok_or_else(|| format!("node {node} does not exist, or has no local storage"))?;
         let key = task.map(|task| storage_tasks::key(LOCAL_OWNER, &task)).unwrap_or_default();
+        let is_damaged = report.progress.get(&key).is_some_and(|progress| progress.damage.is_some());
         match report.outcomes.get(&key) {
+            Some(Outcome { error: Some(error), .. }) if is_damaged => Ok(Turn::Damaged(error.clone())),
             Some(Outcome { error: Some(error), .. }) => Err(error.clone()),
             _ => Ok(Turn::Busy(format!("node {node} is {}", activity(report.progress.get(&key))))),
         }

@@ -293,8 +293,15 @@ impl Restore<'_> {
                 return Ok(());
             }
             let names = waiting.join(", ");
-            let states = restores.iter().flat_map(|restore| items(&restore["status"]["conditions"]));
-            let states = Vec::from_iter(states.filter(|it| it["status"] != "True").map(|it| text(&it["message"])));
+            let states = || restores.iter().flat_map(|restore| items(&restore["status"]["conditions"]));
+            if let Some(damaged) = states().find(|it| it["reason"] == "BackupDamaged") {
+                bail!(
+                    "{}\nChoose another from `kontiki volume backups -n {}`, and repeat the command with --backup CLAIM=ID",
+                    printable(text(&damaged["message"])),
+                    self.names.source
+                );
+            }
+            let states = Vec::from_iter(states().filter(|it| it["status"] != "True").map(|it| text(&it["message"])));
             let report = printable(format!("Waiting for {names}. {}", states.join("; ")).trim_end());
             if reported.is_none() {
                 (self.say)("The cluster fills the volumes, and goes on if this command is interrupted.");

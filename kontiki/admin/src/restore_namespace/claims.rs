@@ -1,5 +1,6 @@
 //! Decides where each claim gets its data.
 
+use anyhow::{Context as _, anyhow, ensure};
 use client::storage::size_text;
 use jiff::Timestamp;
 use kontiki_api::{
@@ -99,6 +100,19 @@ impl Data {
 impl Storage {
     pub(super) fn repositories(&self) -> impl Iterator<Item = &Listed> {
         self.catalog.iter().flat_map(|catalog| &catalog.items)
+    }
+
+    /// Forgets all backups of a claim but the one that `CLAIM=ID` names. Returns the claim's name.
+    pub(super) fn choose<'a>(&mut self, choice: &'a str) -> anyhow::Result<&'a str> {
+        let (claim, id) = choice.split_once('=').context("give --backup as CLAIM=ID")?;
+        let catalog = self.catalog.as_mut().map_err(|error| anyhow!("the backups cannot be listed: {error}"))?;
+        let unknown = format!("--backup {} does not name one backup: see `kontiki volume backups`", printable(choice));
+        let listed = catalog.items.iter_mut().find(|it| it.repository.claim == claim).context(unknown.clone())?;
+        listed.backups.retain(|backup| backup.id.starts_with(id));
+        ensure!(listed.backups.len() == 1, unknown);
+        // Whether a newer one is unreadable no longer matters.
+        listed.error = None;
+        Ok(claim)
     }
 
     fn repository(&self, claim: &Value) -> Option<&Listed> {

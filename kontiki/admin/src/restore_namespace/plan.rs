@@ -162,6 +162,15 @@ impl<'a> Plan<'a> {
         plan
     }
 
+    /// Refuses a backup that was chosen for a claim which would not get it.
+    pub(super) fn require_filling(&mut self, claims: &[&str]) {
+        for claim in claims {
+            if !self.steps.iter().filter_map(Step::restored_claim).any(|filled| filled.name == *claim) {
+                self.obstacles.push(format!("the claim {claim} is not to be filled: remove it from --backup"));
+            }
+        }
+    }
+
     fn check_request(&mut self, saved: &Saved, live: &Live, request: Request<'_>) {
         let target = request.names.target;
         match &live.namespace {

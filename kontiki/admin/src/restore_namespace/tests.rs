@@ -268,6 +268,21 @@ fn a_waiting_claim_gets_its_request_again_with_a_backup_of_the_saved_claim() {
 }
 
 #[test]
+fn a_chosen_backup_replaces_the_one_for_which_a_claim_waits() {
+    let saved = saved(&[CLAIM]);
+    let cluster = || with_claim(live(&saved, SAME, &[("oak", "uid-data", 1), ("old", "uid-data", 2)]), waiting_claim());
+    for wrong in ["data", "data=o", "data=elm", "other=oak"] {
+        assert!(cluster().storage.choose(wrong).is_err(), "{wrong}");
+    }
+    let mut live = cluster();
+    let claim = live.storage.choose("data=oak").unwrap();
+    let mut plan = Plan::new(&saved, &live, SAME);
+    assert_eq!(plan.earlier_restores(SAME.names, "u")[0]["spec"]["claims"][0]["backup"], "oak");
+    plan.require_filling(&[claim, "other"]);
+    assert_eq!(plan.obstacles, ["the claim other is not to be filled: remove it from --backup"]);
+}
+
+#[test]
 fn an_existing_claim_passes_only_with_the_saved_data_or_on_request() {
     let saved = saved(&[CLAIM]);
     let passes = |metadata: Value, volume: &str, origin: &str, request| {
