@@ -128,6 +128,7 @@ async fn check_cluster(connection: &Connection, args: &DoctorArgs, report: &mut 
         Ok(losses) => report.node_loss = losses,
         Err(error) => {
             let message = format!("cannot list nodes, pods and volumes: {}", nodes::refusal(&error.into()).1);
+            report.unchecked.push(format!("node-loss: {message}"));
             report.cluster.0.push(Finding::skipped("node-loss", message));
         }
     }

@@ -246,7 +246,7 @@ fn meant<'a>(backups: &'a [Snapshot], uid: &str, asked: Option<&str>, asks: bool
     let why = match backups.iter().rfind(|it| it.hostname == version || it.id.starts_with(version)) {
         _ if backups.is_empty() => {
             return Err(
-                "has no backup: check the masters' --backup-to, or delete the claim and its pods to start empty"
+                "has no backup: check the masters' --backup-to. Keep the claim unless its volume is lost for good"
                     .to_owned(),
             );
         }

@@ -84,6 +84,7 @@ impl Problems {
         let within = if namespace.is_empty() { String::new() } else { format!(" in namespace {namespace}") };
         lines.push(match self.total {
             0 if self.unchecked.is_empty() => format!("Nothing{within} is broken."),
+            0 if self.is_excused => format!("No problem was found{within}."),
             0 => format!(
                 "It is not known whether anything{within} is broken. The checks that could be made have passed."
             ),
