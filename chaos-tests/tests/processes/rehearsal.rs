@@ -47,7 +47,9 @@ mv aside/* $SAFE
 if kontiki backup rehearse >printed 2>&1; then false; fi
 grep -F 'again every 7d' printed
 grep -F 'left out the claims that have no backup' printed
-says 'ok +volumes' kontiki doctor
+says 'FAILED +volumes .* may be damaged' kontiki doctor
+kontiki volume backup data
+eventually says 'ok +volumes' kontiki doctor
 "#;
 
 /// The recipe for a rollback, by a user who has not kept the recovery key and whose restore is killed.
