@@ -7,6 +7,7 @@ fn committed() -> Checkout {
     checkout.script("run-tests", r#"echo "$*" | sed 's/-p //g; s/ --.*//' >>calls; [ ! -e target/failing ]"#);
     checkout.script("make", r#"shift; echo "$*" >>calls"#);
     checkout.write("apart/tests/page.rs", r#"const PAGE: &str = include_str!("../../docs/page.md");"#);
+    checkout.write("base/src/advice.rs", r#"const ADVICE: &str = "see ADVICE.md";"#);
     checkout.write(".gitignore", "calls\ntarget\n");
     checkout.sh("mv bin/run-tests tools && cp tools/bootstrap tools/no-warnings");
     checkout.sh("ln -s \"$(python3 -c 'import sys; print(sys.executable)')\" system/python3");
@@ -27,6 +28,7 @@ fn the_changed_packages_come_first_and_whole_clusters_last() {
         ("mkdir base/tests && touch base/tests/it.rs", "base\nlint-format\ntesting\n"),
         ("git rm -q apart/tests/page.rs", "apart\nlint-format\ntesting\n"),
         ("echo >>README.md", "testing\n"),
+        ("touch ADVICE.md", "base\ntesting\n"),
         ("mkdir docs && touch docs/page.md", "apart\ntesting\n"),
         ("echo >>Cargo.lock", "apart base kontiki\nlint-scripts lint-licences\ntesting\nchaos-tests\n"),
     ] {
