@@ -1,4 +1,4 @@
-//! Compiles `schema/*.tsv` into the static tables of `schema.rs`.
+//! Compiles `schema/*.tsv` into the static tables of `schema.rs` and the views of `view.rs`.
 //!
 //! Each table describes one package of upstream types. A row is one field: type, JSON name, kind, protobuf tag,
 //! presence, list or map type, patch strategy, default and enum values. A row with the field `-` starts a type. For
@@ -8,6 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{env, fs, process};
+
+#[path = "build/views.rs"]
+mod views;
 
 #[derive(Clone)]
 struct Field {
@@ -36,7 +39,6 @@ type Types = BTreeMap<String, Type>;
 
 fn main() {
     println!("cargo::rerun-if-changed=schema");
-    println!("cargo::rerun-if-changed=build.rs");
     if let Err(problem) = generate() {
         println!("cargo::error=schema tables: {problem}");
         process::exit(1);
@@ -57,8 +59,9 @@ fn generate() -> Result<(), String> {
         write_type(&mut out, name, ty, &types, quantities.contains(name))?;
     }
     write_index(&mut out, &types, &groups);
-    let target = Path::new(&env::var("OUT_DIR").map_err(|error| error.to_string())?).join("types.rs");
-    fs::write(target, out).map_err(|error| error.to_string())
+    let target = env::var("OUT_DIR").map_err(|error| error.to_string())?;
+    fs::write(Path::new(&target).join("types.rs"), out).map_err(|error| error.to_string())?;
+    fs::write(Path::new(&target).join("views.rs"), views::write(&types)?).map_err(|error| error.to_string())
 }
 
 fn rows(path: &Path) -> Result<Vec<Vec<String>>, String> {

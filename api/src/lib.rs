@@ -26,7 +26,7 @@ pub use apimachinery::{
     Map, Node, Object, Struct, clock,
     codec::{json, protobuf, yaml},
     cron, env, env as surroundings, int_or_string, names, node_network, object, pod_resources, quantity, schema,
-    selector, size, stored, structural, time, validation, value, value as node,
+    selector, size, stored, structural, time, validation, value, value as node, view,
 };
 pub use groups::{
     admissionregistration, apiextensions, apiregistration, apps, authentication, authorization, autoscaling, batch,

@@ -1,7 +1,7 @@
 //! What all Kubernetes objects share, whatever their kind: schema tables, values, codecs, selectors and scalar types.
 //!
 //! Reading order: [`schema`] (what types exist), [`value`] (a value of such a type), [`object`] (a value with its
-//! envelope), [`codec`] (its wire formats), [`stored`] (its storage format). Everything is synchronous and does no I/O.
+//! envelope), [`view`] (its fields, by type), [`codec`] (its wire formats), [`stored`] (its storage format). Everything is synchronous and does no I/O.
 //! The rules of each kind are in the `api` crate, so that changing one rebuilds no client of the API.
 
 pub mod cidr;
@@ -30,6 +30,7 @@ pub mod structural;
 mod text;
 pub mod time;
 pub mod validation;
+pub mod view;
 
 pub use model::{schema, value};
 pub use object::Object;

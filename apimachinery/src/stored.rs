@@ -13,6 +13,7 @@ use crate::codec::json::{self, Options};
 use crate::codec::protobuf;
 use crate::object::Object;
 use crate::schema::Type;
+use crate::value::Struct;
 
 mod scan;
 
@@ -145,6 +146,14 @@ impl StoredObject {
     pub fn part(&self, part: Part) -> &[u8] {
         let Range { start, end } = self.parts[part as usize];
         if start == end { b"null" } else { &self.json[start as usize..end as usize] }
+    }
+
+    /// Decodes the spec or the status alone, for a [view](crate::view) of type `ty`. An absent one is empty.
+    pub fn decode_part(&self, part: Part, ty: Type) -> Result<Struct, Error> {
+        match self.part(part) {
+            b"null" => Ok(Struct::new(ty)),
+            text => Ok(json::decode(ty, text, Options::LENIENT)?.object.body),
+        }
     }
 
     /// The JSON with `metadata.resourceVersion` spliced in.

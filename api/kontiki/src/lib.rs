@@ -26,6 +26,7 @@ pub mod shared_storage;
 pub mod snapshot;
 pub mod volume_backup;
 pub mod volume_restore;
+pub mod volume_snapshot;
 
 /// The API group.
 pub const GROUP: &str = "kontiki.io";

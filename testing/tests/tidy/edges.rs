@@ -31,7 +31,7 @@ const EDGES: &str = "
     kontiki-allocator:;
     kontiki-api: apimachinery;
     kontiki-backup: kontiki-host kontiki-pki;
-    kontiki-chaos: client kontiki-access kontiki-admin kontiki-host kontiki-local-cluster kontiki-proxy node-agent-host proto;
+    kontiki-chaos: api client kontiki-access kontiki-admin kontiki-host kontiki-local-cluster kontiki-proxy node-agent-host proto;
     kontiki-config: kontiki-agent kontiki-host kontiki-master;
     kontiki-host: apimachinery;
     kontiki-inspect: api client ingress kontiki-access kontiki-admin kontiki-api kontiki-host scheduler store;
