@@ -172,7 +172,8 @@ async fn a_deletion_at_the_compacted_revision_is_not_skipped() {
     let deleted = api.store.delete_range(request, store::Proposal::default()).await.unwrap();
     assert_eq!(deleted.deleted, 1);
     let revision = deleted.header.unwrap().revision;
-    api.store.compact(store::etcdserverpb::CompactionRequest { revision, physical: false }).await.unwrap();
+    // Otherwise the deleted version is freed with some later command, and until then its deletion can still be told.
+    api.store.compact(store::etcdserverpb::CompactionRequest { revision, physical: true }).await.unwrap();
     api.post(CONFIG_MAPS, &config_map("later", "1")).await.expect(201);
     // The first server follows ConfigMaps itself, and may still have the event in its buffer.
     let restarted = api.another().await;
