@@ -7,8 +7,8 @@
 
 use crate::json;
 use crate::object::Object;
-use crate::schema::types;
 use crate::value::{Node, Struct};
+use crate::view::{self, List, Unstructured, View as _, meta::v1::ManagedFieldsEntry};
 
 mod apply;
 mod compare;
@@ -133,25 +133,32 @@ impl Entry {
     }
 }
 
-/// Reads the entries; `None` if one of them cannot be read.
-fn read(object: &Object) -> Option<Vec<Entry>> {
-    let entries = object.body.items_at("metadata.managedFields");
-    entries.iter().map(|entry| read_entry(entry.as_struct()?)).collect()
+fn entries_of(object: &Object) -> List<'_, ManagedFieldsEntry<'_>> {
+    view::metadata(object).managed_fields()
 }
 
-fn read_entry(entry: &Struct) -> Option<Entry> {
-    let operation = match entry.str_at("operation") {
+fn remove_entries(object: &mut Object) {
+    Unstructured::edit(object).metadata().managed_fields().unset();
+}
+
+/// Reads the entries; `None` if one of them cannot be read.
+fn read(object: &Object) -> Option<Vec<Entry>> {
+    entries_of(object).iter().map(read_entry).collect()
+}
+
+fn read_entry(entry: ManagedFieldsEntry<'_>) -> Option<Entry> {
+    let operation = match entry.operation() {
         "Apply" => Operation::Apply,
         "Update" => Operation::Update,
         _ => return None,
     };
-    let text = entry.get("fieldsV1").and_then(Node::as_raw).unwrap_or("{}");
+    let text = entry.fields_v1().as_node().and_then(Node::as_raw).unwrap_or("{}");
     Some(Entry {
-        manager: entry.str_at("manager").into(),
+        manager: entry.manager().into(),
         operation,
-        api_version: entry.str_at("apiVersion").into(),
-        subresource: entry.str_at("subresource").into(),
-        time: entry.str_at("time").into(),
+        api_version: entry.api_version().into(),
+        subresource: entry.subresource().into(),
+        time: entry.time().text().into(),
         fields: FieldSet::parse(text).ok()?,
         text: Some(text.into()),
     })
@@ -159,7 +166,7 @@ fn read_entry(entry: &Struct) -> Option<Entry> {
 
 /// Whether the caller asked to forget all ownership: a single empty entry.
 fn is_reset(object: &Object) -> bool {
-    let entries = object.body.items_at("metadata.managedFields");
+    let entries = entries_of(object).as_node().map_or(&[][..], Node::items);
     matches!(entries, [Node::Struct(entry)] if entry.is_empty())
 }
 
@@ -168,26 +175,26 @@ fn write(object: &mut Object, mut entries: Vec<Entry>) {
     entries.retain(|entry| !entry.fields.is_empty());
     entries.sort_by(|a, b| a.place().cmp(&b.place()));
     if entries.is_empty() {
-        object.body.remove("metadata.managedFields");
-        return;
+        return remove_entries(object);
     }
     let entries: Vec<Struct> = entries.into_iter().map(write_entry).collect();
-    object.metadata_mut().set("managedFields", entries);
+    Unstructured::edit(object).metadata().managed_fields().set(entries);
 }
 
 fn write_entry(entry: Entry) -> Struct {
     let text = entry.text.unwrap_or_else(|| json::compact(&entry.fields.to_json()));
-    let mut node = Struct::new(&types::META_V1_MANAGED_FIELDS_ENTRY);
-    node.set("manager", entry.manager);
-    node.set("operation", entry.operation.name());
-    node.set("apiVersion", entry.api_version);
+    let mut node = Struct::new(ManagedFieldsEntry::TYPE);
+    let mut written = ManagedFieldsEntry::edit(&mut node);
+    written.manager().set(entry.manager);
+    written.operation().set(entry.operation.name());
+    written.api_version().set(entry.api_version);
     if !entry.time.is_empty() {
-        node.set("time", entry.time);
+        written.time().set(entry.time);
     }
-    node.set("fieldsType", "FieldsV1");
-    node.set("fieldsV1", Node::Raw(text));
+    written.fields_type().set("FieldsV1");
+    written.fields_v1().set(Node::Raw(text));
     if !entry.subresource.is_empty() {
-        node.set("subresource", entry.subresource);
+        written.subresource().set(entry.subresource);
     }
     node
 }

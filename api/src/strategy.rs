@@ -11,6 +11,7 @@ use crate::object::Object;
 use crate::schema::{self, Type, types};
 use crate::table::{Column, Row, age_column, name_column};
 use crate::validation::Errors;
+use crate::view::{Unstructured, View as _, meta::v1::ObjectMeta};
 use crate::warnings::Warnings;
 
 pub(crate) mod custom;
@@ -441,14 +442,15 @@ impl Kind {
     /// Clears the status and starts the generation.
     pub fn prepare_for_create(&self, object: &mut Object) {
         if self.has_status() && !self.created_with_status {
-            object.body.remove("status");
+            Unstructured::edit(&mut *object).status().unset();
             if let Some(custom) = self.custom.filter(|custom| custom.has_default_status()) {
                 custom.default(&mut object.body);
             }
         }
+        let mut metadata = ObjectMeta::edit(object.metadata_mut());
         match self.generation {
-            Generation::Untracked | Generation::SpecChanges => drop(object.metadata_mut().remove("generation")),
-            _ => object.metadata_mut().set("generation", 1_i64),
+            Generation::Untracked | Generation::SpecChanges => metadata.generation().unset(),
+            _ => metadata.generation().set(1),
         }
         (self.on_create)(object);
     }
@@ -464,7 +466,7 @@ impl Kind {
         (self.on_update)(new, old);
         meta::copy(new, old, "generation");
         if self.generation_grows(new, old) {
-            new.metadata_mut().set("generation", old.generation() + 1);
+            Unstructured::edit(new).metadata().generation().set(old.generation() + 1);
         }
     }
 
@@ -492,17 +494,16 @@ impl Kind {
         (part.prepare)(new, old);
         meta::copy(new, old, "generation");
         if self.generation_grows(new, old) {
-            new.metadata_mut().set("generation", old.generation() + 1);
+            Unstructured::edit(new).metadata().generation().set(old.generation() + 1);
         }
     }
 
     fn generation_grows(&self, new: &Object, old: &Object) -> bool {
+        let has_new_spec = || Unstructured::of(new).spec() != Unstructured::of(old).spec();
         match self.generation {
             Generation::Untracked | Generation::Constant => false,
-            Generation::Spec | Generation::SpecChanges => new.at("spec") != old.at("spec"),
-            Generation::SpecOrAnnotations => {
-                new.at("spec") != old.at("spec") || new.at("metadata.annotations") != old.at("metadata.annotations")
-            }
+            Generation::Spec | Generation::SpecChanges => has_new_spec(),
+            Generation::SpecOrAnnotations => has_new_spec() || new.annotations() != old.annotations(),
             Generation::Custom => {
                 let apart = |name: &str| name == "metadata" || name == "status" && self.has_status();
                 let mut fields = self.ty.fields.iter().enumerate().filter(|(_, field)| !apart(field.name));

@@ -139,7 +139,7 @@ impl Row {
 
     /// The cell of the AGE column.
     pub fn age(object: &Object, now: Timestamp) -> Cell {
-        Cell::Str(time::age(Some(object.str_at("metadata.creationTimestamp")), now))
+        Cell::Str(time::age(Some(crate::view::metadata(object).creation_timestamp().text()), now))
     }
 }
 

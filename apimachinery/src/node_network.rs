@@ -10,6 +10,8 @@ use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::view::{View as _, core::v1::Node};
+
 /// The namespace of the ConfigMap that holds the [`Setting`].
 pub const NAMESPACE: &str = "kube-system";
 /// Its name.
@@ -51,9 +53,9 @@ pub fn agent_addresses<'a>(
 
 /// The first of the [`agent_addresses`] of a Node in JSON.
 pub fn agent_address(node: &Value) -> Option<IpAddr> {
-    let listed = node["status"]["addresses"].as_array().into_iter().flatten();
-    let listed = listed.filter_map(|entry| entry["type"].as_str().zip(entry["address"].as_str()));
-    agent_addresses(node["metadata"]["annotations"][PROVIDED_ADDRESSES].as_str(), listed).first().copied()
+    let node = Node::of(node);
+    let listed = node.status().addresses().iter().map(|entry| (entry.type_(), entry.address()));
+    agent_addresses(node.metadata().annotations().get(PROVIDED_ADDRESSES), listed).first().copied()
 }
 
 /// The cluster's setting. A missing ConfigMap or entry means the default.

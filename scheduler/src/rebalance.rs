@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::view::{View as _, apps::v1::StatefulSet};
 use client::cache::Entry;
 use client::decoders;
 use k8s_openapi::api::core::v1::{PodSpec, Volume};
@@ -208,14 +209,18 @@ fn is_on_every_node(volume: &Volume) -> bool {
 impl Move {
     /// Whether the pod's controller has all its replicas available, and would replace the pod with a like one.
     pub(crate) fn suits(&self, controller: &Value) -> bool {
-        let (metadata, spec, status) = (&controller["metadata"], &controller["spec"], &controller["status"]);
-        metadata["uid"] == *self.owner.1
-            && metadata["deletionTimestamp"].is_null()
-            && metadata["generation"] == status["observedGeneration"]
-            && spec["replicas"] == self.before.replicas
-            && status["availableReplicas"] == self.before.replicas
-            && status["currentRevision"] == status["updateRevision"]
-            && spec["template"]["spec"]["nodeName"].is_null()
+        // A ReplicaSet has the same fields, but no revisions.
+        let controller = StatefulSet::like(controller);
+        let metadata = controller.metadata();
+        let status = controller.status();
+        let has_all = |count: i64| usize::try_from(count) == Ok(self.before.replicas);
+        metadata.uid() == &*self.owner.1
+            && !metadata.deletion_timestamp().is_set()
+            && metadata.generation() == status.observed_generation()
+            && controller.spec().replicas().is_some_and(has_all)
+            && has_all(status.available_replicas())
+            && status.current_revision() == status.update_revision()
+            && controller.spec().template().spec().node_name().is_empty()
     }
 }
 

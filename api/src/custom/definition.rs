@@ -2,9 +2,13 @@
 
 use serde_json::Value;
 
-use crate::json;
 use crate::object::Object;
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::apiextensions::v1::{
+    CustomResourceDefinition, CustomResourceDefinitionSpec, CustomResourceDefinitionStatus,
+    CustomResourceDefinitionVersion,
+};
+use crate::view::{Any, View as _};
 
 /// A definition.
 #[derive(Clone, Copy, Debug)]
@@ -12,7 +16,7 @@ pub struct Definition<'d>(&'d Object);
 
 /// One version of it.
 #[derive(Clone, Copy, Debug)]
-pub struct Version<'d>(&'d Struct);
+pub struct Version<'d>(CustomResourceDefinitionVersion<'d>);
 
 /// The names that were accepted.
 pub(crate) struct Names<'d> {
@@ -39,19 +43,27 @@ impl<'d> Definition<'d> {
         Self(object)
     }
 
+    fn spec(self) -> CustomResourceDefinitionSpec<'d> {
+        CustomResourceDefinition::like(self.0).spec()
+    }
+
+    fn status(self) -> CustomResourceDefinitionStatus<'d> {
+        CustomResourceDefinition::like(self.0).status()
+    }
+
     /// The API group.
     pub fn group(&self) -> &'d str {
-        self.0.str_at("spec.group")
+        self.spec().group()
     }
 
     /// The name in URLs.
     pub fn plural(&self) -> &'d str {
-        self.0.str_at("spec.names.plural")
+        self.spec().names().plural()
     }
 
     /// Whether objects live in namespaces.
     pub fn is_namespaced(&self) -> bool {
-        self.0.str_at("spec.scope") == "Namespaced"
+        self.spec().scope() == "Namespaced"
     }
 
     /// Whether the definition, and with it every object, is going.
@@ -66,47 +78,42 @@ impl<'d> Definition<'d> {
 
     /// Whether a condition is true.
     pub fn condition(&self, ty: &str) -> bool {
-        let conditions = self.0.body.items_at("status.conditions");
-        conditions.iter().any(|condition| condition.str_at("type") == ty && condition.str_at("status") == "True")
+        self.status().conditions().iter().any(|condition| condition.type_() == ty && condition.status() == "True")
     }
 
     /// Whether a webhook converts between the versions.
     pub fn has_conversion_webhook(&self) -> bool {
-        self.0.str_at("spec.conversion.strategy") == "Webhook"
+        self.spec().conversion().strategy() == "Webhook"
     }
 
     /// `spec.conversion.webhook` as JSON, if that is the strategy.
     pub fn conversion_webhook(&self) -> Option<Value> {
-        let webhook = self.0.at("spec.conversion.webhook").and_then(Node::as_struct);
-        json::to_value(&json::encode_struct(webhook.filter(|_| self.has_conversion_webhook())?)).ok()
+        let webhook = self.spec().conversion().webhook().present()?;
+        self.has_conversion_webhook().then(|| webhook.to_json())
     }
 
     /// All versions, in their order.
     pub fn versions(&self) -> impl Iterator<Item = Version<'d>> + use<'d> {
-        self.0.body.items_at("spec.versions").iter().filter_map(Node::as_struct).map(Version)
+        self.spec().versions().iter().map(Version)
     }
 
     pub(crate) fn names(&self) -> Names<'d> {
-        let accepted = |name: &str| self.0.str_at(&format!("status.acceptedNames.{name}"));
-        let list = |name: &str| -> Vec<&'d str> {
-            let items = self.0.body.items_at(&format!("status.acceptedNames.{name}"));
-            items.iter().filter_map(Node::as_str).collect()
-        };
+        let names = self.status().accepted_names();
         Names {
-            kind: accepted("kind"),
-            list_kind: accepted("listKind"),
-            singular: accepted("singular"),
-            short_names: list("shortNames"),
-            categories: list("categories"),
+            kind: names.kind(),
+            list_kind: names.list_kind(),
+            singular: names.singular(),
+            short_names: names.short_names().to_vec(),
+            categories: names.categories().to_vec(),
         }
     }
 
     pub(crate) fn deprecation(&self, version: &Version<'d>) -> String {
-        match (version.0.bool_at("deprecated"), version.0.str_at("deprecationWarning")) {
-            (Some(true), "") => {
+        match (version.0.deprecated(), version.0.deprecation_warning().unwrap_or_default()) {
+            (true, "") => {
                 format!("{}/{} {} is deprecated", self.group(), version.name(), self.names().kind)
             }
-            (Some(true), warning) => warning.to_owned(),
+            (true, warning) => warning.to_owned(),
             _ => String::new(),
         }
     }
@@ -114,7 +121,7 @@ impl<'d> Definition<'d> {
     /// All that a kind is made of, but for the fields of its schema.
     pub(crate) fn shape(&self, version: &Version<'d>) -> String {
         let names = self.names();
-        let part = |name: &str| version.0.get(name).map(meta_text).unwrap_or_default();
+        let part = |part: Any<'_>| part.shown().to_string();
         format!(
             "{}\n{}\n{}\n{}\n{}\n{}\n{:?}\n{:?}\n{}\n{}\n{}\n{}\n{}\n{}\n{}\n",
             self.group(),
@@ -127,78 +134,70 @@ impl<'d> Definition<'d> {
             names.categories,
             self.is_namespaced(),
             self.is_deleting(),
-            part("subresources"),
-            part("additionalPrinterColumns"),
-            part("selectableFields"),
+            part(*version.0.subresources()),
+            part(*version.0.additional_printer_columns()),
+            part(*version.0.selectable_fields()),
             self.deprecation(version),
             self.has_conversion_webhook(),
         )
     }
 }
 
-fn meta_text(node: &Node) -> String {
-    crate::meta::shown(Some(node)).to_string()
-}
-
 impl<'d> Version<'d> {
     /// Reads one of `spec.versions`.
     pub(crate) fn new(version: &'d Struct) -> Self {
-        Self(version)
+        Self(CustomResourceDefinitionVersion::of(version))
     }
 
     /// Its name.
     pub fn name(&self) -> &'d str {
-        self.0.str_at("name")
+        self.0.name()
     }
 
     /// Whether it is served.
     pub fn is_served(&self) -> bool {
-        self.0.bool_at("served") == Some(true)
+        self.0.served()
     }
 
     /// Whether objects are stored in it.
     pub fn is_storage(&self) -> bool {
-        self.0.bool_at("storage") == Some(true)
+        self.0.storage()
     }
 
     /// `openAPIV3Schema` as JSON; null if there is none.
     pub fn schema(&self) -> Value {
-        let schema = self.0.at("schema.openAPIV3Schema").and_then(Node::as_struct);
-        let parsed = schema.map(|schema| json::to_value(&json::encode_struct(schema)));
-        // The encoder writes well-formed JSON, all of which is read.
-        parsed.and_then(Result::ok).unwrap_or_default()
+        self.0.schema().open_api_v3_schema().to_json()
     }
 
     /// Whether the status is written apart.
     pub fn has_status(&self) -> bool {
-        self.0.at("subresources.status").is_some()
+        self.0.subresources().status().is_set()
     }
 
     /// The paths of the scale, without their first dot: replicas wanted, replicas there, selector (perhaps empty).
     pub fn scale(&self) -> Option<[&'d str; 3]> {
-        let scale = self.0.at("subresources.scale")?;
-        Some(["specReplicasPath", "statusReplicasPath", "labelSelectorPath"].map(|name| {
-            let path = scale.str_at(name);
-            path.strip_prefix('.').unwrap_or(path)
-        }))
+        let scale = self.0.subresources().scale().present()?;
+        let paths =
+            [scale.spec_replicas_path(), scale.status_replicas_path(), scale.label_selector_path().unwrap_or_default()];
+        Some(paths.map(|path| path.strip_prefix('.').unwrap_or(path)))
     }
 
     /// The paths of the selectable fields, without their first dot.
     pub fn selectable(&self) -> impl Iterator<Item = &'d str> + use<'d> {
-        self.0.items_at("selectableFields").iter().map(|field| {
-            let path = field.str_at("jsonPath");
+        self.0.selectable_fields().iter().map(|field| {
+            let path = field.json_path();
             path.strip_prefix('.').unwrap_or(path)
         })
     }
 
     pub(crate) fn columns(&self) -> impl Iterator<Item = ColumnDefinition<'d>> + use<'d> {
-        self.0.items_at("additionalPrinterColumns").iter().map(|column| ColumnDefinition {
-            name: column.str_at("name"),
-            ty: column.str_at("type"),
-            format: column.str_at("format"),
-            description: column.str_at("description"),
-            priority: column.i64_at("priority").and_then(|priority| i32::try_from(priority).ok()).unwrap_or(0),
-            path: column.str_at("jsonPath"),
+        self.0.additional_printer_columns().iter().map(|column| ColumnDefinition {
+            name: column.name(),
+            ty: column.type_(),
+            format: column.format(),
+            description: column.description(),
+            priority: i32::try_from(column.priority()).unwrap_or(0),
+            path: column.json_path(),
         })
     }
 }

@@ -2,7 +2,10 @@
 
 use super::compare::compare;
 use super::field_set::FieldSet;
-use super::{Entry, Operation, UNOWNED_METADATA, Writer, last_applied, merge, read, strip, update, write};
+use super::{
+    Entry, Operation, UNOWNED_METADATA, Writer, entries_of, last_applied, merge, read, remove_entries, strip, update,
+    write,
+};
 use crate::object::Object;
 use crate::schema::FieldDef;
 use crate::value::Struct;
@@ -82,7 +85,7 @@ impl std::fmt::Display for Conflicts {
 ///
 /// Without `live` the object is created. The caller has checked name, namespace, uid and resourceVersion.
 pub fn apply(writer: &Writer<'_>, force: bool, live: Option<&Object>, config: &Object) -> Result<Applied, ApplyError> {
-    if config.at("metadata.managedFields").is_some() {
+    if entries_of(config).is_set() {
         return Err(ApplyError::ManagedFields);
     }
     let ty = config.body.ty();
@@ -92,7 +95,7 @@ pub fn apply(writer: &Writer<'_>, force: bool, live: Option<&Object>, config: &O
     let mut base = live.cloned().unwrap_or_else(|| Object::new(&config.api_version, &config.kind, ty));
     let mut entries = entries_before(writer, live, &mut base);
     let before = entries.clone();
-    base.body.remove("metadata.managedFields");
+    remove_entries(&mut base);
 
     let mut merged = base.body.clone();
     let last = set_owned(&mut entries, writer, owned.clone());
@@ -137,7 +140,7 @@ pub fn keep_times_if_unchanged(new: &mut Object, old: &Object) {
     let is_ownership = |field: &FieldDef| field.name == "managedFields";
     let is_unchanged = same_but(&new.body, &old.body, is_metadata)
         && same_but(metadata, old_metadata, is_ownership)
-        && new.at("metadata.managedFields") != old.at("metadata.managedFields")
+        && entries_of(new) != entries_of(old)
         && read(new).zip(read(old)).is_some_and(|(after, before)| same_ownership(&before, &after));
     if is_unchanged {
         crate::meta::copy(new, old, "managedFields");
@@ -155,7 +158,7 @@ fn entries_before(writer: &Writer<'_>, live: Option<&Object>, base: &mut Object)
     if live.is_none() || !entries.is_empty() {
         return entries;
     }
-    base.body.remove("metadata.managedFields");
+    remove_entries(base);
     let before = Writer { manager: BEFORE_FIRST_APPLY, subresource: "", ..*writer };
     update::update(&before, None, base);
     read(base).unwrap_or_default()

@@ -1,6 +1,7 @@
 use super::*;
 use crate::json::Options;
 use crate::schema::Type;
+use crate::schema::types;
 
 mod last_applied;
 mod omission;

@@ -1,9 +1,10 @@
 //! Ownership after a create, an update or a plain patch.
 
 use super::compare::compare;
-use super::{Entry, FieldSet, Operation, Writer, is_reset, read, strip, write};
+use super::{Entry, FieldSet, Operation, Writer, entries_of, is_reset, read, strip, write};
 use crate::object::Object;
 use crate::value::Struct;
+use crate::view::{Unstructured, View as _};
 
 /// More managers by update than this are merged into one, oldest first, so that ownership stays bounded.
 const UPDATE_MANAGERS_MAX: usize = 10;
@@ -53,18 +54,15 @@ pub fn update(writer: &Writer<'_>, live: Option<&Object>, new: &mut Object) {
 
 /// Whether a write without changes leaves ownership as it is; then it is copied unread.
 fn keeps_ownership(writer: &Writer<'_>, live: &Object, new: &mut Object) -> bool {
-    let owners = live.at("metadata.managedFields");
-    let given = new.at("metadata.managedFields");
+    let owners = entries_of(live);
+    let given = entries_of(new);
     if given == owners {
         return true;
     }
-    if given.is_some() && writer.subresource.is_empty() {
+    if given.is_set() && writer.subresource.is_empty() {
         return false;
     }
-    match owners.cloned() {
-        Some(owners) => new.metadata_mut().set("managedFields", owners),
-        None => drop(new.body.remove("metadata.managedFields")),
-    }
+    Unstructured::edit(new).metadata().managed_fields().copy_from(*owners);
     true
 }
 

@@ -1,18 +1,17 @@
 //! The checks of `metadata` that run on every create and update.
 
-use apimachinery::meta::json;
-
 use super::Kind;
-use crate::meta::{IMMUTABLE, check_annotations, check_distinct, check_labels, shown};
+use crate::meta::{IMMUTABLE, check_annotations, check_distinct, check_labels};
 use crate::names;
 use crate::object::Object;
 use crate::validation::{Errors, Path, Value, quoted};
-use crate::value::{Node, Struct};
+use crate::value::Node;
+use crate::view::{meta::v1::OwnerReference, metadata};
 
 /// The names and sizes of an object's metadata.
 pub(super) fn check(kind: &Kind, object: &Object, errors: &mut Errors) {
     let path = Path::Root.field("metadata");
-    let base = object.str_at("metadata.generateName");
+    let base = metadata(object).generate_name();
     if !base.is_empty() {
         // The base may end where a suffix goes on.
         let problems = (kind.name_rule)(&format!("{}a", base.trim_end_matches('-')));
@@ -52,7 +51,7 @@ fn check_common(kind: &Kind, object: &Object, path: &Path<'_>, errors: &mut Erro
     }
     // What becomes of the children is one thing or the other.
     if ["orphan", "foregroundDeletion"].iter().all(|both| object.finalizers().any(|finalizer| finalizer == *both)) {
-        let all = shown(object.at("metadata.finalizers"));
+        let all = metadata(object).finalizers().shown();
         let detail = "finalizer orphan and foregroundDeletion cannot be both set";
         errors.invalid(&path, all, detail);
     }
@@ -60,30 +59,30 @@ fn check_common(kind: &Kind, object: &Object, path: &Path<'_>, errors: &mut Erro
 
 /// Checks the owners; which of them is at fault stands in the value, not in the path.
 fn check_owners(object: &Object, path: &Path<'_>, errors: &mut Errors) {
-    for owner in object.owner_references() {
-        if crate::schema::split_api_version(owner.str_at("apiVersion")).1.is_empty() {
-            errors.invalid(&path.field("apiVersion"), owner.str_at("apiVersion"), "version must not be empty");
+    let owners = metadata(object).owner_references();
+    for owner in owners {
+        if crate::schema::split_api_version(owner.api_version()).1.is_empty() {
+            errors.invalid(&path.field("apiVersion"), owner.api_version(), "version must not be empty");
         }
-        for field in ["kind", "name", "uid"] {
-            if owner.str_at(field).is_empty() {
+        for (field, value) in [("kind", owner.kind()), ("name", owner.name()), ("uid", owner.uid())] {
+            if value.is_empty() {
                 errors.invalid(&path.field(field), "", "must not be empty");
             }
         }
-        if (owner.str_at("apiVersion"), owner.str_at("kind")) == ("v1", "Event") {
-            let shown = Value::Text(json(&Node::Struct(owner.clone())));
-            errors.invalid(path, shown, "/v1, Kind=Event is disallowed from being an owner");
+        if (owner.api_version(), owner.kind()) == ("v1", "Event") {
+            errors.invalid(path, owner.shown(), "/v1, Kind=Event is disallowed from being an owner");
         }
     }
-    let mut controllers = object.owner_references().filter(|owner| owner.bool_at("controller") == Some(true));
+    let mut controllers = owners.iter().filter(|owner| owner.controller() == Some(true));
     // More of them would show all references again and again.
     if let (Some(first), Some(second)) = (controllers.next(), controllers.next()) {
-        let name = |owner: &Struct| format!("{}/{}", owner.str_at("kind"), owner.str_at("name"));
+        let name = |owner: OwnerReference<'_>| format!("{}/{}", owner.kind(), owner.name());
         let detail = format!(
             "Only one reference can have Controller set to true. Found \"true\" in references for {} and {}",
             name(first),
             name(second)
         );
-        errors.invalid(path, shown(object.at("metadata.ownerReferences")), detail);
+        errors.invalid(path, owners.shown(), detail);
     }
 }
 

@@ -3,11 +3,13 @@
 use super::copy_field;
 use crate::object::Object;
 use crate::value::{Node, Struct};
+use crate::view::{View as _, core::v1::PodSpec};
 
 /// The service account, under either name of its field.
 pub(crate) fn service_account(spec: &Struct) -> &str {
-    match spec.str_at("serviceAccountName") {
-        "" => spec.str_at("serviceAccount"),
+    let spec = PodSpec::of(spec);
+    match spec.service_account_name() {
+        "" => spec.service_account(),
         name => name,
     }
 }

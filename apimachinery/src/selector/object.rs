@@ -5,6 +5,10 @@ use crate::meta;
 use crate::names;
 use crate::validation::{Errors, Path};
 use crate::value::{Map, Node};
+use crate::view::{
+    View as _,
+    meta::v1::{self, LabelSelectorRequirement},
+};
 
 impl LabelSelector {
     /// The selector of a `metav1.LabelSelector` or of a plain map of labels; nothing if it is malformed. An empty one
@@ -13,12 +17,13 @@ impl LabelSelector {
         if let Node::Map(labels) = node {
             return Some(Self::from_labels(labels));
         }
-        let labels = node.get("matchLabels").and_then(Node::as_map);
+        let selector = v1::LabelSelector::like(node);
+        let labels = selector.match_labels().as_map();
         let equal = labels.into_iter().flat_map(Map::iter).map(|(key, value)| {
             let value = value.as_str()?.to_owned();
             Some(Requirement { key: key.to_owned(), operator: Operator::In(vec![value]) })
         });
-        let expressions = node.items_at("matchExpressions").iter().map(requirement);
+        let expressions = selector.match_expressions().iter().map(requirement);
         equal.chain(expressions).collect()
     }
 
@@ -55,18 +60,21 @@ impl Operator {
     }
 }
 
-fn requirement(expression: &Node) -> Option<Requirement> {
-    let mut values: Vec<String> =
-        expression.items_at("values").iter().filter_map(|value| value.as_str().map(str::to_owned)).collect();
+fn requirement(expression: LabelSelectorRequirement<'_>) -> Option<Requirement> {
+    let mut values = expression.values().to_strings();
     values.sort();
-    let operator = Operator::named(expression.str_at("operator"), values)?;
-    Some(Requirement { key: expression.str_at("key").to_owned(), operator })
+    let operator = Operator::named(expression.operator(), values)?;
+    Some(Requirement { key: expression.key().to_owned(), operator })
 }
 
 /// Checks that a requirement has values where its operator compares with some, and only there.
 pub fn check_values(requirement: &Node, path: &Path<'_>, errors: &mut Errors) {
+    check_values_of(LabelSelectorRequirement::like(requirement), path, errors);
+}
+
+fn check_values_of(requirement: LabelSelectorRequirement<'_>, path: &Path<'_>, errors: &mut Errors) {
     let path = path.field("values");
-    match (requirement.str_at("operator"), requirement.items_at("values").is_empty()) {
+    match (requirement.operator(), requirement.values().is_empty()) {
         ("In" | "NotIn", true) => errors.required(&path, "must be specified when `operator` is 'In' or 'NotIn'"),
         ("Exists" | "DoesNotExist", false) => {
             errors.forbidden(&path, "may not be specified when `operator` is 'Exists' or 'DoesNotExist'");
@@ -77,20 +85,19 @@ pub fn check_values(requirement: &Node, path: &Path<'_>, errors: &mut Errors) {
 
 /// Everything wrong with a `metav1.LabelSelector`.
 pub fn check_object(selector: Option<&Node>, path: &Path<'_>, errors: &mut Errors) {
-    let Some(selector) = selector else { return };
-    meta::check_labels(selector.get("matchLabels").and_then(Node::as_map), &path.field("matchLabels"), errors);
-    for (index, expression) in selector.items_at("matchExpressions").iter().enumerate() {
+    let selector = v1::LabelSelector::like(selector);
+    meta::check_labels(selector.match_labels().as_map(), &path.field("matchLabels"), errors);
+    for (index, expression) in selector.match_expressions().iter().enumerate() {
         let path = path.field("matchExpressions");
         let path = path.index(index);
-        let values = expression.items_at("values");
-        check_values(expression, &path, errors);
-        match expression.str_at("operator") {
+        check_values_of(expression, &path, errors);
+        match expression.operator() {
             "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
             operator => errors.invalid(&path.field("operator"), operator, "not a valid selector operator"),
         }
-        let key = expression.str_at("key");
+        let key = expression.key();
         errors.invalid_each(&path.field("key"), key, names::qualified_name(key));
-        for (index, value) in values.iter().filter_map(Node::as_str).enumerate() {
+        for (index, value) in expression.values().iter().enumerate() {
             errors.invalid_each(&path.field("values").index(index), value, names::label_value(value));
         }
     }

@@ -1,6 +1,7 @@
 //! The scheduler's writes: a binding, what its claims need, why a pod waits, the removal of a victim, and an eviction.
 
 use apimachinery::stored::Header;
+use apimachinery::view::{View as _, resource::v1::ResourceClaim};
 use client::resource_claims::RESOURCE_CLAIMS;
 use client::{Key, Resource};
 use http::{Method, Request, header};
@@ -60,7 +61,7 @@ pub(super) async fn claim(client: &kube::Client, write: &ClaimWrite, now: Timest
         ClaimAction::PodStatus => (Method::PATCH, path(key, "/status"), MERGE_PATCH),
     };
     if write.action == ClaimAction::Allocate {
-        body["status"]["allocation"]["allocationTimestamp"] = json!(Time(now));
+        ResourceClaim::edit(&mut body).status().allocation().allocation_timestamp().set_json(json!(Time(now)));
     }
     match exchange(client, method, &target, kind, &body).await {
         Ok(text) => {
