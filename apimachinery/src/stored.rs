@@ -89,10 +89,12 @@ pub enum Part {
     Spec,
     /// `status`.
     Status,
+    /// `metadata.managedFields`.
+    ManagedFields,
 }
 
 /// Where each [`Part`] is in the JSON. The range of an absent one is empty.
-type Parts = [Range<u32>; Part::Status as usize + 1];
+type Parts = [Range<u32>; Part::ManagedFields as usize + 1];
 
 /// An object as bytes with its header. Made once per revision and shared by everyone who looks at it.
 #[derive(Clone, Debug)]
@@ -161,6 +163,19 @@ impl StoredObject {
         let mut out = Vec::with_capacity(self.json.len() + 44);
         self.write_json(&mut out);
         out.into()
+    }
+
+    /// The same with null for `metadata.managedFields`, which would take more than half of the time to decode a pod.
+    /// An update that lacks them leaves them as they are.
+    pub fn json_without_managed_fields(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(self.json.len() + 44);
+        self.write_json(&mut out);
+        let Range { start, end } = self.parts[Part::ManagedFields as usize];
+        if start < end && start as usize >= self.metadata_at {
+            let shift = out.len() - self.json.len();
+            out.splice(start as usize + shift..end as usize + shift, *b"null");
+        }
+        out
     }
 
     /// Writes the JSON with `metadata.resourceVersion`.
@@ -234,6 +249,16 @@ mod tests {
     fn stored(text: &str, fields: &[&str]) -> StoredObject {
         let mut object = json::decode(&types::CORE_V1_POD, text.as_bytes(), Options::CHECKED).unwrap().object;
         StoredObject::parse(&value(&mut object), 42, fields).unwrap()
+    }
+
+    #[test]
+    fn managed_fields_can_be_left_out() {
+        for (fields, left) in [(r#","managedFields":[{"manager":"m"}]"#, r#","managedFields":null"#), ("", "")] {
+            let json = format!(r#"{{"metadata":{{"name":"a"{fields}}},"spec":{{}}}}"#);
+            let trimmed = StoredObject::from_json(json.into(), 17, &[]).unwrap().json_without_managed_fields();
+            let expected = format!(r#"{{"metadata":{{"resourceVersion":"17","name":"a"{left}}},"spec":{{}}}}"#);
+            assert_eq!(String::from_utf8(trimmed).unwrap(), expected);
+        }
     }
 
     #[test]

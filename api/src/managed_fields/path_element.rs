@@ -146,10 +146,15 @@ impl PathElement {
         let mut text = vec![];
         match self {
             Self::Field(name) => {
-                text.extend_from_slice(b"f:");
-                text.extend_from_slice(name.as_bytes());
+                // The name's opening quote becomes the colon, which saves a copy.
+                out.extend_from_slice(b"\"f");
+                let quote = out.len();
+                json::write_string(out, name);
+                out[quote] = b':';
+                return;
             }
             Self::Keys(keys) => {
+                text.reserve(64);
                 text.extend_from_slice(b"k:{");
                 for (index, (name, value)) in keys.iter().enumerate() {
                     if index > 0 {

@@ -134,6 +134,7 @@ fn metadata(scan: &mut Scanner<'_>, header: &mut Header, parts: &mut Parts) -> R
             "creationTimestamp" => Part::CreationTimestamp,
             "deletionTimestamp" => Part::DeletionTimestamp,
             "generation" => Part::Generation,
+            "managedFields" => Part::ManagedFields,
             _ => return Ok(()),
         };
         note(parts, part, start, scan)

@@ -29,9 +29,9 @@ impl FieldSet {
 
     /// Writes FieldsV1.
     pub fn to_json(&self) -> String {
-        let mut out = Vec::with_capacity(256);
+        let mut out = Vec::with_capacity(1024);
         self.write(false, &mut out);
-        String::from_utf8_lossy(&out).into_owned()
+        String::from_utf8(out).expect("JSON is written as UTF-8")
     }
 
     fn write(&self, member: bool, out: &mut Vec<u8>) {

@@ -24,11 +24,13 @@ impl<'a> Scanner<'a> {
         self.at
     }
 
+    #[inline]
     fn byte(&self) -> Option<u8> {
         self.text.as_bytes().get(self.at).copied()
     }
 
     /// The next byte that is no white space, not consumed.
+    #[inline]
     pub fn peek(&mut self) -> Result<u8, Error> {
         while let Some(byte) = self.byte() {
             if !matches!(byte, b' ' | b'\n' | b'\r' | b'\t') {
@@ -55,6 +57,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// The error for the character at the cursor.
+    #[cold]
     pub fn unexpected(&self, context: &str) -> Error {
         match self.text.get(self.at..).and_then(|rest| rest.chars().next()) {
             None => Error::Truncated,
@@ -73,6 +76,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Steps into an object or list: true if an element follows, false at once after `close`.
+    #[inline]
     pub fn open(&mut self, close: u8) -> Result<bool, Error> {
         self.advance();
         if self.peek()? == close {
@@ -83,6 +87,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// After an element: true if another follows.
+    #[inline]
     pub fn more(&mut self, close: u8) -> Result<bool, Error> {
         match self.peek()? {
             b',' => {
@@ -143,6 +148,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Moves on to what ends a run of plain characters in a string, or to the end of the text.
+    #[inline(always)]
     fn pass_plain(&mut self) {
         let rest = self.text.as_bytes().get(self.at..).unwrap_or_default();
         self.at += plain(rest);
@@ -297,6 +303,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Skips a string without making its text, but not without checking its escapes.
+    #[inline(always)]
     fn skip_string(&mut self) -> Result<(), Error> {
         let bytes = self.text.as_bytes();
         self.at += 1;
@@ -347,6 +354,7 @@ impl<'a> Scanner<'a> {
 }
 
 /// How many characters at the start are plain: no quote, backslash or control character.
+#[inline(always)]
 fn plain(bytes: &[u8]) -> usize {
     words::before(bytes, |word| words::control(word) | words::equal(word, b'"') | words::equal(word, b'\\'))
 }
@@ -354,7 +362,8 @@ fn plain(bytes: &[u8]) -> usize {
 /// JSON text without white space and with HTML characters escaped, as Go writes raw values.
 pub fn compact(text: &str) -> Box<str> {
     let special = |byte: u8| matches!(byte, b' ' | b'\n' | b'\r' | b'\t' | b'<' | b'>' | b'&');
-    if !text.bytes().any(special) {
+    // Without an early exit, the compiler compares many bytes at once.
+    if !text.bytes().fold(false, |found, byte| found | special(byte)) {
         return text.into();
     }
     let mut out = String::with_capacity(text.len());

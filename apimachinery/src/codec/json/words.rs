@@ -15,17 +15,16 @@ pub(super) fn control(word: u64) -> u64 {
 }
 
 /// How many bytes come before the first one that is marked. Spaces must not be.
+#[inline]
 pub(super) fn before(bytes: &[u8], marks: impl Fn(u64) -> u64) -> usize {
-    let first = |eight: [u8; 8]| marks(u64::from_le_bytes(eight)).trailing_zeros() as usize / 8;
-    let mut at = 0;
-    while let Some(eight) = bytes.get(at..).and_then(<[u8]>::first_chunk) {
-        match first(*eight) {
-            8 => at += 8,
-            more => return at + more,
+    let mut rest = bytes;
+    while let Some((eight, after)) = rest.split_first_chunk() {
+        let marked = marks(u64::from_le_bytes(*eight));
+        if marked != 0 {
+            return bytes.len() - rest.len() + marked.trailing_zeros() as usize / 8;
         }
+        rest = after;
     }
-    let rest = &bytes[at..];
-    let mut eight = [b' '; 8];
-    eight[..rest.len()].copy_from_slice(rest);
-    at + first(eight).min(rest.len())
+    let padded = rest.iter().rfold(ONES * u64::from(b' '), |word, byte| word << 8 | u64::from(*byte));
+    bytes.len() - rest.len() + rest.len().min(marks(padded).trailing_zeros() as usize / 8)
 }
