@@ -8,6 +8,7 @@ mod imports;
 mod layers;
 mod mechanisms;
 mod names;
+mod untyped;
 
 use std::{
     fs,
