@@ -115,6 +115,14 @@ impl Place<'_> {
             (Target::Struct(value), Node::Struct(new)) => *value = new,
             (Target::Struct(value), new) => panic!("{:?} cannot become {new:?}", value.ty()),
         }
+        debug_assert!(self.fits() != Some(false), "the field cannot hold {:?}", self.read());
+    }
+
+    /// Whether the field of a tree holds a value of its type.
+    fn fits(&self) -> Option<bool> {
+        let Position::Below(parent, name) = &self.0 else { return None };
+        let (_, field) = parent.read().as_struct()?.ty().field(name)?;
+        Some(self.read().as_node()?.fits(&field.kind))
     }
 
     /// Writes a value unless one is there, and returns whether it did.
