@@ -10,7 +10,9 @@ use crate::status::Grouped;
 use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::apps::v1::ControllerRevision;
+use crate::view::meta::v1::OwnerReference;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -28,26 +30,28 @@ pub static KIND: Kind = Kind {
     row,
     check,
     check_update: |new, old, errors| {
-        check_immutable(new.at("data"), old.at("data"), &Path::Root.field("data"), errors);
+        let [new, old] = [new, old].map(|revision| ControllerRevision::of(revision).data().as_node());
+        check_immutable(new, old, &Path::Root.field("data"), errors);
     },
     ..Kind::BASE
 };
 
 fn row(revision: &Object, now: Timestamp) -> Row {
-    let controller = revision.owner_references().find(|owner| owner.bool_at("controller") == Some(true));
-    let name = |owner: &Struct| {
-        let group = split_api_version(owner.str_at("apiVersion")).0;
-        let kind = owner.str_at("kind").to_lowercase();
-        format!("{}/{}", Grouped::new(group, &kind), owner.str_at("name"))
+    let owners = ControllerRevision::of(revision).metadata().owner_references();
+    let controller = owners.iter().find(|owner| owner.controller() == Some(true));
+    let name = |owner: OwnerReference<'_>| {
+        let group = split_api_version(owner.api_version()).0;
+        let kind = owner.kind().to_lowercase();
+        format!("{}/{}", Grouped::new(group, &kind), owner.name())
     };
     let controller = controller.map_or_else(|| "<none>".to_owned(), name);
-    let number = revision.body.i64_at("revision").unwrap_or(0);
+    let number = ControllerRevision::of(revision).revision();
     Row::of([revision.name().into(), controller.into(), number.into(), Row::age(revision, now)])
 }
 
 fn check(revision: &Object, errors: &mut Errors) {
-    if revision.at("data").is_none() {
+    if ControllerRevision::of(revision).data().as_node().is_none() {
         errors.required(&Path::Root.field("data"), "data is mandatory");
     }
-    check_not_negative(revision.body.i64_at("revision"), &Path::Root.field("revision"), errors);
+    check_not_negative(ControllerRevision::of(revision).revision(), &Path::Root.field("revision"), errors);
 }

@@ -4,14 +4,16 @@ use jiff::Timestamp;
 
 use super::workload;
 use crate::core::v1::{pod_spec::check_not_negative, pod_template};
-use crate::meta::{shown, shown_in_full};
+use crate::meta::shown_in_full;
 use crate::object::Object;
 use crate::schema::types;
 use crate::selector::{self, LabelSelector};
 use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Row, age_column, column, integer, name_column, wide};
 use crate::validation::{Errors, Path, Value};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::apps::v1::{DaemonSet, DaemonSetSpec, RollingUpdateDaemonSet};
 
 /// Where the number of templates there have been is kept; it was a field before `apps/v1`.
 pub(crate) const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
@@ -52,20 +54,17 @@ pub static KIND: Kind = Kind {
 };
 
 fn defaults(set: &mut Struct) {
-    let spec = set.struct_at("spec");
-    spec.set_default("updateStrategy.type", "RollingUpdate");
-    spec.set_default("revisionHistoryLimit", 10_i64);
-    if spec.str_at("updateStrategy.type") == "RollingUpdate" {
-        spec.set_default("updateStrategy.rollingUpdate.maxUnavailable", 1_i64);
-        spec.set_default("updateStrategy.rollingUpdate.maxSurge", 0_i64);
+    let mut set = DaemonSet::edit(set);
+    let mut spec = set.spec();
+    spec.update_strategy().type_().set_default("RollingUpdate");
+    spec.revision_history_limit().set_default(10_i64);
+    if spec.view().update_strategy().type_() == "RollingUpdate" {
+        spec.update_strategy().rolling_update().max_unavailable().set_default(1_i64);
+        spec.update_strategy().rolling_update().max_surge().set_default(0_i64);
     }
-    pod_template::defaults(spec);
+    pod_template::defaults(&mut spec.template());
     // Whoever writes the set owns the number, though he never heard of it.
-    if let Node::Map(annotations) = set.struct_at("metadata").entry("annotations")
-        && annotations.get(TEMPLATE_GENERATION).is_none()
-    {
-        annotations.insert(TEMPLATE_GENERATION, "0");
-    }
+    set.metadata().annotations().entry(TEMPLATE_GENERATION).set_default("0");
 }
 
 fn template_generation(set: &Object) -> i64 {
@@ -79,21 +78,21 @@ fn on_create(set: &mut Object) {
 
 /// The number of the template grows with the template, and with nothing else.
 fn on_update(new: &mut Object, old: &Object) {
-    let grown = i64::from(new.at("spec.template") != old.at("spec.template"));
+    let grown = i64::from(DaemonSet::of(&*new).spec().template() != DaemonSet::of(old).spec().template());
     new.set_annotation(TEMPLATE_GENERATION, &(template_generation(old) + grown).to_string());
 }
 
 fn row(set: &Object, now: Timestamp) -> Row {
-    let count = |field: &str| workload::count(set, &format!("status.{field}")).into();
+    let status = DaemonSet::of(set).status();
     let [containers, images, selector] = workload::wide_cells(set);
     Row::of([
         set.name().into(),
-        count("desiredNumberScheduled"),
-        count("currentNumberScheduled"),
-        count("numberReady"),
-        count("updatedNumberScheduled"),
-        count("numberAvailable"),
-        pod_template::label_cell(set.at("spec.template.spec.nodeSelector")),
+        status.desired_number_scheduled().into(),
+        status.current_number_scheduled().into(),
+        status.number_ready().into(),
+        status.updated_number_scheduled().into(),
+        status.number_available().into(),
+        pod_template::label_cell(DaemonSet::of(set).spec().template().spec().node_selector()),
         Row::age(set, now),
         containers,
         images,
@@ -103,65 +102,64 @@ fn row(set: &Object, now: Timestamp) -> Row {
 
 fn check(set: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
-    let empty = Struct::new(&types::APPS_V1_DAEMON_SET_SPEC);
-    let spec = set.at("spec").and_then(Node::as_struct).unwrap_or(&empty);
-    let selector = spec.get("selector");
+    let spec = DaemonSet::of(set).spec();
+    let selector = spec.selector().as_node();
     let before = errors.len();
     selector::check_object(selector, &path.field("selector"), errors);
     let template = path.field("template");
     // Without a selector nothing is selected, so the template's labels cannot be right.
     if errors.len() == before {
         let selects = selector.and_then(LabelSelector::from_object).unwrap_or_else(LabelSelector::nothing);
-        pod_template::check_selected(spec, |labels| selects.matches_labels(labels), &template, errors);
+        pod_template::check_selected(spec.template(), |labels| selects.matches_labels(labels), &template, errors);
     }
     if selector.and_then(LabelSelector::from_object).is_some_and(|selects| selects.is_everything()) {
         errors.invalid(&path.field("selector"), Value::text("{}"), "empty selector is invalid for daemonset");
     }
-    pod_template::check_template(spec.get("template"), &template, errors);
-    pod_template::check_keeps_running(spec, "DaemonSet", &template.field("spec"), errors);
-    check_not_negative(spec.i64_at("minReadySeconds"), &path.field("minReadySeconds"), errors);
+    pod_template::check_template(spec.template(), &template, errors);
+    pod_template::check_keeps_running(spec.template(), "DaemonSet", &template.field("spec"), errors);
+    check_not_negative(spec.min_ready_seconds(), &path.field("minReadySeconds"), errors);
     check_strategy(spec, &path.field("updateStrategy"), errors);
-    check_not_negative(spec.i64_at("revisionHistoryLimit"), &path.field("revisionHistoryLimit"), errors);
+    check_not_negative(spec.revision_history_limit(), &path.field("revisionHistoryLimit"), errors);
 }
 
-fn check_strategy(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    match (spec.str_at("updateStrategy.type"), spec.at("updateStrategy.rollingUpdate")) {
+fn check_strategy(spec: DaemonSetSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    match (spec.update_strategy().type_(), spec.update_strategy().rolling_update().present()) {
         ("OnDelete", _) => {}
         ("RollingUpdate", None) => errors.required(&path.field("rollingUpdate"), ""),
         ("RollingUpdate", Some(rolling)) => check_rolling(rolling, &path.field("rollingUpdate"), errors),
-        _ => errors.not_supported(path, shown_in_full(spec.get("updateStrategy")), &["RollingUpdate", "OnDelete"]),
+        _ => {
+            errors.not_supported(path, shown_in_full(spec.update_strategy().as_node()), &["RollingUpdate", "OnDelete"])
+        }
     }
 }
 
-fn check_rolling(rolling: &Node, path: &Path<'_>, errors: &mut Errors) {
-    for field in ["maxUnavailable", "maxSurge"] {
-        if let Some(value) = rolling.get(field) {
-            workload::check_count_or_percent(value, &path.field(field), errors);
-        }
+fn check_rolling(rolling: RollingUpdateDaemonSet<'_>, path: &Path<'_>, errors: &mut Errors) {
+    for (field, value) in [("maxUnavailable", rolling.max_unavailable()), ("maxSurge", rolling.max_surge())] {
+        workload::check_count_or_percent(value, &path.field(field), errors);
     }
-    let is_something = |field: &str| rolling.get(field).is_some_and(|value| !workload::is_nothing(value));
-    match (is_something("maxUnavailable"), is_something("maxSurge")) {
-        (true, true) => {
+    match (workload::is_nothing(rolling.max_unavailable()), workload::is_nothing(rolling.max_surge())) {
+        (false, false) => {
             let detail = "may not be set when maxUnavailable is non-zero";
-            errors.invalid(&path.field("maxSurge"), shown(rolling.get("maxSurge")), detail);
+            errors.invalid(&path.field("maxSurge"), rolling.max_surge().shown(), detail);
         }
-        (false, false) => errors.required(&path.field("maxUnavailable"), "cannot be 0 when maxSurge is 0"),
+        (true, true) => errors.required(&path.field("maxUnavailable"), "cannot be 0 when maxSurge is 0"),
         _ => {}
     }
 }
 
 fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
-    const COUNTS: [&str; 8] = [
-        "currentNumberScheduled",
-        "numberMisscheduled",
-        "desiredNumberScheduled",
-        "numberReady",
-        "observedGeneration",
-        "updatedNumberScheduled",
-        "numberAvailable",
-        "numberUnavailable",
+    let status = DaemonSet::of(new).status();
+    let counts = [
+        ("currentNumberScheduled", status.current_number_scheduled()),
+        ("numberMisscheduled", status.number_misscheduled()),
+        ("desiredNumberScheduled", status.desired_number_scheduled()),
+        ("numberReady", status.number_ready()),
+        ("observedGeneration", status.observed_generation()),
+        ("updatedNumberScheduled", status.updated_number_scheduled()),
+        ("numberAvailable", status.number_available()),
+        ("numberUnavailable", status.number_unavailable()),
+        ("collisionCount", status.collision_count().unwrap_or(0)),
     ];
-    workload::check_counts(new, &COUNTS, errors);
-    workload::check_counts(new, &["collisionCount"], errors);
+    workload::check_counts(&counts, errors);
     workload::check_collisions(new, old, errors);
 }

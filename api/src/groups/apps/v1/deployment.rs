@@ -4,14 +4,16 @@ use jiff::Timestamp;
 
 use super::workload;
 use crate::core::v1::{pod_spec::check_not_negative, pod_template};
-use crate::meta::{shown, shown_in_full};
+use crate::meta::shown_in_full;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::apps::v1::{Deployment, DeploymentStrategy, RollingUpdateDeployment};
+use crate::view::{Any, View as _};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -49,39 +51,39 @@ pub static KIND: Kind = Kind {
 };
 
 fn defaults(deployment: &mut Struct) {
-    let spec = deployment.struct_at("spec");
-    spec.set_default("replicas", 1_i64);
-    spec.set_default("revisionHistoryLimit", 10_i64);
-    spec.set_default("progressDeadlineSeconds", 600_i64);
-    spec.set_default("strategy.type", "RollingUpdate");
-    if spec.str_at("strategy.type") == "RollingUpdate" {
-        spec.set_default("strategy.rollingUpdate.maxUnavailable", "25%");
-        spec.set_default("strategy.rollingUpdate.maxSurge", "25%");
+    let mut deployment = Deployment::edit(deployment);
+    let mut spec = deployment.spec();
+    spec.replicas().set_default(1_i64);
+    spec.revision_history_limit().set_default(10_i64);
+    spec.progress_deadline_seconds().set_default(600_i64);
+    spec.strategy().type_().set_default("RollingUpdate");
+    if spec.view().strategy().type_() == "RollingUpdate" {
+        spec.strategy().rolling_update().max_unavailable().set_default("25%");
+        spec.strategy().rolling_update().max_surge().set_default("25%");
     }
-    pod_template::defaults(spec);
+    pod_template::defaults(&mut spec.template());
 }
 
 fn check(deployment: &Object, errors: &mut Errors) {
+    let spec = Deployment::of(deployment).spec();
     let path = Path::Root.field("spec");
-    let body = &deployment.body;
-    check_not_negative(body.i64_at("spec.replicas"), &path.field("replicas"), errors);
+    check_not_negative(spec.replicas(), &path.field("replicas"), errors);
     workload::check_pods(deployment, errors);
-    check_strategy(deployment, &path.field("strategy"), errors);
-    check_not_negative(body.i64_at("spec.minReadySeconds"), &path.field("minReadySeconds"), errors);
-    check_not_negative(body.i64_at("spec.revisionHistoryLimit"), &path.field("revisionHistoryLimit"), errors);
-    if let Some(deadline) = body.i64_at("spec.progressDeadlineSeconds") {
+    check_strategy(spec.strategy(), &path.field("strategy"), errors);
+    check_not_negative(spec.min_ready_seconds(), &path.field("minReadySeconds"), errors);
+    check_not_negative(spec.revision_history_limit(), &path.field("revisionHistoryLimit"), errors);
+    if let Some(deadline) = spec.progress_deadline_seconds() {
         let path = path.field("progressDeadlineSeconds");
-        check_not_negative(Some(deadline), &path, errors);
-        if deadline <= body.i64_at("spec.minReadySeconds").unwrap_or(0) {
+        check_not_negative(deadline, &path, errors);
+        if deadline <= spec.min_ready_seconds() {
             errors.invalid(&path, deadline, "must be greater than minReadySeconds");
         }
     }
 }
 
-fn check_strategy(deployment: &Object, path: &Path<'_>, errors: &mut Errors) {
-    let rolling = deployment.at("spec.strategy.rollingUpdate").and_then(Node::as_struct);
+fn check_strategy(strategy: DeploymentStrategy<'_>, path: &Path<'_>, errors: &mut Errors) {
     let rolling_path = path.field("rollingUpdate");
-    match (deployment.str_at("spec.strategy.type"), rolling) {
+    match (strategy.type_(), strategy.rolling_update().present()) {
         ("Recreate", Some(_)) => {
             errors.forbidden(&rolling_path, "may not be specified when strategy `type` is 'Recreate'");
         }
@@ -90,46 +92,54 @@ fn check_strategy(deployment: &Object, path: &Path<'_>, errors: &mut Errors) {
             errors.required(&rolling_path, "this should be defaulted and never be nil");
         }
         ("RollingUpdate", Some(rolling)) => check_rolling(rolling, &rolling_path, errors),
-        _ => errors.not_supported(path, shown_in_full(deployment.at("spec.strategy")), &["Recreate", "RollingUpdate"]),
+        _ => errors.not_supported(path, shown_in_full(strategy.as_node()), &["Recreate", "RollingUpdate"]),
     }
 }
 
-fn check_rolling(rolling: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    for field in ["maxUnavailable", "maxSurge"] {
+fn check_rolling(rolling: RollingUpdateDeployment<'_>, path: &Path<'_>, errors: &mut Errors) {
+    for (field, value) in [("maxUnavailable", rolling.max_unavailable()), ("maxSurge", rolling.max_surge())] {
         let path = path.field(field);
-        match rolling.get(field) {
-            Some(Node::Str(percent)) => errors.invalid_each(&path, percent, names::percent(percent)),
-            Some(Node::Int(number)) => check_not_negative(Some(*number), &path, errors),
-            _ => {}
+        match value.as_str() {
+            Some(percent) => errors.invalid_each(&path, percent, names::percent(percent)),
+            None => check_not_negative(value.as_i64(), &path, errors),
         }
     }
-    let percent = |field: &str| rolling.str_at(field).strip_suffix('%').and_then(|digits| digits.parse::<i64>().ok());
-    let is_zero = |field: &str| rolling.get(field).is_some_and(workload::is_nothing);
+    let is_zero = |value: Any<'_>| value.is_set() && workload::is_nothing(value);
     let path = path.field("maxUnavailable");
-    if is_zero("maxUnavailable") && is_zero("maxSurge") {
-        errors.invalid(&path, shown(rolling.get("maxUnavailable")), "may not be 0 when `maxSurge` is 0");
+    if is_zero(rolling.max_unavailable()) && is_zero(rolling.max_surge()) {
+        errors.invalid(&path, rolling.max_unavailable().shown(), "may not be 0 when `maxSurge` is 0");
     }
-    if percent("maxUnavailable").is_some_and(|percent| percent > 100) {
-        errors.invalid(&path, rolling.str_at("maxUnavailable"), "must not be greater than 100%");
+    if workload::percent(rolling.max_unavailable()).is_some_and(|percent| percent > 100) {
+        errors.invalid(&path, rolling.max_unavailable().text(), "must not be greater than 100%");
     }
 }
 
 fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
-    const PARTS: [&str; 3] = ["updatedReplicas", "readyReplicas", "availableReplicas"];
-    workload::check_counts(new, &["observedGeneration", "replicas", "unavailableReplicas"], errors);
-    workload::check_counts(new, &PARTS, errors);
-    workload::check_parts(new, &PARTS, errors);
+    let status = Deployment::of(new).status();
+    let counts = [
+        ("observedGeneration", status.observed_generation()),
+        ("replicas", status.replicas()),
+        ("unavailableReplicas", status.unavailable_replicas()),
+    ];
+    let parts = [
+        ("updatedReplicas", status.updated_replicas()),
+        ("readyReplicas", status.ready_replicas()),
+        ("availableReplicas", status.available_replicas()),
+    ];
+    workload::check_counts(&counts, errors);
+    workload::check_counts(&parts, errors);
+    workload::check_parts(&parts, status.replicas(), errors);
     workload::check_collisions(new, old, errors);
 }
 
 fn row(deployment: &Object, now: Timestamp) -> Row {
-    let count = |path: &str| workload::count(deployment, path);
+    let status = Deployment::of(deployment).status();
     let [containers, images, selector] = workload::wide_cells(deployment);
     Row::of([
         deployment.name().into(),
-        Cell::Str(format!("{}/{}", count("status.readyReplicas"), count("spec.replicas"))),
-        count("status.updatedReplicas").into(),
-        count("status.availableReplicas").into(),
+        Cell::Str(format!("{}/{}", status.ready_replicas(), Deployment::of(deployment).spec().replicas().unwrap_or(0))),
+        status.updated_replicas().into(),
+        status.available_replicas().into(),
         Row::age(deployment, now),
         containers,
         images,

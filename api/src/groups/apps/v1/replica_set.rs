@@ -10,6 +10,8 @@ use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Row, age_column, integer, name_column, wide};
 use crate::validation::{Errors, Path};
 use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::apps::v1::ReplicaSet;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -47,33 +49,42 @@ pub static KIND: Kind = Kind {
 };
 
 fn defaults(set: &mut Struct) {
-    let spec = set.struct_at("spec");
-    spec.set_default("replicas", 1_i64);
-    pod_template::defaults(spec);
+    let mut set = ReplicaSet::edit(set);
+    let mut spec = set.spec();
+    spec.replicas().set_default(1_i64);
+    pod_template::defaults(&mut spec.template());
 }
 
 fn check(set: &Object, errors: &mut Errors) {
+    let spec = ReplicaSet::of(set).spec();
     let path = Path::Root.field("spec");
-    for field in ["replicas", "minReadySeconds"] {
-        check_not_negative(set.body.i64_at(&format!("spec.{field}")), &path.field(field), errors);
-    }
+    check_not_negative(spec.replicas(), &path.field("replicas"), errors);
+    check_not_negative(spec.min_ready_seconds(), &path.field("minReadySeconds"), errors);
     workload::check_pods(set, errors);
 }
 
 fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
-    const PARTS: [&str; 4] = ["fullyLabeledReplicas", "readyReplicas", "availableReplicas", "terminatingReplicas"];
-    workload::check_counts(new, &["replicas", "observedGeneration"], errors);
-    workload::check_counts(new, &PARTS, errors);
-    workload::check_parts(new, &PARTS[..3], errors);
+    let status = ReplicaSet::of(new).status();
+    let parts = [
+        ("fullyLabeledReplicas", status.fully_labeled_replicas()),
+        ("readyReplicas", status.ready_replicas()),
+        ("availableReplicas", status.available_replicas()),
+    ];
+    let counts = [("replicas", status.replicas()), ("observedGeneration", status.observed_generation())];
+    workload::check_counts(&counts, errors);
+    workload::check_counts(&parts, errors);
+    workload::check_counts(&[("terminatingReplicas", status.terminating_replicas().unwrap_or(0))], errors);
+    workload::check_parts(&parts, status.replicas(), errors);
 }
 
 fn row(set: &Object, now: Timestamp) -> Row {
+    let status = ReplicaSet::of(set).status();
     let [containers, images, selector] = workload::wide_cells(set);
     Row::of([
         set.name().into(),
-        workload::count(set, "spec.replicas").into(),
-        workload::count(set, "status.replicas").into(),
-        workload::count(set, "status.readyReplicas").into(),
+        ReplicaSet::of(set).spec().replicas().unwrap_or(0).into(),
+        status.replicas().into(),
+        status.ready_replicas().into(),
         Row::age(set, now),
         containers,
         images,

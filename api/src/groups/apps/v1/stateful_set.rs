@@ -6,7 +6,7 @@ use jiff::Timestamp;
 
 use super::workload;
 use crate::core::v1::{persistent_volume_claim, pod_spec::check_not_negative, pod_template};
-use crate::meta::{shown, shown_in_full};
+use crate::meta::shown_in_full;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
@@ -14,6 +14,9 @@ use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
+use crate::view::View as _;
+use crate::view::apps::v1::{StatefulSet, StatefulSetSpec};
+use crate::view::core::v1::PodTemplateSpec;
 use crate::warnings::Warnings;
 
 /// The fields of a specification that may change.
@@ -62,57 +65,52 @@ pub static KIND: Kind = Kind {
 };
 
 fn warnings(set: &Object, warnings: &mut Warnings) {
+    let spec = StatefulSet::of(set).spec();
     pod_template::warnings(set, warnings);
     let path = Path::Root.field("spec");
-    for (index, claim) in set.body.items_at("spec.volumeClaimTemplates").iter().enumerate() {
+    for (index, claim) in spec.volume_claim_templates().iter().enumerate() {
         let path = path.field("volumeClaimTemplates");
-        if let Some(claim) = claim.get("spec") {
-            persistent_volume_claim::spec_warnings(claim, &path.index(index).field("spec"), warnings);
-        }
+        persistent_volume_claim::spec_warnings(claim.spec(), &path.index(index).field("spec"), warnings);
     }
-    if set.body.i64_at("spec.revisionHistoryLimit").is_some_and(|limit| limit < 0) {
+    if spec.revision_history_limit().is_some_and(|limit| limit < 0) {
         let why = "a negative value retains all historical revisions; a value >= 0 is recommended";
         warnings.at(&path.field("revisionHistoryLimit"), why);
     }
 }
 
 fn defaults(set: &mut Struct) {
-    let spec = set.struct_at("spec");
-    spec.set_default("revisionHistoryLimit", 10_i64);
-    spec.set_default("podManagementPolicy", "OrderedReady");
-    let strategy = spec.struct_at("updateStrategy");
-    if strategy.str_at("type").is_empty() {
-        strategy.set("type", "RollingUpdate");
-        strategy.struct_at("rollingUpdate");
+    let mut set = StatefulSet::edit(set);
+    let mut spec = set.spec();
+    spec.revision_history_limit().set_default(10_i64);
+    spec.pod_management_policy().set_default("OrderedReady");
+    let mut strategy = spec.update_strategy();
+    if strategy.view().type_().is_empty() {
+        strategy.type_().set("RollingUpdate");
+        strategy.rolling_update().make_struct();
     }
-    if strategy.str_at("type") == "RollingUpdate" && strategy.has("rollingUpdate") {
-        strategy.set_default("rollingUpdate.partition", 0_i64);
+    if strategy.view().type_() == "RollingUpdate" && strategy.view().rolling_update().is_set() {
+        strategy.rolling_update().partition().set_default(0_i64);
     }
-    spec.set_default("persistentVolumeClaimRetentionPolicy.whenDeleted", "Retain");
-    spec.set_default("persistentVolumeClaimRetentionPolicy.whenScaled", "Retain");
-    spec.set_default("replicas", 1_i64);
-    pod_template::defaults(spec);
-    let claims = spec.get_mut("volumeClaimTemplates").and_then(Node::as_list_mut).into_iter().flatten();
-    claims.filter_map(Node::as_struct_mut).for_each(persistent_volume_claim::defaults);
+    spec.persistent_volume_claim_retention_policy().when_deleted().set_default("Retain");
+    spec.persistent_volume_claim_retention_policy().when_scaled().set_default("Retain");
+    spec.replicas().set_default(1_i64);
+    pod_template::defaults(&mut spec.template());
+    for mut claim in spec.volume_claim_templates().iter_mut() {
+        persistent_volume_claim::defaults(claim.make_struct());
+    }
 }
 
 fn row(set: &Object, now: Timestamp) -> Row {
-    let count = |path: &str| workload::count(set, path);
+    let ready = StatefulSet::of(set).status().ready_replicas();
+    let desired = StatefulSet::of(set).spec().replicas().unwrap_or(0);
     let [containers, images, _] = workload::wide_cells(set);
-    Row::of([
-        set.name().into(),
-        Cell::Str(format!("{}/{}", count("status.readyReplicas"), count("spec.replicas"))),
-        Row::age(set, now),
-        containers,
-        images,
-    ])
+    Row::of([set.name().into(), Cell::Str(format!("{ready}/{desired}")), Row::age(set, now), containers, images])
 }
 
 fn check(set: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
-    let empty = Struct::new(&types::APPS_V1_STATEFUL_SET_SPEC);
-    let spec = set.at("spec").and_then(Node::as_struct).unwrap_or(&empty);
-    let policy = spec.str_at("podManagementPolicy");
+    let spec = StatefulSet::of(set).spec();
+    let policy = spec.pod_management_policy();
     match policy {
         "" => errors.required(&path.field("podManagementPolicy"), ""),
         "OrderedReady" | "Parallel" => {}
@@ -120,46 +118,46 @@ fn check(set: &Object, errors: &mut Errors) {
     }
     check_strategy(spec, &path.field("updateStrategy"), errors);
     check_retention(spec, &path.field("persistentVolumeClaimRetentionPolicy"), errors);
-    check_not_negative(spec.i64_at("replicas"), &path.field("replicas"), errors);
-    check_not_negative(spec.i64_at("minReadySeconds"), &path.field("minReadySeconds"), errors);
-    check_not_negative(spec.i64_at("ordinals.start"), &path.field("ordinals").field("start"), errors);
-    let service = spec.str_at("serviceName");
+    check_not_negative(spec.replicas(), &path.field("replicas"), errors);
+    check_not_negative(spec.min_ready_seconds(), &path.field("minReadySeconds"), errors);
+    check_not_negative(spec.ordinals().start(), &path.field("ordinals").field("start"), errors);
+    let service = spec.service_name();
     if !service.is_empty() {
         errors.invalid_each(&path.field("serviceName"), service, names::dns1123_label(service));
     }
     let selector_path = path.field("selector");
-    let Some(selector) = workload::check_selector(spec.get("selector"), "statefulset", "", &selector_path, errors)
+    let Some(selector) = workload::check_selector(spec.selector().as_node(), "statefulset", "", &selector_path, errors)
     else {
         return;
     };
     let template = path.field("template");
-    pod_template::check_selected(spec, |labels| selector.matches_labels(labels), &template, errors);
-    pod_template::check_template(template_with_claims(spec).as_ref(), &template, errors);
-    pod_template::check_keeps_running(spec, "StatefulSet", &template.field("spec"), errors);
+    pod_template::check_selected(spec.template(), |labels| selector.matches_labels(labels), &template, errors);
+    pod_template::check_template(PodTemplateSpec::of(template_with_claims(spec).as_ref()), &template, errors);
+    pod_template::check_keeps_running(spec.template(), "StatefulSet", &template.field("spec"), errors);
 }
 
 /// The template with the volumes that the claims of each pod bring, and mounts may name. They take the place of others
 /// with the same names.
-fn template_with_claims(spec: &Struct) -> Option<Node> {
-    let mut template = spec.get("template")?.clone();
-    let pod = template.as_struct_mut()?.struct_at("spec");
+fn template_with_claims(spec: StatefulSetSpec<'_>) -> Option<Struct> {
+    let mut template = spec.template().as_struct()?.clone();
+    let mut editor = PodTemplateSpec::edit(&mut template);
+    let mut pod = editor.spec();
     // The controller gives each pod its own.
-    pod.remove("hostname");
-    pod.remove("subdomain");
-    let mut volumes: Vec<Node> = Vec::new();
+    pod.hostname().unset();
+    pod.subdomain().unset();
+    pod.volumes().set(Node::List(Vec::new()));
     let mut names = HashSet::new();
-    for name in spec.items_at("volumeClaimTemplates").iter().map(|claim| claim.str_at("metadata.name")) {
+    for name in spec.volume_claim_templates().iter().map(|claim| claim.metadata().name()) {
         if names.insert(name) {
-            let mut volume = pod.new_item("volumes")?;
-            volume.set("name", name);
-            volume.set("persistentVolumeClaim.claimName", name);
-            volumes.push(volume.into());
+            pod.volumes().push_with(|volume| {
+                volume.name().set(name);
+                volume.persistent_volume_claim().claim_name().set(name);
+            });
         }
     }
-    let own = pod.items_at("volumes").iter().filter(|volume| !names.contains(volume.str_at("name"))).cloned();
-    let own: Vec<Node> = own.collect();
-    volumes.extend(own);
-    *pod.list_at("volumes") = volumes;
+    for own in spec.template().spec().volumes().iter().filter(|volume| !names.contains(volume.name())) {
+        pod.volumes().push_with(|volume| volume.copy_from(*own));
+    }
     Some(template)
 }
 
@@ -167,46 +165,44 @@ fn template_with_claims(spec: &Struct) -> Option<Node> {
 fn check_create(set: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
     let path = path.field("volumeClaimTemplates");
-    let empty = Struct::new(&types::CORE_V1_PERSISTENT_VOLUME_CLAIM_SPEC);
-    for (index, claim) in set.body.items_at("spec.volumeClaimTemplates").iter().enumerate() {
-        let spec = claim.get("spec").and_then(Node::as_struct).unwrap_or(&empty);
-        persistent_volume_claim::check_spec(spec, &path.index(index).field("spec"), errors);
+    for (index, claim) in StatefulSet::of(set).spec().volume_claim_templates().iter().enumerate() {
+        persistent_volume_claim::check_spec(claim.spec(), &path.index(index).field("spec"), errors);
     }
 }
 
-fn check_strategy(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let rolling = spec.at("updateStrategy.rollingUpdate");
-    match spec.str_at("updateStrategy.type") {
+fn check_strategy(spec: StatefulSetSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let rolling = spec.update_strategy().rolling_update();
+    match spec.update_strategy().type_() {
         "" => errors.required(path, ""),
         "OnDelete" => {
-            if rolling.is_some() {
+            if rolling.is_set() {
                 let detail = "only allowed for updateStrategy 'RollingUpdate'";
-                errors.invalid(&path.field("rollingUpdate"), shown_in_full(rolling), detail);
+                errors.invalid(&path.field("rollingUpdate"), shown_in_full(rolling.as_node()), detail);
             }
         }
         "RollingUpdate" => {
             let path = path.field("rollingUpdate");
-            check_not_negative(
-                rolling.and_then(|rolling| rolling.i64_at("partition")),
-                &path.field("partition"),
-                errors,
-            );
-            if let Some(most) = rolling.and_then(|rolling| rolling.get("maxUnavailable")) {
+            check_not_negative(rolling.partition(), &path.field("partition"), errors);
+            let most = rolling.max_unavailable();
+            if most.is_set() {
                 let path = path.field("maxUnavailable");
                 workload::check_count_or_percent(most, &path, errors);
                 if workload::is_nothing(most) {
-                    errors.invalid(&path, shown(Some(most)), "cannot be 0");
+                    errors.invalid(&path, most.shown(), "cannot be 0");
                 }
             }
         }
-        _ => errors.invalid(path, shown_in_full(spec.get("updateStrategy")), "must be 'RollingUpdate' or 'OnDelete'"),
+        _ => errors.invalid(
+            path,
+            shown_in_full(spec.update_strategy().as_node()),
+            "must be 'RollingUpdate' or 'OnDelete'",
+        ),
     }
 }
 
-fn check_retention(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let Some(policy) = spec.get("persistentVolumeClaimRetentionPolicy") else { return };
-    for field in ["whenDeleted", "whenScaled"] {
-        let value = policy.str_at(field);
+fn check_retention(spec: StatefulSetSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let Some(policy) = spec.persistent_volume_claim_retention_policy().present() else { return };
+    for (field, value) in [("whenDeleted", policy.when_deleted()), ("whenScaled", policy.when_scaled())] {
         if !matches!(value, "Retain" | "Delete") {
             errors.not_supported(&path.field(field), value, &["Retain", "Delete"]);
         }
@@ -215,7 +211,7 @@ fn check_retention(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
 
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     let kept = |set: &Object| {
-        let mut spec = set.at("spec").and_then(Node::as_struct).cloned();
+        let mut spec = StatefulSet::of(set).spec().as_struct().cloned();
         if let Some(spec) = &mut spec {
             spec.retain(|field, _| !MUTABLE.contains(&field.name));
         }
@@ -231,16 +227,25 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 }
 
 fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
-    const PARTS: [&str; 4] = ["readyReplicas", "currentReplicas", "updatedReplicas", "availableReplicas"];
-    workload::check_counts(new, &["replicas"], errors);
-    workload::check_counts(new, &PARTS, errors);
-    workload::check_counts(new, &["observedGeneration", "collisionCount"], errors);
-    workload::check_parts(new, &PARTS, errors);
-    let count = |field: &str| workload::count(new, field);
-    if count("status.availableReplicas") > count("status.readyReplicas") {
+    let status = StatefulSet::of(new).status();
+    let parts = [
+        ("readyReplicas", status.ready_replicas()),
+        ("currentReplicas", status.current_replicas()),
+        ("updatedReplicas", status.updated_replicas()),
+        ("availableReplicas", status.available_replicas()),
+    ];
+    let others = [
+        ("observedGeneration", status.observed_generation()),
+        ("collisionCount", status.collision_count().unwrap_or(0)),
+    ];
+    workload::check_counts(&[("replicas", status.replicas())], errors);
+    workload::check_counts(&parts, errors);
+    workload::check_counts(&others, errors);
+    workload::check_parts(&parts, status.replicas(), errors);
+    if status.available_replicas() > status.ready_replicas() {
         let path = Path::Root.field("status");
         let detail = "cannot be greater than status.readyReplicas";
-        errors.invalid(&path.field("availableReplicas"), count("status.availableReplicas"), detail);
+        errors.invalid(&path.field("availableReplicas"), status.available_replicas(), detail);
     }
     workload::check_collisions(new, old, errors);
 }

@@ -3,6 +3,8 @@
 use crate::apps::v1::{deployment as present, select_by_template};
 use crate::strategy::Kind;
 use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::apps::v1::Deployment;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -18,6 +20,6 @@ pub static KIND: Kind = Kind {
 
 fn defaults(deployment: &mut Struct) {
     select_by_template(deployment);
-    deployment.struct_at("spec").set_default("revisionHistoryLimit", 2_i64);
+    Deployment::edit(&mut *deployment).spec().revision_history_limit().set_default(2_i64);
     (present::KIND.defaults)(deployment);
 }

@@ -5,7 +5,9 @@ use crate::autoscaling::v2::horizontal_pod_autoscaler as present;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Conversion, Kind};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::autoscaling::v1::HorizontalPodAutoscaler;
+use crate::view::{Unstructured, View as _};
 
 mod conversion;
 mod metrics;
@@ -27,11 +29,12 @@ pub static KIND: Kind = Kind {
     conversion: Some(Conversion { from_stored: conversion::from_v2, to_stored: conversion::to_v2 }),
     row: |autoscaler, now| present::row(&KIND.to_stored(autoscaler.clone()), now),
     defaults: |autoscaler| {
-        let measures_more = autoscaler.at("metadata.annotations").is_some_and(|all| all.get(METRICS).is_some());
-        let spec = autoscaler.struct_at("spec");
-        spec.set_default("minReplicas", 1_i64);
+        let measures_more = HorizontalPodAutoscaler::of(&*autoscaler).metadata().annotations().contains_key(METRICS);
+        let mut autoscaler = HorizontalPodAutoscaler::edit(autoscaler);
+        let mut spec = autoscaler.spec();
+        spec.min_replicas().set_default(1_i64);
         if !measures_more {
-            spec.set_default("targetCPUUtilizationPercentage", present::CPU_UTILIZATION);
+            spec.target_cpu_utilization_percentage().set_default(present::CPU_UTILIZATION);
         }
     },
     on_create: |autoscaler| STATUS.iter().for_each(|name| set_annotation(autoscaler, name, None)),
@@ -55,17 +58,14 @@ fn set_annotation(object: &mut Object, name: &str, value: Option<String>) {
 
 /// Sets or removes an annotation, and leaves no empty map behind.
 fn set_in(body: &mut Struct, name: &str, value: Option<String>) {
+    let mut object = Unstructured::edit(body);
+    let mut metadata = object.metadata();
     match value {
-        Some(value) => {
-            drop(body.struct_at("metadata").entry("annotations").as_map_mut().map(|map| map.insert(name, value)))
-        }
-        None => {
-            let Some(Node::Map(annotations)) = body.at_mut("metadata.annotations") else { return };
-            annotations.remove(name);
-            if annotations.is_empty() {
-                body.remove("metadata.annotations");
-            }
-        }
+        Some(value) => metadata.annotations().insert(name, value),
+        None => metadata.annotations().remove(name),
+    }
+    if metadata.view().annotations().is_empty() {
+        metadata.annotations().unset();
     }
 }
 

@@ -6,6 +6,8 @@ use crate::schema::types;
 use crate::selector::LabelSelector;
 use crate::strategy::{Kind, ScaleFields};
 use crate::validation::{Errors, Path};
+use crate::view::View as _;
+use crate::view::autoscaling::v1::Scale;
 
 const API_VERSION: &str = "autoscaling/v1";
 
@@ -18,33 +20,30 @@ pub fn of(kind: &Kind, object: &Object) -> Option<Object> {
         meta::copy(&mut scale, object, field);
     }
     let count = |path: &str| object.body.i64_at(path).unwrap_or(0);
-    set_count(&mut scale, "spec.replicas", count(replicas));
-    scale.set("status.replicas", count(status_replicas));
+    let mut editor = Scale::edit(&mut scale);
+    editor.spec().make_struct();
+    // A tree holds no zero in a field that is not a pointer.
+    if count(replicas) != 0 {
+        editor.spec().replicas().set(count(replicas));
+    }
+    editor.status().replicas().set(count(status_replicas));
     if let Some(selector) = object.at(selector).and_then(LabelSelector::from_object) {
-        scale.set("status.selector", selector.to_string());
+        editor.status().selector().set(selector.to_string());
     }
     Some(scale)
-}
-
-/// A zero that is no pointer is absence.
-fn set_count(scale: &mut Object, path: &str, count: i64) {
-    scale.body.struct_at("spec");
-    if count != 0 {
-        scale.set(path, count);
-    }
 }
 
 /// Writes the count that a Scale wishes into the object.
 pub fn apply(kind: &Kind, object: &mut Object, scale: &Object) {
     if let Some(fields) = &kind.scale {
-        object.set(fields.replicas, scale.body.i64_at("spec.replicas").unwrap_or(0));
+        object.set(fields.replicas, Scale::like(scale).spec().replicas());
     }
 }
 
 /// Everything wrong with a Scale.
 pub fn validate(scale: &Object) -> Errors {
     let mut errors = Errors::new();
-    let replicas = scale.body.i64_at("spec.replicas").unwrap_or(0);
+    let replicas = Scale::like(scale).spec().replicas();
     if replicas < 0 {
         let path = Path::Root.field("spec");
         errors.invalid(&path.field("replicas"), replicas, "must be greater than or equal to 0");

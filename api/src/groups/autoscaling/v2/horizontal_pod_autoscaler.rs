@@ -8,7 +8,11 @@ use crate::schema::types;
 use crate::strategy::{Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Cell, Column, Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::autoscaling::v2::{
+    HPAScalingRulesMut, HorizontalPodAutoscaler, HorizontalPodAutoscalerBehaviorMut, HorizontalPodAutoscalerSpecMut,
+};
 
 mod check;
 mod targets;
@@ -53,73 +57,76 @@ pub(in crate::groups::autoscaling) const COLUMNS: &[Column] = &[
 ];
 
 fn defaults(autoscaler: &mut Struct) {
-    let spec = autoscaler.struct_at("spec");
-    spec.set_default("minReplicas", 1_i64);
-    ensure_metric(spec);
-    if let Some(behavior) = spec.get_mut("behavior").and_then(Node::as_struct_mut) {
-        behavior_defaults(behavior);
+    let mut autoscaler = HorizontalPodAutoscaler::edit(autoscaler);
+    let mut spec = autoscaler.spec();
+    spec.min_replicas().set_default(1_i64);
+    ensure_metric(&mut spec);
+    if spec.view().behavior().is_set() {
+        behavior_defaults(&mut spec.behavior());
     }
 }
 
 /// Adds the wish that processors are so busy, in percent of what pods ask for.
-pub(in crate::groups::autoscaling) fn push_cpu_metric(spec: &mut Struct, utilization: i64) {
-    let Some(mut metric) = spec.new_item("metrics") else { return };
-    metric.set("type", "Resource");
-    metric.set("resource.name", "cpu");
-    metric.set("resource.target.type", "Utilization");
-    metric.set("resource.target.averageUtilization", utilization);
-    spec.list_at("metrics").push(metric.into());
+pub(in crate::groups::autoscaling) fn push_cpu_metric(spec: &mut HorizontalPodAutoscalerSpecMut<'_>, utilization: i64) {
+    spec.metrics().push_with(|metric| {
+        metric.type_().set("Resource");
+        metric.resource().name().set("cpu");
+        metric.resource().target().type_().set("Utilization");
+        metric.resource().target().average_utilization().set(utilization);
+    });
 }
 
 /// Adds the default metric where there is none.
-pub(in crate::groups::autoscaling) fn ensure_metric(spec: &mut Struct) {
-    if spec.items_at("metrics").is_empty() {
+pub(in crate::groups::autoscaling) fn ensure_metric(spec: &mut HorizontalPodAutoscalerSpecMut<'_>) {
+    if spec.view().metrics().is_empty() {
         push_cpu_metric(spec, CPU_UTILIZATION);
     }
 }
 
 /// Up as fast as need be, down as slowly as the controller does anyway.
-fn behavior_defaults(behavior: &mut Struct) {
-    let rules: [(&str, &[(&str, i64)]); 2] =
-        [("scaleUp", &[("Pods", 4), ("Percent", 100)]), ("scaleDown", &[("Percent", 100)])];
-    for (direction, policies) in rules {
-        let rules = behavior.struct_at(direction);
-        if direction == "scaleUp" {
-            rules.set_default("stabilizationWindowSeconds", 0_i64);
-        }
-        rules.set_default("selectPolicy", "Max");
-        if rules.has("policies") {
-            continue;
-        }
-        for (kind, value) in policies {
-            let Some(mut policy) = rules.new_item("policies") else { continue };
-            policy.set("type", *kind);
-            policy.set("value", *value);
-            policy.set("periodSeconds", 15_i64);
-            rules.list_at("policies").push(policy.into());
-        }
+fn behavior_defaults(behavior: &mut HorizontalPodAutoscalerBehaviorMut<'_>) {
+    behavior.scale_up().stabilization_window_seconds().set_default(0_i64);
+    rules_defaults(&mut behavior.scale_up(), &[("Pods", 4), ("Percent", 100)]);
+    rules_defaults(&mut behavior.scale_down(), &[("Percent", 100)]);
+}
+
+fn rules_defaults(rules: &mut HPAScalingRulesMut<'_>, policies: &[(&str, i64)]) {
+    rules.select_policy().set_default("Max");
+    if rules.view().policies().is_set() {
+        return;
+    }
+    for &(kind, value) in policies {
+        rules.policies().push_with(|policy| {
+            policy.type_().set(kind);
+            policy.value().set(value);
+            policy.period_seconds().set(15_i64);
+        });
     }
 }
 
 /// The row of an object of this version.
 pub(in crate::groups::autoscaling) fn row(autoscaler: &Object, now: Timestamp) -> Row {
-    let target = |field: &str| autoscaler.str_at(&format!("spec.scaleTargetRef.{field}"));
-    let count = |path: &str| autoscaler.body.i64_at(path).unwrap_or(0);
-    let min = autoscaler.body.i64_at("spec.minReplicas").map_or("<unset>".to_owned(), |min| min.to_string());
+    let spec = HorizontalPodAutoscaler::of(autoscaler).spec();
+    let target = spec.scale_target_ref();
+    let min = spec.min_replicas().map_or("<unset>".to_owned(), |min| min.to_string());
     Row::of([
         autoscaler.name().into(),
-        Cell::Str(format!("{}/{}", target("kind"), target("name"))),
+        Cell::Str(format!("{}/{}", target.kind(), target.name())),
         targets::cell(autoscaler).into(),
         min.into(),
-        count("spec.maxReplicas").into(),
-        count("status.currentReplicas").into(),
+        spec.max_replicas().into(),
+        HorizontalPodAutoscaler::of(autoscaler).status().current_replicas().into(),
         Row::age(autoscaler, now),
     ])
 }
 
 fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
+    // Version 1 is checked by this too.
+    let status = HorizontalPodAutoscaler::like(new).status();
     let path = Path::Root.field("status");
-    for field in ["currentReplicas", "desiredReplicas"] {
-        check_not_negative(new.body.i64_at(&format!("status.{field}")), &path.field(field), errors);
+    for (field, count) in
+        [("currentReplicas", status.current_replicas()), ("desiredReplicas", status.desired_replicas())]
+    {
+        check_not_negative(count, &path.field(field), errors);
     }
 }

@@ -5,7 +5,6 @@ use jiff::Timestamp;
 use super::job;
 use crate::core::v1::{pod_spec::check_not_negative, pod_template};
 use crate::cron::Schedule;
-use crate::meta::shown;
 use crate::object::Object;
 use crate::schema::types;
 use crate::selector::LabelSelector;
@@ -13,7 +12,9 @@ use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Cell, Row, age_column, column, integer, name_column, or_none, wide};
 use crate::time;
 use crate::validation::{Errors, Path, Value};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::batch::v1::{CronJob, CronJobSpec};
 
 /// The longest name to which the time of a Job can still be added.
 const NAME_MAX: usize = 52;
@@ -47,38 +48,42 @@ pub static KIND: Kind = Kind {
     host_names: pod_template::HOST_NAMES,
     warnings: |cron_job, warnings| {
         let path = Path::Root.field("spec");
-        job::spec_warnings(cron_job.at("spec.jobTemplate.spec"), &path.field("jobTemplate").field("spec"), warnings);
+        let spec = CronJob::of(cron_job).spec().job_template().spec();
+        job::spec_warnings(spec, &path.field("jobTemplate").field("spec"), warnings);
     },
     ..Kind::BASE
 };
 
 fn defaults(cron_job: &mut Struct) {
-    let spec = cron_job.struct_at("spec");
-    spec.set_default("concurrencyPolicy", "Allow");
-    spec.set_default("suspend", false);
-    spec.set_default("successfulJobsHistoryLimit", 3_i64);
-    spec.set_default("failedJobsHistoryLimit", 1_i64);
-    pod_template::defaults(spec.struct_at("jobTemplate.spec"));
+    let mut cron_job = CronJob::edit(cron_job);
+    let mut spec = cron_job.spec();
+    spec.concurrency_policy().set_default("Allow");
+    spec.suspend().set_default(false);
+    spec.successful_jobs_history_limit().set_default(3_i64);
+    spec.failed_jobs_history_limit().set_default(1_i64);
+    pod_template::defaults(&mut spec.job_template().spec().template());
 }
 
 fn row(cron_job: &Object, now: Timestamp) -> Row {
-    let suspend = match cron_job.body.bool_at("spec.suspend") {
+    let spec = CronJob::of(cron_job).spec();
+    let status = CronJob::of(cron_job).status();
+    let suspend = match spec.suspend() {
         Some(true) => "True",
         Some(false) => "False",
         None => "<unset>",
     };
-    let last = match cron_job.str_at("status.lastScheduleTime") {
+    let last = match status.last_schedule_time().text() {
         "" => "<none>".into(),
         last => Cell::Str(time::age(Some(last), now)),
     };
-    let active = i64::try_from(cron_job.body.items_at("status.active").len()).unwrap_or(i64::MAX);
-    let job = "spec.jobTemplate.spec";
-    let [containers, images] = pod_template::container_cells(cron_job.at(&format!("{job}.template")));
-    let selector = cron_job.at(&format!("{job}.selector")).and_then(LabelSelector::from_object).unwrap_or_default();
+    let active = i64::try_from(status.active().len()).unwrap_or(i64::MAX);
+    let job = spec.job_template().spec();
+    let [containers, images] = pod_template::container_cells(job.template());
+    let selector = job.selector().as_node().and_then(LabelSelector::from_object).unwrap_or_default();
     Row::of([
         cron_job.name().into(),
-        cron_job.str_at("spec.schedule").into(),
-        or_none(cron_job.str_at("spec.timeZone")),
+        spec.schedule().into(),
+        or_none(spec.time_zone().unwrap_or_default()),
         suspend.into(),
         active.into(),
         last,
@@ -91,22 +96,24 @@ fn row(cron_job: &Object, now: Timestamp) -> Row {
 
 fn check(cron_job: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
-    let empty = Struct::new(&types::BATCH_V1_CRON_JOB_SPEC);
-    let spec = cron_job.at("spec").and_then(Node::as_struct).unwrap_or(&empty);
+    let spec = CronJob::of(cron_job).spec();
     check_schedule(spec, &path.field("schedule"), errors);
-    check_not_negative(spec.i64_at("startingDeadlineSeconds"), &path.field("startingDeadlineSeconds"), errors);
-    if let Some(zone) = spec.get("timeZone").and_then(Node::as_str) {
+    check_not_negative(spec.starting_deadline_seconds(), &path.field("startingDeadlineSeconds"), errors);
+    if let Some(zone) = spec.time_zone() {
         check_zone(zone, &path.field("timeZone"), errors);
     }
-    let policy = spec.str_at("concurrencyPolicy");
+    let policy = spec.concurrency_policy();
     match policy {
         "" => errors.required(&path.field("concurrencyPolicy"), ""),
         "Allow" | "Forbid" | "Replace" => {}
         _ => errors.not_supported(&path.field("concurrencyPolicy"), policy, &["Allow", "Forbid", "Replace"]),
     }
     check_template(spec, &path.field("jobTemplate").field("spec"), errors);
-    for field in ["successfulJobsHistoryLimit", "failedJobsHistoryLimit"] {
-        check_not_negative(spec.i64_at(field), &path.field(field), errors);
+    for (field, limit) in [
+        ("successfulJobsHistoryLimit", spec.successful_jobs_history_limit()),
+        ("failedJobsHistoryLimit", spec.failed_jobs_history_limit()),
+    ] {
+        check_not_negative(limit, &path.field(field), errors);
     }
     if cron_job.name().len() > NAME_MAX {
         let path = Path::Root.field("metadata");
@@ -114,8 +121,8 @@ fn check(cron_job: &Object, errors: &mut Errors) {
     }
 }
 
-fn check_schedule(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let schedule = spec.str_at("schedule");
+fn check_schedule(spec: CronJobSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let schedule = spec.schedule();
     if schedule.is_empty() {
         errors.required(path, "");
         return;
@@ -147,14 +154,13 @@ fn check_zone(zone: &str, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_template(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let empty = Struct::new(&types::BATCH_V1_JOB_SPEC);
-    let job = spec.at("jobTemplate.spec").and_then(Node::as_struct).unwrap_or(&empty);
+fn check_template(spec: CronJobSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let job = spec.job_template().spec();
     job::check_spec(job, path, errors);
-    if job.has("selector") {
-        errors.invalid(&path.field("selector"), shown(job.get("selector")), "`selector` will be auto-generated");
+    if job.selector().is_set() {
+        errors.invalid(&path.field("selector"), job.selector().shown(), "`selector` will be auto-generated");
     }
-    if job.bool_at("manualSelector") == Some(true) {
+    if job.manual_selector() == Some(true) {
         errors.not_supported(&path.field("manualSelector"), Value::from(true), &["nil", "false"]);
     }
 }

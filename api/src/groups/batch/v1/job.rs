@@ -10,7 +10,9 @@ use crate::strategy::{Generation, Kind, READ_AND_CHANGE, SelectableField, Subres
 use crate::table::{Cell, Row, age_column, column, name_column, or_none, wide};
 use crate::time;
 use crate::validation::Path;
-use crate::value::{Map, Node, Struct};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::batch::v1::{Job, JobSpec};
 use crate::warnings::Warnings;
 
 mod check;
@@ -63,91 +65,88 @@ pub static KIND: Kind = Kind {
     check_update: update::check,
     check_status_update: status::check_update,
     host_names: pod_template::HOST_NAMES,
-    warnings: |job, warnings| spec_warnings(job.at("spec"), &Path::Root.field("spec"), warnings),
+    warnings: |job, warnings| spec_warnings(Job::of(job).spec(), &Path::Root.field("spec"), warnings),
     ..Kind::BASE
 };
 
 /// Tells what is odd in the specification of a Job.
-pub(super) fn spec_warnings(spec: Option<&Node>, path: &Path<'_>, warnings: &mut Warnings) {
-    let Some(spec) = spec else { return };
-    let more = |field: &str, than: i64| spec.i64_at(field).is_some_and(|count| count > than);
-    if spec.str_at("completionMode") == "Indexed" && more("completions", 100_000) && more("parallelism", 10_000) {
+pub(super) fn spec_warnings(spec: JobSpec<'_>, path: &Path<'_>, warnings: &mut Warnings) {
+    if spec.completion_mode() == Some("Indexed")
+        && spec.completions() > Some(100_000)
+        && spec.parallelism() > Some(10_000)
+    {
         warnings.at(
             path,
             "In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than 10^4, Kubernetes might not be able to track completedIndexes when a big number of indexes fail",
         );
     }
-    pod_template::template_warnings(spec.get("template"), &path.field("template"), warnings);
+    pod_template::template_warnings(spec.template(), &path.field("template"), warnings);
 }
 
 fn defaults(job: &mut Struct) {
-    let spec = job.struct_at("spec");
-    if !spec.has("completions") && !spec.has("parallelism") {
-        spec.set("completions", 1_i64);
+    let mut job = Job::edit(job);
+    let mut spec = job.spec();
+    if spec.view().completions().is_none() && spec.view().parallelism().is_none() {
+        spec.completions().set(1_i64);
     }
-    spec.set_default("parallelism", 1_i64);
-    let limit = if spec.has("backoffLimitPerIndex") { i64::from(i32::MAX) } else { 6 };
-    spec.set_default("backoffLimit", limit);
-    spec.set_default("completionMode", "NonIndexed");
-    spec.set_default("suspend", false);
-    spec.set_default("manualSelector", false);
-    let replacement = if spec.has("podFailurePolicy") { "Failed" } else { "TerminatingOrFailed" };
-    spec.set_default("podReplacementPolicy", replacement);
-    let rules = spec.at_mut("podFailurePolicy.rules").and_then(Node::as_list_mut).into_iter().flatten();
-    let patterns = rules.filter_map(|rule| rule.get_mut("onPodConditions")?.as_list_mut()).flatten();
-    for pattern in patterns.filter_map(Node::as_struct_mut) {
-        pattern.set_default("status", "True");
+    spec.parallelism().set_default(1_i64);
+    let limit = if spec.view().backoff_limit_per_index().is_some() { i64::from(i32::MAX) } else { 6 };
+    spec.backoff_limit().set_default(limit);
+    spec.completion_mode().set_default("NonIndexed");
+    spec.suspend().set_default(false);
+    spec.manual_selector().set_default(false);
+    let replacement = if spec.view().pod_failure_policy().is_set() { "Failed" } else { "TerminatingOrFailed" };
+    spec.pod_replacement_policy().set_default(replacement);
+    for mut rule in spec.pod_failure_policy().rules().iter_mut() {
+        for mut pattern in rule.on_pod_conditions().iter_mut() {
+            pattern.status().set_default("True");
+        }
     }
-    pod_template::defaults(spec);
+    pod_template::defaults(&mut spec.template());
 }
 
 /// A Job without labels has those of its pods, also the ones that are made for them.
 fn label_by_template(job: &mut Struct) {
-    let labels = job.at("spec.template.metadata.labels").and_then(Node::as_map).cloned().unwrap_or_default();
-    let unlabelled = job.at("metadata.labels").and_then(Node::as_map).is_none_or(Map::is_empty);
-    if unlabelled && !labels.is_empty() {
-        job.set("metadata.labels", labels);
+    let mut job = Job::edit(job);
+    if job.view().metadata().labels().is_empty()
+        && let Some(labels) = pod_template::labels(job.view().spec().template())
+    {
+        job.metadata().labels().set(labels);
     }
 }
 
 /// Gives the pods labels that are the Job's alone, unless the client sees to that.
 fn generate_selector(job: &mut Object) {
-    if job.body.bool_at("spec.manualSelector") == Some(true) {
+    if Job::of(&*job).spec().manual_selector() == Some(true) {
         return;
     }
     let (name, uid) = (job.name().to_owned(), job.uid().to_owned());
-    let spec = job.body.struct_at("spec");
-    if let Node::Map(labels) = spec.entry_at("template.metadata.labels") {
-        for (legacy, present, value) in
-            [(LEGACY_JOB_NAME, JOB_NAME, &name), (LEGACY_CONTROLLER_UID, CONTROLLER_UID, &uid)]
-        {
-            // Whoever sets a label already is told by validation if it is wrong.
-            if labels.get(legacy).is_none() {
-                labels.insert(legacy, value.as_str());
-                labels.insert(present, value.as_str());
-            }
+    let mut job = Job::edit(job);
+    let mut spec = job.spec();
+    for (legacy, present, value) in [(LEGACY_JOB_NAME, JOB_NAME, &name), (LEGACY_CONTROLLER_UID, CONTROLLER_UID, &uid)]
+    {
+        // Whoever sets a label already is told by validation if it is wrong.
+        if spec.template().metadata().labels().entry(legacy).set_default(value.as_str()) {
+            spec.template().metadata().labels().insert(present, value.as_str());
         }
     }
-    if let Node::Map(labels) = spec.entry_at("selector.matchLabels")
-        && labels.get(CONTROLLER_UID).is_none()
-    {
-        labels.insert(CONTROLLER_UID, uid);
-    }
+    spec.selector().match_labels().entry(CONTROLLER_UID).set_default(uid);
 }
 
-fn is_true(job: &Object, kind: &str) -> bool {
-    let conditions = job.body.items_at("status.conditions");
-    conditions.iter().any(|condition| condition.str_at("type") == kind && condition.str_at("status") == "True")
+fn is_true(job: Job<'_>, kind: &str) -> bool {
+    let conditions = job.status().conditions();
+    conditions.iter().any(|condition| condition.type_() == kind && condition.status() == "True")
 }
 
 fn row(job: &Object, now: Timestamp) -> Row {
-    let [containers, images] = pod_template::container_cells(job.at("spec.template"));
-    let selector = job.at("spec.selector").and_then(LabelSelector::from_object).unwrap_or_default();
+    let spec = Job::of(job).spec();
+    let [containers, images] = pod_template::container_cells(spec.template());
+    let selector = spec.selector().as_node().and_then(LabelSelector::from_object).unwrap_or_default();
     Row::of([
         job.name().into(),
         status_cell(job),
-        completions(job).into(),
-        duration(job, now).into(),
+        completions(Job::of(job)).into(),
+        duration(Job::of(job), now).into(),
         Row::age(job, now),
         containers,
         images,
@@ -156,25 +155,24 @@ fn row(job: &Object, now: Timestamp) -> Row {
 }
 
 fn status_cell(job: &Object) -> Cell {
-    let first = |kinds: &[&'static str]| kinds.iter().find(|kind| is_true(job, kind)).copied();
+    let first = |kinds: &[&'static str]| kinds.iter().find(|kind| is_true(Job::of(job), kind)).copied();
     let word = first(&["Complete", "Failed"])
         .or_else(|| job.is_deleting().then_some("Terminating"))
         .or_else(|| first(&["Suspended", "FailureTarget", "SuccessCriteriaMet"]));
     word.unwrap_or("Running").into()
 }
 
-fn completions(job: &Object) -> String {
-    let count = |path: &str| job.body.i64_at(path).unwrap_or(0);
-    let succeeded = count("status.succeeded");
-    match (job.body.i64_at("spec.completions"), count("spec.parallelism")) {
+fn completions(job: Job<'_>) -> String {
+    let succeeded = job.status().succeeded();
+    match (job.spec().completions(), job.spec().parallelism()) {
         (Some(wanted), _) => format!("{succeeded}/{wanted}"),
-        (None, 2..) => format!("{succeeded}/1 of {}", count("spec.parallelism")),
+        (None, Some(parallelism @ 2..)) => format!("{succeeded}/1 of {parallelism}"),
         (None, _) => format!("{succeeded}/1"),
     }
 }
 
-fn duration(job: &Object, now: Timestamp) -> String {
-    let Some(start) = time::parse(job.str_at("status.startTime")) else { return String::new() };
-    let end = time::parse(job.str_at("status.completionTime")).unwrap_or(now);
+fn duration(job: Job<'_>, now: Timestamp) -> String {
+    let Some(start) = job.status().start_time().as_time() else { return String::new() };
+    let end = job.status().completion_time().as_time().unwrap_or(now);
     time::human_duration((end.as_millisecond() - start.as_millisecond()) / 1000)
 }

@@ -6,8 +6,8 @@ use super::persistent_volume_claim::{
     OLD_CLASS, access_modes, check_access_modes, check_basic_amount, check_class, class, unset_or,
 };
 use super::resource_name::{check_positive, entries};
-use crate::core::v1::pod_spec::{check_node_selector, check_volume_source, volume_source_defaults};
-use crate::meta::{check_immutable, shown};
+use crate::core::v1::pod_spec::{check_node_selector, check_unchanged, check_volume_source, volume_source_defaults};
+use crate::meta::shown;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
@@ -15,6 +15,8 @@ use crate::strategy::{Kind, NameRule, READ_AND_CHANGE, Scope, Subresource};
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
+use crate::view::core::v1::{CSIPersistentVolumeSource, PersistentVolume, PersistentVolumeSpec, Volume};
+use crate::view::{Any, View as _};
 use crate::warnings::Warnings;
 
 /// The kind.
@@ -56,11 +58,12 @@ pub static KIND: Kind = Kind {
 };
 
 fn defaults(volume: &mut Struct) {
-    volume.set_default("status.phase", "Pending");
-    let spec = volume.struct_at("spec");
-    spec.set_default("persistentVolumeReclaimPolicy", "Retain");
-    spec.set_default("volumeMode", "Filesystem");
-    volume_source_defaults(spec);
+    let mut volume = PersistentVolume::edit(volume);
+    volume.status().phase().set_default("Pending");
+    let mut spec = volume.spec();
+    spec.persistent_volume_reclaim_policy().set_default("Retain");
+    spec.volume_mode().set_default("Filesystem");
+    volume_source_defaults(&mut Volume::edit(&mut *spec));
 }
 
 fn warnings(volume: &Object, warnings: &mut Warnings) {
@@ -69,93 +72,99 @@ fn warnings(volume: &Object, warnings: &mut Warnings) {
         ("volume.beta.kubernetes.io/mount-options", "deprecated since v1.31; use \"mountOptions\" attribute instead"),
     ];
     warnings.annotations(volume.annotations(), &OLD_ANNOTATIONS, &Path::Root.field("metadata"));
-    let Some(spec) = volume.at("spec").and_then(Node::as_struct) else { return };
+    let Some(spec) = PersistentVolume::of(volume).spec().present() else { return };
     let path = Path::Root.field("spec");
-    if spec.str_at("persistentVolumeReclaimPolicy") == "Recycle" {
+    if spec.persistent_volume_reclaim_policy() == "Recycle" {
         let why = "The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic provisioning.";
         warnings.at(&path.field("persistentVolumeReclaimPolicy"), why);
     }
-    for (index, term) in spec.items_at("nodeAffinity.required.nodeSelectorTerms").iter().enumerate() {
+    for (index, term) in spec.node_affinity().required().node_selector_terms().iter().enumerate() {
         let path = path.field("nodeAffinity");
         let path = path.field("required");
         let path = path.field("nodeSelectorTerms");
-        warnings.node_expressions(term.items_at("matchExpressions"), &path.index(index).field("matchExpressions"));
+        warnings.node_expressions(
+            term.match_expressions().as_node().map_or(&[], Node::items),
+            &path.index(index).field("matchExpressions"),
+        );
     }
-    warnings.volume(spec, &path);
+    if let Some(spec) = spec.as_struct() {
+        warnings.volume(spec, &path);
+    }
 }
 
 /// A volume begins its first phase when it is created.
 fn on_create(volume: &mut Object) {
-    volume.set("status.phase", "Pending");
-    let now = volume.str_at("metadata.creationTimestamp").to_owned();
+    let mut volume = PersistentVolume::edit(volume);
+    volume.status().phase().set("Pending");
+    let now = volume.view().metadata().creation_timestamp().text().to_owned();
     if !now.is_empty() {
-        volume.set("status.lastPhaseTransitionTime", now);
+        volume.status().last_phase_transition_time().set(now);
     }
 }
 
 fn row(volume: &Object, now: Timestamp) -> Row {
-    let phase = if volume.is_deleting() { "Terminating" } else { volume.str_at("status.phase") };
-    let claim = match volume.at("spec.claimRef") {
-        Some(claim) => format!("{}/{}", claim.str_at("namespace"), claim.str_at("name")),
+    let spec = PersistentVolume::of(volume).spec();
+    let status = PersistentVolume::of(volume).status();
+    let phase = if volume.is_deleting() { "Terminating" } else { status.phase() };
+    let claim = match spec.claim_ref().present() {
+        Some(claim) => format!("{}/{}", claim.namespace(), claim.name()),
         None => String::new(),
     };
-    let capacity = volume.at("spec.capacity").and_then(|capacity| capacity.get("storage")).and_then(Node::as_str);
+    let capacity = spec.capacity().get("storage").and_then(Any::as_str);
     Row::of([
         volume.name().into(),
         capacity.unwrap_or("0").into(),
-        access_modes(volume.body.items_at("spec.accessModes")),
-        volume.str_at("spec.persistentVolumeReclaimPolicy").into(),
+        access_modes(spec.access_modes()),
+        spec.persistent_volume_reclaim_policy().into(),
         phase.into(),
         Cell::Str(claim),
         class(volume).into(),
-        unset_or(volume.at("spec.volumeAttributesClassName")),
-        volume.str_at("status.reason").into(),
+        unset_or(spec.volume_attributes_class_name()),
+        status.reason().into(),
         Row::age(volume, now),
-        unset_or(volume.at("spec.volumeMode")),
+        unset_or(spec.volume_mode()),
     ])
 }
 
 /// The sources of a spec: exactly one in a valid volume.
-fn sources(spec: &Struct) -> impl Iterator<Item = (&'static str, &Node)> {
-    spec.iter()
-        .map(|(field, node)| (field.name, node))
-        .filter(|(name, _)| types::CORE_V1_PERSISTENT_VOLUME_SOURCE.field(name).is_some())
+fn sources(spec: PersistentVolumeSpec<'_>) -> impl Iterator<Item = (&str, Any<'_>)> {
+    spec.members().filter(|(name, _)| types::CORE_V1_PERSISTENT_VOLUME_SOURCE.field(name).is_some())
 }
 
 fn check(volume: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
-    let empty = Struct::new(&types::CORE_V1_PERSISTENT_VOLUME_SPEC);
-    let spec = volume.at("spec").and_then(Node::as_struct).unwrap_or(&empty);
-    if spec.items_at("accessModes").is_empty() {
+    let spec = PersistentVolume::of(volume).spec();
+    if spec.access_modes().is_empty() {
         errors.required(&path.field("accessModes"), "");
     }
-    check_access_modes(spec.items_at("accessModes"), &path.field("accessModes"), errors);
-    check_capacity(spec.get("capacity"), &path.field("capacity"), errors);
-    let policy = spec.str_at("persistentVolumeReclaimPolicy");
+    check_access_modes(spec.access_modes(), &path.field("accessModes"), errors);
+    check_capacity(spec.capacity().as_node(), &path.field("capacity"), errors);
+    let policy = spec.persistent_volume_reclaim_policy();
     if !matches!(policy, "" | "Delete" | "Recycle" | "Retain") {
         let path = path.field("persistentVolumeReclaimPolicy");
         errors.not_supported(&path, policy, &["Delete", "Recycle", "Retain"]);
     }
-    if let Some(affinity) = spec.get("nodeAffinity") {
+    if let Some(affinity) = spec.node_affinity().present() {
         let path = path.field("nodeAffinity");
-        match affinity.get("required") {
+        match affinity.required().present() {
             Some(required) => check_node_selector(required, &path.field("required"), errors),
             None => errors.required(&path.field("required"), "must specify required node constraints"),
         }
     }
     check_sources(spec, &path, errors);
-    check_class(spec.str_at("storageClassName"), &path.field("storageClassName"), errors);
-    let mode = spec.str_at("volumeMode");
-    if spec.has("volumeMode") && !matches!(mode, "Block" | "Filesystem") {
+    check_class(spec.storage_class_name(), &path.field("storageClassName"), errors);
+    if let Some(mode) = spec.volume_mode()
+        && !matches!(mode, "Block" | "Filesystem")
+    {
         errors.not_supported(&path.field("volumeMode"), mode, &["Block", "Filesystem"]);
     }
-    if let Some(name) = spec.get("volumeAttributesClassName").and_then(Node::as_str) {
+    if let Some(name) = spec.volume_attributes_class_name() {
         let field = path.field("volumeAttributesClassName");
         if name.is_empty() {
             errors.required(&field, "an empty string is disallowed");
         }
         check_class(name, &field, errors);
-        if !spec.has("csi") {
+        if !spec.csi().is_set() {
             errors.required(&path.field("csi"), "has to be specified when using volumeAttributesClassName");
         }
     }
@@ -175,7 +184,7 @@ fn check_capacity(capacity: Option<&Node>, path: &Path<'_>, errors: &mut Errors)
     }
 }
 
-fn check_sources(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
+fn check_sources(spec: PersistentVolumeSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     let mut sources = sources(spec);
     let Some((name, source)) = sources.next() else {
         errors.required(path, "must specify a volume type");
@@ -188,18 +197,18 @@ fn check_sources(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
     check_volume_source(name, source, &source_path, errors);
     match name {
         "local" => {
-            if source.str_at("path").is_empty() {
+            if spec.local().path().is_empty() {
                 errors.required(&source_path.field("path"), "");
             }
-            if !spec.has("nodeAffinity") {
+            if !spec.node_affinity().is_set() {
                 errors.required(&path.field("nodeAffinity"), "Local volume requires node affinity");
             }
         }
-        "csi" => check_csi(source, &source_path, errors),
+        "csi" => check_csi(spec.csi(), &source_path, errors),
         "hostPath" => {
-            let is_root = !source.str_at("path").is_empty()
-                && source.str_at("path").split('/').all(|step| matches!(step, "" | "."));
-            if is_root && spec.str_at("persistentVolumeReclaimPolicy") == "Recycle" {
+            let folder = spec.host_path().path();
+            let is_root = !folder.is_empty() && folder.split('/').all(|step| matches!(step, "" | "."));
+            if is_root && spec.persistent_volume_reclaim_policy() == "Recycle" {
                 let path = path.field("persistentVolumeReclaimPolicy");
                 errors.forbidden(&path, "may not be 'recycle' for a hostPath mount of '/'");
             }
@@ -208,19 +217,25 @@ fn check_sources(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_csi(source: &Node, path: &Path<'_>, errors: &mut Errors) {
-    if source.str_at("volumeHandle").is_empty() {
+fn check_csi(source: CSIPersistentVolumeSource<'_>, path: &Path<'_>, errors: &mut Errors) {
+    if source.volume_handle().is_empty() {
         errors.required(&path.field("volumeHandle"), "");
     }
     // Kubernetes does not look at nodeStageSecretRef.
-    for field in
-        ["controllerPublishSecretRef", "controllerExpandSecretRef", "nodePublishSecretRef", "nodeExpandSecretRef"]
-    {
-        let Some(secret) = source.get(field) else { continue };
+    for (field, secret) in [
+        ("controllerPublishSecretRef", source.controller_publish_secret_ref()),
+        ("controllerExpandSecretRef", source.controller_expand_secret_ref()),
+        ("nodePublishSecretRef", source.node_publish_secret_ref()),
+        ("nodeExpandSecretRef", source.node_expand_secret_ref()),
+    ] {
+        let Some(secret) = secret.present() else { continue };
         let path = path.field(field);
-        let rules: [(&str, NameRule); 2] = [("name", names::dns1123_subdomain), ("namespace", names::dns1123_label)];
-        for (field, rule) in rules {
-            match secret.str_at(field) {
+        let rules: [(&str, &str, NameRule); 2] = [
+            ("name", secret.name(), names::dns1123_subdomain),
+            ("namespace", secret.namespace(), names::dns1123_label),
+        ];
+        for (field, value, rule) in rules {
+            match value {
                 "" => errors.required(&path.field(field), ""),
                 name => errors.invalid_each(&path.field(field), name, rule(name)),
             }
@@ -230,31 +245,26 @@ fn check_csi(source: &Node, path: &Path<'_>, errors: &mut Errors) {
 
 /// The source never changes, except that a CSI volume may be given the secret with which it grows.
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
-    let secret = "spec.csi.controllerExpandSecretRef";
     let mut same = new.clone();
-    if old.at(secret).is_none() && old.at("spec.csi").is_some() {
-        same.body.remove(secret);
+    let new = PersistentVolume::of(new).spec();
+    let old = PersistentVolume::of(old).spec();
+    if old.csi().is_set() && !old.csi().controller_expand_secret_ref().is_set() {
+        PersistentVolume::edit(&mut same).spec().csi().controller_expand_secret_ref().unset();
     }
-    let all = |volume: &Object| -> Vec<(&'static str, Node)> {
-        let spec = volume.at("spec").and_then(Node::as_struct);
-        spec.into_iter().flat_map(sources).map(|(name, node)| (name, node.clone())).collect()
-    };
     let path = Path::Root.field("spec");
     // A restore or a move gives a local volume other data, on another node.
-    let is_local = |volume: &Object| volume.at("spec.csi.driver").and_then(Node::as_str) == Some("local.kontiki.io");
-    let may_move = is_local(old) && is_local(new) && new.at("spec.nodeAffinity").is_some();
-    if all(&same) != all(old) && !may_move {
+    let is_local = |spec: PersistentVolumeSpec<'_>| spec.csi().driver() == "local.kontiki.io";
+    let may_move = is_local(old) && is_local(new) && new.node_affinity().is_set();
+    if !sources(PersistentVolume::of(&same).spec()).eq(sources(old)) && !may_move {
         let detail = "spec.persistentvolumesource is immutable after creation";
         errors.forbidden(&path.field("persistentvolumesource"), detail);
     }
-    check_immutable(new.at("spec.volumeMode"), old.at("spec.volumeMode"), &Path::Root.field("volumeMode"), errors);
-    let affinity = |volume: &Object| volume.at("spec.nodeAffinity").cloned();
-    if affinity(old).is_some() && affinity(new) != affinity(old) && !may_move {
+    check_unchanged(new.volume_mode(), old.volume_mode(), &Path::Root.field("volumeMode"), errors);
+    if old.node_affinity().is_set() && new.node_affinity() != old.node_affinity() && !may_move {
         let detail = "field is immutable, except for updating from beta label to GA";
-        errors.invalid(&Path::Root.field("nodeAffinity"), shown(new.at("spec.nodeAffinity")), detail);
+        errors.invalid(&Path::Root.field("nodeAffinity"), new.node_affinity().shown(), detail);
     }
-    let attributes = |volume: &Object| volume.at("spec.volumeAttributesClassName").is_some();
-    if attributes(old) && !attributes(new) {
+    if old.volume_attributes_class_name().is_some() && new.volume_attributes_class_name().is_none() {
         let detail = "update from non-nil value to nil is forbidden";
         errors.forbidden(&path.field("volumeAttributesClassName"), detail);
     }

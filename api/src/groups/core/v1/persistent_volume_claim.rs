@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 
+use super::pod_spec::check_unchanged;
 use super::resource_name::{check_amount, check_positive, entries, read};
-use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
 use crate::quantity::Quantity;
@@ -13,6 +13,11 @@ use crate::strategy::{Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
 use crate::validation::{Errors, Path, Value};
 use crate::value::{Node, Struct};
+use crate::view::core::v1::{
+    PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimSpecMut,
+    TypedObjectReference,
+};
+use crate::view::{Any, Entries, List, View as _};
 use crate::warnings::Warnings;
 
 /// Where the class was named before there was a field for it.
@@ -58,15 +63,18 @@ pub static KIND: Kind = Kind {
     row,
     defaults,
     on_create: |claim| {
-        claim.set("status.phase", "Pending");
-        drop_unknown_sources(&mut claim.body);
-        normalize_sources(&mut claim.body);
+        let mut claim = PersistentVolumeClaim::edit(claim);
+        claim.status().phase().set("Pending");
+        drop_unknown_sources(&mut claim.spec());
+        normalize_sources(&mut claim.spec());
     },
     on_update: |new, old| {
-        if old.at("spec.dataSource").or(old.at("spec.dataSourceRef")).is_none() {
-            drop_unknown_sources(&mut new.body);
+        let mut new = PersistentVolumeClaim::edit(new);
+        let old = PersistentVolumeClaim::of(old).spec();
+        if !old.data_source().is_set() && !old.data_source_ref().is_set() {
+            drop_unknown_sources(&mut new.spec());
         }
-        normalize_sources(&mut new.body);
+        normalize_sources(&mut new.spec());
     },
     check,
     check_update,
@@ -77,62 +85,66 @@ pub static KIND: Kind = Kind {
 
 fn warnings(claim: &Object, warnings: &mut Warnings) {
     warnings.annotations(claim.annotations(), &[OLD_CLASS], &Path::Root.field("metadata"));
-    if let Some(spec) = claim.at("spec") {
-        spec_warnings(spec, &Path::Root.field("spec"), warnings);
-    }
+    spec_warnings(PersistentVolumeClaim::of(claim).spec(), &Path::Root.field("spec"), warnings);
 }
 
 /// Tells what is odd in the specification of a claim.
-pub(crate) fn spec_warnings(spec: &Node, path: &Path<'_>, warnings: &mut Warnings) {
-    for list in ["limits", "requests"] {
-        let amounts = spec.get("resources").and_then(|resources| resources.get(list)?.as_map());
-        warnings.whole_bytes(amounts, &["storage"], &path.field("resources").field(list));
+pub(crate) fn spec_warnings(spec: PersistentVolumeClaimSpec<'_>, path: &Path<'_>, warnings: &mut Warnings) {
+    for (list, amounts) in [("limits", spec.resources().limits()), ("requests", spec.resources().requests())] {
+        warnings.whole_bytes(amounts.as_map(), &["storage"], &path.field("resources").field(list));
     }
 }
 
 /// What a claim means where it says nothing; for those in templates too.
 pub(crate) fn defaults(claim: &mut Struct) {
-    claim.set_default("status.phase", "Pending");
-    claim.struct_at("spec").set_default("volumeMode", "Filesystem");
+    let mut claim = PersistentVolumeClaim::edit(claim);
+    claim.status().phase().set_default("Pending");
+    claim.spec().volume_mode().set_default("Filesystem");
 }
 
 /// The older field has always been for claims and snapshots, and anything else in it was as if it were not there. So is a
 /// source in another namespace, which is an alpha of Kubernetes.
-fn drop_unknown_sources(claim: &mut Struct) {
-    let Some(spec) = claim.get_mut("spec").and_then(Node::as_struct_mut) else { return };
-    if !spec.str_at("dataSourceRef.namespace").is_empty() {
-        spec.remove("dataSourceRef");
+fn drop_unknown_sources(spec: &mut PersistentVolumeClaimSpecMut<'_>) {
+    if !spec.view().data_source_ref().namespace().unwrap_or_default().is_empty() {
+        spec.data_source_ref().unset();
     }
     let known = [("", "PersistentVolumeClaim"), ("snapshot.storage.k8s.io", "VolumeSnapshot")];
-    let source = (spec.str_at("dataSource.apiGroup"), spec.str_at("dataSource.kind"));
-    if !spec.has("dataSourceRef") && !known.contains(&source) {
-        spec.remove("dataSource");
+    let source = (spec.view().data_source().api_group().unwrap_or_default(), spec.view().data_source().kind());
+    if !spec.view().data_source_ref().is_set() && !known.contains(&source) {
+        spec.data_source().unset();
     }
 }
 
 /// `dataSource` and `dataSourceRef` say the same, unless the source is in another namespace.
-fn normalize_sources(claim: &mut Struct) {
-    let Some(spec) = claim.get_mut("spec").and_then(Node::as_struct_mut) else { return };
-    let (from, to) = match (spec.has("dataSource"), spec.has("dataSourceRef")) {
-        (true, false) => ("dataSource", "dataSourceRef"),
-        (false, true) if spec.str_at("dataSourceRef.namespace").is_empty() => ("dataSourceRef", "dataSource"),
-        _ => return,
-    };
-    let Some(source) = spec.get(from).and_then(Node::as_struct).cloned() else { return };
-    let target = spec.struct_at(to);
-    for field in ["apiGroup", "kind", "name"] {
-        crate::strategy::copy_field(target, &source, field);
+fn normalize_sources(spec: &mut PersistentVolumeClaimSpecMut<'_>) {
+    let source = spec.view().data_source();
+    let reference = spec.view().data_source_ref();
+    match (source.as_struct().cloned(), reference.as_struct().cloned()) {
+        (Some(source), None) => copy_source(spec.data_source_ref().make_struct(), &source),
+        (None, Some(source)) if reference.namespace().is_none_or(str::is_empty) => {
+            copy_source(spec.data_source().make_struct(), &source);
+        }
+        _ => {}
+    }
+}
+
+/// Copies the fields that the two types of reference share.
+fn copy_source(target: &mut Struct, source: &Struct) {
+    for (field, _) in source.iter() {
+        crate::strategy::copy_field(target, source, field.name);
     }
 }
 
 fn row(claim: &Object, now: Timestamp) -> Row {
-    let phase = if claim.is_deleting() { "Terminating" } else { claim.str_at("status.phase") };
-    let volume = claim.str_at("spec.volumeName");
-    let capacity = claim.at("status.capacity").and_then(|capacity| capacity.get("storage")).and_then(Node::as_str);
+    let spec = PersistentVolumeClaim::of(claim).spec();
+    let status = PersistentVolumeClaim::of(claim).status();
+    let phase = if claim.is_deleting() { "Terminating" } else { status.phase() };
+    let volume = spec.volume_name();
+    let capacity = status.capacity().get("storage").and_then(Any::as_str);
     let (capacity, modes) = if volume.is_empty() {
         ("".into(), "".into())
     } else {
-        (capacity.unwrap_or("0").into(), access_modes(claim.body.items_at("status.accessModes")))
+        (capacity.unwrap_or("0").into(), access_modes(status.access_modes()))
     };
     Row::of([
         claim.name().into(),
@@ -141,46 +153,45 @@ fn row(claim: &Object, now: Timestamp) -> Row {
         capacity,
         modes,
         class(claim).into(),
-        unset_or(claim.at("spec.volumeAttributesClassName")),
+        unset_or(spec.volume_attributes_class_name()),
         Row::age(claim, now),
-        unset_or(claim.at("spec.volumeMode")),
+        unset_or(spec.volume_mode()),
     ])
 }
 
 /// The cell of access modes: their short forms, each once.
-pub(super) fn access_modes(modes: &[Node]) -> Cell {
+pub(super) fn access_modes(modes: List<'_, &str>) -> Cell {
     let known = [("ReadWriteOnce", "RWO"), ("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), (ALONE, "RWOP")];
-    let given = known.iter().filter(|(mode, _)| modes.iter().any(|given| given.as_str() == Some(mode)));
+    let given = known.iter().filter(|(mode, _)| modes.contains(mode));
     given.map(|(_, short)| *short).collect::<Vec<_>>().join(",").into()
 }
 
 /// The storage class of a volume or a claim.
 pub(super) fn class(object: &Object) -> &str {
-    object.annotation(CLASS).unwrap_or_else(|| object.str_at("spec.storageClassName"))
+    object.annotation(CLASS).unwrap_or_else(|| PersistentVolume::like(object).spec().storage_class_name())
 }
 
 /// The cell of a text that may be missing.
-pub(super) fn unset_or(text: Option<&Node>) -> Cell {
-    text.and_then(Node::as_str).unwrap_or("<unset>").into()
+pub(super) fn unset_or(text: Option<&str>) -> Cell {
+    text.unwrap_or("<unset>").into()
 }
 
 fn check(claim: &Object, errors: &mut Errors) {
-    let empty = Struct::new(&types::CORE_V1_PERSISTENT_VOLUME_CLAIM_SPEC);
-    let spec = claim.at("spec").and_then(Node::as_struct).unwrap_or(&empty);
+    let spec = PersistentVolumeClaim::of(claim).spec();
     check_spec(spec, &Path::Root.field("spec"), errors);
 }
 
 /// Everything wrong with the specification of a claim.
-pub(crate) fn check_spec(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let modes = spec.items_at("accessModes");
+pub(crate) fn check_spec(spec: PersistentVolumeClaimSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let modes = spec.access_modes();
     if modes.is_empty() {
         errors.required(&path.field("accessModes"), "at least 1 access mode is required");
     }
-    selector::check_object(spec.get("selector"), &path.field("selector"), errors);
+    selector::check_object(spec.selector().as_node(), &path.field("selector"), errors);
     check_access_modes(modes, &path.field("accessModes"), errors);
     let resources = path.field("resources");
     let storage = resources.key("storage");
-    match spec.at("resources.requests").and_then(|requests| requests.get("storage")) {
+    match spec.resources().requests().get("storage").and_then(Any::as_node) {
         None => errors.required(&storage, ""),
         Some(amount) => {
             let before = errors.len();
@@ -190,23 +201,23 @@ pub(crate) fn check_spec(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
             }
         }
     }
-    check_class(spec.str_at("storageClassName"), &path.field("storageClassName"), errors);
-    let mode = spec.str_at("volumeMode");
-    if !matches!(mode, "Block" | "Filesystem") && spec.has("volumeMode") {
+    check_class(spec.storage_class_name().unwrap_or_default(), &path.field("storageClassName"), errors);
+    if let Some(mode) = spec.volume_mode()
+        && !matches!(mode, "Block" | "Filesystem")
+    {
         errors.not_supported(&path.field("volumeMode"), mode, &["Block", "Filesystem"]);
     }
     check_sources(spec, path, errors);
     let attributes = path.field("volumeAttributesClassName");
-    check_class(spec.str_at("volumeAttributesClassName"), &attributes, errors);
+    check_class(spec.volume_attributes_class_name().unwrap_or_default(), &attributes, errors);
 }
 
 /// Checks access modes: known ones, and what stands alone alone.
-pub(super) fn check_access_modes(modes: &[Node], path: &Path<'_>, errors: &mut Errors) {
-    let modes = || modes.iter().filter_map(Node::as_str);
-    for mode in modes().filter(|mode| !MODES.contains(mode)) {
+pub(super) fn check_access_modes(modes: List<'_, &str>, path: &Path<'_>, errors: &mut Errors) {
+    for mode in modes.iter().filter(|mode| !MODES.contains(mode)) {
         errors.not_supported(path, mode, &MODES);
     }
-    if modes().any(|mode| mode == ALONE) && modes().any(|mode| mode != ALONE && MODES.contains(&mode)) {
+    if modes.contains(ALONE) && modes.iter().any(|mode| mode != ALONE && MODES.contains(&mode)) {
         errors.forbidden(path, "may not use ReadWriteOncePod with other access modes");
     }
 }
@@ -225,37 +236,43 @@ pub(super) fn check_basic_amount(amount: &Node, path: &Path<'_>, errors: &mut Er
     }
 }
 
-fn check_sources(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    for name in ["dataSource", "dataSourceRef"] {
-        if let Some(source) = spec.get(name) {
+fn check_sources(spec: PersistentVolumeClaimSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let source = TypedObjectReference::like(spec.data_source());
+    let reference = spec.data_source_ref();
+    for (name, source) in [("dataSource", source), ("dataSourceRef", reference)] {
+        if source.is_set() {
             check_source(source, &path.field(name), errors);
         }
     }
-    let namespace = spec.str_at("dataSourceRef.namespace");
-    let (Some(source), Some(reference)) = (spec.get("dataSource"), spec.get("dataSourceRef")) else { return };
+    if !source.is_set() || !reference.is_set() {
+        return;
+    }
     // Kubernetes shows the path here, which has nothing to show.
     let shown = || Value::text("{}");
-    if !namespace.is_empty() {
+    if !reference.namespace().is_none_or(str::is_empty) {
         errors.invalid(path, shown(), "may not be specified when dataSourceRef.namespace is specified");
-    } else if ["apiGroup", "kind", "name"].iter().any(|field| source.get(field) != reference.get(field)) {
+    } else if source.api_group() != reference.api_group()
+        || source.kind() != reference.kind()
+        || source.name() != reference.name()
+    {
         errors.invalid(path, shown(), "must match dataSourceRef");
     }
 }
 
-fn check_source(source: &Node, path: &Path<'_>, errors: &mut Errors) {
-    for field in ["name", "kind"] {
-        if source.str_at(field).is_empty() {
+fn check_source(source: TypedObjectReference<'_>, path: &Path<'_>, errors: &mut Errors) {
+    for (field, value) in [("name", source.name()), ("kind", source.kind())] {
+        if value.is_empty() {
             errors.required(&path.field(field), "");
         }
     }
-    let (group, kind) = (source.str_at("apiGroup"), source.str_at("kind"));
+    let (group, kind) = (source.api_group().unwrap_or_default(), source.kind());
     if group.is_empty() && kind != "PersistentVolumeClaim" {
         errors.invalid(path, kind, "must be 'PersistentVolumeClaim' when referencing the default apiGroup");
     }
     if !group.is_empty() {
         errors.invalid_each(&path.field("apiGroup"), group, names::dns1123_subdomain(group));
     }
-    let namespace = source.str_at("namespace");
+    let namespace = source.namespace().unwrap_or_default();
     if !namespace.is_empty() {
         errors.invalid_each(&path.field("namespace"), namespace, names::dns1123_label(namespace));
     }
@@ -266,26 +283,30 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     const GUARD: &str =
         "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
     let path = Path::Root.field("spec");
+    let spec = PersistentVolumeClaim::of(new).spec();
+    let old_spec = PersistentVolumeClaim::of(old).spec();
     let mut allowed = new.clone();
-    let mut keep = |field: &str| match old.at(field) {
-        Some(value) => allowed.set(field, value.clone()),
-        None => drop(allowed.body.remove(field)),
-    };
-    if old.str_at("spec.volumeName").is_empty() {
-        keep("spec.volumeName");
+    let mut editor = PersistentVolumeClaim::edit(&mut allowed);
+    let mut kept = editor.spec();
+    if old_spec.volume_name().is_empty() {
+        kept.volume_name().unset();
     }
-    let (was, is) = (old.at("spec.storageClassName"), new.str_at("spec.storageClassName"));
-    let named = new.at("spec.storageClassName").is_some() && was.is_none();
+    let (was, is) = (old_spec.storage_class_name(), spec.storage_class_name().unwrap_or_default());
+    let named = spec.storage_class_name().is_some() && was.is_none();
     let upgraded = named && old.annotation(CLASS) == Some(is);
     if named && old.annotation(CLASS).is_none_or(|class| class == is) {
-        keep("spec.storageClassName");
+        kept.storage_class_name().unset();
     }
-    if new.str_at("status.phase") == "Bound" {
-        if new.at("spec.resources.requests").is_some() {
-            keep("spec.resources.requests.storage");
+    if PersistentVolumeClaim::of(new).status().phase() == "Bound" {
+        if spec.resources().requests().is_set() {
+            let size = old_spec.resources().requests().get("storage").unwrap_or_default();
+            kept.resources().requests().entry("storage").copy_from(size);
         }
-        if new.at("spec.volumeAttributesClassName").is_some() {
-            keep("spec.volumeAttributesClassName");
+        if spec.volume_attributes_class_name().is_some() {
+            match old_spec.volume_attributes_class_name() {
+                Some(name) => kept.volume_attributes_class_name().set(name),
+                None => kept.volume_attributes_class_name().unset(),
+            }
         }
     }
     if !upgraded && new.annotation(CLASS) != old.annotation(CLASS) {
@@ -293,15 +314,15 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
         let value = new.annotation(CLASS).unwrap_or("").to_owned();
         errors.invalid(&metadata.field("annotations").key(CLASS), value, "field is immutable");
     }
-    if allowed.at("spec") != old.at("spec") {
+    if kept.view() != old_spec {
         errors.forbidden(&path, GUARD);
     }
-    check_size(new, old, errors);
-    check_immutable(new.at("spec.volumeMode"), old.at("spec.volumeMode"), &Path::Root.field("volumeMode"), errors);
+    check_size(PersistentVolumeClaim::of(new), PersistentVolumeClaim::of(old), errors);
+    check_unchanged(spec.volume_mode(), old_spec.volume_mode(), &Path::Root.field("volumeMode"), errors);
     let attributes = path.field("volumeAttributesClassName");
-    match (old.at("spec.volumeAttributesClassName"), new.at("spec.volumeAttributesClassName")) {
+    match (old_spec.volume_attributes_class_name(), spec.volume_attributes_class_name()) {
         (Some(_), None) => errors.forbidden(&attributes, "update from non-nil value to nil is forbidden"),
-        (Some(was), Some(is)) if was != is && is.as_str() == Some("") => {
+        (Some(was), Some(is)) if was != is && is.is_empty() => {
             errors.forbidden(&attributes, "update from non-nil value to an empty string is forbidden");
         }
         _ => {}
@@ -309,13 +330,11 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 }
 
 /// A wish that could not be fulfilled may be taken back, but not below what there is.
-fn check_size(new: &Object, old: &Object, errors: &mut Errors) {
-    let size = |claim: &Object, list: &str| -> Quantity {
-        let amount = claim.at(list).and_then(|list| list.get("storage")).and_then(Node::as_str);
-        amount.and_then(|text| text.parse().ok()).unwrap_or(Quantity::ZERO)
-    };
-    let requested = size(new, "spec.resources.requests");
-    if requested < size(old, "spec.resources.requests") && requested <= size(old, "status.capacity") {
+fn check_size(new: PersistentVolumeClaim<'_>, old: PersistentVolumeClaim<'_>, errors: &mut Errors) {
+    let size =
+        |amounts: Entries<'_, Any<'_>>| amounts.get("storage").and_then(Any::as_quantity).unwrap_or(Quantity::ZERO);
+    let requested = size(new.spec().resources().requests());
+    if requested < size(old.spec().resources().requests()) && requested <= size(old.status().capacity()) {
         let path = Path::Root.field("spec");
         let path = path.field("resources");
         errors.forbidden(&path.field("requests").field("storage"), "field can not be less than status.capacity");
@@ -323,22 +342,24 @@ fn check_size(new: &Object, old: &Object, errors: &mut Errors) {
 }
 
 fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
-    if new.body.items_at("spec.accessModes").is_empty() {
+    let new = PersistentVolumeClaim::of(new);
+    let status = new.status();
+    if new.spec().access_modes().is_empty() {
         errors.required(&Path::Root.field("Spec").field("accessModes"), "");
     }
     let path = Path::Root.field("status");
-    for (name, amount) in entries(new.at("status.capacity")) {
+    for (name, amount) in entries(status.capacity().as_node()) {
         check_basic_amount(amount, &path.field("capacity").key(name), errors);
     }
     let statuses = path.field("allocatedResourceStatus");
-    for (name, status) in entries(new.at("status.allocatedResourceStatuses")) {
+    for (name, state) in status.allocated_resource_statuses().iter() {
         check_storage_name(name, &statuses, errors);
-        if !RESIZING.contains(&status.as_str().unwrap_or("")) {
+        if !RESIZING.contains(&state) {
             errors.not_supported(&statuses, name, &RESIZING);
         }
     }
     let allocated = path.field("allocatedResources");
-    for (name, amount) in entries(new.at("status.allocatedResources")) {
+    for (name, amount) in entries(status.allocated_resources().as_node()) {
         let before = errors.len();
         check_storage_name(name, &allocated, errors);
         if errors.len() == before {

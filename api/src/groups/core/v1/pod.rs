@@ -8,7 +8,9 @@ use crate::strategy::{
 };
 use crate::table::{age_column, column, name_column, wide};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::core::v1::{ContainerMut, Pod, PodSpecMut, PodStatusMut, PodTemplateSpec, ResourceRequirementsMut};
 
 mod app_armor;
 mod ephemeral_containers;
@@ -83,7 +85,7 @@ pub static KIND: Kind = Kind {
     defaults,
     on_create,
     on_update: |new, old| {
-        pod_spec::sync_service_account(new.body.struct_at("spec"));
+        pod_spec::sync_service_account(&mut Pod::edit(&mut *new).spec());
         keep_resources(new, old);
     },
     on_status_update,
@@ -93,7 +95,7 @@ pub static KIND: Kind = Kind {
     check_status_update,
     grace: Some(grace),
     host_names: "the Pod's hostname",
-    warnings: |pod, warnings| pod_spec::warnings(&pod.body, &Path::Root, warnings),
+    warnings: |pod, warnings| pod_spec::warnings(PodTemplateSpec::like(pod), &Path::Root, warnings),
     ..Kind::BASE
 };
 
@@ -102,195 +104,201 @@ const fn connection(name: &'static str, kind: &'static str, verbs: &'static [&'s
 }
 
 fn defaults(pod: &mut Struct) {
-    let spec = pod.struct_at("spec");
-    pod_spec::defaults(spec);
-    for list in ["containers", "initContainers"] {
-        for container in spec.get_mut(list).and_then(Node::as_list_mut).into_iter().flatten() {
-            request_what_is_limited(container);
-        }
+    let mut pod = Pod::edit(pod);
+    let mut spec = pod.spec();
+    pod_spec::defaults(&mut spec);
+    spec.containers().iter_mut().for_each(request_what_is_limited);
+    spec.init_containers().iter_mut().for_each(request_what_is_limited);
+    request_as_a_whole(&mut spec);
+    if spec.view().termination_grace_period_seconds().is_some_and(|seconds| seconds < 0) {
+        spec.termination_grace_period_seconds().set(1_i64);
     }
-    request_as_a_whole(spec);
-    if spec.i64_at("terminationGracePeriodSeconds").is_some_and(|seconds| seconds < 0) {
-        spec.set("terminationGracePeriodSeconds", 1_i64);
+    spec.enable_service_links().set_default(true);
+    if spec.view().host_network() {
+        spec.containers().iter_mut().for_each(open_ports_on_host);
+        spec.init_containers().iter_mut().for_each(open_ports_on_host);
     }
-    spec.set_default("enableServiceLinks", true);
-    if spec.bool_at("hostNetwork") == Some(true) {
-        open_ports_on_host(spec);
-    }
-    sync_addresses(pod);
+    sync_addresses(&mut pod.status());
 }
 
 /// A container that is limited in something and asks for nothing of it asks for as much.
-fn request_what_is_limited(container: &mut Node) {
-    if let Some(resources) = container.get_mut("resources") {
-        requests_from_limits(resources);
-    }
+fn request_what_is_limited(mut container: ContainerMut<'_>) {
+    requests_from_limits(&mut container.resources());
 }
 
 /// A pod that is limited as a whole asks for as much as its containers do, or else for as much as it may have.
-fn request_as_a_whole(spec: &mut Struct) {
-    if spec.at("resources.limits").is_none() {
+fn request_as_a_whole(spec: &mut PodSpecMut<'_>) {
+    if !spec.view().resources().limits().is_set() {
         return;
     }
     for name in ["cpu", "memory"] {
-        let path = format!("resources.requests.{name}");
-        if let (None, Some(asked)) = (spec.at(&path), pod_spec::asked_together(spec, name)) {
-            spec.set(&path, asked.to_string());
+        if let Some(asked) = pod_spec::asked_together(spec.view(), name) {
+            spec.resources().requests().entry(name).set_default(asked.to_string());
         }
     }
-    if let Some(resources) = spec.get_mut("resources") {
-        requests_from_limits(resources);
-    }
+    requests_from_limits(&mut spec.resources());
 }
 
 /// What a pod as a whole asks for is made up once. Its containers may have been given more since, by a limit range.
 fn keep_resources(new: &mut Object, old: &Object) {
-    let resources = |object: &Object| object.at("spec.resources").cloned();
-    let Some(before) = resources(old).filter(|before| Some(before) != resources(new).as_ref()) else { return };
+    let before = Pod::of(old).spec().resources();
+    let now = Pod::of(&*new).spec().resources();
+    if !before.is_set() || before == now {
+        return;
+    }
     let mut again = old.clone();
-    request_as_a_whole(again.body.struct_at("spec"));
-    if resources(&again) == resources(new) {
-        new.body.struct_at("spec").set("resources", before);
+    request_as_a_whole(&mut Pod::edit(&mut again).spec());
+    if Pod::of(&again).spec().resources() == now {
+        Pod::edit(new).spec().resources().copy_from(*before);
     }
 }
 
-fn requests_from_limits(resources: &mut Node) {
-    let Some(limits) = resources.get("limits").and_then(Node::as_map).cloned() else { return };
-    let Some(resources) = resources.as_struct_mut() else { return };
-    let Node::Map(requests) = resources.entry("requests") else { return };
-    for (name, limit) in limits.iter() {
-        if requests.get(name).is_none() {
-            requests.insert(name, limit.clone());
-        }
-    }
-    if requests.is_empty() {
-        resources.remove("requests");
+fn requests_from_limits(resources: &mut ResourceRequirementsMut<'_>) {
+    let Some(limits) = resources.view().limits().as_map() else { return };
+    let requests = resources.view().requests();
+    let missing = limits.iter().filter(|(name, _)| !requests.contains_key(name));
+    let missing: Vec<_> = missing.map(|(name, limit)| (name.to_owned(), limit.clone())).collect();
+    for (name, limit) in missing {
+        resources.requests().insert(&name, limit);
     }
 }
 
-fn open_ports_on_host(spec: &mut Struct) {
-    for list in ["containers", "initContainers"] {
-        let containers = spec.get_mut(list).and_then(Node::as_list_mut).into_iter().flatten();
-        for port in containers.filter_map(|container| container.get_mut("ports")?.as_list_mut()).flatten() {
-            if let (None, Some(number)) = (port.i64_at("hostPort"), port.i64_at("containerPort")) {
-                port.set("hostPort", number);
-            }
+fn open_ports_on_host(mut container: ContainerMut<'_>) {
+    for mut port in container.ports().iter_mut() {
+        let number = port.view().container_port();
+        if number != 0 {
+            port.host_port().set_default(number);
         }
     }
 }
 
 /// `podIP` and `hostIP` are the first of `podIPs` and `hostIPs`.
-fn sync_addresses(pod: &mut Struct) {
-    let Some(status) = pod.get_mut("status").and_then(Node::as_struct_mut) else { return };
-    for (one, many, item) in [("podIP", "podIPs", "ip"), ("hostIP", "hostIPs", "ip")] {
-        let first = status.str_at(&format!("{many}.0.{item}")).to_owned();
-        let single = status.str_at(one).to_owned();
-        if !first.is_empty() {
-            status.set(one, first);
-        } else if !single.is_empty()
-            && let Some(mut address) = status.new_item(many)
-        {
-            address.set(item, single);
-            status.list_at(many).push(address.into());
-        }
+fn sync_addresses(status: &mut PodStatusMut<'_>) {
+    let first = status.view().pod_ips().first().unwrap_or_default().ip();
+    match address_to_copy(first, status.view().pod_ip()) {
+        Some(single) if first.is_empty() => status.pod_ips().push_with(|address| address.ip().set(single)),
+        Some(first) => status.pod_ip().set(first),
+        None => {}
+    }
+    let first = status.view().host_ips().first().unwrap_or_default().ip();
+    match address_to_copy(first, status.view().host_ip()) {
+        Some(single) if first.is_empty() => status.host_ips().push_with(|address| address.ip().set(single)),
+        Some(first) => status.host_ip().set(first),
+        None => {}
     }
 }
 
-fn on_create(pod: &mut Object) {
-    pod_spec::sync_service_account(pod.body.struct_at("spec"));
-    pod.set("status.phase", "Pending");
-    let class = quality_of_service_class(pod);
-    pod.set("status.qosClass", class);
-    if !pod.body.items_at("spec.schedulingGates").is_empty() {
-        let now = pod.str_at("metadata.creationTimestamp").to_owned();
-        let status = pod.body.struct_at("status");
-        if let Some(mut condition) = status.new_item("conditions") {
-            condition.set("type", "PodScheduled");
-            condition.set("status", "False");
-            condition.set("lastTransitionTime", now);
-            condition.set("reason", "SchedulingGated");
-            condition.set("message", "Scheduling is blocked due to non-empty scheduling gates");
-            status.list_at("conditions").push(condition.into());
-        }
+/// The address that counts, unless the first of the list and the single field agree already.
+fn address_to_copy(first: &str, single: &str) -> Option<String> {
+    let address = if first.is_empty() { single } else { first };
+    (first != single).then(|| address.to_owned())
+}
+
+fn on_create(object: &mut Object) {
+    let class = quality_of_service_class(object);
+    let mut pod = Pod::edit(object);
+    pod_spec::sync_service_account(&mut pod.spec());
+    pod.status().phase().set("Pending");
+    pod.status().qos_class().set(class);
+    if !pod.view().spec().scheduling_gates().is_empty() {
+        let now = pod.view().metadata().creation_timestamp().text().to_owned();
+        pod.status().conditions().push_with(|condition| {
+            condition.type_().set("PodScheduled");
+            condition.status().set("False");
+            condition.last_transition_time().set(now);
+            condition.reason().set("SchedulingGated");
+            condition.message().set("Scheduling is blocked due to non-empty scheduling gates");
+        });
     }
-    label_keys::merge(pod);
-    app_armor::copy_annotations(pod);
+    label_keys::merge(&mut pod);
+    app_armor::copy_annotations(&mut pod);
 }
 
 /// The permission for a subresource of the spec covers neither the status nor the metadata.
 fn keep_all_but_spec(new: &mut Object, old: &Object) {
-    crate::strategy::copy_field(&mut new.body, &old.body, "status");
-    for field in ["labels", "annotations", "finalizers", "ownerReferences"] {
-        crate::meta::copy(new, old, field);
-    }
+    let mut new = Pod::edit(new);
+    let old = Pod::of(old);
+    new.status().copy_from(*old.status());
+    new.metadata().labels().copy_from(*old.metadata().labels());
+    new.metadata().annotations().copy_from(*old.metadata().annotations());
+    new.metadata().finalizers().copy_from(*old.metadata().finalizers());
+    new.metadata().owner_references().copy_from(*old.metadata().owner_references());
 }
 
 fn on_status_update(new: &mut Object, old: &Object) {
-    if new.str_at("status.qosClass").is_empty() {
+    let mut new = Pod::edit(new);
+    if new.view().status().qos_class().is_empty() {
         let class = quality_of_service_class(old);
-        new.set("status.qosClass", class);
+        new.status().qos_class().set(class);
     }
-    sync_addresses(&mut new.body);
+    sync_addresses(&mut new.status());
 }
 
 fn check(pod: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
-    let Some(spec) = pod.at("spec").and_then(Node::as_struct) else {
+    let Some(spec) = Pod::of(pod).spec().present() else {
         errors.required(&path.field("containers"), "");
         return;
     };
     let metadata = Path::Root.field("metadata");
-    pod_template::check_annotations(pod.annotations(), Some(spec), &metadata.field("annotations"), errors);
+    let annotations = Pod::of(pod).metadata().annotations();
+    pod_template::check_annotations(annotations, spec, &metadata.field("annotations"), errors);
     pod_spec::check(spec, pod.name(), &path, errors);
-    for list in ["containers", "initContainers"] {
-        pod_spec::check_images(spec.items_at(list), &path.field(list), errors);
+    for (list, containers) in [("containers", spec.containers()), ("initContainers", spec.init_containers())] {
+        pod_spec::check_images(containers, &path.field(list), errors);
     }
 }
 
 /// A pod begins with no node while gates hold it back, and with nobody looking into it.
 fn check_create(pod: &Object, errors: &mut Errors) {
+    let spec = Pod::of(pod).spec();
     let path = Path::Root.field("spec");
-    if !pod.body.items_at("spec.ephemeralContainers").is_empty() {
+    if !spec.ephemeral_containers().is_empty() {
         errors.forbidden(&path.field("ephemeralContainers"), "cannot be set on create");
     }
-    if !pod.str_at("spec.nodeName").is_empty() && !pod.body.items_at("spec.schedulingGates").is_empty() {
+    if !spec.node_name().is_empty() && !spec.scheduling_gates().is_empty() {
         errors.forbidden(&path.field("nodeName"), "cannot be set until all schedulingGates have been cleared");
     }
 }
 
 fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
+    let status = Pod::of(new).status();
+    let old = Pod::of(old);
+    let old_status = old.status();
     let path = Path::Root.field("status");
-    let phase = new.str_at("status.phase");
+    let phase = status.phase();
     if !matches!(phase, "" | "Pending" | "Running" | "Succeeded" | "Failed" | "Unknown") {
         let phases = &["Failed", "Pending", "Running", "Succeeded", "Unknown"];
         errors.not_supported(&path.field("phase"), phase, phases);
     }
-    let class = |pod: &Object| pod.str_at("status.qosClass").to_owned();
-    if !class(old).is_empty() && class(new) != class(old) {
-        errors.invalid(&path.field("qosClass"), class(new), "field is immutable");
+    if !old_status.qos_class().is_empty() && status.qos_class() != old_status.qos_class() {
+        errors.invalid(&path.field("qosClass"), status.qos_class(), "field is immutable");
     }
-    let nominated = new.str_at("status.nominatedNodeName");
-    if !nominated.is_empty() && nominated != old.str_at("status.nominatedNodeName") {
+    let nominated = status.nominated_node_name();
+    if !nominated.is_empty() && nominated != old_status.nominated_node_name() {
         let path = path.field("nominatedNodeName");
         errors.invalid_each(&path, nominated, crate::names::dns1123_subdomain(nominated));
-        if !old.str_at("spec.nodeName").is_empty() {
+        if !old.spec().node_name().is_empty() {
             errors.forbidden(&path, "may not be set on pods that are already bound to a node");
         }
     }
-    if let Some(generation) = new.body.i64_at("status.observedGeneration").filter(|generation| *generation < 0) {
+    let generation = status.observed_generation();
+    if generation < 0 {
         errors.invalid(&path.field("observedGeneration"), generation, "must be a non-negative integer");
     }
-    for (index, address) in new.body.items_at("status.podIPs").iter().enumerate() {
-        let problems = crate::names::ip(address.str_at("ip"));
-        errors.invalid_each(&path.field("podIPs").index(index), address.str_at("ip"), problems);
+    for (index, address) in status.pod_ips().iter().enumerate() {
+        let problems = crate::names::ip(address.ip());
+        errors.invalid_each(&path.field("podIPs").index(index), address.ip(), problems);
     }
 }
 
 /// A pod that no node knows, or that is over, needs no time to end.
 fn grace(pod: &Object, requested: Option<i64>) -> i64 {
-    let seconds = requested.or_else(|| pod.body.i64_at("spec.terminationGracePeriodSeconds")).unwrap_or(0);
-    let is_over = matches!(pod.str_at("status.phase"), "Failed" | "Succeeded");
-    if pod.str_at("spec.nodeName").is_empty() || is_over {
+    let pod = Pod::of(pod);
+    let spec = pod.spec();
+    let seconds = requested.or_else(|| spec.termination_grace_period_seconds()).unwrap_or(0);
+    let is_over = matches!(pod.status().phase(), "Failed" | "Succeeded");
+    if spec.node_name().is_empty() || is_over {
         return 0;
     }
     // Upstream's answer to a negative period: as soon as the node notices.

@@ -3,7 +3,9 @@
 use crate::meta;
 use crate::names;
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Node;
+use crate::view::core::v1::{HostAlias, PodSpec};
+use crate::view::{Any, List, View as _};
 
 mod container;
 mod defaults;
@@ -20,12 +22,12 @@ mod warnings;
 
 pub(crate) use container::check_images;
 pub(crate) use defaults::volume_source as volume_source_defaults;
-pub(crate) use defaults::{defaults, sync_service_account};
+pub(crate) use defaults::{defaults, each_container, sync_service_account};
 pub(crate) use resources::asked_together;
 pub(crate) use resources::check_name as check_container_resource_name;
 pub(crate) use resources::check_quantities;
 pub(crate) use scheduling::check_node_selector;
-pub(crate) use scheduling::check_tolerations;
+pub(crate) use scheduling::{check_tolerations, copy_node_affinity};
 pub(crate) use volume::check_named_source as check_volume_source;
 pub(crate) use warnings::warnings;
 
@@ -37,10 +39,15 @@ const DEADLINE_MAX: i64 = i32::MAX as i64;
 const HOSTNAME_MAX: usize = 64;
 
 /// Checks an integer that may not be negative.
-pub(crate) fn check_not_negative(value: Option<i64>, path: &Path<'_>, errors: &mut Errors) {
-    if let Some(value) = value.filter(|value| *value < 0) {
+pub(crate) fn check_not_negative(value: impl Into<Option<i64>>, path: &Path<'_>, errors: &mut Errors) {
+    if let Some(value) = value.into().filter(|value| *value < 0) {
         errors.invalid(path, value, "must be greater than or equal to 0");
     }
+}
+
+/// An immutable string, number or boolean.
+pub(crate) fn check_unchanged<T: Into<Node>>(new: Option<T>, old: Option<T>, path: &Path<'_>, errors: &mut Errors) {
+    meta::check_immutable(new.map(T::into).as_ref(), old.map(T::into).as_ref(), path, errors);
 }
 
 /// Checks a text that must be one of a few; empty is missing.
@@ -53,76 +60,79 @@ pub(crate) fn check_choice(value: &str, choices: &[&str], path: &Path<'_>, error
 }
 
 /// Checks texts that must be among the values that the schema has for their fields; a missing one is fine.
-pub(crate) fn check_listed(holder: &Struct, fields: &[&str], path: &Path<'_>, errors: &mut Errors) {
-    for name in fields {
-        let values = holder.ty().field(name).map_or(&[][..], |(_, field)| field.values);
-        if let Some(value) = holder.get(name).and_then(Node::as_str).filter(|value| !values.contains(value)) {
+pub(crate) fn check_listed(holder: Any<'_>, fields: &[(&str, Option<&str>)], path: &Path<'_>, errors: &mut Errors) {
+    for &(name, value) in fields {
+        let Some(value) = value else { continue };
+        let field = holder.as_struct().and_then(|holder| holder.ty().field(name));
+        let values = field.map_or(&[][..], |(_, field)| field.values);
+        if !values.contains(&value) {
             errors.not_supported(&path.field(name), value, values);
         }
     }
 }
 
 /// Everything wrong with a pod's specification; `name` is the pod's, and empty in a template.
-pub(crate) fn check(spec: &Struct, name: &str, path: &Path<'_>, errors: &mut Errors) {
-    let volumes = volume::check_all(spec.items_at("volumes"), name, &path.field("volumes"), errors);
-    let claims = resources::check_pod_claims(spec.items_at("resourceClaims"), &path.field("resourceClaims"), errors);
+pub(crate) fn check(spec: PodSpec<'_>, name: &str, path: &Path<'_>, errors: &mut Errors) {
+    let volumes = volume::check_all(spec.volumes(), name, &path.field("volumes"), errors);
+    let claims = resources::check_pod_claims(spec.resource_claims(), &path.field("resourceClaims"), errors);
     container::check_all(&Pod { spec, volumes: &volumes, claims: &claims }, path, errors);
     resources::check_pod(spec, &path.field("resources"), errors);
-    check_choice(spec.str_at("restartPolicy"), &["Always", "OnFailure", "Never"], &path.field("restartPolicy"), errors);
+    check_choice(spec.restart_policy(), &["Always", "OnFailure", "Never"], &path.field("restartPolicy"), errors);
     let policies = ["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"];
-    check_choice(spec.str_at("dnsPolicy"), &policies, &path.field("dnsPolicy"), errors);
-    meta::check_labels(spec.get("nodeSelector").and_then(Node::as_map), &path.field("nodeSelector"), errors);
+    check_choice(spec.dns_policy(), &policies, &path.field("dnsPolicy"), errors);
+    meta::check_labels(spec.node_selector().as_map(), &path.field("nodeSelector"), errors);
     security::check(spec, path, errors);
-    scheduling::check_affinity(spec.get("affinity"), &path.field("affinity"), errors);
+    scheduling::check_affinity(spec.affinity(), &path.field("affinity"), errors);
     check_dns(spec, &path.field("dnsConfig"), errors);
-    for (index, gate) in spec.items_at("readinessGates").iter().enumerate() {
-        let condition = gate.str_at("conditionType");
+    for (index, gate) in spec.readiness_gates().iter().enumerate() {
+        let condition = gate.condition_type();
         let path = path.field("readinessGates");
         errors.invalid_each(&path.index(index).field("conditionType"), condition, names::qualified_name(condition));
     }
-    scheduling::check_gates(spec.items_at("schedulingGates"), &path.field("schedulingGates"), errors);
-    let spreading = spec.items_at("topologySpreadConstraints");
+    scheduling::check_gates(spec.scheduling_gates(), &path.field("schedulingGates"), errors);
+    let spreading = spec.topology_spread_constraints();
     scheduling::check_spreading(spreading, &path.field("topologySpreadConstraints"), errors);
     security::check_host_users(spec, path, errors);
     check_names(spec, path, errors);
     check_hostname_override(spec, &path.field("hostnameOverride"), errors);
-    if let Some(seconds) = spec.i64_at("activeDeadlineSeconds")
+    if let Some(seconds) = spec.active_deadline_seconds()
         && !(1..=DEADLINE_MAX).contains(&seconds)
     {
         let detail = format!("must be between 1 and {DEADLINE_MAX}, inclusive");
         errors.invalid(&path.field("activeDeadlineSeconds"), seconds, detail);
     }
-    check_tolerations(spec.items_at("tolerations"), &path.field("tolerations"), errors);
-    check_host_aliases(spec.items_at("hostAliases"), &path.field("hostAliases"), errors);
-    if let Some(policy) = spec.get("preemptionPolicy").and_then(Node::as_str) {
+    check_tolerations(spec.tolerations(), &path.field("tolerations"), errors);
+    check_host_aliases(spec.host_aliases(), &path.field("hostAliases"), errors);
+    if let Some(policy) = spec.preemption_policy() {
         check_choice(policy, &["PreemptLowerPriority", "Never"], &path.field("preemptionPolicy"), errors);
     }
-    check_quantities(spec.get("overhead").and_then(Node::as_map), &path.field("overhead").field("limits"), errors);
+    check_quantities(spec.overhead(), &path.field("overhead").field("limits"), errors);
     security::check_os(spec, path, errors);
 }
 
-fn check_names(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
+fn check_names(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     type Rule = fn(&str) -> Vec<String>;
-    let rules: [(&str, Rule); 6] = [
-        ("serviceAccountName", names::dns1123_subdomain),
-        ("nodeName", names::dns1123_subdomain),
-        ("hostname", names::dns1123_label),
-        ("subdomain", names::dns1123_label),
-        ("priorityClassName", names::dns1123_subdomain),
-        ("runtimeClassName", names::dns1123_subdomain),
+    let rules: [(&str, &str, Rule); 6] = [
+        ("serviceAccountName", spec.service_account_name(), names::dns1123_subdomain),
+        ("nodeName", spec.node_name(), names::dns1123_subdomain),
+        ("hostname", spec.hostname(), names::dns1123_label),
+        ("subdomain", spec.subdomain(), names::dns1123_label),
+        ("priorityClassName", spec.priority_class_name(), names::dns1123_subdomain),
+        ("runtimeClassName", spec.runtime_class_name().unwrap_or_default(), names::dns1123_subdomain),
     ];
-    for (field, rule) in rules {
-        let value = spec.str_at(field);
+    for (field, value, rule) in rules {
         if !value.is_empty() {
             errors.invalid_each(&path.field(field), value, rule(value));
         }
     }
 }
 
-fn check_hostname_override(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let Some(name) = spec.get("hostnameOverride").and_then(Node::as_str) else { return };
-    for rival in ["setHostnameAsFQDN", "hostNetwork"] {
-        if spec.bool_at(rival) == Some(true) {
+fn check_hostname_override(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let Some(name) = spec.hostname_override() else { return };
+    for (rival, is_on) in
+        [("setHostnameAsFQDN", spec.set_hostname_as_fqdn() == Some(true)), ("hostNetwork", spec.host_network())]
+    {
+        if is_on {
             errors.forbidden(path, format!("may not be specified when {rival} is true"));
         }
     }
@@ -132,22 +142,22 @@ fn check_hostname_override(spec: &Struct, path: &Path<'_>, errors: &mut Errors) 
     errors.invalid_each(path, name, names::dns1123_subdomain(name));
 }
 
-fn check_host_aliases(aliases: &[Node], path: &Path<'_>, errors: &mut Errors) {
+fn check_host_aliases(aliases: List<'_, HostAlias<'_>>, path: &Path<'_>, errors: &mut Errors) {
     for (index, alias) in aliases.iter().enumerate() {
         let path = path.index(index);
-        errors.invalid_each(&path.field("ip"), alias.str_at("ip"), names::ip(alias.str_at("ip")));
-        for (index, name) in alias.items_at("hostnames").iter().filter_map(Node::as_str).enumerate() {
+        errors.invalid_each(&path.field("ip"), alias.ip(), names::ip(alias.ip()));
+        for (index, name) in alias.hostnames().iter().enumerate() {
             errors.invalid_each(&path.field("hostnames").index(index), name, names::dns1123_subdomain(name));
         }
     }
 }
 
 /// Checks how a pod resolves names. What a resolver cannot take is what libc sets as limits.
-fn check_dns(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let config = spec.get("dnsConfig");
-    let servers = spec.items_at("dnsConfig.nameservers");
-    if spec.str_at("dnsPolicy") == "None" && servers.is_empty() {
-        match config {
+fn check_dns(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let config = spec.dns_config();
+    let servers = config.nameservers();
+    if spec.dns_policy() == "None" && servers.is_empty() {
+        match config.present() {
             None => errors.required(path, "must provide `dnsConfig` when `dnsPolicy` is None"),
             Some(_) => {
                 let detail = "must provide at least one DNS nameserver when `dnsPolicy` is None";
@@ -157,15 +167,15 @@ fn check_dns(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
         return;
     }
     if servers.len() > 3 {
-        let shown = meta::shown(spec.at("dnsConfig.nameservers"));
+        let shown = config.nameservers().shown();
         errors.invalid(&path.field("nameservers"), shown, "must not have more than 3 nameservers");
     }
-    for (index, server) in servers.iter().filter_map(Node::as_str).enumerate() {
+    for (index, server) in servers.iter().enumerate() {
         errors.invalid_each(&path.field("nameservers").index(index), server, names::ip(server));
     }
-    let searches: Vec<&str> = spec.items_at("dnsConfig.searches").iter().filter_map(Node::as_str).collect();
+    let searches: Vec<&str> = config.searches().to_vec();
     let searches_path = path.field("searches");
-    let shown = || meta::shown(spec.at("dnsConfig.searches"));
+    let shown = || config.searches().shown();
     if searches.len() > 32 {
         errors.invalid(&searches_path, shown(), "must not have more than 32 search paths");
     }
@@ -177,8 +187,8 @@ fn check_dns(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
         let domain = search.strip_suffix('.').unwrap_or(search);
         errors.invalid_each(&searches_path.index(index), domain, names::search_domain(domain));
     }
-    for (index, option) in spec.items_at("dnsConfig.options").iter().enumerate() {
-        if option.str_at("name").is_empty() {
+    for (index, option) in config.options().iter().enumerate() {
+        if option.name().is_empty() {
             errors.required(&path.field("options").index(index), "must not be empty");
         }
     }

@@ -9,7 +9,9 @@ use crate::selector::LabelSelector;
 use crate::strategy::{Generation, Kind, READ_AND_CHANGE, ScaleFields, SelectableField, Subresource, field_paths};
 use crate::table::{Row, age_column, integer, name_column, wide};
 use crate::validation::{Errors, Path};
-use crate::value::{Map, Node, Struct};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::core::v1::ReplicationController;
 
 const FIELDS: [SelectableField; 1] = [SelectableField { absent: "0", ..SelectableField::text("status.replicas") }];
 
@@ -54,69 +56,79 @@ pub static KIND: Kind = Kind {
 };
 
 fn defaults(controller: &mut Struct) {
-    let labels = controller.at("spec.template.metadata.labels").and_then(Node::as_map).cloned().unwrap_or_default();
-    let is_empty = |map: Option<&Node>| map.and_then(Node::as_map).is_none_or(Map::is_empty);
-    if !labels.is_empty() {
-        for path in ["spec.selector", "metadata.labels"] {
-            if is_empty(controller.at(path)) {
-                controller.set(path, labels.clone());
-            }
+    let mut controller = ReplicationController::edit(controller);
+    if let Some(labels) = pod_template::labels(controller.view().spec().template()) {
+        if controller.view().spec().selector().is_empty() {
+            controller.spec().selector().set(labels.clone());
+        }
+        if controller.view().metadata().labels().is_empty() {
+            controller.metadata().labels().set(labels);
         }
     }
-    let spec = controller.struct_at("spec");
-    spec.set_default("replicas", 1_i64);
-    if spec.has("template") {
-        pod_template::defaults(spec);
+    let mut spec = controller.spec();
+    spec.replicas().set_default(1_i64);
+    if spec.view().template().is_set() {
+        pod_template::defaults(&mut spec.template());
     }
 }
 
 fn row(controller: &Object, now: Timestamp) -> Row {
-    let count = |path: &str| controller.body.i64_at(path).unwrap_or(0).into();
-    let [containers, images] = pod_template::container_cells(controller.at("spec.template"));
+    let spec = ReplicationController::of(controller).spec();
+    let status = ReplicationController::of(controller).status();
+    let [containers, images] = pod_template::container_cells(spec.template());
     Row::of([
         controller.name().into(),
-        count("spec.replicas"),
-        count("status.replicas"),
-        count("status.readyReplicas"),
+        spec.replicas().unwrap_or(0).into(),
+        status.replicas().into(),
+        status.ready_replicas().into(),
         Row::age(controller, now),
         containers,
         images,
-        pod_template::label_cell(controller.at("spec.selector")),
+        pod_template::label_cell(spec.selector()),
     ])
 }
 
 fn check(controller: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
-    let empty = Struct::new(&types::CORE_V1_REPLICATION_CONTROLLER_SPEC);
-    let spec = controller.at("spec").and_then(Node::as_struct).unwrap_or(&empty);
-    check_not_negative(spec.i64_at("minReadySeconds"), &path.field("minReadySeconds"), errors);
-    let selector = spec.get("selector").and_then(Node::as_map).filter(|labels| !labels.is_empty());
+    let spec = ReplicationController::of(controller).spec();
+    check_not_negative(spec.min_ready_seconds(), &path.field("minReadySeconds"), errors);
+    let selector = spec.selector().as_map().filter(|labels| !labels.is_empty());
     if selector.is_none() {
         errors.required(&path.field("selector"), "");
     }
-    check_not_negative(spec.i64_at("replicas"), &path.field("replicas"), errors);
-    if !spec.has("template") {
+    check_not_negative(spec.replicas(), &path.field("replicas"), errors);
+    if !spec.template().is_set() {
         errors.required(&path.field("template"), "");
         return;
     }
     let selector = selector.map(LabelSelector::from_labels);
     let selects = |labels: &_| selector.as_ref().is_none_or(|selector| selector.matches_labels(labels));
-    pod_template::check(spec, selects, "ReplicationController", &path, errors);
+    pod_template::check(spec.template(), selects, "ReplicationController", &path, errors);
 }
 
 fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
     let path = Path::Root.field("status");
-    let count = |field: &str| new.body.i64_at(&format!("status.{field}")).unwrap_or(0);
-    for field in ["replicas", "fullyLabeledReplicas", "readyReplicas", "availableReplicas", "observedGeneration"] {
-        check_not_negative(Some(count(field)), &path.field(field), errors);
+    let status = ReplicationController::of(new).status();
+    for (field, count) in [
+        ("replicas", status.replicas()),
+        ("fullyLabeledReplicas", status.fully_labeled_replicas()),
+        ("readyReplicas", status.ready_replicas()),
+        ("availableReplicas", status.available_replicas()),
+        ("observedGeneration", status.observed_generation()),
+    ] {
+        check_not_negative(count, &path.field(field), errors);
     }
-    for field in ["fullyLabeledReplicas", "readyReplicas", "availableReplicas"] {
-        if count(field) > count("replicas") {
-            errors.invalid(&path.field(field), count(field), "cannot be greater than status.replicas");
+    for (field, count) in [
+        ("fullyLabeledReplicas", status.fully_labeled_replicas()),
+        ("readyReplicas", status.ready_replicas()),
+        ("availableReplicas", status.available_replicas()),
+    ] {
+        if count > status.replicas() {
+            errors.invalid(&path.field(field), count, "cannot be greater than status.replicas");
         }
     }
-    if count("availableReplicas") > count("readyReplicas") {
+    if status.available_replicas() > status.ready_replicas() {
         let path = path.field("availableReplicas");
-        errors.invalid(&path, count("availableReplicas"), "cannot be greater than readyReplicas");
+        errors.invalid(&path, status.available_replicas(), "cannot be greater than readyReplicas");
     }
 }

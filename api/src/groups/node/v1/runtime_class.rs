@@ -2,15 +2,16 @@
 
 use jiff::Timestamp;
 
-use crate::core::v1::pod_spec::{check_quantities, check_tolerations};
-use crate::meta::{check_immutable, check_labels, shown_in_full};
+use crate::core::v1::pod_spec::{check_quantities, check_tolerations, check_unchanged};
+use crate::meta::{check_labels, shown_in_full};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Kind, Scope};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::Node;
+use crate::view::View as _;
+use crate::view::node::v1::RuntimeClass;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -26,33 +27,35 @@ pub static KIND: Kind = Kind {
     unconditional_update: false,
     check,
     check_update: |new, old, errors| {
-        check_immutable(new.at("handler"), old.at("handler"), &Path::Root.field("handler"), errors);
+        let handler = |class| Some(RuntimeClass::of(class).handler()).filter(|name| !name.is_empty());
+        check_unchanged(handler(new), handler(old), &Path::Root.field("handler"), errors);
     },
     warnings: |class, warnings| {
-        let labels = class.at("scheduling.nodeSelector").and_then(Node::as_map);
+        let labels = RuntimeClass::of(class).scheduling().node_selector().as_map();
         warnings.node_labels(labels, &Path::Root.field("scheduling").field("nodeSelector"));
     },
     ..Kind::BASE
 };
 
 fn row(class: &Object, now: Timestamp) -> Row {
-    Row::of([class.name().into(), class.str_at("handler").into(), Row::age(class, now)])
+    Row::of([class.name().into(), RuntimeClass::of(class).handler().into(), Row::age(class, now)])
 }
 
 fn check(class: &Object, errors: &mut Errors) {
+    let class = RuntimeClass::of(class);
     let root = Path::Root;
-    let handler = class.str_at("handler");
+    let handler = class.handler();
     errors.invalid_each(&root.field("handler"), handler, names::dns1123_label(handler));
     let path = root.field("overhead");
-    check_quantities(class.at("overhead.podFixed").and_then(Node::as_map), &path.field("limits"), errors);
+    check_quantities(class.overhead().pod_fixed(), &path.field("limits"), errors);
     let path = root.field("scheduling");
-    check_labels(class.at("scheduling.nodeSelector").and_then(Node::as_map), &path.field("nodeSelector"), errors);
-    let (tolerations, path) = (class.body.items_at("scheduling.tolerations"), path.field("tolerations"));
+    check_labels(class.scheduling().node_selector().as_map(), &path.field("nodeSelector"), errors);
+    let (tolerations, path) = (class.scheduling().tolerations(), path.field("tolerations"));
     // Kubernetes names the field twice here.
     check_tolerations(tolerations, &path.field("tolerations"), errors);
     for (index, toleration) in tolerations.iter().enumerate() {
-        if tolerations[..index].contains(toleration) {
-            errors.duplicate(&path.index(index), shown_in_full(Some(toleration)));
+        if tolerations.iter().take(index).any(|before| before == toleration) {
+            errors.duplicate(&path.index(index), shown_in_full(toleration.as_node()));
         }
     }
 }

@@ -12,7 +12,9 @@ use crate::selector;
 use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Cell, Row, age_column, column, integer, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Node;
+use crate::view::policy::v1::PodDisruptionBudget;
+use crate::view::{Any, View as _};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -47,33 +49,32 @@ pub static KIND: Kind = Kind {
 };
 
 fn row(budget: &Object, now: Timestamp) -> Row {
-    let limit = |path: &str| match budget.at(path) {
+    let spec = PodDisruptionBudget::of(budget).spec();
+    let limit = |limit: Any<'_>| match limit.as_node() {
         Some(Node::Int(number)) => Cell::Str(number.to_string()),
         Some(Node::Str(text)) => Cell::Str(text.to_string()),
         _ => "N/A".into(),
     };
     Row::of([
         budget.name().into(),
-        limit("spec.minAvailable"),
-        limit("spec.maxUnavailable"),
-        budget.body.i64_at("status.disruptionsAllowed").unwrap_or(0).into(),
+        limit(spec.min_available()),
+        limit(spec.max_unavailable()),
+        PodDisruptionBudget::of(budget).status().disruptions_allowed().into(),
         Row::age(budget, now),
     ])
 }
 
 fn check(budget: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
-    let Some(spec) = budget.at("spec").and_then(Node::as_struct) else { return };
-    if spec.has("minAvailable") && spec.has("maxUnavailable") {
-        errors.invalid(&path, shown_in_full(budget.at("spec")), "minAvailable and maxUnavailable cannot be both set");
+    let Some(spec) = PodDisruptionBudget::of(budget).spec().present() else { return };
+    if spec.min_available().is_set() && spec.max_unavailable().is_set() {
+        errors.invalid(&path, shown_in_full(spec.as_node()), "minAvailable and maxUnavailable cannot be both set");
     }
-    for field in ["minAvailable", "maxUnavailable"] {
-        if let Some(limit) = spec.get(field) {
-            check_count_or_percent(limit, &path.field(field), errors);
-        }
+    for (field, limit) in [("minAvailable", spec.min_available()), ("maxUnavailable", spec.max_unavailable())] {
+        check_count_or_percent(limit, &path.field(field), errors);
     }
-    selector::check_object(spec.get("selector"), &path.field("selector"), errors);
-    if let Some(policy) = spec.get("unhealthyPodEvictionPolicy").and_then(Node::as_str)
+    selector::check_object(spec.selector().as_node(), &path.field("selector"), errors);
+    if let Some(policy) = spec.unhealthy_pod_eviction_policy()
         && !matches!(policy, "AlwaysAllow" | "IfHealthyBudget")
     {
         let path = path.field("unhealthyPodEvictionPolicy");
@@ -82,10 +83,14 @@ fn check(budget: &Object, errors: &mut Errors) {
 }
 
 fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
-    let empty = Struct::new(&types::POLICY_V1_POD_DISRUPTION_BUDGET_STATUS);
-    let status = new.at("status").and_then(Node::as_struct).unwrap_or(&empty);
+    let status = PodDisruptionBudget::of(new).status();
     let path = Path::Root.field("status");
-    for field in ["disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods"] {
-        check_not_negative(status.i64_at(field), &path.field(field), errors);
+    for (field, count) in [
+        ("disruptionsAllowed", status.disruptions_allowed()),
+        ("currentHealthy", status.current_healthy()),
+        ("desiredHealthy", status.desired_healthy()),
+        ("expectedPods", status.expected_pods()),
+    ] {
+        check_not_negative(count, &path.field(field), errors);
     }
 }

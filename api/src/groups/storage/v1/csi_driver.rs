@@ -2,13 +2,16 @@
 
 use jiff::Timestamp;
 
+use crate::core::v1::pod_spec::check_unchanged;
 use crate::meta::check_immutable;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope};
 use crate::table::{Row, age_column, boolean, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::storage::v1::{CSIDriver, TokenRequest};
+use crate::view::{List, View as _};
 
 const SECONDS_MIN: i64 = 10 * 60;
 const SECONDS_MAX: i64 = 1 << 32;
@@ -40,62 +43,64 @@ pub static KIND: Kind = Kind {
     check,
     check_update: |new, old, errors| {
         let path = Path::Root.field("spec");
+        let new = CSIDriver::of(new).spec();
+        let old = CSIDriver::of(old).spec();
         // Kubernetes calls the first one by another name here.
-        for (field, shown) in [("attachRequired", "attachedRequired"), ("volumeLifecycleModes", "volumeLifecycleModes")]
-        {
-            let at = |driver: &Object| driver.at("spec").and_then(|spec| spec.get(field)).cloned();
-            check_immutable(at(new).as_ref(), at(old).as_ref(), &path.field(shown), errors);
-        }
+        check_unchanged(new.attach_required(), old.attach_required(), &path.field("attachedRequired"), errors);
+        let path = path.field("volumeLifecycleModes");
+        check_immutable(new.volume_lifecycle_modes().as_node(), old.volume_lifecycle_modes().as_node(), &path, errors);
     },
     ..Kind::BASE
 };
 
 fn defaults(driver: &mut Struct) {
-    let spec = driver.struct_at("spec");
-    spec.set_default("attachRequired", true);
-    for field in ["podInfoOnMount", "storageCapacity", "requiresRepublish", "seLinuxMount"] {
-        spec.set_default(field, false);
-    }
-    spec.set_default("fsGroupPolicy", "ReadWriteOnceWithFSType");
-    if spec.items_at("volumeLifecycleModes").is_empty() {
-        spec.set("volumeLifecycleModes", vec!["Persistent"]);
+    let mut driver = CSIDriver::edit(driver);
+    let mut spec = driver.spec();
+    spec.attach_required().set_default(true);
+    spec.pod_info_on_mount().set_default(false);
+    spec.storage_capacity().set_default(false);
+    spec.requires_republish().set_default(false);
+    spec.se_linux_mount().set_default(false);
+    spec.fs_group_policy().set_default("ReadWriteOnceWithFSType");
+    if spec.view().volume_lifecycle_modes().is_empty() {
+        spec.volume_lifecycle_modes().set(vec!["Persistent"]);
     }
 }
 
 fn row(driver: &Object, now: Timestamp) -> Row {
-    let flag = |path: &str| driver.body.bool_at(path);
-    let list = |items: &[Node], absent: &str, text: &dyn Fn(&Node) -> String| {
-        let all: Vec<String> = items.iter().map(text).collect();
+    let spec = CSIDriver::of(driver).spec();
+    let list = |all: Vec<&str>, absent: &str| {
         if all.is_empty() { absent.to_owned() } else { all.join(",") }
     };
-    let audiences = driver.body.items_at("spec.tokenRequests");
-    let modes = driver.body.items_at("spec.volumeLifecycleModes");
+    let audiences = spec.token_requests().iter().map(TokenRequest::audience).collect();
+    let modes = spec.volume_lifecycle_modes().to_vec();
     Row::of([
         driver.name().into(),
-        flag("spec.attachRequired").unwrap_or(true).into(),
-        flag("spec.podInfoOnMount").unwrap_or(false).into(),
-        flag("spec.storageCapacity").unwrap_or(false).into(),
-        list(audiences, "<unset>", &|request| request.str_at("audience").to_owned()).into(),
-        flag("spec.requiresRepublish").unwrap_or(false).into(),
-        list(modes, "<none>", &|mode| mode.as_str().unwrap_or("").to_owned()).into(),
+        spec.attach_required().unwrap_or(true).into(),
+        spec.pod_info_on_mount().unwrap_or(false).into(),
+        spec.storage_capacity().unwrap_or(false).into(),
+        list(audiences, "<unset>").into(),
+        spec.requires_republish().unwrap_or(false).into(),
+        list(modes, "<none>").into(),
         Row::age(driver, now),
     ])
 }
 
 fn check(driver: &Object, errors: &mut Errors) {
+    let spec = CSIDriver::of(driver).spec();
     let path = Path::Root.field("spec");
-    let policy = driver.str_at("spec.fsGroupPolicy");
+    let policy = spec.fs_group_policy().unwrap_or_default();
     let policies = ["File", "None", "ReadWriteOnceWithFSType"];
     if !policies.contains(&policy) {
         errors.not_supported(&path.field("fsGroupPolicy"), policy, &policies);
     }
-    check_tokens(driver.body.items_at("spec.tokenRequests"), &path.field("tokenRequests"), errors);
-    for mode in driver.body.items_at("spec.volumeLifecycleModes").iter().filter_map(Node::as_str) {
+    check_tokens(spec.token_requests(), &path.field("tokenRequests"), errors);
+    for mode in spec.volume_lifecycle_modes() {
         if !matches!(mode, "Persistent" | "Ephemeral") {
             errors.not_supported(&path.field("volumeLifecycleModes"), mode, &["Persistent", "Ephemeral"]);
         }
     }
-    if let Some(seconds) = driver.body.i64_at("spec.nodeAllocatableUpdatePeriodSeconds")
+    if let Some(seconds) = spec.node_allocatable_update_period_seconds()
         && seconds < UPDATE_PERIOD_MIN
     {
         let detail = format!("must be greater than or equal to {UPDATE_PERIOD_MIN} seconds");
@@ -103,15 +108,15 @@ fn check(driver: &Object, errors: &mut Errors) {
     }
 }
 
-fn check_tokens(requests: &[Node], path: &Path<'_>, errors: &mut Errors) {
+fn check_tokens(requests: List<'_, TokenRequest<'_>>, path: &Path<'_>, errors: &mut Errors) {
     for (index, request) in requests.iter().enumerate() {
         let path = path.index(index);
-        let audience = request.str_at("audience");
-        if requests[..index].iter().any(|before| before.str_at("audience") == audience) {
+        let audience = request.audience();
+        if requests.iter().take(index).any(|before| before.audience() == audience) {
             errors.duplicate(&path.field("audience"), audience);
         }
         let path = path.field("expirationSeconds");
-        match request.i64_at("expirationSeconds") {
+        match request.expiration_seconds() {
             Some(seconds) if seconds < SECONDS_MIN => {
                 errors.invalid(&path, seconds, "may not specify a duration less than 10 minutes");
             }

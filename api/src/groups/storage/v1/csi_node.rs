@@ -2,14 +2,14 @@
 
 use jiff::Timestamp;
 
-use crate::meta::shown;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Kind, Scope};
 use crate::table::{Row, age_column, integer, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::Node;
+use crate::view::storage::v1::{CSINode, CSINodeDriver};
+use crate::view::{List, View as _};
 
 const NODE_ID_MAX: usize = 256;
 
@@ -26,15 +26,15 @@ pub static KIND: Kind = Kind {
     row,
     unconditional_update: false,
     // The status belongs to a feature that is off.
-    on_create: |node| drop(node.body.remove("status")),
-    on_update: |node, _| drop(node.body.remove("status")),
+    on_create: |node| CSINode::edit(node).status().unset(),
+    on_update: |node, _| CSINode::edit(node).status().unset(),
     check,
     check_update,
     ..Kind::BASE
 };
 
-fn drivers(node: &Object) -> &[Node] {
-    node.body.items_at("spec.drivers")
+fn drivers(node: &Object) -> List<'_, CSINodeDriver<'_>> {
+    CSINode::of(node).spec().drivers()
 }
 
 fn row(node: &Object, now: Timestamp) -> Row {
@@ -47,24 +47,24 @@ fn check(node: &Object, errors: &mut Errors) {
     let path = path.field("drivers");
     for (index, driver) in drivers(node).iter().enumerate() {
         let path = path.index(index);
-        let (name, id) = (driver.str_at("name"), driver.str_at("nodeID"));
+        let (name, id) = (driver.name(), driver.node_id());
         names::check_csi_driver_name(name, &path.field("name"), errors);
         if id.is_empty() {
             errors.required(&path.field("nodeID"), "");
         } else if id.len() > NODE_ID_MAX {
             errors.invalid(&path.field("nodeID"), id, format!("must be {NODE_ID_MAX} characters or less"));
         }
-        let count = driver.i64_at("allocatable.count");
+        let count = driver.allocatable().count();
         crate::core::v1::pod_spec::check_not_negative(count, &path.field("allocatable").field("count"), errors);
-        if drivers(node)[..index].iter().any(|before| before.str_at("name") == name) {
+        if drivers(node).iter().take(index).any(|before| before.name() == name) {
             errors.duplicate(&path.field("name"), name);
         }
-        let keys = driver.items_at("topologyKeys");
-        for (index, key) in keys.iter().filter_map(Node::as_str).enumerate() {
+        let keys = driver.topology_keys();
+        for (index, key) in keys.iter().enumerate() {
             if key.is_empty() {
                 errors.required(&path, "");
             }
-            if keys[..index].iter().any(|before| before.as_str() == Some(key)) {
+            if keys.iter().take(index).any(|before| before == key) {
                 errors.duplicate(&path, key);
             }
             errors.invalid_each(&path, key, names::qualified_name(key));
@@ -73,15 +73,15 @@ fn check(node: &Object, errors: &mut Errors) {
 }
 
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
-    let fixed = |driver: &Node| {
-        let mut driver = driver.clone();
-        driver.remove("allocatable");
-        driver
+    let fixed = |driver: CSINodeDriver<'_>| {
+        let mut driver = driver.as_struct()?.clone();
+        CSINodeDriver::edit(&mut driver).allocatable().unset();
+        Some(driver)
     };
     for driver in drivers(new) {
-        let before = drivers(old).iter().find(|before| before.str_at("name") == driver.str_at("name"));
+        let before = drivers(old).iter().find(|before| before.name() == driver.name());
         if before.is_some_and(|before| fixed(before) != fixed(driver)) {
-            errors.invalid(&Path::Root.field("CSINodeDriver"), shown(Some(driver)), "field is immutable");
+            errors.invalid(&Path::Root.field("CSINodeDriver"), driver.shown(), "field is immutable");
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 
+use crate::core::v1::pod_spec::check_unchanged;
 use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
@@ -12,6 +13,8 @@ use crate::strategy::Kind;
 use crate::table::{Row, column, name_column};
 use crate::validation::{Errors, Path, Value};
 use crate::value::Node;
+use crate::view::View as _;
+use crate::view::storage::v1::CSIStorageCapacity;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -29,35 +32,38 @@ pub static KIND: Kind = Kind {
     unconditional_update: false,
     check,
     check_update: |new, old, errors| {
-        for field in ["nodeTopology", "storageClassName"] {
-            check_immutable(new.at(field), old.at(field), &Path::Root.field(field), errors);
-        }
+        let topology = |capacity| CSIStorageCapacity::of(capacity).node_topology().as_node();
+        check_immutable(topology(new), topology(old), &Path::Root.field("nodeTopology"), errors);
+        let class =
+            |capacity| Some(CSIStorageCapacity::of(capacity).storage_class_name()).filter(|name| !name.is_empty());
+        check_unchanged(class(new), class(old), &Path::Root.field("storageClassName"), errors);
     },
     warnings: |capacity, warnings| {
         let path = Path::Root.field("nodeTopology");
-        let expressions = capacity.body.items_at("nodeTopology.matchExpressions");
-        warnings.node_expressions(expressions, &path.field("matchExpressions"));
-        let labels = capacity.at("nodeTopology.matchLabels").and_then(Node::as_map);
+        let expressions = CSIStorageCapacity::of(capacity).node_topology().match_expressions();
+        warnings.node_expressions(expressions.as_node().map_or(&[], Node::items), &path.field("matchExpressions"));
+        let labels = CSIStorageCapacity::of(capacity).node_topology().match_labels().as_map();
         warnings.node_labels(labels, &path.field("matchLabels"));
     },
     ..Kind::BASE
 };
 
 fn row(capacity: &Object, _: Timestamp) -> Row {
-    let amount = match capacity.str_at("capacity") {
+    let amount = match CSIStorageCapacity::of(capacity).capacity().text() {
         "" => "<unset>",
         amount => amount,
     };
-    Row::of([capacity.name().into(), capacity.str_at("storageClassName").into(), amount.into()])
+    Row::of([capacity.name().into(), CSIStorageCapacity::of(capacity).storage_class_name().into(), amount.into()])
 }
 
 fn check(capacity: &Object, errors: &mut Errors) {
+    let capacity = CSIStorageCapacity::of(capacity);
     let root = Path::Root;
-    selector::check_object(capacity.at("nodeTopology"), &root.field("nodeTopology"), errors);
-    let class = capacity.str_at("storageClassName");
+    selector::check_object(capacity.node_topology().as_node(), &root.field("nodeTopology"), errors);
+    let class = capacity.storage_class_name();
     errors.invalid_each(&root.field("storageClassName"), class, names::dns1123_subdomain(class));
     // Kubernetes does not look at `maximumVolumeSize`.
-    let amount = capacity.str_at("capacity");
+    let amount = capacity.capacity().text();
     if amount.parse::<Quantity>().is_ok_and(|amount| amount.sign() < 0) {
         errors.invalid(&root.field("capacity"), Value::from(amount), "must be greater than or equal to 0");
     }

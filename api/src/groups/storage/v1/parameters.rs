@@ -1,14 +1,13 @@
 //! Size limits of opaque driver parameters.
 
 use crate::validation::{Errors, Path};
-use crate::value::Map;
+use crate::view::Entries;
 
 const COUNT_MAX: usize = 512;
 const SIZE_MAX: usize = 256 * 1024;
 
 /// Checks how many parameters there are, and how large they are together.
-pub(super) fn check(parameters: Option<&Map>, path: &Path<'_>, errors: &mut Errors) {
-    let Some(parameters) = parameters else { return };
+pub(super) fn check(parameters: Entries<'_, &str>, path: &Path<'_>, errors: &mut Errors) {
     if parameters.len() > COUNT_MAX {
         errors.too_long(path, COUNT_MAX);
         return;
@@ -18,7 +17,7 @@ pub(super) fn check(parameters: Option<&Map>, path: &Path<'_>, errors: &mut Erro
         if key.is_empty() {
             errors.invalid(path, key, "field can not be empty.");
         }
-        size += key.len() + value.as_str().unwrap_or("").len();
+        size += key.len() + value.len();
     }
     if size > SIZE_MAX {
         errors.too_long(path, SIZE_MAX);

@@ -3,14 +3,17 @@
 use jiff::Timestamp;
 
 use super::parameters;
-use crate::meta::check_immutable;
+use crate::core::v1::pod_spec::check_unchanged;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Kind, Scope};
 use crate::table::{Cell, Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::{Map, Node};
+use crate::value::Node;
+use crate::view::core::v1::TopologySelectorTerm;
+use crate::view::storage::v1::StorageClass;
+use crate::view::{List, View as _};
 use crate::warnings::Warnings;
 
 /// Annotations that make a class the one of claims that name none.
@@ -37,8 +40,9 @@ pub static KIND: Kind = Kind {
     ],
     row,
     defaults: |class| {
-        class.set_default("reclaimPolicy", "Delete");
-        class.set_default("volumeBindingMode", "Immediate");
+        let mut class = StorageClass::edit(class);
+        class.reclaim_policy().set_default("Delete");
+        class.volume_binding_mode().set_default("Immediate");
     },
     check,
     check_update,
@@ -48,9 +52,12 @@ pub static KIND: Kind = Kind {
 
 fn warnings(class: &Object, warnings: &mut Warnings) {
     let path = Path::Root.field("allowedTopologies");
-    for (index, topology) in class.body.items_at("allowedTopologies").iter().enumerate() {
-        let expressions = topology.items_at("matchLabelExpressions");
-        warnings.node_expressions(expressions, &path.index(index).field("matchLabelExpressions"));
+    for (index, topology) in StorageClass::of(class).allowed_topologies().iter().enumerate() {
+        let expressions = topology.match_label_expressions();
+        warnings.node_expressions(
+            expressions.as_node().map_or(&[], Node::items),
+            &path.index(index).field("matchLabelExpressions"),
+        );
     }
 }
 
@@ -59,77 +66,79 @@ pub fn is_default(class: &Object) -> bool {
     DEFAULT_ANNOTATIONS.iter().any(|key| class.annotation(key) == Some("true"))
 }
 
-fn row(class: &Object, now: Timestamp) -> Row {
-    let or = |path: &str, otherwise: &'static str| match class.str_at(path) {
+fn row(object: &Object, now: Timestamp) -> Row {
+    let class = StorageClass::of(object);
+    let or = |text: Option<&str>, otherwise: &'static str| match text.unwrap_or_default() {
         "" => Cell::from(otherwise),
         text => text.into(),
     };
-    let name = if is_default(class) { format!("{} (default)", class.name()) } else { class.name().to_owned() };
+    let name = if is_default(object) { format!("{} (default)", object.name()) } else { object.name().to_owned() };
     Row::of([
         name.into(),
-        class.str_at("provisioner").into(),
-        or("reclaimPolicy", "Delete"),
-        or("volumeBindingMode", "Immediate"),
-        Cell::Bool(class.body.bool_at("allowVolumeExpansion") == Some(true)),
-        Row::age(class, now),
+        class.provisioner().into(),
+        or(class.reclaim_policy(), "Delete"),
+        or(class.volume_binding_mode(), "Immediate"),
+        Cell::Bool(class.allow_volume_expansion() == Some(true)),
+        Row::age(object, now),
     ])
 }
 
 fn check(class: &Object, errors: &mut Errors) {
+    let class = StorageClass::of(class);
     let root = Path::Root;
-    let provisioner = class.str_at("provisioner");
+    let provisioner = class.provisioner();
     if provisioner.is_empty() {
         errors.required(&root.field("provisioner"), "");
     } else {
         let provisioner = provisioner.to_lowercase();
         errors.invalid_each(&root.field("provisioner"), &provisioner, names::qualified_name(&provisioner));
     }
-    parameters::check(class.at("parameters").and_then(Node::as_map), &root.field("parameters"), errors);
-    let (policy, mode) = (class.str_at("reclaimPolicy"), class.str_at("volumeBindingMode"));
+    parameters::check(class.parameters(), &root.field("parameters"), errors);
+    let (policy, mode) = (class.reclaim_policy().unwrap_or_default(), class.volume_binding_mode().unwrap_or_default());
     if !matches!(policy, "" | "Delete" | "Retain") {
         errors.not_supported(&root.field("reclaimPolicy"), policy, &["Delete", "Retain"]);
     }
     if !matches!(mode, "Immediate" | "WaitForFirstConsumer") {
         errors.not_supported(&root.field("volumeBindingMode"), mode, &["Immediate", "WaitForFirstConsumer"]);
     }
-    check_topologies(class.body.items_at("allowedTopologies"), &root.field("allowedTopologies"), errors);
+    check_topologies(class.allowed_topologies(), &root.field("allowedTopologies"), errors);
 }
 
 /// Keys are unique in a term, values with a key, and terms in the list. A term that says nothing repeats what was said before it.
-fn check_topologies(terms: &[Node], path: &Path<'_>, errors: &mut Errors) {
+fn check_topologies(terms: List<'_, TopologySelectorTerm<'_>>, path: &Path<'_>, errors: &mut Errors) {
     for (index, term) in terms.iter().enumerate() {
         let path = path.index(index);
         let path = path.field("matchLabelExpressions");
-        let expressions = term.items_at("matchLabelExpressions");
+        let expressions = term.match_label_expressions();
         for (index, expression) in expressions.iter().enumerate() {
             let path = path.index(index);
-            let (key, values) = (expression.str_at("key"), expression.items_at("values"));
+            let (key, values) = (expression.key(), expression.values());
             if values.is_empty() {
                 errors.required(&path.field("values"), "");
             }
             for (index, value) in values.iter().enumerate() {
-                if values[..index].contains(value) {
-                    errors.duplicate(&path.field("values").index(index), value.as_str().unwrap_or(""));
+                if values.iter().take(index).any(|before| before == value) {
+                    errors.duplicate(&path.field("values").index(index), value);
                 }
             }
             errors.invalid_each(&path.field("key"), key, names::qualified_name(key));
-            if expressions[..index].iter().any(|before| before.str_at("key") == key) {
+            if expressions.iter().take(index).any(|before| before.key() == key) {
                 errors.duplicate(&path.field("key"), key);
             }
         }
-        if expressions.is_empty() || terms[..index].iter().any(|before| same_term(before, term)) {
+        if expressions.is_empty() || terms.iter().take(index).any(|before| same_term(before, term)) {
             errors.duplicate(&path, "");
         }
     }
 }
 
 /// Whether two terms allow the same, in whatever order they say it.
-fn same_term(one: &Node, other: &Node) -> bool {
-    let meaning = |term: &Node| {
-        let expressions = term.items_at("matchLabelExpressions").iter().map(|expression| {
-            let mut values: Vec<&str> = expression.items_at("values").iter().filter_map(Node::as_str).collect();
+fn same_term(one: TopologySelectorTerm<'_>, other: TopologySelectorTerm<'_>) -> bool {
+    let meaning = |term: TopologySelectorTerm<'_>| {
+        let expressions = term.match_label_expressions().iter().map(|expression| {
+            let mut values: Vec<&str> = expression.values().to_vec();
             values.sort_unstable();
-            (expression.str_at("key").to_owned(), values.join("\0"))
+            (expression.key().to_owned(), values.join("\0"))
         });
         let mut expressions: Vec<(String, String)> = expressions.collect();
         expressions.sort();
@@ -140,18 +149,18 @@ fn same_term(one: &Node, other: &Node) -> bool {
 
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     let root = Path::Root;
-    let map =
-        |class: &Object| class.at("parameters").and_then(Node::as_map).cloned().filter(|map: &Map| !map.is_empty());
-    if map(new) != map(old) {
+    let new = StorageClass::of(new);
+    let old = StorageClass::of(old);
+    if !new.parameters().iter().eq(old.parameters().iter()) {
         errors.forbidden(&root.field("parameters"), "updates to parameters are forbidden.");
     }
-    for field in ["provisioner", "reclaimPolicy"] {
-        if new.str_at(field) != old.str_at(field) {
-            errors.forbidden(&root.field(field), format!("updates to {field} are forbidden."));
-        }
+    if new.provisioner() != old.provisioner() {
+        errors.forbidden(&root.field("provisioner"), "updates to provisioner are forbidden.");
     }
-    let mode = "volumeBindingMode";
-    check_immutable(new.at(mode), old.at(mode), &root.field(mode), errors);
+    if new.reclaim_policy().unwrap_or_default() != old.reclaim_policy().unwrap_or_default() {
+        errors.forbidden(&root.field("reclaimPolicy"), "updates to reclaimPolicy are forbidden.");
+    }
+    check_unchanged(new.volume_binding_mode(), old.volume_binding_mode(), &root.field("volumeBindingMode"), errors);
 }
 
 #[cfg(test)]

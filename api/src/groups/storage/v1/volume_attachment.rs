@@ -9,7 +9,8 @@ use crate::schema::types;
 use crate::strategy::{Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::table::{Column, Row, age_column, boolean, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::{Map, Node};
+use crate::view::View as _;
+use crate::view::storage::v1::VolumeAttachment;
 
 const ERROR_MAX: usize = 1024;
 const METADATA_MAX: usize = 256 * 1024;
@@ -42,8 +43,9 @@ pub static KIND: Kind = Kind {
     unconditional_update: false,
     check,
     check_update: |new, old, errors| {
-        if new.at("spec") != old.at("spec") {
-            errors.invalid(&Path::Root.field("spec"), shown_in_full(new.at("spec")), "field is immutable");
+        let spec = VolumeAttachment::of(new).spec();
+        if spec != VolumeAttachment::of(old).spec() {
+            errors.invalid(&Path::Root.field("spec"), shown_in_full(spec.as_node()), "field is immutable");
         }
     },
     check_status_update,
@@ -51,25 +53,27 @@ pub static KIND: Kind = Kind {
 };
 
 fn row(attachment: &Object, now: Timestamp) -> Row {
+    let spec = VolumeAttachment::of(attachment).spec();
     Row::of([
         attachment.name().into(),
-        attachment.str_at("spec.attacher").into(),
-        attachment.str_at("spec.source.persistentVolumeName").into(),
-        attachment.str_at("spec.nodeName").into(),
-        attachment.body.bool_at("status.attached").unwrap_or(false).into(),
+        spec.attacher().into(),
+        spec.source().persistent_volume_name().unwrap_or_default().into(),
+        spec.node_name().into(),
+        VolumeAttachment::of(attachment).status().attached().into(),
         Row::age(attachment, now),
     ])
 }
 
 fn check(attachment: &Object, errors: &mut Errors) {
+    let spec = VolumeAttachment::of(attachment).spec();
     let path = Path::Root.field("spec");
-    let attacher = attachment.str_at("spec.attacher");
+    let attacher = spec.attacher();
     if attacher.is_empty() {
         errors.required(&path.field("attacher"), "");
     }
     let source = path.field("source");
-    let volume = attachment.at("spec.source.persistentVolumeName").and_then(Node::as_str);
-    let inline = attachment.at("spec.source.inlineVolumeSpec");
+    let volume = spec.source().persistent_volume_name();
+    let inline = spec.source().inline_volume_spec().present();
     let volume_path = source.field("persistentVolumeName");
     match (volume, inline) {
         (None, None) => {
@@ -81,7 +85,7 @@ fn check(attachment: &Object, errors: &mut Errors) {
         (Some(""), None) => errors.required(&volume_path, "must specify non empty persistentVolumeName"),
         _ => {}
     }
-    let node = attachment.str_at("spec.nodeName");
+    let node = spec.node_name();
     errors.invalid_each(&path.field("nodeName"), node, names::dns1123_subdomain(node));
     names::check_csi_driver_name(attacher, &path.field("attacher"), errors);
     if let Some(volume) = volume {
@@ -91,14 +95,13 @@ fn check(attachment: &Object, errors: &mut Errors) {
 
 fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
     let path = Path::Root.field("status");
-    let metadata = new.at("status.attachmentMetadata").and_then(Node::as_map);
-    let size = |(key, value): (&str, &Node)| key.len() + value.as_str().unwrap_or("").len();
-    if metadata.into_iter().flat_map(Map::iter).map(size).sum::<usize>() > METADATA_MAX {
+    let status = VolumeAttachment::of(new).status();
+    let size: usize = status.attachment_metadata().iter().map(|(key, value)| key.len() + value.len()).sum();
+    if size > METADATA_MAX {
         errors.too_long(&path.field("attachmentMetadata"), METADATA_MAX);
     }
-    for field in ["attachError", "detachError"] {
-        let message = new.at("status").map_or("", |status| status.str_at(&format!("{field}.message")));
-        if message.len() > ERROR_MAX {
+    for (field, error) in [("attachError", status.attach_error()), ("detachError", status.detach_error())] {
+        if error.message().len() > ERROR_MAX {
             errors.too_long(&path.field(field).field("message"), ERROR_MAX);
         }
     }

@@ -9,7 +9,8 @@ use crate::schema::types;
 use crate::strategy::{Kind, Scope};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::Node;
+use crate::view::View as _;
+use crate::view::storage::v1::VolumeAttributesClass;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -29,30 +30,34 @@ pub static KIND: Kind = Kind {
 };
 
 fn row(class: &Object, now: Timestamp) -> Row {
-    Row::of([class.name().into(), class.str_at("driverName").into(), Row::age(class, now)])
+    Row::of([class.name().into(), VolumeAttributesClass::of(class).driver_name().into(), Row::age(class, now)])
 }
 
 fn check(class: &Object, errors: &mut Errors) {
+    let class = VolumeAttributesClass::of(class);
     let root = Path::Root;
-    let driver = class.str_at("driverName");
+    let driver = class.driver_name();
     if driver.is_empty() {
         errors.required(&root.field("driverName"), "");
     } else {
         let driver = driver.to_lowercase();
         errors.invalid_each(&root.field("driverName"), &driver, names::qualified_name(&driver));
     }
-    let (map, path) = (class.at("parameters").and_then(Node::as_map), root.field("parameters"));
+    let (map, path) = (class.parameters(), root.field("parameters"));
     parameters::check(map, &path, errors);
-    if map.is_none_or(|map| map.is_empty()) {
+    if map.is_empty() {
         errors.required(&path, "must contain at least one key/value pair");
     }
 }
 
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
-    for field in ["driverName", "parameters"] {
-        if new.at(field) != old.at(field) {
-            errors.forbidden(&Path::Root.field(field), format!("updates to {field} are forbidden."));
-        }
+    let new = VolumeAttributesClass::of(new);
+    let old = VolumeAttributesClass::of(old);
+    if new.driver_name() != old.driver_name() {
+        errors.forbidden(&Path::Root.field("driverName"), "updates to driverName are forbidden.");
+    }
+    if new.parameters() != old.parameters() {
+        errors.forbidden(&Path::Root.field("parameters"), "updates to parameters are forbidden.");
     }
 }
 

@@ -5,134 +5,139 @@ use serde_json::Value;
 use super::metrics::{self, Half};
 use super::{BEHAVIOR, CONDITIONS, CURRENT_METRICS, METRICS, present, set_in};
 use crate::json::{self, Options};
-use crate::schema::{FieldKind, Type, types};
+use crate::schema::{Type, types};
 use crate::strategy::copy_field;
 use crate::value::{Node, Struct};
-
-/// The fields of a specification that both versions have.
-const SPEC: [&str; 2] = ["minReplicas", "maxReplicas"];
-/// The fields of a status that both versions have.
-const STATUS: [&str; 4] = ["observedGeneration", "lastScaleTime", "currentReplicas", "desiredReplicas"];
+use crate::view::autoscaling::{v1, v2};
+use crate::view::{Any, Place, View as _};
 
 pub(super) fn from_v2(stored: Struct) -> Struct {
-    let stored = &stored;
+    let stored = v2::HorizontalPodAutoscaler::of(&stored);
     let mut out = Struct::new(&types::AUTOSCALING_V1_HORIZONTAL_POD_AUTOSCALER);
-    copy_field(&mut out, stored, "metadata");
-    copy_part(&mut out, stored, "spec", &SPEC);
-    copy_reference(&mut out, stored);
-    copy_part(&mut out, stored, "status", &STATUS);
-    let metrics = stored.items_at("spec.metrics");
-    let utilization = metrics.iter().find_map(|metric| cpu(metric, "target"));
+    let mut served = v1::HorizontalPodAutoscaler::edit(&mut out);
+    copy_shared(&mut served, *stored);
+    let metrics = stored.spec().metrics();
+    let utilization = metrics.iter().find_map(target_cpu);
     if let Some(utilization) = utilization {
-        out.set("spec.targetCPUUtilizationPercentage", utilization);
+        served.spec().target_cpu_utilization_percentage().set(utilization);
     }
-    let current = stored.items_at("status.currentMetrics");
-    if let Some(utilization) = current.iter().rev().find_map(|metric| cpu(metric, "current")) {
-        out.set("status.currentCPUUtilizationPercentage", utilization);
+    let current = stored.status().current_metrics();
+    if let Some(utilization) = current.iter().rev().find_map(current_cpu) {
+        served.status().current_cpu_utilization_percentage().set(utilization);
     }
     let others: Vec<Value> = metrics
         .iter()
-        .filter(|metric| cpu(metric, "target").is_none())
-        .map(|metric| metrics::flat(&value(metric), Half::Wish))
+        .filter(|metric| target_cpu(*metric).is_none())
+        .map(|metric| metrics::flat(&metric.to_json(), Half::Wish))
         .collect();
-    let current: Vec<Value> = current.iter().map(|metric| metrics::flat(&value(metric), Half::Status)).collect();
-    let conditions: Vec<Value> = stored.items_at("status.conditions").iter().map(value).collect();
+    let current: Vec<Value> = current.iter().map(|metric| metrics::flat(&metric.to_json(), Half::Status)).collect();
+    let conditions: Vec<Value> = stored.status().conditions().iter().map(|condition| condition.to_json()).collect();
     for (name, list) in [(METRICS, others), (CURRENT_METRICS, current), (CONDITIONS, conditions)] {
         set_in(&mut out, name, (!list.is_empty()).then(|| Value::from(list).to_string()));
     }
-    let behavior = stored.at("spec.behavior").map(|behavior| metrics::capitalized(&value(behavior)).to_string());
+    let behavior =
+        stored.spec().behavior().present().map(|behavior| metrics::capitalized(&behavior.to_json()).to_string());
     set_in(&mut out, BEHAVIOR, behavior);
     out
 }
 
 pub(super) fn to_v2(served: Struct) -> Struct {
-    let served = &served;
+    let served = v1::HorizontalPodAutoscaler::of(&served);
     let mut out = Struct::new(&types::AUTOSCALING_V2_HORIZONTAL_POD_AUTOSCALER);
-    copy_field(&mut out, served, "metadata");
+    copy_shared(&mut v1::HorizontalPodAutoscaler::edit(&mut out), *served);
     // An annotation that cannot be read says nothing; upstream does not mind either.
     let mut annotation = |name: &str| -> Option<Value> {
-        let text = served.at("metadata.annotations")?.get(name)?.as_str()?;
+        let text = served.metadata().annotations().get(name)?;
         set_in(&mut out, name, None);
         serde_json::from_str(text).ok()
     };
     let (others, behavior) = (annotation(METRICS), annotation(BEHAVIOR));
     let (current, conditions) = (annotation(CURRENT_METRICS), annotation(CONDITIONS));
-    copy_part(&mut out, served, "spec", &SPEC);
-    copy_reference(&mut out, served);
-    copy_part(&mut out, served, "status", &STATUS);
-    let spec = out.struct_at("spec");
-    if let Some(utilization) = served.i64_at("spec.targetCPUUtilizationPercentage") {
-        present::push_cpu_metric(spec, utilization);
+    let mut stored = v2::HorizontalPodAutoscaler::edit(&mut out);
+    let mut spec = stored.spec();
+    if let Some(utilization) = served.spec().target_cpu_utilization_percentage() {
+        present::push_cpu_metric(&mut spec, utilization);
     }
     let nested = |list: Option<Value>, half: Half| -> Option<Value> {
         Some(list?.as_array()?.iter().map(|metric| metrics::nested(metric, half)).collect())
     };
-    append(spec, "metrics", nested(others, Half::Wish));
-    present::ensure_metric(spec);
+    for metric in read_all(v2::MetricSpec::TYPE, nested(others, Half::Wish)) {
+        spec.metrics().push(metric);
+    }
+    present::ensure_metric(&mut spec);
     if let Some(behavior) = behavior.and_then(|behavior| {
         read(&types::AUTOSCALING_V2_HORIZONTAL_POD_AUTOSCALER_BEHAVIOR, &metrics::uncapitalized(&behavior))
     }) {
-        spec.set("behavior", behavior);
+        spec.behavior().set(behavior);
     }
-    status_to_v2(&mut out, served, nested(current, Half::Status), conditions);
+    status_to_v2(&mut stored.status(), served, nested(current, Half::Status), conditions);
     out
 }
 
-fn status_to_v2(out: &mut Struct, served: &Struct, current: Option<Value>, conditions: Option<Value>) {
-    let utilization = served.i64_at("status.currentCPUUtilizationPercentage");
+fn status_to_v2(
+    status: &mut v2::HorizontalPodAutoscalerStatusMut<'_>,
+    served: v1::HorizontalPodAutoscaler<'_>,
+    current: Option<Value>,
+    conditions: Option<Value>,
+) {
+    let utilization = served.status().current_cpu_utilization_percentage();
     if current.is_none() && conditions.is_none() && utilization.is_none() {
         return;
     }
-    let status = out.struct_at("status");
-    append(status, "conditions", conditions);
+    status.make_struct();
+    for condition in read_all(v2::HorizontalPodAutoscalerCondition::TYPE, conditions) {
+        status.conditions().push(condition);
+    }
     match (current, utilization) {
         // The annotation knows more than the field.
-        (Some(current), _) => append(status, "currentMetrics", Some(current)),
-        (None, Some(utilization)) => {
-            let Some(mut metric) = status.new_item("currentMetrics") else { return };
-            metric.set("type", "Resource");
-            metric.set("resource.name", "cpu");
-            metric.set("resource.current.averageUtilization", utilization);
-            status.list_at("currentMetrics").push(metric.into());
+        (Some(current), _) => {
+            for metric in read_all(v2::MetricStatus::TYPE, Some(current)) {
+                status.current_metrics().push(metric);
+            }
         }
+        (None, Some(utilization)) => status.current_metrics().push_with(|metric| {
+            metric.type_().set("Resource");
+            metric.resource().name().set("cpu");
+            metric.resource().current().average_utilization().set(utilization);
+        }),
         (None, None) => {}
     }
 }
 
-/// How busy processors are to be, or are, if that is what the metric is about.
-fn cpu(metric: &Node, side: &str) -> Option<i64> {
-    let is_cpu = metric.str_at("type") == "Resource" && metric.str_at("resource.name") == "cpu";
-    metric.i64_at(&format!("resource.{side}.averageUtilization")).filter(|_| is_cpu)
+/// The utilization that a metric aims at, if it is one of CPU.
+fn target_cpu(metric: v2::MetricSpec<'_>) -> Option<i64> {
+    let is_cpu = metric.type_() == "Resource" && metric.resource().name() == "cpu";
+    metric.resource().target().average_utilization().filter(|_| is_cpu)
 }
 
-fn copy_part(out: &mut Struct, from: &Struct, part: &str, fields: &[&str]) {
-    let Some(from) = from.get(part).and_then(Node::as_struct) else { return };
-    let part = out.struct_at(part);
-    fields.iter().for_each(|field| copy_field(part, from, field));
+fn current_cpu(metric: v2::MetricStatus<'_>) -> Option<i64> {
+    let is_cpu = metric.type_() == "Resource" && metric.resource().name() == "cpu";
+    metric.resource().current().average_utilization().filter(|_| is_cpu)
 }
 
-fn copy_reference(out: &mut Struct, from: &Struct) {
-    let Some(from) = from.at("spec.scaleTargetRef").and_then(Node::as_struct) else { return };
-    let reference = out.struct_at("spec.scaleTargetRef");
-    ["kind", "name", "apiVersion"].iter().for_each(|field| copy_field(reference, from, field));
+/// Copies what both versions have in common. Either side may be of either version.
+fn copy_shared(out: &mut v1::HorizontalPodAutoscalerMut<'_>, from: Any<'_>) {
+    let from = v1::HorizontalPodAutoscaler::like(from);
+    out.metadata().copy_from(*from.metadata());
+    copy_scalars(&mut out.spec(), *from.spec());
+    copy_scalars(&mut out.spec().scale_target_ref(), *from.spec().scale_target_ref());
+    copy_scalars(&mut out.status(), *from.status());
 }
 
-/// Adds the elements of a JSON list that have the form of the list's elements.
-fn append(parent: &mut Struct, list: &str, items: Option<Value>) {
-    let Some((_, field)) = parent.ty().field(list) else { return };
-    let FieldKind::List(FieldKind::Struct(ty)) = field.kind else { return };
-    for item in items.iter().filter_map(Value::as_array).flatten() {
-        if let Some(item) = read(ty, item) {
-            parent.list_at(list).push(item.into());
-        }
+/// Copies the numbers and strings that the type of `out` also has a field for.
+fn copy_scalars(out: &mut Place<'_>, from: Any<'_>) {
+    let Some(from) = from.as_struct() else { return };
+    let out = out.make_struct();
+    for (field, _) in from.iter().filter(|(_, value)| matches!(value, Node::Int(_) | Node::Str(_))) {
+        copy_field(out, from, field.name);
     }
+}
+
+/// The items of a list that can be read as `ty`.
+fn read_all(ty: Type, items: Option<Value>) -> Vec<Struct> {
+    items.iter().filter_map(Value::as_array).flatten().filter_map(|item| read(ty, item)).collect()
 }
 
 fn read(ty: Type, value: &Value) -> Option<Struct> {
     json::decode_struct(ty, value.to_string().as_bytes(), Options::LENIENT).ok().map(|(read, _)| read)
-}
-
-fn value(node: &Node) -> Value {
-    let text = node.as_struct().map(json::encode_struct).unwrap_or_default();
-    json::to_value(&text).unwrap_or_default()
 }

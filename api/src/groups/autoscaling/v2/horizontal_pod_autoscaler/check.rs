@@ -1,31 +1,24 @@
 //! HorizontalPodAutoscaler validation.
 
 use crate::core::v1::pod_spec::check_container_resource_name;
-use crate::meta::shown;
 use crate::names;
 use crate::object::Object;
-use crate::quantity::Quantity;
-use crate::schema::{split_api_version, types};
+use crate::schema::split_api_version;
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::view::autoscaling::v2::{
+    ContainerResourceMetricSource, CrossVersionObjectReference, HPAScalingPolicy, HPAScalingRules,
+    HorizontalPodAutoscaler, MetricSpec, MetricTarget, ObjectMetricSource,
+};
+use crate::view::{Any, View as _};
 
 const PERIOD_MAX: i64 = 1800;
 const WINDOW_MAX: i64 = 3600;
-/// The kinds of metrics and the fields that hold them, in the order in which errors name them.
-const SOURCES: [(&str, &str); 5] = [
-    ("Object", "object"),
-    ("External", "external"),
-    ("Pods", "pods"),
-    ("Resource", "resource"),
-    ("ContainerResource", "containerResource"),
-];
 const SOURCE_NAMES: [&str; 5] = ["ContainerResource", "External", "Object", "Pods", "Resource"];
 
 pub(super) fn autoscaler(autoscaler: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
-    let empty = Struct::new(&types::AUTOSCALING_V2_HORIZONTAL_POD_AUTOSCALER_SPEC);
-    let spec = autoscaler.at("spec").and_then(Node::as_struct).unwrap_or(&empty);
-    let (min, max) = (spec.i64_at("minReplicas"), spec.i64_at("maxReplicas").unwrap_or(0));
+    let spec = HorizontalPodAutoscaler::of(autoscaler).spec();
+    let (min, max) = (spec.min_replicas(), spec.max_replicas());
     if let Some(min) = min.filter(|min| *min < 1) {
         errors.invalid(&path.field("minReplicas"), min, "must be greater than or equal to 1");
     }
@@ -35,32 +28,31 @@ pub(super) fn autoscaler(autoscaler: &Object, errors: &mut Errors) {
     if min.is_some_and(|min| max < min) {
         errors.invalid(&path.field("maxReplicas"), max, "must be greater than or equal to `minReplicas`");
     }
-    check_reference(spec.get("scaleTargetRef"), &path.field("scaleTargetRef"), errors);
-    let metrics = spec.items_at("metrics");
+    check_reference(spec.scale_target_ref(), &path.field("scaleTargetRef"), errors);
+    let metrics = spec.metrics();
     for (index, metric) in metrics.iter().enumerate() {
         check_metric(metric, &path.field("metrics").index(index), errors);
     }
     // Of pods that are not there nothing can be measured.
-    if min == Some(0) && !metrics.iter().any(|metric| matches!(metric.str_at("type"), "Object" | "External")) {
+    if min == Some(0) && !metrics.iter().any(|metric| matches!(metric.type_(), "Object" | "External")) {
         let detail = "must specify at least one Object or External metric to support scaling to zero replicas";
         errors.forbidden(&path.field("metrics"), detail);
     }
-    for direction in ["scaleUp", "scaleDown"] {
-        if let Some(rules) = spec.get("behavior").and_then(|behavior| behavior.get(direction)) {
+    for (direction, rules) in [("scaleUp", spec.behavior().scale_up()), ("scaleDown", spec.behavior().scale_down())] {
+        if rules.is_set() {
             check_rules(rules, &path.field("behavior").field(direction), errors);
         }
     }
 }
 
-fn check_reference(reference: Option<&Node>, path: &Path<'_>, errors: &mut Errors) {
-    for field in ["kind", "name"] {
-        let value = reference.map_or("", |reference| reference.str_at(field));
+fn check_reference(reference: CrossVersionObjectReference<'_>, path: &Path<'_>, errors: &mut Errors) {
+    for (field, value) in [("kind", reference.kind()), ("name", reference.name())] {
         if value.is_empty() {
             errors.required(&path.field(field), "");
         }
         errors.invalid_each(&path.field(field), value, names::path_segment(value));
     }
-    let version = reference.map_or("", |reference| reference.str_at("apiVersion"));
+    let version = reference.api_version();
     if version.matches('/').count() > 1 {
         errors.invalid(&path.field("apiVersion"), version, format!("unexpected GroupVersion string: {version}"));
     }
@@ -69,30 +61,38 @@ fn check_reference(reference: Option<&Node>, path: &Path<'_>, errors: &mut Error
 /// What is scaled has a group, but for the one kind of the core group that can be. Those that were written before this
 /// was asked for may stay as they are.
 pub(super) fn group_of_target(new: &Object, old: Option<&Object>, errors: &mut Errors) {
-    let version = |autoscaler: &Object| autoscaler.str_at("spec.scaleTargetRef.apiVersion").to_owned();
-    let is_missing = |autoscaler: &Object| {
-        autoscaler.str_at("spec.scaleTargetRef.kind") != "ReplicationController"
-            && split_api_version(&version(autoscaler)).0.is_empty()
+    // Version 1 is checked by this too.
+    let target = |autoscaler| HorizontalPodAutoscaler::like(autoscaler).spec().scale_target_ref();
+    let is_missing = |target: CrossVersionObjectReference<'_>| {
+        target.kind() != "ReplicationController" && split_api_version(target.api_version()).0.is_empty()
     };
-    if is_missing(new) && !old.is_some_and(is_missing) {
+    if is_missing(target(new)) && !old.map(target).is_some_and(is_missing) {
         let path = Path::Root.field("spec");
         let path = path.field("scaleTargetRef");
-        errors.invalid(&path.field("apiVersion"), version(new), "apiVersion must specify API group");
+        errors.invalid(&path.field("apiVersion"), target(new).api_version(), "apiVersion must specify API group");
     }
 }
 
-fn check_metric(metric: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let kind = metric.str_at("type");
+fn check_metric(metric: MetricSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let kind = metric.type_();
     if kind.is_empty() {
         errors.required(&path.field("type"), "must specify a metric source type");
     }
-    let expected = SOURCES.iter().find(|(name, _)| *name == kind).map(|(_, field)| *field);
+    // Each type with its field, in the order in which errors name them.
+    let sources = [
+        ("Object", "object", *metric.object()),
+        ("External", "external", *metric.external()),
+        ("Pods", "pods", *metric.pods()),
+        ("Resource", "resource", *metric.resource()),
+        ("ContainerResource", "containerResource", *metric.container_resource()),
+    ];
+    let expected = sources.iter().find(|(name, ..)| *name == kind).map(|(_, field, _)| *field);
     if expected.is_none() {
         errors.not_supported(&path.field("type"), kind, &SOURCE_NAMES);
     }
-    let present: Vec<&str> =
-        SOURCES.iter().map(|(_, field)| *field).filter(|field| metric.get(field).is_some()).collect();
-    if let Some((field, source)) = present.first().and_then(|field| Some((*field, metric.get(field)?))) {
+    let mut given = sources.into_iter().filter(|(.., source)| source.is_set());
+    let present: Vec<&str> = given.clone().map(|(_, field, _)| field).collect();
+    if let Some((_, field, source)) = given.next() {
         check_source(field, source, &path.field(field), errors);
     }
     match expected {
@@ -110,21 +110,24 @@ fn check_metric(metric: &Node, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_source(field: &str, source: &Node, path: &Path<'_>, errors: &mut Errors) {
+fn check_source(field: &str, source: Any<'_>, path: &Path<'_>, errors: &mut Errors) {
+    // Between them, these two types have the fields of all sources.
+    let resource = ContainerResourceMetricSource::like(source);
+    let source = ObjectMetricSource::like(source);
     if field == "object" {
-        check_reference(source.get("describedObject"), &path.field("describedObject"), errors);
+        check_reference(source.described_object(), &path.field("describedObject"), errors);
     }
     match field {
         "resource" | "containerResource" => {
-            if source.str_at("name").is_empty() {
+            if resource.name().is_empty() {
                 errors.required(&path.field("name"), "must specify a resource name");
             }
             if field == "containerResource" {
-                check_container(source, path, errors);
+                check_container(resource, path, errors);
             }
         }
         _ => {
-            let (path, name) = (path.field("metric"), source.str_at("metric.name"));
+            let (path, name) = (path.field("metric"), source.metric().name());
             if name.is_empty() {
                 errors.required(&path.field("name"), "must specify a metric name");
             }
@@ -132,25 +135,26 @@ fn check_source(field: &str, source: &Node, path: &Path<'_>, errors: &mut Errors
         }
     }
     let path = path.field("target");
-    let target = source.get("target");
+    let target = source.target();
     check_target(target, &path, errors);
-    let has = |field: &str| target.is_some_and(|target| target.get(field).is_some());
+    let has_value = target.value().is_set();
+    let has_average = target.average_value().is_set();
     match field {
-        "object" | "external" if !has("value") && !has("averageValue") => {
+        "object" | "external" if !has_value && !has_average => {
             let detail = match field {
                 "object" => "must set either a target value or averageValue",
                 _ => "must set either a target value for metric or a per-pod target",
             };
             errors.required(&path.field("averageValue"), detail);
         }
-        "external" if has("value") && has("averageValue") => {
+        "external" if has_value && has_average => {
             let detail = "may not set both a target value for metric and a per-pod target";
             errors.forbidden(&path.field("value"), detail);
         }
-        "pods" if !has("averageValue") => {
+        "pods" if !has_average => {
             errors.required(&path.field("averageValue"), "must specify a positive target averageValue");
         }
-        "resource" | "containerResource" => match (has("averageUtilization"), has("averageValue")) {
+        "resource" | "containerResource" => match (target.average_utilization().is_some(), has_average) {
             (false, false) => {
                 let detail = "must set either a target raw value or a target utilization";
                 errors.required(&path.field("averageUtilization"), detail);
@@ -166,8 +170,8 @@ fn check_source(field: &str, source: &Node, path: &Path<'_>, errors: &mut Errors
 }
 
 /// Checks whose resource it is, and that containers have such a one.
-fn check_container(source: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let (name, container) = (source.str_at("name"), source.str_at("container"));
+fn check_container(source: ContainerResourceMetricSource<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let (name, container) = (source.name(), source.container());
     if !name.is_empty() {
         check_container_resource_name(name, &path.field("name"), errors);
     }
@@ -178,29 +182,27 @@ fn check_container(source: &Node, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_target(target: Option<&Node>, path: &Path<'_>, errors: &mut Errors) {
-    let kind = target.map_or("", |target| target.str_at("type"));
+fn check_target(target: MetricTarget<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let kind = target.type_();
     if kind.is_empty() {
         errors.required(&path.field("type"), "must specify a metric target type");
     }
     if !matches!(kind, "Utilization" | "Value" | "AverageValue") {
         errors.invalid(&path.field("type"), kind, "must be either Utilization, Value, or AverageValue");
     }
-    for field in ["value", "averageValue"] {
-        let Some(amount) = target.and_then(|target| target.get(field)).and_then(Node::as_str) else { continue };
-        if amount.parse::<Quantity>().is_ok_and(|amount| amount.sign() < 1) {
-            errors.invalid(&path.field(field), amount, "must be positive");
+    for (field, amount) in [("value", target.value()), ("averageValue", target.average_value())] {
+        if amount.as_quantity().is_some_and(|amount| amount.sign() < 1) {
+            errors.invalid(&path.field(field), amount.text(), "must be positive");
         }
     }
-    if let Some(percent) = target.and_then(|target| target.i64_at("averageUtilization")).filter(|percent| *percent < 1)
-    {
+    if let Some(percent) = target.average_utilization().filter(|percent| *percent < 1) {
         errors.invalid(&path.field("averageUtilization"), percent, "must be greater than 0");
     }
 }
 
-fn check_rules(rules: &Node, path: &Path<'_>, errors: &mut Errors) {
+fn check_rules(rules: HPAScalingRules<'_>, path: &Path<'_>, errors: &mut Errors) {
     let window_path = path.field("stabilizationWindowSeconds");
-    match rules.i64_at("stabilizationWindowSeconds") {
+    match rules.stabilization_window_seconds() {
         Some(window) if window < 0 => {
             errors.invalid(&window_path, window, "must be greater than or equal to zero");
         }
@@ -209,18 +211,17 @@ fn check_rules(rules: &Node, path: &Path<'_>, errors: &mut Errors) {
         }
         _ => {}
     }
-    if let Some(policy) = rules.get("selectPolicy").and_then(Node::as_str)
+    if let Some(policy) = rules.select_policy()
         && !matches!(policy, "Disabled" | "Max" | "Min")
     {
         errors.not_supported(&path.field("selectPolicy"), policy, &["Disabled", "Max", "Min"]);
     }
-    if let Some(tolerance) = rules.get("tolerance")
-        && tolerance.as_str().and_then(|text| text.parse::<Quantity>().ok()).is_some_and(|amount| amount.sign() < 0)
-    {
-        errors.invalid(&path.field("tolerance"), shown(Some(tolerance)), "must be greater than or equal to 0");
+    let tolerance = rules.tolerance();
+    if tolerance.as_quantity().is_some_and(|amount| amount.sign() < 0) {
+        errors.invalid(&path.field("tolerance"), tolerance.shown(), "must be greater than or equal to 0");
     }
     let path = path.field("policies");
-    let policies = rules.items_at("policies");
+    let policies = rules.policies();
     if policies.is_empty() {
         errors.required(&path, "must specify at least one Policy");
     }
@@ -229,13 +230,12 @@ fn check_rules(rules: &Node, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_policy(policy: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let kind = policy.str_at("type");
+fn check_policy(policy: HPAScalingPolicy<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let kind = policy.type_();
     if !matches!(kind, "Pods" | "Percent") {
         errors.not_supported(&path.field("type"), kind, &["Percent", "Pods"]);
     }
-    for field in ["value", "periodSeconds"] {
-        let value = policy.i64_at(field).unwrap_or(0);
+    for (field, value) in [("value", policy.value()), ("periodSeconds", policy.period_seconds())] {
         if value <= 0 {
             errors.invalid(&path.field(field), value, "must be greater than zero");
         }

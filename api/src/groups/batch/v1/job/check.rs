@@ -2,13 +2,16 @@
 
 use super::{CONTROLLER_UID, JOB_NAME, LEGACY_CONTROLLER_UID, LEGACY_JOB_NAME, indexes};
 use crate::core::v1::{pod_spec::check_not_negative, pod_template};
-use crate::meta::{shown, shown_in_full};
+use crate::meta::shown_in_full;
 use crate::names;
 use crate::object::Object;
-use crate::schema::types;
 use crate::selector::{self, LabelSelector};
 use crate::validation::{ErrorType, Errors, Path};
-use crate::value::{Map, Node, Struct};
+use crate::value::Map;
+use crate::view::View as _;
+use crate::view::batch::v1::{
+    Job, JobSpec, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyRule, SuccessPolicy,
+};
 
 const MAX_PARALLELISM_INDEXED: i64 = 100_000;
 const MAX_FAILED_INDEXES: i64 = 100_000;
@@ -24,23 +27,22 @@ const ACTIONS: [&str; 4] = ["Count", "FailIndex", "FailJob", "Ignore"];
 pub(super) fn job(job: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
     check_generated(job, errors);
-    let empty = Struct::new(&types::BATCH_V1_JOB_SPEC);
-    let spec = job.at("spec").and_then(Node::as_struct).unwrap_or(&empty);
+    let spec = Job::of(job).spec();
     check_spec(spec, &path, errors);
     let mut of_selector = Errors::new();
-    selector::check_object(spec.get("selector"), &path.field("selector"), &mut of_selector);
+    selector::check_object(spec.selector().as_node(), &path.field("selector"), &mut of_selector);
     let is_readable = of_selector.is_empty();
     errors.extend(of_selector);
-    if !spec.has("selector") {
+    if !spec.selector().is_set() {
         errors.required(&path.field("selector"), "");
     }
     if is_readable {
-        let selects = spec.get("selector").and_then(LabelSelector::from_object);
+        let selects = spec.selector().as_node().and_then(LabelSelector::from_object);
         let matches = |labels: &Map| selects.as_ref().is_some_and(|selects| selects.matches_labels(labels));
-        pod_template::check_selected(spec, matches, &path.field("template"), errors);
+        pod_template::check_selected(spec.template(), matches, &path.field("template"), errors);
     }
-    let completions = spec.i64_at("completions").unwrap_or(0);
-    if spec.str_at("completionMode") == "Indexed" && completions > 0 {
+    let completions = spec.completions().unwrap_or(0);
+    if spec.completion_mode() == Some("Indexed") && completions > 0 {
         let last = format!("{}-{}", job.name(), completions - 1);
         if !names::dns1123_label(&last).is_empty() {
             let detail = format!("will not able to create pod with invalid DNS label: {last}");
@@ -51,8 +53,8 @@ pub(super) fn job(job: &Object, errors: &mut Errors) {
 
 /// A generated selector, and the labels it goes by, are as they were generated.
 fn check_generated(job: &Object, errors: &mut Errors) {
-    let Some(selector) = job.at("spec.selector") else { return };
-    if job.body.bool_at("spec.manualSelector") == Some(true) {
+    let Some(selector) = Job::of(job).spec().selector().present() else { return };
+    if Job::of(job).spec().manual_selector() == Some(true) {
         return;
     }
     if job.uid().is_empty() {
@@ -68,63 +70,67 @@ fn check_generated(job: &Object, errors: &mut Errors) {
     let template = spec.field("template");
     let metadata = template.field("metadata");
     let labels = metadata.field("labels");
+    let given = Job::of(job).spec().template().metadata().labels();
     for (key, value) in expected {
-        let found = job.at("spec.template.metadata.labels").and_then(|labels| labels.get(key)).and_then(Node::as_str);
+        let found = given.get(key);
         let detail = format!("must be '{value}'");
         if found.is_none() {
             errors.required(&labels.key(key), detail.clone());
         }
         if found != Some(value) {
-            errors.invalid(&labels.key(key), shown(job.at("spec.template.metadata.labels")), detail);
+            errors.invalid(&labels.key(key), given.shown(), detail);
         }
     }
     let own: Map = expected.into_iter().collect();
-    if LabelSelector::from_object(selector).is_some_and(|selector| !selector.matches_labels(&own)) {
-        errors.invalid(&spec.field("selector"), shown(Some(selector)), "`selector` not auto-generated");
+    if selector.as_node().and_then(LabelSelector::from_object).is_some_and(|selector| !selector.matches_labels(&own)) {
+        errors.invalid(&spec.field("selector"), selector.shown(), "`selector` not auto-generated");
     }
 }
 
 /// Everything wrong with the specification of a Job, be it one or a template of one, but for its selector.
-pub(in crate::groups::batch::v1) fn check_spec(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    for field in [
-        "parallelism",
-        "completions",
-        "activeDeadlineSeconds",
-        "backoffLimit",
-        "ttlSecondsAfterFinished",
-        "backoffLimitPerIndex",
-        "maxFailedIndexes",
+pub(in crate::groups::batch::v1) fn check_spec(spec: JobSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    for (field, value) in [
+        ("parallelism", spec.parallelism()),
+        ("completions", spec.completions()),
+        ("activeDeadlineSeconds", spec.active_deadline_seconds()),
+        ("backoffLimit", spec.backoff_limit()),
+        ("ttlSecondsAfterFinished", spec.ttl_seconds_after_finished()),
+        ("backoffLimitPerIndex", spec.backoff_limit_per_index()),
+        ("maxFailedIndexes", spec.max_failed_indexes()),
     ] {
-        check_not_negative(spec.i64_at(field), &path.field(field), errors);
+        check_not_negative(value, &path.field(field), errors);
     }
-    if spec.has("maxFailedIndexes") && !spec.has("backoffLimitPerIndex") {
+    if spec.max_failed_indexes().is_some() && spec.backoff_limit_per_index().is_none() {
         errors.required(&path.field("backoffLimitPerIndex"), "when maxFailedIndexes is specified");
     }
     check_manager(spec, &path.field("managedBy"), errors);
     check_mode(spec, path, errors);
-    if spec.has("podFailurePolicy") {
+    if spec.pod_failure_policy().is_set() {
         check_failure_policy(spec, &path.field("podFailurePolicy"), errors);
     }
     check_replacement(spec, &path.field("podReplacementPolicy"), errors);
-    pod_template::check_template(spec.get("template"), &path.field("template"), errors);
+    pod_template::check_template(spec.template(), &path.field("template"), errors);
     check_restart(spec, &path.field("template").field("spec").field("restartPolicy"), errors);
 }
 
-fn check_manager(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let Some(manager) = spec.get("managedBy").and_then(Node::as_str) else { return };
+fn check_manager(spec: JobSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let Some(manager) = spec.managed_by() else { return };
     names::check_domain_prefixed_path(manager, path, errors);
     if manager.len() > MAX_MANAGER {
         errors.too_long(path, MAX_MANAGER);
     }
 }
 
-fn check_mode(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let mode = spec.get("completionMode").and_then(Node::as_str).unwrap_or("NonIndexed");
+fn check_mode(spec: JobSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let mode = spec.completion_mode().unwrap_or("NonIndexed");
     match mode {
         "Indexed" => check_indexed(spec, path, errors),
         "NonIndexed" => {
-            for field in ["backoffLimitPerIndex", "maxFailedIndexes"] {
-                if let Some(value) = spec.i64_at(field) {
+            for (field, value) in [
+                ("backoffLimitPerIndex", spec.backoff_limit_per_index()),
+                ("maxFailedIndexes", spec.max_failed_indexes()),
+            ] {
+                if let Some(value) = value {
                     errors.invalid(&path.field(field), value, "requires indexed completion mode");
                 }
             }
@@ -132,16 +138,18 @@ fn check_mode(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
         _ => errors.not_supported(&path.field("completionMode"), mode, &["NonIndexed", "Indexed"]),
     }
     let success = path.field("successPolicy");
-    match (spec.get("successPolicy"), mode) {
+    match (spec.success_policy().present(), mode) {
         (None, _) => {}
         (Some(policy), "Indexed") => check_success_policy(spec, policy, &success.field("rules"), errors),
-        (policy, _) => errors.invalid(&success, shown_in_full(policy), "requires indexed completion mode"),
+        (Some(policy), _) => {
+            errors.invalid(&success, shown_in_full(policy.as_node()), "requires indexed completion mode")
+        }
     }
 }
 
-fn check_indexed(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let completions = spec.i64_at("completions");
-    let (parallelism, failed) = (spec.i64_at("parallelism").unwrap_or(0), spec.i64_at("maxFailedIndexes"));
+fn check_indexed(spec: JobSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let completions = spec.completions();
+    let (parallelism, failed) = (spec.parallelism().unwrap_or(0), spec.max_failed_indexes());
     let mut at_most = |field: &str, value: i64, max: i64, why: &str| {
         if value > max {
             errors.invalid(&path.field(field), value, format!("must be less than or equal to {max}{why}"));
@@ -150,7 +158,7 @@ fn check_indexed(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
     at_most("parallelism", parallelism, MAX_PARALLELISM_INDEXED, " when completion mode is Indexed");
     at_most("maxFailedIndexes", failed.unwrap_or(0), MAX_FAILED_INDEXES, "");
     let many = completions.is_some_and(|completions| completions > MANY_COMPLETIONS);
-    if many && spec.has("backoffLimitPerIndex") {
+    if many && spec.backoff_limit_per_index().is_some() {
         let why = format!(" when completions are above {MANY_COMPLETIONS} and used with backoff limit per index");
         at_most("parallelism", parallelism, MAX_OF_MANY, &why);
         at_most("maxFailedIndexes", failed.unwrap_or(0), MAX_OF_MANY, &why);
@@ -168,18 +176,18 @@ fn check_indexed(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_success_policy(spec: &Struct, policy: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let rules = policy.items_at("rules");
+fn check_success_policy(spec: JobSpec<'_>, policy: SuccessPolicy<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let rules = policy.rules();
     if rules.is_empty() {
         errors.required(path, "at least one rules must be specified when the successPolicy is specified");
     }
     if rules.len() > MAX_RULES {
         errors.too_many(path, rules.len(), MAX_RULES);
     }
-    let completions = spec.i64_at("completions").unwrap_or(0);
+    let completions = spec.completions().unwrap_or(0);
     for (index, rule) in rules.iter().enumerate() {
         let path = path.index(index);
-        let (count, indexes) = (rule.i64_at("succeededCount"), rule.get("succeededIndexes").and_then(Node::as_str));
+        let (count, indexes) = (rule.succeeded_count(), rule.succeeded_indexes());
         if count.is_none() && indexes.is_none() {
             errors.required(&path, "at least one of succeededCount or succeededIndexes must be specified");
         }
@@ -192,7 +200,7 @@ fn check_success_policy(spec: &Struct, policy: &Node, path: &Path<'_>, errors: &
         });
         let Some(count) = count else { continue };
         let path = path.field("succeededCount");
-        check_not_negative(Some(count), &path, errors);
+        check_not_negative(count, &path, errors);
         let of_completions = (completions, "the number of specified completions");
         let of_indexes = total.map(|total| (total, "the number of indexes in the specified succeededIndexes field"));
         for (max, what) in std::iter::once(of_completions).chain(of_indexes).filter(|(max, _)| count > *max) {
@@ -201,21 +209,21 @@ fn check_success_policy(spec: &Struct, policy: &Node, path: &Path<'_>, errors: &
     }
 }
 
-fn check_replacement(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let Some(policy) = spec.get("podReplacementPolicy").and_then(Node::as_str) else { return };
+fn check_replacement(spec: JobSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let Some(policy) = spec.pod_replacement_policy() else { return };
     let supported: &[&str] =
-        if spec.has("podFailurePolicy") { &["Failed"] } else { &["Failed", "TerminatingOrFailed"] };
+        if spec.pod_failure_policy().is_set() { &["Failed"] } else { &["Failed", "TerminatingOrFailed"] };
     if !supported.contains(&policy) {
         errors.not_supported(path, policy, supported);
     }
 }
 
-fn check_restart(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let policy = spec.str_at("template.spec.restartPolicy");
+fn check_restart(spec: JobSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let policy = spec.template().spec().restart_policy();
     match policy {
         "" | "Always" => errors.required(path, "valid values: \"OnFailure\", \"Never\""),
         "Never" => {}
-        "OnFailure" if spec.has("podFailurePolicy") => {
+        "OnFailure" if spec.pod_failure_policy().is_set() => {
             errors.invalid(path, policy, "only \"Never\" is supported when podFailurePolicy is specified");
         }
         "OnFailure" => {}
@@ -223,9 +231,9 @@ fn check_restart(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_failure_policy(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
+fn check_failure_policy(spec: JobSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     let path = path.field("rules");
-    let rules = spec.items_at("podFailurePolicy.rules");
+    let rules = spec.pod_failure_policy().rules();
     if rules.len() > MAX_RULES {
         errors.too_many(&path, rules.len(), MAX_RULES);
     }
@@ -248,13 +256,13 @@ fn choose(value: &str, supported: &[&str], path: &Path<'_>, errors: &mut Errors)
     }
 }
 
-fn check_failure_rule(spec: &Struct, rule: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let action = rule.str_at("action");
+fn check_failure_rule(spec: JobSpec<'_>, rule: PodFailurePolicyRule<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let action = rule.action();
     choose(action, &ACTIONS, &path.field("action"), errors);
-    if action == "FailIndex" && !spec.has("backoffLimitPerIndex") {
+    if action == "FailIndex" && spec.backoff_limit_per_index().is_none() {
         errors.invalid(&path.field("action"), action, "requires the backoffLimitPerIndex to be set");
     }
-    let (codes, conditions) = (rule.get("onExitCodes"), rule.items_at("onPodConditions"));
+    let (codes, conditions) = (rule.on_exit_codes().present(), rule.on_pod_conditions());
     if let Some(codes) = codes {
         check_exit_codes(spec, codes, &path.field("onExitCodes"), errors);
     }
@@ -264,9 +272,9 @@ fn check_failure_rule(spec: &Struct, rule: &Node, path: &Path<'_>, errors: &mut 
     }
     for (index, pattern) in conditions.iter().enumerate() {
         let path = conditions_path.index(index);
-        let kind = pattern.str_at("type");
+        let kind = pattern.type_();
         errors.invalid_each(&path.field("type"), kind, names::qualified_name(kind));
-        choose(pattern.str_at("status"), &["False", "True", "Unknown"], &path.field("status"), errors);
+        choose(pattern.status(), &["False", "True", "Unknown"], &path.field("status"), errors);
     }
     let detail = match (codes.is_some(), conditions.is_empty()) {
         (true, false) => "specifying both OnExitCodes and OnPodConditions is not supported",
@@ -276,21 +284,26 @@ fn check_failure_rule(spec: &Struct, rule: &Node, path: &Path<'_>, errors: &mut 
     errors.push(ErrorType::Invalid, path, None, detail);
 }
 
-fn check_exit_codes(spec: &Struct, codes: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let operator = codes.str_at("operator");
+fn check_exit_codes(
+    spec: JobSpec<'_>,
+    codes: PodFailurePolicyOnExitCodesRequirement<'_>,
+    path: &Path<'_>,
+    errors: &mut Errors,
+) {
+    let operator = codes.operator();
     choose(operator, &["In", "NotIn"], &path.field("operator"), errors);
-    if let Some(name) = codes.get("containerName").and_then(Node::as_str) {
-        let lists = ["template.spec.containers", "template.spec.initContainers"];
-        let mut containers = lists.iter().flat_map(|list| spec.items_at(list));
-        if !containers.any(|container| container.str_at("name") == name) {
+    if let Some(name) = codes.container_name() {
+        let pod = spec.template().spec();
+        let mut containers = pod.containers().iter().chain(pod.init_containers());
+        if !containers.any(|container| container.name() == name) {
             let detail = "must be one of the container or initContainer names in the pod template";
             errors.invalid(&path.field("containerName"), name, detail);
         }
     }
     let path = path.field("values");
-    let values: Vec<i64> = codes.items_at("values").iter().filter_map(Node::as_i64).collect();
+    let values: Vec<i64> = codes.values().to_vec();
     if values.is_empty() {
-        errors.invalid(&path, shown(codes.get("values")), "at least one value is required");
+        errors.invalid(&path, codes.values().shown(), "at least one value is required");
     } else if values.len() > MAX_EXIT_CODES {
         errors.too_many(&path, values.len(), MAX_EXIT_CODES);
     }
@@ -303,6 +316,6 @@ fn check_exit_codes(spec: &Struct, codes: &Node, path: &Path<'_>, errors: &mut E
         }
     }
     if !values.is_sorted() {
-        errors.invalid(&path, shown(codes.get("values")), "must be ordered");
+        errors.invalid(&path, codes.values().shown(), "must be ordered");
     }
 }

@@ -2,11 +2,10 @@
 
 use super::{indexes, is_true};
 use crate::core::v1::pod_spec::check_not_negative;
-use crate::meta::shown;
 use crate::object::Object;
-use crate::time;
 use crate::validation::{ErrorType, Errors, Path};
-use crate::value::Node;
+use crate::view::View as _;
+use crate::view::batch::v1::{Job, UncountedTerminatedPods};
 
 /// Conditions that exclude each other, as upstream writes them.
 const CONTRARY: [(&str, &str, &str); 4] = [
@@ -27,31 +26,37 @@ const PRECEDED: [(&str, &str, &str); 2] = [
 
 pub(super) fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     let path = Path::Root.field("status");
-    for field in ["active", "succeeded", "failed", "ready", "terminating"] {
-        check_not_negative(count(new, field), &path.field(field), errors);
+    let new = Job::of(new);
+    let old = Job::of(old);
+    let status = new.status();
+    for (field, count) in [
+        ("active", status.active()),
+        ("succeeded", status.succeeded()),
+        ("failed", status.failed()),
+        ("ready", status.ready().unwrap_or(0)),
+        ("terminating", status.terminating().unwrap_or(0)),
+    ] {
+        check_not_negative(count, &path.field(field), errors);
     }
-    check_uncounted(new, &path.field("uncountedTerminatedPods"), errors);
+    check_uncounted(status.uncounted_terminated_pods(), &path.field("uncountedTerminatedPods"), errors);
     check_conditions(new, old, &path.field("conditions"), errors);
     check_times(new, old, &path, errors);
     check_finished(new, &path, errors);
     check_indexes(new, &path, errors);
-    for field in ["failed", "succeeded"] {
-        let now = count(new, field).unwrap_or(0);
-        if now < count(old, field).unwrap_or(0) {
+    for (field, now, before) in [
+        ("failed", status.failed(), old.status().failed()),
+        ("succeeded", status.succeeded(), old.status().succeeded()),
+    ] {
+        if now < before {
             errors.invalid(&path.field(field), now, format!("cannot decrease the {field} counter"));
         }
     }
 }
 
-fn count(job: &Object, field: &str) -> Option<i64> {
-    job.body.i64_at(&format!("status.{field}"))
-}
-
-fn check_uncounted(job: &Object, path: &Path<'_>, errors: &mut Errors) {
+fn check_uncounted(pods: UncountedTerminatedPods<'_>, path: &Path<'_>, errors: &mut Errors) {
     let mut seen: Vec<&str> = Vec::new();
-    for list in ["succeeded", "failed"] {
-        let uids = job.body.items_at(&format!("status.uncountedTerminatedPods.{list}"));
-        for (index, uid) in uids.iter().filter_map(Node::as_str).enumerate() {
+    for (list, uids) in [("succeeded", pods.succeeded()), ("failed", pods.failed())] {
+        for (index, uid) in uids.iter().enumerate() {
             let path = path.field(list);
             if uid.is_empty() {
                 errors.invalid(&path.index(index), uid, "must not be empty");
@@ -63,7 +68,7 @@ fn check_uncounted(job: &Object, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_conditions(new: &Object, old: &Object, path: &Path<'_>, errors: &mut Errors) {
+fn check_conditions(new: Job<'_>, old: Job<'_>, path: &Path<'_>, errors: &mut Errors) {
     let mut wrong = |detail: &str| errors.push(ErrorType::Invalid, path, None, detail);
     for (one, other, detail) in CONTRARY {
         if is_true(new, one) && is_true(new, other) {
@@ -85,66 +90,66 @@ fn check_conditions(new: &Object, old: &Object, path: &Path<'_>, errors: &mut Er
     }
 }
 
-fn check_times(new: &Object, old: &Object, path: &Path<'_>, errors: &mut Errors) {
-    let (start, end) = (new.at("status.startTime"), new.at("status.completionTime"));
+fn check_times(new: Job<'_>, old: Job<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let (start, end) = (new.status().start_time(), new.status().completion_time());
     let end_path = path.field("completionTime");
-    match (end, is_true(new, "Complete")) {
-        (Some(_), false) => {
+    match (end.is_set(), is_true(new, "Complete")) {
+        (true, false) => {
             let detail = "cannot set completionTime when there is no Complete=True condition";
-            errors.invalid(&end_path, shown(end), detail);
+            errors.invalid(&end_path, end.shown(), detail);
         }
-        (None, true) => errors.required(&end_path, "completionTime is required for Complete jobs"),
+        (false, true) => errors.required(&end_path, "completionTime is required for Complete jobs"),
         _ => {}
     }
-    let moment = |node: Option<&Node>| node.and_then(Node::as_str).and_then(time::parse);
-    if let (Some(start), Some(ended)) = (moment(start), moment(end))
+    if let (Some(start), Some(ended)) = (start.as_time(), end.as_time())
         && ended < start
     {
-        errors.invalid(&end_path, shown(end), "completionTime cannot be set before startTime");
+        errors.invalid(&end_path, end.shown(), "completionTime cannot be set before startTime");
     }
-    if end.is_some() && old.at("status.completionTime").is_some_and(|before| Some(before) != end) {
-        errors.invalid(&end_path, shown(end), "completionTime cannot be mutated");
+    let before = old.status();
+    if end.is_set() && before.completion_time().is_set() && before.completion_time() != end {
+        errors.invalid(&end_path, end.shown(), "completionTime cannot be mutated");
     }
-    let suspended = new.body.bool_at("spec.suspend") == Some(true);
-    if !suspended && old.at("status.startTime").is_some_and(|before| Some(before) != start) {
+    let suspended = new.spec().suspend() == Some(true);
+    if !suspended && before.start_time().is_set() && before.start_time() != start {
         errors.required(&path.field("startTime"), "startTime cannot be removed for unsuspended job");
     }
 }
 
 /// Nothing of a job that has ended runs any longer.
-fn check_finished(new: &Object, path: &Path<'_>, errors: &mut Errors) {
-    let active = count(new, "active").unwrap_or(0);
+fn check_finished(new: Job<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let active = new.status().active();
     if is_true(new, "Complete") || is_true(new, "Failed") {
-        for field in ["active", "terminating"] {
-            if let Some(pods) = count(new, field).filter(|pods| *pods > 0) {
+        for (field, pods) in [("active", active), ("terminating", new.status().terminating().unwrap_or(0))] {
+            if pods > 0 {
                 errors.invalid(&path.field(field), pods, format!("{field}>0 is invalid for finished job"));
             }
         }
-        if new.at("status.startTime").is_none() {
+        if !new.status().start_time().is_set() {
             errors.required(&path.field("startTime"), "startTime is required for finished job");
         }
-        let uncounted = new.at("status.uncountedTerminatedPods");
-        if uncounted.is_some_and(|pods| ["succeeded", "failed"].iter().any(|list| !pods.items_at(list).is_empty())) {
+        let uncounted = new.status().uncounted_terminated_pods();
+        if !uncounted.succeeded().is_empty() || !uncounted.failed().is_empty() {
             let detail = "uncountedTerminatedPods needs to be empty for finished job";
-            errors.invalid(&path.field("uncountedTerminatedPods"), shown(uncounted), detail);
+            errors.invalid(&path.field("uncountedTerminatedPods"), uncounted.shown(), detail);
         }
     }
-    if let Some(ready) = count(new, "ready").filter(|ready| *ready > active) {
+    if let Some(ready) = new.status().ready().filter(|ready| *ready > active) {
         errors.invalid(&path.field("ready"), ready, "cannot set more ready pods than active");
     }
 }
 
-fn check_indexes(new: &Object, path: &Path<'_>, errors: &mut Errors) {
-    let (done, failed) = (new.str_at("status.completedIndexes"), new.str_at("status.failedIndexes"));
-    if !done.is_empty() && new.str_at("spec.completionMode") != "Indexed" {
+fn check_indexes(new: Job<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let (done, failed) = (new.status().completed_indexes(), new.status().failed_indexes().unwrap_or_default());
+    if !done.is_empty() && new.spec().completion_mode() != Some("Indexed") {
         let detail = "cannot set non-empty completedIndexes when non-indexed completion mode";
         errors.invalid(&path.field("completedIndexes"), done, detail);
     }
-    if new.at("status.failedIndexes").is_some() && new.at("spec.backoffLimitPerIndex").is_none() {
+    if new.status().failed_indexes().is_some() && new.spec().backoff_limit_per_index().is_none() {
         let detail = "cannot set non-null failedIndexes when backoffLimitPerIndex is null";
         errors.invalid(&path.field("failedIndexes"), failed, detail);
     }
-    let Some(completions) = new.body.i64_at("spec.completions") else { return };
+    let Some(completions) = new.spec().completions() else { return };
     for (field, text) in [("completedIndexes", done), ("failedIndexes", failed)] {
         if let Err(problem) = indexes::count(text, completions) {
             errors.invalid(&path.field(field), text, format!("error parsing {field}: {problem}"));

@@ -1,89 +1,84 @@
 //! Job update validation.
 
-use crate::meta::{check_immutable, shown};
+use crate::core::v1::pod_spec::{check_unchanged, copy_node_affinity};
+use crate::meta::check_immutable;
 use crate::object::Object;
-use crate::strategy::copy_field;
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
-
-/// Where pods run may change while the Job [`is_at_rest`].
-const SCHEDULING: [&str; 6] = [
-    "spec.nodeSelector",
-    "spec.tolerations",
-    "spec.schedulingGates",
-    "spec.affinity.nodeAffinity",
-    "metadata.annotations",
-    "metadata.labels",
-];
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::batch::v1::{Job, JobSpec};
+use crate::view::core::v1::{PodSpec, PodSpecMut, PodTemplateSpec, PodTemplateSpecMut};
 
 pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
+    let is_at_rest = is_at_rest(Job::of(old));
+    let new = Job::of(new).spec();
+    let old = Job::of(old).spec();
     check_completions(new, old, &path, errors);
-    let mut immutable = |field: &str| {
-        let at = format!("spec.{field}");
-        check_immutable(new.at(&at), old.at(&at), &path.field(field), errors);
-    };
-    immutable("selector");
-    for field in ["completionMode", "podFailurePolicy", "backoffLimitPerIndex", "managedBy", "successPolicy"] {
-        immutable(field);
+    check_immutable(new.selector().as_node(), old.selector().as_node(), &path.field("selector"), errors);
+    check_unchanged(new.completion_mode(), old.completion_mode(), &path.field("completionMode"), errors);
+    let [now, before] = [new, old].map(|spec| spec.pod_failure_policy().as_node());
+    check_immutable(now, before, &path.field("podFailurePolicy"), errors);
+    let [now, before] = [new, old].map(JobSpec::backoff_limit_per_index);
+    check_unchanged(now, before, &path.field("backoffLimitPerIndex"), errors);
+    check_unchanged(new.managed_by(), old.managed_by(), &path.field("managedBy"), errors);
+    let [now, before] = [new, old].map(|spec| spec.success_policy().as_node());
+    check_immutable(now, before, &path.field("successPolicy"), errors);
+    let mut template = old.template().as_node().cloned();
+    if is_at_rest
+        && new.template().is_set()
+        && let Some(template) = &mut template
+    {
+        let mut template = PodTemplateSpec::edit(template);
+        take_over_scheduling(&mut template, new.template());
+        take_over_resources(&mut template.spec(), new.template().spec());
     }
-    let mut template = old.at("spec.template").and_then(Node::as_struct).cloned();
-    if is_at_rest(old) {
-        let new = new.at("spec.template").and_then(Node::as_struct);
-        if let (Some(template), Some(new)) = (&mut template, new) {
-            SCHEDULING.iter().for_each(|field| take_over(template, new, field));
-            take_over_resources(template, new);
-        }
-    }
-    let template = template.map(Node::Struct);
-    check_immutable(new.at("spec.template"), template.as_ref(), &path.field("template"), errors);
+    check_immutable(new.template().as_node(), template.as_ref(), &path.field("template"), errors);
 }
 
 /// Whether the Job is suspended and has no active pods, so that a queue may place and size it again.
-fn is_at_rest(job: &Object) -> bool {
-    let mut conditions = job.body.items_at("status.conditions").iter();
-    let is_noticed = conditions.any(|it| it.str_at("type") == "Suspended" && it.str_at("status") == "True");
-    job.body.bool_at("spec.suspend") == Some(true)
-        && (job.at("status.startTime").is_none() || is_noticed)
-        && job.body.i64_at("status.active").unwrap_or(0) == 0
+fn is_at_rest(job: Job<'_>) -> bool {
+    let mut conditions = job.status().conditions().iter();
+    let is_noticed = conditions.any(|it| it.type_() == "Suspended" && it.status() == "True");
+    job.spec().suspend() == Some(true)
+        && (!job.status().start_time().is_set() || is_noticed)
+        && job.status().active() == 0
 }
 
-fn take_over_resources(template: &mut Struct, new: &Struct) {
-    for list in ["containers", "initContainers"] {
-        let containers = template.struct_at("spec").get_mut(list).and_then(Node::as_list_mut).into_iter().flatten();
-        for (container, wanted) in containers.zip(new.items_at(&format!("spec.{list}"))) {
-            if let (Some(container), Some(wanted)) = (container.as_struct_mut(), wanted.as_struct()) {
-                copy_field(container, wanted, "resources");
-            }
-        }
+fn take_over_resources(spec: &mut PodSpecMut<'_>, new: PodSpec<'_>) {
+    for (mut container, wanted) in spec.containers().iter_mut().zip(new.containers()) {
+        container.resources().copy_from(*wanted.resources());
+    }
+    for (mut container, wanted) in spec.init_containers().iter_mut().zip(new.init_containers()) {
+        container.resources().copy_from(*wanted.resources());
     }
 }
 
-fn take_over(template: &mut Struct, new: &Struct, path: &str) {
-    match new.at(path) {
-        Some(node) => template.set(path, node.clone()),
-        None => drop(template.remove(path)),
-    }
-    // An affinity that says nothing any more is none.
-    for parent in ["spec.affinity", "metadata"] {
-        let is_empty = template.at(parent).and_then(Node::as_struct).is_some_and(Struct::is_empty);
-        if is_empty && new.at(parent).is_none() {
-            template.remove(parent);
-        }
+/// Copies the fields that say where the pods run, which may change while a Job is at rest.
+fn take_over_scheduling(template: &mut PodTemplateSpecMut<'_>, new: PodTemplateSpec<'_>) {
+    let mut spec = template.spec();
+    spec.node_selector().copy_from(*new.spec().node_selector());
+    spec.tolerations().copy_from(*new.spec().tolerations());
+    spec.scheduling_gates().copy_from(*new.spec().scheduling_gates());
+    copy_node_affinity(&mut spec, new.spec());
+    let mut metadata = template.metadata();
+    metadata.annotations().copy_from(*new.metadata().annotations());
+    metadata.labels().copy_from(*new.metadata().labels());
+    if !new.metadata().is_set() && metadata.view().as_struct().is_some_and(Struct::is_empty) {
+        metadata.unset();
     }
 }
 
 /// An indexed Job may become longer or shorter, together with its parallelism.
-fn check_completions(new: &Object, old: &Object, path: &Path<'_>, errors: &mut Errors) {
-    let completions = |job: &Object| job.body.i64_at("spec.completions");
+fn check_completions(new: JobSpec<'_>, old: JobSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     let field = path.field("completions");
-    if new.str_at("spec.completionMode") != "Indexed" {
-        check_immutable(new.at("spec.completions"), old.at("spec.completions"), &field, errors);
-    } else if completions(new) != completions(old)
-        && completions(new).is_some()
-        && completions(new) != new.body.i64_at("spec.parallelism")
+    let completions = new.completions();
+    if new.completion_mode() != Some("Indexed") {
+        check_unchanged(completions, old.completions(), &field, errors);
+    } else if completions != old.completions()
+        && completions != new.parallelism()
+        && let Some(completions) = completions
     {
-        let detail = "can only be modified in tandem with spec.parallelism";
-        errors.invalid(&field, shown(new.at("spec.completions")), detail);
+        errors.invalid(&field, completions, "can only be modified in tandem with spec.parallelism");
     }
 }

@@ -1,33 +1,42 @@
 //! The deprecated AppArmor annotations of a new pod are copied into the field that replaced them, which is all that nodes and Pod
 //! Security admission look at.
 
-use crate::object::Object;
-use crate::value::Node;
+use std::collections::HashMap;
+
+use crate::core::v1::pod_spec::each_container;
+use crate::view::core::v1::PodMut;
 
 const PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
-const FIELD: &str = "securityContext.appArmorProfile";
 
 /// A container's own field wins over its annotation, and a profile that it inherits from the pod is not repeated.
-pub(super) fn copy_annotations(pod: &mut Object) {
-    if pod.annotations().is_none() || pod.str_at("spec.os.name") == "windows" {
+pub(super) fn copy_annotations(pod: &mut PodMut<'_>) {
+    let spec = pod.view().spec();
+    if spec.os().name() == "windows" {
         return;
     }
-    for list in ["spec.initContainers", "spec.containers", "spec.ephemeralContainers"] {
-        for index in 0..pod.body.items_at(list).len() {
-            let container = &pod.body.items_at(list)[index];
-            let annotation = pod.annotation(&format!("{PREFIX}{}", container.str_at("name")));
-            let Some((kind, name)) = annotation.and_then(profile) else { continue };
-            let is_same = |field: &Node| (field.str_at("type"), field.str_at("localhostProfile")) == (kind, name);
-            if container.at(FIELD).is_some() || pod.at(&format!("spec.{FIELD}")).is_some_and(is_same) {
-                continue;
-            }
-            let name = name.to_owned();
-            pod.set(&format!("{list}.{index}.{FIELD}.type"), kind);
-            if !name.is_empty() {
-                pod.set(&format!("{list}.{index}.{FIELD}.localhostProfile"), name);
-            }
+    let inherited = spec.security_context().app_armor_profile();
+    let inherited = (inherited.type_(), inherited.localhost_profile().unwrap_or_default());
+    let mut profiles = HashMap::new();
+    for (key, annotation) in pod.view().metadata().annotations().iter() {
+        if let Some(container) = key.strip_prefix(PREFIX)
+            && let Some((kind, name)) = profile(annotation).filter(|profile| *profile != inherited)
+        {
+            profiles.insert(container.to_owned(), (kind, name.to_owned()));
         }
     }
+    if profiles.is_empty() {
+        return;
+    }
+    each_container(&mut pod.spec(), |mut container| {
+        let Some((kind, name)) = profiles.get(container.view().name()) else { return };
+        let mut context = container.security_context();
+        if !context.view().app_armor_profile().is_set() {
+            context.app_armor_profile().type_().set(*kind);
+            if !name.is_empty() {
+                context.app_armor_profile().localhost_profile().set(name.as_str());
+            }
+        }
+    });
 }
 
 /// The type and the name of the profile that an annotation asks for.
@@ -60,7 +69,7 @@ spec:
   containers: [{{name: c, image: 'web:1', securityContext: {own}}}]"
             );
             let pod = created(&KIND, &yaml);
-            let field = |name: &str| pod.str_at(&format!("spec.containers.0.{FIELD}.{name}"));
+            let field = |name: &str| pod.str_at(&format!("spec.containers.0.securityContext.appArmorProfile.{name}"));
             assert_eq!((field("type"), field("localhostProfile")), expected, "{yaml}");
             assert!(advice(&KIND, &yaml).iter().any(|warning| warning.contains("deprecated since v1.30")), "{yaml}");
         }

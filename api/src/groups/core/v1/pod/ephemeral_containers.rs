@@ -2,34 +2,35 @@
 
 use crate::object::Object;
 use crate::validation::{Errors, Path};
-use crate::value::Node;
-
-const LIST: &str = "ephemeralContainers";
+use crate::view::View as _;
+use crate::view::core::v1::Pod;
 
 /// Nothing but these containers is taken from the draft.
 pub(super) fn prepare(new: &mut Object, old: &Object) {
-    let containers = new.body.struct_at("spec").remove_field(LIST);
-    let spec = new.body.struct_at("spec");
-    if let Some(old) = old.at("spec").and_then(Node::as_struct) {
-        spec.clone_from(old);
+    let mut pod = Pod::edit(&mut *new);
+    let mut spec = pod.spec();
+    let containers = spec.ephemeral_containers().take_node();
+    if let Some(old) = Pod::of(old).spec().present() {
+        spec.copy_from(*old);
     }
     match containers {
-        Some(containers) => spec.set(LIST, containers),
-        None => drop(spec.remove_field(LIST)),
+        Some(containers) => spec.ephemeral_containers().set(containers),
+        None => spec.ephemeral_containers().unset(),
     }
     super::keep_all_but_spec(new, old);
 }
 
 /// Those that are there stay as they are; a new one may look at a container that there is.
 pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
+    let spec = Pod::of(new).spec();
     let path = Path::Root.field("spec");
-    let list = path.field(LIST);
+    let list = path.field("ephemeralContainers");
     if old.annotation(super::MIRROR).is_some() {
         errors.forbidden(&Path::Root, "static pods do not support ephemeral containers");
     }
-    for before in old.body.items_at("spec.ephemeralContainers") {
-        let name = before.str_at("name");
-        let now = new.body.items_at("spec.ephemeralContainers").iter().find(|now| now.str_at("name") == name);
+    for before in Pod::of(old).spec().ephemeral_containers() {
+        let name = before.name();
+        let now = spec.ephemeral_containers().iter().find(|now| now.name() == name);
         match now {
             None => errors.forbidden(&list, format!("existing ephemeral containers {name:?} may not be removed\n")),
             Some(now) if now != before => {
@@ -38,14 +39,10 @@ pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
             Some(_) => {}
         }
     }
-    let known = |name: &str| {
-        ["spec.containers", "spec.initContainers"]
-            .iter()
-            .flat_map(|path| new.body.items_at(path))
-            .any(|container| container.str_at("name") == name)
-    };
-    for (index, container) in new.body.items_at("spec.ephemeralContainers").iter().enumerate() {
-        let target = container.str_at("targetContainerName");
+    let known =
+        |name: &str| spec.containers().iter().chain(spec.init_containers()).any(|container| container.name() == name);
+    for (index, container) in spec.ephemeral_containers().iter().enumerate() {
+        let target = container.target_container_name();
         if !target.is_empty() && !known(target) {
             errors.not_found(&list.index(index).field("targetContainerName"), target);
         }

@@ -2,48 +2,51 @@
 //!
 //! They are merged into the label selector when the pod is created.
 
-use crate::object::Object;
-use crate::value::{Map, Node, Struct};
+use crate::value::{Map, Node};
+use crate::view::View as _;
+use crate::view::core::v1::{PodAffinity, PodAffinityMut, PodAffinityTerm, PodAffinityTermMut, PodMut};
 
-const OPERATORS: [(&str, &str); 2] = [("matchLabelKeys", "In"), ("mismatchLabelKeys", "NotIn")];
+pub(super) fn merge(pod: &mut PodMut<'_>) {
+    let spec = pod.view().spec();
+    if !spec.affinity().is_set() && spec.topology_spread_constraints().is_empty() {
+        return;
+    }
+    let Some(labels) = pod.view().metadata().labels().as_map().cloned() else { return };
+    let mut spec = pod.spec();
+    for mut constraint in spec.topology_spread_constraints().iter_mut() {
+        write_out(&mut PodAffinityTerm::edit(&mut *constraint), &labels);
+    }
+    merge_affinity(&mut spec.affinity().pod_affinity(), &labels);
+    merge_affinity(&mut PodAffinity::edit(&mut *spec.affinity().pod_anti_affinity()), &labels);
+}
 
-pub(super) fn merge(pod: &mut Object) {
-    let Some(labels) = pod.labels().cloned() else { return };
-    let Some(spec) = pod.body.get_mut("spec").and_then(Node::as_struct_mut) else { return };
-    each(spec.get_mut("topologySpreadConstraints"), |constraint| write_out(constraint, &labels));
-    for side in ["affinity.podAffinity", "affinity.podAntiAffinity"] {
-        let Some(affinity) = spec.at_mut(side) else { continue };
-        let required = affinity.get_mut("requiredDuringSchedulingIgnoredDuringExecution");
-        each(required, |term| write_out(term, &labels));
-        each(affinity.get_mut("preferredDuringSchedulingIgnoredDuringExecution"), |preferred| {
-            if let Some(term) = preferred.get_mut("podAffinityTerm").and_then(Node::as_struct_mut) {
-                write_out(term, &labels);
-            }
-        });
+fn merge_affinity(affinity: &mut PodAffinityMut<'_>, labels: &Map) {
+    for mut term in affinity.required_during_scheduling_ignored_during_execution().iter_mut() {
+        write_out(&mut term, labels);
+    }
+    for mut preferred in affinity.preferred_during_scheduling_ignored_during_execution().iter_mut() {
+        write_out(&mut preferred.pod_affinity_term(), labels);
     }
 }
 
-fn each(list: Option<&mut Node>, change: impl Fn(&mut Struct)) {
-    let items = list.and_then(Node::as_list_mut).into_iter().flatten();
-    items.filter_map(Node::as_struct_mut).for_each(change);
-}
-
 /// A selector that is absent selects nothing, and keys do not change that. Neither do those of labels the pod lacks.
-fn write_out(term: &mut Struct, labels: &Map) {
+fn write_out(term: &mut PodAffinityTermMut<'_>, labels: &Map) {
+    if !term.view().label_selector().is_set() {
+        return;
+    }
     let mut requirements: Vec<(String, &str, Node)> = Vec::new();
-    for (field, operator) in OPERATORS {
-        for key in term.items_at(field).iter().filter_map(Node::as_str) {
+    for (keys, operator) in [(term.view().match_label_keys(), "In"), (term.view().mismatch_label_keys(), "NotIn")] {
+        for key in keys {
             if let Some(value) = labels.get(key) {
                 requirements.push((key.to_owned(), operator, value.clone()));
             }
         }
     }
-    let Some(selector) = term.get_mut("labelSelector").and_then(Node::as_struct_mut) else { return };
     for (key, operator, value) in requirements {
-        let Some(mut requirement) = selector.new_item("matchExpressions") else { continue };
-        requirement.set("key", key);
-        requirement.set("operator", operator);
-        requirement.set("values", vec![value]);
-        selector.list_at("matchExpressions").push(requirement.into());
+        term.label_selector().match_expressions().push_with(|requirement| {
+            requirement.key().set(key);
+            requirement.operator().set(operator);
+            requirement.values().set(vec![value]);
+        });
     }
 }

@@ -5,7 +5,8 @@ use jiff::Timestamp;
 use crate::object::Object;
 use crate::table::{Cell, Row, RowCondition, or_none};
 use crate::time;
-use crate::value::{Node, Struct};
+use crate::view::core::v1::{Container, ContainerStateTerminated, ContainerStatus, Pod, PodCondition};
+use crate::view::{List, View as _};
 
 const SUCCEEDED: RowCondition = RowCondition {
     kind: "Completed",
@@ -24,9 +25,9 @@ struct Restarts {
 }
 
 impl Restarts {
-    fn add(&mut self, status: &Node) {
-        self.count += status.i64_at("restartCount").unwrap_or(0);
-        let finished = status.str_at("lastState.terminated.finishedAt");
+    fn add(&mut self, status: ContainerStatus<'_>) {
+        self.count += status.restart_count();
+        let finished = status.last_state().terminated().finished_at().text();
         if finished > self.last.as_str() {
             finished.clone_into(&mut self.last);
         }
@@ -47,23 +48,24 @@ struct Summary {
     restarts: Restarts,
 }
 
-pub(super) fn row(pod: &Object, now: Timestamp) -> Row {
+pub(super) fn row(object: &Object, now: Timestamp) -> Row {
+    let pod = Pod::of(object);
     let summary = summarize(pod);
     let mut row = Row::of([
-        pod.name().into(),
+        object.name().into(),
         Cell::Str(format!("{}/{}", summary.ready, summary.total)),
         summary.reason.into(),
         summary.restarts.cell(now),
-        Row::age(pod, now),
-        or_none(match pod.str_at("status.podIPs.0.ip") {
-            "" => pod.str_at("status.podIP"),
+        Row::age(object, now),
+        or_none(match pod.status().pod_ips().first().unwrap_or_default().ip() {
+            "" => pod.status().pod_ip(),
             address => address,
         }),
-        or_none(pod.str_at("spec.nodeName")),
-        or_none(pod.str_at("status.nominatedNodeName")),
+        or_none(pod.spec().node_name()),
+        or_none(pod.status().nominated_node_name()),
         Cell::Str(readiness_gates(pod)),
     ]);
-    match pod.str_at("status.phase") {
+    match pod.status().phase() {
         "Succeeded" => row.conditions.push(SUCCEEDED),
         "Failed" => row.conditions.push(FAILED),
         _ => {}
@@ -71,48 +73,46 @@ pub(super) fn row(pod: &Object, now: Timestamp) -> Row {
     row
 }
 
-fn readiness_gates(pod: &Object) -> String {
-    let gates = pod.body.items_at("spec.readinessGates");
+fn readiness_gates(pod: Pod<'_>) -> String {
+    let gates = pod.spec().readiness_gates();
     if gates.is_empty() {
         return "<none>".to_owned();
     }
-    let fulfilled = gates.iter().filter(|gate| condition_is_true(pod, gate.str_at("conditionType"))).count();
+    let fulfilled = gates.iter().filter(|gate| condition_is_true(pod, gate.condition_type())).count();
     format!("{fulfilled}/{}", gates.len())
 }
 
-fn condition_is_true(pod: &Object, name: &str) -> bool {
-    let conditions = pod.body.items_at("status.conditions");
-    conditions.iter().any(|condition| condition.str_at("type") == name && condition.str_at("status") == "True")
+fn condition_is_true(pod: Pod<'_>, name: &str) -> bool {
+    let conditions = pod.status().conditions();
+    conditions.iter().any(|condition| condition.type_() == name && condition.status() == "True")
 }
 
-fn is_restartable(container: &Node) -> bool {
-    container.str_at("restartPolicy") == "Always"
+fn is_restartable(container: Container<'_>) -> bool {
+    container.restart_policy() == Some("Always")
 }
 
-fn summarize(pod: &Object) -> Summary {
-    let body: &Struct = &pod.body;
-    let init = body.items_at("spec.initContainers");
-    let total = body.items_at("spec.containers").len() + init.iter().filter(|one| is_restartable(one)).count();
-    let phase = body.str_at("status.phase");
-    let mut reason = match body.str_at("status.reason") {
+fn summarize(pod: Pod<'_>) -> Summary {
+    let init = pod.spec().init_containers();
+    let total = pod.spec().containers().len() + init.iter().filter(|one| is_restartable(*one)).count();
+    let phase = pod.status().phase();
+    let mut reason = match pod.status().reason() {
         "" => phase.to_owned(),
         reason => reason.to_owned(),
     };
-    let is_gated = |condition: &Node| {
-        condition.str_at("type") == "PodScheduled" && condition.str_at("reason") == "SchedulingGated"
-    };
-    if body.items_at("status.conditions").iter().any(is_gated) {
+    let is_gated =
+        |condition: PodCondition<'_>| condition.type_() == "PodScheduled" && condition.reason() == "SchedulingGated";
+    if pod.status().conditions().iter().any(is_gated) {
         "SchedulingGated".clone_into(&mut reason);
     }
     let mut summary = Summary { ready: 0, total, reason, restarts: Restarts::default() };
     let mut sidecars = Restarts::default();
-    let initializing = summarize_init(body, init, &mut summary, &mut sidecars);
+    let initializing = summarize_init(pod, init, &mut summary, &mut sidecars);
     if !initializing || condition_is_true(pod, "Initialized") {
         summary.restarts = sidecars;
         summarize_containers(pod, &mut summary);
     }
-    if pod.is_deleting() {
-        if body.str_at("status.reason") == "NodeLost" {
+    if pod.metadata().deletion_timestamp().is_set() {
+        if pod.status().reason() == "NodeLost" {
             "Unknown".clone_into(&mut summary.reason);
         } else if !matches!(phase, "Succeeded" | "Failed") {
             "Terminating".clone_into(&mut summary.reason);
@@ -122,28 +122,27 @@ fn summarize(pod: &Object) -> Summary {
 }
 
 /// How a container ended, where its runtime gave no reason.
-fn ending(terminated: &Node) -> String {
-    match (terminated.str_at("reason"), terminated.i64_at("signal").unwrap_or(0)) {
-        ("", 0) => format!("ExitCode:{}", terminated.i64_at("exitCode").unwrap_or(0)),
+fn ending(terminated: ContainerStateTerminated<'_>) -> String {
+    match (terminated.reason(), terminated.signal()) {
+        ("", 0) => format!("ExitCode:{}", terminated.exit_code()),
         ("", signal) => format!("Signal:{signal}"),
         (reason, _) => reason.to_owned(),
     }
 }
 
 /// Goes through the init containers up to the first that is not done; returns whether there is one.
-fn summarize_init(body: &Struct, init: &[Node], summary: &mut Summary, sidecars: &mut Restarts) -> bool {
-    for (index, status) in body.items_at("status.initContainerStatuses").iter().enumerate() {
+fn summarize_init(pod: Pod<'_>, init: List<'_, Container<'_>>, summary: &mut Summary, sidecars: &mut Restarts) -> bool {
+    for (index, status) in pod.status().init_container_statuses().iter().enumerate() {
         summary.restarts.add(status);
-        let restartable =
-            init.iter().any(|container| container.str_at("name") == status.str_at("name") && is_restartable(container));
+        let restartable = init.iter().any(|container| container.name() == status.name() && is_restartable(container));
         if restartable {
             sidecars.add(status);
         }
-        let waiting = status.str_at("state.waiting.reason");
-        match status.at("state.terminated") {
-            Some(terminated) if terminated.i64_at("exitCode").unwrap_or(0) == 0 => continue,
-            _ if restartable && status.bool_at("started") == Some(true) => {
-                summary.ready += usize::from(status.bool_at("ready") == Some(true));
+        let waiting = status.state().waiting().reason();
+        match status.state().terminated().present() {
+            Some(terminated) if terminated.exit_code() == 0 => continue,
+            _ if restartable && status.started() == Some(true) => {
+                summary.ready += usize::from(status.ready());
                 continue;
             }
             Some(terminated) => summary.reason = format!("Init:{}", ending(terminated)),
@@ -155,16 +154,16 @@ fn summarize_init(body: &Struct, init: &[Node], summary: &mut Summary, sidecars:
     false
 }
 
-fn summarize_containers(pod: &Object, summary: &mut Summary) {
+fn summarize_containers(pod: Pod<'_>, summary: &mut Summary) {
     let mut has_running = false;
-    for status in pod.body.items_at("status.containerStatuses").iter().rev() {
+    for status in pod.status().container_statuses().iter().rev() {
         summary.restarts.add(status);
-        let waiting = status.str_at("state.waiting.reason");
+        let waiting = status.state().waiting().reason();
         if !waiting.is_empty() {
             waiting.clone_into(&mut summary.reason);
-        } else if let Some(terminated) = status.at("state.terminated") {
+        } else if let Some(terminated) = status.state().terminated().present() {
             summary.reason = ending(terminated);
-        } else if status.bool_at("ready") == Some(true) && status.at("state.running").is_some() {
+        } else if status.ready() && status.state().running().is_set() {
             has_running = true;
             summary.ready += 1;
         }

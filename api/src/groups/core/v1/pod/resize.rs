@@ -1,83 +1,82 @@
 //! `pods/resize`: in-place changes of CPU and memory requests and limits.
 
 use crate::object::Object;
-use crate::strategy::copy_field;
 use crate::validation::{Errors, Path};
-use crate::value::{Map, Node, Struct};
+use crate::view::core::v1::{Container, ContainerResizePolicy, Pod, PodSpec, ResourceRequirements};
+use crate::view::{List, ListMut, View as _};
 
-const LISTS: [&str; 2] = ["containers", "initContainers"];
 const ONLY: &str = "only cpu and memory resources are mutable";
 
 /// Nothing but the resources of the pod and its containers is taken from the draft.
 pub(super) fn prepare(new: &mut Object, old: &Object) {
-    let draft = new.body.struct_at("spec").clone();
-    let spec = new.body.struct_at("spec");
-    if let Some(old) = old.at("spec").and_then(Node::as_struct) {
-        spec.clone_from(old);
-    }
-    copy_field(spec, &draft, "resources");
-    for list in LISTS {
-        // Where containers came, went or moved, validation says so.
-        if !names(&draft, list).eq(names(spec, list)) {
-            copy_field(spec, &draft, list);
-            continue;
-        }
-        let containers = spec.get_mut(list).and_then(Node::as_list_mut).into_iter().flatten();
-        for (container, wanted) in containers.zip(draft.items_at(list)) {
-            if let (Some(container), Some(wanted)) = (container.as_struct_mut(), wanted.as_struct()) {
-                copy_field(container, wanted, "resources");
-                copy_field(container, wanted, "resizePolicy");
-            }
-        }
-    }
+    let mut pod = Pod::edit(&mut *new);
+    let mut spec = pod.spec();
+    let draft = spec.take_node();
+    let draft = PodSpec::of(draft.as_ref());
+    let before = Pod::of(old).spec().present().unwrap_or(draft);
+    spec.copy_from(*before);
+    spec.resources().copy_from(*draft.resources());
+    take_sizes(&mut spec.containers(), before.containers(), draft.containers());
+    take_sizes(&mut spec.init_containers(), before.init_containers(), draft.init_containers());
     super::keep_all_but_spec(new, old);
 }
 
-fn names<'a>(spec: &'a Struct, list: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-    spec.items_at(list).iter().map(|container| container.str_at("name"))
+fn take_sizes<'a>(
+    containers: &'a mut ListMut<'a, Container<'a>>,
+    before: List<'_, Container<'_>>,
+    draft: List<'_, Container<'_>>,
+) {
+    // Where containers came, went or moved, validation says so.
+    if !draft.iter().map(Container::name).eq(before.iter().map(Container::name)) {
+        return containers.copy_from(*draft);
+    }
+    for (mut container, wanted) in containers.iter_mut().zip(draft) {
+        container.resources().copy_from(*wanted.resources());
+        container.resize_policy().copy_from(*wanted.resize_policy());
+    }
 }
 
 /// What may be resized, and how.
 pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
+    let old_spec = Pod::of(old).spec();
     let path = Path::Root.field("spec");
     if old.annotation(super::MIRROR).is_some() {
         return errors.forbidden(&Path::Root, "static pods cannot be resized");
     }
-    if old.str_at("spec.os.name") == "windows" {
+    if old_spec.os().name() == "windows" {
         return errors.forbidden(&Path::Root, "windows pods cannot be resized");
     }
-    let (Some(spec), Some(before)) = (spec_of(new), spec_of(old)) else { return };
-    check_resources(spec, before, Level::Pod, &path.field("resources"), errors);
-    for list in LISTS {
+    let Some(spec) = Pod::of(new).spec().present() else { return };
+    let Some(before) = old_spec.present() else { return };
+    check_resources(spec.resources(), before.resources(), Level::Pod, &path.field("resources"), errors);
+    for (list, now, then) in [
+        ("containers", spec.containers(), before.containers()),
+        ("initContainers", spec.init_containers(), before.init_containers()),
+    ] {
         let list_path = path.field(list);
-        if spec.items_at(list).len() != before.items_at(list).len() {
+        if now.len() != then.len() {
             return errors.forbidden(&list_path, format!("{list} may not be added or removed on resize"));
         }
-        for (index, (now, then)) in spec.items_at(list).iter().zip(before.items_at(list)).enumerate() {
-            let (Some(now), Some(then)) = (now.as_struct(), then.as_struct()) else { continue };
+        for (index, (now, then)) in now.iter().zip(then).enumerate() {
             let path = list_path.index(index);
-            if now.str_at("name") != then.str_at("name") {
+            if now.name() != then.name() {
                 let detail = format!("{list} may not be renamed or reordered on resize");
                 errors.forbidden(&path.field("name"), detail);
                 continue;
             }
-            let runs_once = list == "initContainers" && then.str_at("restartPolicy") != "Always";
-            let restarts = |policy: &Node| policy.str_at("restartPolicy") == "RestartContainer";
-            if runs_once && now != then && now.items_at("resizePolicy").iter().any(restarts) {
+            let runs_once = list == "initContainers" && then.restart_policy() != Some("Always");
+            let restarts = |policy: ContainerResizePolicy<'_>| policy.restart_policy() == "RestartContainer";
+            if runs_once && now != then && now.resize_policy().iter().any(restarts) {
                 let detail = "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
                 errors.forbidden(&path, detail);
             }
-            check_resources(now, then, Level::Container, &path.field("resources"), errors);
+            check_resources(now.resources(), then.resources(), Level::Container, &path.field("resources"), errors);
         }
     }
     let class = super::quality_of_service_class(new);
     if class != super::quality_of_service_class(old) {
         errors.invalid(&path, class, "Pod QOS Class may not change as a result of resizing");
     }
-}
-
-fn spec_of(pod: &Object) -> Option<&Struct> {
-    pod.at("spec").and_then(Node::as_struct)
 }
 
 /// Whose `resources` are checked.
@@ -87,17 +86,19 @@ enum Level {
     Container,
 }
 
-fn check_resources(now: &Struct, then: &Struct, level: Level, path: &Path<'_>, errors: &mut Errors) {
+fn check_resources(
+    now: ResourceRequirements<'_>,
+    then: ResourceRequirements<'_>,
+    level: Level,
+    path: &Path<'_>,
+    errors: &mut Errors,
+) {
     let (only, resource) = match level {
         Level::Pod => (format!("{ONLY} at pod-level"), "pod-level resource"),
         Level::Container => (ONLY.to_owned(), "resource"),
     };
-    let amounts = |holder: &Struct, list: &str| -> Map {
-        holder.at(&format!("resources.{list}")).and_then(Node::as_map).cloned().unwrap_or_default()
-    };
-    for list in ["limits", "requests"] {
-        let (now, then) = (amounts(now, list), amounts(then, list));
-        let mut names = now.iter().chain(then.iter()).map(|(name, _)| name);
+    for (list, now, then) in [("limits", now.limits(), then.limits()), ("requests", now.requests(), then.requests())] {
+        let mut names = now.keys().chain(then.keys());
         if names.any(|name| !matches!(name, "cpu" | "memory") && now.get(name) != then.get(name)) {
             errors.forbidden(path, &only);
         }
@@ -105,7 +106,7 @@ fn check_resources(now: &Struct, then: &Struct, level: Level, path: &Path<'_>, e
             errors.forbidden(&path.field(list), format!("{resource} {list} cannot be removed"));
         }
     }
-    if now.at("resources.claims") != then.at("resources.claims") {
+    if now.claims() != then.claims() {
         errors.forbidden(path, only);
     }
 }

@@ -1,19 +1,30 @@
 //! Pod update validation. Images and the active deadline may change, tolerations may be added and scheduling gates
 //! removed. While a pod is gated, its choice of nodes may be narrowed.
 
+use crate::core::v1::pod_spec::copy_node_affinity;
 use crate::meta::shown;
 use crate::object::Object;
-use crate::validation::{Errors, Path};
-use crate::value::{Map, Node, Struct};
+use crate::validation::{Errors, Path, Value};
+use crate::value::Node;
+use crate::view::View as _;
+use crate::view::core::v1::{Container, ContainerMut, NodeSelectorTerm, Pod, PodSpec, PodSpecMut, Toleration};
 
 const ONLY: &str = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
 pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
     check_mirror(new, old, errors);
     let path = Path::Root.field("spec");
-    let (Some(new), Some(old)) = (spec(new), spec(old)) else { return };
-    for list in ["containers", "initContainers"] {
-        if new.items_at(list).len() != old.items_at(list).len() {
+    let new = Pod::of(new).spec();
+    let old = Pod::of(old).spec();
+    if !old.is_set() || new == old {
+        return;
+    }
+    let Some(mut allowed) = new.as_struct().cloned() else { return };
+    for (list, now, before) in [
+        ("containers", new.containers(), old.containers()),
+        ("initContainers", new.init_containers(), old.init_containers()),
+    ] {
+        if now.len() != before.len() {
             errors.forbidden(&path.field(list), "pod updates may not add or remove containers");
             return;
         }
@@ -21,30 +32,38 @@ pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
     check_deadline(new, old, &path.field("activeDeadlineSeconds"), errors);
     check_tolerations(new, old, &path.field("tolerations"), errors);
     check_gates(new, old, &path.field("schedulingGates"), errors);
-    let mut allowed = new.clone();
-    for field in ["activeDeadlineSeconds", "tolerations", "schedulingGates"] {
-        crate::strategy::copy_field(&mut allowed, old, field);
+    let mut allowed = PodSpec::edit(&mut allowed);
+    undo_mutable(&mut allowed, old);
+    if !old.scheduling_gates().is_empty() {
+        check_node_selector(new, old, &path.field("nodeSelector"), errors);
+        check_node_affinity(new, old, &path.field("affinity").field("nodeAffinity"), errors);
+        allowed.node_selector().copy_from(*old.node_selector());
+        copy_node_affinity(&mut allowed, old);
     }
-    if old.i64_at("terminationGracePeriodSeconds").is_some_and(|seconds| seconds < 0)
-        && new.i64_at("terminationGracePeriodSeconds") == Some(1)
+    if allowed.view() != old {
+        errors.forbidden(&path, format!("{ONLY}\nchanged: {}", changed(allowed.view(), old).join(", ")));
+    }
+}
+
+/// Gives the fields that every pod may change their old values.
+fn undo_mutable(spec: &mut PodSpecMut<'_>, old: PodSpec<'_>) {
+    match old.active_deadline_seconds() {
+        Some(seconds) => spec.active_deadline_seconds().set(seconds),
+        None => spec.active_deadline_seconds().unset(),
+    }
+    spec.tolerations().copy_from(*old.tolerations());
+    spec.scheduling_gates().copy_from(*old.scheduling_gates());
+    if let Some(seconds @ ..0) = old.termination_grace_period_seconds()
+        && spec.view().termination_grace_period_seconds() == Some(1)
     {
-        crate::strategy::copy_field(&mut allowed, old, "terminationGracePeriodSeconds");
+        spec.termination_grace_period_seconds().set(seconds);
     }
-    for list in ["containers", "initContainers"] {
-        let Some(containers) = allowed.get_mut(list).and_then(Node::as_list_mut) else { continue };
-        for (container, before) in containers.iter_mut().zip(old.items_at(list)) {
-            if let (Some(container), Some(before)) = (container.as_struct_mut(), before.as_struct()) {
-                crate::strategy::copy_field(container, before, "image");
-            }
-        }
-    }
-    if !old.items_at("schedulingGates").is_empty() {
-        check_node_selector(&mut allowed, old, &path.field("nodeSelector"), errors);
-        check_node_affinity(&mut allowed, old, &path.field("affinity").field("nodeAffinity"), errors);
-    }
-    if allowed != *old {
-        errors.forbidden(&path, format!("{ONLY}\nchanged: {}", changed(&allowed, old).join(", ")));
-    }
+    let undo_image = |(mut container, before): (ContainerMut<'_>, Container<'_>)| match before.image() {
+        "" => container.image().unset(),
+        image => container.image().set(image),
+    };
+    spec.containers().iter_mut().zip(old.containers()).for_each(undo_image);
+    spec.init_containers().iter_mut().zip(old.init_containers()).for_each(undo_image);
 }
 
 /// The annotation decides whether a node runs the pod.
@@ -57,46 +76,41 @@ fn check_mirror(new: &Object, old: &Object, errors: &mut Errors) {
     errors.forbidden(&Path::Root.field("metadata").field("annotations").key(super::MIRROR), detail);
 }
 
-fn spec(pod: &Object) -> Option<&Struct> {
-    pod.at("spec").and_then(Node::as_struct)
-}
-
-fn changed(new: &Struct, old: &Struct) -> Vec<String> {
-    let fields = new.ty().fields.iter().filter(|field| new.get(field.name) != old.get(field.name));
+fn changed(new: PodSpec<'_>, old: PodSpec<'_>) -> Vec<String> {
+    let fields = PodSpec::TYPE.fields.iter().filter(|field| new.member(field.name) != old.member(field.name));
     fields.map(|field| format!("spec.{}", field.name)).collect()
 }
 
-fn check_deadline(new: &Struct, old: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let value = |spec: &Struct| spec.i64_at("activeDeadlineSeconds");
-    match (value(new), value(old)) {
+fn check_deadline(new: PodSpec<'_>, old: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    match (new.active_deadline_seconds(), old.active_deadline_seconds()) {
         (Some(new), Some(old)) if new > old => {
             errors.invalid(path, new, "must be less than or equal to previous value");
         }
         (None, Some(_)) => {
             let detail = "must not update from a positive integer to nil value";
-            errors.invalid(path, crate::validation::Value::text("null"), detail);
+            errors.invalid(path, Value::text("null"), detail);
         }
         _ => {}
     }
 }
 
 /// Existing tolerations stay but for their seconds; new ones may come.
-fn check_tolerations(new: &Struct, old: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let same = |a: &Node, b: &Node| {
-        ["key", "operator", "value", "effect"].iter().all(|field| a.str_at(field) == b.str_at(field))
+fn check_tolerations(new: PodSpec<'_>, old: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let same = |a: Toleration<'_>, b: Toleration<'_>| {
+        a.key() == b.key() && a.operator() == b.operator() && a.value() == b.value() && a.effect() == b.effect()
     };
-    for toleration in old.items_at("tolerations") {
-        if !new.items_at("tolerations").iter().any(|kept| same(kept, toleration)) {
+    for toleration in old.tolerations() {
+        if !new.tolerations().iter().any(|kept| same(kept, toleration)) {
             errors.forbidden(path, "existing toleration can not be modified except its tolerationSeconds");
             return;
         }
     }
 }
 
-fn check_gates(new: &Struct, old: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let known = |name: &str| old.items_at("schedulingGates").iter().any(|gate| gate.str_at("name") == name);
-    for (index, gate) in new.items_at("schedulingGates").iter().enumerate() {
-        let name = gate.str_at("name");
+fn check_gates(new: PodSpec<'_>, old: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let known = |name: &str| old.scheduling_gates().iter().any(|gate| gate.name() == name);
+    for (index, gate) in new.scheduling_gates().iter().enumerate() {
+        let name = gate.name();
         if !known(name) {
             let detail = format!("only deletion is allowed, but found new scheduling gate '{name}'");
             errors.forbidden(&path.index(index).field("name"), detail);
@@ -104,48 +118,39 @@ fn check_gates(new: &Struct, old: &Struct, path: &Path<'_>, errors: &mut Errors)
     }
 }
 
-/// Labels that a node must have may come. Makes the field of `new` what it was, so that it does not count as a change.
-fn check_node_selector(new: &mut Struct, old: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let labels = |spec: &Struct| spec.get("nodeSelector").and_then(Node::as_map).cloned().unwrap_or_default();
-    let (now, before): (Map, Map) = (labels(new), labels(old));
-    if before.iter().any(|(key, value)| now.get(key) != Some(value)) {
+/// Labels that a node must have may come.
+fn check_node_selector(new: PodSpec<'_>, old: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let now = new.node_selector();
+    if old.node_selector().iter().any(|(key, value)| now.get(key) != Some(value)) {
         let detail = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
-        errors.invalid(path, shown(Some(&Node::Map(now))), detail);
+        errors.invalid(path, shown(Some(&Node::Map(now.as_map().cloned().unwrap_or_default()))), detail);
     }
-    crate::strategy::copy_field(new, old, "nodeSelector");
 }
 
-/// Each term that there is may demand more; where there is none, anything may come. Makes the field of `new` what it was.
-fn check_node_affinity(new: &mut Struct, old: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
-    let path = path.field(REQUIRED);
+/// Each term that there is may demand more; where there is none, anything may come.
+fn check_node_affinity(new: PodSpec<'_>, old: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let path = path.field("requiredDuringSchedulingIgnoredDuringExecution");
     let path = path.field("nodeSelectorTerms");
-    let terms = format!("affinity.nodeAffinity.{REQUIRED}.nodeSelectorTerms");
-    let (now, before) = (new.items_at(&terms), old.items_at(&terms));
+    let [now, before] = [new, old].map(|spec| {
+        spec.affinity().node_affinity().required_during_scheduling_ignored_during_execution().node_selector_terms()
+    });
     if !before.is_empty() && now.len() != before.len() {
         let detail = "no additions/deletions to non-empty NodeSelectorTerms list are allowed";
-        errors.invalid(&path, shown(Some(&Node::List(now.to_vec()))), detail);
+        errors.invalid(&path, if now.is_empty() { Value::text("[]") } else { now.shown() }, detail);
     } else {
         for (index, (now, before)) in now.iter().zip(before).enumerate() {
             if !only_adds(now, before) {
                 let detail = "only additions are allowed (no mutations or deletions)";
-                errors.invalid(&path.index(index), shown(Some(now)), detail);
+                errors.invalid(&path.index(index), now.shown(), detail);
             }
         }
-    }
-    match old.at("affinity.nodeAffinity") {
-        Some(affinity) => new.set("affinity.nodeAffinity", affinity.clone()),
-        None => drop(new.remove("affinity.nodeAffinity")),
-    }
-    if !old.has("affinity") && new.get("affinity").and_then(Node::as_struct).is_some_and(Struct::is_empty) {
-        new.remove("affinity");
     }
 }
 
 /// Whether a term demands what it did and perhaps more. One that demanded nothing matches no node, and stays so.
-fn only_adds(now: &Node, before: &Node) -> bool {
-    let lists = ["matchExpressions", "matchFields"];
-    let is_empty = |term: &Node| lists.iter().all(|list| term.items_at(list).is_empty());
-    lists.iter().all(|list| now.items_at(list).starts_with(before.items_at(list)))
+fn only_adds(now: NodeSelectorTerm<'_>, before: NodeSelectorTerm<'_>) -> bool {
+    let is_empty = |term: NodeSelectorTerm<'_>| term.match_expressions().is_empty() && term.match_fields().is_empty();
+    now.match_expressions().to_vec().starts_with(&before.match_expressions().to_vec())
+        && now.match_fields().to_vec().starts_with(&before.match_fields().to_vec())
         && (is_empty(now) || !is_empty(before))
 }

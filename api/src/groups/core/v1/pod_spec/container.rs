@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use super::{check_choice, environment, mount, probe, resources, restart, security};
 use crate::names;
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::view::core::v1::{Container, ContainerPort, PodSpec, Probe, Volume};
+use crate::view::{List, View as _};
 
 /// Which of a pod's lists a container stands in.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -17,35 +18,35 @@ enum Role {
 
 /// The pod around the containers.
 pub(super) struct Pod<'a> {
-    pub(super) spec: &'a Struct,
-    pub(super) volumes: &'a [&'a Node],
+    pub(super) spec: PodSpec<'a>,
+    pub(super) volumes: &'a [Volume<'a>],
     /// The names under which it claims devices.
     pub(super) claims: &'a [&'a str],
 }
 
 impl<'a> Pod<'a> {
     /// The volume of this name.
-    pub(super) fn volume(&self, name: &str) -> Option<&'a Node> {
-        self.volumes.iter().copied().find(|volume| volume.str_at("name") == name)
+    pub(super) fn volume(&self, name: &str) -> Option<Volume<'a>> {
+        self.volumes.iter().copied().find(|volume| volume.name() == name)
     }
 }
 
 /// Checks all containers of a pod.
 pub(super) fn check_all(pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
-    if pod.spec.items_at("containers").is_empty() {
+    if pod.spec.containers().is_empty() {
         errors.required(&path.field("containers"), "");
     }
     let mut names: Vec<&str> = Vec::new();
-    for (list, role) in
-        [("containers", Role::Main), ("initContainers", Role::Init), ("ephemeralContainers", Role::Ephemeral)]
-    {
+    for (list, containers, role) in [
+        ("containers", pod.spec.containers(), Role::Main),
+        ("initContainers", pod.spec.init_containers(), Role::Init),
+        ("ephemeralContainers", List::like(pod.spec.ephemeral_containers()), Role::Ephemeral),
+    ] {
         let list_path = path.field(list);
-        let containers = pod.spec.items_at(list);
         for (index, container) in containers.iter().enumerate() {
-            let Some(container) = container.as_struct() else { continue };
             let path = list_path.index(index);
             check(container, pod, &path, errors);
-            let name = container.str_at("name");
+            let name = container.name();
             if names.contains(&name) {
                 errors.duplicate(&path.field("name"), name);
             }
@@ -55,49 +56,49 @@ pub(super) fn check_all(pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
         match role {
             Role::Main => check_host_ports(containers, &list_path, errors),
             // They run one after the other. Kubernetes takes each for the first.
-            Role::Init => containers.chunks(1).for_each(|alone| check_host_ports(alone, &list_path, errors)),
+            Role::Init => containers.iter().for_each(|alone| check_host_ports([alone], &list_path, errors)),
             Role::Ephemeral => {}
         }
     }
-    if pod.spec.bool_at("hostNetwork") == Some(true) {
-        check_ports_of_host(pod.spec.items_at("containers"), &path.field("containers"), errors);
+    if pod.spec.host_network() {
+        check_ports_of_host(pod.spec.containers(), &path.field("containers"), errors);
     }
 }
 
-fn check(container: &Struct, pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
-    let name = container.str_at("name");
+fn check(container: Container<'_>, pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let name = container.name();
     if name.is_empty() {
         errors.required(&path.field("name"), "");
     } else {
         errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
     }
-    if container.str_at("image").is_empty() {
+    if container.image().is_empty() {
         errors.required(&path.field("image"), "");
     }
     check_choice(
-        container.str_at("terminationMessagePolicy"),
+        container.termination_message_policy(),
         &["File", "FallbackToLogsOnError"],
         &path.field("terminationMessagePolicy"),
         errors,
     );
-    check_ports(container.items_at("ports"), &path.field("ports"), errors);
+    check_ports(container.ports(), &path.field("ports"), errors);
     environment::check(container, pod, path, errors);
     mount::check(container, pod, path, errors);
     check_choice(
-        container.str_at("imagePullPolicy"),
+        container.image_pull_policy(),
         &["Always", "IfNotPresent", "Never"],
         &path.field("imagePullPolicy"),
         errors,
     );
-    resources::check(container.get("resources"), pod.claims, &path.field("resources"), errors);
+    resources::check(container.resources(), pod.claims, &path.field("resources"), errors);
     security::check_container(container, pod.spec, &path.field("securityContext"), errors);
 }
 
 /// Checks the names of images more closely than in a template, where a blank one may stand until another takes its
 /// place.
-pub(crate) fn check_images(containers: &[Node], path: &Path<'_>, errors: &mut Errors) {
+pub(crate) fn check_images(containers: List<'_, Container<'_>>, path: &Path<'_>, errors: &mut Errors) {
     for (index, container) in containers.iter().enumerate() {
-        let image = container.str_at("image");
+        let image = container.image();
         if image.trim() != image {
             errors.invalid(&path.index(index).field("image"), image, "must not have leading or trailing whitespace");
         }
@@ -105,23 +106,30 @@ pub(crate) fn check_images(containers: &[Node], path: &Path<'_>, errors: &mut Er
 }
 
 /// Probes and hooks make sense only where a container keeps running beside the others.
-fn check_life(container: &Struct, role: Role, pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
+fn check_life(container: Container<'_>, role: Role, pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
     const EPHEMERAL: &str = "cannot be set for an Ephemeral Container";
-    let sidecar = role == Role::Init && container.str_at("restartPolicy") == "Always";
+    let sidecar = role == Role::Init && container.restart_policy() == Some("Always");
     let allowed = role == Role::Main || sidecar;
     let forbidden = match role {
         Role::Ephemeral => EPHEMERAL,
         Role::Main | Role::Init => "may not be set for init containers without restartPolicy=Always",
     };
-    for field in ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"] {
-        let Some(value) = container.get(field).and_then(Node::as_struct) else { continue };
+    for (field, value) in [
+        ("lifecycle", *container.lifecycle()),
+        ("livenessProbe", *container.liveness_probe()),
+        ("readinessProbe", *container.readiness_probe()),
+        ("startupProbe", *container.startup_probe()),
+    ] {
+        if !value.is_set() {
+            continue;
+        }
         let path = path.field(field);
         if !allowed {
             errors.forbidden(&path, forbidden);
         } else if field == "lifecycle" {
-            probe::check_lifecycle(value, pod.spec, &path, errors);
+            probe::check_lifecycle(container.lifecycle(), pod.spec, &path, errors);
         } else {
-            probe::check(value, field, &path, errors);
+            probe::check(Probe::of(value), field, &path, errors);
         }
     }
     if role == Role::Init && !sidecar {
@@ -130,8 +138,14 @@ fn check_life(container: &Struct, role: Role, pod: &Pod<'_>, path: &Path<'_>, er
     match role {
         Role::Main | Role::Init => restart::check(container, pod.spec, path, errors),
         Role::Ephemeral => {
-            for field in ["ports", "resources", "resizePolicy", "restartPolicy", "restartPolicyRules"] {
-                if container.get(field).is_some_and(|value| !value.is_zero() && !is_empty_struct(value)) {
+            for (field, is_set) in [
+                ("ports", !container.ports().is_empty()),
+                ("resources", container.resources().members().next().is_some()),
+                ("resizePolicy", !container.resize_policy().is_empty()),
+                ("restartPolicy", container.restart_policy().is_some_and(|policy| !policy.is_empty())),
+                ("restartPolicyRules", !container.restart_policy_rules().is_empty()),
+            ] {
+                if is_set {
                     errors.forbidden(&path.field(field), EPHEMERAL);
                 }
             }
@@ -139,15 +153,11 @@ fn check_life(container: &Struct, role: Role, pod: &Pod<'_>, path: &Path<'_>, er
     }
 }
 
-fn is_empty_struct(node: &Node) -> bool {
-    node.as_struct().is_some_and(Struct::is_empty)
-}
-
-fn check_ports(ports: &[Node], path: &Path<'_>, errors: &mut Errors) {
+fn check_ports(ports: List<'_, ContainerPort<'_>>, path: &Path<'_>, errors: &mut Errors) {
     let mut port_names = BTreeSet::new();
     for (index, port) in ports.iter().enumerate() {
         let path = path.index(index);
-        let name = port.str_at("name");
+        let name = port.name();
         if !name.is_empty() {
             let problems = names::port_name(name);
             if problems.is_empty() && port_names.contains(name) {
@@ -156,16 +166,16 @@ fn check_ports(ports: &[Node], path: &Path<'_>, errors: &mut Errors) {
             errors.invalid_each(&path.field("name"), name, problems);
             port_names.insert(name);
         }
-        let number = port.i64_at("containerPort").unwrap_or(0);
+        let number = port.container_port();
         if number == 0 {
             errors.required(&path.field("containerPort"), "");
         } else {
             check_port(number, &path.field("containerPort"), errors);
         }
-        if let Some(host) = port.i64_at("hostPort").filter(|host| *host != 0) {
-            check_port(host, &path.field("hostPort"), errors);
+        if port.host_port() != 0 {
+            check_port(port.host_port(), &path.field("hostPort"), errors);
         }
-        check_choice(port.str_at("protocol"), &["SCTP", "TCP", "UDP"], &path.field("protocol"), errors);
+        check_choice(port.protocol(), &["SCTP", "TCP", "UDP"], &path.field("protocol"), errors);
     }
 }
 
@@ -177,34 +187,35 @@ pub(super) fn check_port(port: i64, path: &Path<'_>, errors: &mut Errors) {
 }
 
 /// A port of the host is one container's alone.
-fn check_host_ports(containers: &[Node], path: &Path<'_>, errors: &mut Errors) {
+fn check_host_ports<'a>(containers: impl IntoIterator<Item = Container<'a>>, path: &Path<'_>, errors: &mut Errors) {
     let mut taken = BTreeSet::new();
     for_each_host_port(containers, path, |port, number, path| {
-        let key = format!("{}/{}/{number}", port.str_at("protocol"), port.str_at("hostIP"));
-        if taken.contains(&key) {
-            errors.duplicate(path, key);
-        } else {
-            taken.insert(key);
+        if !taken.insert((port.protocol(), port.host_ip(), number)) {
+            errors.duplicate(path, format!("{}/{}/{number}", port.protocol(), port.host_ip()));
         }
     });
 }
 
 /// Without a network of its own a pod has each port on the host as it is.
-fn check_ports_of_host(containers: &[Node], path: &Path<'_>, errors: &mut Errors) {
+fn check_ports_of_host(containers: List<'_, Container<'_>>, path: &Path<'_>, errors: &mut Errors) {
     for_each_host_port(containers, path, |port, number, path| {
-        if port.i64_at("containerPort") != Some(number) {
+        if port.container_port() != number {
             errors.invalid(path, number, "must match `containerPort` when `hostNetwork` is true");
         }
     });
 }
 
-fn for_each_host_port(containers: &[Node], path: &Path<'_>, mut visit: impl FnMut(&Node, i64, &Path<'_>)) {
-    for (index, container) in containers.iter().enumerate() {
+fn for_each_host_port<'a>(
+    containers: impl IntoIterator<Item = Container<'a>>,
+    path: &Path<'_>,
+    mut visit: impl FnMut(ContainerPort<'a>, i64, &Path<'_>),
+) {
+    for (index, container) in containers.into_iter().enumerate() {
         let path = path.index(index);
         let path = path.field("ports");
-        for (index, port) in container.items_at("ports").iter().enumerate() {
-            if let Some(number) = port.i64_at("hostPort").filter(|number| *number != 0) {
-                visit(port, number, &path.index(index).field("hostPort"));
+        for (index, port) in container.ports().iter().enumerate() {
+            if port.host_port() != 0 {
+                visit(port, port.host_port(), &path.index(index).field("hostPort"));
             }
         }
     }

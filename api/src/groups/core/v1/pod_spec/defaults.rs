@@ -1,55 +1,44 @@
 //! `PodSpec` defaults.
 
 use crate::strategy::service_account;
-use crate::value::{Node, Struct};
+use crate::view::View as _;
+use crate::view::core::v1::{
+    Container, ContainerMut, HTTPGetActionMut, ObjectFieldSelectorMut, PodSpec, PodSpecMut, ProbeMut, VolumeMut,
+    VolumeProjectionMut,
+};
 
 /// Read by everyone, written by the owner: the mode of files made from objects.
 const FILE_MODE: i64 = 0o644;
-/// What sources of volumes mean where they say nothing: in pods, and in PersistentVolumes.
-const SOURCES: [(&str, &str, &str); 10] = [
-    ("hostPath", "type", ""),
-    ("iscsi", "iscsiInterface", "default"),
-    ("rbd", "pool", "rbd"),
-    ("rbd", "user", "admin"),
-    ("rbd", "keyring", "/etc/ceph/keyring"),
-    ("azureDisk", "cachingMode", "ReadWrite"),
-    ("azureDisk", "kind", "Shared"),
-    ("azureDisk", "fsType", "ext4"),
-    ("scaleIO", "storageMode", "ThinProvisioned"),
-    ("scaleIO", "fsType", "xfs"),
-];
 
 /// Fills in the defaults that pods and templates share.
-pub(crate) fn defaults(spec: &mut Struct) {
-    spec.set_default("restartPolicy", "Always");
-    spec.set_default("terminationGracePeriodSeconds", 30_i64);
-    spec.set_default("dnsPolicy", "ClusterFirst");
-    spec.set_default("schedulerName", "default-scheduler");
-    spec.struct_at("securityContext");
-    for list in ["containers", "initContainers", "ephemeralContainers"] {
-        each(spec, list, container);
+pub(crate) fn defaults(spec: &mut PodSpecMut<'_>) {
+    // An editor of the struct itself need not find it again for each field.
+    let mut spec = PodSpec::edit(spec.make_struct());
+    spec.restart_policy().set_default("Always");
+    spec.termination_grace_period_seconds().set_default(30_i64);
+    spec.dns_policy().set_default("ClusterFirst");
+    spec.scheduler_name().set_default("default-scheduler");
+    spec.security_context().make_struct();
+    each_container(&mut spec, container);
+    spec.volumes().iter_mut().for_each(volume);
+    sync_service_account(&mut spec);
+}
+
+/// Changes the containers of all three lists.
+pub(crate) fn each_container(spec: &mut PodSpecMut<'_>, change: impl Fn(ContainerMut<'_>)) {
+    spec.containers().iter_mut().for_each(&change);
+    spec.init_containers().iter_mut().for_each(&change);
+    for mut container in spec.ephemeral_containers().iter_mut() {
+        change(Container::edit(&mut *container));
     }
-    each(spec, "volumes", volume);
-    sync_service_account(spec);
 }
 
 /// `serviceAccount` is an old name of `serviceAccountName`; both are written with the same value.
-pub(crate) fn sync_service_account(spec: &mut Struct) {
-    let name = service_account(spec).to_owned();
-    if !name.is_empty() {
-        spec.set("serviceAccountName", name.as_str());
-        spec.set("serviceAccount", name);
-    }
-}
-
-fn each(parent: &mut Struct, list: &str, change: impl Fn(&mut Struct)) {
-    let items = parent.get_mut(list).and_then(Node::as_list_mut).into_iter().flatten();
-    items.filter_map(Node::as_struct_mut).for_each(change);
-}
-
-fn below(parent: &mut Struct, path: &str, change: impl Fn(&mut Struct)) {
-    if let Some(child) = parent.at_mut(path).and_then(Node::as_struct_mut) {
-        change(child);
+pub(crate) fn sync_service_account(spec: &mut PodSpecMut<'_>) {
+    if spec.view().service_account_name() != spec.view().service_account() {
+        let name = service_account(&*spec.make_struct()).to_owned();
+        spec.service_account_name().set(name.as_str());
+        spec.service_account().set(name);
     }
 }
 
@@ -84,88 +73,113 @@ fn pull_policy(image: &str) -> &'static str {
     if is_latest(image) { "Always" } else { "IfNotPresent" }
 }
 
-fn container(container: &mut Struct) {
-    let policy = pull_policy(container.str_at("image"));
-    container.set_default("imagePullPolicy", policy);
-    container.set_default("terminationMessagePath", "/dev/termination-log");
-    container.set_default("terminationMessagePolicy", "File");
-    each(container, "ports", |port| {
-        port.set_default("protocol", "TCP");
-    });
-    each(container, "env", |variable| below(variable, "valueFrom.fieldRef", field_version));
-    for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
-        below(container, name, probe);
+fn container(mut container: ContainerMut<'_>) {
+    if container.view().image_pull_policy().is_empty() {
+        let policy = pull_policy(container.view().image());
+        container.image_pull_policy().set_default(policy);
     }
-    for name in ["lifecycle.postStart.httpGet", "lifecycle.preStop.httpGet"] {
-        below(container, name, http_get);
+    container.termination_message_path().set_default("/dev/termination-log");
+    container.termination_message_policy().set_default("File");
+    for mut port in container.ports().iter_mut() {
+        port.protocol().set_default("TCP");
+    }
+    for mut variable in container.env().iter_mut() {
+        field_version(&mut variable.value_from().field_ref());
+    }
+    probe(&mut container.liveness_probe());
+    probe(&mut container.readiness_probe());
+    probe(&mut container.startup_probe());
+    http_get(&mut container.lifecycle().post_start().http_get());
+    http_get(&mut container.lifecycle().pre_stop().http_get());
+}
+
+fn field_version(reference: &mut ObjectFieldSelectorMut<'_>) {
+    if reference.view().is_set() {
+        reference.api_version().set_default("v1");
     }
 }
 
-fn field_version(reference: &mut Struct) {
-    reference.set_default("apiVersion", "v1");
-}
-
-fn http_get(action: &mut Struct) {
-    action.set_default("path", "/");
-    action.set_default("scheme", "HTTP");
-}
-
-fn probe(probe: &mut Struct) {
-    for (field, value) in
-        [("timeoutSeconds", 1), ("periodSeconds", 10), ("successThreshold", 1), ("failureThreshold", 3)]
-    {
-        probe.set_default(field, i64::from(value));
+fn http_get(action: &mut HTTPGetActionMut<'_>) {
+    if action.view().is_set() {
+        action.path().set_default("/");
+        action.scheme().set_default("HTTP");
     }
-    below(probe, "httpGet", http_get);
-    below(probe, "grpc", |action| {
-        action.set_default("service", "");
-    });
 }
 
-fn volume(volume: &mut Struct) {
-    let has_source = volume.iter().any(|(field, _)| field.name != "name");
-    if !has_source {
-        volume.struct_at("emptyDir");
+fn probe(probe: &mut ProbeMut<'_>) {
+    if !probe.view().is_set() {
         return;
     }
-    for source in ["secret", "configMap", "downwardAPI", "projected"] {
-        below(volume, source, |source| {
-            source.set_default("defaultMode", FILE_MODE);
-        });
+    probe.timeout_seconds().set_default(1_i64);
+    probe.period_seconds().set_default(10_i64);
+    probe.success_threshold().set_default(1_i64);
+    probe.failure_threshold().set_default(3_i64);
+    http_get(&mut probe.http_get());
+    if probe.view().grpc().is_set() {
+        probe.grpc().service().set_default("");
     }
-    below(volume, "downwardAPI", downward_items);
-    below(volume, "projected", |projected| {
-        each(projected, "sources", |source| {
-            below(source, "downwardAPI", downward_items);
-            below(source, "serviceAccountToken", |token| {
-                token.set_default("expirationSeconds", 3600_i64);
-            });
-        });
-    });
-    volume_source(volume);
-    below(volume, "ephemeral.volumeClaimTemplate", |claim| {
-        claim.struct_at("spec").set_default("volumeMode", "Filesystem");
-    });
-    below(volume, "image", |image| {
-        let policy = pull_policy(image.str_at("reference"));
-        image.set_default("pullPolicy", policy);
-    });
+}
+
+fn volume(mut volume: VolumeMut<'_>) {
+    let has_source = volume.view().members().any(|(field, _)| field != "name");
+    if !has_source {
+        volume.empty_dir().make_struct();
+        return;
+    }
+    if volume.view().secret().is_set() {
+        volume.secret().default_mode().set_default(FILE_MODE);
+    }
+    if volume.view().config_map().is_set() {
+        volume.config_map().default_mode().set_default(FILE_MODE);
+    }
+    if volume.view().downward_api().is_set() {
+        volume.downward_api().default_mode().set_default(FILE_MODE);
+        volume.downward_api().items().iter_mut().for_each(|mut item| field_version(&mut item.field_ref()));
+    }
+    if volume.view().projected().is_set() {
+        volume.projected().default_mode().set_default(FILE_MODE);
+        volume.projected().sources().iter_mut().for_each(projection);
+    }
+    volume_source(&mut volume);
+    if volume.view().ephemeral().volume_claim_template().is_set() {
+        volume.ephemeral().volume_claim_template().spec().volume_mode().set_default("Filesystem");
+    }
+    if volume.view().image().is_set() {
+        let policy = pull_policy(volume.view().image().reference());
+        volume.image().pull_policy().set_default(policy);
+    }
+}
+
+fn projection(mut source: VolumeProjectionMut<'_>) {
+    source.downward_api().items().iter_mut().for_each(|mut item| field_version(&mut item.field_ref()));
+    if source.view().service_account_token().is_set() {
+        source.service_account_token().expiration_seconds().set_default(3600_i64);
+    }
 }
 
 /// Fills in the defaults of the sources that pods and PersistentVolumes share.
-pub(crate) fn volume_source(holder: &mut Struct) {
-    for (source, field, value) in SOURCES {
-        below(holder, source, |source| {
-            source.set_default(field, value);
-        });
+pub(crate) fn volume_source(holder: &mut VolumeMut<'_>) {
+    if holder.view().host_path().is_set() {
+        holder.host_path().type_().set_default("");
     }
-    below(holder, "azureDisk", |disk| {
-        disk.set_default("readOnly", false);
-    });
-}
-
-fn downward_items(source: &mut Struct) {
-    each(source, "items", |item| below(item, "fieldRef", field_version));
+    if holder.view().iscsi().is_set() {
+        holder.iscsi().iscsi_interface().set_default("default");
+    }
+    if holder.view().rbd().is_set() {
+        holder.rbd().pool().set_default("rbd");
+        holder.rbd().user().set_default("admin");
+        holder.rbd().keyring().set_default("/etc/ceph/keyring");
+    }
+    if holder.view().azure_disk().is_set() {
+        holder.azure_disk().caching_mode().set_default("ReadWrite");
+        holder.azure_disk().kind().set_default("Shared");
+        holder.azure_disk().fs_type().set_default("ext4");
+        holder.azure_disk().read_only().set_default(false);
+    }
+    if holder.view().scale_io().is_set() {
+        holder.scale_io().storage_mode().set_default("ThinProvisioned");
+        holder.scale_io().fs_type().set_default("xfs");
+    }
 }
 
 #[cfg(test)]

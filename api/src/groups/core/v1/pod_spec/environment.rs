@@ -4,7 +4,10 @@ use super::container::{Pod, check_no_parent};
 use crate::names;
 use crate::quantity::Quantity;
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::view::core::v1::{
+    ConfigMapKeySelector, Container, EnvVarSource, FileKeySelector, ObjectFieldSelector, ResourceFieldSelector,
+};
+use crate::view::{Any, View as _};
 
 /// Fields of a pod that an environment variable can show.
 const ENV_FIELDS: [&str; 9] = [
@@ -34,34 +37,36 @@ const RESOURCES: [&str; 6] = [
 ];
 /// Units of what is counted in bytes.
 const BYTES: &str = "1, 1k, 1M, 1G, 1T, 1P, 1E, 1Ki, 1Mi, 1Gi, 1Ti, 1Pi, 1Ei";
-const SOURCES: [&str; 5] = ["fieldRef", "resourceFieldRef", "configMapKeyRef", "secretKeyRef", "fileKeyRef"];
 
 /// Checks `env` and `envFrom`.
-pub(super) fn check(container: &Struct, pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
-    for (index, variable) in container.items_at("env").iter().enumerate() {
+pub(super) fn check(container: Container<'_>, pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
+    for (index, variable) in container.env().iter().enumerate() {
         let path = path.field("env");
         let path = path.index(index);
-        let name = variable.str_at("name");
+        let name = variable.name();
         if name.is_empty() {
             errors.required(&path.field("name"), "");
         } else {
             errors.invalid_each(&path.field("name"), name, names::environment_variable(name));
         }
-        if let Some(source) = variable.get("valueFrom") {
-            check_source(source, variable.str_at("value"), &path.field("valueFrom"), errors);
-            check_file_volume(source.str_at("fileKeyRef.volumeName"), pod, &path.field("valueFrom"), errors);
+        if let Some(source) = variable.value_from().present() {
+            check_source(source, variable.value(), &path.field("valueFrom"), errors);
+            check_file_volume(source.file_key_ref().volume_name(), pod, &path.field("valueFrom"), errors);
         }
     }
     let list = path.field("envFrom");
-    for (index, from) in container.items_at("envFrom").iter().enumerate() {
+    for (index, from) in container.env_from().iter().enumerate() {
         let path = list.index(index);
-        let prefix = from.str_at("prefix");
+        let prefix = from.prefix();
         if !prefix.is_empty() {
             errors.invalid_each(&path.field("prefix"), prefix, names::environment_variable(prefix));
         }
-        let given = ["configMapRef", "secretRef"].into_iter().filter(|field| from.get(field).is_some());
-        for field in given.clone() {
-            let name = from.get(field).map_or("", |source| source.str_at("name"));
+        let sources = [
+            ("configMapRef", from.config_map_ref().present().map(|source| source.name())),
+            ("secretRef", from.secret_ref().present().map(|source| source.name())),
+        ];
+        let given = sources.into_iter().filter_map(|(field, name)| Some((field, name?)));
+        for (field, name) in given.clone() {
             let path = path.field(field);
             match name {
                 "" => errors.required(&path.field("name"), ""),
@@ -84,19 +89,20 @@ fn check_file_volume(name: &str, pod: &Pod<'_>, path: &Path<'_>, errors: &mut Er
     match pod.volume(name) {
         _ if name.is_empty() => {}
         None => errors.not_found(&path, name),
-        Some(volume) if volume.get("emptyDir").is_some() => {}
+        Some(volume) if volume.empty_dir().is_set() => {}
         Some(_) => errors.invalid(&path, name, "referenced volume must be of type emptyDir"),
     }
 }
 
-fn require(node: &Node, at: &str, path: &Path<'_>, errors: &mut Errors) {
-    if node.str_at(at).is_empty() {
-        errors.required(path, "");
-    }
-}
-
-fn check_source(source: &Node, value: &str, path: &Path<'_>, errors: &mut Errors) {
-    let given = SOURCES.into_iter().filter_map(|field| Some((field, source.get(field)?)));
+fn check_source(source: EnvVarSource<'_>, value: &str, path: &Path<'_>, errors: &mut Errors) {
+    let sources = [
+        ("fieldRef", *source.field_ref()),
+        ("resourceFieldRef", *source.resource_field_ref()),
+        ("configMapKeyRef", *source.config_map_key_ref()),
+        ("secretKeyRef", *source.secret_key_ref()),
+        ("fileKeyRef", *source.file_key_ref()),
+    ];
+    let given = sources.into_iter().filter(|(_, reference)| reference.is_set());
     for (field, reference) in given.clone() {
         check_reference(field, reference, &path.field(field), errors);
     }
@@ -109,22 +115,28 @@ fn check_source(source: &Node, value: &str, path: &Path<'_>, errors: &mut Errors
     errors.invalid(path, "", detail);
 }
 
-fn check_reference(field: &str, reference: &Node, path: &Path<'_>, errors: &mut Errors) {
+fn check_reference(field: &str, reference: Any<'_>, path: &Path<'_>, errors: &mut Errors) {
     match field {
-        "fieldRef" => check_field(reference, &ENV_FIELDS, path, errors),
-        "resourceFieldRef" => check_resource(reference, path, errors),
+        "fieldRef" => check_field(ObjectFieldSelector::of(reference), &ENV_FIELDS, path, errors),
+        "resourceFieldRef" => check_resource(ResourceFieldSelector::of(reference), path, errors),
         "fileKeyRef" => {
-            for name in ["volumeName", "path", "key"] {
-                require(reference, name, &path.field(name), errors);
+            let reference = FileKeySelector::of(reference);
+            for (name, value) in
+                [("volumeName", reference.volume_name()), ("path", reference.path()), ("key", reference.key())]
+            {
+                if value.is_empty() {
+                    errors.required(&path.field(name), "");
+                }
             }
-            check_no_parent(reference.str_at("path"), &path.field("path"), errors);
-            let key = reference.str_at("key");
+            check_no_parent(reference.path(), &path.field("path"), errors);
+            let key = reference.key();
             if !key.is_empty() {
                 errors.invalid_each(&path.field("key"), key, names::environment_variable(key));
             }
         }
         _ => {
-            let (name, key) = (reference.str_at("name"), reference.str_at("key"));
+            let reference = ConfigMapKeySelector::like(reference);
+            let (name, key) = (reference.name(), reference.key());
             errors.invalid_each(&path.field("name"), name, names::dns1123_subdomain(name));
             if key.is_empty() {
                 errors.required(&path.field("key"), "");
@@ -136,8 +148,8 @@ fn check_reference(field: &str, reference: &Node, path: &Path<'_>, errors: &mut 
 }
 
 /// Checks a reference to a field of the pod itself, of which only those in `known` can be shown there.
-pub(super) fn check_field(reference: &Node, known: &[&str], path: &Path<'_>, errors: &mut Errors) {
-    let (version, field) = (reference.str_at("apiVersion"), reference.str_at("fieldPath"));
+pub(super) fn check_field(reference: ObjectFieldSelector<'_>, known: &[&str], path: &Path<'_>, errors: &mut Errors) {
+    let (version, field) = (reference.api_version(), reference.field_path());
     let field_path = path.field("fieldPath");
     if version.is_empty() {
         return errors.required(&path.field("apiVersion"), "");
@@ -164,8 +176,8 @@ pub(super) fn check_field(reference: &Node, known: &[&str], path: &Path<'_>, err
 }
 
 /// Checks a reference to what a container asks for or is limited to, and the unit in which that is counted.
-pub(super) fn check_resource(reference: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let resource = reference.str_at("resource");
+pub(super) fn check_resource(reference: ResourceFieldSelector<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let resource = reference.resource();
     let name = resource.strip_prefix("limits.").or(resource.strip_prefix("requests.")).unwrap_or("");
     let (units, what) = match name {
         "cpu" => ("1m and 1", "cpu"),
@@ -175,7 +187,7 @@ pub(super) fn check_resource(reference: &Node, path: &Path<'_>, errors: &mut Err
         _ if resource.is_empty() => return errors.required(&path.field("resource"), ""),
         _ => return errors.not_supported(&path.field("resource"), resource, &RESOURCES),
     };
-    let unit = reference.str_at("divisor").parse::<Quantity>().unwrap_or(Quantity::ZERO);
+    let unit = reference.divisor().as_quantity().unwrap_or(Quantity::ZERO);
     if unit != Quantity::ZERO && !units.split([',', ' ']).any(|known| known == unit.to_string()) {
         let detail = format!("only divisor's values {units} are supported with the {what} resource");
         errors.invalid(&path.field("divisor"), resource, detail);

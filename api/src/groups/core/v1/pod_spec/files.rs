@@ -3,14 +3,16 @@
 use super::container::check_relative;
 use super::environment::{FILE_FIELDS, check_field, check_resource};
 use crate::certificates::v1::{pod_certificate_request, signer_name};
-use crate::meta::shown;
 use crate::validation::{Errors, Path};
-use crate::value::Node;
+use crate::view::View as _;
+use crate::view::core::v1::{
+    ClusterTrustBundleProjection, ConfigMapVolumeSource, DownwardAPIVolumeSource, PodCertificateProjection,
+    ProjectedVolumeSource, ServiceAccountTokenProjection,
+};
 
 /// The longest life of a token in seconds.
 const TOKEN_MAX: i64 = 1 << 32;
 const KEY_TYPES: [&str; 6] = ["RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"];
-const CERTIFICATE_PATHS: [&str; 3] = ["credentialBundlePath", "keyPath", "certificateChainPath"];
 
 fn require(value: &str, path: &Path<'_>, errors: &mut Errors) {
     if value.is_empty() {
@@ -33,25 +35,25 @@ fn check_file_path(file: &str, path: &Path<'_>, errors: &mut Errors) {
 }
 
 /// Checks modes, keys and paths of files made from an object's data.
-pub(super) fn check_data(source: &Node, path: &Path<'_>, errors: &mut Errors) {
-    check_mode(source.i64_at("defaultMode"), &path.field("defaultMode"), errors);
-    for (index, item) in source.items_at("items").iter().enumerate() {
+pub(super) fn check_data(source: ConfigMapVolumeSource<'_>, path: &Path<'_>, errors: &mut Errors) {
+    check_mode(source.default_mode(), &path.field("defaultMode"), errors);
+    for (index, item) in source.items().iter().enumerate() {
         let path = path.field("items");
         let path = path.index(index);
-        require(item.str_at("key"), &path.field("key"), errors);
-        require(item.str_at("path"), &path.field("path"), errors);
-        check_file_path(item.str_at("path"), &path.field("path"), errors);
-        check_mode(item.i64_at("mode"), &path.field("mode"), errors);
+        require(item.key(), &path.field("key"), errors);
+        require(item.path(), &path.field("path"), errors);
+        check_file_path(item.path(), &path.field("path"), errors);
+        check_mode(item.mode(), &path.field("mode"), errors);
     }
 }
 
 /// Checks files that show fields of the pod. Kubernetes tells none of these paths with the file's number.
-pub(super) fn check_downward(source: &Node, path: &Path<'_>, errors: &mut Errors) {
-    check_mode(source.i64_at("defaultMode"), &path.field("defaultMode"), errors);
-    for item in source.items_at("items") {
-        require(item.str_at("path"), &path.field("path"), errors);
-        check_file_path(item.str_at("path"), &path.field("path"), errors);
-        match (item.get("fieldRef"), item.get("resourceFieldRef")) {
+pub(super) fn check_downward(source: DownwardAPIVolumeSource<'_>, path: &Path<'_>, errors: &mut Errors) {
+    check_mode(source.default_mode(), &path.field("defaultMode"), errors);
+    for item in source.items() {
+        require(item.path(), &path.field("path"), errors);
+        check_file_path(item.path(), &path.field("path"), errors);
+        match (item.field_ref().present(), item.resource_field_ref().present()) {
             (Some(reference), other) => {
                 check_field(reference, &FILE_FIELDS, &path.field("fieldRef"), errors);
                 if other.is_some() {
@@ -59,60 +61,61 @@ pub(super) fn check_downward(source: &Node, path: &Path<'_>, errors: &mut Errors
                     errors.invalid(path, "resource", detail);
                 }
             }
-            (None, Some(reference)) if reference.str_at("containerName").is_empty() => {
+            (None, Some(reference)) if reference.container_name().is_empty() => {
                 errors.required(&path.field("resourceFieldRef").field("containerName"), "");
             }
             (None, Some(reference)) => check_resource(reference, &path.field("resourceFieldRef"), errors),
             (None, None) => errors.required(path, "one of fieldRef and resourceFieldRef is required"),
         }
-        check_mode(item.i64_at("mode"), &path.field("mode"), errors);
+        check_mode(item.mode(), &path.field("mode"), errors);
     }
 }
 
 /// Checks a volume that brings files of several sources together; no two may go to the same place.
-pub(super) fn check_projected(source: &Node, volume: &Path<'_>, errors: &mut Errors) {
-    check_mode(source.i64_at("defaultMode"), &volume.field("defaultMode"), errors);
+pub(super) fn check_projected(source: ProjectedVolumeSource<'_>, volume: &Path<'_>, errors: &mut Errors) {
+    check_mode(source.default_mode(), &volume.field("defaultMode"), errors);
     let mut files: Vec<&str> = Vec::new();
-    for (index, projection) in source.items_at("sources").iter().enumerate() {
+    for (index, projection) in source.sources().iter().enumerate() {
         let path = volume.field("sources");
         let path = path.index(index);
-        let Some(projection) = projection.as_struct() else { continue };
-        for (field, source) in projection.iter() {
-            let path = path.field(field.name);
-            match field.name {
+        for (field, source) in projection.members() {
+            let path = path.field(field);
+            // The items of every source have a path, as those of a ConfigMap do.
+            let data = ConfigMapVolumeSource::like(source);
+            match field {
                 "secret" | "configMap" => {
-                    require(source.str_at("name"), &path.field("name"), errors);
-                    check_data(source, &path, errors);
+                    require(data.name(), &path.field("name"), errors);
+                    check_data(data, &path, errors);
                 }
-                "downwardAPI" => check_downward(source, &path, errors),
-                "serviceAccountToken" => check_token(source, &path, volume, errors),
-                "clusterTrustBundle" => check_trust_bundle(source, &path, errors),
-                "podCertificate" => check_certificate(source, &path, errors),
+                "downwardAPI" => check_downward(DownwardAPIVolumeSource::like(source), &path, errors),
+                "serviceAccountToken" => check_token(projection.service_account_token(), &path, volume, errors),
+                "clusterTrustBundle" => check_trust_bundle(projection.cluster_trust_bundle(), &path, errors),
+                "podCertificate" => check_certificate(projection.pod_certificate(), &path, errors),
                 _ => {}
             }
-            let own: &[&str] = match field.name {
-                "clusterTrustBundle" => &["path"],
-                "podCertificate" => &CERTIFICATE_PATHS,
+            let own: &[&str] = match field {
+                "clusterTrustBundle" => &[projection.cluster_trust_bundle().path()],
+                "podCertificate" => &certificate_paths(projection.pod_certificate()).map(|(_, file)| file),
                 _ => &[],
             };
-            let items = source.items_at("items").iter().map(|item| item.str_at("path"));
-            for file in items.chain(own.iter().map(|name| source.str_at(name))).filter(|file| !file.is_empty()) {
+            let items = data.items().iter().map(|item| item.path());
+            for file in items.chain(own.iter().copied()).filter(|file| !file.is_empty()) {
                 if files.contains(&file) {
-                    let shown = if matches!(field.name, "secret" | "configMap") { source.str_at("name") } else { file };
+                    let shown = if matches!(field, "secret" | "configMap") { data.name() } else { file };
                     errors.invalid(volume, shown, "conflicting duplicate paths");
                 }
                 files.push(file);
             }
         }
-        if projection.iter().count() > 1 {
+        if projection.members().count() > 1 {
             errors.forbidden(&path, "may not specify more than 1 volume type per source");
         }
     }
 }
 
 /// Kubernetes tells the path of the file as if it were the volume's.
-fn check_token(source: &Node, path: &Path<'_>, volume: &Path<'_>, errors: &mut Errors) {
-    let seconds = source.i64_at("expirationSeconds").unwrap_or(3600);
+fn check_token(source: ServiceAccountTokenProjection<'_>, path: &Path<'_>, volume: &Path<'_>, errors: &mut Errors) {
+    let seconds = source.expiration_seconds().unwrap_or(3600);
     let seconds_path = path.field("expirationSeconds");
     if seconds < 600 {
         errors.invalid(&seconds_path, seconds, "may not specify a duration less than 10 minutes");
@@ -120,43 +123,51 @@ fn check_token(source: &Node, path: &Path<'_>, volume: &Path<'_>, errors: &mut E
     if seconds > TOKEN_MAX {
         errors.invalid(&seconds_path, seconds, "may not specify a duration larger than 2^32 seconds");
     }
-    require(source.str_at("path"), &volume.field("path"), errors);
-    check_file_path(source.str_at("path"), &volume.field("path"), errors);
+    require(source.path(), &volume.field("path"), errors);
+    check_file_path(source.path(), &volume.field("path"), errors);
 }
 
-fn check_trust_bundle(source: &Node, path: &Path<'_>, errors: &mut Errors) {
-    match (source.get("name"), source.get("signerName")) {
-        (Some(_), Some(_)) => errors.invalid(path, shown(Some(source)), "only one of name and signerName may be used"),
+fn check_trust_bundle(source: ClusterTrustBundleProjection<'_>, path: &Path<'_>, errors: &mut Errors) {
+    match (source.name(), source.signer_name()) {
+        (Some(_), Some(_)) => errors.invalid(path, source.shown(), "only one of name and signerName may be used"),
         (None, None) => errors.required(path, "either name or signerName must be specified"),
         _ => {}
     }
-    require(source.str_at("path"), &path.field("path"), errors);
-    check_file_path(source.str_at("path"), &path.field("path"), errors);
+    require(source.path(), &path.field("path"), errors);
+    check_file_path(source.path(), &path.field("path"), errors);
 }
 
-fn check_certificate(source: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let signer = source.str_at("signerName");
+fn check_certificate(source: PodCertificateProjection<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let signer = source.signer_name();
     signer_name::check(signer, &path.field("signerName"), errors);
     pod_certificate_request::check_user_annotations(
-        source.get("userAnnotations"),
+        source.user_annotations().as_node(),
         &path.field("userAnnotations"),
         errors,
     );
-    let key_type = source.str_at("keyType");
+    let key_type = source.key_type();
     if !KEY_TYPES.contains(&key_type) {
         errors.not_supported(&path.field("keyType"), key_type, &KEY_TYPES);
     }
     let allowed = pod_certificate_request::lifetimes(signer);
-    if let Some(seconds) = source.i64_at("maxExpirationSeconds").filter(|seconds| !allowed.contains(seconds)) {
+    if let Some(seconds) = source.max_expiration_seconds().filter(|seconds| !allowed.contains(seconds)) {
         let (relation, bound) =
             if seconds < *allowed.start() { (">=", allowed.start()) } else { ("<=", allowed.end()) };
         let detail = format!("if provided, maxExpirationSeconds must be {relation} {bound}");
         errors.invalid(&path.field("maxExpirationSeconds"), seconds, detail);
     }
-    for name in CERTIFICATE_PATHS {
-        check_file_path(source.str_at(name), &path.field(name), errors);
+    for (name, file) in certificate_paths(source) {
+        check_file_path(file, &path.field(name), errors);
     }
-    if CERTIFICATE_PATHS.iter().all(|name| source.str_at(name).is_empty()) {
+    if certificate_paths(source).iter().all(|(_, file)| file.is_empty()) {
         errors.required(path, "specify at least one of credentialBundlePath, keyPath, and certificateChainPath");
     }
+}
+
+fn certificate_paths(source: PodCertificateProjection<'_>) -> [(&'static str, &str); 3] {
+    [
+        ("credentialBundlePath", source.credential_bundle_path()),
+        ("keyPath", source.key_path()),
+        ("certificateChainPath", source.certificate_chain_path()),
+    ]
 }

@@ -3,21 +3,26 @@
 use super::{check_choice, check_listed, check_not_negative, container};
 use crate::names;
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
-
-const HANDLERS: [&str; 5] = ["exec", "httpGet", "tcpSocket", "grpc", "sleep"];
+use crate::view::core::v1::{HTTPGetAction, Lifecycle, LifecycleHandler, PodSpec, Probe, SleepAction};
+use crate::view::{Any, View as _};
 
 /// Checks a probe; `name` is its field.
-pub(super) fn check(probe: &Struct, name: &str, path: &Path<'_>, errors: &mut Errors) {
+pub(super) fn check(probe: Probe<'_>, name: &str, path: &Path<'_>, errors: &mut Errors) {
     check_handler(probe, path, errors);
-    for field in ["initialDelaySeconds", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"] {
-        check_not_negative(probe.i64_at(field), &path.field(field), errors);
+    for (field, value) in [
+        ("initialDelaySeconds", probe.initial_delay_seconds()),
+        ("timeoutSeconds", probe.timeout_seconds()),
+        ("periodSeconds", probe.period_seconds()),
+        ("successThreshold", probe.success_threshold()),
+        ("failureThreshold", probe.failure_threshold()),
+    ] {
+        check_not_negative(value, &path.field(field), errors);
     }
-    let threshold = probe.i64_at("successThreshold").unwrap_or(1);
-    if name != "readinessProbe" && threshold != 1 {
+    let threshold = probe.success_threshold();
+    if name != "readinessProbe" && !matches!(threshold, 0 | 1) {
         errors.invalid(&path.field("successThreshold"), threshold, "must be 1");
     }
-    if let Some(seconds) = probe.i64_at("terminationGracePeriodSeconds") {
+    if let Some(seconds) = probe.termination_grace_period_seconds() {
         if name == "readinessProbe" {
             errors.invalid(
                 &path.field("terminationGracePeriodSeconds"),
@@ -31,29 +36,29 @@ pub(super) fn check(probe: &Struct, name: &str, path: &Path<'_>, errors: &mut Er
 }
 
 /// Checks the hooks of a container in a pod with this specification.
-pub(super) fn check_lifecycle(lifecycle: &Struct, pod: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    for field in ["postStart", "preStop"] {
-        if let Some(handler) = lifecycle.get(field).and_then(Node::as_struct) {
-            check_handler(handler, &path.field(field), errors);
-            if let Some(sleep) = handler.get("sleep") {
+pub(super) fn check_lifecycle(lifecycle: Lifecycle<'_>, pod: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    for (field, handler) in [("postStart", lifecycle.post_start()), ("preStop", lifecycle.pre_stop())] {
+        if let Some(handler) = handler.present() {
+            check_handler(Probe::like(handler), &path.field(field), errors);
+            if let Some(sleep) = handler.sleep().present() {
                 check_sleep(sleep, pod, &path.field(field).field("sleep"), errors);
             }
         }
     }
-    if let Some(signal) = lifecycle.get("stopSignal").and_then(Node::as_str) {
+    if let Some(signal) = lifecycle.stop_signal() {
         let signal_path = path.field("stopSignal");
-        match pod.str_at("os.name") {
+        match pod.os().name() {
             "" => errors.forbidden(&signal_path, "may not be set for containers with empty `spec.os.name`"),
             "windows" => check_choice(signal, &["SIGKILL", "SIGTERM"], &signal_path, errors),
-            _ => check_listed(lifecycle, &["stopSignal"], path, errors),
+            _ => check_listed(*lifecycle, &[("stopSignal", lifecycle.stop_signal())], path, errors),
         }
     }
 }
 
 /// Who sleeps longer than the pod has time to end is killed asleep.
-fn check_sleep(sleep: &Node, pod: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let seconds = sleep.i64_at("seconds").unwrap_or(0);
-    let grace = pod.i64_at("terminationGracePeriodSeconds").unwrap_or(0);
+fn check_sleep(sleep: SleepAction<'_>, pod: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let seconds = sleep.seconds();
+    let grace = pod.termination_grace_period_seconds().unwrap_or(0);
     if !(0..=grace).contains(&seconds) {
         let detail = format!("must be non-negative and less than terminationGracePeriodSeconds ({grace})");
         errors.invalid(path, seconds, detail);
@@ -61,10 +66,16 @@ fn check_sleep(sleep: &Node, pod: &Struct, path: &Path<'_>, errors: &mut Errors)
 }
 
 /// Exactly one handler must be given.
-fn check_handler(holder: &Struct, path: &Path<'_>, errors: &mut Errors) {
+fn check_handler(holder: Probe<'_>, path: &Path<'_>, errors: &mut Errors) {
     let mut given = false;
-    for name in HANDLERS {
-        let Some(handler) = holder.get(name) else { continue };
+    let handlers = [
+        ("exec", *holder.exec()),
+        ("httpGet", *holder.http_get()),
+        ("tcpSocket", *holder.tcp_socket()),
+        ("grpc", *holder.grpc()),
+        ("sleep", *LifecycleHandler::like(holder).sleep()),
+    ];
+    for (name, _) in handlers.into_iter().filter(|(_, handler)| handler.is_set()) {
         let path = path.field(name);
         if given {
             errors.forbidden(&path, "may not specify more than 1 handler type");
@@ -72,11 +83,11 @@ fn check_handler(holder: &Struct, path: &Path<'_>, errors: &mut Errors) {
         }
         given = true;
         match name {
-            "exec" if handler.items_at("command").is_empty() => errors.required(&path.field("command"), ""),
-            "httpGet" => check_http(handler, &path, errors),
-            "tcpSocket" => check_target(handler, &path, errors),
+            "exec" if holder.exec().command().is_empty() => errors.required(&path.field("command"), ""),
+            "httpGet" => check_http(holder.http_get(), &path, errors),
+            "tcpSocket" => check_target(holder.tcp_socket().port(), &path, errors),
             "grpc" => {
-                container::check_port(handler.i64_at("port").unwrap_or(0), &path.field("port"), errors);
+                container::check_port(holder.grpc().port(), &path.field("port"), errors);
             }
             _ => {}
         }
@@ -86,14 +97,14 @@ fn check_handler(holder: &Struct, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_http(handler: &Node, path: &Path<'_>, errors: &mut Errors) {
-    if handler.str_at("path").is_empty() {
+fn check_http(handler: HTTPGetAction<'_>, path: &Path<'_>, errors: &mut Errors) {
+    if handler.path().is_empty() {
         errors.required(&path.field("path"), "");
     }
-    check_target(handler, path, errors);
-    check_choice(handler.str_at("scheme"), &["HTTP", "HTTPS"], &path.field("scheme"), errors);
-    for header in handler.items_at("httpHeaders") {
-        let name = header.str_at("name");
+    check_target(handler.port(), path, errors);
+    check_choice(handler.scheme(), &["HTTP", "HTTPS"], &path.field("scheme"), errors);
+    for header in handler.http_headers() {
+        let name = header.name();
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
         if name.is_empty() || !name.bytes().all(allowed) {
             let detail = "a valid HTTP header must consist of alphanumeric characters or '-' (e.g. 'X-Header-Name', regex used for validation is '[-A-Za-z0-9]+')";
@@ -103,10 +114,10 @@ fn check_http(handler: &Node, path: &Path<'_>, errors: &mut Errors) {
 }
 
 /// A port is a number or the name of one of the container's ports.
-fn check_target(handler: &Node, path: &Path<'_>, errors: &mut Errors) {
+fn check_target(port: Any<'_>, path: &Path<'_>, errors: &mut Errors) {
     let path = path.field("port");
-    match handler.get("port") {
-        Some(Node::Str(name)) => errors.invalid_each(&path, name, names::port_name(name)),
-        port => container::check_port(port.and_then(Node::as_i64).unwrap_or(0), &path, errors),
+    match port.as_str() {
+        Some(name) => errors.invalid_each(&path, name, names::port_name(name)),
+        None => container::check_port(port.as_i64().unwrap_or(0), &path, errors),
     }
 }

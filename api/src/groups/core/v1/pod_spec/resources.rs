@@ -6,23 +6,26 @@ use crate::names;
 use crate::pod_resources::at_most;
 use crate::quantity::Quantity;
 use crate::validation::{ErrorType, Errors, Path};
-use crate::value::{Map, Node, Struct};
+use crate::view::core::v1::{Container, PodResourceClaim, PodSpec, ResourceClaim, ResourceRequirements};
+use crate::view::{Any, Entries, List, View as _};
 
 /// Checks the `resources` of a container; `claims` are the names of the pod's.
-pub(super) fn check(resources: Option<&Node>, claims: &[&str], path: &Path<'_>, errors: &mut Errors) {
-    let Some(resources) = resources else { return };
-    let empty = Map::default();
-    let list = |name: &str| resources.get(name).and_then(Node::as_map).unwrap_or(&empty);
-    let (limits, requests) = (list("limits"), list("requests"));
-    check_quantities(Some(limits), &path.field("limits"), errors);
-    check_quantities(Some(requests), &path.field("requests"), errors);
+pub(super) fn check(resources: ResourceRequirements<'_>, claims: &[&str], path: &Path<'_>, errors: &mut Errors) {
+    if !resources.is_set() {
+        return;
+    }
+    let limits = resources.limits();
+    let requests = resources.requests();
+    check_quantities(limits, &path.field("limits"), errors);
+    check_quantities(requests, &path.field("requests"), errors);
     let requests_path = path.field("requests");
     for (resource, request) in requests.iter() {
         let exact = !is_overcommit_allowed(resource);
         if exact && limits.get(resource).is_none() {
             errors.required(&path.field("limits"), "Limit must be set for non overcommitable resources");
         }
-        let (Some(request), Some(limit)) = (read(request), limits.get(resource).and_then(read)) else { continue };
+        let Some(limit) = limits.get(resource).and_then(Any::as_quantity) else { continue };
+        let Some(request) = request.as_quantity() else { continue };
         if exact && request != limit {
             let detail = format!("must be equal to {resource} limit of {limit}");
             errors.invalid(&requests_path, request.to_string(), detail);
@@ -31,18 +34,18 @@ pub(super) fn check(resources: Option<&Node>, claims: &[&str], path: &Path<'_>, 
             errors.invalid(&requests_path, request.to_string(), detail);
         }
     }
-    let asks = |wanted: fn(&str) -> bool| limits.iter().chain(requests.iter()).any(|(resource, _)| wanted(resource));
+    let asks = |wanted: fn(&str) -> bool| limits.keys().chain(requests.keys()).any(wanted);
     if asks(|resource| resource.starts_with("hugepages-")) && !asks(|resource| matches!(resource, "cpu" | "memory")) {
         errors.forbidden(path, "HugePages require cpu or memory");
     }
-    check_claims(resources.items_at("claims"), claims, &path.field("claims"), errors);
+    check_claims(resources.claims(), claims, &path.field("claims"), errors);
 }
 
 /// What a container uses of the pod's claims: each once, and only what is there.
-fn check_claims(used: &[Node], claims: &[&str], path: &Path<'_>, errors: &mut Errors) {
+fn check_claims(used: List<'_, ResourceClaim<'_>>, claims: &[&str], path: &Path<'_>, errors: &mut Errors) {
     for (index, claim) in used.iter().enumerate() {
         let path = path.index(index);
-        let (name, request) = (claim.str_at("name"), claim.str_at("request"));
+        let (name, request) = (claim.name(), claim.request());
         if name.is_empty() {
             errors.required(&path, "");
             continue;
@@ -51,12 +54,12 @@ fn check_claims(used: &[Node], claims: &[&str], path: &Path<'_>, errors: &mut Er
             errors.invalid_each(&path.field("request"), request, names::dns1123_label(request));
         }
         // Who uses all of a claim uses each request in it.
-        let overlaps = |other: &Node| {
-            let theirs = other.str_at("request");
-            other.str_at("name") == name && (theirs.is_empty() || request.is_empty() || theirs == request)
+        let overlaps = |other: &ResourceClaim<'_>| {
+            let theirs = other.request();
+            other.name() == name && (theirs.is_empty() || request.is_empty() || theirs == request)
         };
-        if let Some(other) = used[..index].iter().find(|other| overlaps(other)) {
-            let same = !request.is_empty() && other.str_at("request") == request;
+        if let Some(other) = used.iter().take(index).find(overlaps) {
+            let same = !request.is_empty() && other.request() == request;
             errors.duplicate(&path, if same { format!("{name}/{request}") } else { name.to_owned() });
         }
         if !claims.contains(&name) {
@@ -71,11 +74,15 @@ fn check_claims(used: &[Node], claims: &[&str], path: &Path<'_>, errors: &mut Er
 }
 
 /// Checks the claims of a pod for devices, and returns their names, by which its containers use them.
-pub(super) fn check_pod_claims<'a>(claims: &'a [Node], path: &Path<'_>, errors: &mut Errors) -> Vec<&'a str> {
+pub(super) fn check_pod_claims<'a>(
+    claims: List<'a, PodResourceClaim<'a>>,
+    path: &Path<'_>,
+    errors: &mut Errors,
+) -> Vec<&'a str> {
     let mut known: Vec<&str> = Vec::new();
     for (index, claim) in claims.iter().enumerate() {
         let path = path.index(index);
-        let name = claim.str_at("name");
+        let name = claim.name();
         if name.is_empty() {
             errors.required(&path.field("name"), "");
         } else if known.contains(&name) {
@@ -84,18 +91,20 @@ pub(super) fn check_pod_claims<'a>(claims: &'a [Node], path: &Path<'_>, errors: 
             errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
             known.push(name);
         }
-        let sources = ["resourceClaimName", "resourceClaimTemplateName"];
-        let given: Vec<&str> = sources.into_iter().filter(|source| claim.get(source).is_some()).collect();
-        let detail = match given.len() {
+        let sources = [
+            ("resourceClaimName", claim.resource_claim_name()),
+            ("resourceClaimTemplateName", claim.resource_claim_template_name()),
+        ];
+        let given = sources.into_iter().filter_map(|(source, name)| Some((source, name?)));
+        let detail = match given.clone().count() {
             0 => "must specify one of: `resourceClaimName`, `resourceClaimTemplateName`",
             1 => "",
             _ => "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified",
         };
         if !detail.is_empty() {
-            errors.invalid(&path, shown_in_full(Some(claim)), detail);
+            errors.invalid(&path, shown_in_full(claim.as_node()), detail);
         }
-        for source in given {
-            let name = claim.str_at(source);
+        for (source, name) in given {
             errors.invalid_each(&path.field(source), name, names::dns1123_subdomain(name));
         }
     }
@@ -103,31 +112,31 @@ pub(super) fn check_pod_claims<'a>(claims: &'a [Node], path: &Path<'_>, errors: 
 }
 
 /// Checks what a pod may use as a whole: it asks for no less than its containers together, and none of them may have more.
-pub(super) fn check_pod(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let Some(resources) = spec.get("resources") else { return };
-    if !resources.items_at("claims").is_empty() {
+pub(super) fn check_pod(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let Some(resources) = spec.resources().present() else { return };
+    if !resources.claims().is_empty() {
         errors.forbidden(&path.field("claims"), "claims may not be set for Resources at pod-level");
     }
-    for list in ["limits", "requests"] {
-        for (name, _) in resources.get(list).and_then(Node::as_map).into_iter().flat_map(Map::iter) {
+    for (list, amounts) in [("limits", resources.limits()), ("requests", resources.requests())] {
+        for name in amounts.keys() {
             if !matches!(name, "cpu" | "memory") && !name.starts_with("hugepages-") {
                 errors.not_supported(&path.field(list).key(name), name, &["cpu", "hugepages-", "memory"]);
             }
         }
     }
-    check(Some(resources), &[], path, errors);
-    for (name, amount) in resources.get("requests").and_then(Node::as_map).into_iter().flat_map(Map::iter) {
-        let (Some(own), Some(together)) = (read(amount), asked_together(spec, name)) else { continue };
+    check(resources, &[], path, errors);
+    for (name, amount) in resources.requests().iter() {
+        let (Some(own), Some(together)) = (amount.as_quantity(), asked_together(spec, name)) else { continue };
         if together > own {
             let detail = format!("must be greater than or equal to aggregate container requests of {together}");
             errors.invalid(&path.field("requests").key(name), own.to_string(), detail);
         }
     }
-    for (index, container) in spec.items_at("containers").iter().enumerate() {
-        let limits = container.at("resources.limits").and_then(Node::as_map);
-        for (name, limit) in limits.into_iter().flat_map(Map::iter) {
-            let most = resources.get("limits").and_then(|limits| read(limits.get(name)?));
-            let (Some(most), Some(limit)) = (most, read(limit)) else { continue };
+    for (index, container) in spec.containers().iter().enumerate() {
+        let limits = container.resources().limits();
+        for (name, limit) in limits.iter() {
+            let most = resources.limits().get(name).and_then(Any::as_quantity);
+            let (Some(most), Some(limit)) = (most, limit.as_quantity()) else { continue };
             if limit > most {
                 let path = path.field("containers");
                 let detail = format!("must be less than or equal to pod limits of {most}");
@@ -138,28 +147,24 @@ pub(super) fn check_pod(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
 }
 
 /// What the containers of a pod ask for of a resource when that is most; nothing if none does.
-pub(crate) fn asked_together(spec: &Struct, name: &str) -> Option<Quantity> {
-    let asked = |container: &Node| read(container.at("resources.requests")?.get(name)?);
-    let init = spec.items_at("initContainers").iter();
-    let init = init.map(|container| (container.str_at("restartPolicy") == "Always", asked(container)));
+pub(crate) fn asked_together(spec: PodSpec<'_>, name: &str) -> Option<Quantity> {
+    let asked = |container: Container<'_>| container.resources().requests().get(name)?.as_quantity();
+    let init = spec.init_containers().iter();
+    let init = init.map(|container| (container.restart_policy() == Some("Always"), asked(container)));
     let add = |all: &mut Option<Quantity>, more: &Option<Quantity>| {
         if let Some(more) = *more {
             *all = Some(all.map_or(more, |all| all + more));
         }
     };
-    at_most(init, spec.items_at("containers").iter().map(asked), add, |all, other| *all = (*all).max(*other))
+    at_most(init, spec.containers().iter().map(asked), add, |all, other| *all = (*all).max(*other))
 }
 
 /// Checks amounts of resources.
-pub(crate) fn check_quantities(quantities: Option<&Map>, path: &Path<'_>, errors: &mut Errors) {
-    for (resource, quantity) in quantities.into_iter().flat_map(Map::iter) {
+pub(crate) fn check_quantities(quantities: Entries<'_, Any<'_>>, path: &Path<'_>, errors: &mut Errors) {
+    for (resource, quantity) in quantities.iter() {
         check_name(resource, &path.key(resource), errors);
-        check_quantity(resource, quantity, &path.key(resource), errors);
+        check_quantity(resource, quantity.text(), &path.key(resource), errors);
     }
-}
-
-fn read(node: &Node) -> Option<Quantity> {
-    node.as_str()?.parse().ok()
 }
 
 /// Checks the name of a resource of a container.
@@ -171,8 +176,7 @@ pub(crate) fn check_name(name: &str, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_quantity(name: &str, node: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let text = node.as_str().unwrap_or("");
+fn check_quantity(name: &str, text: &str, path: &Path<'_>, errors: &mut Errors) {
     let quantity = match text.parse::<Quantity>() {
         Ok(quantity) => quantity,
         Err(error) => return errors.invalid(path, text, error.to_string()),

@@ -2,7 +2,8 @@
 
 use super::check_choice;
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::view::core::v1::{Container, ContainerResizePolicy, ContainerRestartRule, PodSpec};
+use crate::view::{List, View as _};
 
 const RULES_MAX: usize = 20;
 const EXIT_CODES_MAX: usize = 255;
@@ -10,10 +11,10 @@ const POLICIES: [&str; 3] = ["Always", "Never", "OnFailure"];
 const ACTIONS: [&str; 2] = ["Restart", "RestartAllContainers"];
 
 /// Checks the policies of a container.
-pub(super) fn check(container: &Struct, pod: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let rules = container.items_at("restartPolicyRules");
+pub(super) fn check(container: Container<'_>, pod: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let rules = container.restart_policy_rules();
     let policy_path = path.field("restartPolicy");
-    match container.get("restartPolicy").and_then(Node::as_str) {
+    match container.restart_policy() {
         Some(policy) if !POLICIES.contains(&policy) => errors.not_supported(&policy_path, policy, &POLICIES),
         None if !rules.is_empty() => {
             errors.required(&policy_path, "must specify restartPolicy when restart rules are used");
@@ -21,30 +22,30 @@ pub(super) fn check(container: &Struct, pod: &Struct, path: &Path<'_>, errors: &
         _ => {}
     }
     check_rules(rules, &path.field("restartPolicyRules"), errors);
-    let never = pod.str_at("restartPolicy") == "Never";
-    check_resize(container.items_at("resizePolicy"), never, &path.field("resizePolicy"), errors);
+    let never = pod.restart_policy() == "Never";
+    check_resize(container.resize_policy(), never, &path.field("resizePolicy"), errors);
 }
 
-fn check_rules(rules: &[Node], path: &Path<'_>, errors: &mut Errors) {
+fn check_rules(rules: List<'_, ContainerRestartRule<'_>>, path: &Path<'_>, errors: &mut Errors) {
     if rules.len() > RULES_MAX {
         errors.too_many(path, rules.len(), RULES_MAX);
     }
     for (index, rule) in rules.iter().enumerate() {
         let path = path.index(index);
-        let action = rule.str_at("action");
+        let action = rule.action();
         if !ACTIONS.contains(&action) {
             errors.not_supported(&path.field("action"), action, &ACTIONS);
         }
         let codes_path = path.field("exitCodes");
-        let Some(codes) = rule.get("exitCodes") else {
+        let Some(codes) = rule.exit_codes().present() else {
             errors.required(&codes_path, "must be specified");
             continue;
         };
-        let operator = codes.str_at("operator");
+        let operator = codes.operator();
         if !matches!(operator, "In" | "NotIn") {
             errors.not_supported(&codes_path.field("operator"), operator, &["In", "NotIn"]);
         }
-        let count = codes.items_at("values").len();
+        let count = codes.values().len();
         if count > EXIT_CODES_MAX {
             errors.too_many(&codes_path.field("values"), count, EXIT_CODES_MAX);
         }
@@ -52,10 +53,10 @@ fn check_rules(rules: &[Node], path: &Path<'_>, errors: &mut Errors) {
 }
 
 /// Kubernetes tells most of these without the number of the policy.
-fn check_resize(policies: &[Node], never: bool, path: &Path<'_>, errors: &mut Errors) {
+fn check_resize(policies: List<'_, ContainerResizePolicy<'_>>, never: bool, path: &Path<'_>, errors: &mut Errors) {
     let mut seen: Vec<&str> = Vec::new();
     for (index, policy) in policies.iter().enumerate() {
-        let (resource, restart) = (policy.str_at("resourceName"), policy.str_at("restartPolicy"));
+        let (resource, restart) = (policy.resource_name(), policy.restart_policy());
         if seen.contains(&resource) {
             errors.duplicate(&path.index(index), resource);
         }
@@ -69,9 +70,9 @@ fn check_resize(policies: &[Node], never: bool, path: &Path<'_>, errors: &mut Er
 }
 
 /// An init container that is no sidecar runs once, so a resize must not restart it.
-pub(super) fn check_resize_of_init(container: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    for (index, policy) in container.items_at("resizePolicy").iter().enumerate() {
-        if policy.str_at("restartPolicy") == "RestartContainer" {
+pub(super) fn check_resize_of_init(container: Container<'_>, path: &Path<'_>, errors: &mut Errors) {
+    for (index, policy) in container.resize_policy().iter().enumerate() {
+        if policy.restart_policy() == "RestartContainer" {
             let detail = "must not be set to 'RestartContainer' for non-sidecar initContainers";
             errors.invalid(&path.index(index).field("restartPolicy"), "RestartContainer", detail);
         }

@@ -4,7 +4,8 @@ use super::container::check_relative;
 use super::{check_choice, check_listed};
 use crate::meta::shown_in_full;
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::view::core::v1::{Container, PodSpec, SeccompProfile, SecurityContext, Sysctl};
+use crate::view::{List, View as _};
 
 /// Linux counts users in 32 bits, of which one is a sign elsewhere.
 const ID_MAX: i64 = i32::MAX as i64;
@@ -13,8 +14,8 @@ const PROFILE_MAX: usize = 4095;
 const SYSCTL_MAX: usize = 253;
 const SYSCTL: &str = r"must have at most 253 characters and match regex ^([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?$";
 /// Kernel parameters that are the node's own where the pod shares the namespace with it.
-const SHARED_SYSCTLS: [(&str, &[&str]); 2] =
-    [("hostNetwork", &["net."]), ("hostIPC", &["kernel.sem", "kernel.shm", "kernel.msg", "fs.mqueue."])];
+const NETWORK_SYSCTLS: &[&str] = &["net."];
+const IPC_SYSCTLS: &[&str] = &["kernel.sem", "kernel.shm", "kernel.msg", "fs.mqueue."];
 /// What only Linux knows, of a pod's context and of a container's.
 const LINUX: [&str; 16] = [
     "appArmorProfile",
@@ -34,75 +35,92 @@ const LINUX: [&str; 16] = [
     "supplementalGroupsPolicy",
     "seLinuxChangePolicy",
 ];
-/// The same of a pod itself.
-const LINUX_PODS: [&str; 4] = ["hostUsers", "hostPID", "hostIPC", "shareProcessNamespace"];
 
 /// Checks what a pod says for all its containers.
-pub(super) fn check(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let shares = |field: &str| spec.bool_at(field) == Some(true);
-    if shares("shareProcessNamespace") && shares("hostPID") {
+pub(super) fn check(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    if spec.share_process_namespace() == Some(true) && spec.host_pid() {
         let detail = "ShareProcessNamespace and HostPID cannot both be enabled";
         errors.invalid(&path.field("shareProcessNamespace"), true, detail);
     }
-    let Some(context) = spec.get("securityContext").and_then(Node::as_struct) else { return };
+    let Some(context) = spec.security_context().present() else { return };
     let path = path.field("securityContext");
-    for field in ["runAsUser", "runAsGroup", "fsGroup"] {
-        check_id(context.i64_at(field), &path.field(field), errors);
+    for (field, id) in
+        [("runAsUser", context.run_as_user()), ("runAsGroup", context.run_as_group()), ("fsGroup", context.fs_group())]
+    {
+        check_id(id, &path.field(field), errors);
     }
-    for (index, group) in context.items_at("supplementalGroups").iter().enumerate() {
-        check_id(group.as_i64(), &path.field("supplementalGroups").index(index), errors);
+    for (index, group) in context.supplemental_groups().iter().enumerate() {
+        check_id(Some(group), &path.field("supplementalGroups").index(index), errors);
     }
-    check_sysctls(context.items_at("sysctls"), spec, &path.field("sysctls"), errors);
-    check_listed(context, &["fsGroupChangePolicy", "supplementalGroupsPolicy"], &path, errors);
-    if let Some(policy) = context.get("seLinuxChangePolicy").and_then(Node::as_str) {
+    check_sysctls(context.sysctls(), spec, &path.field("sysctls"), errors);
+    let policies = [
+        ("fsGroupChangePolicy", context.fs_group_change_policy()),
+        ("supplementalGroupsPolicy", context.supplemental_groups_policy()),
+    ];
+    check_listed(*context, &policies, &path, errors);
+    if let Some(policy) = context.se_linux_change_policy() {
         check_choice(policy, &["MountOption", "Recursive"], &path.field("seLinuxChangePolicy"), errors);
     }
-    check_confinement(context, spec.str_at("os.name"), &path, errors);
+    check_confinement(SecurityContext::like(context), spec.os().name(), &path, errors);
 }
 
 /// Checks the operating system that a pod names.
-pub(super) fn check_os(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    match spec.str_at("os.name") {
-        "" if spec.has("os") => errors.required(&path.field("os").field("name"), ""),
+pub(super) fn check_os(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    match spec.os().name() {
+        "" if spec.os().is_set() => errors.required(&path.field("os").field("name"), ""),
         "" | "linux" => {}
-        "windows" => forbid(spec, &LINUX_PODS, "cannot be set for a windows pod", path, errors),
+        "windows" => {
+            let linux = [
+                ("hostUsers", spec.host_users().is_some()),
+                ("hostPID", spec.host_pid()),
+                ("hostIPC", spec.host_ipc()),
+                ("shareProcessNamespace", spec.share_process_namespace().is_some()),
+            ];
+            for (field, _) in linux.iter().filter(|(_, is_set)| *is_set) {
+                errors.forbidden(&path.field(field), "cannot be set for a windows pod");
+            }
+        }
         other => errors.not_supported(&path.field("os"), other, &["linux", "windows"]),
     }
 }
 
 /// A pod with users of its own has no other namespace of the node.
-pub(super) fn check_host_users(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
+pub(super) fn check_host_users(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    if spec.host_users() != Some(false) {
+        return;
+    }
     // Two of the paths are spelled like this by Kubernetes.
-    for (field, told) in [("hostNetwork", "hostNetwork"), ("hostPID", "HostPID"), ("hostIPC", "HostIPC")] {
-        if spec.bool_at("hostUsers") == Some(false) && spec.bool_at(field) == Some(true) {
+    for (told, is_shared) in
+        [("hostNetwork", spec.host_network()), ("HostPID", spec.host_pid()), ("HostIPC", spec.host_ipc())]
+    {
+        if is_shared {
             errors.forbidden(&path.field(told), "when `hostUsers` is false");
         }
     }
 }
 
 /// Checks what a container says for itself.
-pub(super) fn check_container(container: &Struct, spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let Some(context) = container.get("securityContext").and_then(Node::as_struct) else { return };
-    for field in ["runAsUser", "runAsGroup"] {
-        check_id(context.i64_at(field), &path.field(field), errors);
+pub(super) fn check_container(container: Container<'_>, spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let Some(context) = container.security_context().present() else { return };
+    for (field, id) in [("runAsUser", context.run_as_user()), ("runAsGroup", context.run_as_group())] {
+        check_id(id, &path.field(field), errors);
     }
-    check_listed(context, &["procMount"], path, errors);
-    if context.str_at("procMount") == "Unmasked" && spec.bool_at("hostUsers") != Some(false) {
+    check_listed(*context, &[("procMount", context.proc_mount())], path, errors);
+    if context.proc_mount() == Some("Unmasked") && spec.host_users() != Some(false) {
         errors.invalid(&path.field("procMount"), "Unmasked", "`hostUsers` must be false to use `Unmasked`");
     }
-    if context.bool_at("allowPrivilegeEscalation") == Some(false) {
-        let whole = || shown_in_full(container.get("securityContext"));
-        if context.bool_at("privileged") == Some(true) {
+    if context.allow_privilege_escalation() == Some(false) {
+        let whole = || shown_in_full(context.as_node());
+        if context.privileged() == Some(true) {
             let detail = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true";
             errors.invalid(path, whole(), detail);
         }
-        let added = context.items_at("capabilities.add");
-        if added.iter().any(|capability| capability.as_str() == Some("CAP_SYS_ADMIN")) {
+        if context.capabilities().add().contains("CAP_SYS_ADMIN") {
             let detail = "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN";
             errors.invalid(path, whole(), detail);
         }
     }
-    check_confinement(context, spec.str_at("os.name"), path, errors);
+    check_confinement(context, spec.os().name(), path, errors);
 }
 
 /// A user or group id fits a signed 32-bit number.
@@ -112,12 +130,12 @@ fn check_id(id: Option<i64>, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_sysctls(sysctls: &[Node], spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
+fn check_sysctls(sysctls: List<'_, Sysctl<'_>>, spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     let mut seen: Vec<&str> = Vec::new();
     for (index, sysctl) in sysctls.iter().enumerate() {
         let path = path.index(index);
         let path = path.field("name");
-        let name = sysctl.str_at("name");
+        let name = sysctl.name();
         if name.is_empty() {
             errors.required(&path, "");
         } else if !is_sysctl(name) {
@@ -127,8 +145,10 @@ fn check_sysctls(sysctls: &[Node], spec: &Struct, path: &Path<'_>, errors: &mut 
         }
         seen.push(name);
         let dotted = name.replace('/', ".");
-        for (field, prefixes) in SHARED_SYSCTLS {
-            if spec.bool_at(field) == Some(true) && prefixes.iter().any(|prefix| dotted.starts_with(prefix)) {
+        for (field, is_shared, prefixes) in
+            [("hostNetwork", spec.host_network(), NETWORK_SYSCTLS), ("hostIPC", spec.host_ipc(), IPC_SYSCTLS)]
+        {
+            if is_shared && prefixes.iter().any(|prefix| dotted.starts_with(prefix)) {
                 errors.invalid(&path, name, format!("may not be specified when '{field}' is true"));
             }
         }
@@ -147,35 +167,35 @@ fn is_sysctl(name: &str) -> bool {
 }
 
 /// Checks what confines processes, and that the operating system, if one is named, knows it.
-fn check_confinement(context: &Struct, os: &str, path: &Path<'_>, errors: &mut Errors) {
-    check_profile(context, "seccompProfile", "seccomp", path, errors);
-    check_profile(context, "appArmorProfile", "AppArmor", path, errors);
+fn check_confinement(context: SecurityContext<'_>, os: &str, path: &Path<'_>, errors: &mut Errors) {
+    check_profile(context.seccomp_profile(), "seccompProfile", "seccomp", path, errors);
+    check_profile(SeccompProfile::like(context.app_armor_profile()), "appArmorProfile", "AppArmor", path, errors);
     match os {
-        "linux" => {
-            forbid(context, &["windowsOptions"], "windows options cannot be set for a linux pod", path, errors);
+        "linux" if context.windows_options().is_set() => {
+            errors.forbidden(&path.field("windowsOptions"), "windows options cannot be set for a linux pod");
         }
-        "windows" => forbid(context, &LINUX, "cannot be set for a windows pod", path, errors),
+        "windows" => {
+            for field in LINUX.iter().filter(|field| context.member(field).is_set()) {
+                errors.forbidden(&path.field(field), "cannot be set for a windows pod");
+            }
+        }
         _ => {}
     }
 }
 
-fn forbid(holder: &Struct, fields: &[&str], detail: &str, path: &Path<'_>, errors: &mut Errors) {
-    for field in fields.iter().filter(|field| holder.has(field)) {
-        errors.forbidden(&path.field(field), detail);
-    }
-}
-
 /// Checks a profile by which the kernel confines processes: only one of the node's own has a name.
-fn check_profile(context: &Struct, field: &str, what: &str, path: &Path<'_>, errors: &mut Errors) {
-    let Some(profile) = context.get(field).and_then(Node::as_struct) else { return };
+fn check_profile(profile: SeccompProfile<'_>, field: &str, what: &str, path: &Path<'_>, errors: &mut Errors) {
+    if !profile.is_set() {
+        return;
+    }
     let path = path.field(field);
     let name_path = path.field("localhostProfile");
     let is_path = what == "seccomp";
-    let (kind, name) = (profile.str_at("type"), profile.get("localhostProfile").and_then(Node::as_str));
+    let (kind, name) = (profile.type_(), profile.localhost_profile());
     if kind.is_empty() {
         errors.required(&path.field("type"), format!("type is required when {field} is set"));
     } else {
-        check_listed(profile, &["type"], &path, errors);
+        check_listed(*profile, &[("type", Some(kind))], &path, errors);
     }
     match (kind, name) {
         ("Localhost", None) => errors.required(&name_path, format!("must be set when {what} type is Localhost")),
@@ -192,7 +212,7 @@ fn check_profile(context: &Struct, field: &str, what: &str, path: &Path<'_>, err
         }
         (_, Some(_)) if is_path => {
             let detail = "can only be set when seccomp type is Localhost";
-            errors.invalid(&name_path, shown_in_full(context.get(field)), detail);
+            errors.invalid(&name_path, shown_in_full(profile.as_node()), detail);
         }
         ("RuntimeDefault" | "Unconfined", Some(name)) => {
             errors.invalid(&name_path, name, "can only be set when AppArmor type is Localhost");

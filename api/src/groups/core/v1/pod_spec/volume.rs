@@ -5,9 +5,14 @@ use super::{check_choice, check_listed, files};
 use crate::core::v1::persistent_volume_claim;
 use crate::meta;
 use crate::names;
-use crate::quantity::Quantity;
 use crate::validation::{Errors, Path, quoted};
-use crate::value::{Node, Struct};
+use crate::value::Node;
+use crate::view::core::v1::{
+    CSIVolumeSource, ConfigMapVolumeSource, DownwardAPIVolumeSource, EmptyDirVolumeSource, EphemeralVolumeSource,
+    GitRepoVolumeSource, HostPathVolumeSource, ISCSIVolumeSource, ImageVolumeSource, NFSVolumeSource,
+    ProjectedVolumeSource, Volume,
+};
+use crate::view::{Any, List, View as _};
 
 /// What a source must say.
 const REQUIRED: [(&str, &[&str]); 20] = [
@@ -35,19 +40,24 @@ const REQUIRED: [(&str, &[&str]); 20] = [
 
 /// Checks all volumes and returns those with which nothing is wrong: mounts refer to them. `pod` is the pod's name, and
 /// empty in a template.
-pub(super) fn check_all<'a>(volumes: &'a [Node], pod: &str, path: &Path<'_>, errors: &mut Errors) -> Vec<&'a Node> {
-    let mut known: Vec<&Node> = Vec::new();
+pub(super) fn check_all<'a>(
+    volumes: List<'a, Volume<'a>>,
+    pod: &str,
+    path: &Path<'_>,
+    errors: &mut Errors,
+) -> Vec<Volume<'a>> {
+    let mut known: Vec<Volume<'_>> = Vec::new();
     for (index, volume) in volumes.iter().enumerate() {
         let path = path.index(index);
         let before = errors.len();
         check_source(volume, pod, &path, errors);
-        let name = volume.str_at("name");
+        let name = volume.name();
         if name.is_empty() {
             errors.required(&path.field("name"), "");
         } else {
             errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
         }
-        if known.iter().any(|known| known.str_at("name") == name) {
+        if known.iter().any(|known| known.name() == name) {
             errors.duplicate(&path.field("name"), name);
         }
         if errors.len() == before {
@@ -61,14 +71,20 @@ pub(super) fn check_all<'a>(volumes: &'a [Node], pod: &str, path: &Path<'_>, err
 }
 
 /// The name of the claim that an ephemeral volume gets.
-fn made_claim(volume: &Node, pod: &str) -> String {
-    format!("{pod}-{}", volume.str_at("name"))
+fn made_claim(volume: Volume<'_>, pod: &str) -> String {
+    format!("{pod}-{}", volume.name())
 }
 
 /// No other volume may use the claim that is made for an ephemeral one.
-fn check_claim_is_free(volume: &Node, volumes: &[Node], pod: &str, path: &Path<'_>, errors: &mut Errors) {
-    let used = volume.str_at("persistentVolumeClaim.claimName");
-    let is_made = |other: &Node| other.get("ephemeral").is_some() && made_claim(other, pod) == used;
+fn check_claim_is_free(
+    volume: Volume<'_>,
+    volumes: List<'_, Volume<'_>>,
+    pod: &str,
+    path: &Path<'_>,
+    errors: &mut Errors,
+) {
+    let used = volume.persistent_volume_claim().claim_name();
+    let is_made = |other: Volume<'_>| other.ephemeral().is_set() && made_claim(other, pod) == used;
     if !used.is_empty() && volumes.iter().any(is_made) {
         let path = path.field("persistentVolumeClaim");
         let detail = "must not reference a PVC that gets created for an ephemeral volume";
@@ -76,28 +92,26 @@ fn check_claim_is_free(volume: &Node, volumes: &[Node], pod: &str, path: &Path<'
     }
 }
 
-fn check_source(volume: &Node, pod: &str, path: &Path<'_>, errors: &mut Errors) {
-    let sources = volume.as_struct().into_iter().flat_map(Struct::iter).filter(|(field, _)| field.name != "name");
-    let mut sources: Vec<_> = sources.collect();
+fn check_source(volume: Volume<'_>, pod: &str, path: &Path<'_>, errors: &mut Errors) {
+    let sources = || volume.members().filter(|(field, _)| *field != "name");
     // The one that every volume without a source has is looked at first.
-    sources.sort_by_key(|(field, _)| field.name != "emptyDir");
-    let Some(((field, source), others)) = sources.split_first() else {
+    let Some((field, source)) = sources().min_by_key(|(field, _)| *field != "emptyDir") else {
         errors.required(path, "must specify a volume type");
         return;
     };
-    check_named_source(field.name, source, &path.field(field.name), errors);
-    let name = volume.str_at("name");
-    if field.name == "ephemeral" && !pod.is_empty() && !name.is_empty() {
+    check_named_source(field, source, &path.field(field), errors);
+    let name = volume.name();
+    if field == "ephemeral" && !pod.is_empty() && !name.is_empty() {
         let claim = made_claim(volume, pod);
         for problem in names::dns1123_subdomain(&claim) {
             errors.invalid(&path.field("name"), name, format!("PVC name {}: {problem}", quoted(&claim)));
         }
     }
-    if let Some(secret) = volume.at("csi.nodePublishSecretRef") {
-        check_secret(secret.str_at("name"), &path.field("csi"), errors);
+    if let Some(secret) = volume.csi().node_publish_secret_ref().present() {
+        check_secret(secret.name(), &path.field("csi"), errors);
     }
-    for (field, _) in others {
-        errors.forbidden(&path.field(field.name), "may not specify more than 1 volume type");
+    for (other, _) in sources().filter(|(other, _)| *other != field) {
+        errors.forbidden(&path.field(other), "may not specify more than 1 volume type");
     }
 }
 
@@ -111,72 +125,76 @@ fn check_secret(name: &str, path: &Path<'_>, errors: &mut Errors) {
 }
 
 /// Checks a source by the name of its field.
-pub(crate) fn check_named_source(name: &str, source: &Node, path: &Path<'_>, errors: &mut Errors) {
+pub(crate) fn check_named_source(name: &str, source: Any<'_>, path: &Path<'_>, errors: &mut Errors) {
     let required = REQUIRED.iter().filter(|(source, _)| *source == name).flat_map(|(_, fields)| *fields);
-    for field in required.filter(|field| source.get(field).is_none_or(Node::is_zero)) {
+    for field in required.filter(|field| source.member(field).as_node().is_none_or(Node::is_zero)) {
         errors.required(&path.field(field), "");
     }
     match name {
-        "emptyDir" if source.str_at("sizeLimit").parse::<Quantity>().is_ok_and(|limit| limit.sign() < 0) => {
-            errors.forbidden(&path.field("sizeLimit"), "SizeLimit field must be a valid resource quantity");
-        }
-        "hostPath" => {
-            check_no_parent(source.str_at("path"), &path.field("path"), errors);
-            if let Some(source) = source.as_struct() {
-                check_listed(source, &["type"], path, errors);
+        "emptyDir" => {
+            let limit = EmptyDirVolumeSource::of(source).size_limit().as_quantity();
+            if limit.is_some_and(|limit| limit.sign() < 0) {
+                errors.forbidden(&path.field("sizeLimit"), "SizeLimit field must be a valid resource quantity");
             }
         }
-        "secret" | "configMap" => files::check_data(source, path, errors),
-        "downwardAPI" => files::check_downward(source, path, errors),
-        "projected" => files::check_projected(source, path, errors),
-        "nfs" if !source.str_at("path").starts_with('/') => {
-            errors.invalid(&path.field("path"), source.str_at("path"), "must be an absolute path");
+        "hostPath" => {
+            let source = HostPathVolumeSource::of(source);
+            check_no_parent(source.path(), &path.field("path"), errors);
+            check_listed(*source, &[("type", source.type_())], path, errors);
         }
-        "csi" => names::check_csi_driver_name(source.str_at("driver"), &path.field("driver"), errors),
-        "ephemeral" => check_ephemeral(source, path, errors),
-        "gitRepo" => check_relative(source.str_at("directory"), &path.field("directory"), errors),
+        "secret" | "configMap" => files::check_data(ConfigMapVolumeSource::like(source), path, errors),
+        "downwardAPI" => files::check_downward(DownwardAPIVolumeSource::of(source), path, errors),
+        "projected" => files::check_projected(ProjectedVolumeSource::of(source), path, errors),
+        "nfs" => {
+            let export = NFSVolumeSource::of(source).path();
+            if !export.starts_with('/') {
+                errors.invalid(&path.field("path"), export, "must be an absolute path");
+            }
+        }
+        "csi" => names::check_csi_driver_name(CSIVolumeSource::like(source).driver(), &path.field("driver"), errors),
+        "ephemeral" => check_ephemeral(EphemeralVolumeSource::of(source), path, errors),
+        "gitRepo" => check_relative(GitRepoVolumeSource::of(source).directory(), &path.field("directory"), errors),
         "image" => {
             let policies = ["Always", "IfNotPresent", "Never"];
-            check_choice(source.str_at("pullPolicy"), &policies, &path.field("pullPolicy"), errors);
+            check_choice(ImageVolumeSource::of(source).pull_policy(), &policies, &path.field("pullPolicy"), errors);
         }
-        "iscsi" => check_iscsi(source, path, errors),
+        "iscsi" => check_iscsi(ISCSIVolumeSource::like(source), path, errors),
         _ => {}
     }
 }
 
 /// Checks the claim that is made with the pod. Its name is given to it, and so is all else but labels and annotations.
-fn check_ephemeral(source: &Node, path: &Path<'_>, errors: &mut Errors) {
+fn check_ephemeral(source: EphemeralVolumeSource<'_>, path: &Path<'_>, errors: &mut Errors) {
     let path = path.field("volumeClaimTemplate");
-    let Some(claim) = source.get("volumeClaimTemplate").and_then(Node::as_struct) else {
+    let Some(claim) = source.volume_claim_template().present() else {
         errors.required(&path, "");
         return;
     };
     let metadata_path = path.field("metadata");
-    let map = |field: &str| claim.at(&format!("metadata.{field}")).and_then(Node::as_map);
-    meta::check_annotations(map("annotations"), &metadata_path.field("annotations"), errors);
-    meta::check_labels(map("labels"), &metadata_path.field("labels"), errors);
-    for (field, _) in claim.get("metadata").and_then(Node::as_struct).into_iter().flat_map(Struct::iter) {
-        if !matches!(field.name, "annotations" | "labels") {
-            errors.forbidden(&metadata_path.field(field.name), "cannot be set");
+    let metadata = claim.metadata();
+    meta::check_annotations(metadata.annotations().as_map(), &metadata_path.field("annotations"), errors);
+    meta::check_labels(metadata.labels().as_map(), &metadata_path.field("labels"), errors);
+    for (field, _) in metadata.members() {
+        if !matches!(field, "annotations" | "labels") {
+            errors.forbidden(&metadata_path.field(field), "cannot be set");
         }
     }
-    if let Some(spec) = claim.get("spec").and_then(Node::as_struct) {
+    if let Some(spec) = claim.spec().present() {
         persistent_volume_claim::check_spec(spec, &path.field("spec"), errors);
     }
 }
 
-fn check_iscsi(source: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let name = source.str_at("iqn");
+fn check_iscsi(source: ISCSIVolumeSource<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let name = source.iqn();
     if !name.is_empty() && !["iqn", "eui", "naa"].iter().any(|form| name.starts_with(form)) {
         errors.invalid(&path.field("iqn"), name, "must be valid format starting with iqn, eui, or naa");
     }
-    let unit = source.i64_at("lun").unwrap_or(0);
+    let unit = source.lun();
     if !(0..=255).contains(&unit) {
         errors.invalid(&path.field("lun"), unit, "must be between 0 and 255, inclusive");
     }
-    let authenticates =
-        ["chapAuthDiscovery", "chapAuthSession"].iter().any(|field| source.bool_at(field) == Some(true));
-    if authenticates && source.get("secretRef").is_none() {
+    let authenticates = source.chap_auth_discovery() || source.chap_auth_session();
+    if authenticates && !source.secret_ref().is_set() {
         errors.required(&path.field("secretRef"), "");
     }
 }

@@ -2,22 +2,27 @@
 
 use super::BEFORE_MAX;
 use crate::validation::quoted;
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::core::v1::{ConfigMapVolumeSource, Volume};
+use crate::view::{Any, View as _};
 use crate::warnings::Warnings;
 
-const SOURCES: [(&str, &str, &str); 3] =
-    [("configMap", "ConfigMap", "name"), ("secret", "Secret", "secretName"), ("downwardAPI", "DownwardAPI", "")];
+/// The kind of a source, and its name if it has one.
+type Source<'a> = (&'static str, &'a str);
 
 /// A file, and in a volume of many sources from which it comes.
 struct File<'a> {
     path: &'a str,
-    source: String,
+    source: Option<Source<'a>>,
 }
 
 impl File<'_> {
     fn shown(&self) -> String {
         let path = quoted(self.path);
-        if self.source.is_empty() { path } else { format!("{path} ({})", self.source) }
+        match self.source {
+            Some(source) => format!("{path} ({})", named(source)),
+            None => path,
+        }
     }
 
     fn overlaps(&self, other: &Self) -> bool {
@@ -26,48 +31,49 @@ impl File<'_> {
     }
 }
 
-pub(super) fn warnings(volume: &Node, warnings: &mut Warnings) {
-    for (field, kind, name) in SOURCES {
-        if let Some(source) = volume.get(field) {
-            check(volume, &named(kind, source.str_at(name)), &items(source, ""), warnings);
-        }
+pub(super) fn warnings(volume: Volume<'_>, warnings: &mut Warnings) {
+    for (source, holder) in [
+        (("ConfigMap", volume.config_map().name()), *volume.config_map()),
+        (("Secret", volume.secret().secret_name()), *volume.secret()),
+        (("DownwardAPI", ""), *volume.downward_api()),
+    ] {
+        let files: Vec<_> = items(holder, None).collect();
+        check(volume, source, &files, warnings);
     }
     let mut files = Vec::new();
-    for projection in volume.items_at("projected.sources") {
+    for projection in volume.projected().sources() {
         if projection.as_struct().is_some_and(Struct::is_empty) {
-            warnings.say(format!("volume {} (Projected) has no sources provided", quoted(volume.str_at("name"))));
+            warnings.say(format!("volume {} (Projected) has no sources provided", quoted(volume.name())));
         }
-        for (field, kind, _) in SOURCES {
-            if let Some(source) = projection.get(field) {
-                files.extend(items(source, &named(kind, source.str_at("name"))));
-            }
+        files.extend(items(*projection.config_map(), Some(("ConfigMap", projection.config_map().name()))));
+        files.extend(items(*projection.secret(), Some(("Secret", projection.secret().name()))));
+        files.extend(items(*projection.downward_api(), Some(("DownwardAPI", ""))));
+        if let Some(token) = projection.service_account_token().present() {
+            files.push(File { path: token.path(), source: Some(("ServiceAccountToken", "")) });
         }
-        for (field, kind) in
-            [("serviceAccountToken", "ServiceAccountToken"), ("clusterTrustBundle", "ClusterTrustBundle")]
-        {
-            if let Some(source) = projection.get(field) {
-                files.push(File { path: source.str_at("path"), source: kind.to_owned() });
-            }
+        if let Some(bundle) = projection.cluster_trust_bundle().present() {
+            files.push(File { path: bundle.path(), source: Some(("ClusterTrustBundle", "")) });
         }
     }
-    check(volume, "Projected", &files, warnings);
+    check(volume, ("Projected", ""), &files, warnings);
 }
 
-fn named(kind: &str, name: &str) -> String {
+fn named((kind, name): Source<'_>) -> String {
     if name.is_empty() { kind.to_owned() } else { format!("{kind} {}", quoted(name)) }
 }
 
-fn items<'a>(holder: &'a Node, source: &str) -> Vec<File<'a>> {
-    let paths = holder.items_at("items").iter().map(|item| item.str_at("path").trim_end_matches('/'));
-    paths.map(|path| File { path, source: source.to_owned() }).collect()
+/// The files of any source that has `items`.
+fn items<'a>(holder: Any<'a>, source: Option<Source<'a>>) -> impl Iterator<Item = File<'a>> {
+    let items = ConfigMapVolumeSource::like(holder).items();
+    items.iter().map(move |item| File { path: item.path().trim_end_matches('/'), source })
 }
 
 /// Each file is told of the first one that it collides with.
-fn check(volume: &Node, source: &str, files: &[File<'_>], warnings: &mut Warnings) {
+fn check(volume: Volume<'_>, source: Source<'_>, files: &[File<'_>], warnings: &mut Warnings) {
     for (index, file) in files.iter().enumerate().filter(|(_, file)| !file.path.is_empty()) {
         if let Some(other) = files[..index.min(BEFORE_MAX)].iter().find(|other| file.overlaps(other)) {
-            let (name, file, other) = (quoted(volume.str_at("name")), file.shown(), other.shown());
-            warnings.say(format!("volume {name} ({source}): overlapping paths: {file} with {other}"));
+            let (name, file, other) = (quoted(volume.name()), file.shown(), other.shown());
+            warnings.say(format!("volume {name} ({}): overlapping paths: {file} with {other}", named(source)));
         }
     }
 }
