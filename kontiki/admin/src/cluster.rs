@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use api::view::{UnstructuredList, View as _};
 use http::{Method, Request, header};
 use kontiki_access::api_access::Refusal;
 use serde_json::Value;
@@ -21,6 +22,11 @@ pub(crate) struct Cluster {
 
 pub(crate) fn has_code(error: &anyhow::Error, code: u16) -> bool {
     error.downcast_ref::<Refusal>().is_some_and(|refusal| refusal.code.as_u16() == code)
+}
+
+/// The objects of a list.
+pub(crate) fn into_items(mut list: Value) -> Vec<Value> {
+    UnstructuredList::edit(&mut list).items().make_json().as_array_mut().map(std::mem::take).unwrap_or_default()
 }
 
 impl Cluster {
@@ -57,11 +63,7 @@ impl Cluster {
     }
 
     pub(crate) async fn list(&self, path: &str) -> Result<Vec<Value>> {
-        Ok(self
-            .get(path)
-            .await?
-            .and_then(|mut list| list["items"].as_array_mut().map(std::mem::take))
-            .unwrap_or_default())
+        Ok(self.get(path).await?.map(into_items).unwrap_or_default())
     }
 
     pub(crate) async fn patch(&self, path: &str, patch: &Value) -> Result<Value> {

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use futures_util::future::join_all;
 use http::StatusCode;
+use k8s_openapi::apimachinery::pkg::version::Info;
 use kontiki_access::{
     api_access::{ApiAccess, Refusal},
     cluster::Cluster,
@@ -212,13 +213,13 @@ pub(crate) fn describe_failure(error: &anyhow::Error) -> String {
 /// What can be known through the API if no master has the status route yet.
 async fn versions_only(access: &ApiAccess, addresses: Vec<SocketAddr>) -> StoreReport {
     let ask = |address: SocketAddr| async move {
-        let reply = access.get_json::<serde_json::Value>(address, "/version").await.ok();
+        let reply = access.get_json::<Info>(address, "/version").await.ok();
         MemberReport {
             name: address.to_string(),
             address: address.ip().to_string(),
             voter: true,
             role: if reply.is_some() { Role::Unknown } else { Role::Silent },
-            version: reply.and_then(|it| Some(kontiki_version(it["gitVersion"].as_str()?).to_owned())),
+            version: reply.map(|info| kontiki_version(&info.git_version).to_owned()).filter(|it| !it.is_empty()),
             ..MemberReport::default()
         }
     };

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
+use api::view::{List, View as _};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use client::{Kubeconfig, kubeconfig::Parts};
 use kontiki_access::{
@@ -16,6 +17,23 @@ use serde_json::Value;
 
 /// The first name of the kubeconfig's clusters, contexts and users.
 const NAME: &str = "kontiki";
+
+api::view! {
+    /// What a renewal changes in a kubeconfig.
+    struct Config, ConfigMut {
+        "clusters" clusters: List<'a, Entry<'a>>,
+        "users" users: List<'a, Entry<'a>>,
+    }
+
+    struct Entry, EntryMut {
+        "name" name: &'a str,
+        "cluster" cluster: Server<'a>,
+    }
+
+    struct Server, ServerMut {
+        "certificate-authority-data" certificate_authority_data: &'a str,
+    }
+}
 
 /// It lasts as long as its CA: nothing runs that could renew it, and whoever called `sudo` may have others signed anyway.
 fn administrator() -> Leaf {
@@ -91,7 +109,7 @@ fn write_kubeconfig(cluster: &Cluster, keys: &Keys, admin: &Pair) -> Result<()> 
     });
     let path = cluster.dir.join("kubeconfig");
     let present = std::fs::read_to_string(&path).ok().and_then(|text| serde_saphyr::from_str::<Value>(&text).ok());
-    match present.filter(|present| present["clusters"].is_array()) {
+    match present.filter(|present| Config::of(present).clusters().as_json().is_some_and(Value::is_array)) {
         None => wanted.write(&path)?,
         Some(present) => {
             let renewed = renew(present.clone(), &wanted)?;
@@ -106,17 +124,17 @@ fn write_kubeconfig(cluster: &Cluster, keys: &Keys, admin: &Pair) -> Result<()> 
 
 /// The file is not read as a [`Kubeconfig`], because that would drop the fields that Kontiki does not write itself.
 fn renew(mut file: Value, wanted: &Kubeconfig) -> Result<Value> {
-    fn named<'a>(list: Option<&'a mut Value>, name: &str) -> Option<&'a mut Value> {
-        list?.as_array_mut()?.iter_mut().find(|entry| entry["name"] == name)
-    }
+    let mut config = Config::edit(&mut file);
     for own in &wanted.clusters {
-        if let Some(entry) = named(file.get_mut("clusters"), &own.name).filter(|entry| entry["cluster"].is_object()) {
-            entry["cluster"]["certificate-authority-data"] = own.cluster.certificate_authority_data.clone().into();
+        if let Some(mut entry) = config.clusters().iter_mut().find(|entry| entry.view().name() == own.name)
+            && entry.view().cluster().as_json().is_some_and(Value::is_object)
+        {
+            entry.cluster().certificate_authority_data().set_json(own.cluster.certificate_authority_data.clone());
         }
     }
     for own in wanted.users.iter().filter(|own| own.user.exec.is_none()) {
-        if let Some(entry) = named(file.get_mut("users"), &own.name) {
-            *entry = serde_json::to_value(own)?;
+        if let Some(mut entry) = config.users().iter_mut().find(|entry| entry.view().name() == own.name) {
+            entry.set_json(serde_json::to_value(own)?);
         }
     }
     Ok(file)

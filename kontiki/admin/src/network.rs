@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use api::node_network::{CONFIG_MAP, DEFAULT_PORT, ENCRYPTION, Encryption, NAMESPACE, Setting};
+use api::view::{View as _, core::v1::ConfigMap};
 use clap::{Args, Subcommand};
 use http::Method;
 use kontiki_access::objects::{self, Node};
@@ -92,8 +93,7 @@ pub(crate) fn setting_path() -> String {
 
 /// The setting in a ConfigMap, or the default in null.
 pub(crate) fn setting_in(map: &Value) -> Result<Setting, String> {
-    let data = map["data"].as_object().into_iter().flatten();
-    Setting::parse(data.map(|(key, value)| (key.as_str(), value.as_str().unwrap_or_default())))
+    Setting::parse(ConfigMap::of(map).data().iter())
 }
 
 pub(crate) async fn read_setting(cluster: &Cluster) -> Result<Setting> {

@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use api::view::{View as _, core::v1::ConfigMap};
 use kontiki_backup::{
     archive::{self, Head, Manifest},
     key::RecoveryKey,
@@ -150,7 +151,10 @@ impl Keys {
             api::json::to_value(json).ok()
         });
         published.is_some_and(|map| {
-            map["data"]["ca.crt"].as_str().is_some_and(|it| it.contains(&self.shared.authorities.cluster.cert))
+            ConfigMap::of(&map)
+                .data()
+                .get("ca.crt")
+                .is_some_and(|it| it.contains(&self.shared.authorities.cluster.cert))
         })
     }
 }

@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+use api::view::metadata;
 use clap::Args;
 use http::Method;
 use kontiki_api::{
@@ -15,21 +16,21 @@ use kontiki_api::{
 use kontiki_backup::{location::Location, restic::Repository};
 use kontiki_host::text::printable;
 use kontiki_master::BucketArgs;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 pub(crate) use self::saved::Source;
 use self::{
     apply::{NAMESPACES, Restore, VOLUMES, restores_path},
     claims::{Storage, when},
-    object::{CLAIMS, Names, RESTORING, items},
+    object::{CLAIMS, Names, RESTORING},
     plan::{Live, Plan, Request},
     saved::Saved,
 };
 use crate::{
-    cluster::{Cluster, has_code},
+    cluster::{Cluster, has_code, into_items},
     connection::{Connection, TargetArgs},
     volume::catalog,
-    volume_objects::{annotation, text},
+    volume_objects::annotation,
 };
 
 mod apply;
@@ -108,7 +109,7 @@ pub(crate) async fn run(
             .push("this cluster is given the saved cluster's recovery key, to read its volumes' backups".to_owned());
     }
     if let Some(restore) = plan.volume_restore(names, saved.uid()) {
-        match cluster.send(Method::POST, &format!("{}?dryRun=All", restores_path()), Some(&restore)).await {
+        match cluster.send(Method::POST, &format!("{}?dryRun=All", restores_path()), Some(&json!(restore))).await {
             Err(error) if !has_code(&error, 409) => {
                 plan.obstacles.push(format!("no volume can be restored: {error:#}"))
             }
@@ -147,8 +148,8 @@ async fn survey(cluster: &Cluster, saved: &Saved, request: Request<'_>) -> Resul
     for object in wanted() {
         if let Entry::Vacant(entry) = lists.entry(object.collection(target)) {
             let list = cluster.get(entry.key()).await.with_context(|| format!("cannot list {}", object.resource()))?;
-            let named = |it: &Value| (text(&it["metadata"]["name"]).to_owned(), it.clone());
-            entry.insert(list.map(|list| BTreeMap::from_iter(items(&list["items"]).map(named))));
+            let named = |it: Value| (metadata(&it).name().to_owned(), it);
+            entry.insert(list.map(|list| BTreeMap::from_iter(into_items(list).into_iter().map(named))));
         }
     }
     let needs = wanted().flat_map(|object| plan::needs(object).into_keys());
@@ -164,7 +165,7 @@ async fn survey(cluster: &Cluster, saved: &Saved, request: Request<'_>) -> Resul
         storage = Storage {
             volumes: cluster.list(VOLUMES).await?,
             classes: cluster.list("/apis/storage.k8s.io/v1/storageclasses").await?,
-            nodes: nodes.iter().map(|node| text(&node["metadata"]["name"]).to_owned()).collect(),
+            nodes: nodes.iter().map(|node| metadata(node).name().to_owned()).collect(),
             catalog: catalog::fetch(cluster, Some(source), None).await.map_err(|error| format!("{error:#}")),
         };
     }

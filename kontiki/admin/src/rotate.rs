@@ -5,6 +5,11 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
+use api::view::{
+    Any,
+    core::v1::{Pod, VolumeProjection},
+    metadata,
+};
 use clap::{Args, Subcommand};
 use kontiki_access::admin::Admin;
 use kontiki_pki::{
@@ -18,7 +23,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::master_dir::AdminArgs;
+use crate::{cluster::into_items, master_dir::AdminArgs};
 
 mod ca;
 mod secrets_key;
@@ -156,8 +161,7 @@ impl Api {
     }
 
     async fn list(&self, path: &str) -> Result<Vec<Value>> {
-        let list: Value = self.kube.request(http::Request::get(path).body(Vec::new())?).await?;
-        Ok(items(&list["items"]).to_vec())
+        Ok(into_items(self.kube.request(http::Request::get(path).body(Vec::new())?).await?))
     }
 
     async fn running_pods(&self) -> Result<Vec<Value>> {
@@ -165,24 +169,15 @@ impl Api {
     }
 }
 
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
-}
-
 /// `namespace/name`, safe to print.
-fn full_name(object: &Value) -> String {
-    let part = |field: &str| object["metadata"][field].as_str().unwrap_or_default().escape_debug();
-    format!("{}/{}", part("namespace"), part("name"))
-}
-
-/// A timestamp of the API in Unix seconds.
-fn seconds(time: &Value) -> Option<i64> {
-    Some(time.as_str()?.parse::<jiff::Timestamp>().ok()?.as_second())
+fn full_name<'a>(object: impl Into<Any<'a>>) -> String {
+    let metadata = metadata(object);
+    format!("{}/{}", metadata.namespace().escape_debug(), metadata.name().escape_debug())
 }
 
 /// The sources of a pod's projected volumes.
-fn projections(pod: &Value) -> impl Iterator<Item = &Value> {
-    items(&pod["spec"]["volumes"]).iter().flat_map(|volume| items(&volume["projected"]["sources"]))
+fn projections(pod: Pod<'_>) -> impl Iterator<Item = VolumeProjection<'_>> {
+    pod.spec().volumes().iter().flat_map(|volume| volume.projected().sources())
 }
 
 /// Says who still depends on an old key, one a line.

@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+use api::view::{View as _, core::v1::Node, metadata};
 use clap::{Arg, ArgGroup, Args};
 use kontiki_access::{api_access::ApiAccess, store_report::MemberReport};
 use kontiki_host::{flags::long_duration, text::printable};
@@ -20,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::{masters::Masters, package::Binary};
 use crate::{
+    cluster::into_items,
     connection::{Connection, TargetArgs},
     output::OutputArgs,
 };
@@ -174,8 +176,7 @@ async fn nodes(access: &ApiAccess) -> Result<Vec<Value>> {
     let _stop_probing = stop.clone().drop_guard();
     let (kube, request) = (access.client("kontiki-upgrade", stop).await?, http::Request::get("/api/v1/nodes"));
     let listed = tokio::time::timeout(Duration::from_secs(30), kube.request::<Value>(request.body(Vec::new())?)).await;
-    let mut list = listed.context("the masters do not list the nodes")??;
-    Ok(list["items"].as_array_mut().map(std::mem::take).unwrap_or_default())
+    Ok(into_items(listed.context("the masters do not list the nodes")??))
 }
 
 /// The nodes that take no part. Fails if another one could not.
@@ -185,16 +186,15 @@ fn skipped_nodes(
     settings: &Settings,
     say: &mut dyn FnMut(&str),
 ) -> Result<BTreeSet<String>> {
-    let text = |value: &Value| printable(value.as_str().unwrap_or_default());
-    if let Some(unknown) = asked.iter().find(|name| nodes.iter().all(|node| node["metadata"]["name"] != **name)) {
+    if let Some(unknown) = asked.iter().find(|name| nodes.iter().all(|node| metadata(node).name() != *name)) {
         bail!("--skip {unknown}: there is no such node; `kubectl get nodes` lists them");
     }
     let (mut skipped, mut foreign) = (asked.iter().cloned().collect::<BTreeSet<String>>(), 0);
-    for node in nodes {
-        let (name, info) = (text(&node["metadata"]["name"]), &node["status"]["nodeInfo"]);
-        let (runtime, architecture) = (text(&info["containerRuntimeVersion"]), text(&info["architecture"]));
-        let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
-        let is_ready = conditions.any(|it| it["type"] == "Ready" && it["status"] == "True");
+    for node in nodes.iter().map(Node::of) {
+        let name = printable(node.metadata().name());
+        let runtime = printable(node.status().node_info().container_runtime_version());
+        let architecture = printable(node.status().node_info().architecture());
+        let is_ready = node.status().conditions().iter().any(|it| it.type_() == "Ready" && it.status() == "True");
         let problem = match runtime.strip_prefix("kontiki://") {
             _ if skipped.contains(&name) => continue,
             None => {

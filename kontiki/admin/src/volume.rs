@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
+use api::view::View as _;
 use clap::{Args, Subcommand};
 use kontiki_api::repository::Repository;
 use kontiki_backup::key::RecoveryKey;
@@ -12,7 +13,7 @@ use crate::{
     connection::TargetArgs,
     master_dir::AdminArgs,
     output::OutputArgs,
-    volume_objects::{annotation, node_of, text},
+    volume_objects::{Volume, annotation, node_of},
 };
 
 mod backups;
@@ -131,7 +132,10 @@ pub async fn run(args: VolumeArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         }
         VolumeCommand::Backup { claim: args, verify } => {
             let (cluster, name) = (Cluster::of(&args.target).await?, name(&args.namespace, &args.claim)?);
-            let place = cluster.local_claim(&name).await.map(|(_, volume)| format!(" on node {}", node_of(&volume)));
+            let place = cluster
+                .local_claim(&name)
+                .await
+                .map(|(_, volume)| format!(" on node {}", node_of(Volume::of(&volume))));
             say(&format!("Backing {name} up{}.", place.unwrap_or_default()));
             let backup = backups::make(&cluster, &name, verify).await?;
             say(&format!("Saved the backup {} of {:.0}.", backup.id, backup.time));

@@ -3,10 +3,18 @@
 use std::collections::BTreeSet;
 
 use api::node_network::{CONFIG_MAP, Encryption};
+use api::view::{
+    View as _,
+    admissionregistration::v1::ValidatingAdmissionPolicyBinding,
+    core::v1::{Pod, ResourceQuota},
+    metadata,
+    networking::v1::{IngressClass, NetworkPolicy},
+};
 use client::control_plane;
 use kontiki_preflight::{Finding, Findings, Level};
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use crate::cluster::into_items;
 use crate::network::setting_in;
 use crate::problems::{
     hosts::{self, Host},
@@ -43,27 +51,37 @@ const OF_NODES: &[Setting] = &[
     ("seccomp-refuse-socketcall", |it| *it == true, "set seccomp-refuse-socketcall: true"),
 ];
 
+api::view! {
+    struct GatewayClass, GatewayClassMut {
+        "spec" spec: GatewayClassSpec<'a>,
+    }
+
+    struct GatewayClassSpec, GatewayClassSpecMut {
+        "controllerName" controller_name: &'a str,
+    }
+}
+
 /// The lists that are judged.
 #[derive(Default)]
 struct Objects {
-    nodes: Value,
-    network: Value,
-    namespaces: Value,
-    quotas: Value,
-    limits: Value,
-    policies: Value,
-    admission_policies: Value,
-    bindings: Value,
-    proxy_pods: Value,
-    ingress_classes: Value,
-    gateway_classes: Value,
+    nodes: Vec<Value>,
+    network: Vec<Value>,
+    namespaces: Vec<Value>,
+    quotas: Vec<Value>,
+    limits: Vec<Value>,
+    policies: Vec<Value>,
+    admission_policies: Vec<Value>,
+    bindings: Vec<Value>,
+    proxy_pods: Vec<Value>,
+    ingress_classes: Vec<Value>,
+    gateway_classes: Vec<Value>,
 }
 
 impl Objects {
     async fn read(kube: &kube::Client) -> Result<Self, String> {
         let list = async |path: &str| match get::<Value>(kube, path.to_owned()).await.map_err(|error| refusal(&error)) {
-            Ok(mut list) => Ok(list["items"].take()),
-            Err((Some(404), _)) => Ok(Value::Null),
+            Ok(list) => Ok(into_items(list)),
+            Err((Some(404), _)) => Ok(Vec::new()),
             Err((_, why)) => Err(why),
         };
         let network = format!("/api/v1/namespaces/kube-system/configmaps?fieldSelector=metadata.name%3D{CONFIG_MAP}");
@@ -88,7 +106,7 @@ fn items(list: &Value) -> &[Value] {
 }
 
 fn name(object: &Value) -> &str {
-    object["metadata"]["name"].as_str().unwrap_or_default()
+    metadata(object).name()
 }
 
 pub(super) async fn check(kube: &kube::Client, masters: &[Host], nodes: &[Host]) -> Vec<Finding> {
@@ -140,14 +158,14 @@ fn settings(check: &'static str, hosts: &[Host], wanted: &[Setting]) -> Vec<Find
 
 fn cluster(objects: &Objects) -> [Finding; 2] {
     let is_always = |map: &Value| setting_in(map).is_ok_and(|setting| setting.encryption == Encryption::Always);
-    let encryption = match items(&objects.network).iter().any(is_always) {
+    let encryption = match objects.network.iter().any(is_always) {
         true => Finding::ok("encryption", "always"),
         false => {
             let message = "pod traffic between nodes may be in the clear";
             Finding::failed("encryption", message, "run `kontiki network encryption always`")
         }
     };
-    let helm = match items(&objects.nodes).iter().any(control_plane::takes_jobs) {
+    let helm = match objects.nodes.iter().any(control_plane::takes_jobs) {
         true => Finding::ok("helm", "Jobs with cluster-admin stay on the control plane's nodes"),
         false => Finding::failed(
             "helm",
@@ -159,20 +177,21 @@ fn cluster(objects: &Objects) -> [Finding; 2] {
 }
 
 fn proxies(objects: &Objects) -> Vec<Finding> {
-    let lacks = |class: &Value, key: &str| class["metadata"]["annotations"][key].is_null();
+    let lacks = |class: &Value, key: &str| !metadata(class).annotations().contains_key(key);
     // The other classes of Ingresses follow the built-in one.
-    let built_in = items(&objects.ingress_classes).iter().filter(|class| name(class) == "kontiki");
-    let of_gateways = items(&objects.gateway_classes).iter();
-    let of_gateways = of_gateways.filter(|class| class["spec"]["controllerName"] == "kontiki.io/gateway-controller");
+    let built_in = objects.ingress_classes.iter().filter(|class| name(class) == "kontiki");
+    let is_ours = |class: &&Value| GatewayClass::of(*class).spec().controller_name() == "kontiki.io/gateway-controller";
+    let of_gateways = objects.gateway_classes.iter().filter(is_ours);
     let fix = format!("annotate them with {PROXY_NODES}=LABEL");
     let unplaced: Vec<&str> = built_in.filter(|class| lacks(class, PROXY_NODES)).map(name).collect();
     let of_gateways: Vec<&str> = of_gateways.filter(|class| lacks(class, PROXY_NODES)).map(name).collect();
     let shares = |class: &&Value| {
-        class["spec"]["controller"] == "kontiki.io/ingress-controller"
-            && name(class) != "kontiki"
-            && class["metadata"]["annotations"]["kontiki.io/shared-address"] != "true"
+        let class = IngressClass::of(*class);
+        class.spec().controller() == "kontiki.io/ingress-controller"
+            && class.metadata().name() != "kontiki"
+            && class.metadata().annotations().get("kontiki.io/shared-address") != Some("true")
     };
-    let sharing: Vec<&str> = items(&objects.ingress_classes).iter().filter(shares).map(name).collect();
+    let sharing: Vec<&str> = objects.ingress_classes.iter().filter(shares).map(name).collect();
     let separate = "create them with the controller kontiki.io/separate-ingress-controller, or annotate them with \
                     kontiki.io/shared-address=true";
     let moved = "see that some node has the label, and run `kubectl -n kube-system rollout restart deployment -l kontiki.io/proxy`";
@@ -188,56 +207,55 @@ fn proxies(objects: &Objects) -> Vec<Finding> {
 /// The nodes that hold the keys of an IngressClass which has not chosen them. Pods stay where they are until new ones are ready.
 fn strays(objects: &Objects) -> Vec<&str> {
     let label_of = |class: &str| {
-        items(&objects.ingress_classes).iter().find(|it| name(it) == class)?["metadata"]["annotations"][PROXY_NODES]
-            .as_str()
+        metadata(objects.ingress_classes.iter().find(|it| name(it) == class)?).annotations().get(PROXY_NODES)
     };
-    let strays = items(&objects.proxy_pods)
-        .iter()
-        .filter(|pod| pod["metadata"]["namespace"] == "kube-system")
-        .filter_map(|pod| {
-            let suffix = pod["metadata"]["labels"][PROXY].as_str()?.strip_prefix("kontiki-ingress")?;
-            let (key, value) =
-                suffix.strip_prefix('-').and_then(label_of).or_else(|| label_of("kontiki"))?.split_once('=')?;
-            let node = items(&objects.nodes).iter().find(|node| pod["spec"]["nodeName"] == name(node))?;
-            (node["metadata"]["labels"][key] != value).then(|| name(node))
-        });
+    let pods = objects.proxy_pods.iter().map(Pod::of).filter(|pod| pod.metadata().namespace() == "kube-system");
+    let strays = pods.filter_map(|pod| {
+        let suffix = pod.metadata().labels().get(PROXY)?.strip_prefix("kontiki-ingress")?;
+        let (key, value) =
+            suffix.strip_prefix('-').and_then(label_of).or_else(|| label_of("kontiki"))?.split_once('=')?;
+        let node = objects.nodes.iter().find(|node| pod.spec().node_name() == name(node))?;
+        (metadata(node).labels().get(key) != Some(value)).then(|| name(node))
+    });
     strays.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Whether a quota admits no pod of the system's priority classes. Those preempt others' pods, and are never evicted.
 fn forbids_system_priorities(quota: &Value) -> bool {
-    let spec = &quota["spec"];
-    let [scope] = items(&spec["scopeSelector"]["matchExpressions"]) else { return false };
-    let names_both = SYSTEM_PRIORITIES.iter().all(|class| items(&scope["values"]).contains(&json!(class)));
-    spec["hard"]["pods"] == "0"
-        && items(&spec["scopes"]).is_empty()
-        && scope["scopeName"] == "PriorityClass"
-        && (scope["operator"] == "Exists" || scope["operator"] == "In" && names_both)
+    let spec = ResourceQuota::of(quota).spec();
+    let [scope] = spec.scope_selector().match_expressions().to_vec()[..] else { return false };
+    let names_both = SYSTEM_PRIORITIES.iter().all(|class| scope.values().contains(class));
+    spec.hard().get("pods").is_some_and(|pods| pods.text() == "0")
+        && spec.scopes().is_empty()
+        && scope.scope_name() == "PriorityClass"
+        && (scope.operator() == "Exists" || scope.operator() == "In" && names_both)
 }
 
 /// A namespace is a tenant's unless it is built in, or says that it is `privileged`.
 fn tenants(objects: &Objects) -> Vec<Finding> {
-    let is_tenants = |namespace: &&Value| {
-        !BUILT_IN_NAMESPACES.contains(&name(namespace)) && namespace["metadata"]["labels"][ENFORCE] != "privileged"
-    };
-    let all: Vec<&Value> = items(&objects.namespaces).iter().filter(is_tenants).collect();
-    let without = |list: &Value, test: fn(&Value) -> bool| -> Vec<&str> {
-        let has = |namespace: &str| items(list).iter().any(|it| it["metadata"]["namespace"] == namespace && test(it));
+    let enforces = |namespace: &Value, level: &str| metadata(namespace).labels().get(ENFORCE) == Some(level);
+    let is_tenants =
+        |namespace: &&Value| !BUILT_IN_NAMESPACES.contains(&name(namespace)) && !enforces(namespace, "privileged");
+    let all: Vec<&Value> = objects.namespaces.iter().filter(is_tenants).collect();
+    let without = |list: &[Value], test: fn(&Value) -> bool| -> Vec<&str> {
+        let has = |namespace: &str| list.iter().any(|it| metadata(it).namespace() == namespace && test(it));
         all.iter().copied().map(name).filter(|namespace| !has(namespace)).collect()
     };
     let isolates = |policy: &Value| {
-        let (spec, selector) = (&policy["spec"], &policy["spec"]["podSelector"]);
-        (selector.is_null() || *selector == json!({})) && items(&spec["policyTypes"]).len() == 2
+        let spec = NetworkPolicy::of(policy).spec();
+        let selector = spec.pod_selector();
+        selector.match_labels().is_empty() && selector.match_expressions().is_empty() && spec.policy_types().len() == 2
     };
-    let lax = all.iter().copied().filter(|namespace| namespace["metadata"]["labels"][ENFORCE] != "restricted");
+    let lax = all.iter().copied().filter(|namespace| !enforces(namespace, "restricted"));
     let label = format!("label them {ENFORCE}=restricted, or privileged if only administrators use them");
     let denies = |binding: &Value| {
-        binding["spec"]["policyName"] == GUARD && items(&binding["spec"]["validationActions"]).contains(&json!("Deny"))
+        let spec = ValidatingAdmissionPolicyBinding::of(binding).spec();
+        spec.policy_name() == GUARD && spec.validation_actions().contains("Deny")
     };
-    let has_policy = items(&objects.admission_policies).iter().any(|policy| name(policy) == GUARD);
-    let unguarded = (!has_policy || !items(&objects.bindings).iter().any(denies))
+    let has_policy = objects.admission_policies.iter().any(|policy| name(policy) == GUARD);
+    let unguarded = (!has_policy || !objects.bindings.iter().any(denies))
         .then(|| Finding::failed("tenants", "they may change their own NetworkPolicies", AS_THE_PAGE));
-    let unlimited = without(&objects.quotas, |quota| quota["spec"]["scopeSelector"].is_null());
+    let unlimited = without(&objects.quotas, |quota| !ResourceQuota::of(quota).spec().scope_selector().is_set());
     let privileged = without(&objects.quotas, forbids_system_priorities);
     let open = without(&objects.policies, isolates);
     let findings = [
@@ -253,6 +271,8 @@ fn tenants(objects: &Objects) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -277,11 +297,14 @@ mod tests {
         let scope = json!({"scopeName": "PriorityClass", "operator": "In", "values": SYSTEM_PRIORITIES});
         let no_priorities = json!({"hard": {"pods": "0"}, "scopeSelector": {"matchExpressions": [scope]}});
         let objects = Objects {
-            namespaces: json!([namespace("a", "restricted"), namespace("b", "baseline"), namespace("c", "privileged")]),
-            quotas: json!([{"metadata": {"namespace": "b"}}, {"metadata": {"namespace": "a"}, "spec": no_priorities}]),
+            namespaces: vec![namespace("a", "restricted"), namespace("b", "baseline"), namespace("c", "privileged")],
+            quotas: vec![
+                json!({"metadata": {"namespace": "b"}}),
+                json!({"metadata": {"namespace": "a"}, "spec": no_priorities}),
+            ],
             // Its policy has been deleted.
-            bindings: json!([{"spec": {"policyName": GUARD, "validationActions": ["Deny"]}}]),
-            policies: json!([policy("a", &["Ingress", "Egress"]), policy("b", &["Ingress"])]),
+            bindings: vec![json!({"spec": {"policyName": GUARD, "validationActions": ["Deny"]}})],
+            policies: vec![policy("a", &["Ingress", "Egress"]), policy("b", &["Ingress"])],
             ..Objects::default()
         };
         let findings = tenants(&objects);
@@ -303,14 +326,14 @@ mod tests {
         let node = |name: &str, zone: &str| json!({"metadata": {"name": name, "labels": {"zone": zone}}});
         let pod = |proxy: &str, node: &str| json!({"metadata": {"namespace": "kube-system", "labels": {PROXY: proxy}}, "spec": {"nodeName": node}});
         let objects = Objects {
-            ingress_classes: json!([class("kontiki", "zone=edge"), class("lan", "zone=inner")]),
-            nodes: json!([node("a", "edge"), node("b", "inner"), node("c", "edge"), node("d", "")]),
-            proxy_pods: json!([
+            ingress_classes: vec![class("kontiki", "zone=edge"), class("lan", "zone=inner")],
+            nodes: vec![node("a", "edge"), node("b", "inner"), node("c", "edge"), node("d", "")],
+            proxy_pods: vec![
                 pod("kontiki-ingress", "a"),
                 pod("kontiki-ingress-lan", "b"),
                 pod("kontiki-ingress-lan", "c"),
                 pod("kontiki-ingress-other", "d"),
-            ]),
+            ],
             ..Objects::default()
         };
         proxies(&objects)[0].assert(Level::Failed, &["its class's label: c, d\n"]);
@@ -322,11 +345,11 @@ mod tests {
             let spec = json!({"controller": "kontiki.io/ingress-controller"});
             json!({"metadata": {"name": name, "annotations": annotations}, "spec": spec})
         };
-        let ingress_classes = json!([
+        let ingress_classes = vec![
             class("kontiki", json!({PROXY_NODES: "a=b"})),
             class("nginx", json!({"kontiki.io/shared-address": "true"})),
             class("internal", json!({})),
-        ]);
+        ];
         let findings = proxies(&Objects { ingress_classes, ..Objects::default() });
         assert_eq!(findings.len(), 1);
         findings[0].assert(Level::Failed, &["public address: internal\n"]);

@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use api::view::metadata;
 use bytes::Bytes;
 use client::masters::SERVER_NAME;
 use futures_util::future::join_all;
@@ -161,7 +162,7 @@ async fn clock_offset(access: &ApiAccess, stream: TlsStream<TcpStream>) -> Resul
     let (received, (head, body)) = (api::clock::now(), response.into_parts());
     let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(anyhow::Error::from_boxed)?;
     let review: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
-    let time: Timestamp = match review["metadata"]["creationTimestamp"].as_str() {
+    let time: Timestamp = match metadata(&review).creation_timestamp().as_str() {
         Some(time) => time.parse()?,
         // Older masters tell their time only here.
         None => {

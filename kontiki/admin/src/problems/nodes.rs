@@ -14,6 +14,7 @@ use super::{
     hosts::{self, Host},
     listed,
 };
+use crate::cluster::into_items;
 
 /// An agent's own tests take about 6 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -60,8 +61,7 @@ pub(crate) fn failure(check: &'static str, places: &[String], problem: &str) -> 
 
 pub(super) async fn list(kube: &kube::Client) -> Result<Vec<Value>> {
     // Simulated nodes have no agent.
-    let mut list: Value = get(kube, format!("/api/v1/nodes?labelSelector=%21{}", client::simulated::LABEL)).await?;
-    Ok(list["items"].as_array_mut().map(std::mem::take).unwrap_or_default())
+    get(kube, format!("/api/v1/nodes?labelSelector=%21{}", client::simulated::LABEL)).await.map(into_items)
 }
 
 fn read(object: &Value) -> Node {

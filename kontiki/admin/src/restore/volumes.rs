@@ -1,18 +1,16 @@
 //! What a restore of the cluster means for its volumes.
 
 use api::stored::FORMAT_JSON;
+use api::view::{View as _, core::v1::Node};
 use client::storage::RESTORED;
-use kontiki_api::{
-    local_storage::DRIVER,
-    repository::{Repository, STATE, State},
-};
+use kontiki_api::repository::{STATE, State};
 use kontiki_backup::location::{Storage, VOLUMES};
 use kontiki_host::text::align;
 use kontiki_pki::records::NODE_OBJECTS;
 use serde_json::Value;
 use store::{View, mvccpb::KeyValue};
 
-use crate::volume_objects::{node_of, text};
+use crate::volume_objects::{Volume, annotation, claim_of, is_local, node_of};
 
 const VOLUME_OBJECTS: &[u8] = b"/registry/persistentvolumes/";
 
@@ -23,8 +21,9 @@ fn object(row: &KeyValue) -> Option<Value> {
 /// A Node's row without its attached volumes. Another node may have got one since, so the attach controller must list them again.
 pub(super) fn without_attached(row: &KeyValue) -> Option<Vec<u8>> {
     let mut node = row.key.starts_with(NODE_OBJECTS.as_bytes()).then(|| object(row)).flatten()?;
-    node["status"].as_object_mut()?.remove("volumesAttached")?;
-    node["metadata"]["annotations"][RESTORED] = "true".into();
+    Node::of(&node).status().volumes_attached().present()?;
+    Node::edit(&mut node).status().volumes_attached().unset();
+    Node::edit(&mut node).metadata().annotations().insert(RESTORED, "true");
     Some([&[FORMAT_JSON][..], node.to_string().as_bytes()].concat())
 }
 
@@ -32,12 +31,12 @@ pub(super) fn without_attached(row: &KeyValue) -> Option<Vec<u8>> {
 pub(super) async fn describe(view: &View, mut storage: Option<&Storage>) -> Option<String> {
     let mut rows = vec![["CLAIM", "NODE", "LAST BACKUP"].map(str::to_owned).to_vec()];
     for volume in view.prefix(VOLUME_OBJECTS, b"", usize::MAX, 0).ok()?.kvs.iter().filter_map(object) {
-        let [namespace, claim] = ["namespace", "name"].map(|field| text(&volume["spec"]["claimRef"][field]).to_owned());
-        let repository = Repository { namespace, claim };
-        if volume["spec"]["csi"]["driver"] != DRIVER || volume["status"]["phase"] != "Bound" || !repository.is_valid() {
+        let volume = Volume::of(&volume);
+        let repository = claim_of(volume);
+        if !is_local(volume) || volume.status().phase() != "Bound" || !repository.is_valid() {
             continue;
         }
-        let mut last = State::parse(text(&volume["metadata"]["annotations"][STATE])).backups.last().map(|it| it.time);
+        let mut last = State::parse(annotation(volume, STATE)).backups.last().map(|it| it.time);
         if let Some(location) = storage {
             match location.files(&format!("{VOLUMES}/{repository}/snapshots")).await {
                 Ok(files) => last = last.max(files.iter().map(|file| file.modified).max()),
@@ -46,7 +45,7 @@ pub(super) async fn describe(view: &View, mut storage: Option<&Storage>) -> Opti
         }
         let absent = if storage.is_some() { "none" } else { "none recorded" };
         let last = last.map_or_else(|| absent.to_owned(), |time| format!("{time:.0}"));
-        rows.push(vec![repository.to_string(), node_of(&volume).to_owned(), last]);
+        rows.push(vec![repository.to_string(), node_of(volume).to_owned(), last]);
     }
     (rows.len() > 1).then(|| {
         format!(

@@ -3,23 +3,29 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use api::view::{
+    Unstructured, View as _,
+    core::v1::{Namespace, ServiceAccount},
+    meta::v1::{ObjectMeta, OwnerReference},
+    metadata,
+};
 use http::Method;
 use kontiki_access::api_access::Refusal;
 use kontiki_api::{GROUP, volume_backup::annotation::RESTORED_FROM, volume_restore::VolumeRestore};
 use kontiki_host::text::printable;
-use kube::Resource as _;
+use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{
     claims::{Data, is_from_restore, origin_text, restore_of},
-    object::{CLAIMS, Names, Object, RESTORED, RESTORING, give_up_taken, items, own_metadata, remove, segment},
+    object::{CLAIMS, Names, Object, RESTORED, RESTORING, give_up_taken, own_metadata, segment},
     plan::{Action, Plan, Step},
     saved::Saved,
 };
 use crate::{
     cluster::{Cluster, has_code},
-    volume_objects::{annotation, text},
+    volume_objects::{Claim, annotation},
 };
 
 pub(super) const NAMESPACES: &str = "/api/v1/namespaces";
@@ -30,33 +36,31 @@ const REPORT_PAUSE: Duration = Duration::from_secs(5);
 /// For the controller to let go of a deleted VolumeRestore.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(60);
 const CONFLICTS_MAX: usize = 20;
-/// The fields of the account `default` that its users set.
-const ACCOUNT_FIELDS: [&str; 2] = ["imagePullSecrets", "automountServiceAccountToken"];
 
 pub(super) fn restores_path() -> String {
     VolumeRestore::url_path(&(), None)
 }
 
 fn is_owned_by(restore: &Value, namespace_uid: &str) -> bool {
-    items(&restore["metadata"]["ownerReferences"]).any(|owner| owner["uid"] == namespace_uid)
+    metadata(restore).owner_references().iter().any(|owner| owner.uid() == namespace_uid)
 }
 
-/// One that has ended or is being deleted fills no further claim.
-fn is_active(restore: &Value) -> bool {
+/// `None` if it has ended or is being deleted, and so fills no further claim.
+fn active(restore: &Value) -> Option<VolumeRestore> {
     let parsed = serde_json::from_value::<VolumeRestore>(restore.clone());
-    parsed.is_ok_and(|it| !it.has_ended() && it.metadata.deletion_timestamp.is_none())
+    parsed.ok().filter(|it| !it.has_ended() && it.metadata.deletion_timestamp.is_none())
 }
 
 /// Whether a claim that starts from a backup has its data. It fails if waiting cannot bring that about.
 pub(super) fn is_filled(name: &str, claims: &[Value], restores: &[Value]) -> Result<bool> {
-    let claim =
-        claims.iter().find(|it| it["metadata"]["name"] == name && it["metadata"]["deletionTimestamp"].is_null());
-    let claim = claim.filter(|claim| is_from_restore(claim)).with_context(|| {
+    let mut claims = claims.iter().map(Claim::of);
+    let claim = claims.find(|it| it.metadata().name() == name && !it.metadata().deletion_timestamp().is_set());
+    let claim = claim.filter(|claim| is_from_restore(*claim)).with_context(|| {
         format!("the claim {name} was deleted or got another volume, so it lacks its backup: repeat the command")
     })?;
-    let is_bound = claim["status"]["phase"] == "Bound";
+    let is_bound = claim.status().phase() == "Bound";
     ensure!(
-        is_bound || restores.iter().any(|it| it["metadata"]["name"].as_str() == restore_of(claim) && is_active(it)),
+        is_bound || restores.iter().any(|it| Some(metadata(it).name()) == restore_of(claim) && active(it).is_some()),
         "the VolumeRestore that fills {name} was deleted or has failed: keep the claim, and repeat the command"
     );
     Ok(is_bound)
@@ -73,14 +77,15 @@ impl Restore<'_> {
     pub(super) async fn begin(&self, saved: &Saved, present: Option<&Value>) -> Result<String> {
         let (target, file) = (self.names.target, saved.file.split().1.unwrap_or_default());
         let path = format!("{NAMESPACES}/{target}");
-        let mut metadata = match present {
-            Some(present) => json!({"uid": present["metadata"]["uid"]}),
-            None => own_metadata(&saved.namespace),
-        };
-        metadata["name"] = target.into();
-        metadata["annotations"][RESTORING] = file.into();
-        metadata["annotations"][RESTORED] = saved.uid().into();
-        let body = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata});
+        let mut body = json!({"apiVersion": "v1", "kind": "Namespace"});
+        let mut namespace = Namespace::edit(&mut body);
+        match present {
+            Some(present) => namespace.metadata().uid().set(metadata(present).uid()),
+            None => namespace.metadata().set_json(own_metadata(&saved.namespace)),
+        }
+        namespace.metadata().name().set(target);
+        namespace.metadata().annotations().insert(RESTORING, file);
+        namespace.metadata().annotations().insert(RESTORED, saved.uid());
         if present.is_some() {
             self.cluster.patch(&path, &body).await?;
         } else {
@@ -88,7 +93,7 @@ impl Restore<'_> {
         }
         let own = self.cluster.get(&path).await?.filter(|namespace| annotation(namespace, RESTORED) == saved.uid());
         let own = own.with_context(|| format!("somebody has just created or deleted {target}: repeat the command"))?;
-        Ok(text(&own["metadata"]["uid"]).to_owned())
+        Ok(metadata(&own).uid().to_owned())
     }
 
     /// Returns how many objects it has created. It fails unless all of the plan's objects exist.
@@ -98,7 +103,8 @@ impl Restore<'_> {
             self.request_volumes(request, namespace_uid).await?;
         }
         // The new UID of each object by its saved one; `None` until it exists.
-        let mut uids: BTreeMap<&str, Option<Value>> = plan.steps.iter().map(|step| (step.object.uid(), None)).collect();
+        let mut uids: BTreeMap<&str, Option<String>> =
+            plan.steps.iter().map(|step| (step.object.uid(), None)).collect();
         let (mut unfinished, mut failures, mut created, mut is_blocked) = (Vec::new(), Vec::new(), 0, false);
         for step @ Step { object, .. } in &plan.steps {
             if is_blocked && !object.is_prerequisite() {
@@ -109,9 +115,9 @@ impl Restore<'_> {
                 Ok(live) => {
                     created += usize::from(matches!(step.action, Action::Create(_)));
                     // An owner that is being deleted would take its dependents along.
-                    match live["metadata"]["deletionTimestamp"].is_null() {
-                        true => uids.insert(object.uid(), Some(live["metadata"]["uid"].clone())),
-                        false => uids.remove(object.uid()),
+                    match metadata(&live).deletion_timestamp().is_set() {
+                        true => uids.remove(object.uid()),
+                        false => uids.insert(object.uid(), Some(metadata(&live).uid().to_owned())),
                     };
                     unfinished.extend((!annotation(&live, RESTORING).is_empty()).then_some(*object));
                 }
@@ -123,7 +129,7 @@ impl Restore<'_> {
                     bail!("cannot create {}: {error:#}\nRepeat the command to go on.", printable(&object.title()))
                 }
             }
-            let has_owners = |it: &mut &Object| it.owners().all(|owner| uids.get(text(&owner["uid"])) != Some(&None));
+            let has_owners = |it: &mut &Object| it.owners().iter().all(|owner| uids.get(owner.uid()) != Some(&None));
             for object in unfinished.extract_if(.., has_owners).collect::<Vec<_>>() {
                 self.finish(object, &uids).await.with_context(|| {
                     format!("cannot give {} its owners and managers; repeat the command", printable(&object.title()))
@@ -142,7 +148,7 @@ impl Restore<'_> {
     }
 
     /// Returns the object as the cluster has it.
-    async fn provide(&mut self, step: &Step<'_>, restore: Option<&Value>) -> Result<Value> {
+    async fn provide(&mut self, step: &Step<'_>, restore: Option<&VolumeRestore>) -> Result<Value> {
         let (object, target) = (step.object, self.names.target);
         let mut body = match &step.action {
             Action::Create(body) => body.clone(),
@@ -156,13 +162,13 @@ impl Restore<'_> {
         };
         match (&step.data, restore) {
             (Some(Data::Backup(_)), Some(restore)) => {
-                body["spec"]["dataSourceRef"] =
-                    json!({"apiGroup": GROUP, "kind": restore["kind"], "name": restore["metadata"]["name"]});
+                let source = json!({"apiGroup": GROUP, "kind": VolumeRestore::kind(&()), "name": restore.name_any()});
+                Claim::edit(&mut body).spec().data_source_ref().set_json(source);
             }
             (Some(Data::Volume(volume)), _) => {
                 let holder = json!({"namespace": target, "name": object.name(), "uid": null, "resourceVersion": null});
-                let unchanged = json!({"resourceVersion": volume["metadata"]["resourceVersion"]});
-                let path = format!("{VOLUMES}/{}", text(&volume["metadata"]["name"]));
+                let unchanged = json!({"resourceVersion": metadata(volume).resource_version()});
+                let path = format!("{VOLUMES}/{}", metadata(volume).name());
                 self.cluster.patch(&path, &json!({"metadata": unchanged, "spec": {"claimRef": holder}})).await?;
             }
             _ => {}
@@ -174,9 +180,10 @@ impl Restore<'_> {
             };
             if has_code(&error, 409) {
                 let live = self.cluster.get(&object.path(target)).await?;
+                let wanted = Claim::like(&body).spec();
                 let is_alike = |live: &Value| match &step.data {
-                    Some(Data::Backup(_)) => live["spec"]["dataSourceRef"] == body["spec"]["dataSourceRef"],
-                    Some(Data::Volume(_)) => live["spec"]["volumeName"] == body["spec"]["volumeName"],
+                    Some(Data::Backup(_)) => Claim::of(live).spec().data_source_ref() == wanted.data_source_ref(),
+                    Some(Data::Volume(_)) => Claim::of(live).spec().volume_name() == wanted.volume_name(),
                     _ => true,
                 };
                 return self.complete_account(object, live.filter(is_alike).ok_or(error)?).await;
@@ -198,10 +205,12 @@ impl Restore<'_> {
     async fn complete_account(&self, object: &Object, live: Value) -> Result<Value> {
         let settings = |account: &Value| {
             let mut metadata = own_metadata(account);
-            remove(&mut metadata, &["finalizers"]);
-            let mut settings = json!({"metadata": metadata});
-            ACCOUNT_FIELDS.iter().for_each(|field| settings[field] = account[field].clone());
-            settings
+            ObjectMeta::edit(&mut metadata).finalizers().unset();
+            let account = ServiceAccount::of(account);
+            json!({
+                "metadata": metadata, "imagePullSecrets": account.image_pull_secrets().to_json(),
+                "automountServiceAccountToken": account.automount_service_account_token(),
+            })
         };
         let blank = settings(&json!({"metadata": {"name": "default"}}));
         if !object.is("serviceaccounts") || settings(&live) != blank || settings(&object.json) == blank {
@@ -211,25 +220,27 @@ impl Restore<'_> {
     }
 
     /// Gives an object those of its owners that exist again, and its managers.
-    async fn finish(&self, object: &Object, uids: &BTreeMap<&str, Option<Value>>) -> Result<()> {
+    async fn finish(&self, object: &Object, uids: &BTreeMap<&str, Option<String>>) -> Result<()> {
         let path = object.path(self.names.target);
         for _ in 0..CONFLICTS_MAX {
             let Some(live) = self.cluster.get(&path).await? else { return Ok(()) };
-            let mut owners = Vec::from_iter(items(&live["metadata"]["ownerReferences"]).cloned());
-            for mut owner in object.owners().cloned() {
-                let Some(Some(uid)) = uids.get(text(&owner["uid"])) else { continue };
-                owner["uid"] = uid.clone();
-                let is_rival =
-                    |it: &Value| it["uid"] == *uid || (it["controller"] == true && owner["controller"] == true);
-                if !owners.iter().any(is_rival) {
+            let live = metadata(&live);
+            let mut owners = Vec::from_iter(live.owner_references().iter().map(|owner| owner.to_json()));
+            for saved in object.owners() {
+                let Some(Some(uid)) = uids.get(saved.uid()) else { continue };
+                let controls = |owner: OwnerReference<'_>| owner.controller() == Some(true);
+                let is_rival = |it: OwnerReference<'_>| it.uid() == uid || (controls(it) && controls(saved));
+                if !owners.iter().map(OwnerReference::of).any(is_rival) {
+                    let mut owner = saved.to_json();
+                    OwnerReference::edit(&mut owner).uid().set(uid.as_str());
                     owners.push(owner);
                 }
             }
             let mut metadata = json!({
-                "resourceVersion": live["metadata"]["resourceVersion"], "annotations": {RESTORING: null}, "ownerReferences": owners,
+                "resourceVersion": live.resource_version(), "annotations": {RESTORING: null}, "ownerReferences": owners,
             });
             if let Some(managers) = object.managers() {
-                metadata["managedFields"] = json!(managers);
+                ObjectMeta::edit(&mut metadata).managed_fields().set_json(managers);
             }
             match self.cluster.patch(&path, &json!({"metadata": metadata})).await {
                 Err(error) if has_code(&error, 409) => {}
@@ -240,23 +251,23 @@ impl Restore<'_> {
     }
 
     /// Creates the request, unless it is at work. One of its name that would not fill these claims is replaced.
-    async fn request_volumes(&self, restore: &Value, namespace_uid: &str) -> Result<()> {
-        let name = segment(text(&restore["metadata"]["name"]));
+    async fn request_volumes(&self, restore: &VolumeRestore, namespace_uid: &str) -> Result<()> {
+        let name = segment(&restore.name_any());
         let deadline = Instant::now() + WITHDRAW_TIMEOUT;
         while let Some(present) = self.cluster.get(&format!("{}/{name}", restores_path())).await? {
             ensure!(
                 is_owned_by(&present, namespace_uid),
                 "a claim waits for the VolumeRestore {name}, which is not of this restore: give --exclude that claim"
             );
-            let is_listed = |claim: &Value| items(&present["spec"]["claims"]).any(|listed| listed == claim);
-            if is_active(&present) && items(&restore["spec"]["claims"]).all(is_listed) {
+            let lists_all = |it: VolumeRestore| restore.spec.claims.iter().all(|claim| it.spec.claims.contains(claim));
+            if active(&present).is_some_and(lists_all) {
                 return Ok(());
             }
             ensure!(Instant::now() < deadline, "the VolumeRestore {name} is still being deleted: repeat the command");
             self.withdraw(&name).await?;
             sleep(POLL).await;
         }
-        self.cluster.create(&restores_path(), restore).await.map(drop)
+        self.cluster.create(&restores_path(), &json!(restore)).await.map(drop)
     }
 
     async fn withdraw(&self, restore: &str) -> Result<()> {
@@ -275,7 +286,8 @@ impl Restore<'_> {
             restores.retain(|it| is_owned_by(it, namespace_uid));
             let claims = self.cluster.list(&format!("{path}/{CLAIMS}")).await?;
             let namespace = self.cluster.get(&path).await?.unwrap_or_default();
-            let is_there = namespace["metadata"]["uid"] == namespace_uid && namespace["status"]["phase"] == "Active";
+            let namespace = Namespace::of(&namespace);
+            let is_there = namespace.metadata().uid() == namespace_uid && namespace.status().phase() == "Active";
             ensure!(is_there, "the namespace {} was deleted meanwhile", self.names.target);
             let mut waiting = Vec::new();
             for claim in plan.steps.iter().filter_map(Step::restored_claim) {
@@ -284,24 +296,25 @@ impl Restore<'_> {
                 }
             }
             if waiting.is_empty() {
-                for name in restores.iter().map(|restore| text(&restore["metadata"]["name"])) {
+                for name in restores.iter().map(|restore| metadata(restore).name()) {
                     // A claim that only this run excludes may still need it.
-                    if claims.iter().all(|it| restore_of(it) != Some(name) || it["status"]["phase"] == "Bound") {
+                    let mut claims = claims.iter().map(Claim::of);
+                    if claims.all(|it| restore_of(it) != Some(name) || it.status().phase() == "Bound") {
                         self.withdraw(name).await?;
                     }
                 }
                 return Ok(());
             }
             let names = waiting.join(", ");
-            let states = || restores.iter().flat_map(|restore| items(&restore["status"]["conditions"]));
-            if let Some(damaged) = states().find(|it| it["reason"] == "BackupDamaged") {
+            let states = || restores.iter().flat_map(|restore| Unstructured::of(restore).status().conditions());
+            if let Some(damaged) = states().find(|it| it.reason() == "BackupDamaged") {
                 bail!(
                     "{}\nChoose another from `kontiki volume backups -n {}`, and repeat the command with --backup CLAIM=ID",
-                    printable(text(&damaged["message"])),
+                    printable(damaged.message()),
                     self.names.source
                 );
             }
-            let states = Vec::from_iter(states().filter(|it| it["status"] != "True").map(|it| text(&it["message"])));
+            let states = Vec::from_iter(states().filter(|it| it.status() != "True").map(|it| it.message()));
             let report = printable(format!("Waiting for {names}. {}", states.join("; ")).trim_end());
             if reported.is_none() {
                 (self.say)("The cluster fills the volumes, and goes on if this command is interrupted.");

@@ -1,8 +1,18 @@
 //! The rules for one saved object: whether it comes back, when, and with which fields.
 
+use std::collections::BTreeMap;
+
+use api::view::{
+    List, Place, Unstructured, View as _,
+    batch::v1::{Job, JobMut},
+    core::v1::{Pod, Secret, Service},
+    meta::v1::OwnerReference,
+    metadata,
+    rbac::v1::{RoleBinding, SubjectMut},
+};
 use serde_json::{Value, json};
 
-use crate::volume_objects::{annotation, text};
+use crate::volume_objects::{Claim, annotation};
 
 /// On a namespace: the backup of a restore that has yet to create some objects. On an object: it lacks its owners or managers.
 pub(super) const RESTORING: &str = "backup.kontiki.io/restoring";
@@ -65,29 +75,25 @@ pub(super) struct Object {
     pub(super) json: Value,
 }
 
-pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
-pub(super) fn remove(object: &mut Value, fields: &[&str]) {
-    if let Some(map) = object.as_object_mut() {
-        map.retain(|field, _| !fields.contains(&field.as_str()));
+api::view! {
+    struct HelmChart, HelmChartMut {
+        "spec" spec: HelmChartSpec<'a>,
     }
-}
 
-fn is_empty(map: &Value) -> bool {
-    map.as_object().is_none_or(serde_json::Map::is_empty)
+    struct HelmChartSpec, HelmChartSpecMut {
+        "targetNamespace" target_namespace: &'a str,
+    }
 }
 
 /// The part of an object's metadata that its users have set.
 pub(super) fn own_metadata(object: &Value) -> Value {
-    let saved = &object["metadata"];
-    let mut annotations = saved["annotations"].as_object().cloned().unwrap_or_default();
+    let saved = metadata(object);
+    let mut annotations = BTreeMap::from_iter(saved.annotations().iter());
     annotations.retain(|key, _| !STALE_ANNOTATIONS.iter().any(|stale| key.starts_with(stale)));
-    let is_built_in = |name: &&Value| ["kubernetes.io/", "kontiki.io"].iter().any(|it| text(name).contains(it));
-    let finalizers = items(&saved["finalizers"]).filter(|name| text(name).contains(['/', '.']) && !is_built_in(name));
+    let is_built_in = |name: &str| ["kubernetes.io/", "kontiki.io"].iter().any(|it| name.contains(it));
+    let finalizers = saved.finalizers().iter().filter(|name| name.contains(['/', '.']) && !is_built_in(name));
     json!({
-        "name": saved["name"], "labels": saved["labels"].as_object().cloned().unwrap_or_default(), "annotations": annotations,
+        "name": saved.name(), "labels": BTreeMap::from_iter(saved.labels().iter()), "annotations": annotations,
         "finalizers": finalizers.collect::<Vec<_>>(),
     })
 }
@@ -98,12 +104,16 @@ impl Object {
         if self.group.is_empty() { self.plural.clone() } else { format!("{}.{}", self.plural, self.group) }
     }
 
+    pub(super) fn api_version(&self) -> &str {
+        Unstructured::of(&self.json).api_version()
+    }
+
     pub(super) fn name(&self) -> &str {
-        text(&self.json["metadata"]["name"])
+        metadata(&self.json).name()
     }
 
     pub(super) fn uid(&self) -> &str {
-        text(&self.json["metadata"]["uid"])
+        metadata(&self.json).uid()
     }
 
     pub(super) fn title(&self) -> String {
@@ -124,7 +134,7 @@ impl Object {
     pub(super) fn collection(&self, namespace: &str) -> String {
         let root = if self.group.is_empty() { "api" } else { "apis" };
         let scope = if namespace.is_empty() { String::new() } else { format!("/namespaces/{namespace}") };
-        format!("/{root}/{}{scope}/{}", text(&self.json["apiVersion"]), self.plural)
+        format!("/{root}/{}{scope}/{}", self.api_version(), self.plural)
     }
 
     pub(super) fn path(&self, namespace: &str) -> String {
@@ -135,18 +145,18 @@ impl Object {
         mentions(&self.json, name)
     }
 
-    pub(super) fn owners(&self) -> impl Iterator<Item = &Value> {
-        items(&self.json["metadata"]["ownerReferences"])
+    pub(super) fn owners(&self) -> List<'_, OwnerReference<'_>> {
+        metadata(&self.json).owner_references()
     }
 
     /// Who has set which field, if anybody uses server-side apply on it, as Helm does. Without this, their next change conflicts.
-    pub(super) fn managers(&self) -> Option<Vec<&Value>> {
-        let all = || items(&self.json["metadata"]["managedFields"]).filter(|it| text(&it["subresource"]).is_empty());
-        all().any(|entry| entry["operation"] == "Apply").then(|| all().collect())
+    pub(super) fn managers(&self) -> Option<Vec<Value>> {
+        let all = || metadata(&self.json).managed_fields().iter().filter(|entry| entry.subresource().is_empty());
+        all().any(|entry| entry.operation() == "Apply").then(|| all().map(|entry| entry.to_json()).collect())
     }
 
     pub(super) fn rank(&self) -> usize {
-        let version = text(&self.json["apiVersion"]).rsplit('/').next().unwrap_or_default();
+        let version = self.api_version().rsplit('/').next().unwrap_or_default();
         let other = if api::kind::lookup(&self.group, version, &self.plural).is_some() { "*" } else { "**" };
         let named = ORDER.iter().position(|resource| self.is(resource));
         named.or_else(|| ORDER.iter().position(|it| *it == other)).unwrap_or_default()
@@ -160,22 +170,19 @@ impl Object {
     /// Why it does not come back.
     pub(super) fn reason_to_omit(&self, names: Names<'_>) -> Option<&'static str> {
         const DERIVED: &str = "created again where needed";
-        let (json, labels) = (&self.json, &self.json["metadata"]["labels"]);
-        let controller = self.owners().find(|owner| owner["controller"] == true);
-        let is_kontikis = labels["app.kubernetes.io/managed-by"] == "kontiki"
-            && ["kontiki.io/proxy", "helmcharts.helm.cattle.io/chart"].iter().any(|key| labels[key].is_string());
-        let has_ended = |it: &Value| {
-            it["status"] == "True"
-                && ["Complete", "Failed", "FailureTarget", "SuccessCriteriaMet"].contains(&text(&it["type"]))
-        };
+        let json = &self.json;
+        let labels = metadata(json).labels();
+        let controller = self.owners().iter().find(|owner| owner.controller() == Some(true));
+        let is_kontikis = labels.get("app.kubernetes.io/managed-by") == Some("kontiki")
+            && ["kontiki.io/proxy", "helmcharts.helm.cattle.io/chart"].iter().any(|key| labels.contains_key(key));
         Some(match self.resource().as_str() {
-            CLAIMS if controller.is_some_and(|owner| owner["kind"] == "Pod") => "they end with their pods",
+            CLAIMS if controller.is_some_and(|owner| owner.kind() == "Pod") => "they end with their pods",
             // A claim that was deleted while a pod used it still had its data.
             CLAIMS => return None,
-            _ if !json["metadata"]["deletionTimestamp"].is_null() => "they were being deleted",
+            _ if metadata(json).deletion_timestamp().is_set() => "they were being deleted",
             _ if is_kontikis => DERIVED,
-            "jobs.batch" if items(&json["status"]["conditions"]).any(has_ended) => "they had finished",
-            "pods" if ["Succeeded", "Failed"].contains(&text(&json["status"]["phase"])) => "they had finished",
+            "jobs.batch" if has_ended(Job::of(json)) => "they had finished",
+            "pods" if ["Succeeded", "Failed"].contains(&Pod::of(json).status().phase()) => "they had finished",
             "pods"
             | "replicasets.apps"
             | "controllerrevisions.apps"
@@ -186,20 +193,20 @@ impl Object {
             {
                 DERIVED
             }
-            "endpoints" if labels["endpoints.kubernetes.io/managed-by"].is_string() => DERIVED,
+            "endpoints" if labels.contains_key("endpoints.kubernetes.io/managed-by") => DERIVED,
             "configmaps" if self.name() == "kube-root-ca.crt" => DERIVED,
-            "volumebackuppolicies.kontiki.io" if is_empty(&json["spec"]) => DERIVED,
+            "volumebackuppolicies.kontiki.io" if Unstructured::of(json).spec().members().next().is_none() => DERIVED,
             "leases.coordination.k8s.io"
             | "csistoragecapacities.storage.k8s.io"
             | "podcertificaterequests.certificates.k8s.io"
             | "acmecertificates.kontiki.io" => DERIVED,
             "volumebackups.kontiki.io" | "volumesnapshots.snapshot.storage.k8s.io" => "each would ask for a new copy",
             // Helm would delete the original's objects, which the record names, at the next upgrade of the copy.
-            "secrets" | "configmaps" if names.differ() && labels["owner"] == "helm" => {
+            "secrets" | "configmaps" if names.differ() && labels.get("owner") == Some("helm") => {
                 "Helm's records of the original; `helm upgrade --install` adopts the copy"
             }
             "helmcharts.helm.cattle.io"
-                if names.differ() && !["", names.source].contains(&text(&json["spec"]["targetNamespace"])) =>
+                if names.differ() && !["", names.source].contains(&HelmChart::of(json).spec().target_namespace()) =>
             {
                 "their releases are in another namespace"
             }
@@ -210,28 +217,42 @@ impl Object {
     /// What is sent to the API. Owners and managers follow once the object exists.
     pub(super) fn body(&self, names: Names<'_>) -> Value {
         let mut body = self.json.clone();
-        remove(&mut body, &["status"]);
-        body["metadata"] = own_metadata(&self.json);
-        body["metadata"]["namespace"] = names.target.into();
-        if self.owners().next().is_some() || self.managers().is_some() {
-            body["metadata"]["annotations"][RESTORING] = "true".into();
+        let mut object = Unstructured::edit(&mut body);
+        object.status().unset();
+        let mut metadata = object.metadata();
+        metadata.set_json(own_metadata(&self.json));
+        metadata.namespace().set(names.target);
+        if !self.owners().is_empty() || self.managers().is_some() {
+            metadata.annotations().insert(RESTORING, "true");
         }
-        if annotation(&body, HELM_NAMESPACE) == names.source {
-            body["metadata"]["annotations"][HELM_NAMESPACE] = names.target.into();
+        if annotation(&self.json, HELM_NAMESPACE) == names.source {
+            metadata.annotations().insert(HELM_NAMESPACE, names.target);
         }
         match self.resource().as_str() {
-            CLAIMS => remove(&mut body["spec"], &["volumeName", "selector", "dataSource", "dataSourceRef"]),
-            "pods" => remove(
-                &mut body["spec"],
-                &["nodeName", "priority", "preemptionPolicy", "overhead", "ephemeralContainers"],
-            ),
-            "secrets" if body["type"] == "kubernetes.io/service-account-token" => remove(&mut body, &["data"]),
-            "jobs.batch" => reset_job(&mut body),
-            "rolebindings.rbac.authorization.k8s.io" => {
-                body["subjects"].as_array_mut().into_iter().flatten().for_each(|it| rename_subject(it, names));
+            CLAIMS => {
+                let mut claim = Claim::edit(&mut body);
+                claim.spec().volume_name().unset();
+                claim.spec().selector().unset();
+                claim.spec().data_source().unset();
+                claim.spec().data_source_ref().unset();
             }
-            "helmcharts.helm.cattle.io" if body["spec"]["targetNamespace"] == names.source => {
-                body["spec"]["targetNamespace"] = names.target.into();
+            "pods" => {
+                let mut pod = Pod::edit(&mut body);
+                pod.spec().node_name().unset();
+                pod.spec().priority().unset();
+                pod.spec().preemption_policy().unset();
+                pod.spec().overhead().unset();
+                pod.spec().ephemeral_containers().unset();
+            }
+            "secrets" if Secret::of(&body).type_() == "kubernetes.io/service-account-token" => {
+                Secret::edit(&mut body).data().unset();
+            }
+            "jobs.batch" => reset_job(Job::edit(&mut body)),
+            "rolebindings.rbac.authorization.k8s.io" => {
+                RoleBinding::edit(&mut body).subjects().iter_mut().for_each(|it| rename_subject(it, names));
+            }
+            "helmcharts.helm.cattle.io" if HelmChart::of(&body).spec().target_namespace() == names.source => {
+                HelmChart::edit(&mut body).spec().target_namespace().set(names.target);
             }
             _ => {}
         }
@@ -261,45 +282,56 @@ pub(super) fn mentions(value: &Value, namespace: &str) -> bool {
     }
 }
 
+fn has_ended(job: Job<'_>) -> bool {
+    let ends = ["Complete", "Failed", "FailureTarget", "SuccessCriteriaMet"];
+    job.status().conditions().iter().any(|it| it.status() == "True" && ends.contains(&it.type_()))
+}
+
 /// A Job that was running has probably finished since, so it waits for its user's decision.
-fn reset_job(job: &mut Value) {
-    job["spec"]["suspend"] = true.into();
-    if job["spec"]["manualSelector"] != true {
-        remove(&mut job["spec"], &["selector"]);
-        remove(&mut job["metadata"]["labels"], &JOB_UID_LABELS);
-        remove(&mut job["spec"]["template"]["metadata"]["labels"], &JOB_UID_LABELS);
+fn reset_job(mut job: JobMut<'_>) {
+    job.spec().suspend().set(true);
+    if job.view().spec().manual_selector() != Some(true) {
+        job.spec().selector().unset();
+        for label in JOB_UID_LABELS {
+            job.metadata().labels().remove(label);
+            job.spec().template().metadata().labels().remove(label);
+        }
     }
 }
 
-fn rename_subject(subject: &mut Value, Names { source, target }: Names<'_>) {
-    let name = text(&subject["name"]).to_owned();
-    if subject["namespace"] == source {
-        subject["namespace"] = target.into();
+fn rename_subject(mut subject: SubjectMut<'_>, Names { source, target }: Names<'_>) {
+    let name = subject.view().name().to_owned();
+    if subject.view().namespace() == source {
+        subject.namespace().set(target);
     } else if let Some(account) = name.strip_prefix(&format!("system:serviceaccount:{source}:")) {
-        subject["name"] = format!("system:serviceaccount:{target}:{account}").into();
+        subject.name().set(format!("system:serviceaccount:{target}:{account}"));
     } else if name == format!("system:serviceaccounts:{source}") {
-        subject["name"] = format!("system:serviceaccounts:{target}").into();
+        subject.name().set(format!("system:serviceaccounts:{target}"));
     }
 }
 
 /// Removes from a Service the addresses and node ports that a refusal names, and returns them.
 pub(super) fn give_up_taken(service: &mut Value, refusal: &str) -> Vec<String> {
-    let (spec, mut lost) = (&mut service["spec"], Vec::new());
-    let address = text(&spec["clusterIP"]).to_owned();
+    let mut service = Service::edit(service);
+    let mut spec = service.spec();
+    let mut lost = Vec::new();
+    let address = spec.view().cluster_ip().to_owned();
     let is_named = ["spec.clusterIP", "spec.ipFamilies"].iter().any(|field| refusal.contains(field));
     if is_named && !["", "None"].contains(&address.as_str()) {
-        remove(spec, &["clusterIP", "clusterIPs", "ipFamilies"]);
+        spec.cluster_ip().unset();
+        spec.cluster_ips().unset();
+        spec.ip_families().unset();
         lost.push(format!("address {address}"));
     }
-    let mut take = |holder: &mut Value, field: &str, path: &str| {
-        if let Some(port) = holder[field].as_u64().filter(|_| refusal.contains(&format!("{path}.{field}"))) {
-            remove(holder, &[field]);
+    let mut take = |mut field: Place<'_>, path: &str| {
+        if let Some(port) = field.current().as_i64().filter(|_| refusal.contains(path)) {
+            field.unset();
             lost.push(format!("node port {port}"));
         }
     };
-    take(spec, "healthCheckNodePort", "spec");
-    for (index, port) in spec["ports"].as_array_mut().into_iter().flatten().enumerate() {
-        take(port, "nodePort", &format!("spec.ports[{index}]"));
+    take(spec.health_check_node_port(), "spec.healthCheckNodePort");
+    for (index, mut port) in spec.ports().iter_mut().enumerate() {
+        take(port.node_port(), &format!("spec.ports[{index}].nodePort"));
     }
     lost
 }

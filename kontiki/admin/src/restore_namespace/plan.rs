@@ -5,6 +5,10 @@ use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
 };
 
+use api::view::{
+    Any, List, Unstructured, View as _, apps::v1::Deployment, batch::v1::Job, metadata, rbac::v1::RoleBinding,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kontiki_api::{
     build,
     volume_backup::annotation::RESTORED_FROM,
@@ -15,10 +19,10 @@ use serde_json::{Value, json};
 
 use super::{
     claims::{Data, Obstacle, Storage, is_from_restore, origin_text, restore_of, size_for, when},
-    object::{CLAIMS, Names, Object, RESTORED, items, mentions, segment},
+    object::{CLAIMS, Names, Object, RESTORED, mentions, segment},
     saved::Saved,
 };
-use crate::volume_objects::{annotation, origin_of, text};
+use crate::volume_objects::{Claim, Volume, annotation, capacity_of, origin_of};
 
 /// The fields that name a class, and the API group and resource of each.
 const CLASSES: [(&str, &str, &str); 5] = [
@@ -84,18 +88,19 @@ impl Request<'_> {
 
 /// The path and the title of each class and ClusterRole that an object names.
 pub(super) fn needs(object: &Object) -> BTreeMap<String, String> {
-    fn walk<'a>(value: &'a Value, found: &mut Vec<(&'static str, &'static str, &'a str)>) {
-        found.extend(CLASSES.iter().map(|(field, group, plural)| (*group, *plural, text(&value[field]))));
+    fn walk<'a>(value: Any<'a>, found: &mut Vec<(&'static str, &'static str, &'a str)>) {
+        found.extend(CLASSES.iter().map(|(field, group, plural)| (*group, *plural, value.member(field).text())));
         found.retain(|(_, _, name)| !name.is_empty());
-        let fields = value.as_object().into_iter().flat_map(|fields| fields.values());
-        fields.chain(items(value)).for_each(|value| walk(value, found));
+        let fields = value.members().map(|(_, value)| value);
+        fields.chain(List::<Any<'_>>::of(value)).for_each(|value| walk(value, found));
     }
-    let (mut found, role) = (Vec::new(), &object.json["roleRef"]);
+    let mut found = Vec::new();
     // In a custom resource, such a field may mean anything.
     if object.group == "gateway.networking.k8s.io" || api::kind::KINDS.iter().any(|kind| kind.group == object.group) {
-        walk(&object.json["spec"], &mut found);
-        if role["kind"] == "ClusterRole" {
-            found.push(("rbac.authorization.k8s.io", "clusterroles", text(&role["name"])));
+        walk(Unstructured::of(&object.json).spec(), &mut found);
+        let role = RoleBinding::like(&object.json).role_ref();
+        if role.kind() == "ClusterRole" {
+            found.push(("rbac.authorization.k8s.io", "clusterroles", role.name()));
         }
     }
     let entry =
@@ -104,7 +109,7 @@ pub(super) fn needs(object: &Object) -> BTreeMap<String, String> {
 }
 
 pub(super) fn referrer_path(object: &Object) -> String {
-    object.path(text(&object.json["metadata"]["namespace"]))
+    object.path(metadata(&object.json).namespace())
 }
 
 impl Step<'_> {
@@ -116,16 +121,26 @@ impl Step<'_> {
 }
 
 /// A request to fill claims. It goes with the namespace, so that no later one inherits it.
-fn fill_request(name: Option<&str>, claims: Vec<RestoredClaim>, names: Names<'_>, namespace_uid: &str) -> Value {
+fn fill_request(
+    name: Option<&str>,
+    claims: Vec<RestoredClaim>,
+    names: Names<'_>,
+    namespace_uid: &str,
+) -> VolumeRestore {
     let (namespace, source_namespace) = (names.target.to_owned(), Some(names.source.to_owned()));
     let spec = build!(VolumeRestoreSpec { namespace, source_namespace, claims, mode: Mode::Fill });
     // A repeated command finds its own request again.
     let mut hasher = DefaultHasher::new();
     (namespace_uid, json!(spec).to_string()).hash(&mut hasher);
     let derived = format!("{}-{:012x}", names.target, hasher.finish() >> 16);
-    let mut restore = json!(VolumeRestore::new(name.unwrap_or(&derived), spec));
-    restore["metadata"]["ownerReferences"] =
-        json!([{"apiVersion": "v1", "kind": "Namespace", "name": names.target, "uid": namespace_uid}]);
+    let mut restore = VolumeRestore::new(name.unwrap_or(&derived), spec);
+    restore.metadata.owner_references = Some(vec![OwnerReference {
+        api_version: "v1".to_owned(),
+        kind: "Namespace".to_owned(),
+        name: names.target.to_owned(),
+        uid: namespace_uid.to_owned(),
+        ..OwnerReference::default()
+    }]);
     restore
 }
 
@@ -174,10 +189,10 @@ impl<'a> Plan<'a> {
     fn check_request(&mut self, saved: &Saved, live: &Live, request: Request<'_>) {
         let target = request.names.target;
         match &live.namespace {
-            Some(present) if !present["metadata"]["deletionTimestamp"].is_null() => {
+            Some(present) if metadata(present).deletion_timestamp().is_set() => {
                 self.obstacles.push(format!("the namespace {target} is still being deleted: wait for that, or give --as"));
             }
-            Some(present) if request.merges || present["metadata"]["uid"] == saved.uid() => {}
+            Some(present) if request.merges || metadata(present).uid() == saved.uid() => {}
             Some(present) if annotation(present, RESTORED) != saved.uid() => self.obstacles.push(format!(
                 "another namespace has the name {target}: give --as a free name, or --merge to add what that one lacks. Its users \
                  could then read the restored Secrets and volumes"
@@ -196,33 +211,34 @@ impl<'a> Plan<'a> {
 
     /// Gives a claim's step its data. False if there is none to be had.
     fn supply(&mut self, step: &mut Step<'_>, storage: &Storage, request: Request<'_>) -> bool {
-        let (claim, name, names) = (&step.object.json, step.object.name(), request.names);
-        let body = match &mut step.action {
-            Action::Create(body) => body,
+        let claim = Claim::of(&step.object.json);
+        let name = step.object.name();
+        let mut body = match &mut step.action {
+            Action::Create(body) => Claim::edit(body),
             Action::Leave(present) => {
-                step.data = self.check_present(step.object, present, storage, request);
+                step.data = self.check_present(claim, Claim::of(&*present), storage, request);
                 return true;
             }
             Action::Postpone => return true,
         };
         let is_unwanted = request.empty.iter().any(|it| it == name);
-        match if is_unwanted { Ok(Data::Empty) } else { storage.data_for(claim, names) } {
+        match if is_unwanted { Ok(Data::Empty) } else { storage.data_for(claim, request.names) } {
             Ok(data) => {
                 match &data {
                     Data::Backup(backup) => {
-                        body["spec"]["resources"]["requests"]["storage"] = size_for(claim, backup);
-                        body["metadata"]["annotations"][RESTORED_FROM] = origin_text(backup).into();
-                        self.obstacles.extend(storage.free_volume_for(body).map(|volume| format!(
+                        body.spec().resources().requests().entry("storage").set_json(size_for(claim, backup));
+                        body.metadata().annotations().insert(RESTORED_FROM, origin_text(backup));
+                        self.obstacles.extend(storage.free_volume_for(body.view()).map(|volume| format!(
                             "the claim {name} could be bound to the free volume {volume} instead of getting its backup: reserve \
                              that volume for another claim with spec.claimRef"
                         )));
                     }
                     Data::Volume(volume) => {
-                        body["spec"]["volumeName"] = volume["metadata"]["name"].clone();
-                        body["spec"]["resources"]["requests"]["storage"] =
-                            volume["spec"]["capacity"]["storage"].clone();
+                        let volume = Volume::of(volume);
+                        body.spec().volume_name().set(volume.metadata().name());
+                        body.spec().resources().requests().entry("storage").copy_from(capacity_of(volume));
                     }
-                    Data::Unused => body["spec"]["selector"] = claim["spec"]["selector"].clone(),
+                    Data::Unused => body.spec().selector().copy_from(claim.spec().selector().into()),
                     Data::Empty => {}
                 }
                 step.data = Some(data);
@@ -243,13 +259,14 @@ impl<'a> Plan<'a> {
     /// restored workloads would start on it.
     fn check_present(
         &mut self,
-        saved: &Object,
-        present: &Value,
+        claim: Claim<'_>,
+        present: Claim<'_>,
         storage: &Storage,
         request: Request<'_>,
     ) -> Option<Data> {
-        let (claim, name, names) = (&saved.json, saved.name(), request.names);
-        let is_bound = present["status"]["phase"] == "Bound";
+        let name = claim.metadata().name();
+        let names = request.names;
+        let is_bound = present.status().phase() == "Bound";
         let is_ours = is_from_restore(present) && origin_of(present).is_some();
         let is_unwanted = request.empty.iter().any(|it| it == name);
         let start_again = "delete first the workload that uses it, which might create an empty one, and then the claim";
@@ -257,10 +274,10 @@ impl<'a> Plan<'a> {
             let command = format!("kontiki volume restore -n {} {name} --backup {}", names.target, backup.summary().id);
             format!("for the backup of {}, run `{command}`", when(backup.time))
         });
-        let problem = if !present["metadata"]["deletionTimestamp"].is_null() {
+        let problem = if present.metadata().deletion_timestamp().is_set() {
             "is being deleted: delete the workload that uses it, which might create an empty one".to_owned()
         } else if is_ours && !is_bound {
-            match (storage.backup_named_by(present, claim).or(storage.backup_of(claim)), &storage.catalog) {
+            match (storage.backup_named_by(present.into(), claim).or(storage.backup_of(claim)), &storage.catalog) {
                 _ if is_unwanted => format!("waits for a backup: for --empty, {start_again}"),
                 (Some(backup), _) => return Some(Data::Backup(backup.clone())),
                 (None, Err(error)) => format!("waits for a backup, and its backups cannot be listed: {error}"),
@@ -270,7 +287,7 @@ impl<'a> Plan<'a> {
             }
         } else if is_ours || is_unwanted || storage.data_for(claim, names) == Ok(Data::Unused) {
             return None;
-        } else if present["metadata"]["uid"] == saved.uid() || storage.has_data_of(present, claim) {
+        } else if present.metadata().uid() == claim.metadata().uid() || storage.has_data_of(present, claim) {
             self.notes.extend(replace.map(|fix| format!("the claim {name} exists, and keeps its data: {fix}")));
             return None;
         } else {
@@ -288,7 +305,7 @@ impl<'a> Plan<'a> {
             let body = match action {
                 Action::Create(body) => body,
                 Action::Postpone => {
-                    unserved.insert(format!("{} in {}", object.resource(), text(&object.json["apiVersion"])));
+                    unserved.insert(format!("{} in {}", object.resource(), object.api_version()));
                     continue;
                 }
                 Action::Leave(_) => continue,
@@ -299,12 +316,12 @@ impl<'a> Plan<'a> {
             if source != target && mentions(body, source) {
                 stale.push(title.clone());
             }
-            if object.is("jobs.batch") && object.json["spec"]["suspend"] != true {
+            if object.is("jobs.batch") && Job::of(&object.json).spec().suspend() != Some(true) {
                 self.notes.push(format!(
                     "{title} was running and may have finished since, so it is suspended. To run it: kubectl -n {target} patch \
                      {title} -p '{{\"spec\":{{\"suspend\":false}}}}'"
                 ));
-            } else if object.is("deployments.apps") && body["spec"]["paused"] == true {
+            } else if object.is("deployments.apps") && Deployment::of(body).spec().paused() {
                 self.notes.push(format!(
                     "{title} is paused, and has no pods until: kubectl -n {target} rollout resume {title}"
                 ));
@@ -324,7 +341,7 @@ impl<'a> Plan<'a> {
     fn note_surroundings(&mut self, saved: &Saved, live: &Live, names: Names<'_>) {
         let Names { source, target } = names;
         for referrer in &saved.referrers {
-            let (title, home) = (referrer.title(), text(&referrer.json["metadata"]["namespace"]));
+            let (title, home) = (referrer.title(), metadata(&referrer.json).namespace());
             let title = if home.is_empty() { title } else { format!("{title} in {home}") };
             if live.absent.contains(&referrer_path(referrer)) {
                 self.notes.push(format!("{title} referred to {source} and is gone: apply its manifest again"));
@@ -351,18 +368,18 @@ impl<'a> Plan<'a> {
     }
 
     /// The request for the new claims that start from backups.
-    pub(super) fn volume_restore(&self, names: Names<'_>, namespace_uid: &str) -> Option<Value> {
+    pub(super) fn volume_restore(&self, names: Names<'_>, namespace_uid: &str) -> Option<VolumeRestore> {
         let new = self.steps.iter().filter(|step| matches!(step.action, Action::Create(_)));
         let claims = Vec::from_iter(new.filter_map(Step::restored_claim));
         (!claims.is_empty()).then(|| fill_request(None, claims, names, namespace_uid))
     }
 
     /// The requests for which the claims of earlier runs wait. A claim's data source cannot change, so these keep their names.
-    pub(super) fn earlier_restores(&self, names: Names<'_>, namespace_uid: &str) -> Vec<Value> {
+    pub(super) fn earlier_restores(&self, names: Names<'_>, namespace_uid: &str) -> Vec<VolumeRestore> {
         let mut waiting = BTreeMap::<_, Vec<_>>::new();
         for step in &self.steps {
             if let (Action::Leave(present), Some(claim)) = (&step.action, step.restored_claim()) {
-                waiting.entry(restore_of(present)).or_default().push(claim);
+                waiting.entry(restore_of(Claim::of(present))).or_default().push(claim);
             }
         }
         waiting.into_iter().map(|(name, claims)| fill_request(name, claims, names, namespace_uid)).collect()

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, fs::File, io};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use api::json::{VALUE_DEPTH, to_exact_value, to_value};
+use api::view::metadata;
 use apiserver::{DATA_KEYS, Reencryption};
 use jiff::Timestamp;
 use kontiki_backup::{
@@ -16,10 +17,7 @@ use serde_json::Value;
 use store::{View, snapshot::SnapshotSink, state_machine::StateMachine};
 
 use super::object::{Object, RESTORED, RESTORING};
-use crate::{
-    restore::check_dates,
-    volume_objects::{annotation, text},
-};
+use crate::{restore::check_dates, volume_objects::annotation};
 
 const ROOT: &str = "/registry/";
 /// The resources whose objects may depend on a namespace that they are not in.
@@ -231,18 +229,18 @@ impl Saved {
                 referrers.push(object);
             }
         }
-        let is_whole = namespace.is_object() && namespace["metadata"]["deletionTimestamp"].is_null();
+        let is_whole = namespace.is_object() && !metadata(&namespace).deletion_timestamp().is_set();
         let (made, key) = (head.manifest.created, RecoveryKey::derive(&head.master_key)?);
         Ok(is_whole.then_some(Self { file, made, key, namespace, objects, referrers }))
     }
 
     pub(super) fn uid(&self) -> &str {
-        text(&self.namespace["metadata"]["uid"])
+        metadata(&self.namespace).uid()
     }
 
     /// When the namespace was created.
     fn began(&self) -> Timestamp {
-        text(&self.namespace["metadata"]["creationTimestamp"]).parse().unwrap_or(Timestamp::MIN)
+        metadata(&self.namespace).creation_timestamp().as_time().unwrap_or(Timestamp::MIN)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Plans for small namespaces.
 
+use api::view::View as _;
 use kontiki_api::{build, local_storage::DRIVER, repository::Repository};
 use kontiki_backup::key::RecoveryKey;
 use serde_json::json;
@@ -10,6 +11,7 @@ use super::{
     plan::Action,
     *,
 };
+use crate::volume_objects::Claim;
 
 const SAME: Request<'static> =
     Request { names: Names { source: "shop", target: "shop" }, merges: false, empty: &[], excluded: &[] };
@@ -71,7 +73,7 @@ fn created(lines: &[&str], request: Request<'_>) -> Vec<Value> {
 }
 
 fn names(bodies: &[Value]) -> String {
-    Vec::from_iter(bodies.iter().map(|body| text(&body["metadata"]["name"]))).join(" ")
+    Vec::from_iter(bodies.iter().map(|body| metadata(body).name())).join(" ")
 }
 
 #[test]
@@ -140,7 +142,7 @@ fn a_copy_neither_grants_the_original_its_rights_nor_takes_its_releases() {
         {"name": "a", "namespace": "copy"}, {"name": "b", "namespace": "other"}, {"name": "system:serviceaccount:copy:c"},
         {"name": "system:serviceaccounts:copy"},
     ]);
-    assert_eq!((&bodies[1]["subjects"], text(&bodies[2]["spec"]["targetNamespace"])), (&subjects, "copy"));
+    assert_eq!((&bodies[1]["subjects"], bodies[2]["spec"]["targetNamespace"].as_str().unwrap()), (&subjects, "copy"));
     let saved = saved(&lines);
     let notes = Plan::new(&saved, &live(&saved, COPY, &[]), COPY).notes;
     assert_eq!(notes, ["these still refer to the namespace shop: configmaps/settings"]);
@@ -160,10 +162,10 @@ fn a_claim_gets_its_own_newest_backup_and_room_for_it() {
     let restore = plan.volume_restore(COPY.names, "u").unwrap();
     let claims = json!([{"name": "data", "backup": "new"}]);
     assert_eq!(
-        restore["spec"],
+        json!(restore.spec),
         json!({"namespace": "copy", "sourceNamespace": "shop", "mode": "Fill", "claims": claims})
     );
-    assert_ne!(restore["metadata"]["name"], plan.volume_restore(COPY.names, "later").unwrap()["metadata"]["name"]);
+    assert_ne!(restore.metadata.name, plan.volume_restore(COPY.names, "later").unwrap().metadata.name);
     assert!(plan.is_partial && plan.notes[0].contains("its backup empty is not restored"), "{:?}", plan.notes);
 }
 
@@ -173,7 +175,7 @@ fn a_restored_claim_that_is_lost_before_its_first_backup_gets_the_same_data_agai
     again["metadata"]["uid"] = "second".into();
     let saved = saved(&[CLAIM]);
     let live = live(&saved, SAME, &[("a", "uid-data", 1), ("b", "other", 2)]);
-    assert_eq!(live.storage.backup_of(&again).unwrap().id, "a");
+    assert_eq!(live.storage.backup_of(Claim::of(&again)).unwrap().id, "a");
 }
 
 #[test]
@@ -259,7 +261,7 @@ fn a_waiting_claim_gets_its_request_again_with_a_backup_of_the_saved_claim() {
         let live = with_claim(live(&saved, SAME, &[first, ("new", "uid-data", 2)]), waiting_claim());
         let plan = Plan::new(&saved, &live, SAME);
         assert!(plan.obstacles.is_empty() && plan.volume_restore(SAME.names, "u").is_none());
-        let request = plan.earlier_restores(SAME.names, "u").remove(0);
+        let request = json!(plan.earlier_restores(SAME.names, "u").remove(0));
         assert_eq!(request["metadata"]["name"], "first");
         assert_eq!(request["spec"]["claims"], json!([{"name": "data", "backup": expected}]));
     }
@@ -277,7 +279,7 @@ fn a_chosen_backup_replaces_the_one_for_which_a_claim_waits() {
     let mut live = cluster();
     let claim = live.storage.choose("data=oak").unwrap();
     let mut plan = Plan::new(&saved, &live, SAME);
-    assert_eq!(plan.earlier_restores(SAME.names, "u")[0]["spec"]["claims"][0]["backup"], "oak");
+    assert_eq!(json!(plan.earlier_restores(SAME.names, "u"))[0]["spec"]["claims"][0]["backup"], "oak");
     plan.require_filling(&[claim, "other"]);
     assert_eq!(plan.obstacles, ["the claim other is not to be filled: remove it from --backup"]);
 }

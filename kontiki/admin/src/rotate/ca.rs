@@ -5,18 +5,20 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
+use api::view::{
+    View as _,
+    core::v1::{ConfigMap, Pod},
+    metadata,
+};
 use kontiki_pki::{
     Authorities,
     keys::{CaRotation, Stage},
     random,
     records::{self, MOVED_NODES, NODE_OBJECTS, TOKENS},
 };
-use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::{
-    Admin, Api, PAUSE, TIMEOUT, USER, advance, describe, ensure_unused, full_name, items, projections, seconds, settle,
-};
+use super::{Admin, Api, PAUSE, TIMEOUT, USER, advance, describe, ensure_unused, full_name, projections, settle};
 use crate::{local_credentials, rotate::RetireArgs};
 
 const OLD: &str = "the old CAs";
@@ -84,18 +86,21 @@ fn is_down(master: &str) -> String {
     format!("master {master} is down: start it, or remove it")
 }
 
+fn has_next(map: ConfigMap<'_>, rotation: &CaRotation) -> bool {
+    map.data().get("ca.crt").is_some_and(|bundle| bundle.contains(&rotation.next.cluster.cert))
+}
+
 /// Waits until pods that start get both CAs.
 async fn until_published(admin: &Admin, rotation: &CaRotation) -> Result<()> {
     let (api, deadline) = (Api::connect(admin).await?, Instant::now() + TIMEOUT);
     loop {
         let ending = api.list("/api/v1/namespaces?fieldSelector=status.phase%3DTerminating").await?;
-        let is_ending = |map: &Value| ending.iter().any(|it| it["metadata"]["name"] == map["metadata"]["namespace"]);
-        let has_next =
-            |map: &Value| map["data"]["ca.crt"].as_str().is_some_and(|it| it.contains(&rotation.next.cluster.cert));
+        let is_ending = |map: ConfigMap<'_>| ending.iter().any(|it| metadata(it).name() == map.metadata().namespace());
         let maps = api.list(&format!("/api/v1/configmaps?fieldSelector=metadata.name%3D{ROOT_CA}")).await?;
         // A tenant can make the one in its namespace immutable. Its pods are named as dependents then.
-        let is_late = |map: &&Value| !has_next(map) && !is_ending(map) && map["immutable"] != true;
-        let Some(late) = maps.iter().find(is_late) else { return Ok(()) };
+        let is_late =
+            |&map: &ConfigMap<'_>| !has_next(map, rotation) && !is_ending(map) && map.immutable() != Some(true);
+        let Some(late) = maps.iter().map(ConfigMap::of).find(is_late) else { return Ok(()) };
         if Instant::now() > deadline {
             bail!("ConfigMap {} has not got the new CA yet: repeat this command", full_name(late));
         }
@@ -119,9 +124,9 @@ async fn dependents(admin: &Admin, rotation: &CaRotation) -> Result<Vec<String>>
     };
     let api = Api::connect(admin).await?;
     let mut maps = api.list(&format!("/api/v1/configmaps?fieldSelector=metadata.name%3D{ROOT_CA}")).await?;
-    maps.retain(|map| !map["data"]["ca.crt"].as_str().is_some_and(|it| it.contains(&rotation.next.cluster.cert)));
-    for pod in api.running_pods().await?.iter().filter(|pod| mounts_root_ca(pod)) {
-        if let Some(map) = maps.iter().find(|map| map["metadata"]["namespace"] == pod["metadata"]["namespace"]) {
+    maps.retain(|map| !has_next(ConfigMap::of(map), rotation));
+    for pod in api.running_pods().await?.iter().map(Pod::of).filter(|pod| mounts_root_ca(*pod)) {
+        if let Some(map) = maps.iter().find(|map| metadata(*map).namespace() == pod.metadata().namespace()) {
             found.push(format!("pod {} has only the old CA: delete ConfigMap {}", full_name(pod), full_name(map)));
         } else if started_before(pod, rotation.published_at) {
             found.push(format!("pod {} may have read only the old CA: replace it", full_name(pod)));
@@ -142,12 +147,13 @@ async fn unmoved_nodes(admin: &Admin, rotation: &CaRotation) -> Result<Vec<Strin
     Ok(unmoved.map(|name| format!("node {} has old certificates: {advice}", name.escape_debug())).collect())
 }
 
-fn mounts_root_ca(pod: &Value) -> bool {
-    projections(pod).chain(items(&pod["spec"]["volumes"])).any(|source| source["configMap"]["name"] == ROOT_CA)
+fn mounts_root_ca(pod: Pod<'_>) -> bool {
+    projections(pod).any(|source| source.config_map().name() == ROOT_CA)
+        || pod.spec().volumes().iter().any(|volume| volume.config_map().name() == ROOT_CA)
 }
 
 /// Most programs read the CA once, at their start.
-fn started_before(pod: &Value, time: i64) -> bool {
-    let statuses = ["containerStatuses", "initContainerStatuses"].iter().flat_map(|list| items(&pod["status"][list]));
-    statuses.filter_map(|status| seconds(&status["state"]["running"]["startedAt"])).any(|started| started <= time)
+fn started_before(pod: Pod<'_>, time: i64) -> bool {
+    let statuses = pod.status().container_statuses().iter().chain(pod.status().init_container_statuses());
+    statuses.filter_map(|it| it.state().running().started_at().as_time()).any(|started| started.as_second() <= time)
 }

@@ -1,6 +1,11 @@
 //! Replaces the key that signs service account tokens: all masters accept the new key, then sign with it, then drop the old one.
 
 use anyhow::{Context as _, Result};
+use api::view::{
+    View as _,
+    core::v1::{Pod, Secret},
+    metadata,
+};
 use apiserver::revocation;
 use base64::{
     Engine as _,
@@ -8,9 +13,10 @@ use base64::{
 };
 use kontiki_pki::{identity, keys::TokenRotation, pem_blocks};
 use rcgen::{KeyPair, PublicKeyData as _};
+use serde::Deserialize;
 use serde_json::Value;
 
-use super::{Admin, Api, advance, describe, ensure_unused, full_name, projections, seconds, settle};
+use super::{Admin, Api, advance, describe, ensure_unused, full_name, projections, settle};
 use crate::rotate::RetireArgs;
 
 const OLD: &str = "the old service account key";
@@ -87,15 +93,19 @@ async fn old_secrets(admin: &Admin, api: &Api) -> Result<Vec<Value>> {
 
 /// The key ID in the header of a Secret's token.
 fn signer_of(secret: &Value) -> Option<String> {
-    let token = STANDARD.decode(secret["data"]["token"].as_str()?).ok()?;
+    #[derive(Deserialize)]
+    struct Header {
+        kid: String,
+    }
+    let token = STANDARD.decode(Secret::of(secret).data().get("token")?).ok()?;
     let header = URL_SAFE_NO_PAD.decode(token.split(|byte| *byte == b'.').next()?).ok()?;
-    Some(serde_json::from_slice::<Value>(&header).ok()?["kid"].as_str()?.to_owned())
+    Some(serde_json::from_slice::<Header>(&header).ok()?.kid)
 }
 
 /// The API server signs a token for a Secret that is written without one.
 async fn sign_again(api: &Api, secret: &Value) -> Result<()> {
-    let part = |field: &str| secret["metadata"][field].as_str().unwrap_or_default();
-    let request = http::Request::patch(format!("/api/v1/namespaces/{}/secrets/{}", part("namespace"), part("name")))
+    let secret = metadata(secret);
+    let request = http::Request::patch(format!("/api/v1/namespaces/{}/secrets/{}", secret.namespace(), secret.name()))
         .header(http::header::CONTENT_TYPE, "application/merge-patch+json")
         .body(br#"{"data":{"token":null}}"#.to_vec())?;
     api.kube.request_text(request).await?;
@@ -104,9 +114,10 @@ async fn sign_again(api: &Api, secret: &Value) -> Result<()> {
 
 /// When a pod has replaced all tokens that it got before `since`; `None` if it got none.
 fn renewed_by(pod: &Value, since: i64) -> Option<i64> {
-    seconds(&pod["status"]["startTime"]).filter(|started| *started <= since)?;
-    let tokens = projections(pod).filter_map(|source| source.get("serviceAccountToken"));
-    let lifetime = tokens.map(|token| token["expirationSeconds"].as_i64().unwrap_or(3600)).max()?;
+    let pod = Pod::of(pod);
+    pod.status().start_time().as_time().filter(|started| started.as_second() <= since)?;
+    let tokens = projections(pod).filter_map(|source| source.service_account_token().present());
+    let lifetime = tokens.map(|token| token.expiration_seconds().unwrap_or(3600)).max()?;
     Some(since + (lifetime / 5 * 4).min(LONGEST_USE_SECONDS) + MARGIN_SECONDS)
 }
 

@@ -4,20 +4,21 @@
 //! both need to read the claim's PersistentVolume.
 
 use anyhow::{Context as _, Result, bail};
+use api::view::{Any, metadata};
 use jiff::Timestamp;
 use kontiki_api::repository::{Backup, Repository, STATE, State};
 use kontiki_api::volume_backup::{VolumeBackup, VolumeBackupPolicy, VolumeBackupSpec, annotation::REQUEST};
 use kontiki_api::{build, condition};
 use kontiki_host::text::{age, printable};
 use kube::Resource as _;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
     annotation,
     cluster::{Cluster, POLL, claim_path, has_code},
 };
 
-pub(super) fn state_of(volume: &Value) -> State {
+pub(super) fn state_of<'a>(volume: impl Into<Any<'a>>) -> State {
     State::parse(annotation(volume, STATE))
 }
 
@@ -106,9 +107,8 @@ pub(super) async fn list(cluster: &Cluster, name: &Repository) -> Result<(Vec<Ba
     let refusal = match cluster.local_claim(name).await {
         Ok((own, volume)) => {
             // The record is ahead of the objects, but lacks the backups of earlier claims with this name.
-            objects.retain(|it| {
-                it.status.as_ref().and_then(|it| it.claim_uid.as_deref()) != own["metadata"]["uid"].as_str()
-            });
+            objects
+                .retain(|it| it.status.as_ref().and_then(|it| it.claim_uid.as_deref()) != Some(metadata(&own).uid()));
             let State { backups, error, .. } = state_of(&volume);
             return Ok((objects.iter().filter_map(saved).chain(backups).collect(), error));
         }

@@ -3,6 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use api::view::{
+    View as _,
+    core::v1::{self, Pod},
+    metadata,
+};
 use client::local_storage::{REPORT, status_in};
 use http::Method;
 use kontiki_api::{
@@ -14,9 +19,9 @@ use kube::Resource as _;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::{annotation, text};
 pub(super) use crate::cluster::{Cluster, has_code};
 use crate::connection::{Connection, TargetArgs};
+use crate::volume_objects::{Claim, Volume, annotation, is_local};
 
 /// How often a command looks at what it waits for.
 pub(super) const POLL: Duration = Duration::from_millis(200);
@@ -39,8 +44,8 @@ pub(super) fn claim_path(name: &Repository) -> String {
     format!("{}/{}", claims_path(&name.namespace), name.claim)
 }
 
-pub(super) fn volume_path(volume: &Value) -> String {
-    format!("{VOLUMES}/{}", text(&volume["metadata"]["name"]))
+pub(super) fn volume_path(volume: Volume<'_>) -> String {
+    format!("{VOLUMES}/{}", volume.metadata().name())
 }
 
 impl Cluster {
@@ -51,9 +56,9 @@ impl Cluster {
     /// Deletes this very object, if it is still there.
     pub(super) async fn delete(&self, path: &str, object: &Value) -> Result<()> {
         // Without a grace period, a pod would go before its containers have ended.
-        let grace = (object["spec"]["terminationGracePeriodSeconds"] == 0).then_some(1);
+        let grace = (Pod::like(object).spec().termination_grace_period_seconds() == Some(0)).then_some(1);
         let options =
-            serde_json::json!({"preconditions": {"uid": object["metadata"]["uid"]}, "gracePeriodSeconds": grace});
+            serde_json::json!({"preconditions": {"uid": metadata(object).uid()}, "gracePeriodSeconds": grace});
         match self.send(Method::DELETE, path, Some(&options)).await {
             Err(error) if has_code(&error, 404) || has_code(&error, 409) => Ok(()),
             deleted => deleted.map(drop),
@@ -66,7 +71,7 @@ impl Cluster {
             .get(&claim_path(name))
             .await?
             .with_context(|| format!("there is no claim {name}: see `kontiki volume list`"))?;
-        let bound = Some(text(&claim["spec"]["volumeName"])).filter(|volume| !volume.is_empty());
+        let bound = Some(Claim::of(&claim).spec().volume_name()).filter(|volume| !volume.is_empty());
         let bound = bound.with_context(|| format!("the claim {name} has no volume yet: see `kontiki why pvc`"))?;
         let volume = match self.get(&format!("{VOLUMES}/{bound}")).await {
             Err(error) if has_code(&error, 403) => bail!(
@@ -75,9 +80,9 @@ impl Cluster {
             ),
             volume => volume?.unwrap_or_default(),
         };
-        let is_own = volume["spec"]["claimRef"]["uid"] == claim["metadata"]["uid"];
+        let is_own = Volume::of(&volume).spec().claim_ref().uid() == metadata(&claim).uid();
         ensure!(
-            is_own && volume["spec"]["csi"]["driver"] == DRIVER,
+            is_own && is_local(Volume::of(&volume)),
             "the claim {name} has no volume of {DRIVER}: use its storage's own tools"
         );
         Ok((claim, volume))
@@ -89,27 +94,23 @@ impl Cluster {
     }
 
     pub(super) async fn local_volumes(&self) -> Result<Vec<Value>> {
-        Ok(self.list(VOLUMES).await?.into_iter().filter(|volume| volume["spec"]["csi"]["driver"] == DRIVER).collect())
+        Ok(self.list(VOLUMES).await?.into_iter().filter(|volume| is_local(Volume::of(volume))).collect())
     }
 
     pub(super) async fn nodes(&self) -> Result<Vec<Node>> {
         let storages: Vec<NodeStorage> = self.list_of(&NodeStorage::url_path(&(), None)).await?;
         let describe = |node: &Value| {
-            let name = text(&node["metadata"]["name"]);
+            let node = v1::Node::of(node);
+            let name = node.metadata().name();
             let in_object = || storages.iter().find(|it| it.metadata.name.as_deref() == Some(name))?.status.clone();
-            let (mut conditions, mut taints) = (items(&node["status"]["conditions"]), items(&node["spec"]["taints"]));
             Node {
                 name: name.to_owned(),
-                is_ready: conditions.any(|it| it["type"] == "Ready" && it["status"] == "True"),
-                is_open: node["spec"]["unschedulable"] != true
-                    && taints.all(|taint| taint["effect"] == "PreferNoSchedule"),
+                is_ready: node.status().conditions().iter().any(|it| it.type_() == "Ready" && it.status() == "True"),
+                is_open: !node.spec().unschedulable()
+                    && node.spec().taints().iter().all(|taint| taint.effect() == "PreferNoSchedule"),
                 report: status_in(annotation(node, REPORT)).or_else(in_object).unwrap_or_default(),
             }
         };
         Ok(self.list("/api/v1/nodes").await?.iter().map(describe).collect())
     }
-}
-
-pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
 }

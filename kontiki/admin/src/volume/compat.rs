@@ -6,6 +6,12 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use api::view::{
+    View as _,
+    core::v1::{Event, Pod},
+    metadata,
+    storage::v1::StorageClass,
+};
 use client::{
     storage::SELECTED_NODE,
     volume_backup::{GROUP, KIND},
@@ -21,11 +27,11 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    annotation, backups,
-    cluster::{Cluster, Node, POLL, claim_path, claims_path, has_code, items, volume_path},
+    backups,
+    cluster::{Cluster, Node, POLL, claim_path, claims_path, has_code, volume_path},
     inventory::is_lost,
-    node_of, text,
 };
+use crate::volume_objects::{Claim, Volume, annotation, claim_of, node_of};
 
 /// Added to the pods' own grace periods.
 const STOP_MARGIN: Duration = Duration::from_secs(120);
@@ -47,12 +53,10 @@ struct Replacement<'a> {
 
 pub(super) async fn restore_lost(cluster: &Cluster, to: Option<&str>, say: &mut dyn FnMut(&str)) -> Result<()> {
     let (nodes, mut failures, mut count) = (cluster.nodes().await?, 0, 0);
-    for volume in
-        cluster.local_volumes().await?.iter().filter(|it| it["status"]["phase"] == "Bound" && is_lost(it, &nodes))
-    {
-        let [namespace, claim] = ["namespace", "name"].map(|field| text(&volume["spec"]["claimRef"][field]).to_owned());
+    let volumes = cluster.local_volumes().await?;
+    for volume in volumes.iter().map(Volume::of).filter(|it| it.status().phase() == "Bound" && is_lost(*it, &nodes)) {
         count += 1;
-        if let Err(error) = restore(cluster, &Repository { namespace, claim }, None, to, say).await {
+        if let Err(error) = restore(cluster, &claim_of(volume), None, to, say).await {
             say(&format!("error: {error:#}"));
             failures += 1;
         }
@@ -70,13 +74,13 @@ pub(super) async fn restore(
     say: &mut dyn FnMut(&str),
 ) -> Result<()> {
     let work = Replacement::plan(cluster, name, to, false).await?;
-    let restored = work.unless_failed(work.fill(backup.unwrap_or(text(&work.claim["metadata"]["uid"])), say)).await?;
-    let former = work.finish(&restored, "Retain", say).await.context(UNFINISHED)?;
+    let restored = work.unless_failed(work.fill(backup.unwrap_or(metadata(&work.claim).uid()), say)).await?;
+    let former = work.finish(Volume::of(&restored), "Retain", say).await.context(UNFINISHED)?;
     say(&format!("{name} has its backup {}, on node {}.", printable(annotation(&restored, RESTORED_FROM)), work.node));
     let policy = r#"{"spec": {"persistentVolumeReclaimPolicy": "Delete"}}"#;
     say(&format!(
         "Its former data stays on node {}. To delete it, run:\n  kubectl patch pv {former} -p '{policy}'",
-        node_of(&work.volume)
+        node_of(work.volume())
     ));
     Ok(())
 }
@@ -91,7 +95,7 @@ pub(super) async fn relocate(
     if let Some(pod) = work.pods().await?.iter().find(|pod| !has_controller(pod)) {
         bail!(
             "no controller would create the pod {} again: delete it first; nothing was changed",
-            text(&pod["metadata"]["name"])
+            metadata(pod).name()
         );
     }
     let restored = work.unless_failed(async {
@@ -103,19 +107,19 @@ pub(super) async fn relocate(
         work.fill(&backups::make(cluster, name, false).await?.id, say).await
     });
     let restored = restored.await?;
-    work.finish(&restored, text(&work.volume["spec"]["persistentVolumeReclaimPolicy"]), say)
+    work.finish(Volume::of(&restored), work.volume().spec().persistent_volume_reclaim_policy(), say)
         .await
         .context(UNFINISHED)?;
     say(&format!("{name} is on node {}.", work.node));
     Ok(())
 }
 
-fn data_of(volume: &Value) -> Value {
-    json!({"spec": {"csi": volume["spec"]["csi"], "nodeAffinity": volume["spec"]["nodeAffinity"]}})
+fn data_of(volume: Volume<'_>) -> Value {
+    json!({"spec": {"csi": volume.spec().csi().to_json(), "nodeAffinity": volume.spec().node_affinity().to_json()}})
 }
 
 fn has_controller(pod: &Value) -> bool {
-    items(&pod["metadata"]["ownerReferences"]).any(|owner| owner["controller"] == true)
+    metadata(pod).owner_references().iter().any(|owner| owner.controller() == Some(true))
 }
 
 fn choose_node(nodes: &[Node], own: &str, asked: Option<&str>, moves: bool) -> Result<String> {
@@ -134,14 +138,16 @@ fn choose_node(nodes: &[Node], own: &str, asked: Option<&str>, moves: bool) -> R
 impl<'a> Replacement<'a> {
     async fn plan(cluster: &'a Cluster, name: &'a Repository, to: Option<&str>, moves: bool) -> Result<Self> {
         let (claim, volume) = cluster.local_claim(name).await?;
-        let is_ephemeral = items(&claim["metadata"]["ownerReferences"]).any(|owner| owner["kind"] == "Pod");
+        let is_ephemeral = metadata(&claim).owner_references().iter().any(|owner| owner.kind() == "Pod");
         ensure!(!is_ephemeral, "{name} would be deleted with its pod: restore its backup into a new claim instead");
-        let node = choose_node(&cluster.nodes().await?, node_of(&volume), to, moves)?;
-        let other = Repository {
-            namespace: name.namespace.clone(),
-            claim: format!("restore-{}", text(&claim["metadata"]["uid"])),
-        };
+        let node = choose_node(&cluster.nodes().await?, node_of(Volume::of(&volume)), to, moves)?;
+        let other =
+            Repository { namespace: name.namespace.clone(), claim: format!("restore-{}", metadata(&claim).uid()) };
         Ok(Self { cluster, name, claim, volume, node, other, hold: moves.then(|| api::clock::now().to_string()) })
+    }
+
+    fn volume(&self) -> Volume<'_> {
+        Volume::of(&self.volume)
     }
 
     /// Undoes what `work` has done if it fails or is interrupted.
@@ -154,7 +160,7 @@ impl<'a> Replacement<'a> {
         let undo = async {
             let volume = self.cluster.local_claim(self.name).await?.1;
             ensure!(
-                volume["spec"]["csi"] == self.volume["spec"]["csi"],
+                Volume::of(&volume).spec().csi() == self.volume().spec().csi(),
                 "its data has been exchanged: delete its pods"
             );
             if self.hold.as_deref() == Some(annotation(&volume, HOLD)) {
@@ -170,7 +176,7 @@ impl<'a> Replacement<'a> {
 
     async fn set_hold(&self, value: Option<&str>) -> Result<()> {
         self.cluster
-            .patch(&volume_path(&self.volume), &json!({"metadata": {"annotations": {HOLD: value}}}))
+            .patch(&volume_path(self.volume()), &json!({"metadata": {"annotations": {HOLD: value}}}))
             .await
             .map(drop)
     }
@@ -190,37 +196,33 @@ impl<'a> Replacement<'a> {
     async fn fill(&self, version: &str, say: &mut dyn FnMut(&str)) -> Result<Value> {
         self.discard_other().await?;
         say(&format!("Restoring {} on node {}.", self.name, self.node));
-        let (spec, path) = (&self.claim["spec"], claims_path(&self.name.namespace));
+        let spec = Claim::of(&self.claim).spec();
         let annotations = json!({SELECTED_NODE: self.node, VERSION: version, EVERY: "off"});
         let claim = json!({
             "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": self.other.claim, "annotations": annotations},
             "spec": {
-                "accessModes": spec["accessModes"], "volumeMode": spec["volumeMode"], "storageClassName": self.class().await?,
-                "resources": {"requests": self.volume["spec"]["capacity"]},
+                "accessModes": spec.access_modes().to_json(), "volumeMode": spec.volume_mode(), "storageClassName": self.class().await?,
+                "resources": {"requests": self.volume().spec().capacity().to_json()},
                 "dataSourceRef": {"apiGroup": GROUP, "kind": KIND, "name": self.name.claim},
             },
         });
-        let created = self.cluster.send(Method::POST, &path, Some(&claim)).await;
-        let uid = created.context("cannot create a second claim for the restored data")?["metadata"]["uid"].take();
+        let created = self.cluster.send(Method::POST, &claims_path(&self.name.namespace), Some(&claim)).await;
+        let created = created.context("cannot create a second claim for the restored data")?;
+        let uid = metadata(&created).uid();
         loop {
-            let claim =
-                self.cluster.get(&claim_path(&self.other)).await?.filter(|claim| claim["metadata"]["uid"] == uid);
+            let claim = self.cluster.get(&claim_path(&self.other)).await?.filter(|claim| metadata(claim).uid() == uid);
             let claim = claim.context("the claim for the restored data was deleted, perhaps by a second command")?;
-            if claim["status"]["phase"] == "Bound" {
+            if Claim::of(&claim).status().phase() == "Bound" {
                 let volume = self.cluster.local_claim(&self.other).await?.1;
-                let name = text(&volume["metadata"]["name"]);
-                ensure!(
-                    name == format!("pvc-{}", text(&uid)),
-                    "the volume {name} has been bound instead: delete or reserve it"
-                );
-                self.exchange(&volume).await?;
+                let name = metadata(&volume).name();
+                ensure!(name == format!("pvc-{uid}"), "the volume {name} has been bound instead: delete or reserve it");
+                self.exchange(Volume::of(&volume)).await?;
                 return Ok(volume);
             }
-            let selector =
-                format!("involvedObject.uid%3D{},reason%3DProvisioningFailed", text(&claim["metadata"]["uid"]));
+            let selector = format!("involvedObject.uid%3D{uid},reason%3DProvisioningFailed");
             let events = format!("/api/v1/namespaces/{}/events?fieldSelector={selector}", self.name.namespace);
             if let Some(event) = self.cluster.list(&events).await?.last() {
-                bail!("cannot restore {}: {}", self.name, printable(text(&event["message"])));
+                bail!("cannot restore {}: {}", self.name, printable(Event::of(event).message()));
             }
             sleep(POLL).await;
         }
@@ -228,10 +230,10 @@ impl<'a> Replacement<'a> {
 
     /// The volume's class, which must still provision local volumes.
     async fn class(&self) -> Result<&str> {
-        let name = text(&self.volume["spec"]["storageClassName"]);
+        let name = self.volume().spec().storage_class_name();
         let class =
             self.cluster.get(&format!("/apis/storage.k8s.io/v1/storageclasses/{name}")).await?.unwrap_or_default();
-        let is_local = class["provisioner"] == kontiki_api::local_storage::DRIVER;
+        let is_local = StorageClass::of(&class).provisioner() == kontiki_api::local_storage::DRIVER;
         ensure!(is_local, "the volume's class {name:?} is gone: create it again");
         Ok(name)
     }
@@ -240,65 +242,61 @@ impl<'a> Replacement<'a> {
     async fn pods(&self) -> Result<Vec<Value>> {
         let mut pods = self.cluster.list(&format!("/api/v1/namespaces/{}/pods", self.name.namespace)).await?;
         pods.retain(|pod| {
-            let names = |it: &Value| match it["ephemeral"].is_object() {
-                true => self.name.claim == format!("{}-{}", text(&pod["metadata"]["name"]), text(&it["name"])),
-                false => it["persistentVolumeClaim"]["claimName"] == *self.name.claim,
-            };
-            let is_placed = !text(&pod["spec"]["nodeName"]).is_empty()
-                && !["Succeeded", "Failed"].contains(&text(&pod["status"]["phase"]));
-            is_placed && items(&pod["spec"]["volumes"]).any(names)
+            let pod = Pod::of(pod);
+            let has_claim = pod.spec().volumes().iter().any(|it| match it.ephemeral().is_set() {
+                true => self.name.claim == format!("{}-{}", pod.metadata().name(), it.name()),
+                false => self.name.claim == it.persistent_volume_claim().claim_name(),
+            });
+            has_claim && !pod.spec().node_name().is_empty() && !["Succeeded", "Failed"].contains(&pod.status().phase())
         });
         Ok(pods)
     }
 
     async fn delete(&self, pod: &Value) -> Result<()> {
         self.cluster
-            .delete(&format!("/api/v1/namespaces/{}/pods/{}", self.name.namespace, text(&pod["metadata"]["name"])), pod)
+            .delete(&format!("/api/v1/namespaces/{}/pods/{}", self.name.namespace, metadata(pod).name()), pod)
             .await
     }
 
     /// Their replacements cannot mount the volume while it is held.
     async fn stop_pods(&self) -> Result<()> {
         let pods = self.pods().await?;
-        let grace =
-            pods.iter().filter_map(|pod| pod["spec"]["terminationGracePeriodSeconds"].as_u64()).max().unwrap_or(0);
+        let longest = pods.iter().filter_map(|pod| Pod::of(pod).spec().termination_grace_period_seconds()).max();
+        let grace = longest.and_then(|seconds| u64::try_from(seconds).ok()).unwrap_or(0);
         let deadline = Instant::now() + Duration::from_secs(grace) + STOP_MARGIN;
         for pod in &pods {
             self.delete(pod).await?;
         }
-        let is_old = |pod: &Value| pods.iter().any(|old| old["metadata"]["uid"] == pod["metadata"]["uid"]);
+        let is_old = |pod: &Value| pods.iter().any(|old| metadata(old).uid() == metadata(pod).uid());
         while let Some(pod) = self.pods().await?.into_iter().find(is_old) {
-            ensure!(
-                Instant::now() < deadline,
-                "the pod {} does not stop: see `kontiki why`",
-                text(&pod["metadata"]["name"])
-            );
+            ensure!(Instant::now() < deadline, "the pod {} does not stop: see `kontiki why`", metadata(&pod).name());
             sleep(POLL).await;
         }
         Ok(())
     }
 
     /// The one step that changes the claim's data.
-    async fn exchange(&self, restored: &Value) -> Result<()> {
+    async fn exchange(&self, restored: Volume<'_>) -> Result<()> {
         let mut new = data_of(restored);
         loop {
             let own = self.cluster.local_claim(self.name).await?.1;
-            if own["spec"]["csi"] == restored["spec"]["csi"] {
+            let own = Volume::of(&own);
+            if own.spec().csi() == restored.spec().csi() {
                 return Ok(());
             }
-            let is_held = self.hold.as_ref().is_none_or(|hold| annotation(&own, HOLD) == hold);
+            let is_held = self.hold.as_ref().is_none_or(|hold| annotation(own, HOLD) == hold);
             ensure!(
-                is_held && own["spec"]["csi"] == self.volume["spec"]["csi"],
+                is_held && own.spec().csi() == self.volume().spec().csi(),
                 "the volume was changed meanwhile: repeat the command"
             );
             let annotations = json!({HOLD: null, RESTORED_FROM: annotation(restored, RESTORED_FROM)});
-            new["metadata"] =
-                json!({"resourceVersion": own["metadata"]["resourceVersion"], "annotations": annotations});
+            let metadata = json!({"resourceVersion": own.metadata().resource_version(), "annotations": annotations});
+            Volume::edit(&mut new).metadata().set_json(metadata);
             // For a moment both volumes name the new data.
             self.cluster
                 .patch(&volume_path(restored), &json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}}))
                 .await?;
-            match self.cluster.patch(&volume_path(&own), &new).await {
+            match self.cluster.patch(&volume_path(own), &new).await {
                 Err(error) if has_code(&error, 409) => {}
                 patched => return patched.map(drop),
             }
@@ -306,17 +304,18 @@ impl<'a> Replacement<'a> {
     }
 
     /// Gives the former data to the other volume, whose name it returns, and restarts the pods.
-    async fn finish(&self, restored: &Value, policy: &str, say: &mut dyn FnMut(&str)) -> Result<String> {
+    async fn finish(&self, restored: Volume<'_>, policy: &str, say: &mut dyn FnMut(&str)) -> Result<String> {
         let other = volume_path(restored);
-        let mut former = data_of(&self.volume);
-        former["spec"]["persistentVolumeReclaimPolicy"] = policy.into();
-        former["metadata"] = json!({"annotations": {RESTORED_FROM: null}});
+        let mut former = data_of(self.volume());
+        Volume::edit(&mut former).spec().persistent_volume_reclaim_policy().set(policy);
+        Volume::edit(&mut former).metadata().annotations().set_json(json!({RESTORED_FROM: null}));
         self.cluster.patch(&other, &former).await?;
         let nodes = self.cluster.nodes().await?;
         for pod in self.pods().await? {
-            let (name, node) = (text(&pod["metadata"]["name"]), text(&pod["spec"]["nodeName"]));
+            let name = metadata(&pod).name();
+            let node = Pod::of(&pod).spec().node_name();
             // The scheduler has placed this one for the new data.
-            if node == self.node && node != node_of(&self.volume) {
+            if node == self.node && node != node_of(self.volume()) {
                 continue;
             }
             if !has_controller(&pod) {
@@ -333,7 +332,7 @@ impl<'a> Replacement<'a> {
             }
         }
         self.discard_other().await?;
-        Ok(text(&restored["metadata"]["name"]).to_owned())
+        Ok(restored.metadata().name().to_owned())
     }
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use api::view::View as _;
 use client::storage::size_text;
 use jiff::Timestamp;
 use kontiki_api::local_storage::{DRIVER, Form, POOL, SNAPSHOT_PREFIX, Stored, TYPE, largest_volume};
@@ -14,23 +15,24 @@ use super::{
     backups::{age_of, state_of},
     catalog,
     cluster::{Cluster, Node, VOLUMES, has_code},
-    node_of, text,
 };
 use crate::output::{List, cell};
+use crate::volume_objects::{Volume, capacity_of, claim_of, node_of};
 
 /// A directory has no size of its own.
 const DIRECTORY_CAPACITY: u64 = 1 << 30;
 /// The list is also wanted while `--backup-to` does not respond.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn handle(volume: &Value) -> &str {
-    text(&volume["spec"]["csi"]["volumeHandle"])
+fn handle(volume: Volume<'_>) -> &str {
+    volume.spec().csi().volume_handle()
 }
 
 /// Whether the volume's Node was deleted, or has lost its disk.
-pub(super) fn is_lost(volume: &Value, nodes: &[Node]) -> bool {
+pub(super) fn is_lost(volume: Volume<'_>, nodes: &[Node]) -> bool {
     nodes.iter().find(|node| node.name == node_of(volume)).is_none_or(|Node { report, .. }| {
-        let has_other_pool = !report.pool.is_empty() && volume["spec"]["csi"]["volumeAttributes"][POOL] != report.pool;
+        let pool = volume.spec().csi().volume_attributes().get(POOL).unwrap_or_default();
+        let has_other_pool = !report.pool.is_empty() && pool != report.pool;
         has_other_pool && !report.images.contains_key(handle(volume)) && !report.stored.contains_key(handle(volume))
     })
 }
@@ -39,7 +41,9 @@ pub(super) fn is_lost(volume: &Value, nodes: &[Node]) -> bool {
 fn others<'a>(nodes: &'a [Node], volumes: &'a [Value]) -> impl Iterator<Item = (&'a Node, &'a String, &'a Stored)> {
     let stored =
         nodes.iter().flat_map(|node| node.report.stored.iter().map(move |(handle, stored)| (node, handle, stored)));
-    stored.filter(|(node, own, _)| volumes.iter().all(|volume| handle(volume) != *own || node_of(volume) != node.name))
+    stored.filter(|(node, own, _)| {
+        volumes.iter().map(Volume::of).all(|volume| handle(volume) != *own || node_of(volume) != node.name)
+    })
 }
 
 fn capacity(node: &Node, handle: &str, form: Form) -> u64 {
@@ -72,19 +76,19 @@ const ORPHANED: &str = "orphaned";
 
 pub(super) async fn list(cluster: &Cluster) -> Result<List<Listed>> {
     let (nodes, volumes, mut items) = (cluster.nodes().await?, cluster.local_volumes().await?, Vec::new());
-    for volume in &volumes {
-        let (reference, state) = (&volume["spec"]["claimRef"], state_of(volume));
+    for volume in volumes.iter().map(Volume::of) {
+        let state = state_of(volume);
         let status = match nodes.iter().find(|node| node.name == node_of(volume)) {
             _ if is_lost(volume, &nodes) => "lost",
             Some(node) if !node.is_ready => "node not ready",
-            _ => text(&volume["status"]["phase"]),
+            _ => volume.status().phase(),
         };
         items.push(Listed {
-            claim: format!("{}/{}", text(&reference["namespace"]), text(&reference["name"])),
+            claim: claim_of(volume).to_string(),
             node: node_of(volume).to_owned(),
-            size: Some(text(&volume["spec"]["capacity"]["storage"]).to_owned()),
+            size: Some(capacity_of(volume).text().to_owned()),
             status: status.to_owned(),
-            name: text(&volume["metadata"]["name"]).to_owned(),
+            name: volume.metadata().name().to_owned(),
             last_backup: state.backups.last().map(|backup| backup.time),
             backup_error: state.error,
             earlier_backup: None,
@@ -127,8 +131,8 @@ async fn complete_from_repositories(cluster: &Cluster, items: &mut [Listed], vol
     for (item, volume) in items.iter_mut().zip(volumes).filter(|(item, _)| item.last_backup.is_none()) {
         let listed = catalog.iter().flat_map(|all| &all.items).find(|it| it.repository.to_string() == item.claim);
         let backups = listed.map_or(&[][..], |it| &it.backups);
-        item.last_backup =
-            backups.iter().rfind(|it| volume["spec"]["claimRef"]["uid"] == it.hostname).map(|it| it.time);
+        let uid = Volume::of(volume).spec().claim_ref().uid();
+        item.last_backup = backups.iter().rfind(|it| !uid.is_empty() && uid == it.hostname).map(|it| it.time);
         item.earlier_backup = backups.last().map(|it| it.time).filter(|_| item.last_backup.is_none());
         item.backups_unknown = backups.is_empty() && (catalog.is_none() || listed.is_some_and(|it| it.error.is_some()));
     }

@@ -3,8 +3,8 @@
 //! Only administrators may do that. Others, and all users of masters of 0.2.0, get what the cluster has recorded of one claim.
 
 use anyhow::{Context as _, Result};
+use api::view::metadata;
 use clap::Args;
-use jiff::Timestamp;
 use kontiki_api::{
     build,
     condition::Time,
@@ -20,7 +20,7 @@ use super::{
     backups::{self, age_of},
     catalog,
     cluster::{Cluster, claim_path, has_code},
-    name, text,
+    name,
 };
 use crate::{
     connection::TargetArgs,
@@ -135,9 +135,9 @@ async fn of_claim(cluster: &Cluster, name: Repository) -> Result<Backups> {
 }
 
 async fn describe(cluster: &Cluster, Listed { repository, backups, error, .. }: Listed) -> Result<Backups> {
-    let uid = |object: &Value| text(&object["metadata"]["uid"]).to_owned();
+    let uid = |object: &Value| metadata(object).uid().to_owned();
     let owner = cluster.get(&format!("/api/v1/namespaces/{}", repository.namespace)).await?.map(|namespace| {
-        let since = text(&namespace["metadata"]["creationTimestamp"]).parse::<Timestamp>().ok().map(Time);
+        let since = metadata(&namespace).creation_timestamp().as_time().map(Time);
         build!(Owner { uid: uid(&namespace), since })
     });
     let claim_uid = cluster.get(&claim_path(&repository)).await?.as_ref().map(uid);

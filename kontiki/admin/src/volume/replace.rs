@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use api::view::{View as _, metadata};
 use client::claim_users::{User, WORKLOADS};
 use http::Method;
 use kontiki_api::build;
@@ -18,8 +19,8 @@ use tokio::time::sleep;
 use super::backups::state_of;
 use super::cluster::{Cluster, POLL, has_code};
 use super::inventory::is_lost;
-use super::{catalog, compat, node_of, text};
-use crate::volume_objects::origin_of;
+use super::{catalog, compat};
+use crate::volume_objects::{Volume, capacity_of, node_of, origin_of};
 
 /// A refusal lists so many backups.
 const LISTED_MAX: usize = 10;
@@ -108,9 +109,8 @@ pub(super) async fn restore_lost(cluster: &Cluster, wishes: Wishes<'_>, say: &mu
         return compat::restore_lost(cluster, wishes.to, say).await;
     }
     let (nodes, volumes) = (cluster.nodes().await?, cluster.local_volumes().await?);
-    let lost = volumes.iter().filter(|volume| volume["status"]["phase"] == "Bound" && is_lost(volume, &nodes));
-    let mut lost =
-        BTreeSet::from_iter(lost.map(|it| ["namespace", "name"].map(|field| text(&it["spec"]["claimRef"][field]))));
+    let lost = volumes.iter().map(Volume::of).filter(|it| it.status().phase() == "Bound" && is_lost(*it, &nodes));
+    let mut lost = BTreeSet::from_iter(lost.map(|it| it.spec().claim_ref()).map(|it| [it.namespace(), it.name()]));
     ensure!(
         !lost.is_empty(),
         "no volume is lost. If a node will not return, delete it first with `kubectl delete node NAME`"
@@ -146,13 +146,12 @@ pub(super) async fn relocate(
         return compat::relocate(cluster, name, wishes.to, say).await;
     }
     let (volume, volumes) = (cluster.local_claim(name).await?.1, cluster.local_volumes().await?);
-    let (own, users) = (node_of(&volume), users(cluster, &name.namespace).await?);
+    let own = node_of(Volume::of(&volume));
+    let users = users(cluster, &name.namespace).await?;
     let is_left_behind = |other: &str| {
-        let is_its = |it: &&Value| {
-            it["spec"]["claimRef"]["namespace"] == *name.namespace && it["spec"]["claimRef"]["name"] == other
-        };
-        wishes.to != Some(own)
-            && volumes.iter().filter(is_its).any(|it| it["status"]["phase"] == "Bound" && node_of(it) == own)
+        let here = volumes.iter().map(Volume::of).filter(|it| it.status().phase() == "Bound" && node_of(*it) == own);
+        let mut holders = here.map(|volume| volume.spec().claim_ref());
+        wishes.to != Some(own) && holders.any(|it| it.namespace() == name.namespace && it.name() == other)
     };
     let group = together(&users, &name.claim, is_left_behind);
     let size = |claim: &str| wishes.size.filter(|_| claim == name.claim).map(str::to_owned);
@@ -160,7 +159,7 @@ pub(super) async fn relocate(
     let request = request(&name.namespace, Mode::Move, claims, wishes.to);
     if begun(cluster, &request).await?.is_none() {
         let moving = users.iter().filter(|it| group.iter().any(|claim| User::of(it, claim).is_some()));
-        let moving = BTreeSet::from_iter(moving.map(|it| text(&it["metadata"]["uid"])));
+        let moving = BTreeSet::from_iter(moving.map(|it| metadata(it).uid()));
         let pods =
             cluster.list_of("/api/v1/pods?fieldSelector=status.phase!%3DSucceeded,status.phase!%3DFailed").await?;
         let is_target = |node: &str| wishes.to.map_or(node != own, |to| to == node);
@@ -201,7 +200,7 @@ async fn choose(cluster: &Cluster, name: &Repository, wishes: Wishes<'_>, asks: 
     let (claim, volume) = cluster.local_claim(name).await?;
     let mut listed =
         catalog::fetch(cluster, Some(&name.namespace), Some(&name.claim)).await?.items.pop().unwrap_or_default();
-    let uid = text(&claim["metadata"]["uid"]);
+    let uid = metadata(&claim).uid();
     let (mut backup, mut source) = (wishes.backup, None);
     if let Some(origin) = stand_in(&volume, &listed, uid).filter(|_| backup.is_none()) {
         let has_origin =
@@ -221,7 +220,7 @@ async fn choose(cluster: &Cluster, name: &Repository, wishes: Wishes<'_>, asks: 
         Err(_) if listed.error.is_some() && listed.backups.is_empty() => None,
         Err(why) => bail!("the claim {name} {why}"),
     };
-    let present = client::storage::bytes(&serde_json::from_value(volume["spec"]["capacity"]["storage"].clone())?);
+    let present = capacity_of(Volume::of(&volume)).as_quantity().context("the volume has no capacity")?.value();
     let asked = wishes.size.and_then(|size| size.parse::<api::quantity::Quantity>().ok());
     if asked.is_some_and(|asked| asked.value() < present) {
         bail!("a volume cannot shrink: give --size at least {}, with its unit", client::storage::size_text(present));
@@ -382,7 +381,8 @@ async fn after_cancellation(cluster: &Cluster, Followed { claims, object, .. }: 
         return Ok(format!("it was cancelled\nThe data of {claims} is unchanged."));
     };
     let volume = cluster.get(&format!("{}/{}", super::cluster::VOLUMES, first.name)).await?.unwrap_or_default();
-    Ok(match volume["spec"]["csi"]["volumeHandle"] == first.other {
+    let handle = Volume::of(&volume).spec().csi().volume_handle();
+    Ok(match !handle.is_empty() && handle == first.other {
         true => {
             format!("it was too late to cancel: the data of {claims} has been exchanged, see `kontiki volume list`")
         }
