@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, bail};
 use api::view::{UnstructuredList, View as _};
 use http::{Method, Request, header};
 use kontiki_access::api_access::Refusal;
+use kube::core::Status;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -24,6 +25,11 @@ pub(crate) fn has_code(error: &anyhow::Error, code: u16) -> bool {
     error.downcast_ref::<Refusal>().is_some_and(|refusal| refusal.code.as_u16() == code)
 }
 
+/// kube's own error prints the whole status in Rust's debug format.
+pub(crate) fn refused<T>(status: &Status) -> Result<T> {
+    bail!(Refusal::new(status.code.try_into()?, &status.message))
+}
+
 /// The objects of a list.
 pub(crate) fn into_items(mut list: Value) -> Vec<Value> {
     UnstructuredList::edit(&mut list).items().make_json().as_array_mut().map(std::mem::take).unwrap_or_default()
@@ -39,6 +45,16 @@ impl Cluster {
 
     /// A request is repeated while the masters fail over, so a change must be one that may be made twice.
     pub(crate) async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value> {
+        self.attempt(method, path, body).await?.or_else(|status| refused(&status))
+    }
+
+    /// Like [`send`](Self::send), for a caller that needs the details of a refusal.
+    pub(crate) async fn attempt(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Result<Value, Box<Status>>> {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let media = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
@@ -48,9 +64,8 @@ impl Cluster {
                 Err(error) if !matches!(&error, kube::Error::Api(it) if it.code < 500) && Instant::now() < deadline => {
                     sleep(RETRY).await
                 }
-                // kube's own error prints the whole status in Rust's debug format.
-                Err(kube::Error::Api(status)) => bail!(Refusal::new(status.code.try_into()?, &status.message)),
-                response => return Ok(response?),
+                Err(kube::Error::Api(status)) => return Ok(Err(status)),
+                response => return Ok(Ok(response?)),
             }
         }
     }

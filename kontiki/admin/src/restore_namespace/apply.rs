@@ -24,7 +24,7 @@ use super::{
     saved::Saved,
 };
 use crate::{
-    cluster::{Cluster, has_code},
+    cluster::{Cluster, has_code, refused},
     volume_objects::{Claim, annotation},
 };
 
@@ -174,11 +174,11 @@ impl Restore<'_> {
             _ => {}
         }
         loop {
-            let error = match self.cluster.send(Method::POST, &object.collection(target), Some(&body)).await {
+            let status = match self.cluster.attempt(Method::POST, &object.collection(target), Some(&body)).await? {
                 Ok(live) => return Ok(live),
-                Err(error) => error,
+                Err(status) => status,
             };
-            if has_code(&error, 409) {
+            if status.code == 409 {
                 let live = self.cluster.get(&object.path(target)).await?;
                 let wanted = Claim::like(&body).spec();
                 let is_alike = |live: &Value| match &step.data {
@@ -186,12 +186,14 @@ impl Restore<'_> {
                     Some(Data::Volume(_)) => Claim::of(live).spec().volume_name() == wanted.volume_name(),
                     _ => true,
                 };
-                return self.complete_account(object, live.filter(is_alike).ok_or(error)?).await;
+                let Some(live) = live.filter(is_alike) else { return refused(&status) };
+                return self.complete_account(object, live).await;
             }
-            let is_service = object.is("services") && has_code(&error, 422);
-            let lost = if is_service { give_up_taken(&mut body, &error.to_string()) } else { Vec::new() };
+            let is_service = object.is("services") && status.code == 422;
+            let fields = Vec::from_iter(status.details.iter().flat_map(|it| &it.causes).map(|it| it.field.as_str()));
+            let lost = if is_service { give_up_taken(&mut body, &fields) } else { Vec::new() };
             if lost.is_empty() {
-                return Err(error);
+                return refused(&status);
             }
             (self.say)(&format!(
                 "note: {} cannot have its {} here, and gets another",

@@ -310,13 +310,14 @@ fn rename_subject(mut subject: SubjectMut<'_>, Names { source, target }: Names<'
     }
 }
 
-/// Removes from a Service the addresses and node ports that a refusal names, and returns them.
-pub(super) fn give_up_taken(service: &mut Value, refusal: &str) -> Vec<String> {
+/// Removes from a Service the addresses and node ports whose fields a refusal names as its causes, and returns them.
+pub(super) fn give_up_taken(service: &mut Value, refused: &[&str]) -> Vec<String> {
     let mut service = Service::edit(service);
     let mut spec = service.spec();
     let mut lost = Vec::new();
     let address = spec.view().cluster_ip().to_owned();
-    let is_named = ["spec.clusterIP", "spec.ipFamilies"].iter().any(|field| refusal.contains(field));
+    let is_named =
+        ["spec.clusterIP", "spec.ipFamilies"].iter().any(|field| refused.iter().any(|it| it.starts_with(field)));
     if is_named && !["", "None"].contains(&address.as_str()) {
         spec.cluster_ip().unset();
         spec.cluster_ips().unset();
@@ -324,7 +325,7 @@ pub(super) fn give_up_taken(service: &mut Value, refusal: &str) -> Vec<String> {
         lost.push(format!("address {address}"));
     }
     let mut take = |mut field: Place<'_>, path: &str| {
-        if let Some(port) = field.current().as_i64().filter(|_| refusal.contains(path)) {
+        if let Some(port) = field.current().as_i64().filter(|_| refused.contains(&path)) {
             field.unset();
             lost.push(format!("node port {port}"));
         }

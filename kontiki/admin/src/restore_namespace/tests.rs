@@ -367,8 +367,8 @@ fn what_the_cluster_lacks_is_named() {
 #[test]
 fn a_service_gives_up_only_what_is_refused() {
     let mut service = json!({"spec": {"clusterIP": "10.0.0.9", "ports": [{"nodePort": 30000}, {"nodePort": 30001}]}});
-    assert_eq!(give_up_taken(&mut service, "spec.ports[1].nodePort: taken"), ["node port 30001"]);
-    assert_eq!(give_up_taken(&mut service, "spec.clusterIPs: taken"), ["address 10.0.0.9"]);
-    assert!(give_up_taken(&mut service, "spec.clusterIPs: wrong").is_empty());
+    assert_eq!(give_up_taken(&mut service, &["spec.ports[1].nodePort"]), ["node port 30001"]);
+    assert_eq!(give_up_taken(&mut service, &["spec.clusterIPs"]), ["address 10.0.0.9"]);
+    assert!(give_up_taken(&mut service, &["spec.clusterIPs"]).is_empty());
     assert_eq!(service, json!({"spec": {"ports": [{"nodePort": 30000}, {}]}}));
 }
