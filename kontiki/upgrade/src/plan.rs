@@ -1,11 +1,14 @@
 //! The plan of an upgrade, which is one row of the store, and the rules by which it changes. There is no I/O here.
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use anyhow::{Result, bail, ensure};
 use jiff::{SignedDuration, Timestamp};
 use kontiki_host::files::Format;
-use serde::{Deserialize, Serialize};
+use serde::{
+    Deserialize, Serialize,
+    de::value::{Error, StrDeserializer},
+};
 
 use crate::protocol::{Order, Report, Request, Service, Settings, Task};
 
@@ -104,8 +107,50 @@ pub struct Status {
     pub plan: Option<Plan>,
     /// The cluster's feature level.
     pub feature_level: u32,
-    /// For each service that is not skipped: its name, its version, and its state in a few words.
+    /// For each service that is not skipped: its name, its version, and its [`ServiceState`].
     pub services: Vec<[String; 3]>,
+}
+
+/// How far one service has come. Different releases exchange the names, so these cannot change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum ServiceState {
+    /// It is this service's turn.
+    Restarting,
+    /// The upgrade is final.
+    Committed,
+    /// It has not reported on this attempt.
+    #[serde(rename = "no report")]
+    Silent,
+    /// It reports a failure.
+    Failed,
+    /// A rollback has nothing more to do for it.
+    #[serde(rename = "on its former binary")]
+    Returned,
+    /// It runs the new binary.
+    Upgraded,
+    /// It takes no part in upgrades.
+    #[serde(rename = "left out by its --disable-upgrade")]
+    Refusing,
+    /// It has the new binary, and waits for its turn.
+    #[serde(rename = "has the binary")]
+    Fetched,
+    /// It lacks the new binary.
+    Waiting,
+}
+
+impl ServiceState {
+    /// `None` for a state of a later release.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::deserialize(StrDeserializer::<Error>::new(name)).ok()
+    }
+}
+
+impl fmt::Display for ServiceState {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(formatter)
+    }
 }
 
 /// The plan that follows from an administrator's request. `revision` is the store's.
@@ -228,18 +273,18 @@ impl Plan {
         let is_back = matches!(self.phase, Phase::RollingBack | Phase::RolledBack);
         let row = |(service, report): (&Service, Option<&Report>)| {
             let state = match report {
-                _ if self.turn.as_ref() == Some(service) => "restarting",
-                _ if self.phase == Phase::Committed => "committed",
-                None => "no report",
-                Some(Report { failure: Some(_), .. }) => "failed",
-                Some(Report { can_return: false, .. }) if is_back => "on its former binary",
-                Some(Report { has_switched: true, .. }) => "upgraded",
-                Some(Report { refuses: true, .. }) => "left out by its --disable-upgrade",
-                Some(Report { has_fetched: true, .. }) => "has the binary",
-                Some(_) => "waiting",
+                _ if self.turn.as_ref() == Some(service) => ServiceState::Restarting,
+                _ if self.phase == Phase::Committed => ServiceState::Committed,
+                None => ServiceState::Silent,
+                Some(Report { failure: Some(_), .. }) => ServiceState::Failed,
+                Some(Report { can_return: false, .. }) if is_back => ServiceState::Returned,
+                Some(Report { has_switched: true, .. }) => ServiceState::Upgraded,
+                Some(Report { refuses: true, .. }) => ServiceState::Refusing,
+                Some(Report { has_fetched: true, .. }) => ServiceState::Fetched,
+                Some(_) => ServiceState::Waiting,
             };
             let version = report.map_or("-", |report| &report.version);
-            [service.to_string(), version.to_owned(), state.to_owned()]
+            [service.to_string(), version.to_owned(), state.to_string()]
         };
         self.current(facts).into_iter().map(row).collect()
     }

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, bail};
 use jiff::Timestamp;
 use kontiki_host::text::{align, printable};
 use kontiki_upgrade::{
-    plan::{Phase, Status},
+    plan::{Phase, ServiceState, Status},
     summary::Summary,
 };
 use serde::Serialize;
@@ -37,7 +37,8 @@ pub(super) async fn follow(masters: &Masters, say: &mut dyn FnMut(&str)) -> Resu
                     let before = shown.insert(service.clone(), state.clone());
                     if is_news(plan.phase, before.as_deref(), state) {
                         let seconds = began.elapsed().as_secs();
-                        let version = if state == "restarting" { String::new() } else { format!(" (runs {version})") };
+                        let is_restarting = ServiceState::named(state) == Some(ServiceState::Restarting);
+                        let version = if is_restarting { String::new() } else { format!(" (runs {version})") };
                         say(&printable(&format!("{seconds:>4} s  {service}: {state}{version}")));
                     }
                 }
@@ -56,10 +57,11 @@ pub(super) async fn follow(masters: &Masters, say: &mut dyn FnMut(&str)) -> Resu
 }
 
 fn is_news(phase: Phase, before: Option<&str>, state: &str) -> bool {
-    let is_quiet = match phase {
-        Phase::Upgrading | Phase::Trial => ["no report", "waiting"].contains(&state),
-        Phase::RollingBack | Phase::RolledBack => ["no report", "waiting", "upgraded"].contains(&state),
-        Phase::Committing | Phase::Committed => true,
+    let is_quiet = match ServiceState::named(state) {
+        _ if matches!(phase, Phase::Committing | Phase::Committed) => true,
+        Some(ServiceState::Silent | ServiceState::Waiting) => true,
+        Some(ServiceState::Upgraded) => matches!(phase, Phase::RollingBack | Phase::RolledBack),
+        _ => false,
     };
     !is_quiet && before != Some(state)
 }

@@ -266,3 +266,21 @@ fn later_orders_name_the_upgrades_that_were_rolled_back() {
     }
     assert_eq!(cluster.plan.unwrap().order(&Service::Node("w1".into()), 1).rolled_back, [1]);
 }
+
+#[test]
+fn a_state_is_written_and_read_by_its_released_name() {
+    for name in [
+        "restarting",
+        "committed",
+        "no report",
+        "failed",
+        "on its former binary",
+        "upgraded",
+        "left out by its --disable-upgrade",
+        "has the binary",
+        "waiting",
+    ] {
+        assert_eq!(super::ServiceState::named(name).unwrap().to_string(), name);
+    }
+    assert_eq!(super::ServiceState::named("paused"), None);
+}
