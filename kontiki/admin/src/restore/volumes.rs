@@ -1,7 +1,11 @@
 //! What a restore of the cluster means for its volumes.
 
-use api::stored::FORMAT_JSON;
-use api::view::{View as _, core::v1::Node};
+use api::json::{VALUE_DEPTH, to_exact_value, to_value};
+use api::stored::{self, FORMAT_JSON};
+use api::view::{
+    View as _,
+    core::v1::{Node, NodeMut},
+};
 use client::storage::RESTORED;
 use kontiki_api::repository::{STATE, State};
 use kontiki_backup::location::{Storage, VOLUMES};
@@ -15,16 +19,30 @@ use crate::volume_objects::{Volume, annotation, claim_of, is_local, node_of};
 const VOLUME_OBJECTS: &[u8] = b"/registry/persistentvolumes/";
 
 fn object(row: &KeyValue) -> Option<Value> {
-    api::json::to_value(row.value.strip_prefix(&[FORMAT_JSON])?).ok()
+    to_value(row.value.strip_prefix(&[FORMAT_JSON])?).ok()
 }
 
 /// A Node's row without its attached volumes. Another node may have got one since, so the attach controller must list them again.
+///
+/// `None` leaves the row as it is, also if it cannot be read.
 pub(super) fn without_attached(row: &KeyValue) -> Option<Vec<u8>> {
-    let mut node = row.key.starts_with(NODE_OBJECTS.as_bytes()).then(|| object(row)).flatten()?;
-    Node::of(&node).status().volumes_attached().present()?;
-    Node::edit(&mut node).status().volumes_attached().unset();
-    Node::edit(&mut node).metadata().annotations().insert(RESTORED, "true");
-    Some([&[FORMAT_JSON][..], node.to_string().as_bytes()].concat())
+    let json = row.value.strip_prefix(&[FORMAT_JSON]).filter(|_| row.key.starts_with(NODE_OBJECTS.as_bytes()))?;
+    if let Ok(mut node) = to_exact_value(json, VALUE_DEPTH) {
+        detach(Node::edit(&mut node))?;
+        return Some([&[FORMAT_JSON][..], node.to_string().as_bytes()].concat());
+    }
+    // A tree keeps free-form values as text. It is the second choice, because it drops the fields of later releases.
+    let mut node = stored::object(json, 0, Node::TYPE).ok()?;
+    detach(Node::edit(&mut node))?;
+    Some(stored::value(&mut node).to_vec())
+}
+
+/// `None` if it has no attached volumes.
+fn detach(mut node: NodeMut<'_>) -> Option<()> {
+    node.view().status().volumes_attached().present()?;
+    node.status().volumes_attached().unset();
+    node.metadata().annotations().insert(RESTORED, "true");
+    Some(())
 }
 
 /// `None` if the cluster has no local volume with a claim.
@@ -60,13 +78,28 @@ pub(super) async fn describe(view: &View, mut storage: Option<&Storage>) -> Opti
 mod tests {
     use super::*;
 
+    fn revise(key: &str, json: &str) -> Option<String> {
+        let value = [&[FORMAT_JSON][..], json.as_bytes()].concat().into();
+        let revised = without_attached(&KeyValue { key: key.to_owned().into(), value, ..KeyValue::default() })?;
+        String::from_utf8(revised[1..].to_vec()).ok()
+    }
+
+    #[test]
+    fn a_node_keeps_what_is_unknown_too_deep_or_too_large() {
+        let key = format!("{NODE_OBJECTS}w1");
+        let managed = |fields: &str| format!(r#""managedFields":[{{"fieldsV1":{fields}}}]"#);
+        let deep = r#"{"a":"#.repeat(VALUE_DEPTH) + "1" + &"}".repeat(VALUE_DEPTH);
+        for odd in [r#""unknown":1"#.to_owned(), managed(&deep), managed(r#"{"a":1e999}"#)] {
+            let node = format!(r#"{{"metadata":{{{odd}}},"status":{{"volumesAttached":[{{"name":"a"}}]}}}}"#);
+            let revised = revise(&key, &node).unwrap();
+            assert!(revised.contains(&odd), "{revised}");
+            assert!(revised.contains(RESTORED) && !revised.contains("volumesAttached"), "{revised}");
+        }
+        assert_eq!(revise(&key, "{"), None);
+    }
+
     #[test]
     fn only_a_node_with_attached_volumes_is_changed() {
-        let revise = |key: &str, json: &str| {
-            let value = [&[FORMAT_JSON][..], json.as_bytes()].concat().into();
-            let revised = without_attached(&KeyValue { key: key.to_owned().into(), value, ..KeyValue::default() })?;
-            String::from_utf8(revised[1..].to_vec()).ok()
-        };
         let (node, attached) =
             (format!("{NODE_OBJECTS}w1"), r#"{"metadata": {}, "status": {"volumesAttached": [{}]}}"#);
         assert_eq!(
