@@ -6,6 +6,7 @@ mod transport;
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use api::view::{View as _, meta::v1::Status};
 use bytes::Bytes;
 use client::masters::SERVER_NAME;
 use futures_util::future::join_all;
@@ -166,7 +167,10 @@ impl ApiAccess {
             return Ok(response);
         }
         let status: serde_json::Value = json(response).await.unwrap_or_default();
-        let message = status["message"].as_str().map_or_else(|| code.to_string(), printable);
+        let message = match Status::of(&status).message() {
+            "" => code.to_string(),
+            message => printable(message),
+        };
         Err(Refusal { code, message }.into())
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
 use api::node_network::{RECORD, REPORT, Record, Report, agent_address};
+use api::view::{UnstructuredList, View as _, coordination::v1::Lease, core::v1 as core};
 use serde_json::Value;
 
 /// A node, as `kontiki status` shows it.
@@ -55,23 +56,20 @@ pub async fn last_known(kube: &kube::Client) -> Result<(Vec<Node>, Vec<Pod>)> {
 }
 
 fn pod(pod: &Value) -> Pod {
+    let pod = core::Pod::of(pod);
     // A pod in a crash loop stays in the phase Running.
-    let has_crashed = |container: &Value| {
-        let state = &container["state"];
-        state["waiting"].is_object() || state["terminated"].is_object() && pod["spec"]["restartPolicy"] == "Always"
-    };
-    let mut containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
-    Pod {
-        node: pod["spec"]["nodeName"].as_str().unwrap_or_default().to_owned(),
-        running: pod["status"]["phase"] == "Running" && !containers.any(has_crashed),
-    }
+    let has_crashed = pod.status().container_statuses().iter().any(|container| {
+        let state = container.state();
+        state.waiting().is_set() || state.terminated().is_set() && pod.spec().restart_policy() == "Always"
+    });
+    Pod { node: pod.spec().node_name().to_owned(), running: pod.status().phase() == "Running" && !has_crashed }
 }
 
 /// When each node last renewed its lease, as the lease says it.
 pub async fn renewals(kube: &kube::Client) -> Result<BTreeMap<String, String>> {
     let leases = list(kube, "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases").await?;
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    Ok(leases.iter().map(|lease| (text(&lease["metadata"]["name"]), text(&lease["spec"]["renewTime"]))).collect())
+    let renewal = |lease: Lease<'_>| (lease.metadata().name().to_owned(), lease.spec().renew_time().text().to_owned());
+    Ok(leases.iter().map(Lease::of).map(renewal).collect())
 }
 
 /// The containers of a pod.
@@ -91,25 +89,22 @@ pub async fn containers(kube: &kube::Client) -> Result<BTreeMap<String, Containe
 }
 
 fn containers_of(pod: &Value) -> (String, Containers) {
-    let (meta, spec) = (&pod["metadata"], &pod["spec"]);
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let statuses = pod["status"]["containerStatuses"].as_array().cloned().unwrap_or_default();
-    let one = |status: &Value| {
-        format!("{} {} restarts={}", text(&status["name"]), text(&status["containerID"]), status["restartCount"])
-    };
-    let pod = format!("{}/{} {}", text(&meta["namespace"]), text(&meta["name"]), text(&meta["uid"]));
+    let pod = core::Pod::of(pod);
+    let statuses = pod.status().container_statuses();
+    let each = statuses.iter().map(|it| format!("{} {} restarts={}", it.name(), it.container_id(), it.restart_count()));
     let containers = Containers {
-        node: text(&spec["nodeName"]),
-        which: statuses.iter().map(one).collect::<Vec<_>>().join(", "),
-        run: spec["restartPolicy"] != "Always" || statuses.iter().all(|status| !status["state"]["running"].is_null()),
+        node: pod.spec().node_name().to_owned(),
+        which: each.collect::<Vec<_>>().join(", "),
+        run: pod.spec().restart_policy() != "Always" || statuses.iter().all(|status| status.state().running().is_set()),
     };
-    (pod, containers)
+    let metadata = pod.metadata();
+    (format!("{}/{} {}", metadata.namespace(), metadata.name(), metadata.uid()), containers)
 }
 
 async fn list(kube: &kube::Client, path: &str) -> Result<Vec<Value>> {
     let request = http::Request::get(path).body(Vec::new())?;
     let mut found: Value = kube.request(request).await.with_context(|| format!("cannot list {path}"))?;
-    match found["items"].take() {
+    match UnstructuredList::edit(&mut found).items().make_json().take() {
         Value::Array(items) => Ok(items),
         Value::Null => Ok(Vec::new()),
         other => anyhow::bail!("the items of {path} are not a list: {other}"),
@@ -117,20 +112,19 @@ async fn list(kube: &kube::Client, path: &str) -> Result<Vec<Value>> {
 }
 
 /// Reads a Node.
-pub fn node(node: &Value) -> Node {
-    let entries = |value: &Value| value.as_array().cloned().unwrap_or_default();
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let ready = entries(&node["status"]["conditions"]).into_iter().find(|condition| condition["type"] == "Ready");
-    let annotation = |key: &str| node["metadata"]["annotations"][key].as_str().unwrap_or_default();
+pub fn node(object: &Value) -> Node {
+    let node = core::Node::of(object);
+    let ready = node.status().conditions().iter().find(|condition| condition.type_() == "Ready");
+    let annotation = |key: &str| node.metadata().annotations().get(key).unwrap_or_default();
     Node {
-        name: text(&node["metadata"]["name"]),
-        ready: ready.as_ref().is_some_and(|condition| condition["status"] == "True"),
-        since: ready.as_ref().map_or(String::new(), |condition| text(&condition["lastTransitionTime"])),
-        reason: ready.map_or("it has not reported".into(), |condition| text(&condition["message"])),
-        address: agent_address(node).map_or(String::new(), |address| address.to_string()),
-        pod_cidr: text(&node["spec"]["podCIDR"]),
-        version: text(&node["status"]["nodeInfo"]["kubeletVersion"]),
-        simulated: !node["metadata"]["labels"][client::simulated::LABEL].is_null(),
+        name: node.metadata().name().to_owned(),
+        ready: ready.is_some_and(|condition| condition.status() == "True"),
+        since: ready.unwrap_or_default().last_transition_time().text().to_owned(),
+        reason: ready.map_or("it has not reported", |condition| condition.message()).to_owned(),
+        address: agent_address(object).map_or(String::new(), |address| address.to_string()),
+        pod_cidr: node.spec().pod_cidr().to_owned(),
+        version: node.status().node_info().kubelet_version().to_owned(),
+        simulated: node.metadata().labels().contains_key(client::simulated::LABEL),
         record: Record::parse(annotation(RECORD)).ok(),
         report: serde_json::from_str(annotation(REPORT)).unwrap_or_default(),
     }

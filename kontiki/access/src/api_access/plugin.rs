@@ -131,10 +131,11 @@ fn execute(config: &ExecConfig) -> Result<Vec<u8>> {
     if config.interactive_mode == Some(ExecInteractiveMode::Always) && !interactive {
         bail!("needs a terminal: run this command in one, or set interactiveMode to IfAvailable");
     }
-    let mut info = json!({"apiVersion": version, "kind": "ExecCredential", "spec": {"interactive": interactive}});
-    if let Some(cluster) = &config.cluster {
-        info["spec"]["cluster"] = serde_json::to_value(cluster)?;
-    }
+    let spec = match &config.cluster {
+        Some(cluster) => json!({"interactive": interactive, "cluster": serde_json::to_value(cluster)?}),
+        None => json!({"interactive": interactive}),
+    };
+    let info = json!({"apiVersion": version, "kind": "ExecCredential", "spec": spec});
     let variables = config.env.iter().flatten();
     let variables = variables.filter_map(|it| Some((it.get("name")?, it.get("value").map_or("", String::as_str))));
     let mut command = Command::new(config.command.as_deref().unwrap_or_default());

@@ -10,6 +10,11 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use api::view::{
+    UnstructuredList, View as _,
+    apps::v1::StatefulSet,
+    core::v1::{Pod, Service},
+};
 use futures_util::FutureExt;
 use http::Method;
 use kontiki_access::cluster::Cluster;
@@ -230,7 +235,7 @@ impl Applications {
         for (name, worker) in markers() {
             let path = format!("{pods}/{name}");
             until(async || {
-                let has_run = read(session, &path).await?["status"]["phase"] == "Succeeded";
+                let has_run = Pod::of(&read(session, &path).await?).status().phase() == "Succeeded";
                 has_run.then_some(()).with_context(|| format!("the agent of {worker} starts no new pod"))
             })
             .await?;
@@ -241,14 +246,12 @@ impl Applications {
 
     /// Replaces the pods of a role whose containers have restarted: their next crash would wait out a back-off of 10 s or more.
     pub(crate) async fn refresh(&self, session: &Session, role: Role) -> Result<()> {
-        for pod in pods(session, role).await? {
-            if pod["status"]["containerStatuses"][0]["restartCount"] != 0 {
-                self.census.hit(role, pod["spec"]["nodeName"].as_str().unwrap_or_default());
-                let [namespace, name] =
-                    ["namespace", "name"].map(|key| pod["metadata"][key].as_str().unwrap_or_default());
-                session
-                    .ask(Method::DELETE, &format!("/api/v1/namespaces/{namespace}/pods/{name}"), String::new())
-                    .await?;
+        for pod in &pods(session, role).await? {
+            let pod = Pod::of(pod);
+            if pod.status().container_statuses().first().is_none_or(|container| container.restart_count() != 0) {
+                self.census.hit(role, pod.spec().node_name());
+                let path = format!("/api/v1/namespaces/{}/pods/{}", pod.metadata().namespace(), pod.metadata().name());
+                session.ask(Method::DELETE, &path, String::new()).await?;
                 until(async || self.are_ready(session).await).await?;
                 let since = Instant::now();
                 until(async || self.are_steady(since)).await?;
@@ -264,7 +267,8 @@ impl Applications {
         session.ask(Method::PATCH, &set, manifests::away_from(worker).to_string()).await?;
         until(async || {
             let set = read(session, &set).await?;
-            let is_seen = set["status"]["observedGeneration"] == set["metadata"]["generation"];
+            let set = StatefulSet::of(&set);
+            let is_seen = set.status().observed_generation() == set.metadata().generation();
             is_seen.then_some(()).with_context(|| format!("the change of {name} is not observed"))
         })
         .await?;
@@ -291,49 +295,37 @@ impl Applications {
             let pods = pods(session, role).await?;
             let wanted = if matches!(role, Role::Web | Role::Client) { self.cluster.workers().count() } else { 1 };
             ensure!(pods.len() >= wanted, "{} has {} of {wanted} pods", role.name(), pods.len());
-            for Pod { name, is_ready, status } in pods.iter().map(Pod::of) {
-                ensure!(is_ready, "the pod {name} is not ready: {status}");
-            }
+            pods.iter().map(Pod::of).try_for_each(check_ready)?;
         }
         Ok(())
     }
 }
 
-/// What is read of a pod.
-struct Pod<'a> {
-    name: &'a Value,
-    is_ready: bool,
-    status: &'a Value,
-}
-
-impl<'a> Pod<'a> {
-    fn of(pod: &'a Value) -> Self {
-        let container = &pod["status"]["containerStatuses"][0];
-        let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
-        let is_ready = conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
-        Self {
-            name: &pod["metadata"]["name"],
-            is_ready: is_ready && pod["metadata"]["deletionTimestamp"].is_null(),
-            status: if container.is_null() { &pod["status"]["conditions"] } else { &container["state"] },
-        }
-    }
+fn check_ready(pod: Pod<'_>) -> Result<()> {
+    let metadata = pod.metadata();
+    let conditions = pod.status().conditions();
+    let is_ready = conditions.iter().any(|condition| condition.type_() == "Ready" && condition.status() == "True")
+        && !metadata.deletion_timestamp().is_set();
+    let evidence = pod.status().container_statuses().first().map_or(*conditions, |container| *container.state());
+    ensure!(is_ready, "the pod {:?} is not ready: {}", metadata.name(), evidence.to_json());
+    Ok(())
 }
 
 async fn pods(session: &Session, role: Role) -> Result<Vec<Value>> {
     let (namespace, label) =
         if role == Role::Proxy { ("kube-system", "kontiki.io%2Fproxy") } else { (&*session.place.namespace, LABEL) };
     let path = format!("/api/v1/namespaces/{namespace}/pods?labelSelector={label}%3D{}", role.name());
-    Ok(read(session, &path).await?["items"].as_array().cloned().unwrap_or_default())
+    Ok(UnstructuredList::of(&read(session, &path).await?).items().iter().map(|pod| pod.to_json()).collect())
 }
 
 /// The IPv4 address of a Service or an Ingress, once it has one.
 async fn address(session: &Session, plural: &str, role: Role) -> Result<IpAddr> {
     let path = format!("{}/{}", collection(session, plural), role.name());
     until(async || {
-        let status = &read(session, &path).await?["status"];
-        let mut entries = status["loadBalancer"]["ingress"].as_array().into_iter().flatten();
-        let address = entries.find_map(|entry| entry["ip"].as_str()?.parse::<Ipv4Addr>().ok());
-        address.map(IpAddr::from).with_context(|| format!("{path} has no address: {status}"))
+        let object = read(session, &path).await?;
+        let status = Service::like(&object).status();
+        let address = status.load_balancer().ingress().iter().find_map(|entry| entry.ip().parse::<Ipv4Addr>().ok());
+        address.map(IpAddr::from).with_context(|| format!("{path} has no address: {}", status.to_json()))
     })
     .await
 }

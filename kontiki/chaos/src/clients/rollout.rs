@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use api::view::{View as _, apps::v1::Deployment};
 use http::Method;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -34,11 +35,11 @@ async fn finished(session: &Session, began: Instant) -> Result<Duration> {
     loop {
         let (_, body) = session.ask(Method::GET, &format!("{}/{NAME}", collection(session)), String::new()).await?;
         let deployment: Value = serde_json::from_slice(&body)?;
-        let status = &deployment["status"];
-        let counts =
-            ["replicas", "updatedReplicas", "availableReplicas"].map(|name| status[name].as_u64().unwrap_or(0));
-        let is_current = status["observedGeneration"] == deployment["metadata"]["generation"];
-        if is_current && counts == [REPLICAS as u64; 3] {
+        let deployment = Deployment::of(&deployment);
+        let status = deployment.status();
+        let counts = [status.replicas(), status.updated_replicas(), status.available_replicas()];
+        let is_current = status.observed_generation() == deployment.metadata().generation();
+        if is_current && counts == [REPLICAS as i64; 3] {
             return Ok(began.elapsed());
         }
         let ([all, updated, available], seconds) = (counts, TIMEOUT.as_secs());

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use api::view::{View as _, apps::v1::Deployment, core::v1};
 use http::Method;
 use kontiki_access::cluster::Cluster;
 use serde_json::{Value, json};
@@ -75,8 +76,8 @@ async fn make(session: &Session, replicas: usize) -> Result<String> {
     loop {
         let (_, answer) = session.ask(Method::GET, &format!("{deployments}/{NAME}"), String::new()).await?;
         let answer: Value = serde_json::from_slice(&answer)?;
-        let ready = answer["status"]["readyReplicas"].as_u64().unwrap_or(0);
-        if ready == u64::try_from(replicas)? {
+        let ready = Deployment::of(&answer).status().ready_replicas();
+        if ready == i64::try_from(replicas)? {
             return Ok(address);
         }
         ensure!(
@@ -118,7 +119,9 @@ fn deployment(replicas: usize) -> Value {
 
 /// Where clients connect to a Service that [`service`] described.
 pub(super) fn address(service: &Value) -> Result<String> {
-    Ok(format!("{}:{PORT}", service["spec"]["clusterIP"].as_str().context("it has no address")?))
+    let address = v1::Service::of(service).spec().cluster_ip();
+    ensure!(!address.is_empty(), "it has no address");
+    Ok(format!("{address}:{PORT}"))
 }
 
 /// A Service of this name for the run's pods.

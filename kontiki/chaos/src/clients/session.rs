@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use ::api::view::{UnstructuredList, View as _};
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use client::Kubeconfig;
@@ -167,12 +168,9 @@ impl Session {
     pub(crate) async fn live_pods(&self) -> Result<BTreeSet<String>> {
         let (_, list) = self.ask(Method::GET, "/api/v1/pods", String::new()).await?;
         let list: serde_json::Value = serde_json::from_slice(&list)?;
-        let pods = list["items"].as_array().into_iter().flatten().map(|pod| &pod["metadata"]);
-        let live = pods.filter(|pod| pod["deletionTimestamp"].is_null()).map(|pod| {
-            let [namespace, name, uid] = ["namespace", "name", "uid"].map(|key| pod[key].as_str().unwrap_or_default());
-            format!("{namespace}/{name} {uid}")
-        });
-        Ok(live.collect())
+        let pods = UnstructuredList::of(&list).items().iter().map(|pod| pod.metadata());
+        let live = pods.filter(|pod| !pod.deletion_timestamp().is_set());
+        Ok(live.map(|pod| format!("{}/{} {}", pod.namespace(), pod.name(), pod.uid())).collect())
     }
 
     /// Since when each node is Ready; nothing for one that is not.

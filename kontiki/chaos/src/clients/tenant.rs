@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use api::view::{UnstructuredList, View as _, apps::v1::Deployment, authentication::v1::TokenRequest};
 use futures_util::FutureExt as _;
 use http::Method;
 use parking_lot::Mutex;
@@ -96,12 +97,14 @@ impl Tenant {
         let (_, issued) = create(&format!("{accounts}/{ACCOUNT}/token"), request).await?;
         let issued: Value = serde_json::from_slice(&issued)?;
         let master = session.kubeconfig.masters().into_iter().next().context("the kubeconfig names no master")?;
+        let token = TokenRequest::of(&issued).status().token();
+        ensure!(!token.is_empty(), "the tenant got no token");
         let tenant = Self {
             load,
             namespace: namespace.to_owned(),
             masters: session.addresses.clone(),
             tls: client::tls::client_config(&master.authority_pem, None)?,
-            token: issued["status"]["token"].as_str().context("the tenant got no token")?.to_owned(),
+            token: token.to_owned(),
             filler: Alphanumeric.sample_string(&mut rand::rng(), LARGE_BYTES),
             handshakes: Semaphore::new(HANDSHAKES),
             tally: Mutex::default(),
@@ -168,7 +171,8 @@ impl Tenant {
             .to_string(),
             Load::Replicas => {
                 let mut deployment = rollout::deployment(name, REPLICAS);
-                deployment["spec"]["template"]["spec"]["nodeSelector"] = json!({ "kontiki-chaos": "no-such-node" });
+                let mut editor = Deployment::edit(&mut deployment);
+                editor.spec().template().spec().node_selector().insert("kontiki-chaos", "no-such-node");
                 deployment.to_string()
             }
             Load::Rewrite | Load::Watchers => with_data(&self.filler),
@@ -238,8 +242,8 @@ impl Tenant {
         }
         let path = format!("/api/v1/namespaces/{}/pods?limit=1", self.namespace);
         let list: Value = serde_json::from_slice(&session.ask(Method::GET, &path, String::new()).await?.1)?;
-        let more = list["metadata"]["remainingItemCount"].as_u64().context("fewer than two pods were created")?;
-        Ok(format!("{} pods were created", more + 1))
+        let more = UnstructuredList::of(&list).metadata().remaining_item_count();
+        Ok(format!("{} pods were created", more.context("fewer than two pods were created")? + 1))
     }
 
     /// Reads the objects of the newest acknowledged writes.

@@ -9,6 +9,11 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use api::view::{
+    UnstructuredList, View as _,
+    apps::v1::Deployment,
+    core::v1::{ContainerStatus, Pod, Service},
+};
 use client::built_in::Component;
 use futures_util::FutureExt;
 use http::Method;
@@ -83,10 +88,10 @@ impl Traffic {
             session.ask(Method::POST, &collection(session, plural), object.to_string()).await?;
             let address = until(async || {
                 let object = read(session, &path(session, plural)).await?;
-                let address = object["status"]["loadBalancer"]["ingress"][0]["ip"].as_str();
-                Ok(address
-                    .with_context(|| format!("the {} has no address: {}", entry.name(), object["status"]))?
-                    .parse::<IpAddr>()?)
+                let status = Service::like(&object).status();
+                let address = status.load_balancer().ingress().first().unwrap_or_default().ip();
+                ensure!(!address.is_empty(), "the {} has no address: {}", entry.name(), status.to_json());
+                Ok(address.parse::<IpAddr>()?)
             });
             loads.push(Load::start(entry, address.await?));
         }
@@ -110,8 +115,8 @@ impl Traffic {
         for namespace in [session.place.namespace.as_str(), "kube-system"] {
             until(async || {
                 let pods = read(session, &format!("/api/v1/namespaces/{namespace}/pods")).await?;
-                match pods["items"].as_array().into_iter().flatten().find(|pod| !is_back(pod, rebooted, cut)) {
-                    Some(pod) => Err(anyhow!("the pod {} is not ready", pod["metadata"]["name"])),
+                match UnstructuredList::of(&pods).items().iter().find(|pod| !is_back(Pod::of(*pod), rebooted, cut)) {
+                    Some(pod) => Err(anyhow!("the pod {:?} is not ready", pod.metadata().name())),
                     None => Ok(()),
                 }
             })
@@ -163,13 +168,15 @@ impl Traffic {
 
     async fn is_rolled_out(&self, session: &Session) -> Result<()> {
         let deployment = read(session, &path(session, "deployments")).await?;
-        let (status, namespace) = (&deployment["status"], &session.place.namespace);
-        let is_current = status["observedGeneration"] == deployment["metadata"]["generation"];
-        let is_whole = ["updatedReplicas", "readyReplicas"].iter().all(|count| status[*count] == json!(self.replicas));
+        let deployment = Deployment::of(&deployment);
+        let status = deployment.status();
+        let is_current = status.observed_generation() == deployment.metadata().generation();
+        let is_whole = [status.updated_replicas(), status.ready_replicas()] == [i64::try_from(self.replicas)?; 2];
+        let namespace = &session.place.namespace;
         let pods =
             read(session, &format!("/api/v1/namespaces/{namespace}/pods?labelSelector=kontiki-chaos%3D{NAME}")).await?;
-        let has_no_others = pods["items"].as_array().is_some_and(|pods| pods.len() == self.replicas);
-        ensure!(is_current && is_whole && has_no_others, "the backend's rollout has not ended: {status}");
+        let has_no_others = UnstructuredList::of(&pods).items().len() == self.replicas;
+        ensure!(is_current && is_whole && has_no_others, "the backend's rollout has not ended: {}", status.to_json());
         Ok(())
     }
 }
@@ -226,15 +233,14 @@ async fn get(address: IpAddr, host: &str) -> Result<()> {
     Ok(())
 }
 
-fn is_back(pod: &Value, rebooted: &[String], cut: jiff::Timestamp) -> bool {
-    let was_hit = rebooted.iter().any(|host| pod["spec"]["nodeName"] == *host);
-    let has_ended = ["Succeeded", "Failed"].iter().any(|phase| pod["status"]["phase"] == *phase);
-    let serves = |container: &Value| {
-        let started =
-            container["state"]["running"]["startedAt"].as_str().and_then(|at| at.parse::<jiff::Timestamp>().ok());
-        container["ready"] == true && (!was_hit || started.is_some_and(|started| started > cut))
+fn is_back(pod: Pod<'_>, rebooted: &[String], cut: jiff::Timestamp) -> bool {
+    let was_hit = rebooted.iter().any(|host| pod.spec().node_name() == host);
+    let has_ended = matches!(pod.status().phase(), "Succeeded" | "Failed");
+    let serves = |container: ContainerStatus<'_>| {
+        let started = container.state().running().started_at().as_time();
+        container.ready() && (!was_hit || started.is_some_and(|started| started > cut))
     };
-    has_ended || pod["status"]["containerStatuses"].as_array().is_some_and(|all| all.iter().all(serves))
+    has_ended || pod.status().container_statuses().present().is_some_and(|all| all.iter().all(serves))
 }
 
 pub(super) async fn until<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {

@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
+use ::api::view;
 use anyhow::{Context as _, Result, ensure};
 use client::Kubeconfig;
 use http::Method;
@@ -124,7 +125,7 @@ async fn of_master(cluster: &Cluster, host: &Host) -> Result<Timestamp> {
     let (status, answer) = api.ask(Method::POST, OBJECT, BODY.into()).await?;
     ensure!(status.is_success(), "{} answers {status}", host.name);
     let object: Value = serde_json::from_slice(&answer)?;
-    Ok(object["metadata"]["creationTimestamp"].as_str().unwrap_or_default().parse()?)
+    Ok(view::metadata(&object).creation_timestamp().text().parse()?)
 }
 
 async fn of_worker(kube: &kube::Client, host: &Host) -> Result<Timestamp> {

@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use api::view::{UnstructuredList, View as _, core::v1::Node};
 use futures_util::future::join_all;
 use kontiki_access::{
     api_access::ApiAccess,
@@ -48,22 +49,23 @@ impl Inventory {
             replies.max_by_key(|reply| Some(reply.as_ref().ok()?.1.members.iter().filter(|it| votes(it)).count()));
         let (address, report) = best.context("no master is known")?.context("no master reports its state")?;
         let nodes: Value = access.get_json(address, "/api/v1/nodes?resourceVersion=0").await?;
-        Ok(Self::of(report.members, items(&nodes["items"])))
+        Ok(Self::of(report.members, UnstructuredList::of(&nodes).items().iter().filter_map(|node| node.as_json())))
     }
 
-    fn of(members: Vec<MemberReport>, nodes: &[Value]) -> Self {
+    fn of<'a>(members: Vec<MemberReport>, nodes: impl IntoIterator<Item = &'a Value>) -> Self {
         let mut machines = BTreeMap::<String, Machine>::new();
         for member in &members {
             let address = member.address.trim_matches(['[', ']']).parse::<IpAddr>();
             machines.entry(member.name.clone()).or_default().addresses.extend(address);
         }
-        for (node, object) in nodes.iter().map(|it| (objects::node(it), it)).filter(|(node, _)| !node.simulated) {
+        let nodes = nodes.into_iter().map(|it| (objects::node(it), Node::of(it)));
+        for (node, object) in nodes.filter(|(node, _)| !node.simulated) {
             let machine = machines.entry(node.name).or_default();
             // The list also has host names.
-            let listed = items(&object["status"]["addresses"]).iter().filter_map(|entry| entry["address"].as_str());
+            let listed = object.status().addresses().iter().map(|entry| entry.address());
             let addresses = [node.address.as_str()].into_iter().chain(listed);
             machine.addresses.extend(addresses.filter_map(|text| text.parse::<IpAddr>().ok()));
-            let ranges = items(&object["spec"]["podCIDRs"]).iter().filter_map(|range| range.as_str()?.split_once('/'));
+            let ranges = object.spec().pod_cidrs().iter().filter_map(|range| range.split_once('/'));
             machine.pod_ranges = ranges.filter_map(|(first, bits)| first.parse().ok().zip(bits.parse().ok())).collect();
             machine.is_not_ready = !node.ready;
         }
@@ -140,10 +142,6 @@ impl Inventory {
 
 fn votes(member: &MemberReport) -> bool {
     matches!(member.role, Role::Leader | Role::Follower)
-}
-
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
 }
 
 #[cfg(test)]

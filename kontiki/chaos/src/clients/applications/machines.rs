@@ -11,6 +11,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ::api::view::{
+    View as _,
+    core::v1::{Pod, Service},
+};
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use http::Method;
@@ -18,12 +22,14 @@ use jiff::Timestamp;
 use kontiki_access::cluster::{Cluster, Host};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::{net::TcpSocket, task::block_in_place, time::sleep};
 
 use super::{
-    Pod, Requests, Role, Way, address,
+    Requests, Role, Way, address,
     census::Census,
+    check_ready,
     load::Load,
     manifests::{self, MACHINES_PORT},
     pods,
@@ -150,9 +156,7 @@ impl Machines {
             self.loads.iter().try_for_each(|load| load.was_served(since))?;
             self.measured.iter().try_for_each(|host| self.uses_every_server(host, since))?;
             for role in [Role::Web, Role::Client, Role::Proxy] {
-                for Pod { name, is_ready, status } in pods(session, role).await?.iter().map(Pod::of) {
-                    ensure!(is_ready, "the pod {name} is not ready: {status}");
-                }
+                pods(session, role).await?.iter().map(Pod::of).try_for_each(check_ready)?;
             }
             ensure!(session.nodes().await?.values().all(Option::is_some), "a node is not Ready");
             Ok(())
@@ -183,15 +187,16 @@ impl Shared {
         let web = read(session, &format!("{}/{}", collection(session, "services"), Role::Web.name())).await?;
         let api = read(session, "/api/v1/namespaces/default/services/kubernetes").await?;
         let cluster_ip = |service: &Value| {
-            let address = service["spec"]["clusterIP"].as_str().and_then(|text| text.parse::<IpAddr>().ok());
+            let address = Service::of(service).spec().cluster_ip().parse::<IpAddr>().ok();
             address.with_context(|| format!("a Service has no address: {service}"))
         };
         let addresses =
             [address(session, "services", Role::Web).await?, address(session, "ingresses", Role::Web).await?];
+        let node_port = Service::of(&web).spec().ports().first().map(|port| port.node_port());
         Ok(Self {
             census: Census::new(cluster, &session.place.namespace),
             cluster_ip: cluster_ip(&web)?,
-            node_port: web["spec"]["ports"][0]["nodePort"].as_u64().context("there is no node port")?.try_into()?,
+            node_port: node_port.filter(|port| *port != 0).context("there is no node port")?.try_into()?,
             pooled: addresses.map(|ip| cluster.hosts.iter().all(|host| host.address != ip).then_some(ip)),
             api: SocketAddr::new(cluster_ip(&api)?, 443),
             tls: api::certificate(&session.kubeconfig)?,
@@ -236,15 +241,27 @@ fn remove_steady(waiting: &mut Vec<&Load>, since: Instant) -> Result<()> {
     waiting.iter().try_for_each(|load| load.is_steady(since))
 }
 
+/// A line of an agent's log.
+#[derive(Deserialize)]
+struct LogEntry {
+    timestamp: Timestamp,
+    fields: LogFields,
+}
+
+#[derive(Deserialize)]
+struct LogFields {
+    message: String,
+    node: Option<String>,
+}
+
 /// The nodes that an agent has begun to avoid since then, by its log.
 fn avoided_since(log: impl std::io::Read, since: Timestamp) -> Result<BTreeSet<String>> {
     let mut nodes = BTreeSet::new();
     for line in BufReader::new(log).split(b'\n') {
         // A power cut may have torn a line.
-        let entry: Value = serde_json::from_slice(&line?).unwrap_or_default();
-        let at = entry["timestamp"].as_str().and_then(|at| at.parse().ok());
-        if entry["fields"]["message"] == UNREACHABLE && at >= Some(since) {
-            nodes.insert(entry["fields"]["node"].as_str().unwrap_or("a node").to_owned());
+        let Ok(LogEntry { timestamp, fields }) = serde_json::from_slice(&line?) else { continue };
+        if fields.message == UNREACHABLE && timestamp >= since {
+            nodes.insert(fields.node.unwrap_or_else(|| "a node".to_owned()));
         }
     }
     Ok(nodes)

@@ -1,5 +1,9 @@
 //! The objects of the run's applications. All pods run the demo image, so no registry is needed.
 
+use api::view::{
+    Unstructured, View as _,
+    apps::v1::{Deployment, StatefulSet},
+};
 use serde_json::{Value, json};
 
 use crate::faults::POD_VARIABLE;
@@ -51,15 +55,17 @@ pub(super) fn all(namespace: &str, workers: usize, first: &str) -> Vec<(&'static
     let workload = |kind, role, args: &[&str]| workload(namespace, kind, role, args);
     let mut database = workload("StatefulSet", Role::Database, &["records", "/data/records"]);
     let claim = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "16Mi" } } });
-    database["spec"]["volumeClaimTemplates"] = json!([{ "metadata": { "name": "data" }, "spec": claim }]);
-    database["spec"]["template"]["spec"]["containers"][0]["volumeMounts"] =
-        json!([{ "name": "data", "mountPath": "/data" }]);
+    let mut set = StatefulSet::edit(&mut database);
+    set.spec().volume_claim_templates().push_json(json!({ "metadata": { "name": "data" }, "spec": claim }));
+    for mut container in set.spec().template().spec().containers().iter_mut() {
+        container.volume_mounts().push_json(json!({ "name": "data", "mountPath": "/data" }));
+    }
     // Its volume ties it to one worker, so it cannot have been replaced elsewhere.
-    database["spec"]["template"]["metadata"]["annotations"] = json!({ "kontiki.io/start-without-masters": "true" });
+    set.spec().template().metadata().annotations().insert("kontiki.io/start-without-masters", "true");
     let mut singleton = workload("StatefulSet", Role::Singleton, &["serve"]);
-    for set in [&mut database, &mut singleton] {
-        set["spec"]["updateStrategy"] = json!({ "type": "OnDelete" });
-        set["spec"]["template"]["spec"]["affinity"] = node_affinity("In", first);
+    for mut set in [&mut database, &mut singleton].map(StatefulSet::edit) {
+        set.spec().update_strategy().type_().set("OnDelete");
+        set.spec().template().spec().affinity().set_json(node_affinity("In", first));
     }
     let mut all = stateless(namespace, workers, 80);
     all.extend([("services", service(Role::Database, 80)), ("statefulsets", database), ("statefulsets", singleton)]);
@@ -75,10 +81,11 @@ pub(super) fn for_machines(namespace: &str, workers: usize) -> Vec<(&'static str
 fn stateless(namespace: &str, workers: usize, port: u16) -> Vec<(&'static str, Value)> {
     let workload = |kind, role, args: &[&str]| workload(namespace, kind, role, args);
     let mut web = workload("Deployment", Role::Web, &["serve"]);
-    let apart = json!({ "topologyKey": "kubernetes.io/hostname", "labelSelector": web["spec"]["selector"] });
-    web["spec"]["replicas"] = workers.into();
-    web["spec"]["template"]["spec"]["affinity"] =
-        json!({ "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [apart] } });
+    let selector = Deployment::of(&web).spec().selector().to_json();
+    let apart = json!({ "topologyKey": "kubernetes.io/hostname", "labelSelector": selector });
+    let affinity = json!({ "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [apart] } });
+    Deployment::edit(&mut web).spec().replicas().set_json(workers);
+    Deployment::edit(&mut web).spec().template().spec().affinity().set_json(affinity);
     let backend = json!({ "service": { "name": Role::Web.name(), "port": { "number": port } } });
     let rule =
         json!({ "host": HOST, "http": { "paths": [{ "path": "/", "pathType": "Prefix", "backend": backend }] } });
@@ -140,8 +147,9 @@ fn service(role: Role, port: u16) -> Value {
 }
 
 fn object(api_version: &str, kind: &str, name: &str, mut fields: Value) -> Value {
-    fields["apiVersion"] = api_version.into();
-    fields["kind"] = kind.into();
-    fields["metadata"] = json!({ "name": name });
+    let mut object = Unstructured::edit(&mut fields);
+    object.api_version().set(api_version);
+    object.kind().set(kind);
+    object.metadata().name().set(name);
     fields
 }
