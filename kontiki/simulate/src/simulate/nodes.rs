@@ -3,6 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
+use api::{
+    json::to_value,
+    view::{View as _, core::v1::Node, meta::v1::ObjectMeta, metadata},
+};
 use apimachinery::heartbeat;
 use client::{
     HttpSource, Resource, Selection, Source as _, SourceEvent,
@@ -10,9 +14,9 @@ use client::{
 };
 use futures_util::{StreamExt as _, stream};
 use http::Method;
-use k8s_openapi::{
-    api::core::v1::Node,
-    apimachinery::pkg::apis::meta::v1::{MicroTime, Time},
+use k8s_openapi::apimachinery::pkg::{
+    apis::meta::v1::{MicroTime, Time},
+    version::Info,
 };
 use serde_json::{Value, json};
 use tokio::{
@@ -23,7 +27,7 @@ use tokio::{
 use super::{
     CONCURRENCY, NodesArgs,
     agents::Agents,
-    removal::Listed,
+    removal::is_simulated,
     requests::{Api, Failure, RETRY},
 };
 
@@ -66,15 +70,15 @@ impl Nodes {
     pub(super) async fn new(api: Arc<Api>, args: NodesArgs) -> Result<Self> {
         let about = api.send(Method::GET, "/version", "").await;
         let about = about.with_context(|| format!("cannot reach the cluster at {}", api.server))?;
-        let about: Value = serde_json::from_str(&about).context("the server is not a Kubernetes API server")?;
-        let version = about["gitVersion"].as_str().unwrap_or_default();
+        let about: Info = serde_json::from_str(&about).context("the server is not a Kubernetes API server")?;
+        let version = about.git_version;
         let is_on_kontiki = version.contains("+kontiki");
         let seconds = args.lease_interval.unwrap_or(if is_on_kontiki { 3 } else { 10 });
-        let clashes = |node: &Listed| {
-            !node.is_simulated() && number(&node.metadata.name).is_some_and(|number| number <= args.count)
-        };
-        if let Some(node) = api.list(NODES, clashes).await?.first() {
-            bail!("node {} exists and is not simulated: delete it, or ask for fewer nodes", node.metadata.name);
+        let clashes = api.list(NODES, |node| {
+            number(node.metadata().name()).filter(|number| *number <= args.count && !is_simulated(node.metadata()))
+        });
+        if let Some(number) = clashes.await?.first() {
+            bail!("node {} exists and is not simulated: delete it, or ask for fewer nodes", name(*number));
         }
         Ok(Self {
             version: format!("{}+simulated", version.split('+').next().unwrap_or_default()),
@@ -92,21 +96,22 @@ impl Nodes {
     pub(super) async fn register(&self, number: u16) -> Result<()> {
         let node = self.node(number);
         let text = match self.api.insist(Method::POST, NODES, &node).await {
-            Err(failure) if failure.is_conflict() => self.take_over(&name(number), &node).await?,
+            Err(failure) if failure.is_conflict() => self.take_over(&name(number), Node::of(&node)).await?,
             created => created.context("cannot register a node")?,
         };
-        self.create_lease(&serde_json::from_str(&text)?).await.context("cannot create a node's lease")
+        self.create_lease(metadata(&to_value(text.as_bytes())?)).await.context("cannot create a node's lease")
     }
 
-    async fn take_over(&self, name: &str, wanted: &Value) -> Result<String> {
+    async fn take_over(&self, name: &str, wanted: Node<'_>) -> Result<String> {
         let path = format!("{NODES}/{name}");
         loop {
-            let node: Value = serde_json::from_str(&self.api.insist(Method::GET, &path, &Value::Null).await?)?;
-            anyhow::ensure!(node["metadata"]["labels"][LABEL] == "true", "node {name} exists and is not simulated");
-            let others = node["spec"]["taints"].as_array().into_iter().flatten().filter(|taint| taint["key"] != LABEL);
-            let taints: Vec<&Value> = others.chain(wanted["spec"]["taints"].as_array().into_iter().flatten()).collect();
-            let metadata =
-                json!({"resourceVersion": node["metadata"]["resourceVersion"], "labels": wanted["metadata"]["labels"]});
+            let node = to_value(self.api.insist(Method::GET, &path, &Value::Null).await?.as_bytes())?;
+            let node = Node::of(&node);
+            anyhow::ensure!(is_simulated(node.metadata()), "node {name} exists and is not simulated");
+            let others = node.spec().taints().iter().filter(|taint| taint.key() != LABEL);
+            let taints: Vec<Value> = others.chain(wanted.spec().taints()).map(|taint| taint.to_json()).collect();
+            let labels = wanted.metadata().labels().to_json();
+            let metadata = json!({"resourceVersion": node.metadata().resource_version(), "labels": labels});
             let patch = json!({"metadata": metadata, "spec": {"taints": taints}});
             match self.api.insist(Method::PATCH, &path, &patch).await {
                 Err(failure) if failure.is_conflict() => sleep(RETRY).await,
@@ -160,8 +165,9 @@ impl Nodes {
         json!({"capacity": room, "allocatable": room, "conditions": conditions, "nodeInfo": info})
     }
 
-    async fn create_lease(&self, node: &Listed) -> Result<(), Failure> {
-        let (name, uid) = (&node.metadata.name, &node.metadata.uid);
+    async fn create_lease(&self, node: ObjectMeta<'_>) -> Result<(), Failure> {
+        let name = node.name();
+        let uid = node.uid();
         let lease = json!({
             "apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
             "metadata": {"name": name, "ownerReferences": [{"apiVersion": "v1", "kind": "Node", "name": name, "uid": uid}]},
@@ -239,10 +245,10 @@ impl Nodes {
         }
         let node = match self.api.send(Method::GET, &format!("{NODES}/{name}"), "").await {
             Err(failure) if failure.is_not_found() => None,
-            found => serde_json::from_str(&found?).ok().filter(Listed::is_simulated),
+            found => to_value(found?.as_bytes()).ok().filter(|node| is_simulated(metadata(node))),
         };
         match node {
-            Some(node) => self.create_lease(&node).await.map(|()| true),
+            Some(node) => self.create_lease(metadata(&node)).await.map(|()| true),
             None => Ok(false),
         }
     }
@@ -258,8 +264,8 @@ impl Nodes {
                 SourceEvent::Applied(node) => vec![node],
                 SourceEvent::Deleted(..) | SourceEvent::Bookmark(_) => continue,
             };
-            let nodes = nodes.iter().filter_map(|node| client::readable::decode::<Node>(node.json()).ok());
-            let lost = nodes.filter(|node| !is_ready(node)).filter_map(|node| number(node.metadata.name.as_ref()?));
+            let nodes = nodes.iter().filter_map(|node| to_value(node.json()).ok());
+            let lost = nodes.filter(|node| !is_ready(Node::of(node))).filter_map(|node| number(metadata(&node).name()));
             let lost: Vec<u16> = lost.filter(|number| *number <= self.args.count).collect();
             stream::iter(lost).for_each_concurrent(CONCURRENCY, |number| self.revive(number)).await;
         }
@@ -275,9 +281,8 @@ impl Nodes {
     }
 }
 
-fn is_ready(node: &Node) -> bool {
-    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
+fn is_ready(node: Node<'_>) -> bool {
+    node.status().conditions().iter().any(|condition| condition.type_() == "Ready" && condition.status() == "True")
 }
 
 fn architecture() -> &'static str {

@@ -9,6 +9,10 @@ use std::{
 };
 
 use api::stored::StoredObject;
+use api::view::{
+    View as _,
+    core::v1::{Container, Pod, PodCondition, PodStatus},
+};
 use client::{
     HttpSource, Key, Resource, Selection, Source as _, SourceEvent, WorkQueue, simulated::pod_address,
     work_queue::BackOff,
@@ -17,7 +21,6 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use http::Method;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use parking_lot::Mutex;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -26,70 +29,6 @@ use super::{nodes, removal::at_once, requests::Api};
 /// How many writes are under way at a time.
 const WRITERS: usize = 32;
 
-/// What is read of a pod.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Pod {
-    metadata: Metadata,
-    spec: Spec,
-    status: Status,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Metadata {
-    name: String,
-    namespace: String,
-    uid: String,
-    generation: Option<i64>,
-    deletion_grace_period_seconds: Option<i64>,
-    deletion_timestamp: Option<String>,
-    finalizers: Vec<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Spec {
-    node_name: String,
-    containers: Vec<Container>,
-    init_containers: Vec<Container>,
-    readiness_gates: Vec<Gate>,
-}
-
-/// A container, or its status.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Container {
-    name: String,
-    image: String,
-    restart_policy: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Gate {
-    condition_type: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Status {
-    phase: String,
-    #[serde(rename = "podIP")]
-    pod_ip: String,
-    start_time: Option<String>,
-    observed_generation: Option<i64>,
-    conditions: Vec<Condition>,
-    container_statuses: Vec<Container>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Condition {
-    r#type: String,
-    status: String,
-}
-
 /// The next request about a pod.
 #[derive(Debug, PartialEq)]
 enum Write {
@@ -97,102 +36,100 @@ enum Write {
     Delete(String),
 }
 
-impl Pod {
-    fn is_finished(&self) -> bool {
-        matches!(self.status.phase.as_str(), "Succeeded" | "Failed")
-    }
-
-    fn condition(&self, kind: &str) -> Option<&str> {
-        self.status.conditions.iter().find(|condition| condition.r#type == kind).map(|condition| &*condition.status)
-    }
-
-    /// Those of the conditions that differ from the pod's.
-    fn changes(&self, wanted: &[(&str, bool)], now: &Time) -> Vec<Value> {
-        let change = |(kind, holds): &(&str, bool)| {
-            let (before, status) = (self.condition(kind), if *holds { "True" } else { "False" });
-            let mut condition = json!({"type": kind, "status": status, "lastTransitionTime": now});
-            if before.is_some() {
-                condition["reason"] = Value::Null;
-                condition["message"] = Value::Null;
-            }
-            (before != Some(status)).then_some(condition)
-        };
-        wanted.iter().filter_map(change).collect()
-    }
-
-    /// What a kubelet would write next. `address` is `None` if the node has none left.
-    fn next_write(&self, address: Option<Ipv4Addr>, now: &Time) -> Option<Write> {
-        let Metadata { uid, deletion_timestamp, deletion_grace_period_seconds, finalizers, .. } = &self.metadata;
-        let status = match (deletion_timestamp, address) {
-            // Whoever holds a finalizer, such as a Job, waits for the pod's last phase.
-            (Some(_), _) if !finalizers.is_empty() && !self.is_finished() => self.failed("Terminated", now),
-            (Some(_), _) => {
-                return (*deletion_grace_period_seconds != Some(0)).then(|| Write::Delete(at_once(uid).to_string()));
-            }
-            (None, _) if self.is_finished() => return None,
-            (None, None) => self.failed("OutOfpods", now),
-            (None, Some(address)) => self.running(address, now)?,
-        };
-        Some(Write::Status(json!({"metadata": {"uid": uid}, "status": status}).to_string()))
-    }
-
-    fn failed(&self, reason: &str, now: &Time) -> Value {
-        let conditions = self.changes(&[("ContainersReady", false), ("Ready", false)], now);
-        let stop = |container: &Container| container.status(Some(137), now);
-        let containers: Vec<Value> = self.status.container_statuses.iter().map(stop).collect();
-        json!({"phase": "Failed", "reason": reason, "conditions": conditions, "containerStatuses": containers})
-    }
-
-    /// `None` if the status says so already.
-    fn running(&self, address: Ipv4Addr, now: &Time) -> Option<Value> {
-        let Self { metadata, spec, status } = self;
-        let ready = spec.readiness_gates.iter().all(|gate| self.condition(&gate.condition_type) == Some("True"));
-        let wanted =
-            [("PodReadyToStartContainers", true), ("Initialized", true), ("ContainersReady", true), ("Ready", ready)];
-        let is_reported = |own: &Container| {
-            status.container_statuses.iter().any(|known| known.name == own.name && known.image == own.image)
-        };
-        let is_current = status.phase == "Running"
-            && spec.containers.iter().all(is_reported)
-            && status.observed_generation.is_none_or(|observed| Some(observed) == metadata.generation);
-        if is_current && wanted.iter().all(|(kind, holds)| self.condition(kind).map(|it| it == "True") == Some(*holds))
-        {
-            return None;
-        }
-        let conditions = self.changes(&wanted, now);
-        if is_current {
-            return Some(json!({"conditions": conditions}));
-        }
-        let containers: Vec<Value> = spec.containers.iter().map(|container| container.status(None, now)).collect();
-        let mut running = json!({
-            "phase": "Running", "podIP": address, "podIPs": [{"ip": address}], "observedGeneration": metadata.generation,
-            "conditions": conditions, "containerStatuses": containers,
-        });
-        if status.start_time.is_none() {
-            running["startTime"] = json!(now);
-        }
-        if !spec.init_containers.is_empty() {
-            let done = |init: &Container| init.status((init.restart_policy != "Always").then_some(0), now);
-            running["initContainerStatuses"] = spec.init_containers.iter().map(done).collect();
-        }
-        Some(running)
-    }
+fn is_finished(pod: Pod<'_>) -> bool {
+    matches!(pod.status().phase(), "Succeeded" | "Failed")
 }
 
-impl Container {
-    fn status(&self, exit_code: Option<i32>, now: &Time) -> Value {
-        let state = match exit_code {
-            None => json!({"running": {"startedAt": now}}),
-            Some(code) => {
-                let reason = if code == 0 { "Completed" } else { "Error" };
-                json!({"terminated": {"exitCode": code, "reason": reason, "finishedAt": now}})
-            }
-        };
-        json!({
-            "name": self.name, "image": self.image, "imageID": "", "restartCount": 0, "state": state,
-            "ready": exit_code.unwrap_or_default() == 0, "started": exit_code.is_none(),
-        })
+fn condition<'a>(pod: Pod<'a>, kind: &str) -> Option<&'a str> {
+    pod.status().conditions().iter().find(|condition| condition.type_() == kind).map(PodCondition::status)
+}
+
+/// Those of the conditions that differ from the pod's.
+fn changes(pod: Pod<'_>, wanted: &[(&str, bool)], now: &Time) -> Vec<Value> {
+    let change = |(kind, holds): &(&str, bool)| {
+        let before = condition(pod, kind);
+        let status = if *holds { "True" } else { "False" };
+        let mut patch = json!({"type": kind, "status": status, "lastTransitionTime": now});
+        if before.is_some() {
+            PodCondition::edit(&mut patch).reason().set_json(Value::Null);
+            PodCondition::edit(&mut patch).message().set_json(Value::Null);
+        }
+        (before != Some(status)).then_some(patch)
+    };
+    wanted.iter().filter_map(change).collect()
+}
+
+/// What a kubelet would write next. `address` is `None` if the node has none left.
+fn next_write(pod: Pod<'_>, address: Option<Ipv4Addr>, now: &Time) -> Option<Write> {
+    let metadata = pod.metadata();
+    let status = match (metadata.deletion_timestamp().is_set(), address) {
+        // Whoever holds a finalizer, such as a Job, waits for the pod's last phase.
+        (true, _) if !metadata.finalizers().is_empty() && !is_finished(pod) => failed(pod, "Terminated", now),
+        (true, _) if metadata.deletion_grace_period_seconds() == Some(0) => return None,
+        (true, _) => return Some(Write::Delete(at_once(metadata.uid()).to_string())),
+        (false, _) if is_finished(pod) => return None,
+        (false, None) => failed(pod, "OutOfpods", now),
+        (false, Some(address)) => running(pod, address, now)?,
+    };
+    Some(Write::Status(json!({"metadata": {"uid": metadata.uid()}, "status": status}).to_string()))
+}
+
+fn failed(pod: Pod<'_>, reason: &str, now: &Time) -> Value {
+    let conditions = changes(pod, &[("ContainersReady", false), ("Ready", false)], now);
+    let stop = |known| container_status(Container::like(known), Some(137), now);
+    let containers: Vec<Value> = pod.status().container_statuses().iter().map(stop).collect();
+    json!({"phase": "Failed", "reason": reason, "conditions": conditions, "containerStatuses": containers})
+}
+
+/// `None` if the status says so already.
+fn running(pod: Pod<'_>, address: Ipv4Addr, now: &Time) -> Option<Value> {
+    let spec = pod.spec();
+    let status = pod.status();
+    // Older clusters keep neither a pod's generation nor the observed one.
+    let generation = Some(pod.metadata().generation()).filter(|generation| *generation != 0);
+    let ready = spec.readiness_gates().iter().all(|gate| condition(pod, gate.condition_type()) == Some("True"));
+    let wanted =
+        [("PodReadyToStartContainers", true), ("Initialized", true), ("ContainersReady", true), ("Ready", ready)];
+    let is_reported = |own: Container<'_>| {
+        status.container_statuses().iter().any(|known| known.name() == own.name() && known.image() == own.image())
+    };
+    let is_current = status.phase() == "Running"
+        && spec.containers().iter().all(is_reported)
+        && (status.observed_generation() == 0 || Some(status.observed_generation()) == generation);
+    if is_current && wanted.iter().all(|(kind, holds)| condition(pod, kind).map(|it| it == "True") == Some(*holds)) {
+        return None;
     }
+    let conditions = changes(pod, &wanted, now);
+    if is_current {
+        return Some(json!({"conditions": conditions}));
+    }
+    let containers: Vec<Value> = spec.containers().iter().map(|it| container_status(it, None, now)).collect();
+    let mut running = json!({
+        "phase": "Running", "podIP": address, "podIPs": [{"ip": address}], "observedGeneration": generation,
+        "conditions": conditions, "containerStatuses": containers,
+    });
+    if !status.start_time().is_set() {
+        PodStatus::edit(&mut running).start_time().set_json(json!(now));
+    }
+    for init in spec.init_containers() {
+        let exit_code = (init.restart_policy() != Some("Always")).then_some(0);
+        PodStatus::edit(&mut running).init_container_statuses().push_json(container_status(init, exit_code, now));
+    }
+    Some(running)
+}
+
+fn container_status(container: Container<'_>, exit_code: Option<i32>, now: &Time) -> Value {
+    let state = match exit_code {
+        None => json!({"running": {"startedAt": now}}),
+        Some(code) => {
+            let reason = if code == 0 { "Completed" } else { "Error" };
+            json!({"terminated": {"exitCode": code, "reason": reason, "finishedAt": now}})
+        }
+    };
+    json!({
+        "name": container.name(), "image": container.image(), "imageID": "", "restartCount": 0, "state": state,
+        "ready": exit_code.unwrap_or_default() == 0, "started": exit_code.is_none(),
+    })
 }
 
 /// For each node, the uids of its pods and the last octets of their addresses.
@@ -201,19 +138,21 @@ struct Addresses(HashMap<u16, Vec<(String, u8)>>);
 
 impl Addresses {
     /// The address that the pod has, or else the lowest free one.
-    fn assign(&mut self, node: u16, pod: &Pod) -> Option<Ipv4Addr> {
+    fn assign(&mut self, node: u16, pod: Pod<'_>) -> Option<Ipv4Addr> {
+        let own = pod.metadata().uid();
         let taken = self.0.entry(node).or_default();
-        if let Some((_, octet)) = taken.iter().find(|(uid, _)| *uid == pod.metadata.uid) {
+        if let Some((_, octet)) = taken.iter().find(|(uid, _)| uid == own) {
             return Some(pod_address(node, *octet));
         }
-        let reported = pod.status.pod_ip.parse::<Ipv4Addr>().ok().map(|address| address.octets()[3]);
+        let reported = pod.status().pod_ip().parse::<Ipv4Addr>().ok().map(|address| address.octets()[3]);
         let octet = reported.or_else(|| (1..=254).find(|octet| taken.iter().all(|(_, used)| used != octet)))?;
-        taken.push((pod.metadata.uid.clone(), octet));
+        taken.push((own.to_owned(), octet));
         Some(pod_address(node, octet))
     }
 
-    fn release(&mut self, node: u16, pod: &Pod) {
-        self.0.entry(node).or_default().retain(|(uid, _)| *uid != pod.metadata.uid);
+    fn release(&mut self, node: u16, pod: Pod<'_>) {
+        let own = pod.metadata().uid();
+        self.0.entry(node).or_default().retain(|(uid, _)| uid != own);
     }
 }
 
@@ -231,20 +170,20 @@ struct Reporter {
 
 impl Reporter {
     /// A pod and its node's number, if it is on one of these nodes.
-    fn read(&self, object: &StoredObject) -> Option<(u16, Pod)> {
-        let pod: Pod = client::readable::decode(object.json()).ok()?;
-        Some((nodes::number(&pod.spec.node_name).filter(|number| *number <= self.count)?, pod))
+    fn read(&self, object: &StoredObject) -> Option<(u16, Value)> {
+        let pod = api::json::to_value(object.json()).ok()?;
+        Some((nodes::number(Pod::of(&pod).spec().node_name()).filter(|number| *number <= self.count)?, pod))
     }
 
-    fn observe(&mut self, node: u16, pod: &Pod, is_gone: bool) {
-        let address = if is_gone || pod.is_finished() {
+    fn observe(&mut self, node: u16, pod: Pod<'_>, is_gone: bool) {
+        let address = if is_gone || is_finished(pod) {
             self.addresses.release(node, pod);
             None
         } else {
             self.addresses.assign(node, pod)
         };
-        let key = Key::new(&*pod.metadata.namespace, &*pod.metadata.name);
-        let write = if is_gone { None } else { pod.next_write(address, &Time(api::clock::now())) };
+        let key = Key::new(pod.metadata().namespace(), pod.metadata().name());
+        let write = if is_gone { None } else { next_write(pod, address, &Time(api::clock::now())) };
         match write {
             Some(write) => {
                 self.pending.writes.lock().insert(key.clone(), write);
@@ -259,18 +198,20 @@ impl Reporter {
         for taken in self.addresses.0.values_mut() {
             taken.retain(|(uid, _)| present.contains(uid.as_str()));
         }
-        // Pods that have an address keep it, so they come first.
+        // Pods that have an address keep it, so they come first. The others are decoded again, which saves memory.
         let mut new = Vec::new();
         for object in &objects {
             match self.read(object) {
-                Some((node, pod)) if pod.status.pod_ip.is_empty() => new.push((node, pod)),
-                Some((node, pod)) => self.observe(node, &pod, false),
+                Some((_, pod)) if Pod::of(&pod).status().pod_ip().is_empty() => new.push(object),
+                Some((node, pod)) => self.observe(node, Pod::of(&pod), false),
                 None => {}
             }
             tokio::task::coop::consume_budget().await;
         }
-        for (node, pod) in new {
-            self.observe(node, &pod, false);
+        for object in new {
+            if let Some((node, pod)) = self.read(object) {
+                self.observe(node, Pod::of(&pod), false);
+            }
             tokio::task::coop::consume_budget().await;
         }
     }
@@ -297,7 +238,7 @@ pub(super) async fn report(api: Arc<Api>, count: u16) {
             SourceEvent::Bookmark(_) => continue,
         };
         if let Some((node, pod)) = reporter.read(&object) {
-            reporter.observe(node, &pod, is_gone);
+            reporter.observe(node, Pod::of(&pod), is_gone);
         }
         // Leases must not wait for a burst of pods.
         tokio::task::coop::consume_budget().await;
@@ -334,13 +275,9 @@ async fn write(api: Arc<Api>, pending: Arc<Pending>) {
 mod tests {
     use super::*;
 
-    fn pod(value: Value) -> Pod {
-        serde_json::from_value(value).unwrap()
-    }
-
     /// The status that is written next; `"delete"` for a deletion, and null for nothing.
     fn next(value: &Value) -> Value {
-        match pod(value.clone()).next_write(Some(pod_address(1, 1)), &Time(jiff::Timestamp::UNIX_EPOCH)) {
+        match next_write(Pod::of(value), Some(pod_address(1, 1)), &Time(jiff::Timestamp::UNIX_EPOCH)) {
             Some(Write::Status(patch)) => serde_json::from_str::<Value>(&patch).unwrap()["status"].take(),
             Some(Write::Delete(_)) => "delete".into(),
             None => Value::Null,
@@ -378,13 +315,14 @@ mod tests {
 
     #[test]
     fn addresses_are_kept_reused_and_never_shared() {
-        let with = |uid: &str, address: &str| pod(json!({"metadata": {"uid": uid}, "status": {"podIP": address}}));
+        let with = |uid: &str, address: &str| json!({"metadata": {"uid": uid}, "status": {"podIP": address}});
         let mut addresses = Addresses::default();
-        assert_eq!(addresses.assign(1, &with("old", "240.0.1.2")), Some(pod_address(1, 2)));
-        let given: Vec<_> = (0..254).filter_map(|uid| addresses.assign(1, &with(&uid.to_string(), ""))).collect();
+        assert_eq!(addresses.assign(1, Pod::of(&with("old", "240.0.1.2"))), Some(pod_address(1, 2)));
+        let given: Vec<_> =
+            (0..254).filter_map(|uid| addresses.assign(1, Pod::of(&with(&uid.to_string(), "")))).collect();
         assert_eq!((given.len(), given[0], given[1]), (253, pod_address(1, 1), pod_address(1, 3)));
-        assert_eq!(addresses.assign(1, &with("1", "")), Some(pod_address(1, 3)));
-        addresses.release(1, &with("old", ""));
-        assert_eq!(addresses.assign(1, &with("new", "")), Some(pod_address(1, 2)));
+        assert_eq!(addresses.assign(1, Pod::of(&with("1", ""))), Some(pod_address(1, 3)));
+        addresses.release(1, Pod::of(&with("old", "")));
+        assert_eq!(addresses.assign(1, Pod::of(&with("new", ""))), Some(pod_address(1, 2)));
     }
 }

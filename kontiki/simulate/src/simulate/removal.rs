@@ -1,15 +1,12 @@
 //! Removes simulated nodes with their leases and pods. Only the label decides which nodes are simulated.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::{collections::BTreeMap, fmt};
 
 use anyhow::Result;
+use api::view::{View as _, core::v1::Pod, meta::v1::ObjectMeta};
 use client::simulated::LABEL;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::Method;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
@@ -18,33 +15,8 @@ use super::{
     requests::{Api, Failure},
 };
 
-/// What is read of a node or a pod.
-#[derive(Deserialize)]
-pub(super) struct Listed {
-    pub(super) metadata: Metadata,
-    #[serde(default)]
-    spec: Spec,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Metadata {
-    pub(super) name: String,
-    pub(super) uid: String,
-    namespace: String,
-    labels: BTreeMap<String, String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Spec {
-    node_name: String,
-}
-
-impl Listed {
-    pub(super) fn is_simulated(&self) -> bool {
-        self.metadata.labels.get(LABEL).is_some_and(|value| value == "true")
-    }
+pub(super) fn is_simulated(node: ObjectMeta<'_>) -> bool {
+    node.labels().get(LABEL) == Some("true")
 }
 
 /// How many objects were removed.
@@ -67,20 +39,24 @@ pub(super) fn at_once(uid: &str) -> Value {
 
 /// Removes the simulated nodes whose names are `chosen`. The nodes go first, so that no replacement pod is scheduled to them.
 pub(super) async fn remove(api: &Api, chosen: impl Fn(&str) -> bool) -> Result<Removed> {
-    let nodes = api.list(NODES, |node: &Listed| node.is_simulated() && chosen(&node.metadata.name)).await?;
+    let nodes = api.list(NODES, |node| {
+        let node = node.metadata();
+        (is_simulated(node) && chosen(node.name())).then(|| (node.name().to_owned(), node.uid().to_owned()))
+    });
+    let nodes = BTreeMap::from_iter(nodes.await?);
     if nodes.is_empty() {
         return Ok(Removed::default());
     }
-    let names: BTreeSet<&str> = nodes.iter().map(|node| &*node.metadata.name).collect();
-    let pods = api.list("/api/v1/pods", |pod: &Listed| names.contains(&*pod.spec.node_name)).await?;
-    let of_node = |Listed { metadata, .. }: &Listed| (format!("{NODES}/{}", metadata.name), at_once(&metadata.uid));
-    delete(api, nodes.iter().map(of_node)).await?;
-    delete(api, names.iter().map(|name| (format!("{LEASES}/{name}"), Value::Null))).await?;
+    let pods = api.list("/api/v1/pods", |pod| {
+        let metadata = pod.metadata();
+        let path = format!("/api/v1/namespaces/{}/pods/{}", metadata.namespace(), metadata.name());
+        nodes.contains_key(Pod::of(pod).spec().node_name()).then(|| (path, metadata.uid().to_owned()))
+    });
+    let pods = pods.await?;
+    delete(api, nodes.iter().map(|(name, uid)| (format!("{NODES}/{name}"), at_once(uid)))).await?;
+    delete(api, nodes.keys().map(|name| (format!("{LEASES}/{name}"), Value::Null))).await?;
     // The cluster's pod garbage collector removes any pod that was bound after the list.
-    let of_pod = |Listed { metadata, .. }: &Listed| {
-        (format!("/api/v1/namespaces/{}/pods/{}", metadata.namespace, metadata.name), at_once(&metadata.uid))
-    };
-    delete(api, pods.iter().map(of_pod)).await?;
+    delete(api, pods.iter().map(|(path, uid)| (path.clone(), at_once(uid)))).await?;
     Ok(Removed { nodes: nodes.len(), pods: pods.len() })
 }
 

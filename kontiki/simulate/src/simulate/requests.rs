@@ -3,10 +3,10 @@
 use std::{net::IpAddr, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
+use api::view::{Unstructured, UnstructuredList, View as _};
 use http::{Method, Request, header};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use parking_lot::Mutex;
-use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -43,18 +43,6 @@ pub(super) struct Api {
     pub(super) server: String,
     /// How many requests failed since the last report, and the last of them.
     failures: Mutex<Option<(u64, Failure)>>,
-}
-
-#[derive(Deserialize)]
-struct Page<T> {
-    metadata: PageMetadata,
-    items: Option<Vec<T>>,
-}
-
-#[derive(Deserialize)]
-struct PageMetadata {
-    #[serde(rename = "continue")]
-    next: Option<String>,
 }
 
 impl Api {
@@ -117,15 +105,18 @@ impl Api {
         self.send(method, path, &body).await
     }
 
-    /// The objects of a collection that `keep` accepts, read page by page.
-    pub(super) async fn list<T: DeserializeOwned>(&self, path: &str, keep: impl Fn(&T) -> bool) -> Result<Vec<T>> {
+    /// What `pick` takes from the objects of a collection, which is read page by page.
+    pub(super) async fn list<T>(&self, path: &str, pick: impl Fn(Unstructured<'_>) -> Option<T>) -> Result<Vec<T>> {
         let (mut kept, mut query) = (Vec::new(), String::new());
         loop {
             let text = self.insist(Method::GET, &format!("{path}?limit=500{query}"), &Value::Null).await?;
-            let page: Page<T> = serde_json::from_str(&text).with_context(|| format!("{path} is not a list"))?;
-            kept.extend(page.items.into_iter().flatten().filter(&keep));
-            let Some(token) = page.metadata.next.filter(|token| !token.is_empty()) else { return Ok(kept) };
-            query = format!("&continue={}", client::percent_encode(&token));
+            let page = api::json::to_value(text.as_bytes()).with_context(|| format!("{path} is not a list"))?;
+            let page = UnstructuredList::of(&page);
+            kept.extend(page.items().iter().filter_map(&pick));
+            query = match page.metadata().present().with_context(|| format!("{path} is not a list"))?.continue_() {
+                "" => return Ok(kept),
+                token => format!("&continue={}", client::percent_encode(token)),
+            };
         }
     }
 
