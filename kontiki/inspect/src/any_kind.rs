@@ -3,6 +3,7 @@
 use std::{borrow::Cow, time::Duration};
 
 use anyhow::Result;
+use api::view::{List, UnstructuredList, View as _, meta::v1::Status};
 use bytes::Bytes;
 use client::Masters;
 pub(crate) use client::percent_encode as encode;
@@ -52,8 +53,11 @@ impl Failure {
         let code = response.status();
         let body = read(response).await.unwrap_or_default();
         let status: Value = serde_json::from_slice(&body).unwrap_or_default();
-        let message = status["message"].as_str().map_or_else(|| code.to_string(), str::to_owned);
-        Self::new(code.as_u16(), text(&status["reason"]), message)
+        let status = Status::of(&status);
+        match status.message() {
+            "" => Self::new(code.as_u16(), status.reason(), code),
+            message => Self::new(code.as_u16(), status.reason(), message),
+        }
     }
 
     pub(crate) fn status(&self) -> Value {
@@ -100,6 +104,30 @@ impl Type {
     }
 }
 
+api::view! {
+    /// A group in an aggregated discovery document.
+    struct ServedGroup, ServedGroupMut {
+        "versions" versions: List<'a, ServedVersion<'a>>,
+    }
+
+    struct ServedVersion, ServedVersionMut {
+        "version" version: &'a str,
+        "resources" resources: List<'a, ServedResource<'a>>,
+    }
+
+    struct ServedResource, ServedResourceMut {
+        "resource" resource: &'a str,
+        "singularResource" singular_resource: &'a str,
+        "shortNames" short_names: List<'a, &'a str>,
+        "responseKind" response_kind: ResponseKind<'a>,
+        "scope" scope: &'a str,
+    }
+
+    struct ResponseKind, ResponseKindMut {
+        "kind" kind: &'a str,
+    }
+}
+
 /// The types that a cluster serves, each with its names, in order of priority.
 #[derive(Clone, Default)]
 pub(crate) struct Catalog(Vec<(Type, Vec<String>)>);
@@ -107,19 +135,19 @@ pub(crate) struct Catalog(Vec<(Type, Vec<String>)>);
 impl Catalog {
     /// Adds the groups of an aggregated discovery document.
     pub(crate) fn add(&mut self, discovery: &Value) {
-        for group in items(&discovery["items"]) {
-            for version in items(&group["versions"]) {
-                let api_version = format!("{}/{}", name(group), text(&version["version"]));
-                for entry in items(&version["resources"]) {
+        for group in UnstructuredList::of(discovery).items() {
+            for version in ServedGroup::of(group).versions() {
+                let api_version = format!("{}/{}", group.metadata().name(), version.version());
+                for entry in version.resources() {
                     let found = Type {
                         api_version: api_version.trim_start_matches('/').to_owned().into(),
-                        kind: text(&entry["responseKind"]["kind"]).to_owned().into(),
-                        resource: text(&entry["resource"]).to_owned().into(),
-                        namespaced: entry["scope"] == "Namespaced",
+                        kind: entry.response_kind().kind().to_owned().into(),
+                        resource: entry.resource().to_owned().into(),
+                        namespaced: entry.scope() == "Namespaced",
                     };
-                    let names = [&entry["resource"], &entry["singularResource"], &entry["responseKind"]["kind"]];
-                    let names = names.into_iter().chain(items(&entry["shortNames"]));
-                    self.0.push((found, names.map(|name| text(name).to_lowercase()).collect()));
+                    let names = [entry.resource(), entry.singular_resource(), entry.response_kind().kind()];
+                    let names = names.into_iter().chain(entry.short_names());
+                    self.0.push((found, names.map(str::to_lowercase).collect()));
                 }
             }
         }
@@ -304,20 +332,6 @@ pub(crate) async fn read(response: Response<Incoming>) -> Result<Bytes, Failure>
         Ok(body) => Ok(body.to_bytes()),
         Err(error) => Err(Failure::new(502, "BadGateway", format!("cannot read the response: {error}"))),
     }
-}
-
-/// A string, or else the empty one.
-pub(crate) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-/// An array, or else the empty one.
-pub(crate) fn items(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
-}
-
-pub(crate) fn name(object: &Value) -> &str {
-    text(&object["metadata"]["name"])
 }
 
 #[cfg(test)]

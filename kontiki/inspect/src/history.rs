@@ -3,18 +3,20 @@
 use std::io::IsTerminal as _;
 
 use anyhow::Result;
+use api::view::{View as _, core::v1::Secret};
 use kontiki_host::text::printable;
 use serde::Serialize;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    any_kind::{Api, Failure, JSON, Subject, text},
+    any_kind::{Api, Failure, JSON, Subject},
     args::Format,
 };
 
 pub mod args;
 mod diff;
+mod response;
 mod secrets;
 #[cfg(test)]
 mod tests;
@@ -22,6 +24,7 @@ mod writer;
 
 use args::HistoryArgs;
 use diff::Line;
+use response::Response;
 
 pub(crate) const LIMIT: u16 = 50;
 pub(crate) const LIMIT_MAX: u16 = 500;
@@ -44,6 +47,9 @@ pub(crate) struct History {
     truncated: bool,
     /// How far back it reaches.
     note: String,
+    /// The values of a Secret are hidden, as the last sentence of the note says.
+    #[serde(skip)]
+    hides_values: bool,
     /// Newest first.
     revisions: Vec<Revision>,
 }
@@ -81,7 +87,7 @@ pub(crate) async fn fetch(api: &Api, subject: &Subject, options: Options) -> Res
     // One more, to compare the oldest with.
     let path = format!("{}?history={}{before}", subject.path(), options.limit + 1);
     let response = api.get(&path, JSON).await?;
-    if response["kind"] != "History" {
+    if Response::of(&response).kind() != "History" {
         let message = format!(
             "no history is kept for {}: it is served by another API server, or the masters need an upgrade",
             subject.label()
@@ -94,14 +100,15 @@ pub(crate) async fn fetch(api: &Api, subject: &Subject, options: Options) -> Res
 }
 
 /// Turns the master's versions into diffs.
-fn build(subject: &Subject, mut response: Value, options: Options) -> Result<History, Failure> {
-    let mut versions = response["versions"].as_array_mut().map(std::mem::take).unwrap_or_default();
-    let since = match (text(&response["compactedTime"]), response["compactedRevision"].as_i64().unwrap_or_default()) {
+fn build(subject: &Subject, response: Value, options: Options) -> Result<History, Failure> {
+    let response = Response::of(&response);
+    let versions = response.versions().to_vec();
+    let since = match (response.compacted_time(), response.compacted_revision()) {
         (_, 0) => "the cluster was created".to_owned(),
         ("", revision) => format!("revision {revision}"),
         (time, revision) => format!("{time} (revision {revision})"),
     };
-    if versions.is_empty() && response["unreadable"] != true {
+    if versions.is_empty() && !response.unreadable() {
         let message = match options.before {
             Some(before) => format!("{} has no retained revision before {before}", subject.describe()),
             None => format!("{} has not existed since {since}, which is as far as history reaches", subject.describe()),
@@ -109,19 +116,21 @@ fn build(subject: &Subject, mut response: Value, options: Options) -> Result<His
         return Err(Failure::new(404, "NotFound", message));
     }
     let hides = subject.r#type.api_version == "v1" && subject.r#type.kind == "Secret" && !options.reveal;
-    let writers: Vec<_> = (0..versions.len()).map(|at| writer::of(&versions[at], versions.get(at + 1))).collect();
+    let writers: Vec<_> =
+        (0..versions.len()).map(|at| writer::of(versions[at], versions.get(at + 1).copied())).collect();
+    let mut objects: Vec<Value> = versions.iter().map(|version| version.object().to_json()).collect();
     if hides {
-        secrets::hide(versions.iter_mut().rev().filter_map(|version| version.get_mut("object")));
+        secrets::hide(objects.iter_mut().rev());
     }
-    let truncated = response["more"] == true || versions.len() > usize::from(options.limit);
+    let truncated = response.more() || versions.len() > usize::from(options.limit);
     let shown = if truncated { versions.len().saturating_sub(1) } else { versions.len() };
-    let texts: Vec<String> = versions.iter().map(|version| diff::yaml(&version["object"])).collect();
+    let texts: Vec<String> = objects.into_iter().map(diff::yaml).collect();
     let deadline = std::time::Instant::now() + diff::TIME_MAX;
     let revision = |(at, writer): (usize, writer::Writer)| {
         let previous = texts.get(at + 1);
-        let r#type = text(&versions[at]["type"]);
+        let r#type = versions[at].type_();
         Revision {
-            revision: versions[at]["revision"].as_i64().unwrap_or_default(),
+            revision: versions[at].revision(),
             r#type: if r#type == "modified" && previous.is_none() { "oldest" } else { r#type }.to_owned(),
             time: writer.time,
             manager: writer.manager,
@@ -136,16 +145,17 @@ fn build(subject: &Subject, mut response: Value, options: Options) -> Result<His
         Some(oldest) if truncated => {
             format!("Older revisions are retained: `kontiki history --before {}` shows them.", oldest.revision)
         }
-        _ if response["unreadable"] == true => "Older revisions are encrypted with a key that was replaced.".to_owned(),
+        _ if response.unreadable() => "Older revisions are encrypted with a key that was replaced.".to_owned(),
         _ if complete => {
             format!("This history begins with the object's creation. All changes since {since} are retained.")
         }
         _ => format!("History reaches back to {since}; the masters' --auto-compaction-retention sets how far."),
     };
-    if hides && versions.iter().any(|version| version["object"]["data"].is_object()) {
+    let hides_values = hides && versions.iter().any(|version| Secret::of(version.object()).data().is_set());
+    if hides_values {
         note.push_str(" The Secret's values are hidden.");
     }
-    Ok(History { complete, truncated, note, revisions })
+    Ok(History { complete, truncated, note, hides_values, revisions })
 }
 
 /// Oldest first, so that the newest is next to the prompt.
@@ -180,6 +190,8 @@ fn render(history: &History, color: bool) -> String {
         }
         lines.push(String::new());
     }
-    lines.push(printable(&history.note).replace("are hidden.", "are hidden: --reveal shows them."));
+    let note = printable(&history.note);
+    let hint = history.hides_values.then(|| format!("{}: --reveal shows them.", note.trim_end_matches('.')));
+    lines.push(hint.unwrap_or(note));
     lines.join("\n")
 }

@@ -13,6 +13,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use api::view::View as _;
 use axum::{
     Json,
     body::Body,
@@ -35,7 +36,7 @@ use tokio::{
 };
 
 use crate::{
-    any_kind::{Api, Failure, JSON, text},
+    any_kind::{Api, Failure, JSON},
     history, why,
 };
 
@@ -227,10 +228,16 @@ fn query<T: DeserializeOwned>(parts: &Parts) -> Result<T, Failure> {
         .map_err(|error| Failure::bad_request(error.body_text()))
 }
 
+api::view! {
+    struct LoginRequest, LoginRequestMut {
+        "code" code: &'a str,
+    }
+}
+
 async fn log_in(ui: &Ui, body: Body, peer: SocketAddr) -> Result<Response, Failure> {
     let body = tokio::time::timeout(LOGIN_TIMEOUT, axum::body::to_bytes(body, LOGIN_BYTES_MAX)).await;
     let request: Value = body.ok().and_then(|body| serde_json::from_slice(&body.ok()?).ok()).unwrap_or_default();
-    let code = ui.login.redeem(text(&request["code"]), || login::socket_owner(peer, ui.port))?;
+    let code = ui.login.redeem(LoginRequest::of(&request).code(), || login::socket_owner(peer, ui.port))?;
     if code == login::Code::Printed && ui.used.try_send(()).is_err() {
         tracing::debug!("a new link is being printed already");
     }

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use api::view::{Unstructured, View as _};
 use serde::Serialize;
 use serde_json::Value;
 use similar::{Algorithm, DiffTag};
@@ -18,14 +19,12 @@ pub(super) struct Line {
 }
 
 /// Without the fields that change with every write; empty for no object.
-pub(super) fn yaml(object: &Value) -> String {
+pub(super) fn yaml(mut object: Value) -> String {
     if object.is_null() {
         return String::new();
     }
-    let mut object = object.clone();
-    if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
-        metadata.retain(|field, _| field != "managedFields" && field != "resourceVersion");
-    }
+    Unstructured::edit(&mut object).metadata().managed_fields().unset();
+    Unstructured::edit(&mut object).metadata().resource_version().unset();
     String::from_utf8_lossy(&api::yaml::from_json(object.to_string().into_bytes())).into_owned()
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::view::{Place, View as _, core::v1::Secret};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
 
@@ -16,9 +17,9 @@ pub(super) fn hide<'a>(versions: impl Iterator<Item = &'a mut Value>) {
         });
         *value = format!("(hidden value {})", number + 1).into();
     };
-    for secret in versions {
+    for mut secret in versions.map(Secret::edit) {
         let mut values = Vec::new();
-        for (key, value) in secret.get_mut("data").and_then(Value::as_object_mut).into_iter().flatten() {
+        for (key, value) in entries(&mut secret.data()) {
             let encoded = value.as_str().unwrap_or_default().to_owned();
             values.extend(STANDARD.decode(&encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok()));
             values.push(encoded);
@@ -26,9 +27,16 @@ pub(super) fn hide<'a>(versions: impl Iterator<Item = &'a mut Value>) {
         }
         // kubectl and other tools keep a copy of the manifest in an annotation, which may be that of an earlier value.
         let is_copy = |text: &str| text.starts_with('{') || values.iter().any(|it| it.len() >= 4 && text.contains(it));
-        let annotations = secret.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut);
-        for (key, value) in annotations.into_iter().flatten().filter(|(_, value)| value.as_str().is_some_and(is_copy)) {
-            replace(format!("annotation {key}"), value);
+        for (key, value) in entries(&mut secret.metadata().annotations()) {
+            if value.as_str().is_some_and(is_copy) {
+                replace(format!("annotation {key}"), value);
+            }
         }
     }
+}
+
+/// An absent map stays absent.
+fn entries<'a>(map: &'a mut Place<'_>) -> impl Iterator<Item = (&'a String, &'a mut Value)> {
+    let found = if map.current().is_set() { map.make_json().as_object_mut() } else { None };
+    found.into_iter().flatten()
 }

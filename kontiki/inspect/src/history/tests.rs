@@ -118,7 +118,7 @@ fn escape_sequences_stay_text() {
 
 #[test]
 fn a_gap_names_the_path_of_what_follows() {
-    let pod = |image| diff::yaml(&json!({"spec": {"containers": [{"a": 1, "b": 2, "c": 3, "image": image}]}}));
+    let pod = |image| diff::yaml(json!({"spec": {"containers": [{"a": 1, "b": 2, "c": 3, "image": image}]}}));
     let lines = diff::lines(&pod("one"), &pod("two"), std::time::Instant::now() + diff::TIME_MAX);
     assert_eq!((lines[0].op, lines[0].text.as_str()), ('@', "spec.containers"));
     assert_eq!(lines.iter().map(|line| line.op).collect::<String>(), "@  -+");

@@ -1,5 +1,6 @@
 //! Nodes, namespaces that do not go, and what can be said of any kind: finalizers and conditions.
 
+use api::view::{View as _, meta::v1::Condition};
 use k8s_openapi::{
     api::core::v1::{Namespace, Node},
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
@@ -12,9 +13,10 @@ use super::{
     fields::{Conditions as _, OrEmpty as _, is_deleted, name},
     finding::count,
     follow,
-    object::{SERVICES, subject},
+    object::{GenericStatus, SERVICES, subject},
 };
-use crate::any_kind::{Subject, items, text};
+use crate::any_kind::Subject;
+use crate::compat::messages::MissedPeers;
 
 /// A controller removes its finalizer well within this time.
 const FINALIZER_SECONDS: i64 = 10;
@@ -73,12 +75,11 @@ pub(super) fn node_with_network(world: &World, own: &Node) -> Finding {
         return finding;
     }
     let detail = format!("PodNetworkDegraded: {}", degraded.message);
-    // A node that is down is the problem, and not each of those that miss it. The message has this node's own faults first.
-    let is_named = |other: &&Node| degraded.message.contains(&format!(" {} (", name(&other.metadata)));
-    let misses_only_lost_nodes = degraded.message.starts_with("cannot reach the pods of ")
-        && world
-            .list::<Node>("")
-            .is_some_and(|all| !all.into_iter().filter(is_named).any(|it| it.condition("Ready").is_true()));
+    // A node that is down is the problem, and not each of those that miss it.
+    let misses_only_lost_nodes = MissedPeers::of(degraded.message).is_some_and(|missed| {
+        let is_up_but_missed = |it: &Node| it.condition("Ready").is_true() && missed.contains(name(&it.metadata));
+        world.list::<Node>("").is_some_and(|all| !all.into_iter().any(is_up_but_missed))
+    });
     if misses_only_lost_nodes || world.age(&degraded.since) < DEGRADED_SECONDS {
         return finding.detail(detail);
     }
@@ -194,18 +195,19 @@ pub(super) fn undecodable(it: &Subject, error: &str) -> Finding {
 
 /// A kind of which only its conditions are understood, its own and those for each parent or listener.
 pub(super) fn conditions(it: &Subject, status: &Value) -> Finding {
-    let holders = std::iter::once(status).chain(items(&status["parents"])).chain(items(&status["listeners"]));
-    let is_bad = |condition: &&Value| match text(&condition["type"]) {
-        "Failed" | "Degraded" | "Stalled" | "Denied" => condition["status"] == "True",
-        r#type => CONDITIONS.contains(&r#type) && condition["status"] != "True",
+    let status = GenericStatus::of(status);
+    let of_parts = status.parents().iter().chain(status.listeners()).flat_map(|part| part.conditions());
+    let is_bad = |condition: &Condition<'_>| match condition.type_() {
+        "Failed" | "Degraded" | "Stalled" | "Denied" => condition.status() == "True",
+        r#type => CONDITIONS.contains(&r#type) && condition.status() != "True",
     };
-    let describe = |condition: &Value| {
-        let message = format!("reports {}={}", text(&condition["type"]), text(&condition["status"]));
-        let said: Vec<&str> = ["reason", "message"].iter().filter_map(|field| condition[field].as_str()).collect();
+    let describe = |condition: Condition<'_>| {
+        let message = format!("reports {}={}", condition.type_(), condition.status());
+        let said: Vec<&str> =
+            [condition.reason(), condition.message()].into_iter().filter(|it| !it.is_empty()).collect();
         Finding::new(it, Cause::Condition, message).detail(said.join(": "))
     };
-    let causes: Vec<Finding> =
-        holders.flat_map(|holder| items(&holder["conditions"])).filter(is_bad).map(describe).collect();
+    let causes: Vec<Finding> = status.conditions().iter().chain(of_parts).filter(is_bad).map(describe).collect();
     match causes.is_empty() {
         true => Finding::new(it, Cause::Healthy, "exists, and reports no failing condition"),
         false => Finding::because(it, "reports problems", causes),

@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 
 use ::ingress::translate::gateway::Route;
+use api::view::{View as _, meta::v1::Condition};
 use k8s_openapi::api::{apps::v1::Deployment, core::v1::Service};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
     Cause, Finding, World, cluster,
-    object::{Generic, SERVICES},
+    object::{Generic, GenericStatus, PartStatus, SERVICES},
     service, workload,
 };
-use crate::any_kind::{Subject, items, text};
+use crate::any_kind::Subject;
 
 /// A controller reports well within this time.
 const CONTROLLER_SECONDS: i64 = 60;
@@ -42,24 +43,22 @@ const REASONS: &[(&str, Cause, &str)] = &[
 ];
 
 pub(super) fn diagnose(world: &World, it: &Subject, object: &Generic) -> Finding {
-    let (kind, status) = (&*it.r#type.kind, &object.status);
+    let kind = &*it.r#type.kind;
+    let status = GenericStatus::of(&object.status);
     let mut causes = Vec::new();
-    for listener in items(&status["listeners"]) {
-        causes.extend(faults(it, listener, &format!(" for listener {}", text(&listener["name"]))));
+    for listener in status.listeners() {
+        causes.extend(faults(it, listener, &format!(" for listener {}", listener.name())));
     }
-    let mut reports = 0;
-    for (list, field) in [("parents", "parentRef"), ("ancestors", "ancestorRef")] {
-        for entry in items(&status[list]) {
-            let parent = entry[field]["kind"].as_str().unwrap_or("Gateway");
-            causes.extend(faults(it, entry, &format!(" for {parent} {}", text(&entry[field]["name"]))));
-            reports += 1;
-        }
+    let parents = status.parents().iter().map(|entry| (entry, entry.parent_ref()));
+    let ancestors = status.ancestors().iter().map(|entry| (entry, entry.ancestor_ref()));
+    for (entry, parent) in parents.chain(ancestors) {
+        causes.extend(faults(it, entry, &format!(" for {} {}", parent.kind().unwrap_or("Gateway"), parent.name())));
     }
-    causes.extend(faults(it, status, ""));
+    causes.extend(faults(it, PartStatus::like(status), ""));
     if !causes.is_empty() && kind == "Gateway" {
         causes.extend(proxy(world, object));
     } else if causes.is_empty() && kind.ends_with("Route") {
-        if reports == 0 {
+        if status.parents().is_empty() && status.ancestors().is_empty() {
             return unclaimed(world, it, object);
         }
         causes.extend(backends(world, it, object));
@@ -67,37 +66,38 @@ pub(super) fn diagnose(world: &World, it: &Subject, object: &Generic) -> Finding
     super::acme::explain(world, it, &object.metadata, &mut causes);
     causes.truncate(CAUSES_MAX);
     match causes.is_empty() {
-        true => cluster::conditions(it, status),
+        true => cluster::conditions(it, &object.status),
         false => Finding::because(it, "does not serve all that it should", causes),
     }
 }
 
 /// The failing conditions of an object or one of its parts, without those that only repeat another.
-fn faults(it: &Subject, holder: &Value, part: &str) -> Vec<Finding> {
-    let is_bad = |condition: &&Value| match text(&condition["type"]) {
-        "Accepted" | "ResolvedRefs" | "Programmed" => condition["status"] != "True",
-        "PartiallyInvalid" => condition["status"] == "True",
+fn faults(it: &Subject, holder: PartStatus<'_>, part: &str) -> Vec<Finding> {
+    let is_bad = |condition: &Condition<'_>| match condition.type_() {
+        "Accepted" | "ResolvedRefs" | "Programmed" => condition.status() != "True",
+        "PartiallyInvalid" => condition.status() == "True",
         _ => false,
     };
-    let mut bad: Vec<&Value> = items(&holder["conditions"]).iter().filter(is_bad).collect();
-    if bad.iter().any(|condition| condition["type"] != "Programmed" && condition["reason"] != "ListenersNotResolved") {
-        bad.retain(|condition| condition["type"] != "Programmed");
+    let mut bad: Vec<_> = holder.conditions().iter().filter(is_bad).collect();
+    if bad.iter().any(|condition| condition.type_() != "Programmed" && condition.reason() != "ListenersNotResolved") {
+        bad.retain(|condition| condition.type_() != "Programmed");
     }
-    let is_listener = holder["name"].is_string();
-    let listeners = || items(&holder["listeners"]).iter().flat_map(|listener| items(&listener["conditions"]));
-    let has_bad_listener = listeners().any(|condition| is_bad(&condition) && condition["reason"] != "Pending");
-    bad.retain(|condition| match text(&condition["reason"]) {
+    let is_listener = !holder.name().is_empty();
+    let mut of_listeners = GenericStatus::like(holder).listeners().iter().flat_map(PartStatus::conditions);
+    let has_bad_listener = of_listeners.any(|condition| is_bad(&condition) && condition.reason() != "Pending");
+    bad.retain(|condition| match condition.reason() {
         "Pending" => !is_listener,
         "ListenersNotValid" | "ListenersNotResolved" => !has_bad_listener,
-        "Invalid" if condition["type"] == "Programmed" => !has_bad_listener,
+        "Invalid" if condition.type_() == "Programmed" => !has_bad_listener,
         _ => true,
     });
-    let describe = |condition: &Value| {
-        let [kind, status, reason, message] = ["type", "status", "reason", "message"].map(|it| text(&condition[it]));
+    let describe = |condition: Condition<'_>| {
+        let reason = condition.reason();
         let known = REASONS.iter().find(|(reasons, ..)| reasons.split(' ').any(|known| known == reason));
         let cause = known.map_or(Cause::Condition, |(_, cause, _)| *cause);
-        let finding = Finding::new(it, cause, format!("reports {kind}={status}{part}"));
-        Finding { fix: known.map(|(.., fix)| (*fix).to_owned()), ..finding.detail(format!("{reason}: {message}")) }
+        let finding = Finding::new(it, cause, format!("reports {}={}{part}", condition.type_(), condition.status()))
+            .detail(format!("{reason}: {}", condition.message()));
+        Finding { fix: known.map(|(.., fix)| (*fix).to_owned()), ..finding }
     };
     bad.into_iter().map(describe).collect()
 }

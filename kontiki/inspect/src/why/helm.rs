@@ -1,7 +1,7 @@
 //! Why a HelmChart is not installed, or does not go: Helm's message, or what holds up its Job.
 
+use api::view::{List, View as _, meta::v1::Condition};
 use k8s_openapi::api::batch::v1::Job;
-use serde_json::Value;
 
 use super::{
     Cause, Finding, World,
@@ -10,13 +10,20 @@ use super::{
     workload,
     world::Found,
 };
-use crate::any_kind::{Subject, items, text};
+use crate::any_kind::Subject;
 
 const MANAGED_BY: &str = "helmcharts.cattle.io/managed-by";
 const UNMANAGED: &str = "helmcharts.helm.cattle.io/unmanaged";
 const FINALIZER: &str = "kontiki.io/helm-uninstall";
 /// A controller reports well within this time.
 const CONTROLLER_SECONDS: i64 = 30;
+
+api::view! {
+    struct ChartStatus, ChartStatusMut {
+        "jobName" job_name: &'a str,
+        "conditions" conditions: List<'a, Condition<'a>>,
+    }
+}
 
 /// Whether it is a HelmChart, and not one whose deletion only waits for others.
 pub(super) fn explains(it: &Subject, object: &Generic) -> bool {
@@ -40,19 +47,20 @@ fn examine(world: &World, it: &Subject, chart: &Generic, goal: &str) -> Finding 
         return Finding::new(it, Cause::ChartIgnored, "is marked as unmanaged")
             .fix(format!("kubectl annotate {} {UNMANAGED}-", it.arguments()));
     }
-    let has_failed = |condition: &&Value| condition["type"] == "Failed" && condition["status"] == "True";
-    let job = Subject::new(&JOBS, &it.namespace, text(&chart.status["jobName"]));
+    let status = ChartStatus::of(&chart.status);
+    let has_failed = |condition: &Condition<'_>| condition.type_() == "Failed" && condition.status() == "True";
+    let job = Subject::new(&JOBS, &it.namespace, status.job_name());
     // The pod says more about its image.
-    if let Some(failed) = items(&chart.status["conditions"]).iter().find(has_failed)
-        && failed["reason"] != "ImagePull"
+    if let Some(failed) = status.conditions().iter().find(has_failed)
+        && failed.reason() != "ImagePull"
     {
-        let fix = match text(&failed["reason"]) {
+        let fix = match failed.reason() {
             "HelmFailed" => format!("correct that; Helm tries again. Its output: kubectl logs {}", job.arguments()),
             "JobFailed" => format!("change the HelmChart, or try it again: kubectl delete {}", job.arguments()),
             _ => "correct that; the controller tries again".to_owned(),
         };
         let finding = Finding::new(it, Cause::ChartFailed, format!("cannot be {goal}"));
-        return finding.detail(text(&failed["message"])).fix(fix);
+        return finding.detail(failed.message()).fix(fix);
     }
     let found = if job.name.is_empty() { Found::Missing } else { world.get(&job) };
     if matches!(found, Found::Missing) {

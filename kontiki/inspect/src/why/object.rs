@@ -1,5 +1,6 @@
 //! The kinds that `why` understands, and how a response becomes one of them.
 
+use api::view::{List, meta::v1::Condition};
 use client::readable;
 use k8s_openapi::{
     Metadata, Resource as _,
@@ -42,6 +43,29 @@ pub(super) struct Generic {
     pub(super) spec: Value,
     pub(super) status: Value,
     pub(super) data: Value,
+}
+
+api::view! {
+    /// The status of a [`Generic`] object, with the parts that it has in Gateway API.
+    pub(super) struct GenericStatus, GenericStatusMut {
+        "conditions" conditions: List<'a, Condition<'a>>,
+        "listeners" listeners: List<'a, PartStatus<'a>>,
+        "parents" parents: List<'a, PartStatus<'a>>,
+        "ancestors" ancestors: List<'a, PartStatus<'a>>,
+    }
+
+    /// The status for one listener, parent or ancestor. Only a listener has a name.
+    pub(super) struct PartStatus, PartStatusMut {
+        "name" name: &'a str,
+        "parentRef" parent_ref: ParentReference<'a>,
+        "ancestorRef" ancestor_ref: ParentReference<'a>,
+        "conditions" conditions: List<'a, Condition<'a>>,
+    }
+
+    pub(super) struct ParentReference, ParentReferenceMut {
+        "kind" kind: Option<&'a str>,
+        "name" name: &'a str,
+    }
 }
 
 macro_rules! kinds {

@@ -1,15 +1,16 @@
 //! Why a claim is not bound, or does not go.
 
-use client::storage::NODE_LOST;
+use api::view::{View as _, core::v1::PersistentVolumeSpec};
+use client::storage::{NODE_LOST, SELECTED_NODE};
 use k8s_openapi::api::{
-    core::v1::{Event, Node, PersistentVolumeClaim as Claim, PersistentVolumeSpec, Pod},
+    core::v1::{Event, Node, PersistentVolumeClaim as Claim, Pod},
     storage::v1::StorageClass,
 };
 use kontiki_api::{
+    local_storage::DRIVER,
     repository::{STATE, State},
     volume_backup::annotation::DAMAGE,
 };
-use serde::Deserialize as _;
 
 use super::{
     Cause, Finding, Found, World, cluster,
@@ -20,15 +21,18 @@ use super::{
     pod,
 };
 use crate::any_kind::Subject;
+use crate::compat::messages;
 
 /// The most telling events of a claim are not warnings.
 const EVENTS: &str = "involvedObject.kind=PersistentVolumeClaim";
-const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 /// A provisioner responds well within this time.
 const PROVISIONER_SECONDS: i64 = 60;
 
 /// The recorder lets a repeated Event through this often.
 const WARNING_SECONDS: i64 = 360;
+/// The node no longer exists, or has another disk.
+const NODE_GONE: &str = "VolumeNodeGone";
 const BACKED_UP: &str = "VolumeBackedUp";
 const BACKUP_EVENTS: [&str; 2] = ["VolumeBackupFailed", BACKED_UP];
 
@@ -148,7 +152,8 @@ pub(super) fn claim(world: &World, claim: &Claim) -> Finding {
 /// Whether a node has reported progress with the claim's data after the last failure.
 fn is_being_filled(claim: &Claim, events: &[&Event]) -> bool {
     let last = |reason: &str| events.iter().find(|event| event.reason.or_empty() == reason);
-    let progress = last("Provisioning").filter(|event| event.message.or_empty().starts_with("Node "));
+    // Other provisioners announce each new attempt with this reason.
+    let progress = last("Provisioning").filter(|_| annotation(&claim.metadata, PROVISIONER) == Some(DRIVER));
     let times =
         progress.zip(last("ProvisioningFailed")).map(|(it, failure)| (&it.last_timestamp, &failure.last_timestamp));
     claim.spec.or_empty().data_source_ref.is_some() && times.is_some_and(|(progress, failure)| progress > failure)
@@ -180,38 +185,46 @@ fn volume_of<'a>(world: &'a World, claim: &Claim) -> Option<&'a Object> {
     Some(&volumes[volumes.binary_search_by_key(&own, |it| name(it.metadata())).ok()?])
 }
 
-/// Whether the claim's volume is known to be on another node than this one.
-fn has_left(world: &World, claim: &Claim, node: &str) -> bool {
-    let Some(Object::Other(volume)) = volume_of(world, claim) else { return false };
-    let affinity = PersistentVolumeSpec::deserialize(&volume.spec).ok().and_then(|spec| spec.node_affinity?.required);
-    let terms = affinity.into_iter().flat_map(|selector| selector.node_selector_terms);
-    let nodes =
-        Vec::from_iter(terms.flat_map(|term| term.match_expressions).flatten().flat_map(|it| it.values).flatten());
-    !nodes.is_empty() && nodes.iter().all(|own| own != node)
+/// The nodes that the claim's volume is tied to, as far as they are known.
+fn nodes_of<'a>(world: &'a World, claim: &Claim) -> Vec<&'a str> {
+    let Some(Object::Other(volume)) = volume_of(world, claim) else { return Vec::new() };
+    let terms = PersistentVolumeSpec::of(&volume.spec).node_affinity().required().node_selector_terms();
+    terms.iter().flat_map(|term| term.match_expressions()).flat_map(|expression| expression.values()).collect()
 }
 
-/// The fix gives up data, so it rests on the claim's condition, which goes when the loss has ended. Masters of 0.2.0 write only an
-/// Event, which counts if the Node and the volume confirm it.
+fn has_ready_node(world: &World, claim: &Claim) -> bool {
+    let own = nodes_of(world, claim);
+    let all = world.list::<Node>("").unwrap_or_default();
+    all.iter().any(|node| own.contains(&name(&node.metadata)) && node.condition("Ready").is_true())
+}
+
+/// Masters of 0.2.0 report a loss only in an Event, which counts if the Node and the volume confirm it.
+fn loss_by_event<'a>(world: &'a World, claim: &Claim) -> Option<&'a str> {
+    let message = recent_warning(world, claim, &[NODE_GONE, "VolumeNodeUnreachable"])?.message.or_empty();
+    let node = messages::lost_node(message)?;
+    let is_down = match world.get(&Subject::new(&NODES, "", node)) {
+        Found::Missing => true,
+        found => !found.typed::<Node>()?.condition("Ready").is_true(),
+    };
+    let own = nodes_of(world, claim);
+    let is_there = volume_of(world, claim).is_some() && (own.is_empty() || own.contains(&node));
+    (is_down && is_there).then_some(message)
+}
+
+/// The fix gives up data, so it rests on the claim's condition, which goes when the loss has ended.
 fn lost_node(world: &World, claim: &Claim) -> Option<Finding> {
     let condition = claim.condition(NODE_LOST);
     let message = match condition.is_true() {
+        // The node has just returned. One that has been reinstalled is ready too, but lacks the data.
+        true if has_ready_node(world, claim) && condition.reason != NODE_GONE => return None,
         true => condition.message,
-        false => recent_warning(world, claim, &["VolumeNodeGone", "VolumeNodeUnreachable"])?.message.or_empty(),
+        false => loss_by_event(world, claim)?,
     };
-    let (state, _) = message.split_once(". Bring")?;
-    let own = state.split(' ').nth(1)?;
-    let node = world.get(&Subject::new(&NODES, "", own));
-    let is_missing = matches!(node, Found::Missing);
-    let is_ready = node.typed::<Node>().map(|node| node.condition("Ready").is_true());
-    let is_confirmed = (is_missing || is_ready == Some(false)) && volume_of(world, claim).is_some();
-    let has_returned = is_ready == Some(true) && !state.contains("reinstalled");
-    if !(condition.is_true() || is_confirmed)
-        || has_returned
-        || has_left(world, claim, own)
-        || users(world, claim).into_iter().any(pod::is_ready)
-    {
+    if users(world, claim).into_iter().any(pod::is_ready) {
         return None;
     }
+    // The fix takes the place of the advice that follows the first sentence.
+    let state = message.split(". ").next().unwrap_or_default();
     let finding = Finding::new(&subject(claim), Cause::ClaimLost, "has its data on a lost node");
     Some(finding.detail(state).fix(format!("bring the node back with its disk, or {}", restore(&subject(claim)))))
 }

@@ -6,7 +6,7 @@ use kontiki_admin::problems::Topic;
 use serde_json::json;
 
 use super::*;
-use crate::any_kind::{Catalog, Type, name, text};
+use crate::any_kind::{Catalog, Type};
 
 const TABLE: &str = include_str!("tests/clusters.txt");
 const GUIDE: &str = include_str!("../../../../docs/how-to/why.md");
@@ -75,6 +75,14 @@ fn cases() -> Vec<Case> {
         Case { title, question, objects, expected: expected.trim_end() }
     };
     TABLE.split("\n== ").skip(1).map(case).collect()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn name(object: &Value) -> &str {
+    text(&object["metadata"]["name"])
 }
 
 fn namespace(object: &Value) -> &str {
