@@ -24,3 +24,5 @@ pub mod resource;
 pub mod scheduling;
 pub mod storage;
 pub mod storagemigration;
+
+mod immutable;

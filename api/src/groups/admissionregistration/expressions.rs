@@ -8,6 +8,8 @@ use cel::{Environment, Program, Schema, Shape, Type};
 
 use crate::object::Object;
 use crate::validation::{Errors, Path};
+use crate::view::View as _;
+use crate::view::admissionregistration::v1::ValidatingAdmissionPolicy;
 
 /// The name under which an unavailable variable is declared, so that the others keep their indexes.
 const UNAVAILABLE: &str = "-";
@@ -123,7 +125,7 @@ impl Compiler {
 
     /// For a policy.
     pub fn of_policy(policy: &Object) -> Self {
-        Self::new(policy.at("spec.paramKind").is_some())
+        Self::new(ValidatingAdmissionPolicy::like(policy).spec().param_kind().is_set())
     }
 
     /// For checking a policy against the types of one resource.

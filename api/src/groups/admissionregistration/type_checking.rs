@@ -9,7 +9,11 @@ use super::expressions::Compiler;
 use crate::object::Object;
 use crate::schema::{FieldKind, Type, split_api_version, types};
 use crate::strategy::Kind;
-use crate::value::Node;
+use crate::view::View as _;
+use crate::view::admissionregistration::v1::{
+    NamedRuleWithOperations, ValidatingAdmissionPolicy, ValidatingAdmissionPolicySpec,
+};
+use crate::view::apiextensions::v1::JSONSchemaProps;
 
 /// A policy is checked against at most so many kinds.
 const KINDS_MAX: usize = 10;
@@ -23,21 +27,22 @@ pub type CustomSchema<'a> = &'a dyn Fn(&Kind) -> Option<Value>;
 /// The `fieldRef` and `warning` of each expression that does not fit one of the `served` kinds that the policy names.
 /// As in Kubernetes, wildcards and subresources name none.
 pub fn warnings(policy: &Object, served: &[&'static Kind], custom: CustomSchema<'_>) -> Vec<(String, String)> {
-    let params = policy.at("spec.paramKind").map(|wanted| {
-        let (group, version) = split_api_version(wanted.str_at("apiVersion"));
-        let found =
-            served.iter().find(|kind| (kind.group, kind.version, kind.kind) == (group, version, wanted.str_at("kind")));
+    let spec = ValidatingAdmissionPolicy::of(policy).spec();
+    let params = spec.param_kind().present().map(|wanted| {
+        let (group, version) = split_api_version(wanted.api_version());
+        let found = served.iter().find(|kind| (kind.group, kind.version, kind.kind) == (group, version, wanted.kind()));
         found.map_or_else(dynamic, |kind| schema_of(kind, custom))
     });
     let mut found: BTreeMap<(usize, &str), Vec<String>> = BTreeMap::new();
-    for kind in named_kinds(policy, served) {
+    for kind in named_kinds(spec, served) {
         let mut compiler = Compiler::typed(schema_of(kind, custom), params.clone());
-        for variable in policy.body.items_at("spec.variables") {
-            compiler.variable(variable.str_at("name"), variable.str_at("expression"));
+        for variable in spec.variables() {
+            compiler.variable(variable.name(), variable.expression());
         }
-        for (index, validation) in policy.body.items_at("spec.validations").iter().enumerate() {
-            for field in ["expression", "messageExpression"] {
-                let source = validation.str_at(field);
+        for (index, validation) in spec.validations().iter().enumerate() {
+            for (field, source) in
+                [("expression", validation.expression()), ("messageExpression", validation.message_expression())]
+            {
                 if !source.is_empty()
                     && let Some(errors) = compiler.type_errors(source)
                 {
@@ -54,12 +59,13 @@ pub fn warnings(policy: &Object, served: &[&'static Kind], custom: CustomSchema<
     warnings.collect()
 }
 
-fn named_kinds(policy: &Object, served: &[&'static Kind]) -> Vec<&'static Kind> {
-    let names = |rule: &Node, kind: &Kind| {
-        let has = |field: &str, name: &str| rule.items_at(field).iter().any(|item| item.as_str() == Some(name));
-        has("apiGroups", kind.group) && has("apiVersions", kind.version) && has("resources", kind.plural)
+fn named_kinds(spec: ValidatingAdmissionPolicySpec<'_>, served: &[&'static Kind]) -> Vec<&'static Kind> {
+    let names = |rule: NamedRuleWithOperations<'_>, kind: &Kind| {
+        rule.api_groups().contains(kind.group)
+            && rule.api_versions().contains(kind.version)
+            && rule.resources().contains(kind.plural)
     };
-    let rules = policy.body.items_at("spec.matchConstraints.resourceRules");
+    let rules = spec.match_constraints().resource_rules();
     let mut kinds = served.to_vec();
     kinds.retain(|kind| rules.iter().any(|rule| names(rule, kind)));
     kinds.sort_by_key(|kind| (kind.group, kind.version, kind.kind));
@@ -77,7 +83,8 @@ fn schema_of(kind: &Kind, custom: CustomSchema<'_>) -> Schema {
         return built_in.of_type(kind.ty);
     }
     let metadata = built_in.of_type(&types::META_V1_OBJECT_META);
-    custom(kind).map_or_else(dynamic, |schema| of_open_api(&schema, kind.kind, Some(&metadata), &metadata))
+    custom(kind)
+        .map_or_else(dynamic, |schema| of_open_api(JSONSchemaProps::of(&schema), kind.kind, Some(&metadata), &metadata))
 }
 
 /// The schemas of built-in types by name. A type that contains itself is `dyn` there.
@@ -116,15 +123,15 @@ impl BuiltIn {
 }
 
 /// `own_metadata` is given for a whole object; `metadata` is the schema of ObjectMeta.
-fn of_open_api(schema: &Value, name: &str, own_metadata: Option<&Schema>, metadata: &Schema) -> Schema {
-    let below = |schema: &Value, step: &str| {
-        let embedded = (schema["x-kubernetes-embedded-resource"] == true).then_some(metadata);
+fn of_open_api(schema: JSONSchemaProps<'_>, name: &str, own_metadata: Option<&Schema>, metadata: &Schema) -> Schema {
+    let below = |schema: JSONSchemaProps<'_>, step: &str| {
+        let embedded = schema.x_kubernetes_embedded_resource().then_some(metadata);
         // A name only has to differ from its neighbours', and must not grow without bound.
         let parent = &name[name.floor_char_boundary(name.len().saturating_sub(256))..];
         of_open_api(schema, &format!("{parent}.{step}"), embedded, metadata)
     };
-    match (schema["type"].as_str().unwrap_or_default(), schema["format"].as_str().unwrap_or_default()) {
-        _ if schema["x-kubernetes-preserve-unknown-fields"] == true => dynamic(),
+    match (schema.type_(), schema.format()) {
+        _ if schema.x_kubernetes_preserve_unknown_fields() == Some(true) => dynamic(),
         ("boolean", _) => Shape::Bool.into(),
         ("integer", _) => Shape::Int.into(),
         ("number", _) => Shape::Double.into(),
@@ -132,14 +139,13 @@ fn of_open_api(schema: &Value, name: &str, own_metadata: Option<&Schema>, metada
         ("string", "duration") => Shape::Duration.into(),
         ("string", "date" | "date-time") => Shape::DateTime.into(),
         ("string", _) => Shape::String.into(),
-        ("array", _) => Schema::list(below(&schema["items"], "@idx")),
-        ("object", _) if schema["additionalProperties"].is_object() => {
-            Schema::map(below(&schema["additionalProperties"], "@elem"))
+        ("array", _) => Schema::list(below(JSONSchemaProps::of(schema.items()), "@idx")),
+        ("object", _) if schema.additional_properties().as_json().is_some_and(Value::is_object) => {
+            Schema::map(below(JSONSchemaProps::of(schema.additional_properties()), "@elem"))
         }
         ("object", _) => {
-            let properties = schema["properties"].as_object().into_iter().flatten();
             let mut fields: BTreeMap<&str, Schema> =
-                properties.map(|(name, property)| (name.as_str(), below(property, name))).collect();
+                schema.properties().iter().map(|(name, property)| (name, below(property, name))).collect();
             if let Some(metadata) = own_metadata {
                 fields.extend(["apiVersion", "kind"].map(|name| (name, Schema::from(Shape::String))));
                 fields.insert("metadata", metadata.clone());

@@ -9,7 +9,9 @@ use crate::selector::{self, LabelSelector};
 use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::admissionregistration::v1::{ParamRef, ValidatingAdmissionPolicyBinding};
 
 /// What bindings have in common.
 pub(super) const BASE: Kind = Kind {
@@ -21,47 +23,50 @@ pub(super) const BASE: Kind = Kind {
     ],
     row,
     defaults: |binding: &mut Struct| {
-        match_resources::defaults(binding.get_mut("spec").and_then(|spec| spec.get_mut("matchResources")));
+        match_resources::defaults(&mut ValidatingAdmissionPolicyBinding::edit(binding).spec().match_resources());
     },
     check,
     ..policy::BASE
 };
 
 fn row(binding: &Object, now: Timestamp) -> Row {
-    let parameters = binding.at("spec.paramRef").map_or_else(
+    let spec = ValidatingAdmissionPolicyBinding::like(binding).spec();
+    let parameters = spec.param_ref().present().map_or_else(
         || "<unset>".to_owned(),
         |reference| {
-            let selected = reference.get("selector").and_then(LabelSelector::from_object);
-            let target = selected.map_or_else(|| reference.str_at("name").to_owned(), |selector| selector.to_string());
-            match reference.str_at("namespace") {
+            let selected = reference.selector().as_node().and_then(LabelSelector::from_object);
+            let target = selected.map_or_else(|| reference.name().to_owned(), |selector| selector.to_string());
+            match reference.namespace() {
                 "" => target,
                 namespace => format!("{namespace}/{target}"),
             }
         },
     );
-    let policy = binding.str_at("spec.policyName");
+    let policy = spec.policy_name();
     Row::of([binding.name().into(), policy.into(), parameters.into(), Row::age(binding, now)])
 }
 
 /// Checks the policy's name, the parameters and what is matched.
 pub(super) fn check(binding: &Object, errors: &mut Errors) {
+    let spec = ValidatingAdmissionPolicyBinding::like(binding).spec();
     let path = Path::Root.field("spec");
-    let policy = binding.str_at("spec.policyName");
+    let policy = spec.policy_name();
     if policy.is_empty() {
         errors.required(&path.field("policyName"), "");
     } else {
         errors.invalid_each(&path.field("policyName"), policy, names::dns1123_subdomain(policy));
     }
-    if let Some(reference) = binding.at("spec.paramRef") {
+    if let Some(reference) = spec.param_ref().present() {
         check_parameters(reference, &path.field("paramRef"), errors);
     }
-    if let Some(resources) = binding.at("spec.matchResources") {
+    if let Some(resources) = spec.match_resources().present() {
         match_resources::check(resources, &path.field("matchResources"), errors);
     }
 }
 
-fn check_parameters(reference: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let (name, selector) = (reference.str_at("name"), reference.get("selector"));
+fn check_parameters(reference: ParamRef<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let name = reference.name();
+    let selector = reference.selector().as_node();
     errors.invalid_each(&path.field("name"), name, names::path_segment(name));
     selector::check_object(selector, &path.field("selector"), errors);
     match (name.is_empty(), selector.is_some()) {
@@ -72,7 +77,7 @@ fn check_parameters(reference: &Node, path: &Path<'_>, errors: &mut Errors) {
         (true, false) => errors.required(path, "one of name or selector must be specified"),
         _ => {}
     }
-    match reference.str_at("parameterNotFoundAction") {
+    match reference.parameter_not_found_action().unwrap_or_default() {
         "" => errors.required(&path.field("parameterNotFoundAction"), ""),
         "Deny" | "Allow" => {}
         other => errors.not_supported(&path.field("parameterNotFoundAction"), other, &["Deny", "Allow"]),

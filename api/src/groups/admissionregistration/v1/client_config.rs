@@ -2,14 +2,14 @@
 
 use crate::names;
 use crate::validation::{Errors, Path};
-use crate::value::Node;
+use crate::view::View as _;
+use crate::view::admissionregistration::v1::{ServiceReference, WebhookClientConfig};
 
 const FORM: &str = "; desired format: https://host[/path]";
 
 /// Checks that a webhook can be reached in exactly one way.
-pub(crate) fn check(config: Option<&Node>, path: &Path<'_>, errors: &mut Errors) {
-    let field = |name: &str| config.and_then(|config| config.get(name));
-    match (field("url").and_then(Node::as_str), field("service")) {
+pub(crate) fn check(config: WebhookClientConfig<'_>, path: &Path<'_>, errors: &mut Errors) {
+    match (config.url(), config.service().present()) {
         (Some(url), None) => check_url(url, &path.field("url"), errors),
         (None, Some(service)) => check_service(service, &path.field("service"), errors),
         _ => errors.required(path, "exactly one of url or service is required"),
@@ -39,18 +39,18 @@ fn check_url(url: &str, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_service(service: &Node, path: &Path<'_>, errors: &mut Errors) {
-    for field in ["name", "namespace"] {
-        if service.str_at(field).is_empty() {
+fn check_service(service: ServiceReference<'_>, path: &Path<'_>, errors: &mut Errors) {
+    for (field, text) in [("name", service.name()), ("namespace", service.namespace())] {
+        if text.is_empty() {
             errors.required(&path.field(field), "");
         }
     }
-    let port = service.i64_at("port").unwrap_or(0);
+    let port = service.port().unwrap_or(0);
     let problems = names::port_number(port);
     if !problems.is_empty() {
         errors.invalid(&path.field("port"), port, format!("port is not valid: {}", problems.join(",")));
     }
-    let text = service.str_at("path");
+    let text = service.path().unwrap_or_default();
     let path = path.field("path");
     match text {
         "" | "/" => return,

@@ -1,102 +1,96 @@
 //! Validation of match rules: operations, groups, versions, resources and selectors.
 
 use crate::admissionregistration::expressions::{Compiler, Usage};
-use crate::meta::shown;
 use crate::names;
 use crate::selector;
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::view::admissionregistration::v1::{MatchCondition, MatchResources, MatchResourcesMut, RuleWithOperations};
+use crate::view::{List, View as _};
 
 const OPERATIONS: [&str; 5] = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 const SCOPES: [&str; 3] = ["*", "Cluster", "Namespaced"];
 const CONDITIONS_MAX: usize = 64;
 
-/// Sets what rules leave out.
-pub(super) fn default_rules(rules: Option<&mut Node>) {
-    for rule in rules.and_then(Node::as_list_mut).into_iter().flatten() {
-        if rule.get("scope").is_none() {
-            rule.set("scope", "*");
-        }
-    }
-}
-
 /// Sets what selectors and the policy of matching leave out, for whoever has these fields.
-pub(super) fn default_selection(target: &mut Struct) {
-    target.set_default("matchPolicy", "Equivalent");
-    for field in ["namespaceSelector", "objectSelector"] {
-        target.entry(field);
-    }
+pub(super) fn default_selection(target: &mut MatchResourcesMut<'_>) {
+    target.match_policy().set_default("Equivalent");
+    target.namespace_selector().make_struct();
+    target.object_selector().make_struct();
 }
 
 /// Sets what a `MatchResources` leaves out.
-pub(super) fn defaults(resources: Option<&mut Node>) {
-    let Some(resources) = resources.and_then(Node::as_struct_mut) else { return };
+pub(super) fn defaults(resources: &mut MatchResourcesMut<'_>) {
+    if !resources.view().is_set() {
+        return;
+    }
     default_selection(resources);
-    for field in ["resourceRules", "excludeResourceRules"] {
-        default_rules(resources.get_mut(field));
+    for mut rule in resources.resource_rules().iter_mut() {
+        rule.scope().set_default("*");
+    }
+    for mut rule in resources.exclude_resource_rules().iter_mut() {
+        rule.scope().set_default("*");
     }
 }
 
 /// Checks a `MatchResources`.
-pub(super) fn check(resources: &Node, path: &Path<'_>, errors: &mut Errors) {
-    check_optional_choice(resources.get("matchPolicy"), &["Equivalent", "Exact"], &path.field("matchPolicy"), errors);
+pub(super) fn check(resources: MatchResources<'_>, path: &Path<'_>, errors: &mut Errors) {
+    check_optional_choice(resources.match_policy(), &["Equivalent", "Exact"], &path.field("matchPolicy"), errors);
     check_selectors(resources, path, errors);
-    for field in ["resourceRules", "excludeResourceRules"] {
-        for (index, rule) in resources.items_at(field).iter().enumerate() {
+    for (field, rules) in
+        [("resourceRules", resources.resource_rules()), ("excludeResourceRules", resources.exclude_resource_rules())]
+    {
+        for (index, rule) in rules.iter().enumerate() {
             let path = path.field(field);
             let path = path.index(index);
-            let resource_names = rule.items_at("resourceNames");
-            for (index, name) in resource_names.iter().filter_map(Node::as_str).enumerate() {
+            let resource_names = rule.resource_names();
+            for (index, name) in resource_names.iter().enumerate() {
                 let path = path.field("resourceNames");
                 errors.invalid_each(&path.index(index), name, names::path_segment(name));
-                if resource_names[..index].iter().any(|before| before.as_str() == Some(name)) {
+                if resource_names.iter().take(index).any(|before| before == name) {
                     errors.duplicate(&path.index(index), name);
                 }
             }
-            check_rule(rule, &path, errors);
+            check_rule(RuleWithOperations::like(rule), &path, errors);
         }
     }
 }
 
 /// Checks that a mutating policy or its binding names no deletions, which have no object to change.
-pub(super) fn check_mutable(resources: Option<&Node>, path: &Path<'_>, errors: &mut Errors) {
-    let rules = resources.into_iter().flat_map(|resources| resources.items_at("resourceRules"));
-    if rules.flat_map(|rule| rule.items_at("operations")).any(|operation| operation.as_str() == Some("DELETE")) {
+pub(super) fn check_mutable(resources: MatchResources<'_>, path: &Path<'_>, errors: &mut Errors) {
+    if resources.resource_rules().iter().any(|rule| rule.operations().contains("DELETE")) {
         let supported = ["*", "CONNECT", "CREATE", "UPDATE"];
         errors.not_supported(&path.field("resourceRules").field("operations"), "DELETE", &supported);
     }
 }
 
 /// Checks the two selectors of a webhook or a policy.
-pub(super) fn check_selectors(target: &Node, path: &Path<'_>, errors: &mut Errors) {
-    for field in ["namespaceSelector", "objectSelector"] {
-        selector::check_object(target.get(field), &path.field(field), errors);
-    }
+pub(super) fn check_selectors(target: MatchResources<'_>, path: &Path<'_>, errors: &mut Errors) {
+    selector::check_object(target.namespace_selector().as_node(), &path.field("namespaceSelector"), errors);
+    selector::check_object(target.object_selector().as_node(), &path.field("objectSelector"), errors);
 }
 
 /// Checks a text that may be absent, but not be something else.
-pub(super) fn check_optional_choice(value: Option<&Node>, choices: &[&str], path: &Path<'_>, errors: &mut Errors) {
-    if let Some(value) = value.and_then(Node::as_str).filter(|value| !choices.contains(value)) {
+pub(super) fn check_optional_choice(value: Option<&str>, choices: &[&str], path: &Path<'_>, errors: &mut Errors) {
+    if let Some(value) = value.filter(|value| !choices.contains(value)) {
         errors.not_supported(path, value, choices);
     }
 }
 
-fn has_wildcard(items: &[Node]) -> bool {
-    items.iter().any(|item| item.as_str() == Some("*"))
-}
-
 /// Checks operations, groups, versions, resources and scope.
-pub(super) fn check_rule(rule: &Node, path: &Path<'_>, errors: &mut Errors) {
-    for (field, others) in [("operations", "operations"), ("apiGroups", "API groups"), ("apiVersions", "API versions")]
-    {
-        let (items, path) = (rule.items_at(field), path.field(field));
+pub(super) fn check_rule(rule: RuleWithOperations<'_>, path: &Path<'_>, errors: &mut Errors) {
+    for (field, items, others) in [
+        ("operations", rule.operations(), "operations"),
+        ("apiGroups", rule.api_groups(), "API groups"),
+        ("apiVersions", rule.api_versions(), "API versions"),
+    ] {
+        let path = path.field(field);
         if items.is_empty() {
             errors.required(&path, "");
-        } else if items.len() > 1 && has_wildcard(items) {
+        } else if items.len() > 1 && items.contains("*") {
             let detail = format!("if '*' is present, must not specify other {others}");
-            errors.invalid(&path, shown(rule.get(field)), detail);
+            errors.invalid(&path, items.shown(), detail);
         }
-        for (index, item) in items.iter().filter_map(Node::as_str).enumerate() {
+        for (index, item) in items.iter().enumerate() {
             match field {
                 "operations" if !OPERATIONS.contains(&item) => {
                     errors.not_supported(&path.index(index), item, &OPERATIONS);
@@ -107,11 +101,11 @@ pub(super) fn check_rule(rule: &Node, path: &Path<'_>, errors: &mut Errors) {
         }
     }
     check_resources(rule, &path.field("resources"), errors);
-    check_optional_choice(rule.get("scope"), &SCOPES, &path.field("scope"), errors);
+    check_optional_choice(rule.scope(), &SCOPES, &path.field("scope"), errors);
 }
 
-fn check_resources(rule: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let all: Vec<&str> = rule.items_at("resources").iter().filter_map(Node::as_str).collect();
+fn check_resources(rule: RuleWithOperations<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let all = rule.resources().to_vec();
     if all.is_empty() {
         errors.required(path, "");
     }
@@ -129,7 +123,7 @@ fn check_resources(rule: &Node, path: &Path<'_>, errors: &mut Errors) {
             }
         }
     }
-    let list = || shown(rule.get("resources"));
+    let list = || rule.resources().shown();
     if all.len() > 1 && all.contains(&"*/*") {
         errors.invalid(path, list(), "if '*/*' is present, must not specify other resources");
     }
@@ -139,23 +133,28 @@ fn check_resources(rule: &Node, path: &Path<'_>, errors: &mut Errors) {
 }
 
 /// Checks `matchConditions`: each has a name of its own and an expression that compiles.
-pub(super) fn check_conditions(conditions: &[Node], compiler: &Compiler, path: &Path<'_>, errors: &mut Errors) {
+pub(super) fn check_conditions(
+    conditions: List<'_, MatchCondition<'_>>,
+    compiler: &Compiler,
+    path: &Path<'_>,
+    errors: &mut Errors,
+) {
     if conditions.len() > CONDITIONS_MAX {
         errors.too_many(path, conditions.len(), CONDITIONS_MAX);
     }
     for (index, condition) in conditions.iter().enumerate() {
         let path = path.index(index);
-        let name = condition.str_at("name");
-        if condition.str_at("expression").trim().is_empty() {
+        let name = condition.name();
+        if condition.expression().trim().is_empty() {
             errors.required(&path.field("expression"), "");
         }
-        compiler.check(condition.str_at("expression").trim(), Usage::Condition, &path.field("expression"), errors);
+        compiler.check(condition.expression().trim(), Usage::Condition, &path.field("expression"), errors);
         if name.is_empty() {
             errors.required(&path.field("name"), "");
             continue;
         }
         errors.invalid_each(&path.field("name"), name, names::qualified_name(name));
-        if conditions[..index].iter().any(|before| before.str_at("name") == name) {
+        if conditions.iter().take(index).any(|before| before.name() == name) {
             errors.duplicate(&path.field("name"), name);
         }
     }

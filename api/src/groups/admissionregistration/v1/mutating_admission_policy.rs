@@ -10,10 +10,8 @@ use crate::schema::types;
 use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, integer, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::Node;
-
-/// The forms of a change: what `patchType` calls them, and the field that holds the expression.
-const FORMS: [(&str, &str); 2] = [("ApplyConfiguration", "applyConfiguration"), ("JSONPatch", "jsonPatch")];
+use crate::view::View as _;
+use crate::view::admissionregistration::v1::{MutatingAdmissionPolicy, Mutation};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -34,39 +32,44 @@ pub static KIND: Kind = Kind {
 };
 
 fn row(object: &Object, now: Timestamp) -> Row {
-    let count = i64::try_from(object.body.items_at("spec.mutations").len()).unwrap_or(i64::MAX);
+    let count = i64::try_from(MutatingAdmissionPolicy::of(object).spec().mutations().len()).unwrap_or(i64::MAX);
     Row::of([object.name().into(), count.into(), policy::param_kind(object).into(), Row::age(object, now)])
 }
 
 fn check(object: &Object, errors: &mut Errors) {
+    let spec = MutatingAdmissionPolicy::of(object).spec();
     let compiler = policy::check(object, errors);
     let path = Path::Root.field("spec");
-    match_resources::check_mutable(object.at("spec.matchConstraints"), &path.field("matchConstraints"), errors);
-    let mutations = object.body.items_at("spec.mutations");
+    match_resources::check_mutable(spec.match_constraints(), &path.field("matchConstraints"), errors);
+    let mutations = spec.mutations();
     if mutations.is_empty() {
         errors.required(&path.field("mutations"), "mutations must contain at least one item");
     }
     for (index, mutation) in mutations.iter().enumerate() {
         check_mutation(mutation, &compiler, &path.field("mutations").index(index), errors);
     }
-    let reinvocation = object.str_at("spec.reinvocationPolicy");
+    let reinvocation = spec.reinvocation_policy();
     check_choice(reinvocation, &["IfNeeded", "Never"], &path.field("reinvocationPolicy"), errors);
 }
 
-fn check_mutation(mutation: &Node, compiler: &Compiler, path: &Path<'_>, errors: &mut Errors) {
-    let given = mutation.str_at("patchType");
-    check_choice(given, &FORMS.map(|(form, _)| form), &path.field("patchType"), errors);
-    let Some((form, own)) = FORMS.iter().find(|(form, _)| *form == given) else { return };
-    let usage = if given == "JSONPatch" { Usage::JsonPatch } else { Usage::ApplyConfiguration };
-    for (_, field) in FORMS {
-        match mutation.get(field) {
-            Some(expression) if field == *own => {
-                policy::check_expression(expression, compiler, usage, &path.field(field), errors)
-            }
-            None if field == *own => {
-                errors.required(&path.field(field), format!("must be specified when patchType is {form}"));
-            }
-            Some(_) => errors.forbidden(&path.field(field), format!("must not be specified when patchType is {form}")),
+fn check_mutation(mutation: Mutation<'_>, compiler: &Compiler, path: &Path<'_>, errors: &mut Errors) {
+    let form = mutation.patch_type();
+    check_choice(form, &["ApplyConfiguration", "JSONPatch"], &path.field("patchType"), errors);
+    let usage = match form {
+        "ApplyConfiguration" => Usage::ApplyConfiguration,
+        "JSONPatch" => Usage::JsonPatch,
+        _ => return,
+    };
+    let configuration = mutation.apply_configuration().present().map(|configuration| configuration.expression());
+    let patch = mutation.json_patch().present().map(|patch| patch.expression());
+    for (field, expression, own) in
+        [("applyConfiguration", configuration, Usage::ApplyConfiguration), ("jsonPatch", patch, Usage::JsonPatch)]
+    {
+        let path = path.field(field);
+        match expression {
+            Some(expression) if usage == own => policy::check_expression(expression, compiler, usage, &path, errors),
+            None if usage == own => errors.required(&path, format!("must be specified when patchType is {form}")),
+            Some(_) => errors.forbidden(&path, format!("must not be specified when patchType is {form}")),
             None => {}
         }
     }

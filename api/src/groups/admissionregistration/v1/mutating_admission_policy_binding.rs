@@ -5,6 +5,8 @@ use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::Kind;
 use crate::validation::{Errors, Path};
+use crate::view::View as _;
+use crate::view::admissionregistration::v1::MutatingAdmissionPolicyBinding;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -19,7 +21,8 @@ pub static KIND: Kind = Kind {
 fn check(object: &Object, errors: &mut Errors) {
     binding::check(object, errors);
     let path = Path::Root.field("spec");
-    match_resources::check_mutable(object.at("spec.matchResources"), &path.field("matchResources"), errors);
+    let resources = MutatingAdmissionPolicyBinding::of(object).spec().match_resources();
+    match_resources::check_mutable(resources, &path.field("matchResources"), errors);
 }
 
 #[cfg(test)]

@@ -3,7 +3,9 @@
 use super::webhook;
 use crate::schema::types;
 use crate::strategy::Kind;
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::admissionregistration::v1::MutatingWebhookConfiguration;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -17,10 +19,8 @@ pub static KIND: Kind = Kind {
 
 fn defaults(configuration: &mut Struct) {
     webhook::defaults(configuration);
-    for webhook in configuration.get_mut("webhooks").and_then(Node::as_list_mut).into_iter().flatten() {
-        if webhook.get("reinvocationPolicy").is_none() {
-            webhook.set("reinvocationPolicy", "Never");
-        }
+    for mut webhook in MutatingWebhookConfiguration::edit(configuration).webhooks().iter_mut() {
+        webhook.reinvocation_policy().set_default("Never");
     }
 }
 

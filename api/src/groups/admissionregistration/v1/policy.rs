@@ -7,7 +7,9 @@ use crate::object::Object;
 use crate::schema::split_api_version;
 use crate::strategy::{Generation, Kind, Scope};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::admissionregistration::v1::{ParamKind, ValidatingAdmissionPolicy};
 
 /// Words that are no names in CEL.
 const RESERVED: [&str; 21] = [
@@ -46,62 +48,64 @@ pub(super) const BASE: Kind = Kind {
 
 /// Sets what every policy leaves out.
 pub(super) fn defaults(policy: &mut Struct) {
-    let spec = policy.struct_at("spec");
-    spec.set_default("failurePolicy", "Fail");
-    match_resources::defaults(spec.get_mut("matchConstraints"));
+    let mut policy = ValidatingAdmissionPolicy::edit(policy);
+    let mut spec = policy.spec();
+    spec.failure_policy().set_default("Fail");
+    match_resources::defaults(&mut spec.match_constraints());
 }
 
 /// The cell of the kind of parameters.
 pub(super) fn param_kind(policy: &Object) -> String {
-    let kind = policy.at("spec.paramKind");
-    kind.map_or_else(|| "<unset>".to_owned(), |kind| format!("{}/{}", kind.str_at("apiVersion"), kind.str_at("kind")))
+    let kind = ValidatingAdmissionPolicy::like(policy).spec().param_kind().present();
+    kind.map_or_else(|| "<unset>".to_owned(), |kind| format!("{}/{}", kind.api_version(), kind.kind()))
 }
 
 /// Checks everything up to what the policy does. Returns the compiler for that, with the variables declared.
 pub(super) fn check(policy: &Object, errors: &mut Errors) -> Compiler {
+    let spec = ValidatingAdmissionPolicy::like(policy).spec();
     let (path, mut compiler) = (Path::Root.field("spec"), Compiler::of_policy(policy));
-    let failure = policy.at("spec.failurePolicy");
+    let failure = spec.failure_policy();
     match_resources::check_optional_choice(failure, &["Fail", "Ignore"], &path.field("failurePolicy"), errors);
-    if let Some(kind) = policy.at("spec.paramKind") {
+    if let Some(kind) = spec.param_kind().present() {
         check_param_kind(kind, &path.field("paramKind"), errors);
     }
     let constraints_path = path.field("matchConstraints");
-    match policy.at("spec.matchConstraints") {
+    match spec.match_constraints().present() {
         None => errors.required(&constraints_path, ""),
         Some(constraints) => {
             match_resources::check(constraints, &constraints_path, errors);
-            if constraints.items_at("resourceRules").is_empty() {
+            if constraints.resource_rules().is_empty() {
                 errors.required(&constraints_path.field("resourceRules"), "");
             }
         }
     }
-    let conditions = policy.body.items_at("spec.matchConditions");
+    let conditions = spec.match_conditions();
     match_resources::check_conditions(conditions, &compiler, &path.field("matchConditions"), errors);
-    for (index, variable) in policy.body.items_at("spec.variables").iter().enumerate() {
+    for (index, variable) in spec.variables().iter().enumerate() {
         let path = path.field("variables");
         let path = path.index(index);
-        let name = variable.str_at("name");
+        let name = variable.name();
         if name.trim().is_empty() {
             errors.required(&path.field("name"), "name is not specified");
         } else if !is_identifier(name) {
             errors.invalid(&path.field("name"), name, "must be a valid CEL identifier");
         }
-        if is_present(variable, &path, errors) {
-            compiler.variable(name, variable.str_at("expression")).report(&path.field("expression"), errors);
+        if is_present(variable.expression(), &path, errors) {
+            compiler.variable(name, variable.expression()).report(&path.field("expression"), errors);
         }
     }
     compiler
 }
 
 /// Checks that there is an expression, and that it compiles.
-pub(super) fn check_expression(holder: &Node, compiler: &Compiler, usage: Usage, path: &Path<'_>, errors: &mut Errors) {
-    if is_present(holder, path, errors) {
-        compiler.check(holder.str_at("expression"), usage, &path.field("expression"), errors);
+pub(super) fn check_expression(source: &str, compiler: &Compiler, usage: Usage, path: &Path<'_>, errors: &mut Errors) {
+    if is_present(source, path, errors) {
+        compiler.check(source, usage, &path.field("expression"), errors);
     }
 }
 
-fn is_present(holder: &Node, path: &Path<'_>, errors: &mut Errors) -> bool {
-    let is_blank = holder.str_at("expression").trim().is_empty();
+fn is_present(source: &str, path: &Path<'_>, errors: &mut Errors) -> bool {
+    let is_blank = source.trim().is_empty();
     if is_blank {
         errors.required(&path.field("expression"), "expression is not specified");
     }
@@ -113,8 +117,8 @@ fn is_identifier(name: &str) -> bool {
     name.bytes().all(shaped) && !name.starts_with(|c: char| c.is_ascii_digit()) && !RESERVED.contains(&name)
 }
 
-fn check_param_kind(kind: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let (api_version, name) = (kind.str_at("apiVersion"), kind.str_at("kind"));
+fn check_param_kind(kind: ParamKind<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let (api_version, name) = (kind.api_version(), kind.kind());
     let version_path = path.field("apiVersion");
     let (group, version) = split_api_version(api_version);
     if api_version.is_empty() {

@@ -4,14 +4,14 @@ use jiff::Timestamp;
 
 use super::policy;
 use crate::admissionregistration::expressions::{Compiler, Usage};
-use crate::meta::shown;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Row, age_column, column, integer, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::Node;
+use crate::view::View as _;
+use crate::view::admissionregistration::v1::{AuditAnnotation, ValidatingAdmissionPolicy, Validation};
 
 const ANNOTATIONS_MAX: usize = 20;
 const ANNOTATION_EXPRESSION_MAX: usize = 5 * 1024;
@@ -43,15 +43,16 @@ pub static KIND: Kind = Kind {
 };
 
 fn row(object: &Object, now: Timestamp) -> Row {
-    let count = i64::try_from(object.body.items_at("spec.validations").len()).unwrap_or(i64::MAX);
+    let count = i64::try_from(ValidatingAdmissionPolicy::of(object).spec().validations().len()).unwrap_or(i64::MAX);
     Row::of([object.name().into(), count.into(), policy::param_kind(object).into(), Row::age(object, now)])
 }
 
 fn check(object: &Object, errors: &mut Errors) {
+    let spec = ValidatingAdmissionPolicy::of(object).spec();
     let compiler = policy::check(object, errors);
     let path = Path::Root.field("spec");
-    let validations = object.body.items_at("spec.validations");
-    let annotations = object.body.items_at("spec.auditAnnotations");
+    let validations = spec.validations();
+    let annotations = spec.audit_annotations();
     if validations.is_empty() && annotations.is_empty() {
         for field in ["validations", "auditAnnotations"] {
             let detail = "validations or auditAnnotations must contain at least one item";
@@ -64,22 +65,22 @@ fn check(object: &Object, errors: &mut Errors) {
     let path = path.field("auditAnnotations");
     if annotations.len() > ANNOTATIONS_MAX {
         let detail = format!("must not have more than {ANNOTATIONS_MAX} auditAnnotations");
-        errors.invalid(&path, shown(object.at("spec.auditAnnotations")), detail);
+        errors.invalid(&path, annotations.shown(), detail);
     }
     for (index, annotation) in annotations.iter().enumerate() {
         let path = path.index(index);
         check_annotation(object.name(), annotation, &compiler, &path, errors);
-        let key = annotation.str_at("key");
-        if annotations[..index].iter().any(|before| before.str_at("key") == key) {
+        let key = annotation.key();
+        if annotations.iter().take(index).any(|before| before.key() == key) {
             errors.duplicate(&path.field("key"), key);
         }
     }
 }
 
-fn check_validation(validation: &Node, compiler: &Compiler, path: &Path<'_>, errors: &mut Errors) {
-    policy::check_expression(validation, compiler, Usage::Validation, path, errors);
+fn check_validation(validation: Validation<'_>, compiler: &Compiler, path: &Path<'_>, errors: &mut Errors) {
+    policy::check_expression(validation.expression(), compiler, Usage::Validation, path, errors);
     let is_blank = |text: &str| !text.is_empty() && text.trim().is_empty();
-    let (expression, message) = (validation.str_at("messageExpression"), validation.str_at("message"));
+    let (expression, message) = (validation.message_expression(), validation.message());
     if is_blank(expression) {
         errors.invalid(&path.field("messageExpression"), expression, "must be non-empty if specified");
     }
@@ -89,21 +90,27 @@ fn check_validation(validation: &Node, compiler: &Compiler, path: &Path<'_>, err
     } else if message.trim().contains(['\n', '\r']) {
         errors.invalid(&path.field("message"), message, "must not contain line breaks");
     }
-    let reason = validation.get("reason").and_then(Node::as_str);
+    let reason = validation.reason();
     if let Some(reason) = reason.filter(|reason| !REASONS.contains(reason)) {
         errors.not_supported(&path.field("reason"), reason, &REASONS);
     }
 }
 
-fn check_annotation(policy: &str, annotation: &Node, compiler: &Compiler, path: &Path<'_>, errors: &mut Errors) {
-    let key = annotation.str_at("key");
+fn check_annotation(
+    policy: &str,
+    annotation: AuditAnnotation<'_>,
+    compiler: &Compiler,
+    path: &Path<'_>,
+    errors: &mut Errors,
+) {
+    let key = annotation.key();
     if policy.is_empty() {
         errors.invalid(&path.field("key"), key, "requires metadata.name be non-empty");
     } else {
         let whole = format!("{policy}/{key}");
         errors.invalid_each(&path.field("key"), &whole, names::qualified_name(&whole));
     }
-    let expression = annotation.str_at("valueExpression").trim();
+    let expression = annotation.value_expression().trim();
     if expression.is_empty() {
         errors.required(&path.field("valueExpression"), "valueExpression is not specified");
     } else if expression.len() > ANNOTATION_EXPRESSION_MAX {

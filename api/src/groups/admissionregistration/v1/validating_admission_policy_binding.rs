@@ -1,12 +1,12 @@
 //! `ValidatingAdmissionPolicyBinding`: activates a validating policy, and sets its validation actions.
 
 use super::binding;
-use crate::meta::shown;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::Kind;
 use crate::validation::{Errors, Path};
-use crate::value::Node;
+use crate::view::View as _;
+use crate::view::admissionregistration::v1::ValidatingAdmissionPolicyBinding;
 
 const ACTIONS: [&str; 3] = ["Audit", "Deny", "Warn"];
 
@@ -21,10 +21,11 @@ pub static KIND: Kind = Kind {
 };
 
 fn check(object: &Object, errors: &mut Errors) {
+    let spec = ValidatingAdmissionPolicyBinding::of(object).spec();
     binding::check(object, errors);
     let path = Path::Root.field("spec");
     let path = path.field("validationActions");
-    let actions: Vec<&str> = object.body.items_at("spec.validationActions").iter().filter_map(Node::as_str).collect();
+    let actions = spec.validation_actions().to_vec();
     for (index, action) in actions.iter().enumerate() {
         if !ACTIONS.contains(action) {
             errors.not_supported(&path.index(index), *action, &ACTIONS);
@@ -35,7 +36,7 @@ fn check(object: &Object, errors: &mut Errors) {
     }
     if actions.contains(&"Deny") && actions.contains(&"Warn") {
         let detail = "must not contain both Deny and Warn (repeating the same validation failure information in the API response and headers serves no purpose)";
-        errors.invalid(&path, shown(object.at("spec.validationActions")), detail);
+        errors.invalid(&path, spec.validation_actions().shown(), detail);
     }
     if actions.is_empty() {
         errors.required(&path, "at least one validation action is required");

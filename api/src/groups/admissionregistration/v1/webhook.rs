@@ -4,13 +4,14 @@ use jiff::Timestamp;
 
 use super::{client_config, match_resources};
 use crate::admissionregistration::expressions::Compiler;
-use crate::meta::shown;
 use crate::names;
 use crate::object::Object;
 use crate::strategy::{Generation, Kind, Scope};
 use crate::table::{Row, age_column, integer, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::admissionregistration::v1::{MatchResources, MutatingWebhook, MutatingWebhookConfiguration};
+use crate::view::{List, View as _};
 
 const SIDE_EFFECTS: [&str; 2] = ["None", "NoneOnDryRun"];
 /// Versions of AdmissionReview that are spoken.
@@ -30,8 +31,9 @@ pub(super) const BASE: Kind = Kind {
     ..Kind::BASE
 };
 
-fn webhooks(configuration: &Object) -> &[Node] {
-    configuration.body.items_at("webhooks")
+/// A mutating webhook has all the fields of a validating one.
+fn webhooks(configuration: &Object) -> List<'_, MutatingWebhook<'_>> {
+    MutatingWebhookConfiguration::like(configuration).webhooks()
 }
 
 fn row(configuration: &Object, now: Timestamp) -> Row {
@@ -41,16 +43,15 @@ fn row(configuration: &Object, now: Timestamp) -> Row {
 
 /// Sets what every webhook leaves out.
 pub(super) fn defaults(configuration: &mut Struct) {
-    for webhook in configuration.get_mut("webhooks").and_then(Node::as_list_mut).into_iter().flatten() {
-        let Some(webhook) = webhook.as_struct_mut() else { continue };
-        webhook.set_default("failurePolicy", "Fail");
-        webhook.set_default("timeoutSeconds", 10_i64);
-        match_resources::default_selection(webhook);
-        match_resources::default_rules(webhook.get_mut("rules"));
-        if let Some(service) = webhook.get_mut("clientConfig").and_then(|config| config.get_mut("service"))
-            && service.get("port").is_none()
-        {
-            service.set("port", 443_i64);
+    for mut webhook in MutatingWebhookConfiguration::edit(configuration).webhooks().iter_mut() {
+        webhook.failure_policy().set_default("Fail");
+        webhook.timeout_seconds().set_default(10_i64);
+        match_resources::default_selection(&mut MatchResources::edit(&mut *webhook));
+        for mut rule in webhook.rules().iter_mut() {
+            rule.scope().set_default("*");
+        }
+        if webhook.view().client_config().service().is_set() {
+            webhook.client_config().service().port().set_default(443_i64);
         }
     }
 }
@@ -62,45 +63,45 @@ pub(super) fn check(configuration: &Object, errors: &mut Errors) {
     for (index, webhook) in all.iter().enumerate() {
         let path = path.index(index);
         check_one(webhook, &path, errors);
-        let name = webhook.str_at("name");
-        if !name.is_empty() && all[..index].iter().any(|before| before.str_at("name") == name) {
+        let name = webhook.name();
+        if !name.is_empty() && all.iter().take(index).any(|before| before.name() == name) {
             errors.duplicate(&path.field("name"), name);
         }
     }
 }
 
-fn check_one(webhook: &Node, path: &Path<'_>, errors: &mut Errors) {
-    names::check_fully_qualified_name(webhook.str_at("name"), &path.field("name"), errors);
-    for (index, rule) in webhook.items_at("rules").iter().enumerate() {
+fn check_one(webhook: MutatingWebhook<'_>, path: &Path<'_>, errors: &mut Errors) {
+    names::check_fully_qualified_name(webhook.name(), &path.field("name"), errors);
+    for (index, rule) in webhook.rules().iter().enumerate() {
         match_resources::check_rule(rule, &path.field("rules").index(index), errors);
     }
-    for (field, choices) in [
-        ("failurePolicy", &["Fail", "Ignore"]),
-        ("matchPolicy", &["Equivalent", "Exact"]),
-        ("reinvocationPolicy", &["IfNeeded", "Never"]),
+    for (field, value, choices) in [
+        ("failurePolicy", webhook.failure_policy(), &["Fail", "Ignore"]),
+        ("matchPolicy", webhook.match_policy(), &["Equivalent", "Exact"]),
+        ("reinvocationPolicy", webhook.reinvocation_policy(), &["IfNeeded", "Never"]),
     ] {
-        match_resources::check_optional_choice(webhook.get(field), choices, &path.field(field), errors);
+        match_resources::check_optional_choice(value, choices, &path.field(field), errors);
     }
-    match webhook.get("sideEffects").and_then(Node::as_str) {
+    match webhook.side_effects() {
         None => errors.required(&path.field("sideEffects"), format!("must specify one of {}", SIDE_EFFECTS.join(", "))),
         Some(given) if !SIDE_EFFECTS.contains(&given) => {
             errors.not_supported(&path.field("sideEffects"), given, &SIDE_EFFECTS);
         }
         Some(_) => {}
     }
-    if let Some(seconds) = webhook.i64_at("timeoutSeconds").filter(|seconds| !(1..=30).contains(seconds)) {
+    if let Some(seconds) = webhook.timeout_seconds().filter(|seconds| !(1..=30).contains(seconds)) {
         let detail = "the timeout value must be between 1 and 30 seconds";
         errors.invalid(&path.field("timeoutSeconds"), seconds, detail);
     }
-    match_resources::check_selectors(webhook, path, errors);
-    client_config::check(webhook.get("clientConfig"), &path.field("clientConfig"), errors);
-    let conditions = webhook.items_at("matchConditions");
+    match_resources::check_selectors(MatchResources::like(webhook), path, errors);
+    client_config::check(webhook.client_config(), &path.field("clientConfig"), errors);
+    let conditions = webhook.match_conditions();
     match_resources::check_conditions(conditions, &Compiler::new(false), &path.field("matchConditions"), errors);
     check_reviews(webhook, &path.field("admissionReviewVersions"), errors);
 }
 
-fn check_reviews(webhook: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let versions: Vec<&str> = webhook.items_at("admissionReviewVersions").iter().filter_map(Node::as_str).collect();
+fn check_reviews(webhook: MutatingWebhook<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let versions = webhook.admission_review_versions().to_vec();
     if versions.is_empty() {
         errors.required(path, format!("must specify one of {}", REVIEWS.join(", ")));
         return;
@@ -113,7 +114,7 @@ fn check_reviews(webhook: &Node, path: &Path<'_>, errors: &mut Errors) {
         errors.invalid_each(&path.index(index), version, names::dns1035_label(version));
     }
     if !versions.iter().any(|version| REVIEWS.contains(version)) {
-        let value = shown(webhook.get("admissionReviewVersions"));
+        let value = webhook.admission_review_versions().shown();
         errors.invalid(path, value, format!("must include at least one of {}", REVIEWS.join(", ")));
     }
 }

@@ -9,7 +9,9 @@ use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::structural::{is_known_format, visit};
 use crate::table::{Column, Row, column, name_column};
 use crate::validation::{Errors, quoted};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::apiextensions::v1::{CustomResourceDefinition, JSONSchemaProps};
 use crate::warnings::Warnings;
 
 mod check;
@@ -53,45 +55,49 @@ pub static KIND: Kind = Kind {
 };
 
 fn row(definition: &Object, _now: Timestamp) -> Row {
-    Row::of([definition.name().into(), definition.str_at("metadata.creationTimestamp").into()])
+    let metadata = CustomResourceDefinition::of(definition).metadata();
+    Row::of([metadata.name().into(), metadata.creation_timestamp().text().into()])
 }
 
 fn defaults(definition: &mut Struct) {
-    let spec = definition.struct_at("spec");
-    let kind = spec.str_at("names.kind").to_owned();
+    let mut definition = CustomResourceDefinition::edit(definition);
+    let mut spec = definition.spec();
+    let mut names = spec.names();
+    let kind = names.view().kind().to_owned();
     if !kind.is_empty() {
-        if spec.str_at("names.singular").is_empty() {
-            spec.set("names.singular", kind.to_lowercase());
+        if names.view().singular().is_empty() {
+            names.singular().set(kind.to_lowercase());
         }
-        if spec.str_at("names.listKind").is_empty() {
-            spec.set("names.listKind", format!("{kind}List"));
+        if names.view().list_kind().is_empty() {
+            names.list_kind().set(format!("{kind}List"));
         }
     }
-    if !spec.has("conversion") {
-        spec.set("conversion.strategy", "None");
+    let mut conversion = spec.conversion();
+    if !conversion.view().is_set() {
+        conversion.strategy().set("None");
     }
-    if let Some(service) = spec.at_mut("conversion.webhook.clientConfig.service").and_then(Node::as_struct_mut) {
-        service.set_default("port", 443_i64);
+    if conversion.view().webhook().client_config().service().is_set() {
+        conversion.webhook().client_config().service().port().set_default(443_i64);
     }
 }
 
 fn storage_version(definition: &Object) -> Option<&str> {
-    let versions = definition.body.items_at("spec.versions");
-    versions.iter().find(|version| version.bool_at("storage") == Some(true)).map(|version| version.str_at("name"))
+    let versions = CustomResourceDefinition::of(definition).spec().versions();
+    versions.iter().find(|version| version.storage()).map(|version| version.name())
 }
 
 fn on_create(definition: &mut Object) {
     if let Some(version) = storage_version(definition).map(str::to_owned) {
-        definition.set("status.storedVersions", vec![version]);
+        CustomResourceDefinition::edit(definition).status().stored_versions().set(vec![version]);
     }
 }
 
 /// A version that becomes the one to store in may have objects stored in it from now on.
 fn on_update(new: &mut Object, _old: &Object) {
     let Some(version) = storage_version(new).map(str::to_owned) else { return };
-    let known = new.body.items_at("status.storedVersions").iter().any(|stored| stored.as_str() == Some(&*version));
-    if !known {
-        new.body.list_at("status.storedVersions").push(version.into());
+    let mut new = CustomResourceDefinition::edit(new);
+    if !new.view().status().stored_versions().contains(&version) {
+        new.status().stored_versions().push(version);
     }
 }
 
@@ -106,9 +112,7 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 /// Objects go before their definition.
 fn on_delete(definition: &mut Object) {
     if !definition.finalizers().any(|finalizer| finalizer == CLEANUP_FINALIZER) {
-        let finalizers: Vec<String> =
-            definition.finalizers().map(str::to_owned).chain([CLEANUP_FINALIZER.into()]).collect();
-        definition.set("metadata.finalizers", Node::from(finalizers));
+        CustomResourceDefinition::edit(definition).metadata().finalizers().push(CLEANUP_FINALIZER);
     }
 }
 
@@ -124,12 +128,11 @@ fn warnings(definition: &Object, warnings: &mut Warnings) {
 
 /// What a schema says in vain.
 fn oddities(schema: &Value) -> impl Iterator<Item = String> + use<> {
-    let text = |word: &str| schema[word].as_str().unwrap_or_default();
-    let format = Some(text("format")).filter(|format| text("type") == "string" && !format.is_empty());
+    let schema = JSONSchemaProps::of(schema);
+    let format = Some(schema.format()).filter(|format| schema.type_() == "string" && !format.is_empty());
     let format = format.filter(|format| !is_known_format("string", format));
-    let of = schema["items"]["type"]
-        .as_str()
-        .filter(|ty| text("x-kubernetes-list-type") == "set" && matches!(*ty, "array" | "object"));
+    let of = Some(JSONSchemaProps::of(schema.items()).type_())
+        .filter(|ty| schema.x_kubernetes_list_type() == Some("set") && matches!(*ty, "array" | "object"));
     let set = of.map(|ty| format!("x-kubernetes-list-type: set for items of type \"{ty}\" is not supported by server-side apply or CEL validation rules"));
     format.map(|format| format!("unrecognized format {}", quoted(format))).into_iter().chain(set)
 }

@@ -8,7 +8,9 @@ use crate::schema::types;
 use crate::strategy::{Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::apiregistration::v1::{APIService, APIServiceSpec};
 
 const GROUP_PRIORITY_MAX: i64 = 20000;
 const VERSION_PRIORITY_MAX: i64 = 1000;
@@ -33,14 +35,13 @@ pub static KIND: Kind = Kind {
     // What the name must be follows from the group and the version.
     name_rule: |_| Vec::new(),
     defaults: |service: &mut Struct| {
-        if let Some(reference) = service.get_mut("spec").and_then(|spec| spec.get_mut("service"))
-            && reference.get("port").is_none()
-        {
-            reference.set("port", 443_i64);
+        let mut service = APIService::edit(service);
+        if service.view().spec().service().is_set() {
+            service.spec().service().port().set_default(443_i64);
         }
     },
     on_create: |service| {
-        if service.at("spec.service").is_none() {
+        if !APIService::of(&*service).spec().service().is_set() {
             set_available(service);
         }
     },
@@ -48,8 +49,8 @@ pub static KIND: Kind = Kind {
     check_status_update: |new, _, errors| {
         let path = Path::Root.field("status");
         let path = path.field("conditions");
-        for (index, condition) in new.body.items_at("status.conditions").iter().enumerate() {
-            let status = condition.str_at("status");
+        for (index, condition) in APIService::of(new).status().conditions().iter().enumerate() {
+            let status = condition.status();
             if !matches!(status, "True" | "False" | "Unknown") {
                 errors.not_supported(&path.index(index).field("status"), status, &["True", "False", "Unknown"]);
             }
@@ -60,31 +61,27 @@ pub static KIND: Kind = Kind {
 
 /// What this API server serves itself can be used from the beginning.
 fn set_available(service: &mut Object) {
-    let now = service.str_at("metadata.creationTimestamp").to_owned();
-    let status = service.body.struct_at("status");
-    let Some(mut condition) = status.new_item("conditions") else { return };
-    for (field, value) in [
-        ("type", "Available"),
-        ("status", "True"),
-        ("lastTransitionTime", now.as_str()),
-        ("reason", "Local"),
-        ("message", "Local APIServices are always available"),
-    ] {
-        condition.set(field, value);
-    }
-    status.set("conditions", vec![condition]);
+    let now = APIService::of(&*service).metadata().creation_timestamp().text().to_owned();
+    let mut service = APIService::edit(service);
+    service.status().conditions().unset();
+    service.status().conditions().push_with(|condition| {
+        condition.type_().set("Available");
+        condition.status().set("True");
+        condition.last_transition_time().set(now);
+        condition.reason().set("Local");
+        condition.message().set("Local APIServices are always available");
+    });
 }
 
 fn row(service: &Object, now: Timestamp) -> Row {
-    let server = service.at("spec.service").map_or_else(
-        || "Local".to_owned(),
-        |reference| format!("{}/{}", reference.str_at("namespace"), reference.str_at("name")),
-    );
-    let conditions = service.body.items_at("status.conditions");
-    let available = conditions.iter().find(|condition| condition.str_at("type") == "Available");
+    let reference = APIService::of(service).spec().service().present();
+    let server = reference
+        .map_or_else(|| "Local".to_owned(), |reference| format!("{}/{}", reference.namespace(), reference.name()));
+    let conditions = APIService::of(service).status().conditions();
+    let available = conditions.iter().find(|condition| condition.type_() == "Available");
     let available = available.map_or_else(
         || "Unknown".to_owned(),
-        |condition| match (condition.str_at("status"), condition.str_at("reason")) {
+        |condition| match (condition.status(), condition.reason()) {
             ("True", _) => "True".to_owned(),
             (status, reason) => format!("{status} ({reason})"),
         },
@@ -93,9 +90,10 @@ fn row(service: &Object, now: Timestamp) -> Row {
 }
 
 fn check(service: &Object, errors: &mut Errors) {
+    let spec = APIService::of(service).spec();
     let root = Path::Root;
     let path = root.field("spec");
-    let (group, version) = (service.str_at("spec.group"), service.str_at("spec.version"));
+    let (group, version) = (spec.group(), spec.version());
     let required = format!("{version}.{group}");
     let name = service.name();
     let mut problems = names::path_segment(name);
@@ -114,19 +112,21 @@ fn check(service: &Object, errors: &mut Errors) {
         errors.invalid_each(&path.field("group"), group, names::dns1123_subdomain(group));
     }
     errors.invalid_each(&path.field("version"), version, names::dns1035_label(version));
-    for (field, max) in [("groupPriorityMinimum", GROUP_PRIORITY_MAX), ("versionPriority", VERSION_PRIORITY_MAX)] {
-        let priority = service.at("spec").and_then(|spec| spec.i64_at(field)).unwrap_or(0);
+    for (field, priority, max) in [
+        ("groupPriorityMinimum", spec.group_priority_minimum(), GROUP_PRIORITY_MAX),
+        ("versionPriority", spec.version_priority(), VERSION_PRIORITY_MAX),
+    ] {
         if !(1..=max).contains(&priority) {
             errors.invalid(&path.field(field), priority, format!("must be positive and less than {max}"));
         }
     }
-    check_server(service, &path, errors);
+    check_server(spec, &path, errors);
 }
 
-fn check_server(service: &Object, path: &Path<'_>, errors: &mut Errors) {
-    let trusting = service.body.bool_at("spec.insecureSkipTLSVerify") == Some(true);
-    let bundle = service.at("spec.caBundle").and_then(Node::as_str).unwrap_or("");
-    let Some(reference) = service.at("spec.service") else {
+fn check_server(spec: APIServiceSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let trusting = spec.insecure_skip_tls_verify();
+    let bundle = spec.ca_bundle();
+    let Some(reference) = spec.service().present() else {
         if !bundle.is_empty() {
             let size = crate::core::v1::config_map::decoded_len(bundle);
             let detail = "local APIServices may not have a caBundle";
@@ -138,18 +138,18 @@ fn check_server(service: &Object, path: &Path<'_>, errors: &mut Errors) {
         }
         return;
     };
-    let (group, version) = (service.str_at("spec.group"), service.str_at("spec.version"));
+    let (group, version) = (spec.group(), spec.version());
     // The control plane reads these from the store, and would not see another server's objects.
     if !group.is_empty() && !crate::groups::kinds::in_version(group, version).is_empty() {
         let detail = format!("{group}/{version} is built in, and cannot be served by a Service");
         errors.forbidden(&path.field("service"), detail);
     }
-    for field in ["namespace", "name"] {
-        if reference.str_at(field).is_empty() {
+    for (field, text) in [("namespace", reference.namespace()), ("name", reference.name())] {
+        if text.is_empty() {
             errors.required(&path.field("service").field(field), "");
         }
     }
-    let port = reference.i64_at("port").unwrap_or_default();
+    let port = reference.port().unwrap_or_default();
     for problem in names::port_number(port) {
         errors.invalid(&path.field("service").field("port"), port, format!("port is not valid: {problem}"));
     }

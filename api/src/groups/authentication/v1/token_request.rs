@@ -4,6 +4,8 @@
 use crate::schema::types;
 use crate::strategy::Kind;
 use crate::validation::{Errors, Path};
+use crate::view::View as _;
+use crate::view::authentication::v1::TokenRequest;
 
 /// A token lives at least this long.
 const SECONDS_MIN: i64 = 600;
@@ -20,7 +22,7 @@ pub static KIND: Kind = Kind {
     scope: crate::strategy::Scope::Namespaced,
     ty: &types::AUTHENTICATION_V1_TOKEN_REQUEST,
     defaults: |request| {
-        request.set_default("spec.expirationSeconds", SECONDS_DEFAULT);
+        TokenRequest::edit(request).spec().expiration_seconds().set_default(SECONDS_DEFAULT);
     },
     check,
     ..Kind::QUESTION
@@ -29,7 +31,7 @@ pub static KIND: Kind = Kind {
 fn check(request: &crate::Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
     let path = path.field("expirationSeconds");
-    let seconds = request.body.i64_at("spec.expirationSeconds").unwrap_or(SECONDS_DEFAULT);
+    let seconds = TokenRequest::of(request).spec().expiration_seconds().unwrap_or(SECONDS_DEFAULT);
     if seconds < SECONDS_MIN {
         errors.invalid(&path, seconds, "may not specify a duration less than 10 minutes");
     } else if seconds > SECONDS_MAX {

@@ -6,15 +6,16 @@
 use jiff::Timestamp;
 
 use super::{pem, signer_name};
-use crate::meta::shown;
+use crate::groups::immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Kind, Part, READ_AND_CHANGE, Scope, SelectableField, Subresource, copy_field, field_paths};
+use crate::strategy::{Kind, Part, READ_AND_CHANGE, Scope, SelectableField, Subresource, field_paths};
 use crate::table::{Cell, Row, age_column, column, name_column, or_none};
 use crate::time;
 use crate::validation::{Errors, Path};
-use crate::value::Node;
+use crate::view::View as _;
+use crate::view::certificates::v1::CertificateSigningRequest;
 
 mod conditions;
 
@@ -77,7 +78,7 @@ pub static KIND: Kind = Kind {
     row,
     name_rule: names::path_segment,
     reset: &["spec", "status"],
-    on_update: |new, old| copy_field(&mut new.body, &old.body, "spec"),
+    on_update: keep_spec,
     on_status_update: conditions::keep_decisions,
     check,
     check_status_update,
@@ -85,15 +86,16 @@ pub static KIND: Kind = Kind {
 };
 
 fn row(request: &Object, now: Timestamp) -> Row {
-    let duration: Cell = match request.body.i64_at("spec.expirationSeconds") {
+    let spec = CertificateSigningRequest::of(request).spec();
+    let duration: Cell = match spec.expiration_seconds() {
         Some(seconds) => time::human_duration(seconds).into(),
         None => or_none(""),
     };
     Row::of([
         request.name().into(),
         Row::age(request, now),
-        or_none(request.str_at("spec.signerName")),
-        request.str_at("spec.username").into(),
+        or_none(spec.signer_name()),
+        spec.username().into(),
         duration,
         conditions::summary(request).into(),
     ])
@@ -101,40 +103,44 @@ fn row(request: &Object, now: Timestamp) -> Row {
 
 /// Makes of a write to `approval` what it may be: the conditions, and nothing else.
 fn prepare_for_approval(new: &mut Object, old: &Object) {
-    copy_field(&mut new.body, &old.body, "spec");
+    keep_spec(new, old);
     crate::meta::copy(new, old, "ownerReferences");
-    let given = new.at("status.conditions").cloned();
-    copy_field(&mut new.body, &old.body, "status");
-    match given {
-        Some(given) => new.set("status.conditions", given),
-        None => drop(new.body.remove("status.conditions")),
-    }
+    let mut new = CertificateSigningRequest::edit(new);
+    let mut status = new.status();
+    let given = status.conditions().take_node();
+    status.copy_from(*CertificateSigningRequest::of(old).status());
+    status.conditions().copy_from(given.as_ref().into());
+}
+
+fn keep_spec(new: &mut Object, old: &Object) {
+    CertificateSigningRequest::edit(new).spec().copy_from(*CertificateSigningRequest::of(old).spec());
 }
 
 fn check(request: &Object, errors: &mut Errors) {
+    let spec = CertificateSigningRequest::of(request).spec();
     let path = Path::Root.field("spec");
     check_request(request, &path.field("request"), errors);
-    let (list, usages) = (path.field("usages"), request.body.items_at("spec.usages"));
+    let (list, usages) = (path.field("usages"), spec.usages());
     if usages.is_empty() {
         errors.required(&list, "");
     }
-    for (index, usage) in usages.iter().filter_map(Node::as_str).enumerate() {
+    for (index, usage) in usages.iter().enumerate() {
         if !USAGES.contains(&usage) {
             errors.not_supported(&list.index(index), usage, &USAGES);
         }
     }
-    for (index, usage) in usages.iter().filter_map(Node::as_str).enumerate() {
-        if usages[..index].iter().any(|before| before.as_str() == Some(usage)) {
+    for (index, usage) in usages.iter().enumerate() {
+        if usages.iter().take(index).any(|before| before == usage) {
             errors.duplicate(&list.index(index), usage);
         }
     }
-    let signer = request.str_at("spec.signerName");
+    let signer = spec.signer_name();
     if signer == LEGACY_SIGNER {
         errors.invalid(&path.field("signerName"), signer, "the legacy signerName is not allowed via this API version");
     } else {
         signer_name::check(signer, &path.field("signerName"), errors);
     }
-    if let Some(seconds) = request.body.i64_at("spec.expirationSeconds").filter(|seconds| *seconds < SECONDS_MIN) {
+    if let Some(seconds) = spec.expiration_seconds().filter(|seconds| *seconds < SECONDS_MIN) {
         let detail = "may not specify a duration less than 600 seconds (10 minutes)";
         errors.invalid(&path.field("expirationSeconds"), seconds, detail);
     }
@@ -144,7 +150,8 @@ fn check(request: &Object, errors: &mut Errors) {
 /// The request as PEM, from the base64 in which bytes are written.
 pub fn request_pem(request: &Object) -> Option<String> {
     use base64::Engine;
-    let bytes = base64::engine::general_purpose::STANDARD.decode(request.str_at("spec.request")).ok()?;
+    let encoded = CertificateSigningRequest::of(request).spec().request();
+    let bytes = base64::engine::general_purpose::STANDARD.decode(encoded).ok()?;
     String::from_utf8(bytes).ok()
 }
 
@@ -157,7 +164,7 @@ pub fn request_der(request: &Object) -> Option<Vec<u8>> {
 
 fn check_request(request: &Object, path: &Path<'_>, errors: &mut Errors) {
     if request_der(request).is_none() {
-        let value = shown(request.at("spec.request"));
+        let value = immutable::shown_text(CertificateSigningRequest::of(request).spec().request());
         errors.invalid(path, value, "PEM block type must be CERTIFICATE REQUEST");
     }
 }
@@ -166,7 +173,8 @@ fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
     conditions::check(new, errors);
     conditions::check_kept(new, old, errors);
     conditions::check_decisions(new, old, errors);
-    let (now, before) = (new.str_at("status.certificate"), old.str_at("status.certificate"));
+    let now = CertificateSigningRequest::of(new).status().certificate();
+    let before = CertificateSigningRequest::of(old).status().certificate();
     let path = Path::Root.field("status");
     let path = path.field("certificate");
     if !before.is_empty() && now != before {

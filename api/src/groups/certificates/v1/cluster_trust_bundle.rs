@@ -5,13 +5,15 @@ use std::collections::HashSet;
 use jiff::Timestamp;
 
 use super::{pem, signer_name};
-use crate::meta::check_immutable;
+use crate::groups::immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Kind, Scope, SelectableField, field_paths};
 use crate::table::{Row, column, name_column, or_none};
 use crate::validation::{Errors, Path};
+use crate::view::View as _;
+use crate::view::certificates::v1::ClusterTrustBundle;
 
 const SIZE_MAX: usize = 1024 * 1024;
 
@@ -34,14 +36,14 @@ pub static KIND: Kind = Kind {
     unconditional_update: false,
     check,
     check_update: |new, old, errors| {
-        let (path, field) = (Path::Root.field("spec"), "spec.signerName");
-        check_immutable(new.at(field), old.at(field), &path.field("signerName"), errors);
+        let [new, old] = [new, old].map(|bundle| ClusterTrustBundle::of(bundle).spec().signer_name());
+        immutable::check_text(new, old, &Path::Root.field("spec").field("signerName"), errors);
     },
     ..Kind::BASE
 };
 
 fn row(bundle: &Object, _: Timestamp) -> Row {
-    Row::of([bundle.name().into(), or_none(bundle.str_at("spec.signerName"))])
+    Row::of([bundle.name().into(), or_none(ClusterTrustBundle::of(bundle).spec().signer_name())])
 }
 
 fn name_problems(name: &str, signer: &str) -> Vec<String> {
@@ -59,8 +61,9 @@ fn name_problems(name: &str, signer: &str) -> Vec<String> {
 }
 
 fn check(bundle: &Object, errors: &mut Errors) {
+    let spec = ClusterTrustBundle::of(bundle).spec();
     let root = Path::Root;
-    let (name, signer) = (bundle.name(), bundle.str_at("spec.signerName"));
+    let (name, signer) = (bundle.name(), spec.signer_name());
     if !name.is_empty() {
         errors.invalid_each(&root.field("metadata").field("name"), name, name_problems(name, signer));
     }
@@ -68,7 +71,7 @@ fn check(bundle: &Object, errors: &mut Errors) {
     if !signer.is_empty() {
         signer_name::check(signer, &path.field("signerName"), errors);
     }
-    check_bundle(bundle.str_at("spec.trustBundle"), &path.field("trustBundle"), errors);
+    check_bundle(spec.trust_bundle(), &path.field("trustBundle"), errors);
 }
 
 fn check_bundle(text: &str, path: &Path<'_>, errors: &mut Errors) {
@@ -99,7 +102,8 @@ fn check_bundle(text: &str, path: &Path<'_>, errors: &mut Errors) {
 
 /// The certificates of a bundle, as DER.
 pub fn certificates(bundle: &Object) -> Vec<Vec<u8>> {
-    pem::blocks(bundle.str_at("spec.trustBundle")).into_iter().filter_map(|block| block.data).collect()
+    let blocks = pem::blocks(ClusterTrustBundle::of(bundle).spec().trust_bundle());
+    blocks.into_iter().filter_map(|block| block.data).collect()
 }
 
 #[cfg(test)]

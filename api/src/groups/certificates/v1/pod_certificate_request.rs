@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use jiff::Timestamp;
 
 use super::{pem, signer_name};
+use crate::groups::immutable;
 use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
@@ -12,7 +13,9 @@ use crate::schema::types;
 use crate::strategy::{Kind, READ_AND_CHANGE, SelectableField, Subresource, field_paths};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::certificates::v1::PodCertificateRequest;
+use crate::view::{Any, View as _};
 
 const SECONDS_MIN: i64 = 3600;
 const SECONDS_MAX: i64 = 91 * 86400;
@@ -55,30 +58,28 @@ pub static KIND: Kind = Kind {
     ],
     row,
     defaults: |request: &mut Struct| {
-        request.set_default("spec.maxExpirationSeconds", SECONDS_DEFAULT);
+        PodCertificateRequest::edit(request).spec().max_expiration_seconds().set_default(SECONDS_DEFAULT);
     },
     check_create,
-    check_update: |new, old, errors| {
-        check_immutable(new.at("spec"), old.at("spec"), &Path::Root.field("spec"), errors);
-    },
+    check_update: immutable::check_spec,
     check_status_update,
     ..Kind::BASE
 };
 
 fn answer(request: &Object) -> Option<&str> {
-    let conditions = request.body.items_at("status.conditions").iter();
-    let mut kinds = conditions.map(|condition| condition.str_at("type")).filter(|kind| ANSWERS.contains(kind));
+    let conditions = PodCertificateRequest::of(request).status().conditions().iter();
+    let mut kinds = conditions.map(|condition| condition.type_()).filter(|kind| ANSWERS.contains(kind));
     kinds.next()
 }
 
 fn row(request: &Object, now: Timestamp) -> Row {
-    let text = |field: &str| request.at("spec").map_or("", |spec| spec.str_at(field)).into();
+    let spec = PodCertificateRequest::of(request).spec();
     Row::of([
         request.name().into(),
-        text("podName"),
-        text("serviceAccountName"),
-        text("nodeName"),
-        text("signerName"),
+        spec.pod_name().into(),
+        spec.service_account_name().into(),
+        spec.node_name().into(),
+        spec.signer_name().into(),
         answer(request).unwrap_or("Pending").into(),
         Row::age(request, now),
     ])
@@ -92,13 +93,13 @@ pub(crate) fn lifetimes(signer: &str) -> RangeInclusive<i64> {
 
 /// The issued chain as DER, leaf first, unless it has a PEM block that is not a certificate.
 pub fn chain(request: &Object) -> Option<Vec<Vec<u8>>> {
-    let blocks = pem::blocks(request.str_at("status.certificateChain"));
+    let blocks = pem::blocks(PodCertificateRequest::of(request).status().certificate_chain());
     blocks.into_iter().map(|block| if block.label == "CERTIFICATE" { block.data } else { None }).collect()
 }
 
 /// The annotations that a pod passes to its signer.
-pub(crate) fn check_user_annotations(annotations: Option<&Node>, path: &Path<'_>, errors: &mut Errors) {
-    for (key, _) in annotations.and_then(Node::as_map).into_iter().flat_map(|map| map.iter()) {
+pub(crate) fn check_user_annotations<'a>(annotations: impl Into<Any<'a>>, path: &Path<'_>, errors: &mut Errors) {
+    for (key, _) in annotations.into().members() {
         let mut problems = names::qualified_name(&key.to_lowercase());
         problems
             .extend((!key.contains('/')).then(|| "must be a domain-prefixed key (such as \"acme.io/foo\")".to_owned()));
@@ -107,24 +108,29 @@ pub(crate) fn check_user_annotations(annotations: Option<&Node>, path: &Path<'_>
 }
 
 fn check_create(request: &Object, errors: &mut Errors) {
+    let spec = PodCertificateRequest::of(request).spec();
     let path = Path::Root.field("spec");
-    let text = |field: &str| request.at("spec").map_or("", |spec| spec.str_at(field));
-    let signer = text("signerName");
+    let signer = spec.signer_name();
     signer_name::check(signer, &path.field("signerName"), errors);
-    let annotations = request.at("spec.unverifiedUserAnnotations");
+    let annotations = spec.unverified_user_annotations();
     check_user_annotations(annotations, &path.field("unverifiedUserAnnotations"), errors);
-    for field in ["podName", "serviceAccountName", "nodeName"] {
-        errors.invalid_each(&path.field(field), text(field), names::dns1123_subdomain(text(field)));
+    for (field, name) in [
+        ("podName", spec.pod_name()),
+        ("serviceAccountName", spec.service_account_name()),
+        ("nodeName", spec.node_name()),
+    ] {
+        errors.invalid_each(&path.field(field), name, names::dns1123_subdomain(name));
     }
-    for field in ["podUID", "serviceAccountUID", "nodeUID"] {
-        if text(field).is_empty() {
+    for (field, uid) in
+        [("podUID", spec.pod_uid()), ("serviceAccountUID", spec.service_account_uid()), ("nodeUID", spec.node_uid())]
+    {
+        if uid.is_empty() {
             errors.required(&path.field(field), "must not be empty");
-        } else if text(field).len() > 128 {
+        } else if uid.len() > 128 {
             errors.too_long(&path.field(field), 128);
         }
     }
-    let (seconds_path, seconds) =
-        (path.field("maxExpirationSeconds"), request.body.i64_at("spec.maxExpirationSeconds"));
+    let (seconds_path, seconds) = (path.field("maxExpirationSeconds"), spec.max_expiration_seconds());
     let max = *lifetimes(signer).end();
     match seconds {
         None => errors.required(&seconds_path, "must be set"),
@@ -133,7 +139,7 @@ fn check_create(request: &Object, errors: &mut Errors) {
         }
         Some(_) => {}
     }
-    let request = text("stubPKCS10Request");
+    let request = spec.stub_pkcs10_request();
     if request.is_empty() {
         errors.required(&path.field("stubPKCS10Request"), "must not be empty");
     } else if request.len() > REQUEST_MAX.div_ceil(3) * 4 {
@@ -143,15 +149,16 @@ fn check_create(request: &Object, errors: &mut Errors) {
 
 fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
     let path = Path::Root.field("status");
+    let status = PodCertificateRequest::of(new).status();
     if answer(old).is_some() {
-        check_immutable(new.at("status"), old.at("status"), &path, errors);
+        check_immutable(status.as_node(), PodCertificateRequest::of(old).status().as_node(), &path, errors);
         return;
     }
-    let conditions = new.body.items_at("status.conditions");
+    let conditions = status.conditions();
     let list = path.field("conditions");
     for (index, condition) in conditions.iter().enumerate() {
         let path = list.index(index);
-        let (kind, status) = (condition.str_at("type"), condition.str_at("status"));
+        let (kind, status) = (condition.type_(), condition.status());
         if !ANSWERS.contains(&kind) {
             errors.not_supported(&path.field("type"), kind, &ANSWERS);
         } else if status != "True" {
@@ -163,8 +170,12 @@ fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
         }
     }
     let issued = answer(new) == Some("Issued");
-    for field in ["certificateChain", "notBefore", "beginRefreshAt", "notAfter"] {
-        let given = new.at("status").and_then(|status| status.get(field)).and_then(Node::as_str).unwrap_or("");
+    for (field, given) in [
+        ("certificateChain", status.certificate_chain()),
+        ("notBefore", status.not_before().text()),
+        ("beginRefreshAt", status.begin_refresh_at().text()),
+        ("notAfter", status.not_after().text()),
+    ] {
         if issued && given.is_empty() {
             errors.required(&path.field(field), "must be present and consistent with the issued certificate");
         } else if !issued && !given.is_empty() {

@@ -7,6 +7,8 @@ use crate::schema::types;
 use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
+use crate::view::View as _;
+use crate::view::coordination::v1::Lease;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -27,23 +29,25 @@ pub static KIND: Kind = Kind {
 
 /// Elections that the control plane holds are a feature that is off: nobody would heed what a lease says of them.
 fn without_election(lease: &mut Object) {
-    for field in ["spec.strategy", "spec.preferredHolder"] {
-        lease.body.remove(field);
-    }
+    let mut lease = Lease::edit(lease);
+    lease.spec().strategy().unset();
+    lease.spec().preferred_holder().unset();
 }
 
 fn row(lease: &Object, now: Timestamp) -> Row {
-    Row::of([lease.name().into(), lease.str_at("spec.holderIdentity").into(), Row::age(lease, now)])
+    let holder = Lease::of(lease).spec().holder_identity().unwrap_or_default();
+    Row::of([lease.name().into(), holder.into(), Row::age(lease, now)])
 }
 
 fn check(lease: &Object, errors: &mut Errors) {
+    let spec = Lease::of(lease).spec();
     let path = Path::Root.field("spec");
-    if let Some(seconds) = lease.body.i64_at("spec.leaseDurationSeconds")
+    if let Some(seconds) = spec.lease_duration_seconds()
         && seconds <= 0
     {
         errors.invalid(&path.field("leaseDurationSeconds"), seconds, "must be greater than 0");
     }
-    if let Some(count) = lease.body.i64_at("spec.leaseTransitions")
+    if let Some(count) = spec.lease_transitions()
         && count < 0
     {
         errors.invalid(&path.field("leaseTransitions"), count, "must be greater than or equal to 0");

@@ -2,13 +2,15 @@
 
 use jiff::Timestamp;
 
-use crate::meta::check_immutable;
+use crate::groups::immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
+use crate::view::View as _;
+use crate::view::coordination::v1beta1::LeaseCandidate;
 
 /// The strategy that looks at what candidates behave like.
 const OLDEST_EMULATION: &str = "OldestEmulationVersion";
@@ -36,28 +38,30 @@ pub static KIND: Kind = Kind {
 };
 
 fn row(candidate: &Object, now: Timestamp) -> Row {
+    let spec = LeaseCandidate::of(candidate).spec();
     Row::of([
         candidate.name().into(),
-        candidate.str_at("spec.leaseName").into(),
-        candidate.str_at("spec.binaryVersion").into(),
-        candidate.str_at("spec.emulationVersion").into(),
+        spec.lease_name().into(),
+        spec.binary_version().into(),
+        spec.emulation_version().into(),
         Row::age(candidate, now),
     ])
 }
 
 fn check(candidate: &Object, errors: &mut Errors) {
+    let spec = LeaseCandidate::of(candidate).spec();
     let path = Path::Root.field("spec");
-    let text = |field: &str| candidate.str_at(&format!("spec.{field}"));
-    for field in ["leaseName", "binaryVersion", "strategy"] {
-        if text(field).is_empty() {
+    for (field, text) in
+        [("leaseName", spec.lease_name()), ("binaryVersion", spec.binary_version()), ("strategy", spec.strategy())]
+    {
+        if text.is_empty() {
             errors.required(&path.field(field), "");
         }
     }
-    if text("strategy") == OLDEST_EMULATION && text("emulationVersion").is_empty() {
+    if spec.strategy() == OLDEST_EMULATION && spec.emulation_version().is_empty() {
         errors.required(&path.field("emulationVersion"), "must be specified when strategy is 'OldestEmulationVersion'");
     }
-    for field in ["binaryVersion", "emulationVersion"] {
-        let version = text(field);
+    for (field, version) in [("binaryVersion", spec.binary_version()), ("emulationVersion", spec.emulation_version())] {
         if !version.is_empty() && !names::is_semantic_version(version) {
             errors.invalid(&path.field(field), version, "must be a string compatible with semver.org spec 2.0.0");
         }
@@ -65,8 +69,8 @@ fn check(candidate: &Object, errors: &mut Errors) {
 }
 
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
-    let name = "spec.leaseName";
-    check_immutable(new.at(name), old.at(name), &Path::Root.field("spec").field("leaseName"), errors);
+    let [new, old] = [new, old].map(|candidate| LeaseCandidate::of(candidate).spec().lease_name());
+    immutable::check_text(new, old, &Path::Root.field("spec").field("leaseName"), errors);
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@ use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{CREATE_ONLY, Kind};
 use crate::validation::{Errors, Path};
+use crate::view::View as _;
+use crate::view::core::v1::Binding;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -18,12 +20,13 @@ pub static KIND: Kind = Kind {
 };
 
 fn check(binding: &Object, errors: &mut Errors) {
+    let binding = Binding::of(binding);
     let target = Path::Root.field("target");
-    let kind = binding.str_at("target.kind");
+    let kind = binding.target().kind();
     if !matches!(kind, "" | "Node") {
         errors.not_supported(&target.field("kind"), kind, &["Node", "<empty>"]);
     }
-    if binding.str_at("target.name").is_empty() {
+    if binding.target().name().is_empty() {
         errors.required(&target.field("name"), "");
     }
 }

@@ -7,6 +7,8 @@ use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Kind, Scope};
 use crate::table::{Row, column, name_column};
+use crate::view::View as _;
+use crate::view::core::v1::ComponentStatus;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -30,13 +32,13 @@ pub static KIND: Kind = Kind {
 };
 
 fn row(component: &Object, _: Timestamp) -> Row {
-    let conditions = component.body.items_at("conditions");
-    let healthy = conditions.iter().find(|condition| condition.str_at("type") == "Healthy");
-    let field = |name: &str| healthy.map_or("", |condition| condition.str_at(name));
-    let status = match (healthy, field("status")) {
+    let conditions = ComponentStatus::of(component).conditions();
+    let healthy = conditions.iter().find(|condition| condition.type_() == "Healthy");
+    let condition = healthy.unwrap_or_default();
+    let status = match (healthy, condition.status()) {
         (None, _) => "Unknown",
         (_, "True") => "Healthy",
         _ => "Unhealthy",
     };
-    Row::of([component.name().into(), status.into(), field("message").into(), field("error").into()])
+    Row::of([component.name().into(), status.into(), condition.message().into(), condition.error().into()])
 }

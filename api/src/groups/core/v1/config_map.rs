@@ -8,7 +8,8 @@ use crate::schema::types;
 use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::{Map, Node};
+use crate::view::View as _;
+use crate::view::core::v1::ConfigMap;
 
 /// The bytes all keys and values may have together.
 const SIZE_MAX: usize = 1024 * 1024;
@@ -23,15 +24,14 @@ pub static KIND: Kind = Kind {
     columns: &[name_column(), column("Data", "The number of keys."), age_column()],
     row,
     check,
-    check_update,
+    check_update: check_frozen,
     ..Kind::BASE
 };
 
-fn maps(object: &Object) -> impl Iterator<Item = (&'static str, &str, &Node)> {
-    ["data", "binaryData"].into_iter().flat_map(|field| {
-        let map = object.at(field).and_then(Node::as_map);
-        map.into_iter().flat_map(Map::iter).map(move |(key, value)| (field, key, value))
-    })
+fn maps(object: &Object) -> impl Iterator<Item = (&'static str, &str, &str)> {
+    let config = ConfigMap::of(object);
+    let maps = [("data", config.data()), ("binaryData", config.binary_data())];
+    maps.into_iter().flat_map(|(field, map)| map.iter().map(move |(key, value)| (field, key, value)))
 }
 
 fn row(object: &Object, now: Timestamp) -> Row {
@@ -42,14 +42,14 @@ fn row(object: &Object, now: Timestamp) -> Row {
 fn check(object: &Object, errors: &mut Errors) {
     let root = Path::Root;
     let mut size = 0;
-    for (field, key, value) in maps(object) {
+    let binary = ConfigMap::of(object).binary_data();
+    for (field, key, text) in maps(object) {
         let path = root.field(field);
         let path = path.key(key);
         errors.invalid_each(&path, key, names::config_map_key(key));
-        if field == "data" && object.at("binaryData").is_some_and(|binary| binary.get(key).is_some()) {
+        if field == "data" && binary.contains_key(key) {
             errors.invalid(&path, key, "duplicate of key present in binaryData");
         }
-        let text = value.as_str().unwrap_or("");
         size += key.len() + if field == "data" { text.len() } else { decoded_len(text) };
     }
     if size > SIZE_MAX {
@@ -62,21 +62,20 @@ pub(crate) fn decoded_len(base64: &str) -> usize {
     base64.len() / 4 * 3 - base64.bytes().rev().take_while(|byte| *byte == b'=').count().min(base64.len() / 4 * 3)
 }
 
-fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
-    check_frozen(new, old, &["data", "binaryData"], errors);
-}
-
 /// An immutable object keeps its data, and stays immutable.
-pub(crate) fn check_frozen(new: &Object, old: &Object, fields: &[&str], errors: &mut Errors) {
-    if old.body.bool_at("immutable") != Some(true) {
+pub(crate) fn check_frozen(new: &Object, old: &Object, errors: &mut Errors) {
+    // A Secret has the same fields, except for `binaryData`.
+    let [new, old] = [new, old].map(ConfigMap::like);
+    if old.immutable() != Some(true) {
         return;
     }
     let root = Path::Root;
-    if new.body.bool_at("immutable") != Some(true) {
+    if new.immutable() != Some(true) {
         errors.forbidden(&root.field("immutable"), "field is immutable when `immutable` is set");
     }
-    for field in fields {
-        if new.at(field) != old.at(field) {
+    for (field, now, before) in [("data", new.data(), old.data()), ("binaryData", new.binary_data(), old.binary_data())]
+    {
+        if now != before {
             errors.forbidden(&root.field(field), "field is immutable when `immutable` is set");
         }
     }

@@ -9,7 +9,9 @@ use crate::schema::types;
 use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::core::v1::{EndpointAddress, EndpointPort, Endpoints};
 
 /// Addresses that are shown before the rest is counted.
 const SHOWN_MAX: usize = 3;
@@ -31,10 +33,9 @@ pub static KIND: Kind = Kind {
 };
 
 fn defaults(endpoints: &mut Struct) {
-    let subsets = endpoints.get_mut("subsets").and_then(Node::as_list_mut).into_iter().flatten();
-    for port in subsets.filter_map(|subset| subset.get_mut("ports")?.as_list_mut()).flatten() {
-        if let Some(port) = port.as_struct_mut() {
-            port.set_default("protocol", "TCP");
+    for mut subset in Endpoints::edit(endpoints).subsets().iter_mut() {
+        for mut port in subset.ports().iter_mut() {
+            port.protocol().set_default("TCP");
         }
     }
 }
@@ -42,22 +43,20 @@ fn defaults(endpoints: &mut Struct) {
 fn row(endpoints: &Object, now: Timestamp) -> Row {
     // Addresses times ports can be millions, so only those that are shown are written out.
     let (mut shown, mut count) = (Vec::<String>::new(), 0);
-    for subset in endpoints.body.items_at("subsets") {
-        let addresses = subset.items_at("addresses");
-        let ports = subset.items_at("ports");
+    for subset in Endpoints::of(endpoints).subsets() {
+        let addresses = subset.addresses();
+        let ports = subset.ports();
         count += addresses.len() * ports.len().max(1);
         for address in addresses {
             if shown.len() >= SHOWN_MAX {
                 break;
             }
-            let ip = address.str_at("ip");
+            let ip = address.ip();
             if ports.is_empty() {
                 shown.push(ip.to_owned());
             }
             let bracketed = if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() };
-            shown.extend(
-                ports.iter().take(SHOWN_MAX).map(|port| format!("{bracketed}:{}", port.i64_at("port").unwrap_or(0))),
-            );
+            shown.extend(ports.iter().take(SHOWN_MAX).map(|port| format!("{bracketed}:{}", port.port())));
         }
     }
     Row::of([endpoints.name().into(), summarize(&shown, count).into(), Row::age(endpoints, now)])
@@ -79,33 +78,35 @@ fn summarize(first: &[String], count: usize) -> String {
 
 fn check(endpoints: &Object, errors: &mut Errors) {
     let root = Path::Root.field("subsets");
-    for (index, subset) in endpoints.body.items_at("subsets").iter().enumerate() {
+    for (index, subset) in Endpoints::of(endpoints).subsets().iter().enumerate() {
         let path = root.index(index);
-        if subset.items_at("addresses").is_empty() && subset.items_at("notReadyAddresses").is_empty() {
+        if subset.addresses().is_empty() && subset.not_ready_addresses().is_empty() {
             errors.required(&path, "must specify `addresses` or `notReadyAddresses`");
         }
-        for list in ["addresses", "notReadyAddresses"] {
+        for (list, addresses) in
+            [("addresses", subset.addresses()), ("notReadyAddresses", subset.not_ready_addresses())]
+        {
             let path = path.field(list);
-            for (index, address) in subset.items_at(list).iter().enumerate() {
+            for (index, address) in addresses.iter().enumerate() {
                 check_address(address, &path.index(index), errors);
             }
         }
-        let ports = subset.items_at("ports");
+        let ports = subset.ports();
         for (index, port) in ports.iter().enumerate() {
             check_port(port, ports.len() > 1, &path.field("ports").index(index), errors);
         }
     }
 }
 
-fn check_address(address: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let (ip, host) = (address.str_at("ip"), address.str_at("hostname"));
+fn check_address(address: EndpointAddress<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let (ip, host) = (address.ip(), address.hostname());
     let problems = names::ip(ip);
     let is_ip = problems.is_empty();
     errors.invalid_each(&path.field("ip"), ip, problems);
     if !host.is_empty() {
         errors.invalid_each(&path.field("hostname"), host, names::dns1123_label(host));
     }
-    if let Some(node) = address.get("nodeName").and_then(Node::as_str) {
+    if let Some(node) = address.node_name() {
         errors.invalid_each(&path.field("nodeName"), node, names::dns1123_subdomain(node));
     }
     // Kubernetes says once more that it is none.
@@ -113,8 +114,8 @@ fn check_address(address: &Node, path: &Path<'_>, errors: &mut Errors) {
     errors.invalid_each(&path.field("ip"), ip, special);
 }
 
-fn check_port(port: &Node, is_named: bool, path: &Path<'_>, errors: &mut Errors) {
-    let (name, number) = (port.str_at("name"), port.i64_at("port").unwrap_or(0));
+fn check_port(port: EndpointPort<'_>, is_named: bool, path: &Path<'_>, errors: &mut Errors) {
+    let (name, number) = (port.name(), port.port());
     if name.is_empty() && is_named {
         errors.required(&path.field("name"), "");
     } else if !name.is_empty() {
@@ -123,8 +124,8 @@ fn check_port(port: &Node, is_named: bool, path: &Path<'_>, errors: &mut Errors)
     for problem in names::port_number(number) {
         errors.invalid(&path.field("port"), number, problem);
     }
-    check_choice(port.str_at("protocol"), &["SCTP", "TCP", "UDP"], &path.field("protocol"), errors);
-    if let Some(protocol) = port.get("appProtocol").and_then(Node::as_str) {
+    check_choice(port.protocol(), &["SCTP", "TCP", "UDP"], &path.field("protocol"), errors);
+    if let Some(protocol) = port.app_protocol() {
         errors.invalid_each(&path.field("appProtocol"), protocol, names::qualified_name(protocol));
     }
 }

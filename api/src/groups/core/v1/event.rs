@@ -9,6 +9,8 @@ use crate::strategy::{Kind, SelectableField, field_paths};
 use crate::table::{Cell, Row, column, wide};
 use crate::time;
 use crate::validation::{Errors, Path};
+use crate::view::core::v1::Event;
+use crate::view::{Any, View as _};
 
 const FIELDS: [SelectableField; 11] = [
     SelectableField::text("involvedObject.apiVersion"),
@@ -54,37 +56,35 @@ pub static KIND: Kind = Kind {
     ..Kind::BASE
 };
 
-pub(crate) fn row(event: &Object, now: Timestamp) -> Row {
-    let at = |paths: [&str; 3]| {
-        let found = paths.into_iter().map(|path| event.str_at(path)).find(|text| !text.is_empty());
-        time::age(found, now)
-    };
-    let first = at(["firstTimestamp", "eventTime", "metadata.creationTimestamp"]);
-    let last = at(["series.lastObservedTime", "lastTimestamp", "eventTime"]);
+pub(crate) fn row(object: &Object, now: Timestamp) -> Row {
+    let event = Event::of(object);
+    let at = |times: [Any<'_>; 3]| time::age(times.into_iter().map(Any::text).find(|text| !text.is_empty()), now);
+    let first = at([event.first_timestamp(), event.event_time(), event.metadata().creation_timestamp()]);
+    let last = at([event.series().last_observed_time(), event.last_timestamp(), event.event_time()]);
     let last = if last == time::UNKNOWN { first.clone() } else { last };
-    let count = event.body.i64_at("series.count").or_else(|| event.body.i64_at("count")).unwrap_or(1);
-    let object = match event.str_at("involvedObject.name") {
-        "" => event.str_at("involvedObject.kind").to_lowercase(),
-        name => format!("{}/{name}", event.str_at("involvedObject.kind").to_lowercase()),
+    let count = [event.series().count(), event.count()].into_iter().find(|count| *count != 0).unwrap_or(1);
+    let object = match event.involved_object().name() {
+        "" => event.involved_object().kind().to_lowercase(),
+        name => format!("{}/{name}", event.involved_object().kind().to_lowercase()),
     };
     Row::of([
         last.into(),
-        event.str_at("type").into(),
-        event.str_at("reason").into(),
+        event.type_().into(),
+        event.reason().into(),
         object.into(),
-        event.str_at("involvedObject.fieldPath").into(),
+        event.involved_object().field_path().into(),
         source(event).into(),
-        event.str_at("message").trim().into(),
+        event.message().trim().into(),
         first.into(),
         Cell::Str(count.to_string()),
-        event.name().into(),
+        event.metadata().name().into(),
     ])
 }
 
-fn source(event: &Object) -> String {
-    let (component, host) = (event.str_at("source.component"), event.str_at("source.host"));
+fn source(event: Event<'_>) -> String {
+    let (component, host) = (event.source().component(), event.source().host());
     let (component, host) = if component.is_empty() {
-        (event.str_at("reportingComponent"), event.str_at("reportingInstance"))
+        (event.reporting_component(), event.reporting_instance())
     } else {
         (component, host)
     };
@@ -93,10 +93,11 @@ fn source(event: &Object) -> String {
 
 /// Rules for events however they are written; `reporter` is the name of the field that says who reports.
 pub(crate) fn check_as(event: &Object, reporter: &str, errors: &mut Errors) {
+    let event = Event::of(event);
     let root = Path::Root;
     let path = root.field("involvedObject");
-    let (namespace, about) = (event.namespace(), event.str_at("involvedObject.namespace"));
-    let is_new = event.at("eventTime").is_some();
+    let (namespace, about) = (event.metadata().namespace(), event.involved_object().namespace());
+    let is_new = event.event_time().is_set();
     // Events about cluster-scoped objects live in the default namespace, the newer ones also where the reporter lives.
     let fits = match (about, is_new) {
         ("", false) => namespace == "default",
@@ -110,22 +111,24 @@ pub(crate) fn check_as(event: &Object, reporter: &str, errors: &mut Errors) {
     if !is_new {
         return;
     }
-    let controller = event.str_at("reportingComponent");
+    let controller = event.reporting_component();
     if controller.is_empty() {
         errors.required(&root.field(reporter), "");
     }
     errors.invalid_each(&root.field(reporter), controller, names::qualified_name(controller));
-    for (field, max) in [("reportingInstance", 128), ("action", 128), ("reason", 128)] {
-        if event.str_at(field).is_empty() {
+    for (field, text) in
+        [("reportingInstance", event.reporting_instance()), ("action", event.action()), ("reason", event.reason())]
+    {
+        if text.is_empty() {
             errors.required(&root.field(field), "");
         }
-        check_length(event, field, max, errors);
+        check_length(text, field, 128, errors);
     }
-    check_length(event, "message", 1024, errors);
+    check_length(event.message(), "message", 1024, errors);
 }
 
-fn check_length(event: &Object, field: &str, max: usize, errors: &mut Errors) {
-    if event.str_at(field).len() > max {
+fn check_length(text: &str, field: &str, max: usize, errors: &mut Errors) {
+    if text.len() > max {
         errors.invalid(&Path::Root.field(field), "", format!("can have at most {max} characters"));
     }
 }

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use super::resource_name::{check_any, entries, is_overcommit_allowed, read};
+use super::resource_name::{check_any, is_overcommit_allowed, read};
 use crate::core::v1::pod_spec::check_container_resource_name;
 use crate::names;
 use crate::object::Object;
@@ -11,7 +11,9 @@ use crate::schema::types;
 use crate::strategy::Kind;
 use crate::table::{Row, column, name_column};
 use crate::validation::{Errors, Path, Value};
-use crate::value::{Node, Struct};
+use crate::value::{Map, Struct};
+use crate::view::core::v1::{LimitRange, LimitRangeItem};
+use crate::view::{Any, Entries, Place, View as _};
 
 const POD: &str = "Pod";
 const CONTAINER: &str = "Container";
@@ -34,26 +36,22 @@ pub static KIND: Kind = Kind {
 };
 
 fn row(limits: &Object, _: Timestamp) -> Row {
-    Row::of([limits.name().into(), limits.str_at("metadata.creationTimestamp").into()])
+    Row::of([limits.name().into(), LimitRange::of(limits).metadata().creation_timestamp().text().into()])
 }
 
 /// For containers the maximum is what they get, and what they get is what they ask for; else the minimum.
 fn defaults(limits: &mut Struct) {
-    let items = limits.at_mut("spec.limits").and_then(Node::as_list_mut).into_iter().flatten();
-    for item in items.filter_map(Node::as_struct_mut).filter(|item| item.str_at("type") == CONTAINER) {
-        for (from, to) in [("max", "default"), ("default", "defaultRequest"), ("min", "defaultRequest")] {
-            fill(item, from, to);
-        }
+    for mut item in LimitRange::edit(limits).spec().limits().iter_mut().filter(|item| item.view().type_() == CONTAINER)
+    {
+        fill(item.view().max().as_map().cloned(), &mut item.default());
+        fill(item.view().default().as_map().cloned(), &mut item.default_request());
+        fill(item.view().min().as_map().cloned(), &mut item.default_request());
     }
 }
 
-fn fill(item: &mut Struct, from: &str, to: &str) {
-    let Some(from) = item.get(from).and_then(Node::as_map).cloned() else { return };
-    let Node::Map(to) = item.entry(to) else { return };
-    for (name, quantity) in from.iter() {
-        if to.get(name).is_none() {
-            to.insert(name, quantity.clone());
-        }
+fn fill(from: Option<Map>, to: &mut Place<'_>) {
+    for (name, quantity) in from.iter().flat_map(Map::iter) {
+        to.member(name).set_default(quantity.clone());
     }
 }
 
@@ -61,9 +59,9 @@ fn check(limits: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
     let path = path.field("limits");
     let mut seen: Vec<&str> = Vec::new();
-    for (index, item) in limits.body.items_at("spec.limits").iter().enumerate() {
+    for (index, item) in LimitRange::of(limits).spec().limits().iter().enumerate() {
         let path = path.index(index);
-        let kind = item.str_at("type");
+        let kind = item.type_();
         check_type(kind, &path.field("type"), errors);
         if seen.contains(&kind) {
             errors.duplicate(&path.field("type"), kind);
@@ -81,17 +79,23 @@ fn check_type(kind: &str, path: &Path<'_>, errors: &mut Errors) {
     errors.invalid_each(path, kind, problems);
 }
 
-fn check_item(item: &Node, kind: &str, path: &Path<'_>, errors: &mut Errors) {
+fn check_item(item: LimitRangeItem<'_>, kind: &str, path: &Path<'_>, errors: &mut Errors) {
     let mut resources: Vec<&str> = Vec::new();
-    for field in ["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"] {
+    for (field, amounts) in [
+        ("max", item.max()),
+        ("min", item.min()),
+        ("default", item.default()),
+        ("defaultRequest", item.default_request()),
+        ("maxLimitRequestRatio", item.max_limit_request_ratio()),
+    ] {
         let path = path.field(field);
         if kind == POD && field.starts_with("default") {
-            if entries(item.get(field)).next().is_some() {
+            if !amounts.is_empty() {
                 errors.forbidden(&path, "may not be specified when `type` is 'Pod'");
             }
             continue;
         }
-        for (name, amount) in entries(item.get(field)) {
+        for (name, amount) in amounts.iter() {
             let path = path.key(name);
             match kind {
                 POD | CONTAINER => check_container_resource_name(name, &path, errors),
@@ -103,8 +107,7 @@ fn check_item(item: &Node, kind: &str, path: &Path<'_>, errors: &mut Errors) {
             }
         }
     }
-    let storage = |field: &str| entries(item.get(field)).any(|(name, _)| name == "storage");
-    if kind == CLAIM && !storage("min") && !storage("max") {
+    if kind == CLAIM && !item.min().keys().chain(item.max().keys()).any(|name| name == "storage") {
         let detail = "either minimum or maximum storage value is required, but neither was provided";
         errors.required(&path.field("limits"), detail);
     }
@@ -123,15 +126,15 @@ struct Limits {
 }
 
 impl Limits {
-    fn of(item: &Node, kind: &str, resource: &str) -> Self {
-        let amount = |field: &str| item.get(field)?.get(resource)?.as_str()?.parse().ok();
-        let for_parts = |field: &str| if kind == POD { None } else { amount(field) };
+    fn of<'a>(item: LimitRangeItem<'a>, kind: &str, resource: &str) -> Self {
+        let amount = |amounts: Entries<'a, Any<'a>>| amounts.get(resource)?.as_quantity();
+        let for_parts = |amounts| if kind == POD { None } else { amount(amounts) };
         Self {
-            min: amount("min"),
-            max: amount("max"),
-            default: for_parts("default"),
-            request: for_parts("defaultRequest"),
-            ratio: amount("maxLimitRequestRatio"),
+            min: amount(item.min()),
+            max: amount(item.max()),
+            default: for_parts(item.default()),
+            request: for_parts(item.default_request()),
+            ratio: amount(item.max_limit_request_ratio()),
         }
     }
 

@@ -11,7 +11,9 @@ use crate::strategy::{
 };
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::core::v1::Namespace;
 
 /// The label that carries a namespace's name, so that selectors can name namespaces.
 pub const NAME_LABEL: &str = "kubernetes.io/metadata.name";
@@ -43,51 +45,52 @@ pub static KIND: Kind = Kind {
     check,
     check_status_update,
     on_delete,
-    held: |namespace| !namespace.body.items_at("spec.finalizers").is_empty(),
+    held: |namespace| !Namespace::of(namespace).spec().finalizers().is_empty(),
     ..Kind::BASE
 };
 
 fn row(namespace: &Object, now: Timestamp) -> Row {
-    Row::of([namespace.name().into(), namespace.str_at("status.phase").into(), Row::age(namespace, now)])
+    Row::of([namespace.name().into(), Namespace::of(namespace).status().phase().into(), Row::age(namespace, now)])
 }
 
 fn on_delete(namespace: &mut Object) {
-    namespace.set("status.phase", "Terminating");
-    namespace.metadata_mut().remove("deletionGracePeriodSeconds");
+    let mut namespace = Namespace::edit(namespace);
+    namespace.status().phase().set("Terminating");
+    namespace.metadata().deletion_grace_period_seconds().unset();
 }
 
 fn defaults(namespace: &mut Struct) {
-    let name = namespace.str_at("metadata.name").to_owned();
+    let name = Namespace::of(&*namespace).metadata().name().to_owned();
     if !name.is_empty() {
-        namespace.struct_at("metadata").entry("labels").set(NAME_LABEL, name);
+        Namespace::edit(namespace).metadata().labels().insert(NAME_LABEL, name);
     }
 }
 
 fn on_create(namespace: &mut Object) {
     defaults(&mut namespace.body);
-    namespace.set("status.phase", "Active");
-    let finalizers = namespace.body.list_at("spec.finalizers");
-    if !finalizers.iter().any(|finalizer| finalizer.as_str() == Some("kubernetes")) {
-        finalizers.push("kubernetes".into());
+    let mut namespace = Namespace::edit(namespace);
+    namespace.status().phase().set("Active");
+    if !namespace.view().spec().finalizers().contains("kubernetes") {
+        namespace.spec().finalizers().push("kubernetes");
     }
 }
 
 /// What is written to `finalize` is no word on how the namespace is.
 fn prepare_for_finalize(new: &mut Object, old: &Object) {
     defaults(&mut new.body);
-    crate::strategy::copy_field(&mut new.body, &old.body, "status");
+    Namespace::edit(new).status().copy_from(*Namespace::of(old).status());
 }
 
 /// Only `finalize` changes the finalizers of a namespace.
 fn on_update(new: &mut Object, old: &Object) {
     defaults(&mut new.body);
-    crate::strategy::copy_field(&mut new.body, &old.body, "spec");
+    Namespace::edit(new).spec().copy_from(*Namespace::of(old).spec());
 }
 
 fn check(namespace: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
     let path = path.field("finalizers");
-    for finalizer in namespace.body.items_at("spec.finalizers").iter().filter_map(Node::as_str) {
+    for finalizer in Namespace::of(namespace).spec().finalizers() {
         errors.invalid_each(&path, finalizer, names::qualified_name(finalizer));
         check_distinct(finalizer, &path, errors);
     }
@@ -95,7 +98,7 @@ fn check(namespace: &Object, errors: &mut Errors) {
 
 fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
     let path = Path::Root.field("status");
-    let (phase, deleting) = (new.str_at("status.phase"), new.is_deleting());
+    let (phase, deleting) = (Namespace::of(new).status().phase(), new.is_deleting());
     if !deleting && phase != "Active" {
         errors.invalid(&path.field("Phase"), phase, "may only be 'Active' if `deletionTimestamp` is empty");
     } else if deleting && phase != "Terminating" {

@@ -2,15 +2,17 @@
 
 use jiff::Timestamp;
 
-use super::resource_name::{check_amount, entries};
-use crate::meta::{shown, shown_in_full};
+use super::resource_name::check_amount;
+use crate::meta::shown_in_full;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Kind, PROXY_VERBS, READ_AND_CHANGE, Scope, SelectableField, Subresource, field_paths};
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
 use crate::validation::{ErrorType, Errors, Path};
-use crate::value::{Map, Node, Struct};
+use crate::value::Struct;
+use crate::view::core::v1::{Node, NodeSpecMut, Taint};
+use crate::view::{List, View as _};
 use crate::warnings::Warnings;
 
 const ROLE_PREFIX: &str = "node-role.kubernetes.io/";
@@ -57,76 +59,72 @@ pub static KIND: Kind = Kind {
 };
 
 fn warnings(node: &Object, warnings: &mut Warnings) {
+    let spec = Node::of(node).spec();
     let path = Path::Root.field("spec");
-    for (field, why) in [
-        ("configSource", "the feature is removed"),
-        ("externalID", "this field is deprecated, and is unused by Kubernetes"),
-    ] {
-        if node.at(&format!("spec.{field}")).is_some() {
-            warnings.at(&path.field(field), why);
-        }
+    if spec.config_source().is_set() {
+        warnings.at(&path.field("configSource"), "the feature is removed");
     }
-    for (index, range) in node.body.items_at("spec.podCIDRs").iter().filter_map(Node::as_str).enumerate() {
+    if !spec.external_id().is_empty() {
+        warnings.at(&path.field("externalID"), "this field is deprecated, and is unused by Kubernetes");
+    }
+    for (index, range) in spec.pod_cidrs().iter().enumerate() {
         warnings.cidr(range, &path.field("podCIDRs").index(index));
     }
 }
 
 fn defaults(node: &mut Struct) {
-    if let Some(spec) = node.get_mut("spec").and_then(Node::as_struct_mut) {
-        sync_ranges(spec);
-    }
-    let Some(status) = node.get_mut("status").and_then(Node::as_struct_mut) else { return };
-    if let (None, Some(capacity)) = (status.get("allocatable"), status.get("capacity").cloned()) {
-        status.set("allocatable", capacity);
+    let mut node = Node::edit(node);
+    sync_ranges(&mut node.spec());
+    let mut status = node.status();
+    if let Some(capacity) = status.view().capacity().as_node().cloned() {
+        status.allocatable().set_default(capacity);
     }
 }
 
 /// `podCIDR` is the first of `podCIDRs`, and counts where they differ: clients that know only the one write it.
-fn sync_ranges(spec: &mut Struct) {
-    let (one, first) = (spec.str_at("podCIDR").to_owned(), spec.str_at("podCIDRs.0").to_owned());
+fn sync_ranges(spec: &mut NodeSpecMut<'_>) {
+    let one = spec.view().pod_cidr().to_owned();
+    let first = spec.view().pod_cidrs().first().unwrap_or_default().to_owned();
     if one.is_empty() && !first.is_empty() {
-        spec.set("podCIDR", first);
+        spec.pod_cidr().set(first);
     } else if one != first {
-        spec.set("podCIDRs", vec![one]);
+        spec.pod_cidrs().set(vec![one]);
     }
 }
 
 fn row(node: &Object, now: Timestamp) -> Row {
-    let text = |path: &str| -> Cell {
-        match node.str_at(path) {
-            "" => "<unknown>".into(),
-            text => text.into(),
-        }
-    };
+    let info = Node::of(node).status().node_info();
+    let text = |text: &str| Cell::from(if text.is_empty() { "<unknown>" } else { text });
     let address = |kind: &str| -> Cell {
-        let addresses = node.body.items_at("status.addresses");
-        let found = addresses.iter().find(|address| address.str_at("type") == kind);
-        found.map_or("<none>", |address| address.str_at("address")).into()
+        let addresses = Node::of(node).status().addresses();
+        let found = addresses.iter().find(|address| address.type_() == kind);
+        found.map_or("<none>", |address| address.address()).into()
     };
     Row::of([
         node.name().into(),
         status(node).into(),
         roles(node).into(),
         Row::age(node, now),
-        text("status.nodeInfo.kubeletVersion"),
+        text(info.kubelet_version()),
         address("InternalIP"),
         address("ExternalIP"),
-        text("status.nodeInfo.osImage"),
-        text("status.nodeInfo.kernelVersion"),
-        text("status.nodeInfo.containerRuntimeVersion"),
+        text(info.os_image()),
+        text(info.kernel_version()),
+        text(info.container_runtime_version()),
     ])
 }
 
 fn status(node: &Object) -> String {
-    let conditions = node.body.items_at("status.conditions");
-    let ready = conditions.iter().find(|condition| condition.str_at("type") == "Ready");
-    let mut words = match ready.map(|condition| condition.str_at("status")) {
+    let node = Node::of(node);
+    let conditions = node.status().conditions();
+    let ready = conditions.iter().find(|condition| condition.type_() == "Ready");
+    let mut words = match ready.map(|condition| condition.status()) {
         Some("True") => "Ready",
         Some(_) => "NotReady",
         None => "Unknown",
     }
     .to_owned();
-    if node.body.bool_at("spec.unschedulable") == Some(true) {
+    if node.spec().unschedulable() {
         words.push_str(",SchedulingDisabled");
     }
     words
@@ -134,10 +132,10 @@ fn status(node: &Object) -> String {
 
 fn roles(node: &Object) -> String {
     let mut roles: Vec<&str> = Vec::new();
-    for (key, value) in node.labels().into_iter().flat_map(Map::iter) {
+    for (key, value) in Node::of(node).metadata().labels().iter() {
         let role = match key.strip_prefix(ROLE_PREFIX) {
             Some(role) => role,
-            None if key == ROLE_LABEL => value.as_str().unwrap_or(""),
+            None if key == ROLE_LABEL => value,
             None => "",
         };
         if !role.is_empty() {
@@ -150,37 +148,39 @@ fn roles(node: &Object) -> String {
 }
 
 fn check(node: &Object, errors: &mut Errors) {
+    let spec = Node::of(node).spec();
     // Kubernetes spells the path like this.
-    check_taints(node.body.items_at("spec.taints"), &Path::Root.field("metadata").field("taints"), errors);
+    check_taints(spec.taints(), &Path::Root.field("metadata").field("taints"), errors);
     check_resources(node, errors);
     let path = Path::Root.field("spec");
     let path = path.field("podCIDRs");
-    let ranges: Vec<&str> = node.body.items_at("spec.podCIDRs").iter().filter_map(Node::as_str).collect();
+    let ranges = spec.pod_cidrs().to_vec();
     for (index, range) in ranges.iter().enumerate() {
         errors.invalid_each(&path.index(index), range, names::cidr(range));
     }
     let is_pair = || ranges.len() == 2 && ranges[0].contains(':') != ranges[1].contains(':');
     if ranges.len() > 1 && !is_pair() {
         let detail = "may specify no more than one CIDR for each IP family";
-        errors.invalid(&path, shown(node.at("spec.podCIDRs")), detail);
+        errors.invalid(&path, spec.pod_cidrs().shown(), detail);
     }
 }
 
 /// Checks what the node has, and what of it pods can have.
 fn check_resources(node: &Object, errors: &mut Errors) {
+    let status = Node::of(node).status();
     let path = Path::Root.field("status");
-    for list in ["capacity", "allocatable"] {
-        for (name, amount) in entries(node.at(&format!("status.{list}"))) {
+    for (list, amounts) in [("capacity", status.capacity()), ("allocatable", status.allocatable())] {
+        for (name, amount) in amounts.iter() {
             check_amount(name, amount, &path.field(list).field(name), errors);
         }
     }
 }
 
-fn check_taints(taints: &[Node], path: &Path<'_>, errors: &mut Errors) {
+fn check_taints(taints: List<'_, Taint<'_>>, path: &Path<'_>, errors: &mut Errors) {
     let mut seen: Vec<(&str, &str)> = Vec::new();
     for (index, taint) in taints.iter().enumerate() {
         let path = path.index(index);
-        let (key, value, effect) = (taint.str_at("key"), taint.str_at("value"), taint.str_at("effect"));
+        let (key, value, effect) = (taint.key(), taint.value(), taint.effect());
         errors.invalid_each(&path.field("key"), key, names::qualified_name(key));
         let problems = names::label_value(value);
         if !problems.is_empty() {
@@ -193,7 +193,7 @@ fn check_taints(taints: &[Node], path: &Path<'_>, errors: &mut Errors) {
         }
         if seen.contains(&(key, effect)) {
             let detail = "taints must be unique by key and effect pair";
-            errors.push(ErrorType::Duplicate, &path, Some(shown_in_full(Some(taint))), detail);
+            errors.push(ErrorType::Duplicate, &path, Some(shown_in_full(taint.as_node())), detail);
         }
         seen.push((key, effect));
     }
@@ -201,14 +201,15 @@ fn check_taints(taints: &[Node], path: &Path<'_>, errors: &mut Errors) {
 
 /// An address range and a provider id are given once.
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
+    let new = Node::of(new).spec();
+    let old = Node::of(old).spec();
     let path = Path::Root.field("spec");
-    let ranges = |node: &Object| node.at("spec.podCIDRs").cloned();
-    if ranges(old).is_some() && ranges(new) != ranges(old) {
+    if old.pod_cidrs().is_set() && new.pod_cidrs() != old.pod_cidrs() {
         let detail = "node updates may not change podCIDR except from \"\" to valid";
         errors.forbidden(&path.field("podCIDRs"), detail);
     }
-    let provider = old.str_at("spec.providerID");
-    if !provider.is_empty() && new.str_at("spec.providerID") != provider {
+    let provider = old.provider_id();
+    if !provider.is_empty() && new.provider_id() != provider {
         let detail = "node updates may not change providerID except from \"\" to valid";
         errors.forbidden(&path.field("providerID"), detail);
     }

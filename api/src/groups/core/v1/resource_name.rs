@@ -4,6 +4,7 @@ use crate::names;
 use crate::quantity::{ParseError, Quantity};
 use crate::validation::{Errors, Path};
 use crate::value::{Map, Node};
+use crate::view::Any;
 
 /// Resources that pods ask for and are limited in.
 const COMPUTE: [&str; 9] = [
@@ -79,7 +80,7 @@ pub(super) fn check_for_quota(name: &str, path: &Path<'_>, errors: &mut Errors) 
 }
 
 /// Checks an amount of a resource: never negative, and whole where the resource is.
-pub(super) fn check_amount(name: &str, amount: &Node, path: &Path<'_>, errors: &mut Errors) {
+pub(super) fn check_amount<'a>(name: &str, amount: impl Into<Any<'a>>, path: &Path<'_>, errors: &mut Errors) {
     let Some(quantity) = read(amount, path, errors) else { return };
     if quantity.sign() < 0 {
         errors.invalid(path, quantity.to_string(), "must be greater than or equal to 0");
@@ -90,7 +91,7 @@ pub(super) fn check_amount(name: &str, amount: &Node, path: &Path<'_>, errors: &
 }
 
 /// Checks that there is something of it.
-pub(super) fn check_positive(amount: &Node, path: &Path<'_>, errors: &mut Errors) {
+pub(super) fn check_positive<'a>(amount: impl Into<Any<'a>>, path: &Path<'_>, errors: &mut Errors) {
     let Some(quantity) = read(amount, path, errors) else { return };
     if quantity.sign() <= 0 {
         errors.invalid(path, quantity.to_string(), "must be greater than zero");
@@ -98,8 +99,8 @@ pub(super) fn check_positive(amount: &Node, path: &Path<'_>, errors: &mut Errors
 }
 
 /// The quantity, or the reason why it is none.
-pub(super) fn read(amount: &Node, path: &Path<'_>, errors: &mut Errors) -> Option<Quantity> {
-    let text = amount.as_str().unwrap_or("");
+pub(super) fn read<'a>(amount: impl Into<Any<'a>>, path: &Path<'_>, errors: &mut Errors) -> Option<Quantity> {
+    let text = amount.into().text();
     let parsed: Result<Quantity, ParseError> = text.parse();
     parsed.map_err(|error| errors.invalid(path, text, error.to_string())).ok()
 }

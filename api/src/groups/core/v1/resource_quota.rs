@@ -2,14 +2,15 @@
 
 use jiff::Timestamp;
 
-use super::resource_name::{check_amount, check_for_quota, entries, is_standard_for_quota};
-use crate::meta::{shown, shown_in_full};
+use super::resource_name::{check_amount, check_for_quota, is_standard_for_quota};
+use crate::meta::shown_in_full;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::Node;
+use crate::view::core::v1::{ResourceQuota, ResourceQuotaSpec};
+use crate::view::{Any, Entries, View as _};
 
 const UNSUPPORTED: &str = "unsupported scope";
 const UNSUPPORTED_FOR_RESOURCE: &str = "unsupported scope applied to resource";
@@ -45,9 +46,10 @@ pub static KIND: Kind = Kind {
 };
 
 fn row(quota: &Object, now: Timestamp) -> Row {
+    let status = ResourceQuota::of(quota).status();
     let (mut requests, mut limits) = (Vec::new(), Vec::new());
-    for (name, hard) in entries(quota.at("status.hard")) {
-        let used = quota.at("status.used").and_then(|used| used.get(name)).and_then(Node::as_str).unwrap_or("0");
+    for (name, hard) in status.hard().iter() {
+        let used = status.used().get(name).and_then(Any::as_str).unwrap_or("0");
         let text = format!("{name}: {used}/{}", hard.as_str().unwrap_or("0"));
         if name.starts_with("limits.") { limits.push(text) } else { requests.push(text) }
     }
@@ -84,12 +86,13 @@ fn scope_fits(scope: &str, resource: &str) -> bool {
 }
 
 fn check(quota: &Object, errors: &mut Errors) {
-    let spec = Path::Root.field("spec");
-    check_list(quota, "spec.hard", &spec.field("hard"), errors);
-    let hard = || entries(quota.at("spec.hard")).map(|(name, _)| name).filter(|name| is_standard_for_quota(name));
-    let path = spec.field("scopes");
-    let scopes: Vec<&str> = quota.body.items_at("spec.scopes").iter().filter_map(Node::as_str).collect();
-    let all = || shown(quota.at("spec.scopes"));
+    let spec = ResourceQuota::of(quota).spec();
+    let spec_path = Path::Root.field("spec");
+    check_list(spec.hard(), &spec_path.field("hard"), errors);
+    let hard = || spec.hard().keys().filter(|name| is_standard_for_quota(name));
+    let path = spec_path.field("scopes");
+    let scopes = spec.scopes().to_vec();
+    let all = || spec.scopes().shown();
     for scope in &scopes {
         if selects(scope).is_none() {
             errors.invalid(&path, all(), UNSUPPORTED);
@@ -101,25 +104,25 @@ fn check(quota: &Object, errors: &mut Errors) {
     if CONTRARY.iter().any(|pair| pair.iter().all(|scope| scopes.contains(scope))) {
         errors.invalid(&path, all(), "conflicting scopes");
     }
-    let selector = spec.field("scopeSelector");
-    check_selector(quota, &selector.field("matchExpressions"), &hard().collect::<Vec<_>>(), errors);
+    let selector = spec_path.field("scopeSelector");
+    check_selector(spec, &selector.field("matchExpressions"), &hard().collect::<Vec<_>>(), errors);
 }
 
-fn check_list(quota: &Object, list: &str, path: &Path<'_>, errors: &mut Errors) {
-    for (name, amount) in entries(quota.at(list)) {
+fn check_list<'a>(amounts: Entries<'a, Any<'a>>, path: &Path<'_>, errors: &mut Errors) {
+    for (name, amount) in amounts.iter() {
         let path = path.key(name);
         check_for_quota(name, &path, errors);
         check_amount(name, amount, &path, errors);
     }
 }
 
-fn check_selector(quota: &Object, path: &Path<'_>, hard: &[&str], errors: &mut Errors) {
-    let requirements = quota.body.items_at("spec.scopeSelector.matchExpressions");
-    let selector = || shown_in_full(quota.at("spec.scopeSelector"));
+fn check_selector(spec: ResourceQuotaSpec<'_>, path: &Path<'_>, hard: &[&str], errors: &mut Errors) {
+    let requirements = spec.scope_selector().match_expressions();
+    let selector = || shown_in_full(spec.scope_selector().as_node());
     let mut scopes: Vec<&str> = Vec::new();
     for requirement in requirements {
-        let (scope, operator) = (requirement.str_at("scopeName"), requirement.str_at("operator"));
-        let values = requirement.items_at("values");
+        let (scope, operator) = (requirement.scope_name(), requirement.operator());
+        let values = requirement.values();
         if selects(scope).is_none() {
             errors.invalid(&path.field("scopeName"), scope, UNSUPPORTED);
         }
@@ -138,7 +141,7 @@ fn check_selector(quota: &Object, path: &Path<'_>, hard: &[&str], errors: &mut E
             }
             "Exists" | "DoesNotExist" if !values.is_empty() => {
                 let detail = "must be no value when `operator` is 'Exist' or 'DoesNotExist' for scope selector";
-                errors.invalid(&path.field("values"), shown(requirement.get("values")), detail);
+                errors.invalid(&path.field("values"), requirement.values().shown(), detail);
             }
             "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
             _ => errors.invalid(&path.field("operator"), operator, "not a valid selector operator"),
@@ -147,27 +150,27 @@ fn check_selector(quota: &Object, path: &Path<'_>, hard: &[&str], errors: &mut E
     }
     if CONTRARY.iter().any(|pair| pair.iter().all(|scope| scopes.contains(scope))) {
         // Kubernetes shows the others here.
-        errors.invalid(path, shown(quota.at("spec.scopes")), "conflicting scopes");
+        errors.invalid(path, spec.scopes().shown(), "conflicting scopes");
     }
 }
 
 /// The scopes never change.
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     let scopes = |quota: &Object| {
-        let mut scopes: Vec<String> =
-            quota.body.items_at("spec.scopes").iter().filter_map(Node::as_str).map(str::to_owned).collect();
+        let mut scopes = ResourceQuota::of(quota).spec().scopes().to_strings();
         scopes.sort();
         scopes.dedup();
         scopes
     };
     if scopes(new) != scopes(old) {
         let path = Path::Root.field("spec");
-        errors.invalid(&path.field("scopes"), shown(new.at("spec.scopes")), "field is immutable");
+        errors.invalid(&path.field("scopes"), ResourceQuota::of(new).spec().scopes().shown(), "field is immutable");
     }
 }
 
 fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
+    let status = ResourceQuota::of(new).status();
     let path = Path::Root.field("status");
-    check_list(new, "status.hard", &path.field("hard"), errors);
-    check_list(new, "status.used", &path.field("used"), errors);
+    check_list(status.hard(), &path.field("hard"), errors);
+    check_list(status.used(), &path.field("used"), errors);
 }

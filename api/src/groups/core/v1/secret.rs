@@ -6,15 +6,17 @@ use jiff::Timestamp;
 
 use super::config_map::{check_frozen, decoded_len};
 use crate::certificates::v1::pem;
+use crate::groups::immutable;
 use crate::json;
-use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Kind, SelectableField, field_paths};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::{Map, Node, Struct};
+use crate::value::{Node, Struct};
+use crate::view::View as _;
+use crate::view::core::v1::Secret;
 use crate::warnings::Warnings;
 
 const SIZE_MAX: usize = 1024 * 1024;
@@ -58,41 +60,37 @@ pub static KIND: Kind = Kind {
 
 /// `stringData` is data that the client did not want to encode; it wins and is never stored.
 fn defaults(secret: &mut Struct) {
-    secret.set_default("type", "Opaque");
-    let Some(Node::Map(plain)) = secret.remove("stringData") else { return };
-    let Node::Map(data) = secret.entry("data") else { return };
+    let mut secret = Secret::edit(secret);
+    secret.type_().set_default("Opaque");
+    let Some(Node::Map(plain)) = secret.string_data().take_node() else { return };
     for (key, value) in plain.iter() {
-        data.insert(key, STANDARD.encode(value.as_str().unwrap_or("")));
+        secret.data().insert(key, STANDARD.encode(value.as_str().unwrap_or("")));
     }
-    if data.is_empty() {
-        secret.remove("data");
+    if secret.view().data().is_empty() {
+        secret.data().unset();
     }
-}
-
-fn data(secret: &Object) -> Option<&Map> {
-    secret.at("data").and_then(Node::as_map)
 }
 
 fn row(secret: &Object, now: Timestamp) -> Row {
-    let keys = i64::try_from(data(secret).map_or(0, Map::len)).unwrap_or(i64::MAX);
-    Row::of([secret.name().into(), secret.str_at("type").into(), keys.into(), Row::age(secret, now)])
+    let keys = i64::try_from(Secret::of(secret).data().len()).unwrap_or(i64::MAX);
+    Row::of([secret.name().into(), Secret::of(secret).type_().into(), keys.into(), Row::age(secret, now)])
 }
 
 fn check(secret: &Object, errors: &mut Errors) {
     let root = Path::Root;
     let path = root.field("data");
+    let data = Secret::of(secret).data();
     let mut size = 0;
-    for (key, value) in data(secret).into_iter().flat_map(Map::iter) {
+    for (key, value) in data.iter() {
         errors.invalid_each(&path.key(key), key, names::config_map_key(key));
-        size += decoded_len(value.as_str().unwrap_or(""));
+        size += decoded_len(value);
     }
     if size > SIZE_MAX {
         errors.too_long(&path, SIZE_MAX);
     }
-    let kind = secret.str_at("type");
-    let value = |key: &str| data(secret).and_then(|data| data.get(key)).and_then(Node::as_str);
+    let kind = Secret::of(secret).type_();
     for key in REQUIRED_KEYS.iter().filter(|(name, _)| *name == kind).flat_map(|(_, keys)| *keys) {
-        match value(key) {
+        match data.get(key) {
             None => errors.required(&path.key(key), ""),
             Some("") if *key == SSH_KEY => errors.required(&path.key(key), ""),
             Some(text) if matches!(*key, DOCKER_CFG | DOCKER_CONFIG_JSON) => {
@@ -104,7 +102,7 @@ fn check(secret: &Object, errors: &mut Errors) {
             Some(_) => {}
         }
     }
-    if kind == "kubernetes.io/basic-auth" && BASIC_AUTH_KEYS.iter().all(|key| value(key).is_none()) {
+    if kind == "kubernetes.io/basic-auth" && BASIC_AUTH_KEYS.iter().all(|key| !data.contains_key(key)) {
         for key in BASIC_AUTH_KEYS {
             errors.required(&path.key(key), "");
         }
@@ -119,18 +117,19 @@ fn check(secret: &Object, errors: &mut Errors) {
 
 /// No server could use a certificate or key that is none; Go's words.
 fn warnings(secret: &Object, warnings: &mut Warnings) {
+    let secret = Secret::of(secret);
     let is_pem = |key: &str| {
-        let text = data(secret).and_then(|data| data.get(key)?.as_str()).unwrap_or_default();
+        let text = secret.data().get(key).unwrap_or_default();
         !pem::blocks(&String::from_utf8_lossy(&STANDARD.decode(text).unwrap_or_default())).is_empty()
     };
     let parts = [("tls.crt", "certificate"), ("tls.key", "key")];
-    let bad = parts.into_iter().find(|(key, _)| secret.str_at("type") == "kubernetes.io/tls" && !is_pem(key));
+    let bad = parts.into_iter().find(|(key, _)| secret.type_() == "kubernetes.io/tls" && !is_pem(key));
     if let Some((_, part)) = bad {
         warnings.say(format!("tls: failed to find any PEM data in {part} input"));
     }
 }
 
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
-    check_immutable(new.at("type"), old.at("type"), &Path::Root.field("type"), errors);
-    check_frozen(new, old, &["data"], errors);
+    immutable::check_text(Secret::of(new).type_(), Secret::of(old).type_(), &Path::Root.field("type"), errors);
+    check_frozen(new, old, errors);
 }

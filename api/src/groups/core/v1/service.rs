@@ -10,6 +10,8 @@ use crate::selector::LabelSelector;
 use crate::strategy::{Kind, PROXY_VERBS, READ_AND_CHANGE, SelectableField, Subresource, field_paths};
 use crate::table::{Row, age_column, column, name_column, or_none, wide};
 use crate::value::{Node, Struct};
+use crate::view::core::v1::{Service, ServicePort, ServiceSpec, ServiceSpecMut};
+use crate::view::{List, View as _};
 
 mod addresses;
 mod check;
@@ -60,62 +62,63 @@ pub static KIND: Kind = Kind {
 };
 
 fn defaults(service: &mut Struct) {
-    let spec = service.struct_at("spec");
-    spec.set_default("sessionAffinity", "None");
-    spec.set_default("type", "ClusterIP");
-    match spec.str_at("sessionAffinity") {
+    let mut service = Service::edit(service);
+    let mut spec = service.spec();
+    spec.session_affinity().set_default("None");
+    spec.type_().set_default("ClusterIP");
+    match spec.view().session_affinity() {
         "ClientIP" => {
-            spec.set_default("sessionAffinityConfig.clientIP.timeoutSeconds", 10800_i64);
+            spec.session_affinity_config().client_ip().timeout_seconds().set_default(10800_i64);
         }
-        _ => drop(spec.remove("sessionAffinityConfig")),
+        _ => spec.session_affinity_config().unset(),
     }
-    for port in spec.get_mut("ports").and_then(Node::as_list_mut).into_iter().flatten().filter_map(Node::as_struct_mut)
-    {
-        port.set_default("protocol", "TCP");
-        let given = port.get("targetPort").is_some_and(|target| *target != Node::Int(0) && target.as_str() != Some(""));
-        if !given {
-            let number = port.i64_at("port").unwrap_or(0);
-            port.set("targetPort", number);
+    for mut port in spec.ports().iter_mut() {
+        port.protocol().set_default("TCP");
+        if port.view().target_port().as_node().is_none_or(Node::is_zero) {
+            let number = port.view().port();
+            port.target_port().set(number);
         }
     }
-    let kind = spec.str_at("type").to_owned();
-    if is_reached_from_outside(spec) {
-        spec.set_default("externalTrafficPolicy", "Cluster");
+    let kind = spec.view().type_().to_owned();
+    if is_reached_from_outside(spec.view()) {
+        spec.external_traffic_policy().set_default("Cluster");
     }
     if kind != EXTERNAL {
-        spec.set_default("internalTrafficPolicy", "Cluster");
+        spec.internal_traffic_policy().set_default("Cluster");
     }
     if kind == "LoadBalancer" {
-        spec.set_default("allocateLoadBalancerNodePorts", true);
+        spec.allocate_load_balancer_node_ports().set_default(true);
     }
 }
 
 /// Whether anything beyond the cluster can lead to the Service.
-fn is_reached_from_outside(spec: &Struct) -> bool {
-    match spec.str_at("type") {
+fn is_reached_from_outside(spec: ServiceSpec<'_>) -> bool {
+    match spec.type_() {
         "NodePort" | "LoadBalancer" => true,
-        "ClusterIP" => !spec.items_at("externalIPs").is_empty(),
+        "ClusterIP" => !spec.external_ips().is_empty(),
         _ => false,
     }
 }
 
 /// Whether a load balancer asks the nodes which of them have pods of the Service.
 pub fn needs_health_check(service: &Object) -> bool {
-    service.str_at("spec.type") == "LoadBalancer" && service.str_at("spec.externalTrafficPolicy") == "Local"
+    let spec = Service::of(service).spec();
+    spec.type_() == "LoadBalancer" && spec.external_traffic_policy() == "Local"
 }
 
 /// Families are those of the addresses.
 fn on_create(service: &mut Object) {
     keep_allocated(service, None);
-    let spec = service.body.struct_at("spec");
-    if spec.str_at("type") == EXTERNAL {
+    let mut service = Service::edit(service);
+    let mut spec = service.spec();
+    if spec.view().type_() == EXTERNAL {
         return;
     }
-    let dual = spec.items_at("ipFamilies").len() == 2 || spec.items_at("clusterIPs").len() == 2;
-    spec.set_default("ipFamilyPolicy", if dual { "RequireDualStack" } else { "SingleStack" });
-    if spec.items_at("ipFamilies").is_empty() {
-        let family = if spec.str_at("clusterIP").contains(':') { "IPv6" } else { "IPv4" };
-        spec.set("ipFamilies", vec![family]);
+    let dual = spec.view().ip_families().len() == 2 || spec.view().cluster_ips().len() == 2;
+    spec.ip_family_policy().set_default(if dual { "RequireDualStack" } else { "SingleStack" });
+    if spec.view().ip_families().is_empty() {
+        let family = if spec.view().cluster_ip().contains(':') { "IPv6" } else { "IPv4" };
+        spec.ip_families().set(vec![family]);
     }
 }
 
@@ -126,80 +129,86 @@ fn on_update(new: &mut Object, old: &Object) {
 
 /// Fields that an allocator filled stay when the client leaves them out, as long as the type still has them.
 pub fn keep_allocated(service: &mut Object, old: Option<&Object>) {
-    if service.str_at("spec.type") == EXTERNAL {
+    if Service::of(&*service).spec().type_() == EXTERNAL {
         return;
     }
-    let spec = service.body.struct_at("spec");
-    let old = old.and_then(|old| old.at("spec")?.as_struct()).filter(|old| old.str_at("type") != EXTERNAL);
-    addresses::align(spec, old);
-    if let Some(old) = old.filter(|_| matches!(spec.str_at("type"), "NodePort" | "LoadBalancer")) {
-        keep_node_ports(spec, old);
+    let mut service = Service::edit(service);
+    let mut spec = service.spec();
+    let old = old.and_then(|old| Service::of(old).spec().present()).filter(|old| old.type_() != EXTERNAL);
+    addresses::align(&mut spec, old);
+    if let Some(old) = old.filter(|_| matches!(spec.view().type_(), "NodePort" | "LoadBalancer")) {
+        keep_node_ports(&mut spec, old);
     }
 }
 
 /// What only another type has goes with that type, unless the client says something new there: that is a mistake.
 fn drop_what_is_past(new: &mut Object, old: &Object) {
-    let balanced = new.str_at("spec.type") == "LoadBalancer";
-    let outside = new.at("spec").and_then(Node::as_struct).is_some_and(is_reached_from_outside);
+    let spec = Service::of(&*new).spec();
+    let balanced = spec.type_() == "LoadBalancer";
+    let outside = is_reached_from_outside(spec);
     let checked = needs_health_check(new);
-    let named = new.str_at("spec.type") != EXTERNAL;
+    let named = spec.type_() != EXTERNAL;
+    let old = Service::of(old).spec();
+    let mut new = Service::edit(new);
     for (field, belongs) in [
-        ("spec.clusterIP", named),
-        ("spec.clusterIPs", named),
-        ("spec.ipFamilies", named),
-        ("spec.ipFamilyPolicy", named),
-        ("spec.internalTrafficPolicy", named),
-        ("spec.externalTrafficPolicy", outside),
-        ("spec.healthCheckNodePort", checked),
-        ("spec.allocateLoadBalancerNodePorts", balanced),
-        ("spec.loadBalancerClass", balanced),
+        ("clusterIP", named),
+        ("clusterIPs", named),
+        ("ipFamilies", named),
+        ("ipFamilyPolicy", named),
+        ("internalTrafficPolicy", named),
+        ("externalTrafficPolicy", outside),
+        ("healthCheckNodePort", checked),
+        ("allocateLoadBalancerNodePorts", balanced),
+        ("loadBalancerClass", balanced),
     ] {
-        if !belongs && new.at(field) == old.at(field) {
-            new.body.remove(field);
+        if !belongs && new.view().spec().member(field) == old.member(field) {
+            new.spec().member(field).unset();
         }
     }
     if !balanced {
-        new.body.remove("status.loadBalancer");
+        new.status().load_balancer().unset();
     }
 }
 
 /// A port is known by its name, so that it keeps its number on the nodes when its own changes.
-fn keep_node_ports(spec: &mut Struct, old: &Struct) {
-    let number = |port: &Node| port.i64_at("nodePort").filter(|number| *number != 0);
-    let given: Vec<i64> = spec.items_at("ports").iter().filter_map(number).collect();
-    for port in spec.get_mut("ports").and_then(Node::as_list_mut).into_iter().flatten() {
-        let before = old.items_at("ports").iter().rfind(|before| before.str_at("name") == port.str_at("name"));
+fn keep_node_ports(spec: &mut ServiceSpecMut<'_>, old: ServiceSpec<'_>) {
+    let number = |port: ServicePort<'_>| Some(port.node_port()).filter(|number| *number != 0);
+    let given: Vec<i64> = spec.view().ports().iter().filter_map(number).collect();
+    for mut port in spec.ports().iter_mut() {
+        let before = old.ports().iter().rfind(|before| before.name() == port.view().name());
         let before = before.and_then(number).filter(|before| !given.contains(before));
-        if let (None, Some(before)) = (number(port), before) {
-            port.set("nodePort", before);
+        if let (None, Some(before)) = (number(port.view()), before) {
+            port.node_port().set(before);
         }
     }
 }
 
 fn row(service: &Object, now: Timestamp) -> Row {
-    let selector = service.at("spec.selector").and_then(Node::as_map).map(LabelSelector::from_labels);
+    let spec = Service::of(service).spec();
+    let selector = spec.selector().as_map().map(LabelSelector::from_labels);
     Row::of([
         service.name().into(),
-        service.str_at("spec.type").into(),
-        or_none(service.str_at("spec.clusterIP")),
+        spec.type_().into(),
+        or_none(spec.cluster_ip()),
         external(service).into(),
-        ports(service.body.items_at("spec.ports")).into(),
+        ports(spec.ports()).into(),
         Row::age(service, now),
         or_none(&selector.map(|selector| selector.to_string()).unwrap_or_default()),
     ])
 }
 
 fn external(service: &Object) -> String {
-    let own: Vec<&str> = service.body.items_at("spec.externalIPs").iter().filter_map(Node::as_str).collect();
-    let ingress = service.body.items_at("status.loadBalancer.ingress").iter();
+    let spec = Service::of(service).spec();
+    let own = spec.external_ips().to_vec();
+    let ingress = Service::of(service).status().load_balancer().ingress().iter();
     let given: Vec<&str> = ingress
-        .map(|ingress| match ingress.str_at("ip") {
-            "" => ingress.str_at("hostname"),
+        .map(|ingress| match ingress.ip() {
+            "" => ingress.hostname(),
             address => address,
         })
         .collect();
-    match service.str_at("spec.type") {
-        "ExternalName" => service.str_at("spec.externalName").to_owned(),
+    match spec.type_() {
+        "ExternalName" => spec.external_name().to_owned(),
         "LoadBalancer" if own.is_empty() && given.is_empty() => "<pending>".to_owned(),
         "LoadBalancer" => [given, own].concat().join(","),
         _ if own.is_empty() => "<none>".to_owned(),
@@ -207,10 +216,10 @@ fn external(service: &Object) -> String {
     }
 }
 
-fn ports(ports: &[Node]) -> String {
-    let one = |port: &Node| {
-        let (number, protocol) = (port.i64_at("port").unwrap_or(0), port.str_at("protocol"));
-        match port.i64_at("nodePort").unwrap_or(0) {
+fn ports(ports: List<'_, ServicePort<'_>>) -> String {
+    let one = |port: ServicePort<'_>| {
+        let (number, protocol) = (port.port(), port.protocol());
+        match port.node_port() {
             0 => format!("{number}/{protocol}"),
             node => format!("{number}:{node}/{protocol}"),
         }

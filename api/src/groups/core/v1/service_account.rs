@@ -7,6 +7,8 @@ use crate::schema::types;
 use crate::strategy::{Kind, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::Path;
+use crate::view::View as _;
+use crate::view::core::v1::ServiceAccount;
 
 /// What kept the pods of an account to the secrets that it names.
 const OLD_LIMIT: (&str, &str) = (
@@ -38,6 +40,6 @@ pub static KIND: Kind = Kind {
 };
 
 fn row(account: &Object, now: Timestamp) -> Row {
-    let secrets = i64::try_from(account.body.items_at("secrets").len()).unwrap_or(i64::MAX);
+    let secrets = i64::try_from(ServiceAccount::of(account).secrets().len()).unwrap_or(i64::MAX);
     Row::of([account.name().into(), secrets.into(), Row::age(account, now)])
 }

@@ -4,14 +4,16 @@ use jiff::Timestamp;
 
 use crate::core::v1::endpoints::shorten;
 use crate::core::v1::pod_spec::check_choice;
-use crate::meta::check_immutable;
+use crate::groups::immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Generation, Kind};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::discovery::v1::{EndpointPort, EndpointSlice};
+use crate::view::{List, View as _};
 use crate::warnings::Warnings;
 
 mod endpoints;
@@ -40,7 +42,8 @@ pub static KIND: Kind = Kind {
     defaults,
     check,
     check_update: |new, old, errors| {
-        check_immutable(new.at("addressType"), old.at("addressType"), &Path::Root.field("addressType"), errors);
+        let [new, old] = [new, old].map(|slice| EndpointSlice::of(slice).address_type());
+        immutable::check_text(new, old, &Path::Root.field("addressType"), errors);
     },
     warnings,
     ..Kind::BASE
@@ -52,62 +55,55 @@ fn warnings(slice: &Object, warnings: &mut Warnings) {
     if slice.label("endpointslice.kubernetes.io/managed-by").is_some_and(|manager| CONTROLLERS.contains(&manager)) {
         return;
     }
-    if slice.str_at("addressType") == "FQDN" {
+    let view = EndpointSlice::of(slice);
+    if view.address_type() == "FQDN" {
         warnings.at(&Path::Root.field("addressType"), "FQDN endpoints are deprecated");
     }
     let path = Path::Root.field("endpoints");
-    for (index, endpoint) in slice.body.items_at("endpoints").iter().enumerate() {
+    for (index, endpoint) in view.endpoints().iter().enumerate() {
         let path = path.index(index);
-        for (index, address) in endpoint.items_at("addresses").iter().filter_map(Node::as_str).enumerate() {
+        for (index, address) in endpoint.addresses().iter().enumerate() {
             warnings.ip(address, &path.field("addresses").index(index));
         }
     }
 }
 
 fn defaults(slice: &mut Struct) {
-    for port in slice.get_mut("ports").and_then(Node::as_list_mut).into_iter().flatten().filter_map(Node::as_struct_mut)
-    {
-        port.set_default("name", "");
-        port.set_default("protocol", "TCP");
+    for mut port in EndpointSlice::edit(slice).ports().iter_mut() {
+        port.name().set_default("");
+        port.protocol().set_default("TCP");
     }
 }
 
 fn row(slice: &Object, now: Timestamp) -> Row {
-    let port = |port: &Node| match (port.str_at("name"), port.i64_at("port")) {
+    let view = EndpointSlice::of(slice);
+    let port = |port: EndpointPort<'_>| match (port.name().unwrap_or_default(), port.port()) {
         (_, Some(number)) => number.to_string(),
         ("", None) => "*".to_owned(),
         (name, None) => name.to_owned(),
     };
-    let ports: Vec<String> = slice.body.items_at("ports").iter().map(port).collect();
+    let ports: Vec<String> = view.ports().iter().map(port).collect();
     let ports = if ports.is_empty() { "<unset>".to_owned() } else { shorten(&ports) };
-    let endpoints = slice.body.items_at("endpoints");
-    let addresses: Vec<String> = endpoints
-        .iter()
-        .flat_map(|endpoint| endpoint.items_at("addresses"))
-        .filter_map(|address| address.as_str().map(str::to_owned))
-        .collect();
+    let endpoints = view.endpoints();
+    let addresses: Vec<String> =
+        endpoints.iter().flat_map(|endpoint| endpoint.addresses()).map(str::to_owned).collect();
     let addresses = if addresses.is_empty() { "<unset>".to_owned() } else { shorten(&addresses) };
-    Row::of([
-        slice.name().into(),
-        slice.str_at("addressType").into(),
-        ports.into(),
-        addresses.into(),
-        Row::age(slice, now),
-    ])
+    Row::of([slice.name().into(), view.address_type().into(), ports.into(), addresses.into(), Row::age(slice, now)])
 }
 
 fn check(slice: &Object, errors: &mut Errors) {
     let root = Path::Root;
-    let family = slice.str_at("addressType");
+    let view = EndpointSlice::of(slice);
+    let family = view.address_type();
     check_choice(family, &["FQDN", "IPv4", "IPv6"], &root.field("addressType"), errors);
-    check_ports(slice.body.items_at("ports"), &root.field("ports"), errors);
+    check_ports(view.ports(), &root.field("ports"), errors);
     // A master that is alone on its host may have no other address, and is learned from here.
     let of_masters = slice.namespace() == "default" && slice.label("kubernetes.io/service-name") == Some("kubernetes");
     let reach = if of_masters { Reach::Any } else { Reach::Others };
-    endpoints::check(slice.body.items_at("endpoints"), family, reach, &root.field("endpoints"), errors);
+    endpoints::check(view.endpoints(), family, reach, &root.field("endpoints"), errors);
 }
 
-fn check_ports(ports: &[Node], path: &Path<'_>, errors: &mut Errors) {
+fn check_ports(ports: List<'_, EndpointPort<'_>>, path: &Path<'_>, errors: &mut Errors) {
     if ports.len() > PORTS_MAX {
         errors.too_many(path, ports.len(), PORTS_MAX);
         return;
@@ -115,18 +111,18 @@ fn check_ports(ports: &[Node], path: &Path<'_>, errors: &mut Errors) {
     let mut seen = std::collections::BTreeSet::new();
     for (index, port) in ports.iter().enumerate() {
         let path = path.index(index);
-        let name = port.str_at("name");
+        let name = port.name().unwrap_or_default();
         if !name.is_empty() {
             errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
         }
         if !seen.insert(name) {
             errors.duplicate(&path.field("name"), name);
         }
-        let protocol = port.str_at("protocol");
+        let protocol = port.protocol().unwrap_or_default();
         if !PROTOCOLS.contains(&protocol) {
             errors.not_supported(&path.field("protocol"), protocol, &PROTOCOLS);
         }
-        if let Some(application) = port.get("appProtocol").and_then(Node::as_str) {
+        if let Some(application) = port.app_protocol() {
             errors.invalid_each(&path.field("appProtocol"), application, names::qualified_name(application));
         }
     }

@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 
 use crate::core::v1::event as core_event;
+use crate::groups::immutable;
 use crate::meta::check_immutable;
 use crate::object::Object;
 use crate::schema::types;
@@ -10,6 +11,8 @@ use crate::strategy::{Conversion, Kind, SelectableField, field_paths};
 use crate::table::Row;
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
+use crate::view::View as _;
+use crate::view::core::v1::Event;
 
 const fn field(label: &'static str, path: &'static str) -> SelectableField {
     SelectableField { label, ..SelectableField::text(path) }
@@ -38,8 +41,6 @@ const RENAMED: [(&str, &str); 7] = [
     ("deprecatedCount", "count"),
     ("reportingController", "reportingComponent"),
 ];
-/// Fields that only the older form may still fill.
-const OLD: [&str; 4] = ["firstTimestamp", "lastTimestamp", "count", "source"];
 /// Fields of the core group, in upstream's order of checking, that never change; all but the series.
 const FIXED: [&str; 12] = [
     "involvedObject",
@@ -84,9 +85,11 @@ fn convert(mut from: Struct, mut to: Struct, name: impl Fn(&'static str) -> &'st
         let Some(value) = from.remove_field(field.name) else { continue };
         match value {
             Node::Struct(series) if field.name == "series" => {
-                let target = to.struct_at("series");
+                let mut event = Event::edit(&mut to);
+                let mut target = event.series();
+                target.make_struct();
                 for (field, value) in series.iter() {
-                    target.set(field.name, value.clone());
+                    target.member(field.name).set(value.clone());
                 }
             }
             value => to.set(name(field.name), value),
@@ -115,43 +118,54 @@ fn row(event: &Object, now: Timestamp) -> Row {
     core_event::row(&stored(event), now)
 }
 
-fn check_create(event: &Object, errors: &mut Errors) {
-    let event = stored(event);
+fn check_create(object: &Object, errors: &mut Errors) {
+    let stored = stored(object);
+    let event = Event::of(&stored);
     let root = Path::Root;
-    check_series(&event, errors);
-    if event.at("eventTime").is_none() {
+    check_series(event, errors);
+    if !event.event_time().is_set() {
         errors.required(&root.field("eventTime"), "");
     }
-    let kind = event.str_at("type");
+    let kind = event.type_();
     if !matches!(kind, "Normal" | "Warning") {
         errors.invalid(&root.field("type"), "", format!("has invalid value: {kind}"));
     }
-    for field in OLD.iter().filter(|field| event.at(field).is_some_and(|value| !value.is_zero())) {
-        errors.invalid(&root.field(field), "", "needs to be unset");
+    // Only the older form may still fill these fields.
+    for (field, is_set) in [
+        ("firstTimestamp", !event.first_timestamp().text().is_empty()),
+        ("lastTimestamp", !event.last_timestamp().text().is_empty()),
+        ("count", event.count() != 0),
+        ("source", event.source().is_set()),
+    ] {
+        if is_set {
+            errors.invalid(&root.field(field), "", "needs to be unset");
+        }
     }
 }
 
-fn check_series(event: &Object, errors: &mut Errors) {
-    let Some(series) = event.at("series") else { return };
+fn check_series(event: Event<'_>, errors: &mut Errors) {
+    let Some(series) = event.series().present() else { return };
     let path = Path::Root.field("series");
-    if series.i64_at("count").unwrap_or(0) < 2 {
+    if series.count() < 2 {
         errors.invalid(&path.field("count"), "", "should be at least 2");
     }
-    if series.get("lastObservedTime").is_none() {
+    if !series.last_observed_time().is_set() {
         errors.required(&path.field("lastObservedTime"), "");
     }
 }
 
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
-    let (new, old) = (stored(new), stored(old));
-    if new.at("series") != old.at("series") {
-        check_series(&new, errors);
+    let events = [new, old].map(stored);
+    let [new, old] = events.each_ref().map(Event::of);
+    if new.series() != old.series() {
+        check_series(new, errors);
     }
-    let mut fixed = |field: &str, shown: &str| {
-        check_immutable(new.at(field), old.at(field), &Path::Root.field(shown), errors);
-    };
-    FIXED.iter().for_each(|field| fixed(field, field));
-    fixed("reportingComponent", "reportingController");
+    let root = Path::Root;
+    for field in FIXED {
+        check_immutable(new.member(field).as_node(), old.member(field).as_node(), &root.field(field), errors);
+    }
+    let path = root.field("reportingController");
+    immutable::check_text(new.reporting_component(), old.reporting_component(), &path, errors);
 }
 
 #[cfg(test)]

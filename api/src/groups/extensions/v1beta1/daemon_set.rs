@@ -3,6 +3,8 @@
 use crate::apps::v1::{daemon_set as present, select_by_template};
 use crate::strategy::Kind;
 use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::apps::v1::DaemonSet;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -19,6 +21,6 @@ pub static KIND: Kind = Kind {
 /// Pods were replaced only when somebody deleted them.
 fn defaults(set: &mut Struct) {
     select_by_template(set);
-    set.struct_at("spec").set_default("updateStrategy.type", "OnDelete");
+    DaemonSet::edit(&mut *set).spec().update_strategy().type_().set_default("OnDelete");
     (present::KIND.defaults)(set);
 }

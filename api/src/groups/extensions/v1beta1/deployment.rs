@@ -3,6 +3,8 @@
 use crate::apps::v1::{deployment as present, select_by_template};
 use crate::strategy::Kind;
 use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::apps::v1::Deployment;
 
 /// What the group meant by "without limit".
 const UNLIMITED: i64 = i32::MAX as i64;
@@ -21,13 +23,14 @@ pub static KIND: Kind = Kind {
 
 fn defaults(deployment: &mut Struct) {
     select_by_template(deployment);
-    let spec = deployment.struct_at("spec");
-    spec.set_default("revisionHistoryLimit", UNLIMITED);
-    spec.set_default("progressDeadlineSeconds", UNLIMITED);
-    spec.set_default("strategy.type", "RollingUpdate");
-    if spec.str_at("strategy.type") == "RollingUpdate" {
-        spec.set_default("strategy.rollingUpdate.maxUnavailable", 1_i64);
-        spec.set_default("strategy.rollingUpdate.maxSurge", 1_i64);
+    let mut editor = Deployment::edit(&mut *deployment);
+    let mut spec = editor.spec();
+    spec.revision_history_limit().set_default(UNLIMITED);
+    spec.progress_deadline_seconds().set_default(UNLIMITED);
+    spec.strategy().type_().set_default("RollingUpdate");
+    if spec.view().strategy().type_() == "RollingUpdate" {
+        spec.strategy().rolling_update().max_unavailable().set_default(1_i64);
+        spec.strategy().rolling_update().max_surge().set_default(1_i64);
     }
     (present::KIND.defaults)(deployment);
 }

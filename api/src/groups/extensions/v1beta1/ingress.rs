@@ -3,8 +3,13 @@
 
 use crate::networking::v1::ingress as present;
 use crate::schema::types;
-use crate::strategy::{Conversion, Kind, copy_field};
-use crate::value::{Node, Struct};
+use crate::strategy::{Conversion, Kind};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::extensions::v1beta1::{
+    HTTPIngressPath, HTTPIngressPathMut, Ingress, IngressBackend, IngressBackendMut, IngressRule, IngressRuleMut,
+};
+use crate::view::networking::v1 as networking;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -23,77 +28,112 @@ pub static KIND: Kind = Kind {
 
 /// A path meant what whoever served it took it for.
 fn defaults(ingress: &mut Struct) {
-    let rules = ingress.at_mut("spec.rules").and_then(Node::as_list_mut).into_iter().flatten();
-    let paths = rules.filter_map(|rule| rule.at_mut("http.paths")?.as_list_mut()).flatten();
-    for path in paths.filter_map(Node::as_struct_mut) {
-        path.set_default("pathType", "ImplementationSpecific");
+    for mut rule in Ingress::edit(ingress).spec().rules().iter_mut() {
+        for mut path in rule.http().paths().iter_mut() {
+            path.path_type().set_default("ImplementationSpecific");
+        }
     }
 }
 
 fn to_stored(served: Struct) -> Struct {
-    convert(&served, &types::NETWORKING_V1_INGRESS, ("backend", "defaultBackend"), backend_to_stored)
+    let from = Ingress::of(&served);
+    let mut stored = common_part(from, networking::Ingress::TYPE);
+    let mut to = networking::Ingress::edit(&mut stored);
+    backend_to_stored(from.spec().backend(), &mut to.spec().default_backend());
+    for rule in from.spec().rules() {
+        to.spec().rules().push_with(|made| {
+            copy_rule(rule, &mut IngressRule::edit(&mut **made));
+            for path in rule.http().paths() {
+                made.http().paths().push_with(|made| {
+                    copy_path(path, &mut HTTPIngressPath::edit(&mut **made));
+                    backend_to_stored(path.backend(), &mut made.backend());
+                });
+            }
+        });
+    }
+    stored
 }
 
 fn from_stored(stored: Struct) -> Struct {
-    convert(&stored, &types::EXTENSIONS_V1BETA1_INGRESS, ("defaultBackend", "backend"), backend_from_stored)
+    let from = networking::Ingress::of(&stored);
+    let mut served = common_part(Ingress::like(from), Ingress::TYPE);
+    let mut to = Ingress::edit(&mut served);
+    backend_from_stored(from.spec().default_backend(), &mut to.spec().backend());
+    for rule in from.spec().rules() {
+        to.spec().rules().push_with(|made| {
+            copy_rule(IngressRule::like(rule), made);
+            for path in rule.http().paths() {
+                made.http().paths().push_with(|made| {
+                    copy_path(HTTPIngressPath::like(path), made);
+                    backend_from_stored(path.backend(), &mut made.backend());
+                });
+            }
+        });
+    }
+    served
 }
 
-/// Makes an Ingress of the other type, whose backends `backend` fills in.
-fn convert(from: &Struct, to: crate::schema::Type, rest: (&str, &str), backend: fn(&Struct, &mut Struct)) -> Struct {
-    let mut out = Struct::new(to);
-    copy_field(&mut out, from, "metadata");
-    copy_field(&mut out, from, "status");
-    let Some(spec) = from.get("spec").and_then(Node::as_struct) else { return out };
-    let target = out.struct_at("spec");
-    copy_field(target, spec, "ingressClassName");
-    copy_field(target, spec, "tls");
-    if let Some(default) = spec.get(rest.0).and_then(Node::as_struct) {
-        backend(default, target.struct_at(rest.1));
-    }
-    for rule in spec.items_at("rules").iter().filter_map(Node::as_struct) {
-        let Some(mut made) = target.new_item("rules") else { continue };
-        copy_field(&mut made, rule, "host");
-        if rule.has("http") {
-            let http = made.struct_at("http");
-            for path in rule.items_at("http.paths").iter().filter_map(Node::as_struct) {
-                let Some(mut other) = http.new_item("paths") else { continue };
-                copy_field(&mut other, path, "path");
-                copy_field(&mut other, path, "pathType");
-                if let Some(own) = path.get("backend").and_then(Node::as_struct) {
-                    backend(own, other.struct_at("backend"));
-                }
-                http.list_at("paths").push(other.into());
-            }
-        }
-        target.list_at("rules").push(made.into());
+/// An Ingress of type `ty` with the fields whose types are the same in both versions.
+fn common_part(from: Ingress<'_>, ty: crate::schema::Type) -> Struct {
+    let mut out = Struct::new(ty);
+    let mut to = Ingress::edit(&mut out);
+    to.metadata().copy_from(*from.metadata());
+    to.status().copy_from(*from.status());
+    to.spec().tls().copy_from(*from.spec().tls());
+    if let Some(class) = from.spec().ingress_class_name() {
+        to.spec().ingress_class_name().set(class);
     }
     out
 }
 
-fn backend_to_stored(from: &Struct, to: &mut Struct) {
-    copy_field(to, from, "resource");
-    if from.has("serviceName") || from.has("servicePort") {
-        let service = to.struct_at("service");
-        if from.has("serviceName") {
-            service.set("name", from.str_at("serviceName"));
-        }
-        match from.get("servicePort") {
-            Some(Node::Int(number)) => service.set("port.number", *number),
-            Some(Node::Str(name)) => service.set("port.name", &**name),
-            _ => {}
-        }
+/// Copies a rule of either version without its paths.
+fn copy_rule(from: IngressRule<'_>, to: &mut IngressRuleMut<'_>) {
+    if !from.host().is_empty() {
+        to.host().set(from.host());
+    }
+    if from.http().is_set() {
+        to.http().make_struct();
     }
 }
 
-fn backend_from_stored(from: &Struct, to: &mut Struct) {
-    copy_field(to, from, "resource");
-    if !from.str_at("service.name").is_empty() {
-        to.set("serviceName", from.str_at("service.name"));
+/// Copies a path of either version without its backend.
+fn copy_path(from: HTTPIngressPath<'_>, to: &mut HTTPIngressPathMut<'_>) {
+    if !from.path().is_empty() {
+        to.path().set(from.path());
     }
-    match (from.i64_at("service.port.number"), from.str_at("service.port.name")) {
-        (Some(number), _) => to.set("servicePort", number),
-        (None, "") => {}
-        (None, name) => to.set("servicePort", name),
+    if let Some(path_type) = from.path_type() {
+        to.path_type().set(path_type);
+    }
+}
+
+fn backend_to_stored(from: IngressBackend<'_>, to: &mut networking::IngressBackendMut<'_>) {
+    if from.is_set() {
+        to.make_struct();
+    }
+    to.resource().copy_from(*from.resource());
+    if !from.service_name().is_empty() {
+        to.service().name().set(from.service_name());
+    }
+    if let Some(number) = from.service_port().as_i64() {
+        to.service().port().number().set(number);
+    } else if let Some(name) = from.service_port().as_str() {
+        to.service().port().name().set(name);
+    }
+}
+
+fn backend_from_stored(from: networking::IngressBackend<'_>, to: &mut IngressBackendMut<'_>) {
+    if from.is_set() {
+        to.make_struct();
+    }
+    to.resource().copy_from(*from.resource());
+    let service = from.service();
+    if !service.name().is_empty() {
+        to.service_name().set(service.name());
+    }
+    match (service.port().number(), service.port().name()) {
+        (0, "") => {}
+        (0, name) => to.service_port().set(name),
+        (number, _) => to.service_port().set(number),
     }
 }
 

@@ -2,15 +2,16 @@
 
 use crate::object::Object;
 use crate::validation::{Errors, Path};
+use crate::view::{Unstructured, View as _};
 
 pub(super) fn check(object: &Object, errors: &mut Errors) {
     let path = Path::Root.field("status");
     let path = path.field("conditions");
-    let conditions = object.body.items_at("status.conditions");
+    let conditions = Unstructured::like(object).status().conditions();
     for (index, condition) in conditions.iter().enumerate() {
         let path = path.index(index);
-        let kind = condition.str_at("type");
-        if conditions[..index].iter().any(|before| before.str_at("type") == kind) {
+        let kind = condition.type_();
+        if conditions.iter().take(index).any(|before| before.type_() == kind) {
             errors.duplicate(&path.field("type"), kind);
         }
         if kind.is_empty() {

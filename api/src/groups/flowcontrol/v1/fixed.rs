@@ -4,6 +4,7 @@
 use crate::json::{self, Options};
 use crate::object::Object;
 use crate::validation::{Errors, Path};
+use crate::view::{Unstructured, View as _};
 
 /// Everything that anybody may ask for.
 macro_rules! everything {
@@ -53,10 +54,11 @@ pub(super) const LEVELS: [Fixed; 1] = [(
 pub(super) fn check(object: &Object, fixed: &[Fixed], errors: &mut Errors) {
     let Some((name, body)) = fixed.iter().find(|(name, _)| *name == object.name()) else { return };
     let decoded = json::decode(object.body.ty(), body.as_bytes(), Options::CHECKED);
-    if decoded.is_ok_and(|decoded| decoded.object.at("spec") == object.at("spec")) {
+    let spec = Unstructured::like(object).spec();
+    if decoded.is_ok_and(|decoded| Unstructured::like(&decoded.object).spec() == spec) {
         return;
     }
-    let shown = crate::meta::shown(object.at("spec"));
+    let shown = spec.shown();
     errors.invalid(&Path::Root.field("spec"), shown, format!("spec of '{name}' must equal the fixed value"));
 }
 

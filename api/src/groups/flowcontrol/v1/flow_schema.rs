@@ -11,6 +11,8 @@ use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::table::{Cell, Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::flowcontrol::v1::FlowSchema;
 
 mod rules;
 
@@ -40,9 +42,9 @@ pub static KIND: Kind = Kind {
     row,
     generation: Generation::Spec,
     defaults: |schema: &mut Struct| {
-        let spec = schema.struct_at("spec");
-        if spec.i64_at("matchingPrecedence").unwrap_or(0) == 0 {
-            spec.set("matchingPrecedence", PRECEDENCE_DEFAULT);
+        let mut schema = FlowSchema::edit(schema);
+        if schema.view().spec().matching_precedence() == 0 {
+            schema.spec().matching_precedence().set(PRECEDENCE_DEFAULT);
         }
     },
     check,
@@ -50,30 +52,28 @@ pub static KIND: Kind = Kind {
     ..Kind::BASE
 };
 
-fn precedence(schema: &Object) -> i64 {
-    schema.body.i64_at("spec.matchingPrecedence").unwrap_or(0)
-}
-
 fn row(schema: &Object, now: Timestamp) -> Row {
-    let method = match schema.str_at("spec.distinguisherMethod.type") {
+    let spec = FlowSchema::of(schema).spec();
+    let method = match spec.distinguisher_method().type_() {
         "" => "<none>",
         method => method,
     };
-    let conditions = schema.body.items_at("status.conditions");
-    let dangling = conditions.iter().find(|condition| condition.str_at("type") == "Dangling");
+    let conditions = FlowSchema::of(schema).status().conditions();
+    let dangling = conditions.iter().find(|condition| condition.type_() == "Dangling");
     Row::of([
         schema.name().into(),
-        schema.str_at("spec.priorityLevelConfiguration.name").into(),
-        Cell::Int(precedence(schema)),
+        spec.priority_level_configuration().name().into(),
+        Cell::Int(spec.matching_precedence()),
         method.into(),
         Row::age(schema, now),
-        dangling.map_or("?", |condition| condition.str_at("status")).into(),
+        dangling.map_or("?", |condition| condition.status()).into(),
     ])
 }
 
 fn check(schema: &Object, errors: &mut Errors) {
+    let spec = FlowSchema::of(schema).spec();
     let path = Path::Root.field("spec");
-    let (precedence, precedence_path) = (precedence(schema), path.field("matchingPrecedence"));
+    let (precedence, precedence_path) = (spec.matching_precedence(), path.field("matchingPrecedence"));
     if precedence <= 0 {
         errors.invalid(&precedence_path, precedence, "must be a positive value");
     }
@@ -84,18 +84,19 @@ fn check(schema: &Object, errors: &mut Errors) {
         let detail = "only the schema named 'exempt' may have matchingPrecedence 1";
         errors.invalid(&precedence_path, precedence, detail);
     }
-    let method = schema.at("spec.distinguisherMethod");
-    if method.is_some_and(|method| !METHODS.contains(&method.str_at("type"))) {
-        errors.not_supported(&path.field("distinguisherMethod").field("type"), shown_in_full(method), &METHODS);
+    let method = spec.distinguisher_method();
+    if method.is_set() && !METHODS.contains(&method.type_()) {
+        let path = path.field("distinguisherMethod");
+        errors.not_supported(&path.field("type"), shown_in_full(method.as_node()), &METHODS);
     }
-    let level = schema.str_at("spec.priorityLevelConfiguration.name");
+    let level = spec.priority_level_configuration().name();
     let level_path = path.field("priorityLevelConfiguration");
     if level.is_empty() {
         errors.required(&level_path.field("name"), "must reference a priority level");
     } else {
         errors.invalid_each(&level_path.field("name"), level, names::dns1123_subdomain(level));
     }
-    for (index, rule) in schema.body.items_at("spec.rules").iter().enumerate() {
+    for (index, rule) in spec.rules().iter().enumerate() {
         rules::check(rule, &path.field("rules").index(index), errors);
     }
     conditions::check(schema, errors);

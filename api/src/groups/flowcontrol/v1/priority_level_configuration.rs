@@ -8,7 +8,11 @@ use crate::schema::types;
 use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::flowcontrol::v1::{
+    LimitedPriorityLevelConfiguration, PriorityLevelConfiguration, QueuingConfiguration,
+};
 
 const EXEMPT: &str = "exempt";
 const QUEUES_MAX: i64 = 10_000_000;
@@ -48,21 +52,24 @@ pub static KIND: Kind = Kind {
 };
 
 fn defaults(level: &mut Struct) {
-    let spec = level.struct_at("spec");
-    match spec.str_at("type") {
+    let mut level = PriorityLevelConfiguration::edit(level);
+    let mut spec = level.spec();
+    spec.make_struct();
+    match spec.view().type_() {
         "Exempt" => {
-            spec.set_default("exempt.nominalConcurrencyShares", 0_i64);
-            spec.set_default("exempt.lendablePercent", 0_i64);
+            spec.exempt().nominal_concurrency_shares().set_default(0_i64);
+            spec.exempt().lendable_percent().set_default(0_i64);
         }
         // What is not there at all has no defaults: it is missing.
-        "Limited" if spec.has("limited") => {
-            spec.set_default("limited.nominalConcurrencyShares", 30_i64);
-            spec.set_default("limited.lendablePercent", 0_i64);
-            if spec.at("limited.limitResponse.queuing").is_some() {
-                let queuing = spec.struct_at("limited.limitResponse.queuing");
-                for (field, value) in [("handSize", 8), ("queues", 64), ("queueLengthLimit", 50)] {
-                    queuing.set_default(field, value);
-                }
+        "Limited" if spec.view().limited().is_set() => {
+            let mut limited = spec.limited();
+            limited.nominal_concurrency_shares().set_default(30_i64);
+            limited.lendable_percent().set_default(0_i64);
+            let mut response = limited.limit_response();
+            if response.view().queuing().is_set() {
+                response.queuing().hand_size().set_default(8);
+                response.queuing().queues().set_default(64);
+                response.queuing().queue_length_limit().set_default(50);
             }
         }
         _ => {}
@@ -70,35 +77,38 @@ fn defaults(level: &mut Struct) {
 }
 
 fn row(level: &Object, now: Timestamp) -> Row {
-    let number = |path: &str| level.body.i64_at(path).map_or_else(|| "<none>".to_owned(), |number| number.to_string());
-    let queuing = |field: &str| number(&format!("spec.limited.limitResponse.queuing.{field}")).into();
+    let spec = PriorityLevelConfiguration::of(level).spec();
+    let number = |number: Option<i64>| number.map_or_else(|| "<none>".to_owned(), |number| number.to_string());
+    let nonzero = |value: i64| number((value != 0).then_some(value)).into();
+    let queuing = spec.limited().limit_response().queuing();
     Row::of([
         level.name().into(),
-        level.str_at("spec.type").into(),
-        number("spec.limited.nominalConcurrencyShares").into(),
-        queuing("queues"),
-        queuing("handSize"),
-        queuing("queueLengthLimit"),
+        spec.type_().into(),
+        number(spec.limited().nominal_concurrency_shares()).into(),
+        nonzero(queuing.queues()),
+        nonzero(queuing.hand_size()),
+        nonzero(queuing.queue_length_limit()),
         Row::age(level, now),
     ])
 }
 
 fn check(level: &Object, errors: &mut Errors) {
+    let spec = PriorityLevelConfiguration::of(level).spec();
     let path = Path::Root.field("spec");
-    let kind = level.str_at("spec.type");
+    let kind = spec.type_();
     if (level.name() == EXEMPT) != (kind == "Exempt") {
         let detail = "must be 'Exempt' if and only if `name` is 'exempt'";
         errors.invalid(&path.field("type"), kind, detail);
     }
-    let (exempt, limited) = (level.at("spec.exempt"), level.at("spec.limited"));
+    let (exempt, limited) = (spec.exempt().present(), spec.limited().present());
     match kind {
         "Exempt" => {
             if limited.is_some() {
                 errors.forbidden(&path.field("limited"), "must be nil if the type is not Limited");
             }
             if let Some(exempt) = exempt {
-                check_nominal(exempt, &path.field("exempt"), errors);
-                check_lendable(exempt, &path.field("exempt"), errors);
+                check_nominal(exempt.nominal_concurrency_shares(), &path.field("exempt"), errors);
+                check_lendable(exempt.lendable_percent(), &path.field("exempt"), errors);
             }
         }
         "Limited" => {
@@ -116,31 +126,31 @@ fn check(level: &Object, errors: &mut Errors) {
     fixed::check(level, &fixed::LEVELS, errors);
 }
 
-fn check_nominal(shares: &Node, path: &Path<'_>, errors: &mut Errors) {
-    if let Some(nominal) = shares.i64_at("nominalConcurrencyShares").filter(|nominal| *nominal < 0) {
+fn check_nominal(shares: Option<i64>, path: &Path<'_>, errors: &mut Errors) {
+    if let Some(nominal) = shares.filter(|nominal| *nominal < 0) {
         errors.invalid(&path.field("nominalConcurrencyShares"), nominal, "must be a non-negative integer");
     }
 }
 
-fn check_lendable(shares: &Node, path: &Path<'_>, errors: &mut Errors) {
-    if let Some(percent) = shares.i64_at("lendablePercent").filter(|percent| !(0..=100).contains(percent)) {
+fn check_lendable(percent: Option<i64>, path: &Path<'_>, errors: &mut Errors) {
+    if let Some(percent) = percent.filter(|percent| !(0..=100).contains(percent)) {
         errors.invalid(&path.field("lendablePercent"), percent, "must be between 0 and 100, inclusive");
     }
 }
 
-fn check_limited(limited: &Node, path: &Path<'_>, errors: &mut Errors) {
-    check_nominal(limited, path, errors);
+fn check_limited(limited: LimitedPriorityLevelConfiguration<'_>, path: &Path<'_>, errors: &mut Errors) {
+    check_nominal(limited.nominal_concurrency_shares(), path, errors);
     check_response(limited, &path.field("limitResponse"), errors);
-    check_lendable(limited, path, errors);
-    if let Some(percent) = limited.i64_at("borrowingLimitPercent").filter(|percent| *percent < 0) {
+    check_lendable(limited.lendable_percent(), path, errors);
+    if let Some(percent) = limited.borrowing_limit_percent().filter(|percent| *percent < 0) {
         let detail = "if specified, must be a non-negative integer";
         errors.invalid(&path.field("borrowingLimitPercent"), percent, detail);
     }
 }
 
-fn check_response(limited: &Node, path: &Path<'_>, errors: &mut Errors) {
+fn check_response(limited: LimitedPriorityLevelConfiguration<'_>, path: &Path<'_>, errors: &mut Errors) {
     let queuing_path = path.field("queuing");
-    match (limited.str_at("limitResponse.type"), limited.at("limitResponse.queuing")) {
+    match (limited.limit_response().type_(), limited.limit_response().queuing().present()) {
         ("Reject", Some(_)) => {
             errors.forbidden(&queuing_path, "must be nil if limited.limitResponse.type is not Limited");
         }
@@ -153,9 +163,10 @@ fn check_response(limited: &Node, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_queuing(queuing: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let number = |field: &str| queuing.i64_at(field).unwrap_or(0);
-    let (limit, queues, hand) = (number("queueLengthLimit"), number("queues"), number("handSize"));
+fn check_queuing(queuing: QueuingConfiguration<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let limit = queuing.queue_length_limit();
+    let queues = queuing.queues();
+    let hand = queuing.hand_size();
     if limit <= 0 {
         errors.invalid(&path.field("queueLengthLimit"), limit, "must be positive");
     }

@@ -8,7 +8,8 @@ use crate::schema::types;
 use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path, Value};
-use crate::value::Node;
+use crate::view::networking::v1::{Ingress, IngressLoadBalancerIngress, IngressRule};
+use crate::view::{List, View as _};
 use crate::warnings::Warnings;
 
 mod rules;
@@ -45,7 +46,7 @@ pub static KIND: Kind = Kind {
 };
 
 fn warnings(ingress: &Object, warnings: &mut Warnings) {
-    if ingress.annotation(CLASS_ANNOTATION).is_some() && ingress.at("spec.ingressClassName").is_none() {
+    if ingress.annotation(CLASS_ANNOTATION).is_some() && Ingress::like(ingress).spec().ingress_class_name().is_none() {
         warnings.say(format!(
             "annotation \"{CLASS_ANNOTATION}\" is deprecated, please use 'spec.ingressClassName' instead"
         ));
@@ -53,20 +54,21 @@ fn warnings(ingress: &Object, warnings: &mut Warnings) {
 }
 
 fn row(ingress: &Object, now: Timestamp) -> Row {
-    let class = ingress.at("spec.ingressClassName").and_then(Node::as_str).unwrap_or("<none>");
-    let ports = if ingress.body.items_at("spec.tls").is_empty() { "80" } else { "80, 443" };
+    let spec = Ingress::like(ingress).spec();
+    let class = spec.ingress_class_name().unwrap_or("<none>");
+    let ports = if spec.tls().is_empty() { "80" } else { "80, 443" };
     Row::of([
         ingress.name().into(),
         class.into(),
-        hosts(ingress.body.items_at("spec.rules")).into(),
-        addresses(ingress.body.items_at("status.loadBalancer.ingress")).into(),
+        hosts(spec.rules()).into(),
+        addresses(Ingress::like(ingress).status().load_balancer().ingress()).into(),
         ports.into(),
         Row::age(ingress, now),
     ])
 }
 
-fn hosts(rules: &[Node]) -> String {
-    let named = rules.iter().map(|rule| rule.str_at("host")).filter(|host| !host.is_empty());
+fn hosts(rules: List<'_, IngressRule<'_>>) -> String {
+    let named = rules.iter().map(|rule| rule.host()).filter(|host| !host.is_empty());
     let shown: Vec<&str> = named.take(SHOWN_MAX).collect();
     match (shown.len(), rules.len()) {
         (0, _) => "*".to_owned(),
@@ -75,9 +77,9 @@ fn hosts(rules: &[Node]) -> String {
     }
 }
 
-fn addresses(ingress: &[Node]) -> String {
-    let address = |ingress: &Node| match ingress.str_at("ip") {
-        "" => ingress.str_at("hostname").to_owned(),
+fn addresses(ingress: List<'_, IngressLoadBalancerIngress<'_>>) -> String {
+    let address = |ingress: IngressLoadBalancerIngress<'_>| match ingress.ip() {
+        "" => ingress.hostname().to_owned(),
         ip => ip.to_owned(),
     };
     let mut all: Vec<String> = ingress.iter().map(address).filter(|address| !address.is_empty()).collect();
@@ -87,8 +89,9 @@ fn addresses(ingress: &[Node]) -> String {
 }
 
 fn check(ingress: &Object, errors: &mut Errors) {
+    let spec = Ingress::like(ingress).spec();
     let path = Path::Root.field("spec");
-    let (all, backend) = (ingress.body.items_at("spec.rules"), ingress.at("spec.defaultBackend"));
+    let (all, backend) = (spec.rules(), spec.default_backend().present());
     if all.is_empty() && backend.is_none() {
         errors.invalid(&path, Value::text("null"), "either `defaultBackend` or `rules` must be specified");
     }
@@ -96,14 +99,14 @@ fn check(ingress: &Object, errors: &mut Errors) {
         rules::check_backend(backend, &path.field("defaultBackend"), errors);
     }
     rules::check_rules(all, &path.field("rules"), errors);
-    rules::check_tls(ingress.body.items_at("spec.tls"), &path.field("tls"), errors);
-    if let Some(class) = ingress.at("spec.ingressClassName").and_then(Node::as_str) {
+    rules::check_tls(spec.tls(), &path.field("tls"), errors);
+    if let Some(class) = spec.ingress_class_name() {
         errors.invalid_each(&path.field("ingressClassName"), class, names::dns1123_subdomain(class));
     }
 }
 
 fn check_create(ingress: &Object, errors: &mut Errors) {
-    let class = ingress.at("spec.ingressClassName").and_then(Node::as_str);
+    let class = Ingress::like(ingress).spec().ingress_class_name();
     if let (Some(annotation), Some(class)) = (ingress.annotation(CLASS_ANNOTATION), class)
         && annotation != class
     {
@@ -117,9 +120,9 @@ fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
     let path = Path::Root.field("status");
     let path = path.field("loadBalancer");
     let path = path.field("ingress");
-    for (index, point) in new.body.items_at("status.loadBalancer.ingress").iter().enumerate() {
+    for (index, point) in Ingress::like(new).status().load_balancer().ingress().iter().enumerate() {
         let path = path.index(index);
-        let (ip, host) = (point.str_at("ip"), point.str_at("hostname"));
+        let (ip, host) = (point.ip(), point.hostname());
         if !ip.is_empty() {
             errors.invalid_each(&path.field("ip"), ip, names::ip(ip));
         }

@@ -2,14 +2,17 @@
 
 use jiff::Timestamp;
 
-use crate::meta::check_immutable;
+use crate::groups::immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::core::v1::TypedLocalObjectReference;
+use crate::view::networking::v1::{IngressClass, IngressClassParametersReference};
 
 const CONTROLLER_MAX: usize = 250;
 
@@ -33,61 +36,61 @@ pub static KIND: Kind = Kind {
     check,
     check_update: |new, old, errors| {
         let path = Path::Root.field("spec");
-        let (new, old) = (new.at("spec.controller"), old.at("spec.controller"));
-        check_immutable(new, old, &path.field("controller"), errors);
+        let [new, old] = [new, old].map(|class| IngressClass::of(class).spec().controller());
+        immutable::check_text(new, old, &path.field("controller"), errors);
     },
     ..Kind::BASE
 };
 
 fn defaults(class: &mut Struct) {
-    if let Some(parameters) = class.get_mut("spec").and_then(|spec| spec.get_mut("parameters"))
-        && parameters.get("scope").is_none()
-    {
-        parameters.set("scope", "Cluster");
+    let mut class = IngressClass::edit(class);
+    if class.view().spec().parameters().is_set() {
+        class.spec().parameters().scope().set_default("Cluster");
     }
 }
 
 fn row(class: &Object, now: Timestamp) -> Row {
-    let parameters = class.at("spec.parameters").map_or_else(
+    let spec = IngressClass::of(class).spec();
+    let parameters = spec.parameters().present().map_or_else(
         || "<none>".to_owned(),
         |parameters| {
-            let group = parameters.get("apiGroup").and_then(Node::as_str);
+            let group = parameters.api_group();
             let group = group.map(|group| format!(".{group}")).unwrap_or_default();
-            format!("{}{group}/{}", parameters.str_at("kind"), parameters.str_at("name"))
+            format!("{}{group}/{}", parameters.kind(), parameters.name())
         },
     );
-    Row::of([class.name().into(), class.str_at("spec.controller").into(), parameters.into(), Row::age(class, now)])
+    Row::of([class.name().into(), spec.controller().into(), parameters.into(), Row::age(class, now)])
 }
 
 fn check(class: &Object, errors: &mut Errors) {
+    let spec = IngressClass::of(class).spec();
     let path = Path::Root.field("spec");
-    let controller = class.str_at("spec.controller");
+    let controller = spec.controller();
     let controller_path = path.field("controller");
     if controller.len() > CONTROLLER_MAX {
         errors.too_long(&controller_path, CONTROLLER_MAX);
     }
     names::check_domain_prefixed_path(controller, &controller_path, errors);
-    if let Some(parameters) = class.at("spec.parameters") {
+    if let Some(parameters) = spec.parameters().present() {
         let path = path.field("parameters");
-        check_reference(parameters, &path, errors);
+        check_reference(TypedLocalObjectReference::like(parameters), &path, errors);
         check_scope(parameters, &path, errors);
     }
 }
 
 /// Checks `apiGroup`, `kind` and `name` of a reference.
-pub(super) fn check_reference(reference: &Node, path: &Path<'_>, errors: &mut Errors) {
-    if let Some(group) = reference.get("apiGroup").and_then(Node::as_str) {
+pub(super) fn check_reference(reference: TypedLocalObjectReference<'_>, path: &Path<'_>, errors: &mut Errors) {
+    if let Some(group) = reference.api_group() {
         errors.invalid_each(&path.field("apiGroup"), group, names::dns1123_subdomain(group));
     }
-    for field in ["kind", "name"] {
-        names::check_required_segment(reference.str_at(field), &path.field(field), errors);
-    }
+    names::check_required_segment(reference.kind(), &path.field("kind"), errors);
+    names::check_required_segment(reference.name(), &path.field("name"), errors);
 }
 
-fn check_scope(parameters: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let namespace = parameters.get("namespace").and_then(Node::as_str);
+fn check_scope(parameters: IngressClassParametersReference<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let namespace = parameters.namespace();
     let path_of = path.field("namespace");
-    match (parameters.str_at("scope"), namespace) {
+    match (parameters.scope().unwrap_or_default(), namespace) {
         ("Namespace", None) => errors.required(&path_of, "`parameters.scope` is set to 'Namespace'"),
         ("Namespace", Some(namespace)) => errors.invalid_each(&path_of, namespace, names::dns1123_label(namespace)),
         ("Cluster", Some(_)) => errors.forbidden(&path_of, "`parameters.scope` is set to 'Cluster'"),

@@ -11,7 +11,8 @@ use crate::schema::types;
 use crate::strategy::{Kind, Scope};
 use crate::table::{Row, column, name_column};
 use crate::validation::{Errors, Path, quoted};
-use crate::value::Node;
+use crate::view::View as _;
+use crate::view::networking::v1::IPAddress;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -27,9 +28,9 @@ pub static KIND: Kind = Kind {
     name_rule: canonical_address,
     check,
     check_update: |new, old, errors| {
-        let (path, parent) = (Path::Root.field("spec"), new.at("spec.parentRef"));
-        if parent != old.at("spec.parentRef") {
-            errors.invalid(&path.field("parentRef"), shown_in_full(parent), "field is immutable");
+        let (path, parent) = (Path::Root.field("spec"), IPAddress::of(new).spec().parent_ref());
+        if parent != IPAddress::of(old).spec().parent_ref() {
+            errors.invalid(&path.field("parentRef"), shown_in_full(parent.as_node()), "field is immutable");
         }
     },
     ..Kind::BASE
@@ -57,13 +58,13 @@ fn without_zeros(text: &str) -> Option<Ipv4Addr> {
 }
 
 fn row(address: &Object, _: Timestamp) -> Row {
-    let parent = address.at("spec.parentRef").map_or_else(
+    let parent = IPAddress::of(address).spec().parent_ref().present().map_or_else(
         || "<none>".to_owned(),
         |parent| {
-            let group = parent.str_at("group");
-            let resource = parent.str_at("resource");
+            let group = parent.group();
+            let resource = parent.resource();
             let resource = if group.is_empty() { resource.to_owned() } else { format!("{resource}.{group}") };
-            let parts = [&resource, parent.str_at("namespace"), parent.str_at("name")];
+            let parts = [&resource, parent.namespace(), parent.name()];
             parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/")
         },
     );
@@ -73,15 +74,14 @@ fn row(address: &Object, _: Timestamp) -> Row {
 fn check(address: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
     let path = path.field("parentRef");
-    let Some(parent) = address.at("spec.parentRef") else { return errors.required(&path, "") };
-    let optional = |field: &str| parent.get(field).and_then(Node::as_str).unwrap_or("");
-    let (group, namespace) = (optional("group"), optional("namespace"));
+    let Some(parent) = IPAddress::of(address).spec().parent_ref().present() else { return errors.required(&path, "") };
+    let group = parent.group();
+    let namespace = parent.namespace();
     if !group.is_empty() {
         errors.invalid_each(&path.field("group"), group, names::dns1123_subdomain(group));
     }
-    for field in ["resource", "name"] {
-        names::check_required_segment(parent.str_at(field), &path.field(field), errors);
-    }
+    names::check_required_segment(parent.resource(), &path.field("resource"), errors);
+    names::check_required_segment(parent.name(), &path.field("name"), errors);
     errors.invalid_each(&path.field("namespace"), namespace, names::path_segment(namespace));
 }
 

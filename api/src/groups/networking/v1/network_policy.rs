@@ -3,7 +3,6 @@
 use jiff::Timestamp;
 
 use super::cidr;
-use crate::meta::shown;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
@@ -12,11 +11,11 @@ use crate::strategy::{Generation, Kind};
 use crate::table::{Row, age_column, column, name_column, or_none};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
+use crate::view::networking::v1::{IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicyPortMut};
+use crate::view::{List, View as _};
 use crate::warnings::Warnings;
 
 const TYPES: [&str; 2] = ["Ingress", "Egress"];
-/// Each direction: the list of rules, and the peers of a rule.
-const DIRECTIONS: [(&str, &str); 2] = [("ingress", "from"), ("egress", "to")];
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -36,81 +35,95 @@ pub static KIND: Kind = Kind {
 };
 
 fn warnings(policy: &Object, warnings: &mut Warnings) {
+    let spec = NetworkPolicy::of(policy).spec();
     let path = Path::Root.field("spec");
-    for (direction, peers) in DIRECTIONS {
-        let path = path.field(direction);
-        for (index, rule) in policy.body.items_at(&format!("spec.{direction}")).iter().enumerate() {
-            let path = path.index(index);
-            let path = path.field(peers);
-            for (index, peer) in rule.items_at(peers).iter().enumerate() {
-                let path = path.index(index);
-                let path = path.field("ipBlock");
-                warnings.cidr(peer.str_at("ipBlock.cidr"), &path.field("cidr"));
-                for (index, range) in peer.items_at("ipBlock.except").iter().filter_map(Node::as_str).enumerate() {
-                    warnings.cidr(range, &path.field("except").index(index));
-                }
-            }
+    for (index, rule) in spec.ingress().iter().enumerate() {
+        peer_warnings(rule.from(), &path.field("ingress").index(index).field("from"), warnings);
+    }
+    for (index, rule) in spec.egress().iter().enumerate() {
+        peer_warnings(rule.to(), &path.field("egress").index(index).field("to"), warnings);
+    }
+}
+
+fn peer_warnings(peers: List<'_, NetworkPolicyPeer<'_>>, path: &Path<'_>, warnings: &mut Warnings) {
+    for (index, peer) in peers.iter().enumerate() {
+        let path = path.index(index);
+        let path = path.field("ipBlock");
+        warnings.cidr(peer.ip_block().cidr(), &path.field("cidr"));
+        for (index, range) in peer.ip_block().except().iter().enumerate() {
+            warnings.cidr(range, &path.field("except").index(index));
         }
     }
 }
 
 fn defaults(policy: &mut Struct) {
-    let spec = policy.struct_at("spec");
-    for (direction, _) in DIRECTIONS {
-        let rules = spec.get_mut(direction).and_then(Node::as_list_mut).into_iter().flatten();
-        for port in rules.filter_map(|rule| rule.get_mut("ports")?.as_list_mut()).flatten() {
-            if let Some(port) = port.as_struct_mut() {
-                port.set_default("protocol", "TCP");
-            }
-        }
+    let mut policy = NetworkPolicy::edit(policy);
+    let mut spec = policy.spec();
+    let default_port = |mut port: NetworkPolicyPortMut<'_>| {
+        port.protocol().set_default("TCP");
+    };
+    for mut rule in spec.ingress().iter_mut() {
+        rule.ports().iter_mut().for_each(default_port);
     }
-    if spec.items_at("policyTypes").is_empty() {
-        let both = !spec.items_at("egress").is_empty();
-        spec.set("policyTypes", if both { TYPES.to_vec() } else { vec![TYPES[0]] });
+    for mut rule in spec.egress().iter_mut() {
+        rule.ports().iter_mut().for_each(default_port);
+    }
+    if spec.view().policy_types().is_empty() {
+        let both = !spec.view().egress().is_empty();
+        spec.policy_types().set(if both { TYPES.to_vec() } else { vec![TYPES[0]] });
     }
 }
 
 fn row(policy: &Object, now: Timestamp) -> Row {
-    let selector = policy.at("spec.podSelector").and_then(LabelSelector::from_object);
+    let selector = NetworkPolicy::of(policy).spec().pod_selector().as_node().and_then(LabelSelector::from_object);
     let selector = selector.map(|selector| selector.to_string()).unwrap_or_default();
     Row::of([policy.name().into(), or_none(&selector), Row::age(policy, now)])
 }
 
 fn check(policy: &Object, errors: &mut Errors) {
+    let spec = NetworkPolicy::of(policy).spec();
     let path = Path::Root.field("spec");
-    selector::check_object(policy.at("spec.podSelector"), &path.field("podSelector"), errors);
-    for (direction, peers) in DIRECTIONS {
-        let path = path.field(direction);
-        let rules = policy.at("spec").map_or(&[][..], |spec| spec.items_at(direction));
-        for (index, rule) in rules.iter().enumerate() {
-            let path = path.index(index);
-            for (index, port) in rule.items_at("ports").iter().enumerate() {
-                check_port(port, &path.field("ports").index(index), errors);
-            }
-            for (index, peer) in rule.items_at(peers).iter().enumerate() {
-                check_peer(peer, &path.field(peers).index(index), errors);
-            }
-        }
+    selector::check_object(spec.pod_selector().as_node(), &path.field("podSelector"), errors);
+    for (index, rule) in spec.ingress().iter().enumerate() {
+        check_rule(rule.ports(), rule.from(), "from", &path.field("ingress").index(index), errors);
     }
-    let (path, given) = (path.field("policyTypes"), policy.body.items_at("spec.policyTypes"));
+    for (index, rule) in spec.egress().iter().enumerate() {
+        check_rule(rule.ports(), rule.to(), "to", &path.field("egress").index(index), errors);
+    }
+    let (path, given) = (path.field("policyTypes"), spec.policy_types());
     if given.len() > TYPES.len() {
-        errors.invalid(&path, shown(policy.at("spec.policyTypes")), "may not specify more than two policyTypes");
+        errors.invalid(&path, spec.policy_types().shown(), "may not specify more than two policyTypes");
         return;
     }
-    for (index, kind) in given.iter().filter_map(Node::as_str).enumerate() {
+    for (index, kind) in given.iter().enumerate() {
         if !TYPES.contains(&kind) {
             errors.not_supported(&path.index(index), kind, &TYPES);
         }
     }
 }
 
-fn check_port(port: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let protocol = port.get("protocol").and_then(Node::as_str);
+fn check_rule(
+    ports: List<'_, NetworkPolicyPort<'_>>,
+    peers: List<'_, NetworkPolicyPeer<'_>>,
+    peers_field: &str,
+    path: &Path<'_>,
+    errors: &mut Errors,
+) {
+    for (index, port) in ports.iter().enumerate() {
+        check_port(port, &path.field("ports").index(index), errors);
+    }
+    for (index, peer) in peers.iter().enumerate() {
+        check_peer(peer, &path.field(peers_field).index(index), errors);
+    }
+}
+
+fn check_port(port: NetworkPolicyPort<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let protocol = port.protocol();
     if let Some(protocol) = protocol.filter(|protocol| !matches!(*protocol, "TCP" | "UDP" | "SCTP")) {
         errors.not_supported(&path.field("protocol"), protocol, &["TCP", "UDP", "SCTP"]);
     }
-    let (end, end_path) = (port.i64_at("endPort"), path.field("endPort"));
-    match (port.get("port"), end) {
+    let (end, end_path) = (port.end_port(), path.field("endPort"));
+    match (port.port().as_node(), end) {
         (Some(Node::Int(first)), end) => {
             for problem in names::port_number(*first) {
                 errors.invalid(&path.field("port"), *first, problem);
@@ -135,13 +148,11 @@ fn check_port(port: &Node, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_peer(peer: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let selectors = ["podSelector", "namespaceSelector"];
-    for field in selectors {
-        selector::check_object(peer.get(field), &path.field(field), errors);
-    }
-    let selects = selectors.iter().any(|field| peer.get(field).is_some());
-    match peer.get("ipBlock") {
+fn check_peer(peer: NetworkPolicyPeer<'_>, path: &Path<'_>, errors: &mut Errors) {
+    selector::check_object(peer.pod_selector().as_node(), &path.field("podSelector"), errors);
+    selector::check_object(peer.namespace_selector().as_node(), &path.field("namespaceSelector"), errors);
+    let selects = peer.pod_selector().is_set() || peer.namespace_selector().is_set();
+    match peer.ip_block().present() {
         Some(block) => {
             check_block(block, &path.field("ipBlock"), errors);
             if selects {
@@ -153,14 +164,14 @@ fn check_peer(peer: &Node, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_block(block: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let range = block.str_at("cidr");
+fn check_block(block: IPBlock<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let range = block.cidr();
     if range.is_empty() {
         errors.required(&path.field("cidr"), "");
         return;
     }
     let Some(range) = cidr::check(range, &path.field("cidr"), errors) else { return };
-    for (index, text) in block.items_at("except").iter().filter_map(Node::as_str).enumerate() {
+    for (index, text) in block.except().iter().enumerate() {
         let path = path.field("except");
         let path = path.index(index);
         if let Some(except) = cidr::check(text, &path, errors)
@@ -175,6 +186,7 @@ fn check_block(block: &Node, path: &Path<'_>, errors: &mut Errors) {
 mod tests {
     use super::*;
     use crate::groups::kinds::testing::{check_all, created, row};
+    use crate::meta::shown;
 
     #[test]
     fn mistakes_are_told_with_their_paths() {

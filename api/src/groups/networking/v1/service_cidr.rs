@@ -3,13 +3,15 @@
 use jiff::Timestamp;
 
 use super::cidr;
-use crate::meta::{check_immutable, shown};
+use crate::groups::immutable;
+use crate::meta::check_immutable;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path, Value, quoted};
-use crate::value::Node;
+use crate::view::networking::v1::ServiceCIDR;
+use crate::view::{List, View as _};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -33,12 +35,12 @@ pub static KIND: Kind = Kind {
     ..Kind::BASE
 };
 
-fn cidrs(range: &Object) -> &[Node] {
-    range.body.items_at("spec.cidrs")
+fn cidrs(range: &Object) -> List<'_, &str> {
+    ServiceCIDR::of(range).spec().cidrs()
 }
 
 fn row(range: &Object, now: Timestamp) -> Row {
-    let all: Vec<&str> = cidrs(range).iter().filter_map(Node::as_str).collect();
+    let all = cidrs(range).to_vec();
     Row::of([range.name().into(), all.join(",").into(), Row::age(range, now)])
 }
 
@@ -51,12 +53,12 @@ fn check(range: &Object, errors: &mut Errors) {
         return;
     }
     if given.len() > 2 {
-        let spec = Value::Text(format!("{{\"CIDRs\":{}}}", shown(range.at("spec.cidrs"))));
+        let spec = Value::Text(format!("{{\"CIDRs\":{}}}", given.shown()));
         errors.invalid(&path, spec, "may only hold up to 2 values");
         return;
     }
     let mut read = Vec::new();
-    for (index, text) in given.iter().filter_map(Node::as_str).enumerate() {
+    for (index, text) in given.iter().enumerate() {
         let path = path.index(index);
         let Some(cidr) = cidr::check(text, &path, errors) else { continue };
         if cidr != cidr.network() {
@@ -70,7 +72,7 @@ fn check(range: &Object, errors: &mut Errors) {
         && one.is_ipv4() == other.is_ipv4()
     {
         let detail = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/64";
-        errors.invalid(&path, shown(range.at("spec.cidrs")), detail);
+        errors.invalid(&path, given.shown(), detail);
     }
 }
 
@@ -81,13 +83,13 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     match (before.len(), now.len()) {
         (before_len, now_len) if before_len == now_len || (before_len, now_len) == (1, 2) => {
             for (index, (now, before)) in now.iter().zip(before).enumerate() {
-                check_immutable(Some(now), Some(before), &path.index(index), errors);
+                immutable::check_optional_text(Some(now), Some(before), &path.index(index), errors);
             }
             if now_len > before_len {
                 check(new, errors);
             }
         }
-        _ => check_immutable(new.at("spec.cidrs"), old.at("spec.cidrs"), &path, errors),
+        _ => check_immutable(now.as_node(), before.as_node(), &path, errors),
     }
 }
 

@@ -5,6 +5,8 @@ use crate::schema::types;
 use crate::selector;
 use crate::strategy::{Kind, Scope};
 use crate::validation::{Path, Value};
+use crate::view::View as _;
+use crate::view::rbac::v1::ClusterRole;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -19,13 +21,14 @@ pub static KIND: Kind = Kind {
         rules::check_rules(role, Reach::Cluster, errors);
         let path = Path::Root.field("aggregationRule");
         let path = path.field("clusterRoleSelectors");
-        let selectors = role.body.items_at("aggregationRule.clusterRoleSelectors");
-        if role.at("aggregationRule").is_some() && selectors.is_empty() {
+        let rule = ClusterRole::of(role).aggregation_rule();
+        let selectors = rule.cluster_role_selectors();
+        if rule.is_set() && selectors.is_empty() {
             errors.required(&path, "at least one clusterRoleSelector required if aggregationRule is non-nil");
         }
-        for (index, node) in selectors.iter().enumerate() {
+        for (index, selector) in selectors.iter().enumerate() {
             let known = errors.len();
-            selector::check_object(Some(node), &path.index(index), errors);
+            selector::check_object(selector.as_node(), &path.index(index), errors);
             if errors.len() > known {
                 errors.invalid(&path.index(index), Value::text("null"), "invalid label selector.");
             }

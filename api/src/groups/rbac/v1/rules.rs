@@ -7,7 +7,9 @@ use crate::object::Object;
 use crate::strategy::Kind;
 use crate::table::{Cell, Column, Row, age_column, column, name_column, wide};
 use crate::validation::{Errors, Path, Value};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::rbac::v1::{PolicyRule, Role, RoleBinding, Subject};
+use crate::view::{self, View as _};
 
 /// The group of these kinds, of roles and of users and groups as subjects.
 pub(super) const GROUP: &str = "rbac.authorization.k8s.io";
@@ -31,22 +33,23 @@ pub(super) const BINDING_COLUMNS: &[Column] = &[
 ];
 
 pub(super) fn role_row(role: &Object, _: Timestamp) -> Row {
-    Row::of([role.name().into(), role.str_at("metadata.creationTimestamp").into()])
+    Row::of([role.name().into(), view::metadata(role).creation_timestamp().text().into()])
 }
 
 pub(super) fn binding_row(binding: &Object, now: Timestamp) -> Row {
-    let subjects = binding.body.items_at("subjects");
+    let role = RoleBinding::like(binding).role_ref();
+    let subjects = RoleBinding::like(binding).subjects();
     let of_kind = |kind: &str| -> Cell {
-        let named = |subject: &Node| match (kind, subject.str_at("namespace")) {
-            ("ServiceAccount", namespace) => format!("{namespace}/{}", subject.str_at("name")),
-            _ => subject.str_at("name").to_owned(),
+        let named = |subject: Subject<'_>| match (kind, subject.namespace()) {
+            ("ServiceAccount", namespace) => format!("{namespace}/{}", subject.name()),
+            _ => subject.name().to_owned(),
         };
-        let names: Vec<String> = subjects.iter().filter(|subject| subject.str_at("kind") == kind).map(named).collect();
+        let names: Vec<String> = subjects.iter().filter(|subject| subject.kind() == kind).map(named).collect();
         names.join(", ").into()
     };
     Row::of([
         binding.name().into(),
-        Cell::Str(format!("{}/{}", binding.str_at("roleRef.kind"), binding.str_at("roleRef.name"))),
+        Cell::Str(format!("{}/{}", role.kind(), role.name())),
         Row::age(binding, now),
         of_kind("User"),
         of_kind("Group"),
@@ -63,24 +66,24 @@ pub(super) enum Reach {
 
 pub(super) fn check_rules(role: &Object, reach: Reach, errors: &mut Errors) {
     let path = Path::Root.field("rules");
-    for (index, rule) in role.body.items_at("rules").iter().enumerate() {
+    for (index, rule) in Role::like(role).rules().iter().enumerate() {
         check_rule(rule, reach, &path.index(index), errors);
     }
 }
 
-fn check_rule(rule: &Node, reach: Reach, path: &Path<'_>, errors: &mut Errors) {
-    let (groups, resources) = (rule.items_at("apiGroups"), rule.items_at("resources"));
-    let urls = rule.items_at("nonResourceURLs");
-    if rule.items_at("verbs").is_empty() {
+fn check_rule(rule: PolicyRule<'_>, reach: Reach, path: &Path<'_>, errors: &mut Errors) {
+    let (groups, resources) = (rule.api_groups(), rule.resources());
+    let urls = rule.non_resource_urls();
+    if rule.verbs().is_empty() {
         errors.required(&path.field("verbs"), "verbs must contain at least one value");
     }
     if !urls.is_empty() {
         if reach == Reach::Namespace {
-            let shown = crate::meta::shown(rule.get("nonResourceURLs"));
+            let shown = urls.shown();
             errors.invalid(&path.field("nonResourceURLs"), shown, "namespaced rules cannot apply to non-resource URLs");
         }
-        if !groups.is_empty() || !resources.is_empty() || !rule.items_at("resourceNames").is_empty() {
-            let shown = crate::meta::shown(rule.get("nonResourceURLs"));
+        if !groups.is_empty() || !resources.is_empty() || !rule.resource_names().is_empty() {
+            let shown = urls.shown();
             let detail = "rules cannot apply to both regular resources and non-resource URLs";
             errors.invalid(&path.field("nonResourceURLs"), shown, detail);
         }
@@ -96,12 +99,11 @@ fn check_rule(rule: &Node, reach: Reach, path: &Path<'_>, errors: &mut Errors) {
 
 /// Users and groups belong to the group of these kinds, service accounts to the core group.
 pub(super) fn binding_defaults(binding: &mut Struct) {
-    binding.set_default("roleRef.apiGroup", GROUP);
-    for subject in
-        binding.get_mut("subjects").and_then(Node::as_list_mut).into_iter().flatten().filter_map(Node::as_struct_mut)
-    {
-        if matches!(subject.str_at("kind"), "User" | "Group") {
-            subject.set_default("apiGroup", GROUP);
+    let mut binding = RoleBinding::edit(binding);
+    binding.role_ref().api_group().set_default(GROUP);
+    for mut subject in binding.subjects().iter_mut() {
+        if matches!(subject.view().kind(), "User" | "Group") {
+            subject.api_group().set_default(GROUP);
         }
     }
 }
@@ -109,27 +111,28 @@ pub(super) fn binding_defaults(binding: &mut Struct) {
 pub(super) fn check_binding(binding: &Object, kinds: &[&str], errors: &mut Errors) {
     let root = Path::Root;
     let path = root.field("roleRef");
-    let group = binding.str_at("roleRef.apiGroup");
+    let role = RoleBinding::like(binding).role_ref();
+    let group = role.api_group();
     if group != GROUP {
         errors.not_supported(&path.field("apiGroup"), group, &[GROUP]);
     }
-    let kind = binding.str_at("roleRef.kind");
+    let kind = role.kind();
     if !kinds.contains(&kind) {
         errors.not_supported(&path.field("kind"), kind, kinds);
     }
-    let name = binding.str_at("roleRef.name");
+    let name = role.name();
     if name.is_empty() {
         errors.required(&path.field("name"), "");
     } else {
         errors.invalid_each(&path.field("name"), name, names::path_segment(name));
     }
-    for (index, subject) in binding.body.items_at("subjects").iter().enumerate() {
+    for (index, subject) in RoleBinding::like(binding).subjects().iter().enumerate() {
         check_subject(subject, binding.namespace().is_empty(), &root.field("subjects").index(index), errors);
     }
 }
 
-fn check_subject(subject: &Node, for_cluster: bool, path: &Path<'_>, errors: &mut Errors) {
-    let (kind, name, group) = (subject.str_at("kind"), subject.str_at("name"), subject.str_at("apiGroup"));
+fn check_subject(subject: Subject<'_>, for_cluster: bool, path: &Path<'_>, errors: &mut Errors) {
+    let (kind, name, group) = (subject.kind(), subject.name(), subject.api_group());
     if name.is_empty() {
         errors.required(&path.field("name"), "");
     }
@@ -141,7 +144,7 @@ fn check_subject(subject: &Node, for_cluster: bool, path: &Path<'_>, errors: &mu
             if !group.is_empty() {
                 errors.not_supported(&path.field("apiGroup"), group, &[""]);
             }
-            if subject.str_at("namespace").is_empty() && for_cluster {
+            if subject.namespace().is_empty() && for_cluster {
                 errors.required(&path.field("namespace"), "");
             }
         }
@@ -153,8 +156,9 @@ fn check_subject(subject: &Node, for_cluster: bool, path: &Path<'_>, errors: &mu
 
 /// What a binding gives never changes; only to whom.
 pub(super) fn check_binding_update(new: &Object, old: &Object, errors: &mut Errors) {
-    if new.at("roleRef") != old.at("roleRef") {
-        let shown = crate::meta::shown_in_full(new.at("roleRef")).to_string().replacen("ApiGroup", "APIGroup", 1);
+    let role = RoleBinding::like(new).role_ref();
+    if role != RoleBinding::like(old).role_ref() {
+        let shown = crate::meta::shown_in_full(role.as_node()).to_string().replacen("ApiGroup", "APIGroup", 1);
         errors.invalid(&Path::Root.field("roleRef"), Value::Text(shown), "cannot change roleRef");
     }
 }

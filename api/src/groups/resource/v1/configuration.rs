@@ -5,6 +5,8 @@ use cel::device::Selector;
 use crate::names;
 use crate::validation::{Errors, Path};
 use crate::value::Node;
+use crate::view::resource::v1::{DeviceClaimConfiguration, DeviceSelector};
+use crate::view::{List, View as _};
 
 const SELECTORS_MAX: usize = 32;
 const CONFIGURATIONS_MAX: usize = 32;
@@ -12,7 +14,7 @@ const EXPRESSION_MAX: usize = 10 * 1024;
 const PARAMETERS_MAX: usize = 10 * 1024;
 
 /// Checks selectors of devices.
-pub(super) fn check_selectors(selectors: &[Node], path: &Path<'_>, errors: &mut Errors) {
+pub(super) fn check_selectors(selectors: List<'_, DeviceSelector<'_>>, path: &Path<'_>, errors: &mut Errors) {
     if selectors.len() > SELECTORS_MAX {
         errors.too_many(path, selectors.len(), SELECTORS_MAX);
         return;
@@ -20,12 +22,12 @@ pub(super) fn check_selectors(selectors: &[Node], path: &Path<'_>, errors: &mut 
     for (index, selector) in selectors.iter().enumerate() {
         let path = path.index(index);
         let path = path.field("cel");
-        match selector.get("cel") {
+        match selector.cel().present() {
             None => errors.required(&path, ""),
-            Some(cel) if cel.str_at("expression").len() > EXPRESSION_MAX => {
+            Some(cel) if cel.expression().len() > EXPRESSION_MAX => {
                 errors.too_long(&path.field("expression"), EXPRESSION_MAX);
             }
-            Some(cel) => check_expression(cel.str_at("expression"), &path.field("expression"), errors),
+            Some(cel) => check_expression(cel.expression(), &path.field("expression"), errors),
         }
     }
 }
@@ -39,10 +41,10 @@ fn check_expression(source: &str, path: &Path<'_>, errors: &mut Errors) {
 
 /// Checks configurations; `own` checks what a claim's have besides.
 pub(super) fn check_all(
-    configurations: &[Node],
+    configurations: List<'_, DeviceClaimConfiguration<'_>>,
     path: &Path<'_>,
     errors: &mut Errors,
-    own: impl Fn(&Node, &Path<'_>, &mut Errors),
+    own: impl Fn(DeviceClaimConfiguration<'_>, &Path<'_>, &mut Errors),
 ) {
     if configurations.len() > CONFIGURATIONS_MAX {
         errors.too_many(path, configurations.len(), CONFIGURATIONS_MAX);
@@ -52,13 +54,13 @@ pub(super) fn check_all(
         let path = path.index(index);
         own(configuration, &path, errors);
         let path = path.field("opaque");
-        let Some(opaque) = configuration.get("opaque") else {
+        let Some(opaque) = configuration.opaque().present() else {
             errors.required(&path, "");
             continue;
         };
-        names::check_csi_driver_name(opaque.str_at("driver"), &path.field("driver"), errors);
+        names::check_csi_driver_name(opaque.driver(), &path.field("driver"), errors);
         let path = path.field("parameters");
-        match opaque.get("parameters").and_then(Node::as_raw) {
+        match opaque.parameters().as_node().and_then(Node::as_raw) {
             None | Some("" | "null") => errors.required(&path, ""),
             Some(raw) if raw.len() > PARAMETERS_MAX => errors.too_long(&path, PARAMETERS_MAX),
             Some(raw) if !raw.trim_start().starts_with('{') => {

@@ -6,7 +6,8 @@ use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope};
 use crate::validation::{Errors, Path};
-use crate::value::Node;
+use crate::view::resource::v1::DeviceClass;
+use crate::view::{List, View as _};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -22,10 +23,11 @@ pub static KIND: Kind = Kind {
 };
 
 fn check(class: &Object, errors: &mut Errors) {
+    let spec = DeviceClass::of(class).spec();
     let path = Path::Root.field("spec");
-    configuration::check_selectors(class.body.items_at("spec.selectors"), &path.field("selectors"), errors);
-    configuration::check_all(class.body.items_at("spec.config"), &path.field("config"), errors, |_, _, _| {});
-    let name = class.at("spec.extendedResourceName").and_then(Node::as_str);
+    configuration::check_selectors(spec.selectors(), &path.field("selectors"), errors);
+    configuration::check_all(List::like(spec.config()), &path.field("config"), errors, |_, _, _| {});
+    let name = spec.extended_resource_name();
     if let Some(name) = name.filter(|name| !is_extended(name)) {
         errors.invalid(&path.field("extendedResourceName"), name, "must be a valid extended resource name");
     }

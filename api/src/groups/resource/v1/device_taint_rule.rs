@@ -6,7 +6,8 @@ use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::validation::{Errors, Path};
-use crate::value::Node;
+use crate::view::View as _;
+use crate::view::resource::v1::DeviceTaintRule;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -29,23 +30,23 @@ pub static KIND: Kind = Kind {
 };
 
 fn check(rule: &Object, errors: &mut Errors) {
+    let spec = DeviceTaintRule::of(rule).spec();
     let path = Path::Root.field("spec");
-    if let Some(selector) = rule.at("spec.deviceSelector") {
+    if let Some(selector) = spec.device_selector().present() {
         let path = path.field("deviceSelector");
-        let given = |field: &str| selector.get(field).and_then(Node::as_str);
-        if let Some(driver) = given("driver") {
+        if let Some(driver) = selector.driver() {
             names::check_csi_driver_name(driver, &path.field("driver"), errors);
         }
-        if let Some(pool) = given("pool") {
+        if let Some(pool) = selector.pool() {
             for part in pool.split('/') {
                 errors.invalid_each(&path.field("pool"), part, names::dns1123_subdomain(part));
             }
         }
-        if let Some(device) = given("device") {
+        if let Some(device) = selector.device() {
             errors.invalid_each(&path.field("device"), device, names::dns1123_label(device));
         }
     }
-    match rule.at("spec.taint") {
+    match spec.taint().present() {
         Some(taint) => device::check_taint(taint, &path.field("taint"), errors),
         None => errors.required(&path.field("taint"), ""),
     }

@@ -3,13 +3,15 @@
 use jiff::Timestamp;
 
 use super::device_claim;
+use crate::groups::immutable;
 use crate::meta::check_immutable;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::view::resource::v1::{AllocationResult, ResourceClaim, ResourceClaimConsumerReference, ResourceClaimSpec};
+use crate::view::{List, View as _};
 
 const CONSUMERS_MAX: usize = 256;
 
@@ -29,25 +31,17 @@ pub static KIND: Kind = Kind {
     ty: &types::RESOURCE_V1_RESOURCE_CLAIM,
     columns: &[name_column(), column("State", "Whether devices are allocated and reserved."), age_column()],
     row,
-    defaults: |claim: &mut Struct| {
-        if let Some(spec) = claim.get_mut("spec").and_then(Node::as_struct_mut) {
-            device_claim::defaults(spec);
-        }
-    },
+    defaults: |claim| device_claim::defaults(&mut ResourceClaim::edit(claim).spec()),
     check_create: |claim, errors| {
-        let empty = Struct::new(claim.body.ty());
-        let spec = claim.at("spec").and_then(Node::as_struct).unwrap_or(&empty);
-        device_claim::check(spec, &Path::Root.field("spec"), errors);
+        device_claim::check(ResourceClaim::of(claim).spec(), &Path::Root.field("spec"), errors)
     },
-    check_update: |new, old, errors| {
-        check_immutable(new.at("spec"), old.at("spec"), &Path::Root.field("spec"), errors);
-    },
+    check_update: immutable::check_spec,
     check_status_update,
     ..Kind::BASE
 };
 
-fn consumers(claim: &Object) -> &[Node] {
-    claim.body.items_at("status.reservedFor")
+fn consumers(claim: &Object) -> List<'_, ResourceClaimConsumerReference<'_>> {
+    ResourceClaim::like(claim).status().reserved_for()
 }
 
 fn row(claim: &Object, now: Timestamp) -> Row {
@@ -55,7 +49,7 @@ fn row(claim: &Object, now: Timestamp) -> Row {
     if claim.is_deleting() {
         states.push("deleted");
     }
-    if claim.at("status.allocation").is_none() {
+    if !ResourceClaim::like(claim).status().allocation().is_set() {
         if states.is_empty() {
             states.push("pending");
         }
@@ -76,45 +70,50 @@ fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
     }
     for (index, consumer) in now.iter().take(CONSUMERS_MAX).enumerate() {
         let path = list.index(index);
-        for field in ["resource", "name", "uid"] {
-            if consumer.str_at(field).is_empty() {
+        for (field, text) in [("resource", consumer.resource()), ("name", consumer.name()), ("uid", consumer.uid())] {
+            if text.is_empty() {
                 errors.required(&path.field(field), "");
             }
         }
-        if now[..index].iter().any(|before| before.str_at("uid") == consumer.str_at("uid")) {
-            errors.duplicate(&path, consumer.str_at("uid"));
+        if now.iter().take(index).any(|before| before.uid() == consumer.uid()) {
+            errors.duplicate(&path, consumer.uid());
         }
     }
-    let allocation = new.at("status.allocation");
+    let allocation = ResourceClaim::like(new).status().allocation().present();
     if !now.is_empty() && allocation.is_none() {
         errors.forbidden(&list, "may not be specified when `allocated` is not set");
-    } else if new.is_deleting() && now.iter().any(|consumer| !consumers(old).contains(consumer)) {
+    } else if new.is_deleting() && now.iter().any(|consumer| !consumers(old).iter().any(|known| known == consumer)) {
         let detail = "new entries may not be added while `deallocationRequested` or `deletionTimestamp` are set";
         errors.forbidden(&list, detail);
     }
     let path = path.field("allocation");
-    match (allocation, old.at("status.allocation")) {
-        (Some(now), Some(before)) => check_immutable(Some(now), Some(before), &path, errors),
-        (Some(now), None) => check_allocation(new, now, &path, errors),
+    match (allocation, ResourceClaim::like(old).status().allocation().present()) {
+        (Some(now), Some(before)) => check_immutable(now.as_node(), before.as_node(), &path, errors),
+        (Some(now), None) => check_allocation(ResourceClaim::like(new).spec(), now, &path, errors),
         (None, _) => {}
     }
 }
 
-fn check_allocation(claim: &Object, allocation: &Node, path: &Path<'_>, errors: &mut Errors) {
+fn check_allocation(
+    spec: ResourceClaimSpec<'_>,
+    allocation: AllocationResult<'_>,
+    path: &Path<'_>,
+    errors: &mut Errors,
+) {
     let path = path.field("devices");
     let path = path.field("results");
-    for (index, result) in allocation.items_at("devices.results").iter().enumerate() {
+    for (index, result) in allocation.devices().results().iter().enumerate() {
         let path = path.index(index);
-        let request = result.str_at("request");
-        if !device_claim::is_request(request, claim.body.items_at("spec.devices.requests")) {
+        let request = result.request();
+        if !device_claim::is_request(request, spec.devices().requests()) {
             let detail =
                 "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
             errors.invalid(&path.field("request"), request, detail);
         }
-        crate::names::check_csi_driver_name(result.str_at("driver"), &path.field("driver"), errors);
-        let device = result.str_at("device");
+        crate::names::check_csi_driver_name(result.driver(), &path.field("driver"), errors);
+        let device = result.device();
         errors.invalid_each(&path.field("device"), device, crate::names::dns1123_label(device));
-        if result.str_at("pool").is_empty() {
+        if result.pool().is_empty() {
             errors.required(&path.field("pool"), "");
         }
     }

@@ -1,12 +1,14 @@
 //! `ResourceClaimTemplate`: the template of a claim that is created for each pod.
 
 use super::device_claim;
-use crate::meta::{check_annotations, check_immutable, check_labels};
+use crate::groups::immutable;
+use crate::meta::{check_annotations, check_labels};
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::Kind;
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::view::View as _;
+use crate::view::resource::v1::ResourceClaimTemplate;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -15,32 +17,22 @@ pub static KIND: Kind = Kind {
     singular: "resourceclaimtemplate",
     kind: "ResourceClaimTemplate",
     ty: &types::RESOURCE_V1_RESOURCE_CLAIM_TEMPLATE,
-    defaults: |template: &mut Struct| {
-        let spec = template.get_mut("spec").and_then(|spec| spec.get_mut("spec"));
-        if let Some(spec) = spec.and_then(Node::as_struct_mut) {
-            device_claim::defaults(spec);
-        }
-    },
+    defaults: |template| device_claim::defaults(&mut ResourceClaimTemplate::edit(template).spec().spec()),
     check_create,
-    check_update: |new, old, errors| {
-        check_immutable(new.at("spec"), old.at("spec"), &Path::Root.field("spec"), errors);
-    },
+    check_update: immutable::check_spec,
     ..Kind::BASE
 };
 
 fn check_create(template: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
     let metadata = path.field("metadata");
-    let map = |field: &str| template.at(field).and_then(Node::as_map);
-    check_annotations(map("spec.metadata.annotations"), &metadata.field("annotations"), errors);
-    check_labels(map("spec.metadata.labels"), &metadata.field("labels"), errors);
-    let given = template.at("spec.metadata").and_then(Node::as_struct).into_iter().flat_map(Struct::iter);
-    for (field, _) in given.filter(|(field, _)| !matches!(field.name, "annotations" | "labels")) {
-        errors.forbidden(&metadata.field(field.name), "cannot be set");
+    let template = ResourceClaimTemplate::of(template).spec();
+    check_annotations(template.metadata().annotations().as_map(), &metadata.field("annotations"), errors);
+    check_labels(template.metadata().labels().as_map(), &metadata.field("labels"), errors);
+    for (field, _) in template.metadata().members().filter(|(field, _)| !matches!(*field, "annotations" | "labels")) {
+        errors.forbidden(&metadata.field(field), "cannot be set");
     }
-    let empty = Struct::new(template.body.ty());
-    let spec = template.at("spec.spec").and_then(Node::as_struct).unwrap_or(&empty);
-    device_claim::check(spec, &path.field("spec"), errors);
+    device_claim::check(template.spec(), &path.field("spec"), errors);
 }
 
 #[cfg(test)]

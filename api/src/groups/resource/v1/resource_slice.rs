@@ -4,21 +4,20 @@ use jiff::Timestamp;
 
 use super::device_claim::check_distinct;
 use super::{device, sharing};
-use crate::meta::check_immutable;
+use crate::groups::immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope, SelectableField, field_paths};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::Node;
+use crate::view::resource::v1::{Device, ResourceSlice, ResourceSliceSpec};
+use crate::view::{List, View as _};
 
 /// Half as many if there is more to them.
 const DEVICES_MAX: usize = 128;
 const COUNTER_SETS_MAX: usize = 8;
 const POOL_NAME_MAX: usize = 253;
-/// The ways of saying where devices can be used from.
-const PLACES: [&str; 4] = ["nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection"];
 
 const FIELDS: [SelectableField; 2] = [SelectableField::text("spec.driver"), SelectableField::text("spec.nodeName")];
 
@@ -47,31 +46,33 @@ pub static KIND: Kind = Kind {
 };
 
 fn row(slice: &Object, now: Timestamp) -> Row {
+    let spec = ResourceSlice::like(slice).spec();
     Row::of([
         slice.name().into(),
-        slice.str_at("spec.nodeName").into(),
-        slice.str_at("spec.driver").into(),
-        slice.str_at("spec.pool.name").into(),
+        spec.node_name().unwrap_or_default().into(),
+        spec.driver().into(),
+        spec.pool().name().into(),
         Row::age(slice, now),
     ])
 }
 
 fn check(slice: &Object, errors: &mut Errors) {
+    let spec = ResourceSlice::like(slice).spec();
     let path = Path::Root.field("spec");
-    names::check_csi_driver_name(slice.str_at("spec.driver"), &path.field("driver"), errors);
-    check_pool(slice, &path.field("pool"), errors);
-    check_place(slice, &path, errors);
-    let devices = slice.body.items_at("spec.devices");
-    if !devices.is_empty() && !slice.body.items_at("spec.sharedCounters").is_empty() {
+    names::check_csi_driver_name(spec.driver(), &path.field("driver"), errors);
+    check_pool(spec, &path.field("pool"), errors);
+    check_place(spec, &path, errors);
+    let devices = spec.devices();
+    if !devices.is_empty() && !spec.shared_counters().is_empty() {
         errors.invalid(&path, "", "only one of `sharedCounters` or `devices` is allowed");
     }
-    check_devices(slice, devices, &path.field("devices"), errors);
-    let sets = slice.body.items_at("spec.sharedCounters");
-    sharing::check_counters(sets, "name", COUNTER_SETS_MAX, &path.field("sharedCounters"), errors);
+    check_devices(spec, devices, &path.field("devices"), errors);
+    let sets: Vec<_> = spec.shared_counters().iter().map(|set| (set.name(), set.counters())).collect();
+    sharing::check_counters(&sets, "name", COUNTER_SETS_MAX, &path.field("sharedCounters"), errors);
 }
 
-fn check_devices(slice: &Object, devices: &[Node], path: &Path<'_>, errors: &mut Errors) {
-    let has_more = |device: &Node| !device.items_at("taints").is_empty() || device.get("consumesCounters").is_some();
+fn check_devices(spec: ResourceSliceSpec<'_>, devices: List<'_, Device<'_>>, path: &Path<'_>, errors: &mut Errors) {
+    let has_more = |device: Device<'_>| !device.taints().is_empty() || device.consumes_counters().is_set();
     let max = if devices.iter().any(has_more) { DEVICES_MAX / 2 } else { DEVICES_MAX };
     if devices.len() > max {
         errors.too_many(path, devices.len(), max);
@@ -80,15 +81,15 @@ fn check_devices(slice: &Object, devices: &[Node], path: &Path<'_>, errors: &mut
     for (index, device) in devices.iter().enumerate() {
         device::check(device, &path.index(index), errors);
     }
-    check_distinct(devices, path, errors);
-    let places = slice.body.bool_at("spec.perDeviceNodeSelection") == Some(true);
+    check_distinct(devices.iter().map(Device::name), path, errors);
+    let places = spec.per_device_node_selection() == Some(true);
     for (index, device) in devices.iter().enumerate() {
         sharing::check_place(device, places, &path.index(index), errors);
     }
 }
 
-fn check_pool(slice: &Object, path: &Path<'_>, errors: &mut Errors) {
-    let name = slice.str_at("spec.pool.name");
+fn check_pool(spec: ResourceSliceSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let name = spec.pool().name();
     if name.is_empty() {
         errors.required(&path.field("name"), "");
     } else {
@@ -99,19 +100,19 @@ fn check_pool(slice: &Object, path: &Path<'_>, errors: &mut Errors) {
             errors.invalid_each(&path.field("name"), part, names::dns1123_subdomain(part));
         }
     }
-    let count = slice.body.i64_at("spec.pool.resourceSliceCount").unwrap_or(0);
+    let count = spec.pool().resource_slice_count();
     if count <= 0 {
         errors.invalid(&path.field("resourceSliceCount"), count, "must be greater than zero");
     }
-    let generation = slice.body.i64_at("spec.pool.generation").unwrap_or(0);
+    let generation = spec.pool().generation();
     if generation < 0 {
         errors.invalid(&path.field("generation"), generation, "must be greater than or equal to zero");
     }
 }
 
-fn check_place(slice: &Object, path: &Path<'_>, errors: &mut Errors) {
+fn check_place(spec: ResourceSliceSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     let empty = "must be either unset or set to a non-empty string";
-    let given = slice.at("spec").map(|spec| sharing::places(spec, &PLACES, empty, path, errors)).unwrap_or_default();
+    let given = sharing::places(spec, empty, path, errors);
     let needed = "exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` is required";
     match given.len() {
         0 => errors.required(path, needed),
@@ -123,15 +124,12 @@ fn check_place(slice: &Object, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
+    let new = ResourceSlice::like(new).spec();
+    let old = ResourceSlice::like(old).spec();
     let path = Path::Root.field("spec");
-    let pool = path.field("pool");
-    for (field, path) in [
-        ("spec.pool.name", pool.field("name")),
-        ("spec.driver", path.field("driver")),
-        ("spec.nodeName", path.field("nodeName")),
-    ] {
-        check_immutable(new.at(field), old.at(field), &path, errors);
-    }
+    immutable::check_text(new.pool().name(), old.pool().name(), &path.field("pool").field("name"), errors);
+    immutable::check_text(new.driver(), old.driver(), &path.field("driver"), errors);
+    immutable::check_optional_text(new.node_name(), old.node_name(), &path.field("nodeName"), errors);
 }
 
 #[cfg(test)]

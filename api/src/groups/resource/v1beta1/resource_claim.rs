@@ -2,19 +2,18 @@
 
 use super::requests;
 use crate::resource::v1::resource_claim as present;
-use crate::schema::{Type, types};
-use crate::strategy::{Conversion, Kind, copy_field};
-use crate::value::{Node, Struct};
+use crate::schema::types;
+use crate::strategy::{Conversion, Kind};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::resource::v1;
+use crate::view::resource::v1beta1::ResourceClaim;
 
 /// The kind.
 pub static KIND: Kind = Kind {
     ty: &types::RESOURCE_V1BETA1_RESOURCE_CLAIM,
     conversion: Some(Conversion { to_stored, from_stored }),
-    defaults: |claim| {
-        if let Some(spec) = claim.get_mut("spec").and_then(Node::as_struct_mut) {
-            requests::defaults(spec);
-        }
-    },
+    defaults: |claim| requests::defaults(&mut ResourceClaim::edit(claim).spec()),
     // Everything is checked as it is stored, so the paths in errors are those of the present version.
     check_create: |claim, errors| (present::KIND.check_create)(&KIND.to_stored(claim.clone()), errors),
     ..Kind::preview(
@@ -25,21 +24,23 @@ pub static KIND: Kind = Kind {
 };
 
 fn to_stored(served: Struct) -> Struct {
-    convert(&served, &types::RESOURCE_V1_RESOURCE_CLAIM, requests::to_stored)
+    let from = ResourceClaim::of(&served);
+    let mut stored = Struct::new(v1::ResourceClaim::TYPE);
+    let mut to = v1::ResourceClaim::edit(&mut stored);
+    to.metadata().copy_from(*from.metadata());
+    to.status().copy_from(*from.status());
+    requests::to_stored(from.spec(), &mut to.spec());
+    stored
 }
 
 fn from_stored(stored: Struct) -> Struct {
-    convert(&stored, &types::RESOURCE_V1BETA1_RESOURCE_CLAIM, requests::from_stored)
-}
-
-fn convert(from: &Struct, to: Type, spec: fn(&Struct, &mut Struct)) -> Struct {
-    let mut out = Struct::new(to);
-    copy_field(&mut out, from, "metadata");
-    copy_field(&mut out, from, "status");
-    if let Some(wanted) = from.get("spec").and_then(Node::as_struct) {
-        spec(wanted, out.struct_at("spec"));
-    }
-    out
+    let from = v1::ResourceClaim::of(&stored);
+    let mut served = Struct::new(ResourceClaim::TYPE);
+    let mut to = ResourceClaim::edit(&mut served);
+    to.metadata().copy_from(*from.metadata());
+    to.status().copy_from(*from.status());
+    requests::from_stored(from.spec(), &mut to.spec());
+    served
 }
 
 #[cfg(test)]

@@ -2,19 +2,18 @@
 
 use super::requests;
 use crate::resource::v1::resource_claim_template as present;
-use crate::schema::{Type, types};
-use crate::strategy::{Conversion, Kind, copy_field};
-use crate::value::{Node, Struct};
+use crate::schema::types;
+use crate::strategy::{Conversion, Kind};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::resource::v1;
+use crate::view::resource::v1beta1::ResourceClaimTemplate;
 
 /// The kind.
 pub static KIND: Kind = Kind {
     ty: &types::RESOURCE_V1BETA1_RESOURCE_CLAIM_TEMPLATE,
     conversion: Some(Conversion { to_stored, from_stored }),
-    defaults: |template| {
-        if let Some(spec) = template.at_mut("spec.spec").and_then(Node::as_struct_mut) {
-            requests::defaults(spec);
-        }
-    },
+    defaults: |template| requests::defaults(&mut ResourceClaimTemplate::edit(template).spec().spec()),
     // Everything is checked as it is stored, so the paths in errors are those of the present version.
     check_create: |template, errors| (present::KIND.check_create)(&KIND.to_stored(template.clone()), errors),
     ..Kind::preview(
@@ -25,23 +24,23 @@ pub static KIND: Kind = Kind {
 };
 
 fn to_stored(served: Struct) -> Struct {
-    convert(&served, &types::RESOURCE_V1_RESOURCE_CLAIM_TEMPLATE, requests::to_stored)
+    let from = ResourceClaimTemplate::of(&served);
+    let mut stored = Struct::new(v1::ResourceClaimTemplate::TYPE);
+    let mut to = v1::ResourceClaimTemplate::edit(&mut stored);
+    to.metadata().copy_from(*from.metadata());
+    to.spec().metadata().copy_from(*from.spec().metadata());
+    requests::to_stored(from.spec().spec(), &mut to.spec().spec());
+    stored
 }
 
 fn from_stored(stored: Struct) -> Struct {
-    convert(&stored, &types::RESOURCE_V1BETA1_RESOURCE_CLAIM_TEMPLATE, requests::from_stored)
-}
-
-fn convert(from: &Struct, to: Type, spec: fn(&Struct, &mut Struct)) -> Struct {
-    let mut out = Struct::new(to);
-    copy_field(&mut out, from, "metadata");
-    let Some(template) = from.get("spec").and_then(Node::as_struct) else { return out };
-    let target = out.struct_at("spec");
-    copy_field(target, template, "metadata");
-    if let Some(wanted) = template.get("spec").and_then(Node::as_struct) {
-        spec(wanted, target.struct_at("spec"));
-    }
-    out
+    let from = v1::ResourceClaimTemplate::of(&stored);
+    let mut served = Struct::new(ResourceClaimTemplate::TYPE);
+    let mut to = ResourceClaimTemplate::edit(&mut served);
+    to.metadata().copy_from(*from.metadata());
+    to.spec().metadata().copy_from(*from.spec().metadata());
+    requests::from_stored(from.spec().spec(), &mut to.spec().spec());
+    served
 }
 
 #[cfg(test)]

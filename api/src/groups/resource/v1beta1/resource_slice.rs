@@ -1,9 +1,13 @@
 //! `ResourceSlice` v1beta1: a view of `resource.k8s.io/v1`, with a device's fields under `basic`.
 
+use super::requests::copy_name;
 use crate::resource::v1::resource_slice as present;
 use crate::schema::{Type, types};
 use crate::strategy::{Conversion, Kind, copy_field};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::resource::v1;
+use crate::view::resource::v1beta1::ResourceSlice;
+use crate::view::{Any, Place, View as _};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -19,35 +23,44 @@ pub static KIND: Kind = Kind {
 };
 
 fn to_stored(served: Struct) -> Struct {
-    convert(&served, &types::RESOURCE_V1_RESOURCE_SLICE, |device, made| {
-        if let Some(basic) = device.get("basic").and_then(Node::as_struct) {
-            basic.iter().for_each(|(field, _)| copy_field(made, basic, field.name));
-        }
-    })
+    let from = ResourceSlice::of(&served);
+    let mut stored = without_devices(from, v1::ResourceSlice::TYPE);
+    for device in from.spec().devices() {
+        v1::ResourceSlice::edit(&mut stored).spec().devices().push_with(|made| {
+            copy_name(device.name(), made.name());
+            copy_shared(*device.basic(), made);
+        });
+    }
+    stored
 }
 
 fn from_stored(stored: Struct) -> Struct {
-    convert(&stored, &types::RESOURCE_V1BETA1_RESOURCE_SLICE, |device, made| {
-        let basic = made.struct_at("basic");
-        let facts = device.iter().filter(|(field, _)| field.name != "name");
-        facts.for_each(|(field, _)| copy_field(basic, device, field.name));
-    })
+    let from = v1::ResourceSlice::of(&stored);
+    let mut served = without_devices(ResourceSlice::like(from), ResourceSlice::TYPE);
+    for device in from.spec().devices() {
+        ResourceSlice::edit(&mut served).spec().devices().push_with(|made| {
+            copy_name(device.name(), made.name());
+            copy_shared(*device, &mut made.basic());
+        });
+    }
+    served
 }
 
-fn convert(from: &Struct, to: Type, device: fn(&Struct, &mut Struct)) -> Struct {
-    let mut out = Struct::new(to);
-    copy_field(&mut out, from, "metadata");
-    let Some(spec) = from.get("spec").and_then(Node::as_struct) else { return out };
-    let target = out.struct_at("spec");
-    let same = spec.iter().filter(|(field, _)| field.name != "devices");
-    same.for_each(|(field, _)| copy_field(target, spec, field.name));
-    for each in spec.items_at("devices").iter().filter_map(Node::as_struct) {
-        let Some(mut made) = target.new_item("devices") else { continue };
-        copy_field(&mut made, each, "name");
-        device(each, &mut made);
-        target.list_at("devices").push(made.into());
-    }
+/// A slice of type `ty` with all but the devices, whose type differs between the versions.
+fn without_devices(from: ResourceSlice<'_>, ty: Type) -> Struct {
+    let mut out = Struct::new(ty);
+    let mut to = ResourceSlice::edit(&mut out);
+    to.metadata().copy_from(*from.metadata());
+    copy_shared(*from.spec(), &mut to.spec());
+    to.spec().devices().unset();
     out
+}
+
+/// Copies the fields that both types have.
+fn copy_shared(from: Any<'_>, to: &mut Place<'_>) {
+    let Some(from) = from.as_struct() else { return };
+    let to = to.make_struct();
+    from.iter().for_each(|(field, _)| copy_field(to, from, field.name));
 }
 
 #[cfg(test)]

@@ -3,12 +3,14 @@
 use jiff::Timestamp;
 
 use crate::core::v1::pod_spec::check_choice;
-use crate::meta::check_immutable;
+use crate::groups::immutable;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope};
 use crate::table::{Cell, Row, age_column, boolean, column, integer, name_column};
 use crate::validation::{Errors, Path};
+use crate::view::View as _;
+use crate::view::scheduling::v1::PriorityClass;
 
 /// Names with this prefix are the system's.
 const SYSTEM_PREFIX: &str = "system-";
@@ -41,67 +43,63 @@ pub static KIND: Kind = Kind {
         system.then_some("this is a system priority class and cannot be deleted")
     },
     defaults: |class| {
-        class.set_default("preemptionPolicy", "PreemptLowerPriority");
+        PriorityClass::edit(class).preemption_policy().set_default("PreemptLowerPriority");
     },
     check,
     check_update,
     ..Kind::BASE
 };
 
-fn value(class: &Object) -> i64 {
-    class.body.i64_at("value").unwrap_or(0)
-}
-
-fn is_default(class: &Object) -> bool {
-    class.body.bool_at("globalDefault") == Some(true)
-}
-
-fn row(class: &Object, now: Timestamp) -> Row {
+fn row(object: &Object, now: Timestamp) -> Row {
+    let class = PriorityClass::of(object);
     Row::of([
-        class.name().into(),
-        value(class).into(),
-        Cell::Bool(is_default(class)),
-        Row::age(class, now),
-        class.str_at("preemptionPolicy").into(),
+        object.name().into(),
+        class.value().into(),
+        Cell::Bool(class.global_default()),
+        Row::age(object, now),
+        class.preemption_policy().unwrap_or_default().into(),
     ])
 }
 
 /// Why a class with the system's prefix is none of the system's.
-fn system_problem(class: &Object) -> Option<String> {
-    let name = class.name();
+fn system_problem(class: PriorityClass<'_>) -> Option<String> {
+    let name = class.metadata().name();
     let Some((_, priority)) = SYSTEM.iter().find(|(known, _)| *known == name) else {
         return Some(format!("{name} is not a known system priority class"));
     };
-    if value(class) != *priority {
+    if class.value() != *priority {
         return Some(format!("value of {name} PriorityClass must be {priority}"));
     }
-    is_default(class).then(|| format!("globalDefault of {name} PriorityClass must be false"))
+    class.global_default().then(|| format!("globalDefault of {name} PriorityClass must be false"))
 }
 
-fn check(class: &Object, errors: &mut Errors) {
+fn check(object: &Object, errors: &mut Errors) {
+    let class = PriorityClass::of(object);
     let root = Path::Root;
-    if class.name().starts_with(SYSTEM_PREFIX) {
+    if object.name().starts_with(SYSTEM_PREFIX) {
         if let Some(problem) = system_problem(class) {
             let detail = format!(
                 "priority class names with '{SYSTEM_PREFIX}' prefix are reserved for system use only. error: {problem}"
             );
             errors.forbidden(&root.field("metadata").field("name"), detail);
         }
-    } else if value(class) > USER_MAX {
+    } else if class.value() > USER_MAX {
         let detail = format!("maximum allowed value of a user defined priority is {USER_MAX}");
         errors.forbidden(&root.field("value"), detail);
     }
-    let policy = class.str_at("preemptionPolicy");
+    let policy = class.preemption_policy().unwrap_or_default();
     check_choice(policy, &["PreemptLowerPriority", "Never"], &root.field("preemptionPolicy"), errors);
 }
 
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
+    let new = PriorityClass::of(new);
+    let old = PriorityClass::of(old);
     let root = Path::Root;
-    if value(new) != value(old) {
+    if new.value() != old.value() {
         errors.forbidden(&root.field("value"), "may not be changed in an update.");
     }
-    let policy = "preemptionPolicy";
-    check_immutable(new.at(policy), old.at(policy), &root.field(policy), errors);
+    let path = root.field("preemptionPolicy");
+    immutable::check_optional_text(new.preemption_policy(), old.preemption_policy(), &path, errors);
 }
 
 #[cfg(test)]

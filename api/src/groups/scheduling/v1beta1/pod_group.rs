@@ -7,7 +7,9 @@ use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::scheduling::v1beta1::{PodGroup, PodGroupTemplate};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -21,8 +23,8 @@ pub static KIND: Kind = Kind {
     generation: Generation::Spec,
     served_by_default: false,
     defaults: |group: &mut Struct| {
-        if group.at("spec.disruptionMode").is_none() {
-            group.struct_at("spec.disruptionMode.single");
+        if !PodGroup::of(&*group).spec().disruption_mode().is_set() {
+            PodGroup::edit(group).spec().disruption_mode().single().make_struct();
         }
     },
     check,
@@ -32,20 +34,18 @@ pub static KIND: Kind = Kind {
 
 fn check(group: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
-    let empty = Struct::new(group.body.ty());
-    let spec = group.at("spec").and_then(Node::as_struct).unwrap_or(&empty);
-    template::check(spec, &path, errors);
-    if let Some(origin) = spec.get("workloadRef") {
+    let spec = PodGroup::of(group).spec();
+    template::check(PodGroupTemplate::like(spec), &path, errors);
+    if let Some(origin) = spec.workload_ref().present() {
         let path = path.field("workloadRef");
-        let (workload, template) = (origin.str_at("workloadName"), origin.str_at("templateName"));
+        let (workload, template) = (origin.workload_name(), origin.template_name());
         errors.invalid_each(&path.field("workloadName"), workload, names::dns1123_subdomain(workload));
         errors.invalid_each(&path.field("templateName"), template, names::dns1123_label(template));
     }
 }
 
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
-    let lasting =
-        |group: &Object| group.at("spec").and_then(Node::as_struct).map(|spec| template::lasting(spec).into());
+    let lasting = |group: &Object| PodGroup::of(group).spec().as_struct().map(|spec| template::lasting(spec).into());
     check_immutable(lasting(new).as_ref(), lasting(old).as_ref(), &Path::Root.field("spec"), errors);
 }
 

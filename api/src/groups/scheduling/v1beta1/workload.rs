@@ -7,7 +7,9 @@ use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Generation, Kind};
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::value::Node;
+use crate::view::scheduling::v1beta1::{CompositePodGroupTemplate, Workload, WorkloadSpec};
+use crate::view::{List, View as _};
 
 const TEMPLATES_MAX: usize = 8;
 /// Templates of groups of pods, and of groups of such groups.
@@ -30,19 +32,17 @@ pub static KIND: Kind = Kind {
 
 fn check(workload: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
-    let empty = Struct::new(workload.body.ty());
-    let spec = workload.at("spec").and_then(Node::as_struct).unwrap_or(&empty);
-    if let Some(owner) = spec.get("controllerRef") {
+    let spec = Workload::of(workload).spec();
+    if let Some(owner) = spec.controller_ref().present() {
         let path = path.field("controllerRef");
-        let group = owner.str_at("apiGroup");
+        let group = owner.api_group();
         if !group.is_empty() {
             errors.invalid_each(&path.field("apiGroup"), group, names::dns1123_subdomain(group));
         }
-        for field in ["kind", "name"] {
-            names::check_required_segment(owner.str_at(field), &path.field(field), errors);
-        }
+        names::check_required_segment(owner.kind(), &path.field("kind"), errors);
+        names::check_required_segment(owner.name(), &path.field("name"), errors);
     }
-    match LISTS.map(|list| spec.items_at(list).is_empty()) {
+    match [spec.pod_group_templates().is_empty(), spec.composite_pod_group_templates().is_empty()] {
         [true, true] => {
             errors.required(&path, "exactly one of `podGroupTemplates` or `compositePodGroupTemplates` is required");
         }
@@ -55,24 +55,28 @@ fn check(workload: &Object, errors: &mut Errors) {
 }
 
 /// Checks the templates of a workload, or of a group of groups.
-fn check_templates(holder: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    for (list, is_composite) in LISTS.into_iter().zip([false, true]) {
-        let (path, templates) = (path.field(list), holder.items_at(list));
+fn check_templates(holder: WorkloadSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    for (list, templates, is_composite) in [
+        (LISTS[0], holder.pod_group_templates(), false),
+        (LISTS[1], List::like(holder.composite_pod_group_templates()), true),
+    ] {
+        let path = path.field(list);
         if templates.len() > TEMPLATES_MAX {
             errors.too_many(&path, templates.len(), TEMPLATES_MAX);
             continue;
         }
         for (index, template) in templates.iter().enumerate() {
-            let (path, name) = (path.index(index), template.str_at("name"));
-            if templates[..index].iter().any(|before| before.str_at("name") == name) {
+            let (path, name) = (path.index(index), template.name());
+            if templates.iter().take(index).any(|before| before.name() == name) {
                 errors.duplicate(&path.field("name"), name);
             }
             errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
-            let Some(template) = template.as_struct() else { continue };
             if is_composite {
-                template::check_policy(template, "minGroupCount", &path.field("schedulingPolicy"), errors);
+                let least = CompositePodGroupTemplate::of(template).scheduling_policy().gang().min_group_count();
+                let policy = template.scheduling_policy();
+                template::check_policy(policy, "minGroupCount", least, &path.field("schedulingPolicy"), errors);
                 template::check_rest(template, &path, errors);
-                check_templates(template, &path, errors);
+                check_templates(WorkloadSpec::like(template), &path, errors);
             } else {
                 template::check(template, &path, errors);
             }
@@ -82,12 +86,15 @@ fn check_templates(holder: &Struct, path: &Path<'_>, errors: &mut Errors) {
 
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
-    for field in ["controllerRef", LISTS[1]] {
-        let at = format!("spec.{field}");
-        check_immutable(new.at(&at), old.at(&at), &path.field(field), errors);
+    let [new, old] = [new, old].map(|workload| Workload::of(workload).spec());
+    for (field, now, before) in [
+        ("controllerRef", *new.controller_ref(), *old.controller_ref()),
+        (LISTS[1], *new.composite_pod_group_templates(), *old.composite_pod_group_templates()),
+    ] {
+        check_immutable(now.as_node(), before.as_node(), &path.field(field), errors);
     }
-    let lasting = |workload: &Object| -> Node {
-        let templates = workload.body.items_at("spec.podGroupTemplates").iter().filter_map(Node::as_struct);
+    let lasting = |spec: WorkloadSpec<'_>| -> Node {
+        let templates = spec.pod_group_templates().iter().filter_map(|template| template.as_struct());
         Node::List(templates.map(|template| template::lasting(template).into()).collect())
     };
     check_immutable(Some(&lasting(new)), Some(&lasting(old)), &path.field(LISTS[0]), errors);

@@ -1,11 +1,13 @@
 //! `StorageVersionMigration`: a one-time request to rewrite all objects of a resource.
 
-use crate::meta::check_immutable;
+use crate::groups::immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::validation::{Errors, Path};
+use crate::view::View as _;
+use crate::view::storagemigration::v1::StorageVersionMigration;
 
 /// How a migration ends.
 const ENDS: [&str; 2] = ["Succeeded", "Failed"];
@@ -26,17 +28,16 @@ pub static KIND: Kind = Kind {
     }],
     ty: &types::STORAGEMIGRATION_V1_STORAGE_VERSION_MIGRATION,
     check,
-    check_update: |new, old, errors| {
-        check_immutable(new.at("spec"), old.at("spec"), &Path::Root.field("spec"), errors);
-    },
+    check_update: immutable::check_spec,
     check_status_update,
     ..Kind::BASE
 };
 
 fn check(migration: &Object, errors: &mut Errors) {
+    let spec = StorageVersionMigration::of(migration).spec();
     let path = Path::Root.field("spec");
     let path = path.field("resource");
-    let (group, resource) = (migration.str_at("spec.resource.group"), migration.str_at("spec.resource.resource"));
+    let (group, resource) = (spec.resource().group(), spec.resource().resource());
     if !group.is_empty() {
         errors.invalid_each(&path.field("group"), group, names::dns1123_subdomain(group));
     }
@@ -48,18 +49,19 @@ fn check(migration: &Object, errors: &mut Errors) {
 }
 
 fn is_true(migration: &Object, kind: &str) -> bool {
-    let conditions = migration.body.items_at("status.conditions");
-    conditions.iter().any(|condition| condition.str_at("type") == kind && condition.str_at("status") == "True")
+    let conditions = StorageVersionMigration::of(migration).status().conditions();
+    conditions.iter().any(|condition| condition.type_() == kind && condition.status() == "True")
 }
 
 fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
+    let status = StorageVersionMigration::of(new).status();
     let path = Path::Root.field("status");
-    let (now, before) = (new.str_at("status.resourceVersion"), old.str_at("status.resourceVersion"));
+    let (now, before) = (status.resource_version(), StorageVersionMigration::of(old).status().resource_version());
     if !before.is_empty() && now != before {
         errors.invalid(&path.field("resourceVersion"), now, "field is immutable");
     }
     let path = path.field("conditions");
-    let shown = || crate::meta::shown(new.at("status.conditions"));
+    let shown = || status.conditions().shown();
     if ENDS.iter().all(|end| is_true(new, end)) {
         errors.invalid(&path, shown(), "Both success and failed conditions cannot be true at the same time");
     }

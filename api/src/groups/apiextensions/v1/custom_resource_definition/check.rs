@@ -5,68 +5,79 @@
 
 use crate::custom::{Definition, Version};
 use crate::groups::admissionregistration::v1::client_config;
-use crate::meta::{check_immutable, shown};
+use crate::groups::immutable;
+use crate::meta::shown;
 use crate::names;
 use crate::object::Object;
 use crate::validation::{Errors, Path, Value};
 use crate::validation_rules::Checker;
-use crate::value::Node;
+use crate::view::admissionregistration::v1::WebhookClientConfig;
+use crate::view::apiextensions::v1::{
+    CustomResourceDefinition, CustomResourceDefinitionNames, CustomResourceDefinitionSpec,
+    CustomResourceDefinitionVersion,
+};
+use crate::view::{List, View as _};
 
 mod version;
+
+use version::Part;
 
 const APPROVAL: &str = "api-approved.kubernetes.io";
 
 pub(super) fn check(definition: &Object, errors: &mut Errors) {
-    let (group, plural) = (definition.str_at("spec.group"), definition.str_at("spec.names.plural"));
+    let spec = CustomResourceDefinition::of(definition).spec();
+    let (group, plural) = (spec.group(), spec.names().plural());
     let name = definition.name();
     if !name.is_empty() && name != format!("{plural}.{group}") {
         let detail = "must be spec.names.plural+\".\"+spec.group";
         errors.invalid(&Path::Root.field("metadata").field("name"), name, detail);
     }
-    let spec = Path::Root.field("spec");
-    check_group(group, &spec.field("group"), errors);
-    match definition.str_at("spec.scope") {
-        "" => errors.required(&spec.field("scope"), ""),
+    let path = Path::Root.field("spec");
+    check_group(group, &path.field("group"), errors);
+    match spec.scope() {
+        "" => errors.required(&path.field("scope"), ""),
         "Cluster" | "Namespaced" => {}
-        other => errors.not_supported(&spec.field("scope"), other, &["Cluster", "Namespaced"]),
+        other => errors.not_supported(&path.field("scope"), other, &["Cluster", "Namespaced"]),
     }
-    check_versions(definition, &spec, errors);
-    check_names(definition, &spec.field("names"), errors);
-    let versions = definition.body.items_at("spec.versions");
+    let versions = spec.versions();
+    check_versions(versions, &path, errors);
+    check_names(spec.names(), &path.field("names"), errors);
     if let Some(first) = versions.first() {
         version::check_parts(
             first,
             &|part| is_shared(versions, part),
-            &spec,
+            &path,
             "validation",
             &Checker::default(),
             errors,
         );
     }
-    check_conversion(definition, &spec.field("conversion"), errors);
+    check_conversion(spec, &path.field("conversion"), errors);
     check_stored(definition, &Path::Root.field("status").field("storedVersions"), errors);
     check_approval(definition, errors);
-    if definition.body.bool_at("spec.preserveUnknownFields") == Some(true) {
+    if spec.preserve_unknown_fields() {
         let detail =
             "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead";
-        errors.invalid(&spec.field("preserveUnknownFields"), true, detail);
+        errors.invalid(&path.field("preserveUnknownFields"), true, detail);
     }
 }
 
 pub(super) fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
-    let spec = Path::Root.field("spec");
-    let names = spec.field("names");
+    let spec = CustomResourceDefinition::of(new).spec();
+    let old_spec = CustomResourceDefinition::of(old).spec();
+    let path = Path::Root.field("spec");
+    let names = path.field("names");
     if Definition::new(old).is_established() {
-        check_immutable(new.at("spec.scope"), old.at("spec.scope"), &spec.field("scope"), errors);
-        check_immutable(new.at("spec.names.kind"), old.at("spec.names.kind"), &names.field("kind"), errors);
+        immutable::check_text(spec.scope(), old_spec.scope(), &path.field("scope"), errors);
+        immutable::check_text(spec.names().kind(), old_spec.names().kind(), &names.field("kind"), errors);
     }
-    check_immutable(new.at("spec.group"), old.at("spec.group"), &spec.field("group"), errors);
-    check_immutable(new.at("spec.names.plural"), old.at("spec.names.plural"), &names.field("plural"), errors);
+    immutable::check_text(spec.group(), old_spec.group(), &path.field("group"), errors);
+    immutable::check_text(spec.names().plural(), old_spec.names().plural(), &names.field("plural"), errors);
 }
 
 /// Groups of Kubernetes' own are for what its community agreed on, or for who says that it did not.
 fn check_approval(definition: &Object, errors: &mut Errors) {
-    let group = definition.str_at("spec.group");
+    let group = CustomResourceDefinition::of(definition).spec().group();
     let protected = ["k8s.io", "kubernetes.io"]
         .iter()
         .any(|domain| group == *domain || group.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.')));
@@ -90,18 +101,18 @@ fn check_approval(definition: &Object, errors: &mut Errors) {
 
 /// Objects may be stored in every version that ever was the one to store in.
 fn check_stored(definition: &Object, path: &Path<'_>, errors: &mut Errors) {
-    let stored = definition.body.items_at("status.storedVersions");
+    let stored = CustomResourceDefinition::of(definition).status().stored_versions();
     if stored.is_empty() {
         errors.invalid(path, Value::text("null"), "must have at least one stored version");
         return;
     }
-    let is_stored = |version: &Version<'_>| stored.iter().any(|name| name.as_str() == Some(version.name()));
+    let is_stored = |version: &Version<'_>| stored.contains(version.name());
     let versions = || Definition::new(definition).versions();
     for version in versions().filter(|version| version.is_storage() && !is_stored(version)) {
         let detail = format!("must have the storage version {}", version.name());
-        errors.invalid(path, shown(definition.at("status.storedVersions")), detail);
+        errors.invalid(path, stored.shown(), detail);
     }
-    for (index, name) in stored.iter().filter_map(Node::as_str).enumerate() {
+    for (index, name) in stored.iter().enumerate() {
         if !versions().any(|version| version.name() == name) {
             let detail = format!(
                 "missing from spec.versions; {name} was previously a storage version, and must remain in spec.versions until a storage migration ensures no data remains persisted in {name} and removes {name} from status.storedVersions"
@@ -122,32 +133,35 @@ fn check_group(group: &str, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_names(definition: &Object, path: &Path<'_>, errors: &mut Errors) {
-    let name = |field: &str| definition.str_at(&format!("spec.names.{field}"));
-    let fields = ["plural", "singular", "kind", "listKind"];
-    for field in fields.iter().filter(|field| name(field).is_empty()) {
+fn check_names(names: CustomResourceDefinitionNames<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let fields = [
+        ("plural", names.plural()),
+        ("singular", names.singular()),
+        ("kind", names.kind()),
+        ("listKind", names.list_kind()),
+    ];
+    for (field, _) in fields.iter().filter(|(_, name)| name.is_empty()) {
         errors.required(&path.field(field), "");
     }
-    for field in fields.iter().filter(|field| !name(field).is_empty()) {
+    for (field, name) in fields.iter().filter(|(_, name)| !name.is_empty()) {
         // A kind is a label but for its capitals.
         if field.ends_with("ind") {
             let prefix = "may have mixed case, but should otherwise match: ";
-            check_label(name(field), &name(field).to_lowercase(), prefix, &path.field(field), errors);
+            check_label(name, &name.to_lowercase(), prefix, &path.field(field), errors);
         } else {
-            check_label(name(field), name(field), "", &path.field(field), errors);
+            check_label(name, name, "", &path.field(field), errors);
         }
     }
-    check_labels(definition, "shortNames", path, errors);
-    if !name("kind").is_empty() && name("kind") == name("listKind") {
-        errors.invalid(&path.field("listKind"), name("listKind"), "kind and listKind may not be the same");
+    check_labels(names.short_names(), &path.field("shortNames"), errors);
+    if !names.kind().is_empty() && names.kind() == names.list_kind() {
+        errors.invalid(&path.field("listKind"), names.list_kind(), "kind and listKind may not be the same");
     }
-    check_labels(definition, "categories", path, errors);
+    check_labels(names.categories(), &path.field("categories"), errors);
 }
 
-fn check_labels(definition: &Object, field: &str, path: &Path<'_>, errors: &mut Errors) {
-    let items = definition.body.items_at(&format!("spec.names.{field}"));
-    for (index, value) in items.iter().filter_map(Node::as_str).enumerate() {
-        check_label(value, value, "", &path.field(field).index(index), errors);
+fn check_labels(items: List<'_, &str>, path: &Path<'_>, errors: &mut Errors) {
+    for (index, value) in items.iter().enumerate() {
+        check_label(value, value, "", &path.index(index), errors);
     }
 }
 
@@ -159,31 +173,35 @@ fn check_label(value: &str, label: &str, prefix: &str, path: &Path<'_>, errors: 
     }
 }
 
-fn check_conversion(definition: &Object, path: &Path<'_>, errors: &mut Errors) {
-    match definition.str_at("spec.conversion.strategy") {
+fn check_conversion(spec: CustomResourceDefinitionSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    match spec.conversion().strategy() {
         "" => errors.required(&path.field("strategy"), ""),
         "None" => {}
-        "Webhook" => return check_conversion_webhook(definition, path, errors),
+        "Webhook" => return check_conversion_webhook(spec, path, errors),
         other => errors.not_supported(&path.field("strategy"), other, &["None", "Webhook"]),
     }
     // Errors name these fields as they were called when they stood in the conversion itself.
-    for (field, name) in
-        [("clientConfig", "webhookClientConfig"), ("conversionReviewVersions", "conversionReviewVersions")]
-    {
-        if definition.at(&format!("spec.conversion.webhook.{field}")).is_some() {
+    let webhook = spec.conversion().webhook();
+    for (name, is_set) in [
+        ("webhookClientConfig", webhook.client_config().is_set()),
+        ("conversionReviewVersions", webhook.conversion_review_versions().is_set()),
+    ] {
+        if is_set {
             errors.forbidden(&path.field(name), "should not be set when strategy is not set to Webhook");
         }
     }
 }
 
-fn check_conversion_webhook(definition: &Object, path: &Path<'_>, errors: &mut Errors) {
-    match definition.at("spec.conversion.webhook.clientConfig") {
-        Some(config) => client_config::check(Some(config), &path.field("webhookClientConfig"), errors),
+fn check_conversion_webhook(spec: CustomResourceDefinitionSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    match spec.conversion().webhook().client_config().present() {
+        Some(config) => {
+            client_config::check(WebhookClientConfig::like(config), &path.field("webhookClientConfig"), errors)
+        }
         None => errors.required(&path.field("webhookClientConfig"), "required when strategy is set to Webhook"),
     }
     let path = path.field("conversionReviewVersions");
-    let list = definition.at("spec.conversion.webhook.conversionReviewVersions");
-    let versions: Vec<&str> = list.into_iter().flat_map(Node::items).filter_map(Node::as_str).collect();
+    let list = spec.conversion().webhook().conversion_review_versions();
+    let versions = list.to_vec();
     for (index, version) in versions.iter().enumerate() {
         if versions[..index].contains(version) {
             errors.invalid(&path.index(index), *version, "duplicate version");
@@ -194,62 +212,59 @@ fn check_conversion_webhook(definition: &Object, path: &Path<'_>, errors: &mut E
     if versions.is_empty() {
         errors.required(&path, "");
     } else if !versions.iter().any(|version| ["v1", "v1beta1"].contains(version)) {
-        errors.invalid(&path, shown(list), "must include at least one of v1, v1beta1");
+        errors.invalid(&path, list.shown(), "must include at least one of v1, v1beta1");
     }
 }
 
 /// Whether all versions have the same in a field.
-fn is_shared(versions: &[Node], part: &str) -> bool {
-    versions.windows(2).all(|pair| pair[0].get(part) == pair[1].get(part))
+fn is_shared(versions: List<'_, CustomResourceDefinitionVersion<'_>>, part: Part) -> bool {
+    versions.iter().zip(versions.iter().skip(1)).all(|(one, next)| part.of(one) == part.of(next))
 }
 
-fn check_versions(definition: &Object, spec: &Path<'_>, errors: &mut Errors) {
-    let versions = definition.body.items_at("spec.versions");
+fn check_versions(versions: List<'_, CustomResourceDefinitionVersion<'_>>, spec: &Path<'_>, errors: &mut Errors) {
     let path = spec.field("versions");
-    for (index, _) in versions.iter().enumerate().filter(|(_, version)| version.at("schema.openAPIV3Schema").is_none())
+    for (index, _) in versions.iter().enumerate().filter(|(_, version)| !version.schema().open_api_v3_schema().is_set())
     {
         errors.required(&path.index(index).field("schema").field("openAPIV3Schema"), "");
     }
     let checker = Checker::default();
     for (index, version) in versions.iter().enumerate() {
         let path = path.index(index);
-        check_label(version.str_at("name"), version.str_at("name"), "", &path.field("name"), errors);
+        check_label(version.name(), version.name(), "", &path.field("name"), errors);
         version::check_warning(version, &path.field("deprecationWarning"), errors);
         version::check_parts(version, &|part| !is_shared(versions, part), &path, "schema", &checker, errors);
     }
-    let name = |version: &Node| version.str_at("name").to_owned();
-    if (1..versions.len()).any(|index| versions[..index].iter().any(|other| name(other) == name(&versions[index]))) {
-        errors.invalid(&path, shown_versions(definition), "must contain unique version names");
+    let names: Vec<&str> = versions.iter().map(|version| version.name()).collect();
+    if (1..names.len()).any(|index| names[..index].contains(&names[index])) {
+        errors.invalid(&path, shown_versions(versions), "must contain unique version names");
     }
-    if versions.iter().filter(|version| version.bool_at("storage") == Some(true)).count() != 1 {
-        errors.invalid(&path, shown_versions(definition), "must have exactly one version marked as storage version");
+    if versions.iter().filter(|version| version.storage()).count() != 1 {
+        errors.invalid(&path, shown_versions(versions), "must have exactly one version marked as storage version");
     }
     // The first version stands beside the list of all, too.
-    if let Some(first) = versions.first().map(|version| version.str_at("name")).filter(|name| !name.is_empty()) {
+    if let Some(first) = versions.first().map(|version| version.name()).filter(|name| !name.is_empty()) {
         check_label(first, first, "", &spec.field("version"), errors);
     }
 }
 
 /// The versions as Kubernetes shows them: by the names of its program, without what they have in common.
-fn shown_versions(definition: &Object) -> Value {
-    let versions = definition.body.items_at("spec.versions");
+fn shown_versions(versions: List<'_, CustomResourceDefinitionVersion<'_>>) -> Value {
     if versions.is_empty() {
-        return shown(definition.at("spec.versions"));
+        return versions.shown();
     }
-    let one = |version: &Node| {
-        let flag = |field: &str| version.bool_at(field) == Some(true);
-        let part = |field: &str| shown(version.get(field).filter(|_| !is_shared(versions, field)));
+    let one = |version: CustomResourceDefinitionVersion<'_>| {
+        let part = |part: Part| shown(part.of(version).as_node().filter(|_| !is_shared(versions, part)));
         format!(
             "{{\"Name\":{},\"Served\":{},\"Storage\":{},\"Deprecated\":{},\"DeprecationWarning\":{},\"Schema\":{},\"Subresources\":{},\"AdditionalPrinterColumns\":{},\"SelectableFields\":{}}}",
-            Value::from(version.str_at("name")),
-            flag("served"),
-            flag("storage"),
-            flag("deprecated"),
-            shown(version.get("deprecationWarning")),
-            part("schema"),
-            part("subresources"),
-            part("additionalPrinterColumns"),
-            part("selectableFields"),
+            Value::from(version.name()),
+            version.served(),
+            version.storage(),
+            version.deprecated(),
+            version.deprecation_warning().map_or_else(|| shown(None), Value::from),
+            part(Part::Schema),
+            part(Part::Subresources),
+            part(Part::Columns),
+            part(Part::SelectableFields),
         )
     };
     Value::text(format_args!("[{}]", versions.iter().map(one).collect::<Vec<_>>().join(",")))

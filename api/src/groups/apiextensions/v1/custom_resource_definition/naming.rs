@@ -3,16 +3,11 @@
 //! A CRD keeps the names that it has. It is first served when all its names are accepted.
 
 use crate::object::Object;
-use crate::schema::types;
-use crate::value::{Node, Struct};
-
-/// The fields of the names, and what is said when they are taken.
-const NAMES: [(&str, &str); 4] = [
-    ("plural", "PluralConflict"),
-    ("singular", "SingularConflict"),
-    ("kind", "KindConflict"),
-    ("listKind", "ListKindConflict"),
-];
+use crate::value::Struct;
+use crate::view::View as _;
+use crate::view::apiextensions::v1::{
+    CustomResourceDefinition, CustomResourceDefinitionCondition, CustomResourceDefinitionConditionMut,
+};
 
 /// Names that somebody else in the group has.
 struct Taken<'a> {
@@ -30,29 +25,28 @@ pub fn settle<'a>(
     let mut settled = definition.clone();
     let taken = taken(definition, others, built_in);
     let mut conflict: Option<(&str, String)> = None;
-    let mut accepted = Struct::new(&types::APIEXTENSIONS_V1_CUSTOM_RESOURCE_DEFINITION_NAMES);
-    for (field, reason) in NAMES {
-        let wanted = definition.str_at(&format!("spec.names.{field}"));
-        let mine = definition.str_at(&format!("status.acceptedNames.{field}"));
-        let others = if field.ends_with("ind") { &taken.kinds } else { &taken.resources };
+    let wanted = CustomResourceDefinition::of(definition).spec().names();
+    let mine = CustomResourceDefinition::of(definition).status().accepted_names();
+    let mut editor = CustomResourceDefinition::edit(&mut settled);
+    let mut status = editor.status();
+    let mut accepted = status.accepted_names();
+    let mut grant = |wanted: &str, mine: &str, others: &[&str], reason| {
         if others.contains(&wanted) {
             conflict.get_or_insert_with(|| (reason, in_use(wanted)));
-            accepted.set(field, mine);
-        } else {
-            accepted.set(field, wanted);
+            return mine.to_owned();
         }
-    }
-    let short = short_names(definition, "spec.names");
-    if let Some(name) = short.iter().find(|name| taken.resources.contains(name)) {
+        wanted.to_owned()
+    };
+    accepted.plural().set(grant(wanted.plural(), mine.plural(), &taken.resources, "PluralConflict"));
+    accepted.singular().set(grant(wanted.singular(), mine.singular(), &taken.resources, "SingularConflict"));
+    accepted.kind().set(grant(wanted.kind(), mine.kind(), &taken.kinds, "KindConflict"));
+    accepted.list_kind().set(grant(wanted.list_kind(), mine.list_kind(), &taken.kinds, "ListKindConflict"));
+    if let Some(name) = wanted.short_names().iter().find(|name| taken.resources.contains(name)) {
         conflict.get_or_insert_with(|| ("ShortNamesConflict", in_use(name)));
-        set_list(&mut accepted, "shortNames", &short_names(definition, "status.acceptedNames"));
     } else {
-        set_list(&mut accepted, "shortNames", &short);
+        accepted.short_names().copy_from(*wanted.short_names());
     }
-    if let Some(categories) = definition.at("spec.names.categories") {
-        accepted.set("categories", categories.clone());
-    }
-    settled.set("status.acceptedNames", Node::Struct(accepted));
+    accepted.categories().copy_from(*wanted.categories());
     let (reason, message) = conflict.clone().unwrap_or_else(|| ("NoConflicts", "no conflicts found".to_owned()));
     set_condition(&mut settled, ("NamesAccepted", conflict.is_none(), reason, &message), now);
     if !super::conditions_true(&settled, "Established") {
@@ -82,28 +76,19 @@ fn in_use(name: &str) -> String {
     format!("\"{name}\" is already in use")
 }
 
-fn short_names<'o>(definition: &'o Object, names: &str) -> Vec<&'o str> {
-    definition.body.items_at(&format!("{names}.shortNames")).iter().filter_map(Node::as_str).collect()
-}
-
-fn set_list(names: &mut Struct, field: &str, values: &[&str]) {
-    if !values.is_empty() {
-        names.set(field, values.to_vec());
-    }
-}
-
 fn taken<'a>(
     definition: &Object,
     others: impl Iterator<Item = &'a Object>,
     built_in: impl Iterator<Item = &'static crate::strategy::Kind>,
 ) -> Taken<'a> {
-    let group = definition.str_at("spec.group");
+    let group = CustomResourceDefinition::of(definition).spec().group();
     let mut taken = Taken { resources: vec![], kinds: vec![] };
-    for other in others.filter(|other| other.str_at("spec.group") == group && other.name() != definition.name()) {
-        let name = |field: &str| other.str_at(&format!("status.acceptedNames.{field}"));
-        taken.resources.extend([name("plural"), name("singular")]);
-        taken.resources.extend(short_names(other, "status.acceptedNames"));
-        taken.kinds.extend([name("kind"), name("listKind")]);
+    let others = others.filter(|other| other.name() != definition.name()).map(CustomResourceDefinition::of);
+    for other in others.filter(|other| other.spec().group() == group) {
+        let names = other.status().accepted_names();
+        taken.resources.extend([names.plural(), names.singular()]);
+        taken.resources.extend(names.short_names());
+        taken.kinds.extend([names.kind(), names.list_kind()]);
     }
     for kind in built_in.filter(|kind| kind.group == group) {
         taken.resources.extend([kind.plural, kind.singular]);
@@ -117,22 +102,20 @@ fn taken<'a>(
 
 /// Sets a condition: type, whether it holds, reason, message. Its time is that of its last change.
 fn set_condition(definition: &mut Object, (ty, holds, reason, message): (&str, bool, &str, &str), now: &str) {
-    let conditions = definition.body.list_at("status.conditions");
     let status = if holds { "True" } else { "False" };
-    let present = conditions.iter().position(|condition| condition.str_at("type") == ty);
-    let mut condition = Struct::new(&types::APIEXTENSIONS_V1_CUSTOM_RESOURCE_DEFINITION_CONDITION);
-    let since = present
-        .map(|index| &conditions[index])
-        .filter(|old| old.str_at("status") == status)
-        .map_or(now, |old| old.str_at("lastTransitionTime"))
-        .to_owned();
-    condition.set("type", ty);
-    condition.set("status", status);
-    condition.set("lastTransitionTime", since);
-    condition.set("reason", reason);
-    condition.set("message", message);
-    match present {
-        Some(index) => conditions[index] = condition.into(),
-        None => conditions.push(condition.into()),
+    let fill = |condition: &mut CustomResourceDefinitionConditionMut<'_>| {
+        let old = condition.view();
+        let since = if old.status() == status { old.last_transition_time().text() } else { now }.to_owned();
+        condition.set(Struct::new(CustomResourceDefinitionCondition::TYPE));
+        condition.type_().set(ty);
+        condition.status().set(status);
+        condition.last_transition_time().set(since);
+        condition.reason().set(reason);
+        condition.message().set(message);
+    };
+    let mut definition = CustomResourceDefinition::edit(definition);
+    if let Some(mut present) = definition.status().conditions().iter_mut().find(|one| one.view().type_() == ty) {
+        return fill(&mut present);
     }
+    definition.status().conditions().push_with(fill);
 }

@@ -2,16 +2,17 @@
 
 use crate::object::Object;
 use crate::validation::{Errors, Path};
-use crate::value::Node;
+use crate::view::View as _;
+use crate::view::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestCondition};
 
-const PATH: &str = "status.conditions";
 /// What `approval` decides.
 const DECISIONS: [&str; 2] = ["Approved", "Denied"];
 /// What can only be true, and never goes away.
 const FINAL: [&str; 3] = ["Approved", "Denied", "Failed"];
 
-fn of_type(request: &Object, kind: &str) -> Vec<Node> {
-    request.body.items_at(PATH).iter().filter(|condition| condition.str_at("type") == kind).cloned().collect()
+fn of_type<'a>(request: &'a Object, kind: &str) -> Vec<CertificateSigningRequestCondition<'a>> {
+    let conditions = CertificateSigningRequest::of(request).status().conditions();
+    conditions.iter().filter(|condition| condition.type_() == kind).collect()
 }
 
 /// The cell of the table.
@@ -26,7 +27,7 @@ pub(super) fn summary(request: &Object) -> String {
     if has("Failed") {
         words.push("Failed");
     }
-    if !request.str_at("status.certificate").is_empty() {
+    if !CertificateSigningRequest::of(request).status().certificate().is_empty() {
         words.push("Issued");
     }
     words.join(",")
@@ -34,13 +35,14 @@ pub(super) fn summary(request: &Object) -> String {
 
 /// Keeps the decisions of `old` as they are, as long as there are as many of them; if not, validation tells.
 pub(super) fn keep_decisions(new: &mut Object, old: &Object) {
+    let mut new = CertificateSigningRequest::edit(new);
+    let mut status = new.status();
     for kind in DECISIONS {
         let before = of_type(old, kind);
-        let conditions = new.body.at_mut(PATH).and_then(Node::as_list_mut);
-        let now: Vec<&mut Node> =
-            conditions.into_iter().flatten().filter(|condition| condition.str_at("type") == kind).collect();
+        let mut conditions = status.conditions();
+        let now: Vec<_> = conditions.iter_mut().filter(|condition| condition.view().type_() == kind).collect();
         if now.len() == before.len() {
-            now.into_iter().zip(before).for_each(|(now, before)| *now = before);
+            now.into_iter().zip(before).for_each(|(mut now, before)| now.copy_from(*before));
         }
     }
 }
@@ -49,11 +51,11 @@ pub(super) fn keep_decisions(new: &mut Object, old: &Object) {
 pub(super) fn check(request: &Object, errors: &mut Errors) {
     let path = Path::Root.field("status");
     let path = path.field("conditions");
-    let conditions = request.body.items_at(PATH);
+    let conditions = CertificateSigningRequest::of(request).status().conditions();
     for (index, condition) in conditions.iter().enumerate() {
         let path = path.index(index);
-        let (kind, status) = (condition.str_at("type"), condition.str_at("status"));
-        let before = |kind: &str| conditions[..index].iter().any(|before| before.str_at("type") == kind);
+        let (kind, status) = (condition.type_(), condition.status());
+        let before = |kind: &str| conditions.iter().take(index).any(|before| before.type_() == kind);
         if kind.is_empty() {
             errors.required(&path.field("type"), "");
         }

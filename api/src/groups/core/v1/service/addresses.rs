@@ -1,43 +1,51 @@
 //! A Service's `clusterIP`, `clusterIPs` and IP families.
 
-use crate::meta::shown;
 use crate::names;
 use crate::object::Object;
-use crate::strategy::copy_field;
 use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::view::View as _;
+use crate::view::core::v1::{Service, ServiceSpec, ServiceSpecMut};
 
 const FAMILIES: [&str; 2] = ["IPv4", "IPv6"];
 const POLICIES: [&str; 3] = ["PreferDualStack", "RequireDualStack", "SingleStack"];
 
 /// Brings the fields in line with each other, and keeps of `old` what a client leaves out.
-pub(super) fn align(spec: &mut Struct, old: Option<&Struct>) {
-    let one = spec.str_at("clusterIP").to_owned();
-    let before = old.map_or("", |old| old.str_at("clusterIP"));
-    let is_untouched =
-        !spec.has("clusterIPs") || old.is_some_and(|old| spec.get("clusterIPs") == old.get("clusterIPs"));
+pub(super) fn align(spec: &mut ServiceSpecMut<'_>, old: Option<ServiceSpec<'_>>) {
+    let one = spec.view().cluster_ip().to_owned();
+    let before = old.map_or("", |old| old.cluster_ip());
+    let all = spec.view().cluster_ips();
+    let is_untouched = !all.is_set() || old.is_some_and(|old| all == old.cluster_ips());
     if !one.is_empty() && one != before {
         // A client that changes only the older field means both.
         if is_untouched {
-            spec.set("clusterIPs", vec![one]);
+            spec.cluster_ips().set(vec![one]);
         }
         return;
     }
     let Some(old) = old else { return };
-    for field in ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
-        if spec.get(field).is_none_or(|value| field == "clusterIP" && value.is_zero()) {
-            copy_field(spec, old, field);
-        }
+    match before {
+        "" => spec.cluster_ip().unset(),
+        before => spec.cluster_ip().set(before),
+    }
+    if let Some(addresses) = old.cluster_ips().as_node() {
+        spec.cluster_ips().set_default(addresses.clone());
+    }
+    if let Some(families) = old.ip_families().as_node() {
+        spec.ip_families().set_default(families.clone());
+    }
+    if let Some(policy) = old.ip_family_policy() {
+        spec.ip_family_policy().set_default(policy);
     }
 }
 
 /// Everything wrong with the addresses that a Service asks for, whatever the cluster has.
 pub fn check_addresses(service: &Object, errors: &mut Errors) {
+    let spec = Service::of(service).spec();
     let path = Path::Root.field("spec");
     let list = path.field("clusterIPs");
-    let all = || shown(service.at("spec.clusterIPs"));
-    let one = service.str_at("spec.clusterIP");
-    let addresses: Vec<&str> = service.body.items_at("spec.clusterIPs").iter().filter_map(Node::as_str).collect();
+    let all = || spec.cluster_ips().shown();
+    let one = spec.cluster_ip();
+    let addresses = spec.cluster_ips().to_vec();
     if addresses.first().is_some_and(|first| *first != one) {
         let detail = if one.is_empty() {
             "must be empty when `clusterIP` is not specified"
@@ -46,7 +54,7 @@ pub fn check_addresses(service: &Object, errors: &mut Errors) {
         };
         errors.invalid(&list, all(), detail);
     }
-    check_families(service, &path, errors);
+    check_families(spec, &path, errors);
     let before = errors.len();
     for (index, address) in addresses.iter().enumerate() {
         match (index, *address) {
@@ -65,7 +73,7 @@ pub fn check_addresses(service: &Object, errors: &mut Errors) {
     if addresses.len() == 2 && family(addresses[0]) == family(addresses[1]) {
         errors.invalid(&list, all(), "may specify no more than one IP for each IP family");
     }
-    let families = service.body.items_at("spec.ipFamilies").iter().filter_map(Node::as_str);
+    let families = spec.ip_families().iter();
     if one != "None" && errors.is_empty() {
         for (index, (address, wanted)) in
             addresses.iter().zip(families).enumerate().filter(|(_, (a, f))| family(a) != *f)
@@ -80,9 +88,9 @@ fn family(address: &str) -> &'static str {
     FAMILIES[usize::from(address.contains(':'))]
 }
 
-fn check_families(service: &Object, path: &Path<'_>, errors: &mut Errors) {
+fn check_families(spec: ServiceSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     let list = path.field("ipFamilies");
-    let families: Vec<&str> = service.body.items_at("spec.ipFamilies").iter().filter_map(Node::as_str).collect();
+    let families = spec.ip_families().to_vec();
     for (index, family) in families.iter().enumerate() {
         if !FAMILIES.contains(family) {
             errors.not_supported(&list.index(index), *family, &FAMILIES);
@@ -91,8 +99,7 @@ fn check_families(service: &Object, path: &Path<'_>, errors: &mut Errors) {
             errors.duplicate(&list.index(index), *family);
         }
     }
-    if let Some(policy) = service.at("spec.ipFamilyPolicy").and_then(Node::as_str).filter(|one| !POLICIES.contains(one))
-    {
+    if let Some(policy) = spec.ip_family_policy().filter(|one| !POLICIES.contains(one)) {
         errors.not_supported(&path.field("ipFamilyPolicy"), policy, &POLICIES);
     }
 }

@@ -9,53 +9,58 @@ use crate::meta::shown;
 use crate::names;
 use crate::object::Object;
 use crate::validation::{Errors, Path, Value};
-use crate::value::Node;
+use crate::view::core::v1::{Service, ServicePort, ServiceSpec};
+use crate::view::{List, View as _};
 
 const TYPES: [&str; 4] = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
 
 pub(super) fn service(service: &Object, errors: &mut Errors) {
+    let spec = Service::of(service).spec();
     let path = Path::Root.field("spec");
-    let kind = service.str_at("spec.type");
-    let ports = service.body.items_at("spec.ports");
-    if ports.is_empty() && kind != EXTERNAL && service.str_at("spec.clusterIP") != "None" {
+    let kind = spec.type_();
+    let ports = spec.ports();
+    if ports.is_empty() && kind != EXTERNAL && spec.cluster_ip() != "None" {
         errors.required(&path.field("ports"), "");
     }
     match kind {
-        EXTERNAL => check_external_name(service, &path, errors),
-        "NodePort" | "LoadBalancer" if service.str_at("spec.clusterIP") == "None" => {
+        EXTERNAL => check_external_name(spec, &path, errors),
+        "NodePort" | "LoadBalancer" if spec.cluster_ip() == "None" => {
             let detail = format!("may not be set to 'None' for {kind} services");
             errors.invalid(&path.field("clusterIPs").index(0), "None", detail);
         }
         _ => check_addresses(service, errors),
     }
     check_ports(ports, &path.field("ports"), errors);
-    crate::meta::check_labels(service.at("spec.selector").and_then(Node::as_map), &path.field("selector"), errors);
-    check_affinity(service, &path, errors);
-    for (index, address) in service.body.items_at("spec.externalIPs").iter().filter_map(Node::as_str).enumerate() {
+    crate::meta::check_labels(spec.selector().as_map(), &path.field("selector"), errors);
+    check_affinity(spec, &path, errors);
+    for (index, address) in spec.external_ips().iter().enumerate() {
         errors.invalid_each(&path.field("externalIPs").index(index), address, names::endpoint_ip(address));
     }
     check_choice(kind, &TYPES, &path.field("type"), errors);
     if kind == "ClusterIP" {
-        for (index, _) in ports.iter().enumerate().filter(|(_, port)| node_port(port).is_some()) {
+        for (index, _) in ports.iter().enumerate().filter(|(_, port)| port.node_port() != 0) {
             let path = path.field("ports");
             errors.forbidden(&path.index(index).field("nodePort"), "may not be used when `type` is 'ClusterIP'");
         }
     }
     check_repeated(ports, &path.field("ports"), errors);
-    check_load_balancer(service, kind, &path, errors);
+    check_load_balancer(spec, kind, &path, errors);
     check_external(service, &path, errors);
-    check_policies(service, kind, &path, errors);
+    check_policies(spec, kind, &path, errors);
 }
 
 /// A Service that is a mere name has no addresses.
-fn check_external_name(service: &Object, path: &Path<'_>, errors: &mut Errors) {
-    for field in ["clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
-        let one = field == "clusterIPs" && !service.str_at("spec.clusterIP").is_empty();
-        if one || service.at(&format!("spec.{field}")).is_some() {
+fn check_external_name(spec: ServiceSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    for (field, is_set) in [
+        ("clusterIPs", !spec.cluster_ip().is_empty() || spec.cluster_ips().is_set()),
+        ("ipFamilies", spec.ip_families().is_set()),
+        ("ipFamilyPolicy", spec.ip_family_policy().is_some()),
+    ] {
+        if is_set {
             errors.forbidden(&path.field(field), "may not be set for ExternalName services");
         }
     }
-    let name = service.str_at("spec.externalName").trim_end_matches('.');
+    let name = spec.external_name().trim_end_matches('.');
     if name.is_empty() {
         errors.required(&path.field("externalName"), "");
     } else {
@@ -63,9 +68,9 @@ fn check_external_name(service: &Object, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_affinity(service: &Object, path: &Path<'_>, errors: &mut Errors) {
-    check_choice(service.str_at("spec.sessionAffinity"), &["ClientIP", "None"], &path.field("sessionAffinity"), errors);
-    if let Some(seconds) = service.body.i64_at("spec.sessionAffinityConfig.clientIP.timeoutSeconds")
+fn check_affinity(spec: ServiceSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    check_choice(spec.session_affinity(), &["ClientIP", "None"], &path.field("sessionAffinity"), errors);
+    if let Some(seconds) = spec.session_affinity_config().client_ip().timeout_seconds()
         && !(1..=86400).contains(&seconds)
     {
         let path = path.field("sessionAffinityConfig");
@@ -76,14 +81,15 @@ fn check_affinity(service: &Object, path: &Path<'_>, errors: &mut Errors) {
 
 /// Checks how traffic from beyond the cluster comes in, which makes sense only where there is any.
 fn check_external(service: &Object, path: &Path<'_>, errors: &mut Errors) {
-    let policy = service.str_at("spec.externalTrafficPolicy");
+    let spec = Service::of(service).spec();
+    let policy = spec.external_traffic_policy();
     let policy_path = path.field("externalTrafficPolicy");
-    if service.at("spec").and_then(Node::as_struct).is_some_and(is_reached_from_outside) {
+    if is_reached_from_outside(spec) {
         check_choice(policy, &["Cluster", "Local"], &policy_path, errors);
     } else if !policy.is_empty() {
         errors.invalid(&policy_path, policy, "may only be set for externally-accessible services");
     }
-    let port = service.body.i64_at("spec.healthCheckNodePort").unwrap_or(0);
+    let port = spec.health_check_node_port();
     let port_path = path.field("healthCheckNodePort");
     match (needs_health_check(service), port) {
         (true, 0) => errors.required(&port_path, ""),
@@ -101,37 +107,40 @@ fn check_external(service: &Object, path: &Path<'_>, errors: &mut Errors) {
 }
 
 /// Checks what only a load balancer reads.
-fn check_load_balancer(service: &Object, kind: &str, path: &Path<'_>, errors: &mut Errors) {
+fn check_load_balancer(spec: ServiceSpec<'_>, kind: &str, path: &Path<'_>, errors: &mut Errors) {
     const ONLY: &str = "may only be used when `type` is 'LoadBalancer'";
     let balanced = kind == "LoadBalancer";
-    let ranges = service.body.items_at("spec.loadBalancerSourceRanges");
+    let ranges = spec.load_balancer_source_ranges();
     // Kubernetes spells the path like this.
     let ranges_path = path.field("LoadBalancerSourceRanges");
     if !balanced && !ranges.is_empty() {
         errors.forbidden(&ranges_path, ONLY);
     }
-    for (index, range) in ranges.iter().filter_map(Node::as_str).map(str::trim).enumerate() {
+    for (index, range) in ranges.iter().map(str::trim).enumerate() {
         errors.invalid_each(&ranges_path.index(index), range, names::cidr(range));
     }
-    for field in ["allocateLoadBalancerNodePorts", "loadBalancerClass"] {
-        if !balanced && service.at(&format!("spec.{field}")).is_some() {
+    for (field, is_set) in [
+        ("allocateLoadBalancerNodePorts", spec.allocate_load_balancer_node_ports().is_some()),
+        ("loadBalancerClass", spec.load_balancer_class().is_some()),
+    ] {
+        if !balanced && is_set {
             errors.forbidden(&path.field(field), ONLY);
         }
     }
-    if let Some(class) = service.at("spec.loadBalancerClass").and_then(Node::as_str).filter(|_| balanced) {
+    if let Some(class) = spec.load_balancer_class().filter(|_| balanced) {
         errors.invalid_each(&path.field("loadBalancerClass"), class, names::qualified_name(class));
     }
 }
 
-fn check_policies(service: &Object, kind: &str, path: &Path<'_>, errors: &mut Errors) {
-    let inside = service.at("spec.internalTrafficPolicy").and_then(Node::as_str);
+fn check_policies(spec: ServiceSpec<'_>, kind: &str, path: &Path<'_>, errors: &mut Errors) {
+    let inside = spec.internal_traffic_policy();
     if inside.is_none() && kind != EXTERNAL {
         errors.required(&path.field("internalTrafficPolicy"), "");
     }
     if let Some(inside) = inside.filter(|inside| !matches!(*inside, "Cluster" | "Local")) {
         errors.not_supported(&path.field("internalTrafficPolicy"), inside, &["Cluster", "Local"]);
     }
-    if let Some(distribution) = service.at("spec.trafficDistribution").and_then(Node::as_str) {
+    if let Some(distribution) = spec.traffic_distribution() {
         let known = ["PreferClose", "PreferSameZone", "PreferSameNode"];
         if !known.contains(&distribution) {
             errors.not_supported(&path.field("trafficDistribution"), distribution, &known);
@@ -139,11 +148,11 @@ fn check_policies(service: &Object, kind: &str, path: &Path<'_>, errors: &mut Er
     }
 }
 
-fn check_ports(ports: &[Node], path: &Path<'_>, errors: &mut Errors) {
+fn check_ports(ports: List<'_, ServicePort<'_>>, path: &Path<'_>, errors: &mut Errors) {
     let mut port_names = HashSet::new();
     for (index, port) in ports.iter().enumerate() {
         let path = path.index(index);
-        let name = port.str_at("name");
+        let name = port.name();
         if name.is_empty() {
             if ports.len() > 1 {
                 errors.required(&path.field("name"), "");
@@ -154,42 +163,38 @@ fn check_ports(ports: &[Node], path: &Path<'_>, errors: &mut Errors) {
             errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
             port_names.insert(name);
         }
-        let number = port.i64_at("port").unwrap_or(0);
+        let number = port.port();
         for problem in names::port_number(number) {
             errors.invalid(&path.field("port"), number, problem);
         }
-        check_choice(port.str_at("protocol"), &["SCTP", "TCP", "UDP"], &path.field("protocol"), errors);
-        match port.get("targetPort") {
-            Some(Node::Str(name)) => errors.invalid_each(&path.field("targetPort"), name, names::port_name(name)),
-            target => {
-                let target = target.and_then(Node::as_i64).unwrap_or(0);
+        check_choice(port.protocol(), &["SCTP", "TCP", "UDP"], &path.field("protocol"), errors);
+        match port.target_port().as_str() {
+            Some(name) => errors.invalid_each(&path.field("targetPort"), name, names::port_name(name)),
+            None => {
+                let target = port.target_port().as_i64().unwrap_or(0);
                 for problem in names::port_number(target) {
                     errors.invalid(&path.field("targetPort"), target, problem);
                 }
             }
         }
-        if let Some(protocol) = port.get("appProtocol").and_then(Node::as_str) {
+        if let Some(protocol) = port.app_protocol() {
             errors.invalid_each(&path.field("appProtocol"), protocol, names::qualified_name(protocol));
         }
     }
 }
 
-fn node_port(port: &Node) -> Option<i64> {
-    port.i64_at("nodePort").filter(|number| *number != 0)
-}
-
 /// Checks that traffic can be told apart by port and protocol, on the nodes and at the Service's own address.
-fn check_repeated(ports: &[Node], path: &Path<'_>, errors: &mut Errors) {
-    let repeated = |number: fn(&Node) -> Option<i64>| {
+fn check_repeated(ports: List<'_, ServicePort<'_>>, path: &Path<'_>, errors: &mut Errors) {
+    let repeated = |number: fn(ServicePort<'_>) -> i64| {
         let mut known = HashSet::new();
         let all = ports.iter().enumerate();
-        let all = all.filter_map(move |(index, port)| Some((index, (number(port)?, port.str_at("protocol")))));
-        all.filter(move |(_, one)| !known.insert(*one))
+        let all = all.map(move |(index, port)| (index, (number(port), port.protocol())));
+        all.filter(move |&(_, (number, protocol))| number != 0 && !known.insert((number, protocol)))
     };
-    for (index, (number, _)) in repeated(node_port) {
+    for (index, (number, _)) in repeated(|port| port.node_port()) {
         errors.duplicate(&path.index(index).field("nodePort"), number);
     }
-    for (index, (number, protocol)) in repeated(|port| port.i64_at("port")) {
+    for (index, (number, protocol)) in repeated(|port| port.port()) {
         // Kubernetes shows a port with nothing but these.
         let shown = format!(
             "{{\"Name\":\"\",\"Protocol\":\"{protocol}\",\"AppProtocol\":null,\"Port\":{number},\"TargetPort\":0,\"NodePort\":0}}"
@@ -200,31 +205,32 @@ fn check_repeated(ports: &[Node], path: &Path<'_>, errors: &mut Errors) {
 
 /// An address that was given out stays until the type has no use for it, and so does what a load balancer was told.
 pub(super) fn update(new: &Object, old: &Object, errors: &mut Errors) {
+    let spec = Service::of(new).spec();
+    let old_spec = Service::of(old).spec();
     let path = Path::Root.field("spec");
     if needs_health_check(new) && needs_health_check(old) {
-        let port = |service: &Object| service.body.i64_at("spec.healthCheckNodePort");
+        let before = old_spec.health_check_node_port();
         // One that was made before such ports were given out gets its first.
-        if port(old).is_some() && port(new) != port(old) {
+        if before != 0 && spec.health_check_node_port() != before {
             errors.forbidden(&path.field("healthCheckNodePort"), "field is immutable");
         }
     }
-    let class = |service: &Object| service.at("spec.loadBalancerClass").cloned();
-    if [new, old].iter().all(|service| service.str_at("spec.type") == "LoadBalancer") && class(new) != class(old) {
-        errors.invalid(&path.field("loadBalancerClass"), shown(class(new).as_ref()), "may not change once set");
+    let class = spec.load_balancer_class();
+    if spec.type_() == "LoadBalancer" && old_spec.type_() == "LoadBalancer" && class != old_spec.load_balancer_class() {
+        let class = class.map_or_else(|| shown(None), Value::from);
+        errors.invalid(&path.field("loadBalancerClass"), class, "may not change once set");
     }
     let list = path.field("clusterIPs");
-    if new.str_at("spec.type") == "ExternalName" || old.str_at("spec.type") == "ExternalName" {
+    if spec.type_() == "ExternalName" || old_spec.type_() == "ExternalName" {
         return;
     }
-    let before = old.body.items_at("spec.clusterIPs");
-    if let (Some(was), now) = (before.first().and_then(Node::as_str), new.str_at("spec.clusterIPs.0"))
-        && was != now
-    {
-        let shown = crate::meta::shown(new.at("spec.clusterIPs"));
-        errors.invalid(&list.index(0), shown, "may not change once set");
+    let before = old_spec.cluster_ips();
+    let now = spec.cluster_ips();
+    if before.first().is_some_and(|was| was != now.first().unwrap_or_default()) {
+        errors.invalid(&list.index(0), now.shown(), "may not change once set");
     }
-    if before.get(1).zip(new.at("spec.clusterIPs.1")).is_some_and(|(was, now)| was != now) {
-        errors.invalid(&list.index(1), shown(new.at("spec.clusterIPs")), "may not change once set");
+    if before.get(1).zip(now.get(1)).is_some_and(|(was, now)| was != now) {
+        errors.invalid(&list.index(1), now.shown(), "may not change once set");
     }
 }
 
@@ -233,9 +239,9 @@ pub(super) fn status(new: &Object, _: &Object, errors: &mut Errors) {
     let path = Path::Root.field("status");
     let path = path.field("loadBalancer");
     let path = path.field("ingress");
-    for (index, point) in new.body.items_at("status.loadBalancer.ingress").iter().enumerate() {
+    for (index, point) in Service::of(new).status().load_balancer().ingress().iter().enumerate() {
         let path = path.index(index);
-        let (ip, mode, host) = (point.str_at("ip"), point.str_at("ipMode"), point.str_at("hostname"));
+        let (ip, mode, host) = (point.ip(), point.ip_mode().unwrap_or_default(), point.hostname());
         if !ip.is_empty() {
             errors.invalid_each(&path.field("ip"), ip, names::ip(ip));
         }

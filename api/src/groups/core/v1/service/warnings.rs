@@ -2,7 +2,8 @@
 
 use crate::object::Object;
 use crate::validation::Path;
-use crate::value::{Node, Struct};
+use crate::view::View as _;
+use crate::view::core::v1::{Service, ServiceSpec};
 use crate::warnings::Warnings;
 
 const OLD_TOPOLOGY: &str = "service.kubernetes.io/topology-aware-hints";
@@ -12,35 +13,32 @@ pub(super) fn warnings(service: &Object, warnings: &mut Warnings) {
         let present = "service.kubernetes.io/topology-mode";
         warnings.say(format!("annotation {OLD_TOPOLOGY} is deprecated, please use {present} instead"));
     }
-    let Some(spec) = service.at("spec").and_then(Node::as_struct) else { return };
+    let spec = Service::of(service).spec();
     ignored(spec, warnings);
     let path = Path::Root.field("spec");
-    for list in ["clusterIPs", "externalIPs"] {
-        for (index, address) in spec.items_at(list).iter().filter_map(Node::as_str).enumerate() {
+    for (list, addresses) in [("clusterIPs", spec.cluster_ips()), ("externalIPs", spec.external_ips())] {
+        for (index, address) in addresses.iter().enumerate() {
             warnings.ip(address, &path.field(list).index(index));
         }
     }
-    warnings.ip(spec.str_at("loadBalancerIP"), &path.field("loadBalancerIP"));
-    for (index, range) in spec.items_at("loadBalancerSourceRanges").iter().filter_map(Node::as_str).enumerate() {
+    warnings.ip(spec.load_balancer_ip(), &path.field("loadBalancerIP"));
+    for (index, range) in spec.load_balancer_source_ranges().iter().enumerate() {
         warnings.cidr(range, &path.field("loadBalancerSourceRanges").index(index));
     }
 }
 
 /// Fields that mean nothing for a Service of this type.
-fn ignored(spec: &Struct, warnings: &mut Warnings) {
-    let external = spec.str_at("type") == "ExternalName";
-    let headless = spec.str_at("type") == "ClusterIP" && spec.str_at("clusterIP") == "None";
-    let reached = !spec.items_at("externalIPs").is_empty();
+fn ignored(spec: ServiceSpec<'_>, warnings: &mut Warnings) {
+    let external = spec.type_() == "ExternalName";
+    let headless = spec.type_() == "ClusterIP" && spec.cluster_ip() == "None";
+    let reached = !spec.external_ips().is_empty();
     for (found, text) in [
-        (headless && !spec.str_at("loadBalancerIP").is_empty(), "spec.loadBalancerIP is ignored for headless services"),
+        (headless && !spec.load_balancer_ip().is_empty(), "spec.loadBalancerIP is ignored for headless services"),
         (headless && reached, "spec.externalIPs is ignored for headless services"),
-        (
-            headless && spec.str_at("sessionAffinity") == "ClientIP",
-            "spec.SessionAffinity is ignored for headless services",
-        ),
+        (headless && spec.session_affinity() == "ClientIP", "spec.SessionAffinity is ignored for headless services"),
         (external && reached, "spec.externalIPs is ignored when spec.type is \"ExternalName\""),
         (
-            !external && !spec.str_at("externalName").is_empty(),
+            !external && !spec.external_name().is_empty(),
             "spec.externalName is ignored when spec.type is not \"ExternalName\"",
         ),
     ] {

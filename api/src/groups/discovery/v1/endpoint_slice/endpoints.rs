@@ -5,16 +5,14 @@ use std::net::IpAddr;
 use crate::names;
 use crate::networking::v1::ip_address::canonical_address;
 use crate::validation::{Errors, Path};
-use crate::value::Node;
+use crate::view::discovery::v1::{Endpoint, EndpointHints};
+use crate::view::{List, View as _};
 
 const ENDPOINTS_MAX: usize = 1000;
 const ADDRESSES_MAX: usize = 100;
 const HINTS_MAX: usize = 8;
 
 type NameRule = fn(&str) -> Vec<String>;
-
-/// Each list of hints with what the names in it must look like.
-const HINTS: [(&str, NameRule); 2] = [("forZones", names::label_value), ("forNodes", names::dns1123_subdomain)];
 
 /// Where endpoints may be.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,21 +23,27 @@ pub(super) enum Reach {
     Others,
 }
 
-pub(super) fn check(endpoints: &[Node], family: &str, reach: Reach, path: &Path<'_>, errors: &mut Errors) {
+pub(super) fn check(
+    endpoints: List<'_, Endpoint<'_>>,
+    family: &str,
+    reach: Reach,
+    path: &Path<'_>,
+    errors: &mut Errors,
+) {
     if endpoints.len() > ENDPOINTS_MAX {
         errors.too_many(path, endpoints.len(), ENDPOINTS_MAX);
         return;
     }
     for (index, endpoint) in endpoints.iter().enumerate() {
         let path = path.index(index);
-        let addresses = endpoint.items_at("addresses");
+        let addresses = endpoint.addresses();
         let list = path.field("addresses");
         if addresses.is_empty() {
             errors.required(&list, "must contain at least 1 address");
         } else if addresses.len() > ADDRESSES_MAX {
             errors.too_many(&list, addresses.len(), ADDRESSES_MAX);
         }
-        for (index, address) in addresses.iter().filter_map(Node::as_str).enumerate() {
+        for (index, address) in addresses.iter().enumerate() {
             match family {
                 "IPv4" | "IPv6" => {
                     check_address(address, family, &list, index, errors);
@@ -51,13 +55,13 @@ pub(super) fn check(endpoints: &[Node], family: &str, reach: Reach, path: &Path<
                 _ => {}
             }
         }
-        let names: [(&str, NameRule); 2] = [("nodeName", names::dns1123_subdomain), ("hostname", names::dns1123_label)];
-        for (field, rule) in names {
-            if let Some(name) = endpoint.get(field).and_then(Node::as_str) {
-                errors.invalid_each(&path.field(field), name, rule(name));
-            }
+        if let Some(name) = endpoint.node_name() {
+            errors.invalid_each(&path.field("nodeName"), name, names::dns1123_subdomain(name));
         }
-        if let Some(hints) = endpoint.get("hints") {
+        if let Some(name) = endpoint.hostname() {
+            errors.invalid_each(&path.field("hostname"), name, names::dns1123_label(name));
+        }
+        if let Some(hints) = endpoint.hints().present() {
             check_hints(hints, &path.field("hints"), errors);
         }
     }
@@ -89,17 +93,21 @@ fn check_domain(name: &str, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_hints(hints: &Node, path: &Path<'_>, errors: &mut Errors) {
-    for (field, rule) in HINTS {
-        let (path, hints) = (path.field(field), hints.items_at(field));
+fn check_hints(hints: EndpointHints<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let lists: [(_, _, NameRule); 2] = [
+        ("forZones", hints.for_zones(), names::label_value),
+        ("forNodes", List::like(hints.for_nodes()), names::dns1123_subdomain),
+    ];
+    for (field, hints, rule) in lists {
+        let path = path.field(field);
         if hints.len() > HINTS_MAX {
             errors.too_many(&path, hints.len(), HINTS_MAX);
             return;
         }
         for (index, hint) in hints.iter().enumerate() {
-            let name = hint.str_at("name");
+            let name = hint.name();
             let path = path.index(index);
-            if hints[..index].iter().any(|before| before.str_at("name") == name) {
+            if hints.iter().take(index).any(|before| before.name() == name) {
                 errors.duplicate(&path.field("name"), name);
             }
             errors.invalid_each(&path.field("name"), name, rule(name));

@@ -1,24 +1,24 @@
 //! Validation of a flow schema's rules: subjects and resources.
 
-use crate::meta::shown;
 use crate::names;
 use crate::validation::{Errors, Path};
-use crate::value::Node;
+use crate::view::flowcontrol::v1::{
+    NonResourcePolicyRule, PolicyRulesWithSubjects, ResourcePolicyRule, ServiceAccountSubject, Subject,
+};
+use crate::view::{List, View as _};
 
 /// All verbs there are, sorted.
 const VERBS: [&str; 9] = ["create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"];
-/// Each kind of subject with the field that names it.
-const SUBJECTS: [(&str, &str); 3] = [("Group", "group"), ("ServiceAccount", "serviceAccount"), ("User", "user")];
 
-pub(super) fn check(rule: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let subjects = rule.items_at("subjects");
+pub(super) fn check(rule: PolicyRulesWithSubjects<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let subjects = rule.subjects();
     if subjects.is_empty() {
         errors.required(&path.field("subjects"), "subjects must contain at least one value");
     }
     for (index, subject) in subjects.iter().enumerate() {
         check_subject(subject, &path.field("subjects").index(index), errors);
     }
-    let (resources, others) = (rule.items_at("resourceRules"), rule.items_at("nonResourceRules"));
+    let (resources, others) = (rule.resource_rules(), rule.non_resource_rules());
     if resources.is_empty() && others.is_empty() {
         errors.required(path, "at least one of resourceRules and nonResourceRules has to be non-empty");
     }
@@ -30,26 +30,30 @@ pub(super) fn check(rule: &Node, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_subject(subject: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let kind = subject.str_at("kind");
-    let Some((_, own)) = SUBJECTS.iter().find(|(known, _)| *known == kind) else {
-        return errors.not_supported(&path.field("kind"), kind, &SUBJECTS.map(|(kind, _)| kind));
+fn check_subject(subject: Subject<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let kind = subject.kind();
+    let forms = [
+        ("ServiceAccount", "serviceAccount", *subject.service_account()),
+        ("User", "user", *subject.user()),
+        ("Group", "group", *subject.group()),
+    ];
+    let Some((_, own, named)) = forms.into_iter().find(|(known, ..)| *known == kind) else {
+        return errors.not_supported(&path.field("kind"), kind, &["Group", "ServiceAccount", "User"]);
     };
-    match subject.get(own) {
+    match ServiceAccountSubject::like(named).present() {
         Some(named) => check_named(named, own, &path.field(own), errors),
         None => errors.required(&path.field(own), format!("{own} is required when subject kind is '{kind}'")),
     }
-    for field in ["serviceAccount", "user", "group"] {
-        if field != *own && subject.get(field).is_some() {
-            let needed = SUBJECTS.iter().find(|(_, known)| *known == field).map_or("", |(kind, _)| kind);
+    for (needed, field, named) in forms {
+        if field != own && named.is_set() {
             let detail = format!("{field} is forbidden when subject kind is not '{needed}'");
             errors.forbidden(&path.field(field), detail);
         }
     }
 }
 
-fn check_named(named: &Node, kind: &str, path: &Path<'_>, errors: &mut Errors) {
-    let (name, namespace) = (named.str_at("name"), named.str_at("namespace"));
+fn check_named(named: ServiceAccountSubject<'_>, kind: &str, path: &Path<'_>, errors: &mut Errors) {
+    let (name, namespace) = (named.name(), named.namespace());
     if name.is_empty() {
         errors.required(&path.field("name"), "");
     }
@@ -67,41 +71,40 @@ fn check_named(named: &Node, kind: &str, path: &Path<'_>, errors: &mut Errors) {
 }
 
 /// Whether `*` stands in a list; if it does not stand alone, that is reported.
-fn has_wildcard(rule: &Node, field: &str, others: &str, path: &Path<'_>, errors: &mut Errors) -> bool {
-    let items = rule.items_at(field);
-    let found = items.iter().any(|item| item.as_str() == Some("*"));
+fn has_wildcard(items: List<'_, &str>, field: &str, others: &str, path: &Path<'_>, errors: &mut Errors) -> bool {
+    let found = items.contains("*");
     if found && items.len() > 1 {
         let detail = format!("if '*' is present, must not specify other {others}");
-        errors.invalid(&path.field(field), shown(rule.get(field)), detail);
+        errors.invalid(&path.field(field), items.shown(), detail);
     }
     found
 }
 
-fn check_verbs(rule: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let verbs = rule.items_at("verbs");
+fn check_verbs(verbs: List<'_, &str>, path: &Path<'_>, errors: &mut Errors) {
     if verbs.is_empty() {
         errors.required(&path.field("verbs"), "verbs must contain at least one value");
-    } else if !has_wildcard(rule, "verbs", "verbs", path, errors)
-        && !verbs.iter().filter_map(Node::as_str).all(|verb| VERBS.contains(&verb))
-    {
-        errors.not_supported(&path.field("verbs"), shown(rule.get("verbs")), &VERBS);
+    } else if !has_wildcard(verbs, "verbs", "verbs", path, errors) && !verbs.iter().all(|verb| VERBS.contains(&verb)) {
+        errors.not_supported(&path.field("verbs"), verbs.shown(), &VERBS);
     }
 }
 
-fn check_resources(rule: &Node, path: &Path<'_>, errors: &mut Errors) {
-    check_verbs(rule, path, errors);
-    for (field, others, one) in [("apiGroups", "api groups", "api group"), ("resources", "resources", "resource")] {
-        if rule.items_at(field).is_empty() {
+fn check_resources(rule: ResourcePolicyRule<'_>, path: &Path<'_>, errors: &mut Errors) {
+    check_verbs(rule.verbs(), path, errors);
+    for (field, items, others, one) in [
+        ("apiGroups", rule.api_groups(), "api groups", "api group"),
+        ("resources", rule.resources(), "resources", "resource"),
+    ] {
+        if items.is_empty() {
             errors.required(&path.field(field), format!("resource rules must supply at least one {one}"));
         }
-        has_wildcard(rule, field, others, path, errors);
+        has_wildcard(items, field, others, path, errors);
     }
-    let (namespaces, list) = (rule.items_at("namespaces"), path.field("namespaces"));
-    if namespaces.is_empty() && rule.get("clusterScope").and_then(Node::as_bool) != Some(true) {
+    let (namespaces, list) = (rule.namespaces(), path.field("namespaces"));
+    if namespaces.is_empty() && !rule.cluster_scope() {
         let detail = "resource rules that are not cluster scoped must supply at least one namespace";
         errors.required(&list, detail);
-    } else if !has_wildcard(rule, "namespaces", "namespaces", path, errors) {
-        for (index, namespace) in namespaces.iter().filter_map(Node::as_str).enumerate() {
+    } else if !has_wildcard(namespaces, "namespaces", "namespaces", path, errors) {
+        for (index, namespace) in namespaces.iter().enumerate() {
             for problem in names::dns1123_label(namespace) {
                 let detail = format!("each member of this list must be '*' or a DNS-1123 label; {problem}");
                 errors.invalid(&list.index(index), namespace, detail);
@@ -110,13 +113,13 @@ fn check_resources(rule: &Node, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_paths(rule: &Node, path: &Path<'_>, errors: &mut Errors) {
-    check_verbs(rule, path, errors);
-    let (urls, list) = (rule.items_at("nonResourceURLs"), path.field("nonResourceURLs"));
+fn check_paths(rule: NonResourcePolicyRule<'_>, path: &Path<'_>, errors: &mut Errors) {
+    check_verbs(rule.verbs(), path, errors);
+    let (urls, list) = (rule.non_resource_urls(), path.field("nonResourceURLs"));
     if urls.is_empty() {
         errors.required(&list, "nonResourceURLs must contain at least one value");
-    } else if !has_wildcard(rule, "nonResourceURLs", "non-resource URLs", path, errors) {
-        for (index, url) in urls.iter().filter_map(Node::as_str).enumerate() {
+    } else if !has_wildcard(urls, "nonResourceURLs", "non-resource URLs", path, errors) {
+        for (index, url) in urls.iter().enumerate() {
             if let Some(problem) = url_problem(url) {
                 errors.invalid(&list.index(index), url, problem);
             }

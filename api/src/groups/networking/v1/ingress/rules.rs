@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use crate::names;
 use crate::networking::v1::ingress_class::check_reference;
 use crate::validation::{Errors, Path};
-use crate::value::Node;
+use crate::view::networking::v1::{HTTPIngressPath, IngressBackend, IngressRule, IngressServiceBackend, IngressTLS};
+use crate::view::{List, View as _};
 
 /// Sequences by which a path could mean another one.
 const BAD_SEQUENCES: [&str; 5] = ["//", "/./", "/../", "%2f", "%2F"];
@@ -23,31 +24,31 @@ fn check_host(host: &str, path: &Path<'_>, errors: &mut Errors) {
     errors.invalid_each(path, host, problems);
 }
 
-pub(super) fn check_tls(entries: &[Node], path: &Path<'_>, errors: &mut Errors) {
+pub(super) fn check_tls(entries: List<'_, IngressTLS<'_>>, path: &Path<'_>, errors: &mut Errors) {
     for (index, entry) in entries.iter().enumerate() {
         let path = path.index(index);
-        for (index, host) in entry.items_at("hosts").iter().filter_map(Node::as_str).enumerate() {
+        for (index, host) in entry.hosts().iter().enumerate() {
             check_host(host, &path.field("hosts").index(index), errors);
         }
-        let secret = entry.str_at("secretName");
+        let secret = entry.secret_name();
         if !secret.is_empty() {
             errors.invalid_each(&path.field("secretName"), secret, names::dns1123_subdomain(secret));
         }
     }
 }
 
-pub(super) fn check_rules(rules: &[Node], path: &Path<'_>, errors: &mut Errors) {
+pub(super) fn check_rules(rules: List<'_, IngressRule<'_>>, path: &Path<'_>, errors: &mut Errors) {
     for (index, rule) in rules.iter().enumerate() {
         let path = path.index(index);
-        let host = rule.str_at("host");
+        let host = rule.host();
         if !host.is_empty() {
             check_no_address(host, &path.field("host"), errors);
             check_host(host, &path.field("host"), errors);
         }
-        let Some(http) = rule.get("http") else { continue };
+        let Some(http) = rule.http().present() else { continue };
         let path = path.field("http");
         let path = path.field("paths");
-        let paths = http.items_at("paths");
+        let paths = http.paths();
         if paths.is_empty() {
             errors.required(&path, "");
         }
@@ -57,10 +58,10 @@ pub(super) fn check_rules(rules: &[Node], path: &Path<'_>, errors: &mut Errors) 
     }
 }
 
-fn check_path(entry: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let text = entry.str_at("path");
+fn check_path(entry: HTTPIngressPath<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let text = entry.path();
     let text_path = path.field("path");
-    match entry.get("pathType").and_then(Node::as_str) {
+    match entry.path_type() {
         None => return errors.required(&path.field("pathType"), "pathType must be specified"),
         Some("Exact" | "Prefix") => {
             if !text.starts_with('/') {
@@ -82,14 +83,14 @@ fn check_path(entry: &Node, path: &Path<'_>, errors: &mut Errors) {
             errors.not_supported(&path.field("pathType"), other, &["Exact", "ImplementationSpecific", "Prefix"]);
         }
     }
-    match entry.get("backend") {
+    match entry.backend().present() {
         Some(backend) => check_backend(backend, &path.field("backend"), errors),
         None => errors.invalid(&path.field("backend"), "", "resource or service backend is required"),
     }
 }
 
-pub(super) fn check_backend(backend: &Node, path: &Path<'_>, errors: &mut Errors) {
-    match (backend.get("resource"), backend.get("service")) {
+pub(super) fn check_backend(backend: IngressBackend<'_>, path: &Path<'_>, errors: &mut Errors) {
+    match (backend.resource().present(), backend.service().present()) {
         (Some(_), Some(_)) => errors.invalid(path, "", "cannot set both resource and service backends"),
         (Some(resource), None) => check_reference(resource, &path.field("resource"), errors),
         (None, Some(service)) => check_service(service, path, errors),
@@ -97,16 +98,16 @@ pub(super) fn check_backend(backend: &Node, path: &Path<'_>, errors: &mut Errors
     }
 }
 
-fn check_service(service: &Node, backend: &Path<'_>, errors: &mut Errors) {
+fn check_service(service: IngressServiceBackend<'_>, backend: &Path<'_>, errors: &mut Errors) {
     let path = backend.field("service");
-    let name = service.str_at("name");
+    let name = service.name();
     if name.is_empty() {
         errors.required(&path.field("name"), "");
     } else {
         errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
     }
     let path = path.field("port");
-    match (service.str_at("port.name"), service.i64_at("port.number").unwrap_or(0)) {
+    match (service.port().name(), service.port().number()) {
         ("", 0) => errors.required(backend, "port name or number is required"),
         ("", number) => {
             for problem in names::port_number(number) {

@@ -6,17 +6,38 @@ use crate::custom::Version;
 use crate::structural::Structural;
 use crate::validation::{Errors, Path};
 use crate::validation_rules::Checker;
-use crate::value::Node;
+use crate::view::apiextensions::v1::CustomResourceDefinitionVersion;
+use crate::view::{Any, View as _};
 
 const COLUMN_TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];
 const COLUMN_FORMATS: [&str; 8] = ["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
 const SELECTABLE_MAX: usize = 8;
 const WARNING_MAX: usize = 256;
 
+/// A part of a version that all versions may have in common.
+#[derive(Clone, Copy)]
+pub(super) enum Part {
+    Schema,
+    Subresources,
+    Columns,
+    SelectableFields,
+}
+
+impl Part {
+    pub(super) fn of(self, version: CustomResourceDefinitionVersion<'_>) -> Any<'_> {
+        match self {
+            Self::Schema => *version.schema(),
+            Self::Subresources => *version.subresources(),
+            Self::Columns => *version.additional_printer_columns(),
+            Self::SelectableFields => *version.selectable_fields(),
+        }
+    }
+}
+
 /// Checks what is said to users of a deprecated version.
-pub(super) fn check_warning(version: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let Some(warning) = version.get("deprecationWarning").and_then(Node::as_str) else { return };
-    if version.bool_at("deprecated") != Some(true) {
+pub(super) fn check_warning(version: CustomResourceDefinitionVersion<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let Some(warning) = version.deprecation_warning() else { return };
+    if !version.deprecated() {
         errors.invalid(path, warning, "can only be set for deprecated versions");
         return;
     }
@@ -35,26 +56,26 @@ pub(super) fn check_warning(version: &Node, path: &Path<'_>, errors: &mut Errors
 
 /// Checks those parts of a version that are `wanted`. They stand at `path`, the schema there in `schema_field`.
 pub(super) fn check_parts(
-    version: &Node,
-    wanted: &dyn Fn(&str) -> bool,
+    version: CustomResourceDefinitionVersion<'_>,
+    wanted: &dyn Fn(Part) -> bool,
     path: &Path<'_>,
     schema_field: &str,
     checker: &Checker,
     errors: &mut Errors,
 ) {
     let schema = version.as_struct().map(|version| Version::new(version).schema()).unwrap_or_default();
-    if wanted("schema") && schema.is_object() {
+    if wanted(Part::Schema) && schema.is_object() {
         let at = path.field(schema_field);
-        let has_status = version.at("subresources.status").is_some();
+        let has_status = version.subresources().status().is_set();
         checker.check(&schema, has_status, &at.field("openAPIV3Schema"), errors);
     }
-    if wanted("subresources") {
+    if wanted(Part::Subresources) {
         check_scale(version, &path.field("subresources").field("scale"), errors);
     }
-    if wanted("additionalPrinterColumns") {
+    if wanted(Part::Columns) {
         check_columns(version, &path.field("additionalPrinterColumns"), errors);
     }
-    if wanted("selectableFields") {
+    if wanted(Part::SelectableFields) {
         check_selectable(version, &schema, &path.field("selectableFields"), errors);
     }
 }
@@ -69,47 +90,55 @@ fn check_path(text: &str, path: &Path<'_>, errors: &mut Errors) -> bool {
     text.starts_with('.')
 }
 
-fn check_scale(version: &Node, path: &Path<'_>, errors: &mut Errors) {
-    let Some(scale) = version.at("subresources.scale") else { return };
-    for (field, start) in [("specReplicasPath", ".spec"), ("statusReplicasPath", ".status")] {
-        let (text, at) = (scale.str_at(field), path.field(field));
+fn check_scale(version: CustomResourceDefinitionVersion<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let Some(scale) = version.subresources().scale().present() else { return };
+    for (field, text, start) in [
+        ("specReplicasPath", scale.spec_replicas_path(), ".spec"),
+        ("statusReplicasPath", scale.status_replicas_path(), ".status"),
+    ] {
+        let at = path.field(field);
         if check_path(text, &at, errors) && !text.starts_with(&format!("{start}.")) {
             errors.invalid(&at, text, format!("should be a json path under {start}"));
         }
     }
-    let (selector, at) = (scale.str_at("labelSelectorPath"), path.field("labelSelectorPath"));
+    let (selector, at) = (scale.label_selector_path().unwrap_or_default(), path.field("labelSelectorPath"));
     let below = |start: &str| selector.starts_with(start);
     if !selector.is_empty() && check_path(selector, &at, errors) && !below(".spec.") && !below(".status.") {
         errors.invalid(&at, selector, "should be a json path under either .spec or .status");
     }
 }
 
-fn check_columns(version: &Node, path: &Path<'_>, errors: &mut Errors) {
-    for (index, column) in version.items_at("additionalPrinterColumns").iter().enumerate() {
+fn check_columns(version: CustomResourceDefinitionVersion<'_>, path: &Path<'_>, errors: &mut Errors) {
+    for (index, column) in version.additional_printer_columns().iter().enumerate() {
         let path = path.index(index);
-        if column.str_at("name").is_empty() {
+        if column.name().is_empty() {
             errors.required(&path.field("name"), "");
         }
-        match column.str_at("type") {
+        match column.type_() {
             "" => errors.required(&path.field("type"), format!("must be one of {}", COLUMN_TYPES.join(","))),
             ty if COLUMN_TYPES.contains(&ty) => {}
             ty => errors.invalid(&path.field("type"), ty, format!("must be one of {}", COLUMN_TYPES.join(","))),
         }
-        let format = column.str_at("format");
+        let format = column.format();
         if !format.is_empty() && !COLUMN_FORMATS.contains(&format) {
             let detail = format!("must be one of {}", COLUMN_FORMATS.join(","));
             errors.invalid(&path.field("format"), format, detail);
         }
         // Spelled as upstream spells it.
-        if column.str_at("jsonPath").len() > crate::json_path::BYTES_MAX {
+        if column.json_path().len() > crate::json_path::BYTES_MAX {
             errors.too_long(&path.field("JSONPath"), crate::json_path::BYTES_MAX);
         }
-        check_path(column.str_at("jsonPath"), &path.field("JSONPath"), errors);
+        check_path(column.json_path(), &path.field("JSONPath"), errors);
     }
 }
 
-fn check_selectable(version: &Node, schema: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let fields = version.items_at("selectableFields");
+fn check_selectable(
+    version: CustomResourceDefinitionVersion<'_>,
+    schema: &Value,
+    path: &Path<'_>,
+    errors: &mut Errors,
+) {
+    let fields = version.selectable_fields();
     if fields.is_empty() {
         return;
     }
@@ -119,7 +148,7 @@ fn check_selectable(version: &Node, schema: &Value, path: &Path<'_>, errors: &mu
     }
     let schema = Structural::parse(schema);
     let mut known: Vec<&str> = vec![];
-    for (index, text) in fields.iter().map(|field| field.str_at("jsonPath")).enumerate() {
+    for (index, text) in fields.iter().map(|field| field.json_path()).enumerate() {
         let path = path.index(index);
         let at = path.field("jsonPath");
         let selected = match schema.select(text) {

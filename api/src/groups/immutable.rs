@@ -1,0 +1,31 @@
+//! Checks of fields that an update must not change.
+
+use crate::meta::{IMMUTABLE, check_immutable, shown};
+use crate::object::Object;
+use crate::validation::{Errors, Path, Value};
+use crate::view::{Unstructured, View as _};
+
+/// Reports any change of the spec.
+pub(super) fn check_spec(new: &Object, old: &Object, errors: &mut Errors) {
+    let [new, old] = [new, old].map(|object| Unstructured::like(object).spec().as_node());
+    check_immutable(new, old, &Path::Root.field("spec"), errors);
+}
+
+/// Reports a change of a string.
+pub(super) fn check_text(new: &str, old: &str, path: &Path<'_>, errors: &mut Errors) {
+    if new != old {
+        errors.invalid(path, shown_text(new), IMMUTABLE);
+    }
+}
+
+/// Reports a change of a string for which empty and absent differ.
+pub(super) fn check_optional_text(new: Option<&str>, old: Option<&str>, path: &Path<'_>, errors: &mut Errors) {
+    if new != old {
+        errors.invalid(path, new.map_or_else(|| shown(None), Value::from), IMMUTABLE);
+    }
+}
+
+/// A string as a field error shows it. An empty one is absent.
+pub(super) fn shown_text(text: &str) -> Value {
+    if text.is_empty() { shown(None) } else { text.into() }
+}
