@@ -59,6 +59,11 @@ pub(crate) fn check_immutable(new: Option<&Node>, old: Option<&Node>, path: &Pat
     }
 }
 
+/// The same for a scalar.
+pub(crate) fn check_unchanged<T: Into<Node>>(new: Option<T>, old: Option<T>, path: &Path<'_>, errors: &mut Errors) {
+    check_immutable(new.map(T::into).as_ref(), old.map(T::into).as_ref(), path, errors);
+}
+
 /// A node as it is shown where Kubernetes has no JSON names for its fields: all of them, also those that are not given.
 pub(crate) fn shown_in_full(node: Option<&Node>) -> Value {
     node.map_or_else(|| shown(None), |node| Value::text(in_full(node)))

@@ -12,7 +12,7 @@ use crate::names;
 use crate::quantity::Quantity;
 use crate::validation::{Path, quoted};
 use crate::value::{Map, Node, Struct};
-use crate::view::{View as _, core::v1::NodeSelectorRequirement};
+use crate::view::{List, View, core::v1::NodeSelectorRequirement};
 
 /// Labels of nodes that have a newer name, or none.
 const OLD_NODE_LABELS: [(&str, &str); 8] = [
@@ -89,7 +89,7 @@ impl Warnings {
     }
 
     /// Old labels of nodes in the expressions of a selector.
-    pub(crate) fn node_expressions(&mut self, expressions: &[Node], path: &Path<'_>) {
+    pub(crate) fn node_expressions<'a>(&mut self, expressions: List<'a, impl View<'a>>, path: &Path<'_>) {
         for (index, expression) in expressions.iter().enumerate() {
             self.node_label(NodeSelectorRequirement::like(expression).key(), &path.index(index).field("key"));
         }

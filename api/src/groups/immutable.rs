@@ -18,13 +18,6 @@ pub(super) fn check_text(new: &str, old: &str, path: &Path<'_>, errors: &mut Err
     }
 }
 
-/// Reports a change of a string for which empty and absent differ.
-pub(super) fn check_optional_text(new: Option<&str>, old: Option<&str>, path: &Path<'_>, errors: &mut Errors) {
-    if new != old {
-        errors.invalid(path, new.map_or_else(|| shown(None), Value::from), IMMUTABLE);
-    }
-}
-
 /// A string as a field error shows it. An empty one is absent.
 pub(super) fn shown_text(text: &str) -> Value {
     if text.is_empty() { shown(None) } else { text.into() }

@@ -171,7 +171,7 @@ struct Reporter {
 impl Reporter {
     /// A pod and its node's number, if it is on one of these nodes.
     fn read(&self, object: &StoredObject) -> Option<(u16, Value)> {
-        let pod = api::json::to_value(object.json()).ok()?;
+        let pod = api::json::to_value(&object.json_without_managed_fields()).ok()?;
         Some((nodes::number(Pod::of(&pod).spec().node_name()).filter(|number| *number <= self.count)?, pod))
     }
 

@@ -6,8 +6,8 @@ use super::persistent_volume_claim::{
     OLD_CLASS, access_modes, check_access_modes, check_basic_amount, check_class, class, unset_or,
 };
 use super::resource_name::{check_positive, entries};
-use crate::core::v1::pod_spec::{check_node_selector, check_unchanged, check_volume_source, volume_source_defaults};
-use crate::meta::shown;
+use crate::core::v1::pod_spec::{check_node_selector, check_volume_source, volume_source_defaults};
+use crate::meta::{check_unchanged, shown};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
@@ -82,10 +82,7 @@ fn warnings(volume: &Object, warnings: &mut Warnings) {
         let path = path.field("nodeAffinity");
         let path = path.field("required");
         let path = path.field("nodeSelectorTerms");
-        warnings.node_expressions(
-            term.match_expressions().as_node().map_or(&[], Node::items),
-            &path.index(index).field("matchExpressions"),
-        );
+        warnings.node_expressions(term.match_expressions(), &path.index(index).field("matchExpressions"));
     }
     if let Some(spec) = spec.as_struct() {
         warnings.volume(spec, &path);

@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 
-use super::pod_spec::check_unchanged;
 use super::resource_name::{check_amount, check_positive, entries, read};
+use crate::meta::check_unchanged;
 use crate::names;
 use crate::object::Object;
 use crate::quantity::Quantity;

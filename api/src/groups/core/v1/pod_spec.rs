@@ -3,7 +3,6 @@
 use crate::meta;
 use crate::names;
 use crate::validation::{Errors, Path};
-use crate::value::Node;
 use crate::view::core::v1::{HostAlias, PodSpec};
 use crate::view::{Any, List, View as _};
 
@@ -43,11 +42,6 @@ pub(crate) fn check_not_negative(value: impl Into<Option<i64>>, path: &Path<'_>,
     if let Some(value) = value.into().filter(|value| *value < 0) {
         errors.invalid(path, value, "must be greater than or equal to 0");
     }
-}
-
-/// An immutable string, number or boolean.
-pub(crate) fn check_unchanged<T: Into<Node>>(new: Option<T>, old: Option<T>, path: &Path<'_>, errors: &mut Errors) {
-    meta::check_immutable(new.map(T::into).as_ref(), old.map(T::into).as_ref(), path, errors);
 }
 
 /// Checks a text that must be one of a few; empty is missing.

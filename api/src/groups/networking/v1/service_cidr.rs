@@ -3,8 +3,7 @@
 use jiff::Timestamp;
 
 use super::cidr;
-use crate::groups::immutable;
-use crate::meta::check_immutable;
+use crate::meta::{check_immutable, check_unchanged};
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Kind, READ_AND_CHANGE, Scope, Subresource};
@@ -83,7 +82,7 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     match (before.len(), now.len()) {
         (before_len, now_len) if before_len == now_len || (before_len, now_len) == (1, 2) => {
             for (index, (now, before)) in now.iter().zip(before).enumerate() {
-                immutable::check_optional_text(Some(now), Some(before), &path.index(index), errors);
+                check_unchanged(Some(now), Some(before), &path.index(index), errors);
             }
             if now_len > before_len {
                 check(new, errors);

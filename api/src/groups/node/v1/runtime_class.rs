@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 
-use crate::core::v1::pod_spec::{check_quantities, check_tolerations, check_unchanged};
-use crate::meta::{check_labels, shown_in_full};
+use crate::core::v1::pod_spec::{check_quantities, check_tolerations};
+use crate::meta::{check_labels, check_unchanged, shown_in_full};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;

@@ -5,6 +5,7 @@ use jiff::Timestamp;
 use super::device_claim::check_distinct;
 use super::{device, sharing};
 use crate::groups::immutable;
+use crate::meta::check_unchanged;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
@@ -129,7 +130,7 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
     immutable::check_text(new.pool().name(), old.pool().name(), &path.field("pool").field("name"), errors);
     immutable::check_text(new.driver(), old.driver(), &path.field("driver"), errors);
-    immutable::check_optional_text(new.node_name(), old.node_name(), &path.field("nodeName"), errors);
+    check_unchanged(new.node_name(), old.node_name(), &path.field("nodeName"), errors);
 }
 
 #[cfg(test)]

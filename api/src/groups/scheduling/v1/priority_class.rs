@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 
 use crate::core::v1::pod_spec::check_choice;
-use crate::groups::immutable;
+use crate::meta::check_unchanged;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope};
@@ -99,7 +99,7 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
         errors.forbidden(&root.field("value"), "may not be changed in an update.");
     }
     let path = root.field("preemptionPolicy");
-    immutable::check_optional_text(new.preemption_policy(), old.preemption_policy(), &path, errors);
+    check_unchanged(new.preemption_policy(), old.preemption_policy(), &path, errors);
 }
 
 #[cfg(test)]

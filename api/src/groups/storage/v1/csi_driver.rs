@@ -2,8 +2,7 @@
 
 use jiff::Timestamp;
 
-use crate::core::v1::pod_spec::check_unchanged;
-use crate::meta::check_immutable;
+use crate::meta::{check_immutable, check_unchanged};
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope};

@@ -2,8 +2,7 @@
 
 use jiff::Timestamp;
 
-use crate::core::v1::pod_spec::check_unchanged;
-use crate::meta::check_immutable;
+use crate::meta::{check_immutable, check_unchanged};
 use crate::names;
 use crate::object::Object;
 use crate::quantity::Quantity;
@@ -12,7 +11,6 @@ use crate::selector;
 use crate::strategy::Kind;
 use crate::table::{Row, column, name_column};
 use crate::validation::{Errors, Path, Value};
-use crate::value::Node;
 use crate::view::View as _;
 use crate::view::storage::v1::CSIStorageCapacity;
 
@@ -41,7 +39,7 @@ pub static KIND: Kind = Kind {
     warnings: |capacity, warnings| {
         let path = Path::Root.field("nodeTopology");
         let expressions = CSIStorageCapacity::of(capacity).node_topology().match_expressions();
-        warnings.node_expressions(expressions.as_node().map_or(&[], Node::items), &path.field("matchExpressions"));
+        warnings.node_expressions(expressions, &path.field("matchExpressions"));
         let labels = CSIStorageCapacity::of(capacity).node_topology().match_labels().as_map();
         warnings.node_labels(labels, &path.field("matchLabels"));
     },

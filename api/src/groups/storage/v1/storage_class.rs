@@ -3,14 +3,13 @@
 use jiff::Timestamp;
 
 use super::parameters;
-use crate::core::v1::pod_spec::check_unchanged;
+use crate::meta::check_unchanged;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Kind, Scope};
 use crate::table::{Cell, Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::value::Node;
 use crate::view::core::v1::TopologySelectorTerm;
 use crate::view::storage::v1::StorageClass;
 use crate::view::{List, View as _};
@@ -54,10 +53,7 @@ fn warnings(class: &Object, warnings: &mut Warnings) {
     let path = Path::Root.field("allowedTopologies");
     for (index, topology) in StorageClass::of(class).allowed_topologies().iter().enumerate() {
         let expressions = topology.match_label_expressions();
-        warnings.node_expressions(
-            expressions.as_node().map_or(&[], Node::items),
-            &path.index(index).field("matchLabelExpressions"),
-        );
+        warnings.node_expressions(expressions, &path.index(index).field("matchLabelExpressions"));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Job update validation.
 
-use crate::core::v1::pod_spec::{check_unchanged, copy_node_affinity};
-use crate::meta::check_immutable;
+use crate::core::v1::pod_spec::copy_node_affinity;
+use crate::meta::{check_immutable, check_unchanged};
 use crate::object::Object;
 use crate::validation::{Errors, Path};
 use crate::value::Struct;

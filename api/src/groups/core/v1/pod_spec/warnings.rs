@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::core::v1::persistent_volume_claim;
 use crate::names;
 use crate::validation::{Path, quoted};
-use crate::value::{Map, Node};
+use crate::value::Map;
 use crate::view::core::v1::{Container, EnvVar, NodeAffinity, PodAffinity, PodSpec, PodTemplateSpec};
 use crate::view::{List, View as _};
 use crate::warnings::Warnings;
@@ -137,10 +137,7 @@ fn node_affinity(affinity: NodeAffinity<'_>, path: &Path<'_>, warnings: &mut War
     for (index, term) in required.iter().enumerate() {
         let path = path.field(REQUIRED);
         let path = path.field("nodeSelectorTerms");
-        warnings.node_expressions(
-            term.match_expressions().as_node().map_or(&[], Node::items),
-            &path.index(index).field("matchExpressions"),
-        );
+        warnings.node_expressions(term.match_expressions(), &path.index(index).field("matchExpressions"));
     }
     for (index, term) in affinity.preferred_during_scheduling_ignored_during_execution().iter().enumerate() {
         let path = path.field(PREFERRED);
@@ -148,7 +145,7 @@ fn node_affinity(affinity: NodeAffinity<'_>, path: &Path<'_>, warnings: &mut War
         let expressions = term.preference().match_expressions();
         let path = path.field("preference");
         let path = path.field("matchExpressions");
-        warnings.node_expressions(expressions.as_node().map_or(&[], Node::items), &path);
+        warnings.node_expressions(expressions, &path);
         for (index, expression) in expressions.iter().enumerate() {
             let path = path.index(index);
             for (index, value) in expression.values().iter().enumerate() {
