@@ -14,6 +14,8 @@ use std::{
 use api::{
     env::Surroundings,
     status::{Reason, Status},
+    stored::{Part, StoredObject},
+    view::{View as _, core::v1::Secret},
 };
 use arc_swap::ArcSwapOption;
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -285,8 +287,8 @@ impl Authenticator {
     fn resolve_stored(&self, token: &str) -> Result<Verified, TokenError> {
         let StoredClaims { namespace, secret, account, uid, .. } = self.keys.verify_stored(token)?;
         let found = self.storage.local_json("", "secrets", &namespace, &secret);
-        let held = found.filter(|secret| secret["metadata"]["deletionTimestamp"].is_null());
-        if held.is_none_or(|secret| secret["data"]["token"] != STANDARD.encode(token)) {
+        let held = found.as_ref().map(Secret::of).filter(|secret| !secret.metadata().deletion_timestamp().is_set());
+        if held.is_none_or(|secret| secret.data().get("token") != Some(&STANDARD.encode(token))) {
             return Err(TokenError::Unbound(format!("secrets {namespace}/{secret}")));
         }
         let account = Reference { name: account, uid };
@@ -297,9 +299,9 @@ impl Authenticator {
 
     /// Looks for what a token depends on.
     fn exists(&self, plural: &str, namespace: &str, reference: &Reference) -> Result<(), TokenError> {
-        let found = self.storage.local_json("", plural, namespace, &reference.name);
+        let found = self.storage.local("", plural, namespace, &reference.name);
         let now = self.surroundings.now();
-        if found.is_some_and(|object| object["metadata"]["uid"] == *reference.uid && !is_over(&object, now)) {
+        if found.is_some_and(|object| *object.header().uid == *reference.uid && !is_over(&object, now)) {
             return Ok(());
         }
         Err(TokenError::Unbound(format!("{plural} {namespace}/{}", reference.name)))
@@ -307,8 +309,9 @@ impl Authenticator {
 }
 
 /// True when an object should have been gone for a while.
-fn is_over(object: &serde_json::Value, now: Timestamp) -> bool {
-    let end: Option<Timestamp> = object["metadata"]["deletionTimestamp"].as_str().and_then(|end| end.parse().ok());
+fn is_over(object: &StoredObject, now: Timestamp) -> bool {
+    let end = api::json::to_value(object.part(Part::DeletionTimestamp)).unwrap_or_default();
+    let end: Option<Timestamp> = end.as_str().and_then(|end| end.parse().ok());
     end.is_some_and(|end| end.checked_add(AFTER_END).is_ok_and(|end| end < now))
 }
 

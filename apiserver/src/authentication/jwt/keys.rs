@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use api::view::{Any, View as _};
 use arc_swap::ArcSwapOption;
 use serde_json::Value;
 use tokio::{
@@ -26,6 +27,17 @@ const RETRY: Duration = Duration::from_secs(10);
 /// How long a request waits for new keys, and how many may.
 const WAIT: Duration = Duration::from_secs(5);
 const MAX_WAITING: usize = 256;
+
+api::view! {
+    struct Discovery, DiscoveryMut {
+        "issuer" issuer: &'a str,
+        "jwks_uri" jwks_uri: Option<&'a str>,
+    }
+
+    struct WebKeySet, WebKeySetMut {
+        "keys" keys: Any<'a>,
+    }
+}
 
 pub(crate) struct KeySet {
     /// The issuer's URL, the discovery URL and the CAs.
@@ -126,13 +138,15 @@ impl KeySet {
     async fn fetch(&self) -> Result<Vec<Key>, String> {
         let [issuer, discovery_url, _] = &self.source;
         let discovery = self.get(discovery_url).await?;
-        if discovery["issuer"] != issuer.as_str() {
-            let named = discovery["issuer"].as_str().unwrap_or_default();
+        let discovery = Discovery::of(&discovery);
+        let named = discovery.issuer();
+        if named != issuer {
             return Err(format!("{discovery_url} names the issuer \"{named:.256}\": configure exactly that URL"));
         }
-        let url = discovery["jwks_uri"].as_str().ok_or_else(|| format!("{discovery_url} has no jwks_uri"))?;
+        let url = discovery.jwks_uri().ok_or_else(|| format!("{discovery_url} has no jwks_uri"))?;
         let document = self.get(url).await?;
-        let keys = document["keys"].as_array().ok_or_else(|| format!("{url:.256} is not a JSON Web Key Set"))?;
+        let keys = WebKeySet::of(&document).keys().as_json().and_then(Value::as_array);
+        let keys = keys.ok_or_else(|| format!("{url:.256} is not a JSON Web Key Set"))?;
         Ok(keys.iter().filter_map(Key::read).take(MAX_KEYS).collect())
     }
 

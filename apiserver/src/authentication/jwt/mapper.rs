@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use api::view::View as _;
 use serde_json::{Value, json};
 
 use super::{
     config::{Extra, Jwt, Mapping, Rule},
     expression::{Expression, Variable},
+    token::StandardClaims,
 };
 use crate::request::user::{AUTHENTICATED, UserInfo, is_reserved};
 
@@ -83,7 +85,7 @@ impl Mapper {
             user.extra.insert(key.clone(), values.map_err(|error| format!("extra {key}: {error}"))?);
         }
         user.extra.retain(|_, values| !values.is_empty());
-        if let Some(id) = claims["jti"].as_str().filter(|id| !id.is_empty()) {
+        if let Some(id) = StandardClaims::of(claims).id().filter(|id| !id.is_empty()) {
             user.extra.insert("authentication.kubernetes.io/credential-id".to_owned(), vec![format!("JTI={id}")]);
         }
         if !self.user_rules.is_empty() {
@@ -166,8 +168,9 @@ impl Source {
     }
 
     fn many(&self, claims: &Value) -> Result<Vec<String>, String> {
+        let distributed = StandardClaims::of(claims).distributed();
         let values = match self {
-            Self::Claim { name, .. } if claims.get(name).is_none() && claims["_claim_names"].get(name).is_some() => {
+            Self::Claim { name, .. } if claims.get(name).is_none() && distributed.member(name).as_json().is_some() => {
                 return Err(format!("{name} is a distributed claim: make the issuer put it into the token"));
             }
             Self::Claim { name, .. } => strings(&claims[name.as_str()])?,

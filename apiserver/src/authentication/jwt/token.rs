@@ -1,11 +1,41 @@
 //! Reads JSON Web Tokens and JSON Web Keys, without I/O.
 
+use api::view::{Any, List, View as _};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
 
 /// An issuer's clock may be ahead by this much, as in Kubernetes.
 const NOT_BEFORE_LEEWAY_SECONDS: f64 = 60.0;
+
+api::view! {
+    struct Header, HeaderMut {
+        "alg" algorithm: &'a str,
+        "kid" key_id: &'a str,
+        "crit" critical: Any<'a>,
+    }
+
+    /// The claims whose meaning the standards define.
+    pub(super) struct StandardClaims, StandardClaimsMut {
+        "iss" issuer: Option<&'a str>,
+        "aud" audiences: List<'a, Option<&'a str>>,
+        "exp" expiry: Any<'a>,
+        "nbf" not_before: Any<'a>,
+        "jti" id: Option<&'a str>,
+        "_claim_names" distributed: Any<'a>,
+    }
+
+    struct WebKey, WebKeyMut {
+        "kty" key_type: &'a str,
+        "use" usage: &'a str,
+        "kid" id: &'a str,
+        "n" modulus: Option<&'a str>,
+        "e" exponent: Option<&'a str>,
+        "crv" curve: Option<&'a str>,
+        "x" x: Option<&'a str>,
+        "y" y: Option<&'a str>,
+    }
+}
 
 /// A token in compact form. Nothing in it is verified.
 pub(super) struct Token<'a> {
@@ -33,7 +63,7 @@ impl<'a> Token<'a> {
     }
 
     pub(super) fn issuer(&self) -> Option<&str> {
-        Some(match self.claims["iss"].as_str()? {
+        Some(match StandardClaims::of(&self.claims).issuer()? {
             // Google leaves out the scheme in some of its tokens.
             "accounts.google.com" => "https://accounts.google.com",
             url => url,
@@ -41,10 +71,11 @@ impl<'a> Token<'a> {
     }
 
     pub(super) fn signature(&self) -> Result<Signature<'a>, String> {
-        let header = decode(self.header).filter(|header| header.get("crit").is_none());
+        let header = decode(self.header);
+        let header = header.as_ref().map(Header::of).filter(|header| header.critical().as_json().is_none());
         let (header, signed) = header.zip(URL_SAFE_NO_PAD.decode(self.signed).ok()).ok_or("the token is malformed")?;
-        let algorithm = Algorithm::named(header["alg"].as_str().unwrap_or_default())?;
-        let key_id = header["kid"].as_str().unwrap_or_default().to_owned();
+        let algorithm = Algorithm::named(header.algorithm())?;
+        let key_id = header.key_id().to_owned();
         Ok(Signature { algorithm, key_id, message: self.message.as_bytes(), signed })
     }
 }
@@ -55,14 +86,17 @@ fn decode(part: &str) -> Option<Value> {
 
 /// For how much longer the claims are valid, if they are valid now and for one of the `accepted` audiences.
 pub(super) fn seconds_left(claims: &Value, accepted: &[String], now: f64) -> Result<f64, String> {
-    let audiences = claims["aud"].as_array().map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
-    if !accepted.iter().any(|own| audiences.iter().any(|audience| audience.as_str() == Some(own.as_str()))) {
-        return Err(format!("expected one of the audiences {accepted:?}, got {}", claims["aud"]));
+    let claims = StandardClaims::of(claims);
+    // A single audience may stand without a list.
+    let mut audiences = claims.audiences().iter().flatten().chain(claims.audiences().as_str());
+    if !audiences.any(|audience| accepted.iter().any(|own| own == audience)) {
+        return Err(format!("expected one of the audiences {accepted:?}, got {}", claims.audiences().to_json()));
     }
-    let time = |name: &str| claims[name].as_f64().or_else(|| claims[name].as_str()?.parse().ok());
-    let left = time("exp").map(|end| end - now).filter(|left| *left > 0.0);
+    let time = |claim: Any<'_>| claim.as_f64().or_else(|| claim.as_str()?.parse().ok());
+    let left = time(claims.expiry()).map(|end| end - now).filter(|left| *left > 0.0);
     let left = left.ok_or("the token has expired, or has no exp claim")?;
-    if !claims["nbf"].is_null() && !time("nbf").is_some_and(|start| start <= now + NOT_BEFORE_LEEWAY_SECONDS) {
+    let start = claims.not_before();
+    if start.is_set() && !time(start).is_some_and(|start| start <= now + NOT_BEFORE_LEEWAY_SECONDS) {
         return Err("the token is not valid yet: compare the clocks of the issuer and the masters".to_owned());
     }
     Ok(left)
@@ -107,15 +141,16 @@ enum Material {
 impl Key {
     /// `None` for a JSON Web Key of another type or use.
     pub(super) fn read(key: &Value) -> Option<Self> {
-        let bytes = |name: &str| URL_SAFE_NO_PAD.decode(key[name].as_str()?.trim_end_matches('=')).ok();
+        let key = Some(WebKey::of(key)).filter(|key| key.usage() != "enc")?;
+        let bytes = |text: Option<&str>| URL_SAFE_NO_PAD.decode(text?.trim_end_matches('=')).ok();
         // Some issuers write a leading zero, which ring refuses.
-        let number = |name: &str| Some(bytes(name)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>());
-        let material = match key["kty"].as_str().filter(|_| key["use"] != "enc")? {
-            "RSA" => Material::Rsa(RsaPublicKeyComponents { n: number("n")?, e: number("e")? }),
-            "EC" => Material::Curve(key["crv"].as_str()?.to_owned(), [vec![4], bytes("x")?, bytes("y")?].concat()),
+        let number = |text| Some(bytes(text)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>());
+        let material = match key.key_type() {
+            "RSA" => Material::Rsa(RsaPublicKeyComponents { n: number(key.modulus())?, e: number(key.exponent())? }),
+            "EC" => Material::Curve(key.curve()?.to_owned(), [vec![4], bytes(key.x())?, bytes(key.y())?].concat()),
             _ => return None,
         };
-        Some(Self { id: key["kid"].as_str().unwrap_or_default().to_owned(), material })
+        Some(Self { id: key.id().to_owned(), material })
     }
 
     pub(super) fn verifies(&self, signature: &Signature<'_>) -> bool {
