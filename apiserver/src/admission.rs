@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use api::{Object, kind::Kind};
+use api::{Object, kind::Kind, stored::StoredObject};
 
 use crate::{
     authentication::service_account::TokenKeys, config::Config, error::Result, registry::storage::Storage,
@@ -130,15 +130,15 @@ impl Change<'_> {
         self.subresource == subresource && self.kind.group.is_empty() && self.kind.plural == plural
     }
 
-    /// An object, as JSON; absence is believed only after a barrier.
+    /// A stored object; absence is believed only after a barrier.
     pub(crate) async fn find(
         &self,
         group: &str,
         plural: &str,
         namespace: &str,
         name: &str,
-    ) -> Result<Option<serde_json::Value>> {
-        let read = || self.storage.lookup_json(group, plural, namespace, name);
+    ) -> Result<Option<StoredObject>> {
+        let read = || self.storage.lookup(group, plural, namespace, name);
         if let Some(found) = read()? {
             return Ok(Some(found));
         }

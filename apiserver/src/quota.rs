@@ -7,12 +7,19 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use api::{Object, kind::Kind, managed_fields};
+use api::{
+    Object,
+    kind::Kind,
+    managed_fields,
+    view::{
+        View as _,
+        core::v1::{ResourceQuota, ResourceQuotaSpec},
+    },
+};
 use apimachinery::collect::CollectMap as _;
 use bytes::Bytes;
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use serde_json::Value;
 use store::View;
 use tokio::sync::OwnedMutexGuard;
 
@@ -21,7 +28,7 @@ use crate::{
     quota::resource_list::Amounts,
     registry::{
         resource::Resource,
-        storage::{Storage, value_of},
+        storage::{Storage, object_of},
     },
     response::encode,
 };
@@ -41,36 +48,39 @@ pub(crate) struct Quota {
     pub(crate) revision: i64,
     pub(crate) name: String,
     pub(crate) object: Object,
-    pub(crate) spec: Value,
 }
 
 impl Quota {
+    pub(crate) fn spec(&self) -> ResourceQuotaSpec<'_> {
+        ResourceQuota::of(&self.object).spec()
+    }
+
     /// What may be used of what.
     pub(crate) fn hard(&self) -> Amounts {
-        resource_list::from_json(&self.spec["hard"])
+        resource_list::amounts(self.spec().hard())
     }
 
     fn is_unscoped(&self) -> bool {
-        self.spec["scopes"].is_null() && self.spec["scopeSelector"].is_null()
+        self.spec().scopes().is_empty() && !self.spec().scope_selector().is_set()
     }
 
     /// What the books say is used of what is limited; `None` where they do not say.
     pub(crate) fn booked(&self) -> Option<Amounts> {
-        let used = resource_list::amounts(self.object.at("status.used"));
+        let used = resource_list::amounts(ResourceQuota::of(&self.object).status().used());
         self.hard().into_keys().map(|name| used.get(&name).map(|amount| (name, *amount))).collect()
     }
 
     /// The value to store once this much is used now; `None` when the books say so already.
     pub(crate) fn with(&self, used: &Amounts, now: Timestamp) -> Option<Bytes> {
         let hard = self.hard();
-        let same = resource_list::amounts(self.object.at("status.used")) == *used
-            && resource_list::amounts(self.object.at("status.hard")) == hard;
-        if same {
+        let status = ResourceQuota::of(&self.object).status();
+        if resource_list::amounts(status.used()) == *used && resource_list::amounts(status.hard()) == hard {
             return None;
         }
         let mut object = self.object.clone();
-        object.set("status.hard", resource_list::node(&hard));
-        object.set("status.used", resource_list::node(used));
+        let mut quota = ResourceQuota::edit(&mut object);
+        quota.status().hard().set(resource_list::node(&hard));
+        quota.status().used().set(resource_list::node(used));
         let now = api::time::format(now);
         let writer = managed_fields::Writer {
             manager: MANAGER,
@@ -90,14 +100,12 @@ pub(crate) fn all(storage: &Storage, view: &View, namespace: &str) -> Result<Vec
     let rows = view.prefix(resource.prefix(namespace).as_bytes(), b"", usize::MAX, 0)?;
     let read = |row: &store::mvccpb::KeyValue| {
         let stored = storage.decode(&resource, row)?;
-        let json = value_of(&stored)?;
         let name = stored.header().name.to_string();
         Ok(Quota {
             key: resource.key(namespace, &name),
             revision: stored.revision(),
             name,
-            object: encode::decode(&resource, &stored)?,
-            spec: json["spec"].clone(),
+            object: object_of(&stored, ResourceQuota::TYPE)?,
         })
     };
     rows.kvs.iter().map(read).collect()
@@ -139,7 +147,7 @@ fn count_one(
     }
     for row in view.prefix(prefix.as_bytes(), b"", usize::MAX, 0)?.kvs {
         let object = encode::decode(resource, &storage.decode(resource, &row)?)?;
-        if scope::matches(&quota.spec, resource.kind, &object) {
+        if scope::matches(quota.spec(), resource.kind, &object) {
             let own = only(&used_by(storage, namespace, resource.kind, &object)?, used);
             resource_list::add(used, &own);
         }

@@ -3,10 +3,11 @@
 //! Upstream's plugins CertificateApproval, CertificateSigning, CertificateSubjectRestriction and ClusterTrustBundleAttest.
 
 use api::{
-    Map, Node, Object,
+    Object,
     certificates::v1::{certificate_signing_request as request, cluster_trust_bundle as bundle},
     status::{Grouped, Status},
     validation::{Errors, Path},
+    view::{View as _, certificates::v1::CertificateSigningRequest},
 };
 use jiff::Timestamp;
 use x509_parser::{
@@ -40,37 +41,33 @@ pub(super) fn mutate(change: &Change<'_>, object: &mut Object) {
 
 fn note_requestor(change: &Change<'_>, object: &mut Object) {
     let user = change.user;
-    let spec = object.body.struct_at("spec");
-    for field in ["username", "uid", "groups", "extra"] {
-        spec.remove(field);
-    }
-    let list = |values: &[String]| Node::List(values.iter().map(|value| value.as_str().into()).collect());
-    spec.set("username", user.name.as_str());
+    let mut request = CertificateSigningRequest::edit(object);
+    let mut spec = request.spec();
+    spec.uid().unset();
+    spec.extra().unset();
+    spec.username().set(user.name.as_str());
     if !user.uid.is_empty() {
-        spec.set("uid", user.uid.as_str());
+        spec.uid().set(user.uid.as_str());
     }
-    spec.set("groups", list(&user.groups));
-    if !user.extra.is_empty() {
-        let extra: Map = user.extra.iter().map(|(key, values)| (key.as_str(), list(values))).collect();
-        spec.set("extra", extra);
+    spec.groups().set(user.groups.clone());
+    for (key, values) in &user.extra {
+        spec.extra().insert(key, values.clone());
     }
 }
 
 /// A condition that says nothing else was updated now, and has been what it is since it became so.
 fn note_times(old: Option<&Object>, object: &mut Object, now: Timestamp) {
-    const CONDITIONS: &str = "status.conditions";
     let now = api::time::format(now);
-    let before = old.map_or(&[][..], |old| old.body.items_at(CONDITIONS));
-    for condition in object.body.at_mut(CONDITIONS).and_then(Node::as_list_mut).into_iter().flatten() {
-        if condition.str_at("lastUpdateTime").is_empty() {
-            condition.set("lastUpdateTime", now.as_str());
+    let before = CertificateSigningRequest::like(old).status().conditions();
+    for mut condition in CertificateSigningRequest::edit(object).status().conditions().iter_mut() {
+        if condition.view().last_update_time().text().is_empty() {
+            condition.last_update_time().set(now.as_str());
         }
-        if condition.str_at("lastTransitionTime").is_empty() {
-            let same =
-                |before: &&Node| ["type", "status"].iter().all(|field| before.str_at(field) == condition.str_at(field));
-            let since = before.iter().find(same).map(|before| before.str_at("lastTransitionTime").to_owned());
-            let since = since.filter(|since| !since.is_empty()).unwrap_or_else(|| now.clone());
-            condition.set("lastTransitionTime", since);
+        let current = condition.view();
+        if current.last_transition_time().text().is_empty() {
+            let same = before.iter().find(|it| it.type_() == current.type_() && it.status() == current.status());
+            let since = same.unwrap_or_default().last_transition_time().text();
+            condition.last_transition_time().set(if since.is_empty() { &now } else { since });
         }
     }
 }
@@ -80,17 +77,20 @@ pub(super) fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
     if change.kind.group != GROUP {
         return Ok(());
     }
-    let changed = |path: &str| change.old.is_none_or(|old| old.at(path) != object.at(path));
+    let status = CertificateSigningRequest::like(object).status();
+    let before = change.old.map(|old| CertificateSigningRequest::like(old).status());
+    let has_new_conditions = before.is_none_or(|before| before.conditions() != status.conditions());
+    let has_new_certificate = before.is_none_or(|before| before.certificate() != status.certificate());
     match (change.kind.plural, change.operation, change.subresource) {
         (REQUESTS, Operation::Create, "") => check_request(change, object),
         (REQUESTS, Operation::Update, "approval") => require(change, object, "approve", "approve requests with"),
-        (REQUESTS, Operation::Update, "status") if changed("status.certificate") || changed("status.conditions") => {
+        (REQUESTS, Operation::Update, "status") if has_new_certificate || has_new_conditions => {
             require(change, object, "sign", "sign requests with")
         }
         (POD_REQUESTS, Operation::Create, "") => invalid(change, object, &pod_certificate::check_stub(object)),
-        (POD_REQUESTS, Operation::Update, "status") if changed("status.conditions") => {
+        (POD_REQUESTS, Operation::Update, "status") if has_new_conditions => {
             let mut errors = pod_certificate::check_issued(object, change.config.surroundings.now().as_second());
-            let signer = object.str_at("spec.signerName");
+            let signer = signer_of(object);
             if !is_allowed(change, signer, "sign") {
                 let why = format!("User {:?} is not permitted to \"sign\" for signer {signer:?}", change.user.name);
                 errors.forbidden(&Path::Root.field("spec").field("signerName"), why);
@@ -99,13 +99,18 @@ pub(super) fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
         }
         (BUNDLES, Operation::Create | Operation::Update, "") => {
             check_authorities(change, object)?;
-            if object.str_at("spec.signerName").is_empty() {
+            if signer_of(object).is_empty() {
                 return Ok(());
             }
             require(change, object, "attest", "attest for")
         }
         _ => Ok(()),
     }
+}
+
+/// All kinds of the group name their signer in the same field.
+fn signer_of(object: &Object) -> &str {
+    CertificateSigningRequest::like(object).spec().signer_name()
 }
 
 /// Whether the caller has the verb on the signer, or on all signers of its domain.
@@ -119,7 +124,7 @@ fn is_allowed(change: &Change<'_>, signer: &str, verb: &str) -> bool {
 }
 
 fn require(change: &Change<'_>, object: &Object, verb: &str, deed: &str) -> Result<()> {
-    let signer = object.str_at("spec.signerName");
+    let signer = signer_of(object);
     if is_allowed(change, signer, verb) {
         return Ok(());
     }
@@ -143,7 +148,7 @@ fn check_request(change: &Change<'_>, object: &Object) -> Result<()> {
     let mut errors = Errors::new();
     let mut refuse = |why: String| {
         let path = Path::Root.field("spec");
-        errors.invalid(&path.field("request"), object.str_at("spec.request"), why);
+        errors.invalid(&path.field("request"), CertificateSigningRequest::like(object).spec().request(), why);
     };
     let organizations = match X509CertificationRequest::from_der(&der) {
         Err(error) => {
@@ -159,7 +164,7 @@ fn check_request(change: &Change<'_>, object: &Object) -> Result<()> {
         }
     };
     invalid(change, object, &errors)?;
-    if object.str_at("spec.signerName") != CLIENT_SIGNER {
+    if signer_of(object) != CLIENT_SIGNER {
         return Ok(());
     }
     if organizations.iter().any(Result::is_err) {

@@ -1,6 +1,9 @@
 //! DefaultTolerationSeconds: how long a pod stays on a node that is not ready or unreachable.
 
-use api::{Node, Object};
+use api::{
+    Object,
+    view::{View as _, core::v1::Pod},
+};
 
 use super::Change;
 
@@ -16,23 +19,22 @@ pub(super) fn admit(change: &Change<'_>, pod: &mut Object) {
 
 /// `seconds` is in the order of [`TAINTS`].
 fn add(pod: &mut Object, seconds: [i64; 2]) {
-    let missing: Vec<_> = TAINTS.into_iter().zip(seconds).filter(|(taint, _)| !tolerates(pod, taint)).collect();
-    for (taint, seconds) in missing {
-        let Some(mut toleration) = pod.body.struct_at("spec").new_item("tolerations") else { return };
-        toleration.set("key", taint);
-        toleration.set("operator", "Exists");
-        toleration.set("effect", "NoExecute");
-        toleration.set("tolerationSeconds", seconds);
-        pod.body.list_at("spec.tolerations").push(Node::Struct(toleration));
+    let mut pod = Pod::edit(pod);
+    for (taint, seconds) in TAINTS.into_iter().zip(seconds) {
+        if !tolerates(pod.view(), taint) {
+            pod.spec().tolerations().push_with(|toleration| {
+                toleration.key().set(taint);
+                toleration.operator().set("Exists");
+                toleration.effect().set("NoExecute");
+                toleration.toleration_seconds().set(seconds);
+            });
+        }
     }
 }
 
 /// True when the pod has its own word about the taint, or tolerates everything.
-fn tolerates(pod: &Object, taint: &str) -> bool {
-    pod.body.items_at("spec.tolerations").iter().any(|toleration| {
-        let (key, effect) = (toleration.str_at("key"), toleration.str_at("effect"));
-        (key == taint || key.is_empty()) && (effect == "NoExecute" || effect.is_empty())
-    })
+fn tolerates(pod: Pod<'_>, taint: &str) -> bool {
+    pod.spec().tolerations().iter().any(|it| [taint, ""].contains(&it.key()) && matches!(it.effect(), "NoExecute" | ""))
 }
 
 #[cfg(test)]
@@ -45,7 +47,7 @@ mod tests {
         let mut own = pod.body.struct_at("spec").new_item("tolerations").unwrap();
         own.set("key", TAINTS[0]);
         own.set("operator", "Exists");
-        pod.body.list_at("spec.tolerations").push(Node::Struct(own));
+        Pod::edit(&mut pod).spec().tolerations().push(own);
         add(&mut pod, [20, 30]);
         let tolerations = pod.body.items_at("spec.tolerations");
         assert_eq!(tolerations.len(), 2);

@@ -1,9 +1,13 @@
 //! Allows admin access to devices only in namespaces that are labelled for it.
 
 use api::{
-    Node, Object,
+    Object,
     status::Status,
     validation::{Errors, Path},
+    view::{
+        View as _,
+        resource::v1::{DeviceRequest, ExactDeviceRequest, ResourceClaim, ResourceClaimTemplate},
+    },
 };
 
 use super::{Change, Operation};
@@ -13,18 +17,18 @@ const GROUP: &str = "resource.k8s.io";
 const LABEL: &str = "resource.kubernetes.io/admin-access";
 
 pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
-    let requests = if change.is(GROUP, "resourceclaims") {
-        "spec.devices.requests"
+    let spec = if change.is(GROUP, "resourceclaims") {
+        ResourceClaim::like(object).spec()
     } else if change.is(GROUP, "resourceclaimtemplates") {
-        "spec.spec.devices.requests"
+        ResourceClaimTemplate::like(object).spec().spec()
     } else {
         return Ok(());
     };
     // What is asked for never changes.
-    let asked = object.body.items_at(requests).iter().position(asks);
+    let asked = spec.devices().requests().iter().position(asks);
     let Some(index) = asked.filter(|_| change.operation == Operation::Create) else { return Ok(()) };
     let namespace = change.find("", "namespaces", "", change.namespace).await?;
-    if namespace.is_some_and(|namespace| namespace["metadata"]["labels"][LABEL] == "true") {
+    if namespace.is_some_and(|namespace| namespace.header().label(LABEL) == Some("true")) {
         return Ok(());
     }
     let mut errors = Errors::new();
@@ -38,6 +42,6 @@ pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
 }
 
 /// The first beta has it in the request itself.
-fn asks(request: &Node) -> bool {
-    ["exactly.adminAccess", "adminAccess"].iter().any(|field| request.bool_at(field) == Some(true))
+fn asks(request: DeviceRequest<'_>) -> bool {
+    [request.exactly(), ExactDeviceRequest::like(request)].iter().any(|it| it.admin_access() == Some(true))
 }

@@ -1,6 +1,12 @@
 //! Defaults a device taint's `timeAdded` to the current time.
 
-use api::{Node, Object, Struct};
+use api::{
+    Object,
+    view::{
+        View as _,
+        resource::v1::{DeviceTaintRule, ResourceSlice},
+    },
+};
 
 use super::Change;
 
@@ -16,24 +22,18 @@ pub(super) fn admit(change: &Change<'_>, object: &mut Object) {
 }
 
 fn of_rule(rule: &mut Object, now: &str) {
-    if rule.at("spec.taint").is_some() {
-        date(rule.body.struct_at("spec.taint"), now);
+    let mut rule = DeviceTaintRule::edit(rule);
+    if rule.view().spec().taint().is_set() {
+        rule.spec().taint().time_added().set_default(now);
     }
 }
 
 fn of_devices(slice: &mut Object, now: &str) {
-    if slice.body.items_at("spec.devices").iter().all(|device| device.items_at("taints").is_empty()) {
-        return;
-    }
-    for device in slice.body.list_at("spec.devices").iter_mut().filter_map(Node::as_struct_mut) {
-        if !device.items_at("taints").is_empty() {
-            device.list_at("taints").iter_mut().filter_map(Node::as_struct_mut).for_each(|taint| date(taint, now));
+    for mut device in ResourceSlice::edit(slice).spec().devices().iter_mut() {
+        for mut taint in device.taints().iter_mut() {
+            taint.time_added().set_default(now);
         }
     }
-}
-
-fn date(taint: &mut Struct, now: &str) {
-    taint.set_default("timeAdded", now);
 }
 
 #[cfg(test)]

@@ -8,18 +8,22 @@ use std::{
 };
 
 use api::{
-    Node, Object,
+    Object,
+    schema::Type,
     status::Status,
     stored::Part,
     validation::{Errors, Path},
+    view::{
+        View as _,
+        core::v1::{Container, Node, NodeStatus, Pod, Service, ServiceSpec},
+    },
 };
 use apimachinery::node_network::{DEFAULT_PORT, RECORD, Record};
-use serde_json::Value;
 
 use super::Change;
 use crate::{
     error::Result,
-    registry::storage::{cannot_read, value_of},
+    registry::storage::{object_of, part_of},
 };
 
 const NODE_PORTS: [(Port<'static>, &str); 3] =
@@ -37,15 +41,13 @@ struct Wanted<'a> {
 
 impl<'a> Wanted<'a> {
     fn of(service: &'a Object) -> Self {
-        // These have no rules on a node.
-        if service.str_at("spec.type") == "ExternalName" || service.str_at("spec.clusterIP") == "None" {
+        let spec = Service::of(service).spec();
+        if !has_rules(spec) {
             return Self::default();
         }
-        let addresses = service.body.items_at("spec.externalIPs").iter().filter_map(Node::as_str);
-        let port = |port: &'a Node| (port.str_at("protocol"), port.i64_at("port").unwrap_or_default());
         Self {
-            addresses: addresses.filter_map(|text| text.parse().ok()).collect(),
-            ports: service.body.items_at("spec.ports").iter().map(port).collect(),
+            addresses: spec.external_ips().iter().filter_map(|text| text.parse().ok()).collect(),
+            ports: ports(spec).collect(),
         }
     }
 }
@@ -82,7 +84,7 @@ impl Findings<'_> {
 }
 
 pub(super) async fn admit(change: &Change<'_>, service: &Object) -> Result<()> {
-    if !change.is("", "services") || service.body.items_at("spec.externalIPs").is_empty() {
+    if !change.is("", "services") || Service::of(service).spec().external_ips().is_empty() {
         return Ok(());
     }
     let (new, old) = (Wanted::of(service), change.old.map(Wanted::of).unwrap_or_default());
@@ -97,7 +99,7 @@ pub(super) async fn admit(change: &Change<'_>, service: &Object) -> Result<()> {
     let mut errors = Errors::default();
     let spec = Path::Root.field("spec");
     let list = spec.field("externalIPs");
-    for (index, text) in service.body.items_at("spec.externalIPs").iter().filter_map(Node::as_str).enumerate() {
+    for (index, text) in Service::of(service).spec().external_ips().iter().enumerate() {
         let Ok(address) = text.parse::<IpAddr>() else { continue };
         if let Some(why) = findings.refused.get(&address) {
             errors.invalid(&list.index(index), text, why.as_str());
@@ -136,13 +138,11 @@ fn check_machines(change: &Change<'_>, findings: &mut Findings<'_>) -> Result<()
     let mut machines: Vec<IpAddr> = sockets.iter().map(SocketAddr::ip).collect();
     let mut nodes: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
     for node in change.storage.lookup_all("", "nodes", "")? {
-        let part =
-            |part| api::json::to_value(node.part(part)).map_err(|error| cannot_read(&node.header().name, &error));
-        let status = part(Part::Status)?;
+        let status = part_of(&node, Part::Status, NodeStatus::TYPE)?;
         let addresses: Vec<IpAddr> =
-            items(&status["addresses"]).filter_map(|it| it["address"].as_str()?.parse().ok()).collect();
+            NodeStatus::of(&status).addresses().iter().filter_map(|it| it.address().parse().ok()).collect();
         if addresses.iter().any(|address| findings.new.addresses.contains(address)) {
-            if let Some(Ok(record)) = part(Part::Annotations)?[RECORD].as_str().map(Record::parse) {
+            if let Some(Ok(record)) = object_of(&node, Node::TYPE)?.annotation(RECORD).map(Record::parse) {
                 findings.used(&addresses, wireguard_ports(record.port), "WireGuard");
             }
             machines.extend(&addresses);
@@ -160,12 +160,12 @@ fn check_machines(change: &Change<'_>, findings: &mut Findings<'_>) -> Result<()
     if nodes.is_empty() {
         return Ok(());
     }
-    visit_others(change, "pods", "\"hostPort\"", |name, pod| {
-        let has_ended = matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
-        let node = pod["spec"]["nodeName"].as_str().and_then(|node| nodes.get(node));
-        if let Some(addresses) = node.filter(|_| !has_ended) {
-            let containers = items(&pod["spec"]["containers"]).chain(items(&pod["spec"]["initContainers"]));
-            let ports = containers.flat_map(|container| ports(container, "hostPort"));
+    visit_others(change, Pod::TYPE, "pods", "\"hostPort\"", |name, pod| {
+        let spec = Pod::of(pod).spec();
+        let has_ended = matches!(Pod::of(pod).status().phase(), "Succeeded" | "Failed");
+        if let Some(addresses) = nodes.get(spec.node_name()).filter(|_| !has_ended) {
+            let ports = spec.containers().iter().chain(spec.init_containers()).flat_map(Container::ports);
+            let ports = ports.filter(|port| port.host_port() != 0).map(|port| (port.protocol(), port.host_port()));
             findings.used(addresses, ports, &format!("pod {name}"));
         }
     })
@@ -178,34 +178,42 @@ fn wireguard_ports(first: u16) -> impl Iterator<Item = Port<'static>> {
 
 fn check_services(change: &Change<'_>, findings: &mut Findings<'_>) -> Result<()> {
     for mention in ["\"externalIPs\"", "\"ingress\""] {
-        visit_others(change, "services", mention, |name, other| {
-            if other["spec"]["type"] == "ExternalName" || other["spec"]["clusterIP"] == "None" {
+        visit_others(change, Service::TYPE, "services", mention, |name, other| {
+            let other = Service::of(other);
+            if !has_rules(other.spec()) {
                 return;
             }
-            let balanced = items(&other["status"]["loadBalancer"]["ingress"]).map(|ingress| &ingress["ip"]);
-            let addresses = items(&other["spec"]["externalIPs"]).chain(balanced);
-            let addresses: Vec<IpAddr> = addresses.filter_map(|address| address.as_str()?.parse().ok()).collect();
-            findings.used(&addresses, ports(&other["spec"], "port"), &format!("Service {name}"));
+            let balanced = other.status().load_balancer().ingress().iter().map(|ingress| ingress.ip());
+            let addresses = other.spec().external_ips().iter().chain(balanced);
+            let addresses: Vec<IpAddr> = addresses.filter_map(|address| address.parse().ok()).collect();
+            findings.used(&addresses, ports(other.spec()), &format!("Service {name}"));
         })?;
     }
     Ok(())
 }
 
 /// Shows the objects of other namespaces that contain `text`, each with its namespace and name.
-fn visit_others(change: &Change<'_>, plural: &str, text: &str, mut visit: impl FnMut(&str, &Value)) -> Result<()> {
+fn visit_others(
+    change: &Change<'_>,
+    ty: Type,
+    plural: &str,
+    text: &str,
+    mut visit: impl FnMut(&str, &Object),
+) -> Result<()> {
     for object in change.storage.lookup_containing("", plural, "", text)? {
         let header = object.header();
         if *header.namespace != *change.namespace {
-            visit(&format!("{}/{}", header.namespace, header.name), &value_of(&object)?);
+            visit(&format!("{}/{}", header.namespace, header.name), &object_of(&object, ty)?);
         }
     }
     Ok(())
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
+/// Whether nodes have rules for the Service.
+fn has_rules(spec: ServiceSpec<'_>) -> bool {
+    spec.type_() != "ExternalName" && spec.cluster_ip() != "None"
 }
 
-fn ports<'a>(parent: &'a Value, field: &'a str) -> impl Iterator<Item = Port<'a>> {
-    items(&parent["ports"]).filter_map(move |port| Some((port["protocol"].as_str()?, port[field].as_i64()?)))
+fn ports(spec: ServiceSpec<'_>) -> impl Iterator<Item = Port<'_>> {
+    spec.ports().iter().map(|port| (port.protocol(), port.port()))
 }

@@ -4,10 +4,11 @@ use api::{
     Object,
     status::Status,
     validation::{Errors, Path},
+    view::{View as _, core::v1::Pod},
 };
 use apimachinery::fence::{self, ANNOTATION};
 
-use super::Change;
+use super::{Change, pod_security::pod_in};
 use crate::error::Result;
 
 pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
@@ -19,14 +20,14 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
         ("batch", "cronjobs") => "spec.jobTemplate.spec.template.metadata.annotations",
         _ => return Ok(()),
     };
+    let value = |object| pod_in(change.kind, object)?.metadata().annotations().get(ANNOTATION);
     // A value that is stored already stops no other change.
-    let stored = change.old.and_then(|old| value(old, path));
-    let Some(new) = value(object, path).filter(|new| stored != Some(*new)) else { return Ok(()) };
+    let Some(new) = value(object).filter(|new| change.old.and_then(value) != Some(*new)) else { return Ok(()) };
     // The control plane takes such a pod for fenced from its start, and its node may have started it without a fence.
-    let is_unreported = |old: &Object| !old.str_at("spec.nodeName").is_empty() && old.at("status.startTime").is_none();
+    let is_unreported = |old: Pod<'_>| !old.spec().node_name().is_empty() && !old.status().start_time().is_set();
     let why = match fence::parse(new) {
         None => "must be \"true\" or \"false\"",
-        Some(true) if change.old.is_some_and(is_unreported) => {
+        Some(true) if is_unreported(Pod::like(change.old)) => {
             "cannot be added before the pod's node has reported the pod: try again then, or create the pod with it"
         }
         Some(_) => return Ok(()),
@@ -34,8 +35,4 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     let mut errors = Errors::default();
     errors.invalid(&Path::Root.field(path).key(ANNOTATION), new, why);
     Err(Status::invalid(change.kind.grouped_kind(), object.name(), &errors).into())
-}
-
-fn value<'a>(object: &'a Object, annotations: &str) -> Option<&'a str> {
-    object.at(annotations)?.as_map()?.get(ANNOTATION)?.as_str()
 }

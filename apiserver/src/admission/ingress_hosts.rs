@@ -5,12 +5,18 @@
 
 use std::collections::BTreeSet;
 
-use api::{Node, Object};
+use api::{
+    Object,
+    view::{
+        View as _,
+        core::v1::ConfigMap,
+        networking::v1::{Ingress, IngressClass},
+    },
+};
 use kontiki_api::host_claim::{Claimant, HostClaim, Role, Subject};
-use serde_json::Value;
 
-use super::Change;
 use super::proxy_class::{CONTROLLER, SEPARATE_CONTROLLER};
+use super::{Change, default_ingress_class};
 use crate::compat::ingress_hosts as text_record;
 
 const GROUP: &str = "networking.k8s.io";
@@ -21,18 +27,18 @@ const WARNINGS_MAX: usize = 16;
 const SEARCHES_MAX: usize = 4;
 
 pub(super) fn warn(change: &Change<'_>, ingress: &Object) {
-    if !change.is(GROUP, "ingresses") {
+    let own = Ingress::like(ingress);
+    if !change.is(GROUP, "ingresses") || !is_built_in(change, own) {
         return;
     }
-    let Some(own) = super::json_of(ingress).ok().filter(|own| is_built_in(change, own)) else { return };
     let (namespace, name) = text_record::RECORD;
-    let text = change.storage.local_json("", "configmaps", namespace, name);
+    let text = change.storage.local_object(ConfigMap::TYPE, "", "configmaps", namespace, name);
     let (mut searches, mut conflicts) = (0..SEARCHES_MAX, 0..WARNINGS_MAX);
-    for host in hosts(&own) {
+    for host in hosts(own) {
         let subject = Subject::host(host);
         let recorded = [Some(subject.clone()), subject.wildcard()].into_iter().flatten().find_map(|subject| {
             let claimants = match &text {
-                Some(text) => text_record::claimants(text, &subject.host)?,
+                Some(text) => text_record::claimants(ConfigMap::of(text), &subject.host)?,
                 None => claimants(change, &subject)?,
             };
             let is_own = |it: &&Claimant| {
@@ -41,7 +47,7 @@ pub(super) fn warn(change: &Change<'_>, ingress: &Object) {
             let holder = claimants.iter().find(is_own).or_else(|| claimants.iter().find(|it| it.role == Role::Holder));
             Some((subject.host, holder?.namespace.clone()))
         });
-        let is_new = || change.old.is_none_or(|old| !names(old, host));
+        let is_new = || !names(Ingress::like(change.old), host);
         let found = recorded.or_else(|| {
             searches.next().filter(|_| is_new())?;
             Some((host.to_owned(), first_user(change, host)?))
@@ -62,39 +68,44 @@ pub(super) fn warn(change: &Change<'_>, ingress: &Object) {
 }
 
 fn claimants(change: &Change<'_>, subject: &Subject) -> Option<Vec<Claimant>> {
-    let stored = change.storage.local(kontiki_api::GROUP, "hostclaims", "", &subject.object_name())?;
-    let claim: HostClaim = serde_json::from_value(api::json::to_value(stored.json()).ok()?).ok()?;
+    let stored = change.storage.local_json(kontiki_api::GROUP, "hostclaims", "", &subject.object_name())?;
+    let claim: HostClaim = serde_json::from_value(stored).ok()?;
     (claim.subject() == *subject).then_some(claim.spec.claimants)
 }
 
-fn is_built_in(change: &Change<'_>, ingress: &Value) -> bool {
-    let annotated = || ingress["metadata"]["annotations"]["kubernetes.io/ingress.class"].as_str();
-    let class = ingress["spec"]["ingressClassName"].as_str().or_else(annotated).map(str::to_owned).or_else(|| {
-        super::default_class::find(change, GROUP, "ingressclasses", &[super::default_ingress_class::MARK]).ok()?
-    });
-    let class = class.and_then(|name| change.storage.local_json(GROUP, "ingressclasses", "", &name));
-    class.is_some_and(|class| [CONTROLLER, SEPARATE_CONTROLLER].iter().any(|it| class["spec"]["controller"] == *it))
+fn is_built_in(change: &Change<'_>, ingress: Ingress<'_>) -> bool {
+    let name = default_ingress_class::named(ingress).map(str::to_owned);
+    let name = name.or_else(|| default_ingress_class::find(change).ok()?);
+    let class =
+        name.and_then(|name| change.storage.local_object(IngressClass::TYPE, GROUP, "ingressclasses", "", &name));
+    [CONTROLLER, SEPARATE_CONTROLLER].contains(&IngressClass::of(class.as_ref()).spec().controller())
 }
 
 /// The hosts of the rules, with `*` for none, and those of the certificates that are no wildcards.
-fn hosts(ingress: &Value) -> BTreeSet<&str> {
-    let list = |field: &str| ingress["spec"][field].as_array().into_iter().flatten();
-    let rules = list("rules").map(|rule| rule["host"].as_str().filter(|host| !host.is_empty()).unwrap_or("*"));
-    let secured = list("tls").filter(|tls| tls["secretName"].is_string()).filter_map(|tls| tls["hosts"].as_array());
-    rules.chain(secured.flatten().filter_map(Value::as_str).filter(|host| !host.starts_with('*'))).collect()
+fn hosts(ingress: Ingress<'_>) -> BTreeSet<&str> {
+    let spec = ingress.spec();
+    let rules = spec.rules().iter().map(|rule| if rule.host().is_empty() { "*" } else { rule.host() });
+    let secured = spec.tls().iter().filter(|tls| !tls.secret_name().is_empty()).flat_map(|tls| tls.hosts());
+    rules.chain(secured.filter(|host| !host.starts_with('*'))).collect()
 }
 
-fn names(ingress: &Object, host: &str) -> bool {
-    let mut secured = ingress.body.items_at("spec.tls").iter().flat_map(|tls| tls.items_at("hosts"));
-    ingress.body.items_at("spec.rules").iter().any(|rule| rule.str_at("host") == host)
-        || secured.any(|name| Node::as_str(name) == Some(host))
+fn names(ingress: Ingress<'_>, host: &str) -> bool {
+    let spec = ingress.spec();
+    spec.rules().iter().any(|rule| rule.host() == host) || spec.tls().iter().any(|tls| tls.hosts().contains(host))
 }
 
 /// Shows the Ingresses that contain `text` and have `host`, until `visit` says false.
-fn visit_users(change: &Change<'_>, namespace: &str, text: &str, host: &str, mut visit: impl FnMut(&Value) -> bool) {
+fn visit_users(
+    change: &Change<'_>,
+    namespace: &str,
+    text: &str,
+    host: &str,
+    mut visit: impl FnMut(Ingress<'_>) -> bool,
+) {
     change.storage.visit_local_containing(GROUP, "ingresses", namespace, text, |_, object| {
-        let ingress = api::json::to_value(object.json()).unwrap_or_default();
-        !(hosts(&ingress).contains(host) && is_built_in(change, &ingress)) || visit(&ingress)
+        let Ok(object) = object.to_object(Ingress::TYPE) else { return true };
+        let ingress = Ingress::of(&object);
+        !(hosts(ingress).contains(host) && is_built_in(change, ingress)) || visit(ingress)
     });
 }
 
@@ -103,8 +114,8 @@ fn first_user(change: &Change<'_>, host: &str) -> Option<String> {
     let mut users = BTreeSet::new();
     let text = if host == "*" { "\"rules\"".to_owned() } else { format!("\"{host}\"") };
     visit_users(change, "", &text, host, |ingress| {
-        let field = |name: &str| ingress["metadata"][name].as_str().unwrap_or_default().to_owned();
-        users.insert((field("creationTimestamp"), field("namespace")));
+        let metadata = ingress.metadata();
+        users.insert((metadata.creation_timestamp().text().to_owned(), metadata.namespace().to_owned()));
         true
     });
     users.pop_first().map(|(_, namespace)| namespace)
@@ -113,7 +124,7 @@ fn first_user(change: &Change<'_>, host: &str) -> Option<String> {
 fn is_shared(change: &Change<'_>, holder: &str, host: &str) -> bool {
     let mut is_shared = false;
     visit_users(change, holder, SHARE, host, |ingress| {
-        let list = ingress["metadata"]["annotations"][SHARE].as_str().unwrap_or_default();
+        let list = ingress.metadata().annotations().get(SHARE).unwrap_or_default();
         is_shared = list.split(',').map(str::trim).any(|with| with == "*" || with == change.namespace);
         !is_shared
     });

@@ -4,8 +4,14 @@
 //! creates reach nobody. A key whose value is unchanged gets no warning, so other writers of the object are not bothered.
 
 use api::{
-    Node, Object,
+    Object,
     annotations::{CHECKED_MAX, Place, mentions_kontiki, mistake, pod_template},
+    view::{
+        self, View as _,
+        apps::v1::StatefulSet,
+        core::v1::{Pod, PodTemplateSpec},
+        meta::v1::ObjectMeta,
+    },
 };
 
 use super::Change;
@@ -37,35 +43,32 @@ pub(super) fn warn(change: &Change<'_>, object: &Object) {
 
 fn entries<'a>(change: &Change<'_>, object: &'a Object) -> Vec<Entry<'a>> {
     let (kind, mut found) = (change.kind.kind, Vec::new());
-    let mut add = |metadata: Option<&'a Node>, kind: &'static str, parent: &dyn Fn() -> String| {
-        for (field, place) in [("annotations", Place::Annotations(kind)), ("labels", Place::Labels)] {
-            let all =
-                metadata.and_then(|metadata| metadata.get(field)?.as_map()).into_iter().flat_map(|map| map.iter());
-            for (key, value) in all.filter(|(key, _)| mentions_kontiki(key)).take(CHECKED_MAX - found.len()) {
-                let (path, value) = (format!("{}metadata.{field}", parent()), value.as_str().unwrap_or_default());
-                found.push(Entry { path, place, key, value });
+    let mut add = |metadata: ObjectMeta<'a>, kind: &'static str, parent: &dyn Fn() -> String| {
+        for (field, map, place) in [
+            ("annotations", metadata.annotations(), Place::Annotations(kind)),
+            ("labels", metadata.labels(), Place::Labels),
+        ] {
+            for (key, value) in map.iter().filter(|(key, _)| mentions_kontiki(key)).take(CHECKED_MAX - found.len()) {
+                found.push(Entry { path: format!("{}metadata.{field}", parent()), place, key, value });
             }
         }
     };
-    add(object.at("metadata"), kind, &String::new);
+    add(view::metadata(object), kind, &String::new);
     if change.kind.custom.is_some() {
         return found;
     }
-    let template = pod_template(kind).and_then(|path| Some((path, object.at(path)?)));
-    let pod_prefix = || template.map_or_else(String::new, |(path, _)| format!("{path}."));
-    add(template.and_then(|(_, template)| template.get("metadata")), "Pod", &pod_prefix);
-    let volumes = match template {
-        Some((_, template)) => template.items_at("spec.volumes"),
-        None if kind == "Pod" => object.body.items_at("spec.volumes"),
-        None => &[],
-    };
-    for (index, volume) in volumes.iter().enumerate() {
+    let template_path = pod_template(kind);
+    let template = PodTemplateSpec::like(template_path.and_then(|path| object.at(path)));
+    let pod_prefix = || template_path.map_or_else(String::new, |path| format!("{path}."));
+    add(template.metadata(), "Pod", &pod_prefix);
+    let spec = if kind == "Pod" { Pod::of(object).spec() } else { template.spec() };
+    for (index, volume) in spec.volumes().iter().enumerate() {
         let parent = || format!("{}spec.volumes[{index}].ephemeral.volumeClaimTemplate.", pod_prefix());
-        add(volume.at("ephemeral.volumeClaimTemplate.metadata"), CLAIM, &parent);
+        add(volume.ephemeral().volume_claim_template().metadata(), CLAIM, &parent);
     }
     if kind == "StatefulSet" {
-        for (index, claim) in object.body.items_at("spec.volumeClaimTemplates").iter().enumerate() {
-            add(claim.get("metadata"), CLAIM, &|| format!("spec.volumeClaimTemplates[{index}]."));
+        for (index, claim) in StatefulSet::like(object).spec().volume_claim_templates().iter().enumerate() {
+            add(claim.metadata(), CLAIM, &|| format!("spec.volumeClaimTemplates[{index}]."));
         }
     }
     found

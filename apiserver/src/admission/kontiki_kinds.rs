@@ -9,6 +9,7 @@ use api::{
     Object,
     status::{Grouped, Status},
     validation::{Errors, Path},
+    view::{List, Unstructured, View as _, apiextensions::v1::CustomResourceDefinition},
 };
 use apimachinery::quantity::Quantity;
 use kontiki_api::{
@@ -23,10 +24,43 @@ use crate::error::Result;
 
 const RESTORED_CLAIMS_MAX: usize = 500;
 
+api::view! {
+    /// The spec of a VolumeBackupPolicy or a BackupRehearsal.
+    struct Schedule, ScheduleMut {
+        "every" every: Option<&'a str>,
+        "maxPause" max_pause: Option<&'a str>,
+    }
+
+    struct BackupSpec, BackupSpecMut {
+        "claimName" claim_name: &'a str,
+        "id" id: Option<&'a str>,
+        "verify" verify: bool,
+    }
+
+    struct BackupStatus, BackupStatusMut {
+        "id" id: Option<&'a str>,
+    }
+
+    struct RestoreSpec, RestoreSpecMut {
+        "namespace" namespace: Option<&'a str>,
+        "sourceNamespace" source_namespace: Option<&'a str>,
+        "node" node: Option<&'a str>,
+        "mode" mode: &'a str,
+        "claims" claims: List<'a, RestoredClaim<'a>>,
+    }
+
+    struct RestoredClaim, RestoredClaimMut {
+        "name" name: &'a str,
+        "backup" backup: Option<&'a str>,
+        "size" size: Option<&'a str>,
+    }
+}
+
 pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     let mut errors = Errors::default();
     if change.is("apiextensions.k8s.io", "customresourcedefinitions") && change.operation == Operation::Create {
-        if is_built_in(object.str_at("spec.group"), object.str_at("spec.names.plural")) {
+        let spec = CustomResourceDefinition::like(object).spec();
+        if is_built_in(spec.group(), spec.names().plural()) {
             errors.invalid(
                 &Path::Root.field("spec").field("group"),
                 GROUP,
@@ -64,57 +98,64 @@ async fn require_feature_level(change: &Change<'_>) -> Result<()> {
 
 fn check(change: &Change<'_>, object: &Object, errors: &mut Errors) {
     let spec = Path::Root.field("spec");
-    let text = |field: &str| object.at("spec")?.get(field)?.as_str();
+    let given = Unstructured::of(object).spec();
+    let is_changed = || change.old.is_some_and(|old| Unstructured::of(old).spec() != given);
     if change.is(GROUP, "volumebackuppolicies") {
-        let every = text("every").and_then(|value| Some(("every", value, parse_every(value).err()?)));
-        let pause = text("maxPause").and_then(|value| Some(("maxPause", value, parse_max_pause(value).err()?)));
+        let schedule = Schedule::of(given);
+        let every = schedule.every().and_then(|value| Some(("every", value, parse_every(value).err()?)));
+        let pause = schedule.max_pause().and_then(|value| Some(("maxPause", value, parse_max_pause(value).err()?)));
         for (field, value, rule) in every.into_iter().chain(pause) {
             errors.invalid(&spec.field(field), value, format!("must be {rule}"));
         }
     } else if change.is(GROUP, "volumebackups") {
-        let claim = text("claimName").unwrap_or_default();
+        let backup = BackupSpec::of(given);
+        let claim = backup.claim_name();
         if !(Repository { namespace: change.namespace.to_owned(), claim: claim.to_owned() }).is_valid() {
             errors.invalid(&spec.field("claimName"), claim, "must be the name of a PersistentVolumeClaim");
         }
-        let verifies = object.at("spec.verify").and_then(|it| it.as_bool()) == Some(true);
-        if change.old.is_none() && verifies && text("id").is_some() {
+        if change.old.is_none() && backup.verify() && backup.id().is_some() {
             errors.forbidden(&spec.field("verify"), "is done before a new backup: leave out spec.id");
         }
-        if change.old.is_some_and(|old| old.at("spec") != object.at("spec")) {
+        if is_changed() {
             errors.forbidden(&spec, "cannot be changed: create another VolumeBackup");
         }
     } else if change.is(GROUP, "backuprehearsals") {
-        if let Some((value, rule)) = text("every").and_then(|value| Some((value, parse_every(value).err()?))) {
+        if let Some(value) = Schedule::of(given).every()
+            && let Err(rule) = parse_every(value)
+        {
             errors.invalid(&spec.field("every"), value, format!("must be {rule}"));
         }
     } else if change.is(GROUP, "volumerestores") {
-        if change.old.is_some_and(|old| old.at("spec") != object.at("spec")) {
+        if is_changed() {
             errors.forbidden(&spec, "cannot be changed: create another VolumeRestore");
         }
-        check_restore(object, errors);
+        check_restore(RestoreSpec::of(given), errors);
     }
 }
 
-fn check_restore(object: &Object, errors: &mut Errors) {
+fn check_restore(restore: RestoreSpec<'_>, errors: &mut Errors) {
     let spec = Path::Root.field("spec");
     let is_name = |name: &str| Repository { namespace: name.to_owned(), claim: name.to_owned() }.is_valid();
-    let text = |field: &str| object.at("spec")?.get(field)?.as_str();
-    for field in ["namespace", "sourceNamespace", "node"] {
-        if let Some(name) = text(field).filter(|name| !is_name(name)) {
+    for (field, name) in
+        [("namespace", restore.namespace()), ("sourceNamespace", restore.source_namespace()), ("node", restore.node())]
+    {
+        if let Some(name) = name.filter(|name| !is_name(name)) {
             errors.invalid(&spec.field(field), name, "must be the name of an object");
         }
     }
-    let (is_move, of_move) = (text("mode") == Some("Move"), "a move takes the claim's present data: leave this out");
-    if is_move && text("sourceNamespace").is_some() {
+    let is_move = restore.mode() == "Move";
+    let of_move = "a move takes the claim's present data: leave this out";
+    if is_move && restore.source_namespace().is_some() {
         errors.forbidden(&spec.field("sourceNamespace"), of_move);
     }
-    let claims = object.at("spec").map_or(&[][..], |spec| spec.items_at("claims"));
+    let claims = restore.claims();
     let (path, mut names) = (spec.field("claims"), BTreeSet::new());
     if !(1..=RESTORED_CLAIMS_MAX).contains(&claims.len()) {
         return errors.forbidden(&path, format!("must name from 1 to {RESTORED_CLAIMS_MAX} claims"));
     }
     for (index, claim) in claims.iter().enumerate() {
-        let (path, name) = (path.index(index), claim.str_at("name"));
+        let path = path.index(index);
+        let name = claim.name();
         if !is_name(name) || !names.insert(name) {
             errors.invalid(
                 &path.field("name"),
@@ -122,25 +163,21 @@ fn check_restore(object: &Object, errors: &mut Errors) {
                 "must be the name of a PersistentVolumeClaim, and be listed once",
             );
         }
-        match claim.get("backup").and_then(|it| it.as_str()) {
+        match claim.backup() {
             Some(_) if is_move => errors.forbidden(&path.field("backup"), of_move),
             Some(backup) if !is_handle(backup) => {
                 errors.invalid(&path.field("backup"), backup, "must be the ID of a backup, or the UID of a claim");
             }
             _ => {}
         }
-        if let Some(size) = claim
-            .get("size")
-            .and_then(|it| it.as_str())
-            .filter(|size| !size.parse::<Quantity>().is_ok_and(|it| it.value() > 0))
-        {
+        if let Some(size) = claim.size().filter(|size| !size.parse::<Quantity>().is_ok_and(|it| it.value() > 0)) {
             errors.invalid(&path.field("size"), size, "must be a size such as 20Gi");
         }
     }
 }
 
 pub(super) fn warn_of_deletion(change: &Change<'_>) {
-    if change.is(GROUP, "volumebackups") && change.old.is_some_and(|old| old.at("status.id").is_some()) {
+    if change.is(GROUP, "volumebackups") && BackupStatus::of(Unstructured::of(change.old).status()).id().is_some() {
         change
             .warnings
             .add("the backup stays in its repository until it expires, and is listed again while its claim exists");

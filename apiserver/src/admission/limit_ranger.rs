@@ -1,30 +1,33 @@
 //! LimitRanger: applies a namespace's default requests and limits to pods, and enforces its ranges on pods and claims.
 
 use api::{
-    Node, Object, Struct,
+    Object, Struct,
     quantity::Quantity,
     status::{Grouped, Status},
+    stored::Part,
+    view::{
+        Any, EntriesMut, View as _,
+        core::v1::{ContainerMut, LimitRangeItem, LimitRangeSpec, PersistentVolumeClaim, Pod},
+    },
 };
-use serde_json::Value;
 
 use super::{Change, Operation};
 use crate::{
     error::Result,
-    quota::resource_list::{self, Amounts},
-    registry::storage::value_of,
+    quota::resource_list::{Amounts, Side, amounts, of_pod},
+    registry::storage::part_of,
 };
 
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
-const LISTS: [(&str, &str); 2] = [("spec.containers", "container"), ("spec.initContainers", "init container")];
 
-/// Every limit of the change's namespace, range by range in the order of their names.
-fn limits(change: &Change<'_>) -> Result<Vec<Value>> {
-    let mut limits = Vec::new();
-    for range in change.storage.lookup_all("", "limitranges", change.namespace)? {
-        let json = value_of(&range)?;
-        limits.extend(json["spec"]["limits"].as_array().cloned().unwrap_or_default());
-    }
-    Ok(limits)
+/// The specs of the namespace's LimitRanges, in the order of their names.
+fn ranges(change: &Change<'_>) -> Result<Vec<Struct>> {
+    let stored = change.storage.lookup_all("", "limitranges", change.namespace)?;
+    stored.iter().map(|range| part_of(range, Part::Spec, LimitRangeSpec::TYPE)).collect()
+}
+
+fn limits(ranges: &[Struct]) -> Vec<LimitRangeItem<'_>> {
+    ranges.iter().flat_map(|range| LimitRangeSpec::of(range).limits()).collect()
 }
 
 fn concerns(change: &Change<'_>) -> bool {
@@ -41,11 +44,11 @@ pub(super) fn mutate(change: &Change<'_>, pod: &mut Object) -> Result<()> {
         return Ok(());
     }
     let (mut requests, mut given) = (Amounts::new(), Amounts::new());
-    for limit in limits(change)?.iter().filter(|limit| limit["type"] == "Container") {
-        for (name, amount) in resource_list::from_json(&limit["defaultRequest"]) {
+    for limit in limits(&ranges(change)?).into_iter().filter(|limit| limit.type_() == "Container") {
+        for (name, amount) in amounts(limit.default_request()) {
             requests.entry(name).or_insert(amount);
         }
-        for (name, amount) in resource_list::from_json(&limit["default"]) {
+        for (name, amount) in amounts(limit.default()) {
             given.entry(name).or_insert(amount);
         }
     }
@@ -58,33 +61,28 @@ pub(super) fn mutate(change: &Change<'_>, pod: &mut Object) -> Result<()> {
 
 fn give(pod: &mut Object, requests: &Amounts, limits: &Amounts) {
     let mut notes = Vec::new();
-    for (list, what) in LISTS {
-        let Some(Node::List(containers)) = pod.body.at_mut(list) else { continue };
-        for container in containers.iter_mut().filter_map(Node::as_struct_mut) {
-            let name = container.str_at("name").to_owned();
-            for (field, word, amounts) in [("requests", "request", requests), ("limits", "limit", limits)] {
-                let set = fill(container, field, amounts);
-                if !set.is_empty() {
-                    notes.push(format!("{} {word} for {what} {name}", set.join(", ")));
-                }
+    let mut give_to = |mut container: ContainerMut<'_>, what: &str| {
+        let requested = fill(container.resources().requests(), requests);
+        let limited = fill(container.resources().limits(), limits);
+        for (word, set) in [("request", requested), ("limit", limited)] {
+            if !set.is_empty() {
+                notes.push(format!("{} {word} for {what} {}", set.join(", "), container.view().name()));
             }
         }
-    }
+    };
+    let mut editor = Pod::edit(&mut *pod);
+    editor.spec().containers().iter_mut().for_each(|container| give_to(container, "container"));
+    editor.spec().init_containers().iter_mut().for_each(|container| give_to(container, "init container"));
     if !notes.is_empty() {
         pod.set_annotation(ANNOTATION, &format!("LimitRanger plugin set: {}", notes.join("; ")));
     }
 }
 
 /// Sets what is absent, and says what that was.
-fn fill(container: &mut Struct, field: &str, amounts: &Amounts) -> Vec<String> {
-    if amounts.is_empty() {
-        return Vec::new();
-    }
-    let Node::Map(present) = container.entry_at(&format!("resources.{field}")) else { return Vec::new() };
+fn fill<'a>(mut present: EntriesMut<'a, Any<'a>>, amounts: &Amounts) -> Vec<String> {
     let mut set = Vec::new();
     for (name, amount) in amounts {
-        if present.get(name).is_none() {
-            present.insert(name.as_str(), amount.to_string());
+        if present.member(name).set_default(amount.to_string()) {
             set.push(name.clone());
         }
     }
@@ -96,7 +94,8 @@ pub(super) fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
     if !concerns(change) {
         return Ok(());
     }
-    let limits = limits(change)?;
+    let ranges = ranges(change)?;
+    let limits = limits(&ranges);
     let complaints = if change.kind.plural == "pods" { pod(&limits, object) } else { claim(&limits, object) };
     let why = match complaints.as_slice() {
         [] => return Ok(()),
@@ -107,34 +106,32 @@ pub(super) fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
     Err(Status::forbidden(resource, object.name(), &why).into())
 }
 
-fn pod(limits: &[Value], pod: &Object) -> Vec<String> {
+fn pod(limits: &[LimitRangeItem<'_>], pod: &Object) -> Vec<String> {
+    let spec = Pod::of(pod).spec();
     let mut complaints = Vec::new();
-    for limit in limits {
-        match limit["type"].as_str() {
-            Some("Container") => {
-                for container in LISTS.iter().flat_map(|(list, _)| pod.body.items_at(list)) {
-                    let of = |field: &str| resource_list::amounts(container.at(&format!("resources.{field}")));
-                    check(limit, &of("requests"), &of("limits"), &mut complaints);
+    for &limit in limits {
+        match limit.type_() {
+            "Container" => {
+                for container in spec.containers().iter().chain(spec.init_containers()) {
+                    let resources = container.resources();
+                    check(limit, &amounts(resources.requests()), &amounts(resources.limits()), &mut complaints);
                 }
             }
-            Some("Pod") => {
-                let of = |list: &str| resource_list::of_pod(pod, list);
-                check(limit, &of("requests"), &of("limits"), &mut complaints);
-            }
+            "Pod" => check(limit, &of_pod(pod, Side::Requests), &of_pod(pod, Side::Limits), &mut complaints),
             _ => {}
         }
     }
     complaints
 }
 
-fn claim(limits: &[Value], claim: &Object) -> Vec<String> {
-    let requests = resource_list::amounts(claim.at("spec.resources.requests"));
+fn claim(limits: &[LimitRangeItem<'_>], claim: &Object) -> Vec<String> {
+    let requests = amounts(PersistentVolumeClaim::of(claim).spec().resources().requests());
     let mut complaints = Vec::new();
-    for limit in limits.iter().filter(|limit| limit["type"] == "PersistentVolumeClaim") {
-        for (name, least) in resource_list::from_json(&limit["min"]) {
+    for &limit in limits.iter().filter(|limit| limit.type_() == "PersistentVolumeClaim") {
+        for (name, least) in amounts(limit.min()) {
             at_least(&name, "PersistentVolumeClaim", least, requests.get(&name), None, &mut complaints);
         }
-        for (name, most) in resource_list::from_json(&limit["max"]) {
+        for (name, most) in amounts(limit.max()) {
             let asked = requests.get(&name);
             if asked.is_some_and(|asked| *asked > most) {
                 complaints.push(format!(
@@ -147,12 +144,12 @@ fn claim(limits: &[Value], claim: &Object) -> Vec<String> {
     complaints
 }
 
-fn check(limit: &Value, requests: &Amounts, limits: &Amounts, complaints: &mut Vec<String>) {
-    let kind = limit["type"].as_str().unwrap_or_default();
-    for (name, least) in resource_list::from_json(&limit["min"]) {
+fn check(limit: LimitRangeItem<'_>, requests: &Amounts, limits: &Amounts, complaints: &mut Vec<String>) {
+    let kind = limit.type_();
+    for (name, least) in amounts(limit.min()) {
         at_least(&name, kind, least, requests.get(&name), limits.get(&name), complaints);
     }
-    for (name, most) in resource_list::from_json(&limit["max"]) {
+    for (name, most) in amounts(limit.max()) {
         let (asked, limited) = (requests.get(&name), limits.get(&name));
         let maximum = format!("maximum {name} usage per {kind} is {most}");
         match (limited, asked) {
@@ -162,7 +159,7 @@ fn check(limit: &Value, requests: &Amounts, limits: &Amounts, complaints: &mut V
             _ => {}
         }
     }
-    for (name, most) in resource_list::from_json(&limit["maxLimitRequestRatio"]) {
+    for (name, most) in amounts(limit.max_limit_request_ratio()) {
         ratio(&name, kind, most, requests.get(&name), limits.get(&name), complaints);
     }
 }
@@ -209,7 +206,7 @@ fn ratio(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     fn object(text: &str) -> Object {
         let ty = api::schema::object_type("", "v1", "Pod").unwrap();
@@ -222,8 +219,8 @@ mod tests {
         let mut pod = object(
             "spec: {containers: [{name: a, resources: {requests: {cpu: 2}}}, {name: b}], initContainers: [{name: i, resources: {requests: {cpu: 1}, limits: {cpu: 1}}}]}",
         );
-        let of = |text: &str| resource_list::from_json(&serde_json::from_str(text).unwrap());
-        give(&mut pod, &of(r#"{"cpu":"100m"}"#), &of(r#"{"cpu":"3"}"#));
+        let cpu = |amount: &str| Amounts::from([("cpu".to_owned(), amount.parse().unwrap())]);
+        give(&mut pod, &cpu("100m"), &cpu("3"));
         assert_eq!(pod.str_at("spec.containers.0.resources.requests.cpu"), "2");
         assert_eq!(pod.str_at("spec.containers.0.resources.limits.cpu"), "3");
         assert_eq!(pod.str_at("spec.containers.1.resources.requests.cpu"), "100m");
@@ -238,7 +235,10 @@ mod tests {
     #[test]
     fn what_lies_outside_is_told() {
         let of = |limit: Value, resources: &str| {
-            pod(&[limit], &object(&format!("spec: {{containers: [{{name: a, resources: {resources}}}]}}")))
+            pod(
+                &[LimitRangeItem::of(&limit)],
+                &object(&format!("spec: {{containers: [{{name: a, resources: {resources}}}]}}")),
+            )
         };
         let container = |bound: &str, amount: &str| json!({ "type": "Container", bound: { "cpu": amount } });
         for (limit, resources, expected) in [

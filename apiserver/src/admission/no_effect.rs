@@ -1,6 +1,15 @@
 //! Warns whoever writes an object that Kubernetes would act on and Kontiki only stores.
 
-use api::{Node, Object};
+use api::{
+    Object,
+    view::{
+        View as _,
+        resource::{
+            v1::{Device, ResourceSlice},
+            v1beta1,
+        },
+    },
+};
 
 use super::Change;
 
@@ -9,11 +18,17 @@ pub(super) fn warn(change: &Change<'_>, object: &Object) {
     if let Some(reason) = reason(kind.group, kind.plural).filter(|_| change.subresource.is_empty()) {
         change.warnings.add(format!("Kontiki stores this {} but does not act on it: {reason}", kind.kind));
     }
-    let maps_to_node = |device: &Node| device.get("basic").unwrap_or(device).get("nodeAllocatableResources").is_some();
-    if change.is("resource.k8s.io", "resourceslices") && object.body.items_at("spec.devices").iter().any(maps_to_node) {
+    if change.is("resource.k8s.io", "resourceslices")
+        && ResourceSlice::like(object).spec().devices().iter().any(maps_to_node)
+    {
         let reason = "an allocated device takes nothing from its node's CPU or memory";
         change.warnings.add(format!("Kontiki stores nodeAllocatableResources but does not act on it: {reason}"));
     }
+}
+
+fn maps_to_node(device: Device<'_>) -> bool {
+    let in_first_beta = Device::like(v1beta1::Device::like(device).basic());
+    in_first_beta.present().unwrap_or(device).node_allocatable_resources().is_set()
 }
 
 fn reason(group: &str, plural: &str) -> Option<&'static str> {

@@ -2,21 +2,24 @@
 //! no such plugin.
 
 use api::{
-    Node, Object,
+    Object,
     status::{Grouped, Status},
-    stored::Part,
+    stored::{Part, StoredObject},
     validation::{ErrorType, Errors, Path},
+    view::{
+        View as _,
+        core::v1::{ConfigMap, Node, NodeSpec},
+    },
 };
 use apimachinery::{
     cidr::Cidr,
     node_network::{CONFIG_MAP, NAMESPACE, PublicKey, RECORD, Record, Setting},
 };
-use serde_json::Value;
 
 use super::Change;
 use crate::{
     error::{Error, Result},
-    registry::storage::cannot_read,
+    registry::storage::{object_of, part_of},
 };
 
 /// So many characters of a key's text do not depend on its last byte.
@@ -31,27 +34,29 @@ pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     }
 }
 
-fn setting(change: &Change<'_>, map: &Object) -> Result<()> {
+fn setting(change: &Change<'_>, object: &Object) -> Result<()> {
+    let map = ConfigMap::of(object);
     // What is stored already stops no other change.
-    let is_same = |old: &Object| ["data", "binaryData", "immutable"].iter().all(|path| old.at(path) == map.at(path));
-    if change.old.is_some_and(is_same) {
+    let is_same = |old: ConfigMap<'_>| {
+        old.data() == map.data() && old.binary_data() == map.binary_data() && old.immutable() == map.immutable()
+    };
+    if change.old.map(ConfigMap::of).is_some_and(is_same) {
         return Ok(());
     }
     let mut errors = Errors::default();
-    let data = map.at("data").and_then(Node::as_map).into_iter().flat_map(|data| data.iter());
-    if let Err(why) = Setting::parse(data.map(|(key, value)| (key, value.as_str().unwrap_or_default()))) {
+    if let Err(why) = Setting::parse(map.data().iter()) {
         errors.push(ErrorType::Invalid, &Path::Root.field("data"), None, why);
     }
-    if map.at("binaryData").and_then(Node::as_map).is_some_and(|data| !data.is_empty()) {
+    if !map.binary_data().is_empty() {
         errors.forbidden(&Path::Root.field("binaryData"), "nodes do not read it: put the settings in data");
     }
-    if map.body.bool_at("immutable") == Some(true) {
+    if map.immutable() == Some(true) {
         errors.forbidden(&Path::Root.field("immutable"), "keys could no longer be rotated: remove this field");
     }
     if errors.is_empty() {
         return Ok(());
     }
-    Err(Status::invalid(change.kind.grouped_kind(), map.name(), &errors).into())
+    Err(Status::invalid(change.kind.grouped_kind(), object.name(), &errors).into())
 }
 
 /// WireGuard tells peers apart by their keys, so a copy of a key would take its owner's place.
@@ -71,8 +76,8 @@ async fn keys(change: &Change<'_>, node: &Object) -> Result<()> {
     // A key that has just been published through another master counts.
     change.storage.barrier().await?;
     for key in added {
-        let owns = |annotations: &Value| has_key(annotations[RECORD].as_str(), key);
-        if let Some(owner) = find_other(change, node, &key.to_string()[..KEY_PREFIX_LENGTH], Part::Annotations, owns)? {
+        let owns = |other: &StoredObject| Ok(has_key(object_of(other, Node::TYPE)?.annotation(RECORD), key));
+        if let Some(owner) = find_other(change, node, &key.to_string()[..KEY_PREFIX_LENGTH], owns)? {
             let fix = "each node needs its own, so do not copy an agent's directory or a Node's annotations";
             return Err(refuse(node, &format!("the WireGuard key {key} belongs to node \"{owner}\": {fix}")));
         }
@@ -103,20 +108,20 @@ pub(super) async fn pod_cidrs(change: &Change<'_>, node: &Object) -> Result<()> 
     if !change.is("", "nodes") || change.user.node_name().is_none() {
         return Ok(());
     }
-    let ranges = node.body.items_at("spec.podCIDRs");
-    let is_same = |old: &Object| old.body.items_at("spec.podCIDRs") == ranges;
-    if ranges.is_empty() || change.old.is_some_and(is_same) {
+    let ranges = Node::of(node).spec().pod_cidrs();
+    if ranges.is_empty() || Node::of(change.old).spec().pod_cidrs() == ranges {
         return Ok(());
     }
     change.storage.barrier().await?;
     let fix = "leave spec.podCIDRs empty, and the masters assign a free one";
     // Validation refuses more than two.
-    for range in ranges.iter().take(2).filter_map(|range| range.as_str()?.parse::<Cidr>().ok()) {
-        let overlaps = |spec: &Value| {
-            let mut texts = spec["podCIDRs"].as_array().into_iter().flatten().filter_map(Value::as_str);
-            texts.any(|text| text.parse::<Cidr>().is_ok_and(|theirs| theirs.overlaps(range)))
+    for range in ranges.iter().take(2).filter_map(|range| range.parse::<Cidr>().ok()) {
+        let overlaps = |other: &StoredObject| {
+            let spec = part_of(other, Part::Spec, NodeSpec::TYPE)?;
+            let mut texts = NodeSpec::of(&spec).pod_cidrs().iter();
+            Ok(texts.any(|text| text.parse::<Cidr>().is_ok_and(|theirs| theirs.overlaps(range))))
         };
-        if let Some(owner) = find_other(change, node, "\"podCIDRs\"", Part::Spec, overlaps)? {
+        if let Some(owner) = find_other(change, node, "\"podCIDRs\"", overlaps)? {
             return Err(refuse(node, &format!("the pod CIDR {range} overlaps that of node \"{owner}\": {fix}")));
         }
         // Other nodes would route it to this one, and with encryption drop its packets on their own links.
@@ -128,18 +133,16 @@ pub(super) async fn pod_cidrs(change: &Change<'_>, node: &Object) -> Result<()> 
     Ok(())
 }
 
-/// The name of another Node whose `part` passes the test. Only those whose JSON contains `text` are decoded.
+/// The name of another Node that passes the test. Only those whose JSON contains `text` are tested.
 fn find_other(
     change: &Change<'_>,
     node: &Object,
     text: &str,
-    part: Part,
-    test: impl Fn(&Value) -> bool,
+    test: impl Fn(&StoredObject) -> Result<bool>,
 ) -> Result<Option<String>> {
     for other in change.storage.lookup_containing("", "nodes", "", text)? {
         let name: &str = &other.header().name;
-        let value = api::json::to_value(other.part(part)).map_err(|error| cannot_read(name, &error))?;
-        if name != node.name() && test(&value) {
+        if name != node.name() && test(&other)? {
             return Ok(Some(name.to_owned()));
         }
     }

@@ -4,8 +4,13 @@
 use std::collections::BTreeSet;
 
 use api::{
-    Map, Node, Object,
+    Object,
     status::{Grouped, Status},
+    view::{
+        Any, Entries, Unstructured, View as _,
+        core::v1::{Node, PersistentVolumeClaim},
+        resource::v1::ResourceSlice,
+    },
 };
 
 use super::{Change, Operation};
@@ -37,6 +42,14 @@ const OWN_LABELS: [&str; 11] = [
 /// Domains below Kubernetes' own in which an agent sets what it likes.
 const OWN_DOMAINS: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
 
+api::view! {
+    /// What gives a node work in the spec of its NodeStorage.
+    struct StorageWork, StorageWorkMut {
+        "tasks" tasks: Any<'a>,
+        "delete" delete: Any<'a>,
+    }
+}
+
 pub(super) fn admit(change: &Change<'_>, object: Option<&Object>) -> Result<()> {
     let Some(node) = change.user.node_name() else { return Ok(()) };
     if node.is_empty() {
@@ -51,7 +64,10 @@ pub(super) fn admit(change: &Change<'_>, object: Option<&Object>) -> Result<()> 
             object.map_or(Ok(()), |request| credentials::admit_signing_request(change, request, node))
         }
         ("resource.k8s.io", "resourceslices") => {
-            let own = object.into_iter().chain(change.old).all(|slice| slice.str_at("spec.nodeName") == node);
+            let own = object
+                .into_iter()
+                .chain(change.old)
+                .all(|slice| ResourceSlice::like(slice).spec().node_name() == Some(node));
             require(
                 change,
                 own,
@@ -65,8 +81,8 @@ pub(super) fn admit(change: &Change<'_>, object: Option<&Object>) -> Result<()> 
         }
         (kontiki_api::GROUP, "nodestorages") => {
             let is_own = object.map_or(change.name, Object::name) == node;
-            let has_work = |new: &Object| new.at("spec.tasks").is_some() || new.at("spec.delete").is_some();
-            let gives_work = change.subresource.is_empty() && object.is_some_and(has_work);
+            let work = StorageWork::of(Unstructured::of(object).spec());
+            let gives_work = change.subresource.is_empty() && (work.tasks().is_set() || work.delete().is_set());
             require(change, is_own && !gives_work, format_args!("can only create its own NodeStorage, without tasks"))
         }
         ("storage.k8s.io", "csinodes") => {
@@ -86,36 +102,37 @@ fn own_node(change: &Change<'_>, object: Option<&Object>, node: &str) -> Result<
     if change.operation == Operation::Delete {
         return Err(refuse(change, &format!("node \"{node}\" cannot delete itself")));
     }
-    let Some(new) = object else { return Ok(()) };
-    let source = new.at("spec.configSource");
-    if source.is_some() && source != change.old.and_then(|old| old.at("spec.configSource")) {
+    let Some(new) = object.map(Node::of) else { return Ok(()) };
+    let old = Node::of(change.old);
+    let source = new.spec().config_source();
+    if source.is_set() && source != old.spec().config_source() {
         return Err(refuse(change, &format!("node \"{node}\" is not allowed to set configSource")));
     }
-    let forbidden = forbidden_labels(new.labels(), change.old.and_then(Object::labels)).join(", ");
-    let Some(old) = change.old else {
+    let forbidden = forbidden_labels(new.metadata().labels(), old.metadata().labels()).join(", ");
+    if !old.is_set() {
         return if forbidden.is_empty() {
             Ok(())
         } else {
             Err(refuse(change, &format!("is not allowed to set the following labels: {forbidden}")))
         };
-    };
+    }
     if !forbidden.is_empty() {
         return Err(refuse(change, &format!("is not allowed to modify labels: {forbidden}")));
     }
-    for (path, what) in [("spec.taints", "taints"), ("metadata.ownerReferences", "ownerReferences")] {
-        if new.body.items_at(path) != old.body.items_at(path) {
-            return Err(refuse(change, &format!("node \"{node}\" is not allowed to modify {what}")));
-        }
+    for (what, is_same) in [
+        ("taints", new.spec().taints().iter().eq(old.spec().taints())),
+        ("ownerReferences", new.metadata().owner_references().iter().eq(old.metadata().owner_references())),
+    ] {
+        require(change, is_same, format_args!("node \"{node}\" is not allowed to modify {what}"))?;
     }
     Ok(())
 }
 
 /// Labels of Kubernetes' own that differ and that are not an agent's to set.
-fn forbidden_labels(new: Option<&Map>, old: Option<&Map>) -> Vec<String> {
-    let get = |map: Option<&Map>, key: &str| map.and_then(|map| map.get(key)).and_then(Node::as_str).map(str::to_owned);
-    let keys: BTreeSet<&str> = [new, old].into_iter().flatten().flat_map(Map::iter).map(|(key, _)| key).collect();
-    let changed = keys.into_iter().filter(|key| get(new, key) != get(old, key));
-    changed.filter(|key| !is_own_label(key)).map(str::to_owned).collect()
+fn forbidden_labels<'a>(new: Entries<'a, &'a str>, old: Entries<'a, &'a str>) -> Vec<&'a str> {
+    let changed = new.keys().chain(old.keys()).filter(|key| new.get(key) != old.get(key));
+    let forbidden: BTreeSet<&str> = changed.filter(|key| !is_own_label(key)).collect();
+    forbidden.into_iter().collect()
 }
 
 /// Marks the objects of a built-in proxy, and selects its pods.
@@ -139,7 +156,10 @@ fn claim_status(change: &Change<'_>, object: Option<&Object>, node: &str) -> Res
     };
     let rest = |claim: &Object| {
         let mut body = claim.body.clone();
-        for path in ["metadata.resourceVersion", "metadata.managedFields"].into_iter().chain(CLAIM_STATUS) {
+        let mut claim = PersistentVolumeClaim::edit(&mut body);
+        claim.metadata().resource_version().unset();
+        claim.metadata().managed_fields().unset();
+        for path in CLAIM_STATUS {
             body.remove(path);
         }
         body
@@ -175,8 +195,8 @@ mod tests {
         ] {
             assert_eq!(is_own_label(key), own, "{key}");
         }
-        let map = |pairs: &[(&str, &str)]| pairs.iter().map(|(key, value)| (*key, Node::from(*value))).collect::<Map>();
-        let (old, new) = (map(&[("k8s.io/a", "1"), ("k8s.io/b", "1")]), map(&[("k8s.io/a", "1"), ("k8s.io/c", "1")]));
-        assert_eq!(forbidden_labels(Some(&new), Some(&old)), ["k8s.io/b", "k8s.io/c"]);
+        let old = serde_json::json!({ "k8s.io/a": "1", "k8s.io/b": "1" });
+        let new = serde_json::json!({ "k8s.io/a": "1", "k8s.io/c": "1" });
+        assert_eq!(forbidden_labels(Entries::of(&new), Entries::of(&old)), ["k8s.io/b", "k8s.io/c"]);
     }
 }

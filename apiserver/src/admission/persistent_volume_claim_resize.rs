@@ -3,35 +3,33 @@
 use api::{
     Object,
     status::{Grouped, Status},
+    view::{View as _, core::v1::PersistentVolumeClaim, storage::v1::StorageClass},
 };
 
 use super::{Change, Operation};
-use crate::{error::Result, quota::resource_list};
+use crate::{error::Result, registry::storage::object_of};
 
 pub(super) async fn admit(change: &Change<'_>, claim: &Object) -> Result<()> {
     let (true, Operation::Update, Some(old)) = (change.is("", "persistentvolumeclaims"), change.operation, change.old)
     else {
         return Ok(());
     };
-    let size = |claim: &Object| resource_list::amounts(claim.at("spec.resources.requests")).get("storage").copied();
-    if size(claim) <= size(old) {
+    let new = PersistentVolumeClaim::of(claim);
+    let old = PersistentVolumeClaim::of(old);
+    let size = |claim: PersistentVolumeClaim<'_>| claim.spec().resources().requests().get("storage")?.as_quantity();
+    if size(new) <= size(old) {
         return Ok(());
     }
     let refuse =
         |why: &str| Err(Status::forbidden(Grouped::new("", "persistentvolumeclaims"), claim.name(), why).into());
-    if old.str_at("status.phase") != "Bound" {
+    if old.status().phase() != "Bound" {
         return refuse("Only bound persistent volume claims can be expanded");
     }
-    let class = claim.str_at("spec.storageClassName");
-    let grows = match class {
-        "" => false,
-        class if class != old.str_at("spec.storageClassName") => false,
-        class => {
-            let class = change.find("storage.k8s.io", "storageclasses", "", class).await?;
-            class.is_some_and(|class| class["allowVolumeExpansion"] == true)
-        }
-    };
-    if grows {
+    if let Some(name) = new.spec().storage_class_name().filter(|name| !name.is_empty())
+        && old.spec().storage_class_name() == Some(name)
+        && let Some(class) = change.find("storage.k8s.io", "storageclasses", "", name).await?
+        && StorageClass::of(&object_of(&class, StorageClass::TYPE)?).allow_volume_expansion() == Some(true)
+    {
         return Ok(());
     }
     refuse(

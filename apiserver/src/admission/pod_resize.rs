@@ -4,23 +4,33 @@ use api::{
     Object,
     quantity::Quantity,
     status::{Cause, Grouped, Status},
+    stored::Part,
+    view::{
+        View as _,
+        core::v1::{NodeStatus, Pod},
+    },
 };
 
 use super::Change;
-use crate::{error::Result, quota::resource_list};
+use crate::{
+    error::Result,
+    quota::resource_list::{self, Side},
+    registry::storage::part_of,
+};
 
 pub(super) async fn admit(change: &Change<'_>, pod: &Object) -> Result<()> {
     if !change.is_part("pods", "resize") {
         return Ok(());
     }
-    let name = pod.str_at("spec.nodeName");
+    let name = Pod::of(pod).spec().node_name();
     if name.is_empty() || change.old.is_none_or(|old| old.generation() == pod.generation()) {
         return Ok(());
     }
     let refusal = |why: &str| Status::forbidden(Grouped::new("", "pods"), pod.name(), why);
     let node = change.find("", "nodes", "", name).await?.ok_or_else(|| refusal(&format!("node {name:?} not found")))?;
-    let requests = resource_list::of_pod(pod, "requests");
-    let allocatable = resource_list::from_json(&node["status"]["allocatable"]);
+    let requests = resource_list::of_pod(pod, Side::Requests);
+    let reported = part_of(&node, Part::Status, NodeStatus::TYPE)?;
+    let allocatable = resource_list::amounts(NodeStatus::of(&reported).allocatable());
     let shortage = |resource: &str| {
         let [wanted, most] = [&requests, &allocatable].map(|all| all.get(resource).copied().unwrap_or_default());
         let number = |amount: Quantity| if resource == "cpu" { amount.milli_value() } else { amount.value() };

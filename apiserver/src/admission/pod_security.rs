@@ -4,19 +4,28 @@
 use std::collections::BTreeMap;
 
 use api::{
-    Node, Object,
+    Object,
     kind::Kind,
     status::{Grouped, Status},
     validation::{Errors, Path},
+    view::{
+        View as _,
+        apps::v1::Deployment,
+        batch::v1::CronJob,
+        core::v1::{Pod, PodSpec, PodTemplate, PodTemplateSpec},
+    },
 };
 use apimachinery::stored::Part;
 
 use super::{Change, Operation};
-use crate::error::Result;
+use crate::{authorization::node::references::containers, error::Result};
 
 mod checks;
 
 const PREFIX: &str = "pod-security.kubernetes.io/";
+const ENFORCE: Mode = Mode("pod-security.kubernetes.io/enforce");
+const AUDIT: Mode = Mode("pod-security.kubernetes.io/audit");
+const WARN: Mode = Mode("pod-security.kubernetes.io/warn");
 const LEVELS: [&str; 3] = ["privileged", "baseline", "restricted"];
 /// How many of a namespace's pods are checked when its level changes.
 const EXISTING_PODS_MAX: usize = 3000;
@@ -51,6 +60,21 @@ impl Level {
     }
 }
 
+/// The key of a namespace's label that names a level.
+#[derive(Clone, Copy)]
+struct Mode(&'static str);
+
+impl Mode {
+    fn version_key(self) -> String {
+        format!("{}-version", self.0)
+    }
+
+    /// The level and the version that the labels ask for.
+    fn policy<'a>(self, label: impl Fn(&str) -> Option<&'a str>) -> Option<(Level, &'a str)> {
+        Some((Level::parse(label(self.0)?), label(&self.version_key()).unwrap_or("latest")))
+    }
+}
+
 /// Refuses pods that dare more than their namespace allows, and warns of those that dare more than it likes.
 pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     if change.is("", "namespaces") {
@@ -58,7 +82,7 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
         return warn_about_existing_pods(change, object);
     }
     let is_pod = change.is("", "pods") || change.is_part("pods", "ephemeralcontainers");
-    let Some(path) = pod_path(change.kind).filter(|_| is_pod || change.subresource.is_empty()) else {
+    let Some(pod) = pod_in(change.kind, object).filter(|_| is_pod || change.subresource.is_empty()) else {
         return Ok(());
     };
     if change.operation == Operation::Update && is_pod && !matters(object, change.old) {
@@ -69,38 +93,32 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
         let missing = Status::not_found(Grouped::new("", "namespaces"), change.namespace);
         return if is_pod { Err(missing.into()) } else { Ok(()) };
     };
-    let label = |name: String| namespace.header().label(&name);
-    let wanted = |mode: &str| {
-        let level = Level::parse(label(format!("{PREFIX}{mode}"))?);
-        Some((level, label(format!("{PREFIX}{mode}-version")).unwrap_or("latest")))
-    };
+    let wanted = |mode: Mode| mode.policy(|key| namespace.header().label(key));
+    let enforce = wanted(ENFORCE);
     // Whoever writes a Deployment is told that its pods will be refused.
-    let (enforce, warn) = (wanted("enforce").filter(|_| is_pod), wanted("warn").or_else(|| wanted("enforce")));
+    let warn = wanted(WARN).or(enforce);
+    let enforce = enforce.filter(|_| is_pod);
     if is_pod {
         let (level, version) = enforce.unwrap_or((Level::Privileged, "latest"));
         change.annotations.add(|| (format!("{PREFIX}enforce-policy"), format!("{}:{version}", level.name())));
     }
-    let audit = if change.annotations.is_audited() { wanted("audit") } else { None };
-    if enforce.is_none() && warn.is_none() && audit.is_none() {
-        return Ok(());
-    }
-    let spec = object.body.at(&[path, &["spec"]].concat().join(".")).and_then(Node::as_struct);
-    let spec = spec.map_or_else(|| b"{}".to_vec(), api::json::encode_struct);
-    let spec = api::json::to_value(&spec).map_err(Status::internal)?;
+    let audit = if change.annotations.is_audited() { wanted(AUDIT) } else { None };
+    let spec = pod.spec();
     if let Some((level, version)) = audit
-        && let Some(violations) = checks::violations(level, version, &spec)
+        && let Some(violations) = checks::violations(level, version, spec)
     {
         let text = format!("would violate PodSecurity \"{}:{version}\": {violations}", level.name());
         change.annotations.add(|| (format!("{PREFIX}audit-violations"), text));
     }
     if let Some((level, version)) = enforce
-        && let Some(violations) = checks::violations(level, version, &spec)
+        && let Some(violations) = checks::violations(level, version, spec)
     {
         let why = format!("violates PodSecurity \"{}:{version}\": {violations}", level.name());
         return Err(Status::forbidden(Grouped::new("", "pods"), object.name(), &why).into());
     }
-    if let Some((level, version)) = warn
-        && let Some(violations) = checks::violations(level, version, &spec)
+    // The pod has just passed what is enforced.
+    if let Some((level, version)) = warn.filter(|_| warn != enforce)
+        && let Some(violations) = checks::violations(level, version, spec)
     {
         change.warnings.add(format!("would violate PodSecurity \"{}:{version}\": {violations}", level.name()));
     }
@@ -110,23 +128,26 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
 /// Whether the namespace enforces `baseline` or more. One that is missing might.
 pub(super) fn is_confined(change: &Change<'_>) -> Result<bool> {
     let Some(namespace) = change.storage.local_namespace(change.namespace)? else { return Ok(true) };
-    let level = namespace.header().label(&format!("{PREFIX}enforce"));
+    let level = namespace.header().label(ENFORCE.0);
     Ok(level.is_some_and(|level| Level::parse(level) > Level::Privileged))
 }
 
 /// Names the pods that a namespace's new `enforce` level would refuse. They keep running.
 fn warn_about_existing_pods(change: &Change<'_>, namespace: &Object) -> Result<()> {
     fn enforced(namespace: &Object) -> Option<(Level, &str)> {
-        let level = Level::parse(namespace.label(&format!("{PREFIX}enforce"))?);
-        Some((level, namespace.label(&format!("{PREFIX}enforce-version")).unwrap_or("latest")))
+        ENFORCE.policy(|key| namespace.label(key))
     }
     let is_new = |policy: &(Level, &str)| change.old.is_some_and(|old| enforced(old) != Some(*policy));
     let Some((level, version)) = enforced(namespace).filter(is_new) else { return Ok(()) };
     let mut pods = BTreeMap::<String, (String, usize)>::new();
     let existing = change.storage.lookup_all("", "pods", namespace.name())?;
     for pod in existing.iter().take(EXISTING_PODS_MAX) {
-        let spec = api::json::to_value(pod.part(Part::Spec)).map_err(Status::internal)?;
-        if let Some(violations) = checks::violations(level, version, &spec) {
+        let violations = match pod.decode_part(Part::Spec, PodSpec::TYPE) {
+            Ok(spec) => checks::violations(level, version, PodSpec::of(&spec)),
+            // A refusal would keep the namespace at its old level.
+            Err(_) => Some("the spec cannot be read".to_owned()),
+        };
+        if let Some(violations) = violations {
             pods.entry(violations).or_insert_with(|| (pod.header().name.to_string(), 0)).1 += 1;
         }
     }
@@ -150,29 +171,23 @@ fn warn_about_existing_pods(change: &Change<'_>, namespace: &Object) -> Result<(
     Ok(())
 }
 
-/// Where an object of the kind holds a pod.
-pub(super) fn pod_path(kind: &Kind) -> Option<&'static [&'static str]> {
+/// The pod or the pod template, if objects of the kind hold one.
+pub(super) fn pod_in<'a>(kind: &Kind, object: &'a Object) -> Option<PodTemplateSpec<'a>> {
     Some(match (kind.group, kind.plural) {
-        ("", "pods") => &[],
-        ("", "podtemplates") => &["template"],
+        ("", "pods") => PodTemplateSpec::like(object),
+        ("", "podtemplates") => PodTemplate::of(object).template(),
         ("", "replicationcontrollers")
         | ("apps" | "extensions", "daemonsets" | "deployments" | "replicasets" | "statefulsets")
-        | ("batch", "jobs") => &["spec", "template"],
-        ("batch", "cronjobs") => &["spec", "jobTemplate", "spec", "template"],
+        | ("batch", "jobs") => Deployment::like(object).spec().template(),
+        ("batch", "cronjobs") => CronJob::like(object).spec().job_template().spec().template(),
         _ => return None,
     })
 }
 
 /// An update matters if it brings in what was not looked at before: another image, another container.
 fn matters(new: &Object, old: Option<&Object>) -> bool {
-    let images = |pod: &Object| -> Vec<(String, String)> {
-        ["spec.containers", "spec.initContainers", "spec.ephemeralContainers"]
-            .iter()
-            .flat_map(|list| pod.body.items_at(list))
-            .map(|container| (container.str_at("name").to_owned(), container.str_at("image").to_owned()))
-            .collect()
-    };
-    old.is_none_or(|old| images(old) != images(new))
+    let images = |pod| containers(Pod::of(pod).spec()).map(|container| (container.name(), container.image()));
+    old.is_none_or(|old| images(old).ne(images(new)))
 }
 
 /// The labels of a namespace must be readable.
@@ -180,12 +195,11 @@ fn labels(namespace: &Object) -> Result<()> {
     let mut errors = Errors::default();
     let path = Path::Root.field("metadata");
     let path = path.field("labels");
-    for mode in ["enforce", "audit", "warn"] {
-        let key = format!("{PREFIX}{mode}");
-        if let Some(level) = namespace.label(&key).filter(|level| !LEVELS.contains(level)) {
-            errors.invalid(&path.key(&key), level, "must be one of privileged, baseline, restricted");
+    for mode in [ENFORCE, AUDIT, WARN] {
+        if let Some(level) = namespace.label(mode.0).filter(|level| !LEVELS.contains(level)) {
+            errors.invalid(&path.key(mode.0), level, "must be one of privileged, baseline, restricted");
         }
-        let key = format!("{PREFIX}{mode}-version");
+        let key = mode.version_key();
         let is_version =
             |text: &str| text == "latest" || text.strip_prefix("v1.").is_some_and(|minor| minor.parse::<u16>().is_ok());
         if let Some(version) = namespace.label(&key).filter(|version| !is_version(version)) {

@@ -1,6 +1,9 @@
 //! PodTopologyLabels: gives a pod its node's zone and region, which it can then read through the downward API.
 
-use api::{Node, Object};
+use api::{
+    Node, Object,
+    view::{Unstructured, View as _, core::v1::Pod},
+};
 
 use super::{Change, Operation};
 use crate::registry::storage::Storage;
@@ -10,7 +13,7 @@ const LABELS: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes
 /// For a pod that is created with its node.
 pub(super) fn admit(change: &Change<'_>, pod: &mut Object) {
     if change.is("", "pods") && change.operation == Operation::Create {
-        let node = pod.str_at("spec.nodeName").to_owned();
+        let node = Pod::of(&*pod).spec().node_name().to_owned();
         copy(change.storage, &node, pod);
     }
 }
@@ -30,7 +33,5 @@ pub(crate) fn copy(storage: &Storage, node: &str, object: &mut Object) {
 
 /// Adds or replaces one label.
 pub(crate) fn set_label(object: &mut Object, key: &str, value: Node) {
-    let mut labels = object.labels().cloned().unwrap_or_default();
-    labels.insert(key, value);
-    object.set("metadata.labels", labels);
+    Unstructured::edit(object).metadata().labels().insert(key, value);
 }

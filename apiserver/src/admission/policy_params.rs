@@ -4,32 +4,45 @@ use api::{
     Object,
     schema::split_api_version,
     status::Status,
+    stored::Part,
     validation::{Errors, Path},
+    view::{
+        View as _,
+        admissionregistration::v1::{
+            ParamKind, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding, ValidatingAdmissionPolicySpec,
+        },
+    },
 };
 
 use super::{Change, dynamic::hooks::GROUP};
-use crate::{authorization::Attributes, error::Result, request::user::MASTERS};
+use crate::{authorization::Attributes, error::Result, registry::storage::part_of, request::user::MASTERS};
 
 pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     if change.kind.group != GROUP || !change.subresource.is_empty() || change.user.in_group(MASTERS) {
         return Ok(());
     }
-    let is_new = |path: &str| change.old.is_none_or(|old| old.at(path) != object.at(path));
+    // The mutating kinds have these fields too.
+    let kind = ValidatingAdmissionPolicy::like(object).spec().param_kind();
+    let old_kind = ValidatingAdmissionPolicy::like(change.old).spec().param_kind();
+    let binding = ValidatingAdmissionPolicyBinding::like(object).spec();
+    let old_binding = ValidatingAdmissionPolicyBinding::like(change.old).spec();
+    let reference = binding.param_ref();
+    let is_rebound = reference != old_binding.param_ref() || binding.policy_name() != old_binding.policy_name();
     let user = &change.user.name;
-    let (field, why) = if object.at("spec.paramKind").is_some() && is_new("spec.paramKind") {
-        let (api_version, kind) = (object.str_at("spec.paramKind.apiVersion"), object.str_at("spec.paramKind.kind"));
-        if may_read(change, Some((api_version, kind)), "get", "*", "*") {
+    let (field, why) = if kind.is_set() && kind != old_kind {
+        if may_read(change, kind, "get", "*", "*") {
             return Ok(());
         }
-        let what = format!("the referenced paramKind (kind={kind}, apiVersion={api_version})");
+        let what = format!("the referenced paramKind (kind={}, apiVersion={})", kind.kind(), kind.api_version());
         ("paramKind", format!("user {user} must have \"get\" permission on all objects of {what}"))
-    } else if object.at("spec.paramRef").is_some() && (is_new("spec.paramRef") || is_new("spec.policyName")) {
+    } else if reference.is_set() && is_rebound {
         let policies = change.kind.plural.replace("policybindings", "policies");
-        let policy = change.find(GROUP, &policies, "", object.str_at("spec.policyName")).await?.unwrap_or_default();
-        let kind = &policy["spec"]["paramKind"];
-        let (namespace, name) = (object.str_at("spec.paramRef.namespace"), object.str_at("spec.paramRef.name"));
-        let verb = if name.is_empty() { "list" } else { "get" };
-        if may_read(change, kind["apiVersion"].as_str().zip(kind["kind"].as_str()), verb, namespace, name) {
+        let policy = change.find(GROUP, &policies, "", binding.policy_name()).await?;
+        let spec =
+            policy.map(|policy| part_of(&policy, Part::Spec, ValidatingAdmissionPolicySpec::TYPE)).transpose()?;
+        let kind = ValidatingAdmissionPolicySpec::of(spec.as_ref()).param_kind();
+        let verb = if reference.name().is_empty() { "list" } else { "get" };
+        if may_read(change, kind, verb, reference.namespace(), reference.name()) {
             return Ok(());
         }
         ("paramRef", format!("user {user} does not have \"{verb}\" permission on the object referenced by paramRef"))
@@ -42,10 +55,11 @@ pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
 }
 
 /// An unknown group or resource could become any, so it needs the permission for all.
-fn may_read(change: &Change<'_>, kind: Option<(&str, &str)>, verb: &str, namespace: &str, name: &str) -> bool {
-    let (group, resource) = kind.map_or(("*", "*"), |(api_version, kind)| {
-        let (group, version) = split_api_version(api_version);
-        (group, change.storage.resources().of_kind(group, version, kind).map_or("*", |resource| resource.kind.plural))
+fn may_read(change: &Change<'_>, kind: ParamKind<'_>, verb: &str, namespace: &str, name: &str) -> bool {
+    let (group, resource) = kind.present().map_or(("*", "*"), |kind| {
+        let (group, version) = split_api_version(kind.api_version());
+        let resource = change.storage.resources().of_kind(group, version, kind.kind());
+        (group, resource.map_or("*", |resource| resource.kind.plural))
     });
     let attributes = Attributes { verb, is_resource: true, group, namespace, resource, name, ..Attributes::default() };
     change.authorizer.allows(change.user, &attributes)

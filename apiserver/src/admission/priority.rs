@@ -1,16 +1,16 @@
 //! Priority: sets a pod's priority from its class, and allows at most one global default class.
 
 use api::{
-    Node, Object,
+    Object,
     scheduling::v1::priority_class::SYSTEM,
     status::{Grouped, Status},
+    view::{View as _, core::v1::Pod, scheduling::v1::PriorityClass},
 };
-use serde_json::Value;
 
 use super::{Change, Operation};
 use crate::{
     error::{Error, Result},
-    registry::storage::value_of,
+    registry::storage::object_of,
 };
 
 const GROUP: &str = "scheduling.k8s.io";
@@ -23,10 +23,13 @@ pub(super) async fn admit(change: &Change<'_>, object: &mut Object) -> Result<()
             (Operation::Create, _) => create(change, object).await,
             (_, Some(old)) => {
                 // Who writes a pod without its priority means the one it has.
-                for field in ["spec.priority", "spec.preemptionPolicy"] {
-                    if let (None, Some(before)) = (object.at(field), old.at(field)) {
-                        object.set(field, before.clone());
-                    }
+                let before = Pod::of(old).spec();
+                let mut pod = Pod::edit(object);
+                if let Some(priority) = before.priority() {
+                    pod.spec().priority().set_default(priority);
+                }
+                if let Some(policy) = before.preemption_policy() {
+                    pod.spec().preemption_policy().set_default(policy);
                 }
                 Ok(())
             }
@@ -44,10 +47,9 @@ struct Class {
 }
 
 impl Class {
-    fn read(json: &Value) -> Self {
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let preemption = json["preemptionPolicy"].as_str().unwrap_or(PREEMPTS).to_owned();
-        Self { name: text(&json["metadata"]["name"]), value: json["value"].as_i64().unwrap_or_default(), preemption }
+    fn read(class: PriorityClass<'_>) -> Self {
+        let preemption = class.preemption_policy().unwrap_or(PREEMPTS).to_owned();
+        Self { name: class.metadata().name().to_owned(), value: class.value(), preemption }
     }
 
     /// One of the system's, which a young cluster has before it is written down.
@@ -58,47 +60,53 @@ impl Class {
 }
 
 async fn create(change: &Change<'_>, pod: &mut Object) -> Result<()> {
-    let asked = pod.str_at("spec.priorityClassName").to_owned();
+    let spec = Pod::of(&*pod).spec();
+    let asked = spec.priority_class_name();
     let class = if asked.is_empty() {
         let nobodys = || Class { name: String::new(), value: 0, preemption: PREEMPTS.to_owned() };
-        everybodys(change)?.as_ref().map_or_else(nobodys, Class::read)
+        everybodys(change)?.unwrap_or_else(nobodys)
+    } else if let Some(stored) = change.find(GROUP, CLASSES, "", asked).await? {
+        Class::read(PriorityClass::of(&object_of(&stored, PriorityClass::TYPE)?))
     } else {
-        let found = change.find(GROUP, CLASSES, "", &asked).await?;
-        let class = found.as_ref().map(Class::read).or_else(|| Class::of_system(&asked));
+        let class = Class::of_system(asked);
         class.ok_or_else(|| refuse(change, pod, &format!("no PriorityClass with name {asked} was found")))?
     };
     let computed = "priority admission controller computed";
-    if let Some(own) = pod.body.i64_at("spec.priority").filter(|own| *own != class.value) {
+    if let Some(own) = spec.priority().filter(|own| *own != class.value) {
         let value = class.value;
         let why = format!(
             "the integer value of priority ({own}) must not be provided in pod spec; {computed} {value} from the given PriorityClass name"
         );
         return Err(refuse(change, pod, &why));
     }
-    let own = pod.at("spec.preemptionPolicy").and_then(Node::as_str);
-    if let Some(own) = own.filter(|own| *own != class.preemption) {
+    if let Some(own) = spec.preemption_policy().filter(|own| *own != class.preemption) {
         let policy = &class.preemption;
         let why = format!(
             "the string value of PreemptionPolicy ({own}) must not be provided in pod spec; {computed} {policy} from the given PriorityClass name"
         );
         return Err(refuse(change, pod, &why));
     }
+    let mut pod = Pod::edit(pod);
     if !class.name.is_empty() {
-        pod.set("spec.priorityClassName", class.name);
+        pod.spec().priority_class_name().set(class.name);
     }
-    pod.set("spec.priority", class.value);
-    pod.set("spec.preemptionPolicy", class.preemption);
+    pod.spec().priority().set(class.value);
+    pod.spec().preemption_policy().set(class.preemption);
     Ok(())
 }
 
 /// The class of pods that name none: of several the one with the lowest value.
-fn everybodys(change: &Change<'_>) -> Result<Option<Value>> {
-    let mut found: Option<Value> = None;
-    for class in change.storage.lookup_all(GROUP, CLASSES, "")? {
-        let json = value_of(&class)?;
-        let lower = |found: &Value| json["value"].as_i64() < found["value"].as_i64();
-        if json["globalDefault"] == true && found.as_ref().is_none_or(lower) {
-            found = Some(json);
+fn everybodys(change: &Change<'_>) -> Result<Option<Class>> {
+    let mut found: Option<Class> = None;
+    for stored in change.storage.lookup_all(GROUP, CLASSES, "")? {
+        // This runs for most new pods, and most classes lack the field.
+        if std::str::from_utf8(stored.json()).is_ok_and(|json| !json.contains("\"globalDefault\"")) {
+            continue;
+        }
+        let class = object_of(&stored, PriorityClass::TYPE)?;
+        let class = PriorityClass::of(&class);
+        if class.global_default() && found.as_ref().is_none_or(|found| class.value() < found.value) {
+            found = Some(Class::read(class));
         }
     }
     Ok(found)
@@ -106,11 +114,10 @@ fn everybodys(change: &Change<'_>) -> Result<Option<Value>> {
 
 /// Refuses a second class that is everybody's.
 pub(super) fn validate(change: &Change<'_>, class: &Object) -> Result<()> {
-    if !change.is(GROUP, CLASSES) || class.body.bool_at("globalDefault") != Some(true) {
+    if !change.is(GROUP, CLASSES) || !PriorityClass::like(class).global_default() {
         return Ok(());
     }
-    let Some(other) = everybodys(change)? else { return Ok(()) };
-    let other = other["metadata"]["name"].as_str().unwrap_or_default();
+    let Some(Class { name: other, .. }) = everybodys(change)? else { return Ok(()) };
     if change.operation == Operation::Update && other == class.name() {
         return Ok(());
     }

@@ -4,14 +4,18 @@ use api::{
     Object, names,
     status::{Grouped, Status},
     validation::{Errors, Path},
+    view::{
+        View as _,
+        networking::v1::{Ingress, IngressClass},
+    },
 };
 
 use super::{
-    Change, Operation, json_of,
+    Change, Operation,
     kontiki_kinds::is_committed,
     node_restriction::{PROXY_LABEL, is_own_label},
 };
-use crate::error::Result;
+use crate::{error::Result, registry::storage::object_of};
 
 pub(super) const CONTROLLER: &str = "kontiki.io/ingress-controller";
 pub(super) const SEPARATE_CONTROLLER: &str = "kontiki.io/separate-ingress-controller";
@@ -28,7 +32,7 @@ pub(super) async fn admit(change: &Change<'_>, class: &Object) -> Result<()> {
     if !is_for_ingresses && !change.is("gateway.networking.k8s.io", "gatewayclasses") {
         return Ok(());
     }
-    let controller = class.str_at("spec.controller");
+    let controller = IngressClass::like(class).spec().controller();
     let has_proxy = !is_for_ingresses || class.name() == BUILT_IN || controller == SEPARATE_CONTROLLER;
     let is_new = change.operation == Operation::Create;
     if is_new && !has_proxy && controller == CONTROLLER && class.annotation(SHARED) != Some("true") {
@@ -62,7 +66,8 @@ pub(super) async fn admit(change: &Change<'_>, class: &Object) -> Result<()> {
 
 /// A class that was filled in by default would keep an Ingress public when it is moved by the annotation.
 fn warn_of_two_classes(change: &Change<'_>, ingress: &Object) {
-    let (field, annotation) = (ingress.str_at("spec.ingressClassName"), "kubernetes.io/ingress.class");
+    let field = Ingress::like(ingress).spec().ingress_class_name().unwrap_or_default();
+    let annotation = "kubernetes.io/ingress.class";
     if !field.is_empty() && ingress.annotation(annotation).is_some_and(|class| class != field) {
         change.warnings.add(format!("the class stays {field} in spite of {annotation}: change spec.ingressClassName"));
     }
@@ -81,9 +86,10 @@ pub(super) fn guard_deletion(change: &Change<'_>) -> Result<()> {
         return Ok(());
     }
     let Some(name) = old.name().strip_prefix("kontiki-ingress-") else { return Ok(()) };
-    let class = change.storage.lookup_json("networking.k8s.io", "ingressclasses", "", name)?;
-    let is_separate = class.is_some_and(|class| class["spec"]["controller"] == SEPARATE_CONTROLLER);
-    if is_separate && json_of(old)?["metadata"]["labels"][PROXY_LABEL] == old.name() {
+    let Some(class) = change.storage.lookup("networking.k8s.io", "ingressclasses", "", name)? else { return Ok(()) };
+    if old.label(PROXY_LABEL) == Some(old.name())
+        && IngressClass::of(&object_of(&class, IngressClass::TYPE)?).spec().controller() == SEPARATE_CONTROLLER
+    {
         let why = format!(
             "it would come back with any free address and for all clients: edit it, or delete IngressClass {name}"
         );

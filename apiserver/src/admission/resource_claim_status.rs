@@ -4,6 +4,10 @@ use api::{
     Object,
     status::Status,
     validation::{Errors, Path},
+    view::{
+        View as _,
+        resource::v1::{ResourceClaim, ResourceClaimStatus},
+    },
 };
 
 use super::Change;
@@ -17,16 +21,17 @@ pub(super) fn admit(change: &Change<'_>, claim: &Object) -> Result<()> {
     let is_status = change.subresource == "status" && change.kind.group == GROUP && change.kind.plural == CLAIMS;
     let Some(old) = change.old.filter(|_| is_status) else { return Ok(()) };
     let (mut errors, path) = (Errors::new(), Path::Root.field("status"));
-    let is_rebound = claim.at("status.allocation") != old.at("status.allocation")
-        || claim.body.items_at("status.reservedFor") != old.body.items_at("status.reservedFor");
+    let new = ResourceClaim::like(claim).status();
+    let old = ResourceClaim::like(old).status();
+    let is_rebound = new.allocation() != old.allocation() || new.reserved_for().iter().ne(old.reserved_for());
     if is_rebound
         && let Some(why) = refusal(change, &[""], Attributes { subresource: "binding", ..Attributes::default() })
     {
         errors.forbidden(&path.field("allocation"), format!("changing status.allocation or status.reservedFor: {why}"));
     }
     let prefixes: &[&str] =
-        if is_on_its_node(change, claim) { &["associated-node:", "arbitrary-node:"] } else { &["arbitrary-node:"] };
-    for name in changed_drivers(claim, old) {
+        if is_on_its_node(change, new) { &["associated-node:", "arbitrary-node:"] } else { &["arbitrary-node:"] };
+    for name in changed_drivers(new, old) {
         let asked = Attributes { subresource: "driver", namespace: change.namespace, name, ..Attributes::default() };
         if let Some(why) = refusal(change, prefixes, asked) {
             errors.forbidden(&path.field("devices"), format!("changing the status of devices of {name}: {why}"));
@@ -52,24 +57,24 @@ fn refusal(change: &Change<'_>, prefixes: &[&str], asked: Attributes<'_>) -> Opt
 }
 
 /// Whoever deallocates a claim may remove the status of its devices.
-fn changed_drivers<'a>(claim: &'a Object, old: &'a Object) -> Vec<&'a str> {
-    let (now, before) = (claim.body.items_at("status.devices"), old.body.items_at("status.devices"));
-    let stays_allocated = claim.at("status.allocation").is_some() && old.at("status.allocation").is_some();
+fn changed_drivers<'a>(new: ResourceClaimStatus<'a>, old: ResourceClaimStatus<'a>) -> Vec<&'a str> {
+    let now = new.devices().to_vec();
+    let before = old.devices().to_vec();
+    let stays_allocated = new.allocation().is_set() && old.allocation().is_set();
     let removed = before.iter().filter(|device| stays_allocated && !now.contains(device));
     let changed = now.iter().filter(|device| !before.contains(device)).chain(removed);
-    let mut drivers: Vec<&str> = changed.map(|device| device.str_at("driver")).collect();
+    let mut drivers: Vec<&str> = changed.map(|device| device.driver()).collect();
     drivers.sort_unstable();
     drivers.dedup();
     drivers
 }
 
 /// Whether the caller is a service account whose token is bound to the only node of the allocation.
-fn is_on_its_node(change: &Change<'_>, claim: &Object) -> bool {
+fn is_on_its_node(change: &Change<'_>, status: ResourceClaimStatus<'_>) -> bool {
     let Some([node]) = change.user.extra.get(NODE_NAME).map(Vec::as_slice) else { return false };
-    let [term] = claim.body.items_at("status.allocation.nodeSelector.nodeSelectorTerms") else { return false };
-    let [field] = term.items_at("matchFields") else { return false };
-    let [named] = field.items_at("values") else { return false };
+    let [term] = status.allocation().node_selector().node_selector_terms().to_vec()[..] else { return false };
+    let [field] = term.match_fields().to_vec()[..] else { return false };
     change.user.name.starts_with(SERVICE_ACCOUNT_PREFIX)
-        && (field.str_at("key"), field.str_at("operator")) == ("metadata.name", "In")
-        && named.as_str() == Some(node.as_str())
+        && (field.key(), field.operator()) == ("metadata.name", "In")
+        && field.values().iter().eq([node.as_str()])
 }

@@ -41,7 +41,7 @@ pub(crate) async fn charge(change: &Change<'_>, turns: &Turns, object: &Object, 
         let hard = quota.hard();
         let mut more = increase(change, object, &quota, &hard)?;
         let limits_bytes = hard.contains_key(object_bytes::NAME) && object_bytes::counts(change.kind.storage());
-        if growth > 0 && limits_bytes && scope::matches(&quota.spec, change.kind, object) {
+        if growth > 0 && limits_bytes && scope::matches(quota.spec(), change.kind, object) {
             more.insert(object_bytes::NAME.to_owned(), object_bytes::amount(growth));
         }
         if more.is_empty() {
@@ -82,7 +82,7 @@ fn has_quotas(change: &Change<'_>) -> bool {
 /// What the change uses more of what a quota limits.
 fn increase(change: &Change<'_>, object: &Object, quota: &Quota, hard: &Amounts) -> Result<Amounts> {
     let used = |object: Option<&Object>| -> Result<Amounts> {
-        let counted = object.filter(|object| scope::matches(&quota.spec, change.kind, object));
+        let counted = object.filter(|object| scope::matches(quota.spec(), change.kind, object));
         let all = counted.map(|object| quota::used_by(change.storage, change.namespace, change.kind.storage(), object));
         Ok(quota::only(&all.transpose()?.unwrap_or_default(), hard))
     };
@@ -103,7 +103,7 @@ pub(super) fn constraints(change: &Change<'_>, object: &Object) -> Result<()> {
     for quota in quota::all(change.storage, &change.storage.view(), change.namespace)? {
         let hard = quota.hard();
         let limited: Vec<&str> = hard.keys().map(String::as_str).collect();
-        if scope::matches(&quota.spec, change.kind, object)
+        if scope::matches(quota.spec(), change.kind, object)
             && let Some(unsaid) = usage::unsaid(object, &limited)
         {
             return Err(refuse(change, object, &format!("failed quota: {}: {unsaid}", quota.name)));

@@ -4,8 +4,11 @@
 use api::{
     Object,
     status::{Grouped, Status},
+    view::{
+        Any, View as _,
+        rbac::v1::{ClusterRole, Role, RoleBinding},
+    },
 };
-use serde::Deserialize;
 
 use super::{Change, Operation};
 use crate::{
@@ -14,26 +17,33 @@ use crate::{
         rbac::{Missing, PolicyRule},
     },
     error::{Error, Result},
+    registry::storage::object_of,
     request::user::MASTERS,
 };
 
 const GROUP: &str = "rbac.authorization.k8s.io";
+
 /// What of a role or binding can give something to somebody. A label can, since roles are selected by it; finalizers and
 /// owners cannot, and the garbage collector changes them without holding what the role allows.
-const GIVING: [&str; 6] =
-    ["metadata.annotations", "metadata.labels", "aggregationRule", "rules", "roleRef", "subjects"];
-
-#[derive(Deserialize)]
-struct Rules {
-    #[serde(default)]
-    rules: Option<Vec<PolicyRule>>,
+fn giving(object: &Object) -> [Any<'_>; 6] {
+    let role = ClusterRole::like(object);
+    let binding = RoleBinding::like(object);
+    let metadata = role.metadata();
+    [
+        *metadata.annotations(),
+        *metadata.labels(),
+        *role.aggregation_rule(),
+        *role.rules(),
+        *binding.role_ref(),
+        *binding.subjects(),
+    ]
 }
 
 pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     if change.kind.group != GROUP || change.operation == Operation::Delete || change.user.in_group(MASTERS) {
         return Ok(());
     }
-    if change.old.is_some_and(|old| GIVING.iter().all(|field| old.at(field) == object.at(field))) {
+    if change.old.is_some_and(|old| giving(old) == giving(object)) {
         return Ok(());
     }
     match change.kind.plural {
@@ -46,9 +56,8 @@ fn role(change: &Change<'_>, object: &Object) -> Result<()> {
     if may(change, "escalate", change.kind.plural, object.name()) {
         return Ok(());
     }
-    let Rules { rules } = Rules::deserialize(super::json_of(object)?).map_err(Status::internal)?;
-    holds(change, object, &rules.unwrap_or_default())?;
-    let selects = |role: &Object| !role.body.items_at("aggregationRule.clusterRoleSelectors").is_empty();
+    holds(change, object, &PolicyRule::of_role(object))?;
+    let selects = |role: &Object| !ClusterRole::like(role).aggregation_rule().cluster_role_selectors().is_empty();
     // Who could take the selectors away could keep a role from being tightened.
     if (selects(object) || change.old.is_some_and(selects)) && missing(change, &PolicyRule::everything()).is_some() {
         return Err(refusal(change, object, "must have cluster-admin privileges to use the aggregationRule"));
@@ -57,8 +66,9 @@ fn role(change: &Change<'_>, object: &Object) -> Result<()> {
 }
 
 async fn binding(change: &Change<'_>, object: &Object) -> Result<()> {
-    let name = object.str_at("roleRef.name");
-    let (plural, namespace) = match object.str_at("roleRef.kind") {
+    let reference = RoleBinding::like(object).role_ref();
+    let name = reference.name();
+    let (plural, namespace) = match reference.kind() {
         "ClusterRole" => ("clusterroles", ""),
         _ => ("roles", change.namespace),
     };
@@ -68,8 +78,8 @@ async fn binding(change: &Change<'_>, object: &Object) -> Result<()> {
     // A role that is not there yet could turn out to allow anything.
     let role = change.find(GROUP, plural, namespace, name).await?;
     let role = role.ok_or_else(|| Status::not_found(Grouped::new(GROUP, plural), name))?;
-    let Rules { rules } = Rules::deserialize(role).map_err(Status::internal)?;
-    holds(change, object, &rules.unwrap_or_default())
+    let ty = if plural == "roles" { Role::TYPE } else { ClusterRole::TYPE };
+    holds(change, object, &PolicyRule::of_role(&object_of(&role, ty)?))
 }
 
 /// Whether the writer may give what they do not hold, with this role.

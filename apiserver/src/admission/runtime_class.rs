@@ -1,15 +1,20 @@
 //! RuntimeClass: adds the class's overhead and scheduling constraints to a pod.
 
 use api::{
-    Map, Node, Object,
+    Object,
     status::{Grouped, Status},
+    view::{
+        Any, Entries, View as _,
+        core::v1::Pod,
+        node::v1::{RuntimeClass, Scheduling},
+    },
 };
-use serde_json::Value;
 
 use super::{Change, Operation};
 use crate::{
     error::{Error, Result},
     quota::resource_list,
+    registry::storage::object_of,
 };
 
 const GROUP: &str = "node.k8s.io";
@@ -18,20 +23,22 @@ pub(super) async fn admit(change: &Change<'_>, pod: &mut Object) -> Result<()> {
     if !change.is("", "pods") || change.operation != Operation::Create {
         return Ok(());
     }
-    let name = pod.str_at("spec.runtimeClassName").to_owned();
+    let name = Pod::of(&*pod).spec().runtime_class_name().unwrap_or_default();
     if name.is_empty() || change.storage.resources().get(GROUP, "runtimeclasses").is_none() {
-        return set_overhead(pod, &Value::Null).map_err(|why| refuse(pod, &why));
+        return set_overhead(pod, Entries::default()).map_err(|why| refuse(pod, &why));
     }
-    let class = change.find(GROUP, "runtimeclasses", "", &name).await?;
+    let class = change.find(GROUP, "runtimeclasses", "", name).await?;
     let class = class.ok_or_else(|| refuse(pod, &format!("RuntimeClass \"{name}\" not found")))?;
-    set_overhead(pod, &class["overhead"]["podFixed"]).map_err(|why| refuse(pod, &why))?;
-    set_place(pod, &class["scheduling"]).map_err(|why| refuse(pod, &why))
+    let class = object_of(&class, RuntimeClass::TYPE)?;
+    let class = RuntimeClass::of(&class);
+    set_overhead(pod, class.overhead().pod_fixed()).map_err(|why| refuse(pod, &why))?;
+    set_place(pod, class.scheduling()).map_err(|why| refuse(pod, &why))
 }
 
 /// What the class costs is the class's word alone.
-fn set_overhead(pod: &mut Object, fixed: &Value) -> Result<(), String> {
-    let own = resource_list::amounts(pod.at("spec.overhead"));
-    let overhead = resource_list::from_json(fixed);
+fn set_overhead(pod: &mut Object, fixed: Entries<'_, Any<'_>>) -> Result<(), String> {
+    let own = resource_list::amounts(Pod::of(&*pod).spec().overhead());
+    let overhead = resource_list::amounts(fixed);
     if overhead.is_empty() {
         if own.is_empty() {
             return Ok(());
@@ -41,36 +48,24 @@ fn set_overhead(pod: &mut Object, fixed: &Value) -> Result<(), String> {
     if !own.is_empty() && own != overhead {
         return Err("Pod's Overhead doesn't match RuntimeClass's defined Overhead".into());
     }
-    pod.set("spec.overhead", resource_list::node(&overhead));
+    Pod::edit(pod).spec().overhead().set(resource_list::node(&overhead));
     Ok(())
 }
 
-fn set_place(pod: &mut Object, scheduling: &Value) -> Result<(), String> {
-    for (key, value) in scheduling["nodeSelector"].as_object().into_iter().flatten() {
-        let value = value.as_str().unwrap_or_default();
-        let own = pod.at("spec.nodeSelector").and_then(Node::as_map).and_then(|own| own.get(key)?.as_str());
-        if let Some(own) = own.filter(|own| *own != value) {
+fn set_place(pod: &mut Object, scheduling: Scheduling<'_>) -> Result<(), String> {
+    let mut pod = Pod::edit(pod);
+    let mut spec = pod.spec();
+    for (key, value) in scheduling.node_selector().iter() {
+        if let Some(own) = spec.view().node_selector().get(key).filter(|own| *own != value) {
             return Err(format!(
                 "conflict: runtimeClass.scheduling.nodeSelector[{key}] = {value}; pod.spec.nodeSelector[{key}] = {own}"
             ));
         }
-        let mut selector = pod.at("spec.nodeSelector").and_then(Node::as_map).cloned().unwrap_or_else(Map::default);
-        selector.insert(key.as_str(), value);
-        pod.set("spec.nodeSelector", selector);
+        spec.node_selector().insert(key, value);
     }
-    for toleration in scheduling["tolerations"].as_array().into_iter().flatten() {
-        let Some(mut item) = pod.body.struct_at("spec").new_item("tolerations") else { break };
-        for field in ["key", "operator", "value", "effect"] {
-            if let Some(text) = toleration[field].as_str() {
-                item.set(field, text);
-            }
-        }
-        if let Some(seconds) = toleration["tolerationSeconds"].as_i64() {
-            item.set("tolerationSeconds", seconds);
-        }
-        let tolerations = pod.body.list_at("spec.tolerations");
-        if !tolerations.contains(&Node::Struct(item.clone())) {
-            tolerations.push(Node::Struct(item));
+    for toleration in scheduling.tolerations() {
+        if spec.view().tolerations().iter().all(|own| own != toleration) {
+            spec.tolerations().push_with(|added| added.copy_from(*toleration));
         }
     }
     Ok(())
@@ -88,11 +83,16 @@ mod tests {
     #[test]
     fn a_pod_carries_what_its_class_costs_and_goes_where_it_runs() {
         let mut pod = Object::of("v1", "Pod").unwrap();
-        assert_eq!(set_overhead(&mut pod, &Value::Null), Ok(()));
-        assert_eq!(set_overhead(&mut pod, &json!({ "cpu": "100m" })), Ok(()));
+        assert_eq!(set_overhead(&mut pod, Entries::default()), Ok(()));
+        assert_eq!(set_overhead(&mut pod, Entries::of(&json!({ "cpu": "100m" }))), Ok(()));
         assert_eq!(pod.str_at("spec.overhead.cpu"), "100m");
-        assert!(set_overhead(&mut pod, &json!({ "cpu": "200m" })).is_err());
-        assert!(set_overhead(&mut pod, &Value::Null).is_err());
+        assert!(set_overhead(&mut pod, Entries::of(&json!({ "cpu": "200m" }))).is_err());
+        assert!(set_overhead(&mut pod, Entries::default()).is_err());
+        let set_place = |pod: &mut Object, scheduling: &serde_json::Value| {
+            let decoded =
+                api::json::decode(Scheduling::TYPE, scheduling.to_string().as_bytes(), api::json::Options::LENIENT);
+            set_place(pod, Scheduling::of(&decoded.unwrap().object))
+        };
         let scheduling = json!({ "nodeSelector": { "a": "b" }, "tolerations": [{ "key": "x", "operator": "Exists" }] });
         assert_eq!(set_place(&mut pod, &scheduling), Ok(()));
         assert_eq!(set_place(&mut pod, &scheduling), Ok(()));

@@ -1,14 +1,20 @@
 //! ServiceAccount: gives every pod a service account, and mounts its token and the CA certificate.
 
 use api::{
-    Node, Object, Struct,
+    Object,
     status::{Grouped, Status},
+    stored::{Part, StoredObject},
+    view::{
+        View as _,
+        core::v1::{ContainerMut, Pod, ServiceAccount, VolumeMut},
+    },
 };
 
-use super::{Change, Operation, json_of};
+use super::{Change, Operation};
 use crate::{
-    authorization::node::references::{self, MIRROR, items},
+    authorization::node::references::{self, MIRROR},
     error::{Error, Result},
+    registry::storage::object_of,
 };
 
 const MOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -22,32 +28,25 @@ pub(super) async fn admit(change: &Change<'_>, pod: &mut Object) -> Result<()> {
         return Ok(());
     }
     if pod.annotation(MIRROR).is_some() {
-        return check_mirror(change, &json_of(pod)?);
+        return check_mirror(change, Pod::of(&*pod));
     }
-    if pod.str_at("spec.serviceAccountName").is_empty() {
-        pod.set("spec.serviceAccountName", "default");
-    }
-    let name = pod.str_at("spec.serviceAccountName").to_owned();
-    pod.set("spec.serviceAccount", name.as_str());
-    let account = account(change, &name).await?;
-    let wanted = pod
-        .body
-        .bool_at("spec.automountServiceAccountToken")
-        .or_else(|| account["automountServiceAccountToken"].as_bool())
-        .unwrap_or(true);
-    if wanted {
+    let spec = Pod::of(&*pod).spec();
+    let name = Some(spec.service_account_name()).filter(|name| !name.is_empty()).unwrap_or("default").to_owned();
+    let account = object_of(&account(change, &name).await?, ServiceAccount::TYPE)?;
+    let account = ServiceAccount::of(&account);
+    if spec.automount_service_account_token().or(account.automount_service_account_token()).unwrap_or(true) {
         // A container that a webhook has added shares the volume of the others.
-        let mut names = pod.body.items_at("spec.volumes").iter().map(|volume| volume.str_at("name"));
+        let mut names = spec.volumes().iter().map(|volume| volume.name());
         let present = names.find(|name| name.starts_with(VOLUME)).map(str::to_owned);
         let generate = || format!("{VOLUME}{}", crate::registry::random::suffix(&change.config.surroundings));
         mount(pod, &present.unwrap_or_else(generate));
     }
-    if pod.body.items_at("spec.imagePullSecrets").is_empty() {
-        for secret in account["imagePullSecrets"].as_array().into_iter().flatten() {
-            let Some(mut reference) = pod.body.struct_at("spec").new_item("imagePullSecrets") else { break };
-            reference.set("name", secret["name"].as_str().unwrap_or_default());
-            pod.body.list_at("spec.imagePullSecrets").push(Node::Struct(reference));
-        }
+    let mut pod = Pod::edit(pod);
+    let mut spec = pod.spec();
+    spec.service_account_name().set(name.as_str());
+    spec.service_account().set(name);
+    if spec.view().image_pull_secrets().is_empty() {
+        spec.image_pull_secrets().copy_from(*account.image_pull_secrets());
     }
     Ok(())
 }
@@ -58,28 +57,32 @@ pub(super) async fn limit_secrets(change: &Change<'_>, pod: &Object) -> Result<(
     if !is_new && !change.is_part("pods", "ephemeralcontainers") {
         return Ok(());
     }
-    let name = pod.str_at("spec.serviceAccountName");
+    let pod = Pod::of(pod);
+    let name = pod.spec().service_account_name();
     // A mirror pod has no account.
     if name.is_empty() {
         return Ok(());
     }
     let account = account(change, name).await?;
-    if !matches!(account["metadata"]["annotations"][LIMIT].as_str(), Some("1" | "t" | "T" | "true" | "True" | "TRUE")) {
+    if account.part(Part::Annotations) == b"null" {
         return Ok(());
     }
-    let mut pod = json_of(pod)?;
-    let pulls = pod["spec"]["imagePullSecrets"].take();
-    let before = change.old.map(json_of).transpose()?.map(|mut old| {
-        old["spec"]["imagePullSecrets"].take();
-        references::of_pod(&old, "secrets")
-    });
-    let mounted = references::of_pod(&pod, "secrets");
-    let mounted = mounted.iter().filter(|it| before.as_ref().is_none_or(|before| !before.contains(it)));
-    let pulled = items(&pulls).filter(|_| is_new).filter_map(|it| Some(("imagePullSecrets", it["name"].as_str()?)));
-    let mut used = mounted.map(|secret| ("secrets", secret.as_str())).chain(pulled);
-    let Some((list, secret)) = used.find(|(list, secret)| !items(&account[*list]).any(|it| it["name"] == *secret))
-    else {
+    let account = object_of(&account, ServiceAccount::TYPE)?;
+    if !matches!(account.annotation(LIMIT), Some("1" | "t" | "T" | "true" | "True" | "TRUE")) {
         return Ok(());
+    }
+    let account = ServiceAccount::of(&account);
+    let before = references::mounted_secrets(Pod::of(change.old));
+    let may_mount = |secret: &str| before.contains(&secret) || account.secrets().iter().any(|it| it.name() == secret);
+    let may_pull = |secret: &str| {
+        !is_new || secret.is_empty() || account.image_pull_secrets().iter().any(|it| it.name() == secret)
+    };
+    let mounted = references::mounted_secrets(pod).into_iter().find(|secret| !may_mount(secret));
+    let pulled = pod.spec().image_pull_secrets().iter().map(|it| it.name()).find(|secret| !may_pull(secret));
+    let (list, secret) = match (mounted, pulled) {
+        (Some(secret), _) => ("secrets", secret),
+        (None, Some(secret)) => ("imagePullSecrets", secret),
+        (None, None) => return Ok(()),
     };
     let why =
         format!("service account {name} has {LIMIT} and does not list the secret {secret:?}: add it to its {list}");
@@ -87,12 +90,12 @@ pub(super) async fn limit_secrets(change: &Change<'_>, pod: &Object) -> Result<(
 }
 
 /// A mirror pod runs as no account and has no credentials, whoever creates it.
-fn check_mirror(change: &Change<'_>, pod: &serde_json::Value) -> Result<()> {
+fn check_mirror(change: &Change<'_>, pod: Pod<'_>) -> Result<()> {
     let why = if !references::of_pod(pod, "serviceaccounts").is_empty() {
         "a mirror pod may not reference service accounts"
     } else if !references::of_pod(pod, "secrets").is_empty() {
         "a mirror pod may not reference secrets"
-    } else if references::projections(pod).any(|source| source["serviceAccountToken"].is_object()) {
+    } else if references::projections(pod).any(|source| source.service_account_token().is_set()) {
         "a mirror pod may not use ServiceAccountToken volume projections"
     } else {
         return Ok(());
@@ -100,8 +103,8 @@ fn check_mirror(change: &Change<'_>, pod: &serde_json::Value) -> Result<()> {
     Err(Status::forbidden(Grouped::new("", "pods"), change.name, why).into())
 }
 
-/// The account, as JSON; a pod may come a moment after its namespace, so absence is believed only after a barrier.
-async fn account(change: &Change<'_>, name: &str) -> Result<serde_json::Value> {
+/// A pod may come a moment after its namespace, so absence is believed only after a barrier.
+async fn account(change: &Change<'_>, name: &str) -> Result<StoredObject> {
     change.find("", "serviceaccounts", change.namespace, name).await?.ok_or_else(|| {
         let place = format!("{}/{name}", change.namespace);
         let why = format!("error looking up service account {place}: serviceaccount \"{name}\" not found");
@@ -111,57 +114,48 @@ async fn account(change: &Change<'_>, name: &str) -> Result<serde_json::Value> {
 
 /// Mounts token, root certificate and namespace where every client library looks for them.
 fn mount(pod: &mut Object, volume: &str) {
-    let is_mounted =
-        |container: &Node| container.items_at("volumeMounts").iter().any(|mount| mount.str_at("mountPath") == MOUNT);
     let mut used = false;
-    for list in ["spec.initContainers", "spec.containers"] {
-        if pod.body.items_at(list).is_empty() {
-            continue;
-        }
-        for container in pod.body.list_at(list) {
-            if is_mounted(container) {
-                continue;
-            }
-            let Some(container) = container.as_struct_mut() else { continue };
-            let Some(mut mount) = container.new_item("volumeMounts") else { continue };
-            mount.set("name", volume);
-            mount.set("readOnly", true);
-            mount.set("mountPath", MOUNT);
-            container.list_at("volumeMounts").push(Node::Struct(mount));
+    let mut mount_in = |mut container: ContainerMut<'_>| {
+        if container.view().volume_mounts().iter().all(|mount| mount.mount_path() != MOUNT) {
+            container.volume_mounts().push_with(|mount| {
+                mount.name().set(volume);
+                mount.read_only().set(true);
+                mount.mount_path().set(MOUNT);
+            });
             used = true;
         }
-    }
-    let exists = pod.body.items_at("spec.volumes").iter().any(|entry| entry.str_at("name") == volume);
-    if used
-        && !exists
-        && let Some(entry) = token_volume(pod, volume)
-    {
-        pod.body.list_at("spec.volumes").push(Node::Struct(entry));
+    };
+    let mut pod = Pod::edit(pod);
+    let mut spec = pod.spec();
+    spec.init_containers().iter_mut().for_each(&mut mount_in);
+    spec.containers().iter_mut().for_each(mount_in);
+    if used && spec.view().volumes().iter().all(|present| present.name() != volume) {
+        spec.volumes().push_with(|added| fill_token_volume(added, volume));
     }
 }
 
-fn token_volume(pod: &mut Object, name: &str) -> Option<Struct> {
-    let mut volume = pod.body.struct_at("spec").new_item("volumes")?;
-    volume.set("name", name);
-    volume.set("projected.defaultMode", 0o644_i64);
-    let projected = volume.struct_at("projected");
-    let mut token = projected.new_item("sources")?;
-    token.set("serviceAccountToken.expirationSeconds", TOKEN_SECONDS);
-    token.set("serviceAccountToken.path", "token");
-    let mut root = projected.new_item("sources")?;
-    root.set("configMap.name", "kube-root-ca.crt");
-    let mut item = root.struct_at("configMap").new_item("items")?;
-    item.set("key", "ca.crt");
-    item.set("path", "ca.crt");
-    root.list_at("configMap.items").push(Node::Struct(item));
-    let mut namespace = projected.new_item("sources")?;
-    let mut item = namespace.struct_at("downwardAPI").new_item("items")?;
-    item.set("path", "namespace");
-    item.set("fieldRef.apiVersion", "v1");
-    item.set("fieldRef.fieldPath", "metadata.namespace");
-    namespace.list_at("downwardAPI.items").push(Node::Struct(item));
-    projected.list_at("sources").extend([token, root, namespace].map(Node::Struct));
-    Some(volume)
+fn fill_token_volume(volume: &mut VolumeMut<'_>, name: &str) {
+    volume.name().set(name);
+    let mut projected = volume.projected();
+    projected.default_mode().set(0o644_i64);
+    projected.sources().push_with(|source| {
+        source.service_account_token().expiration_seconds().set(TOKEN_SECONDS);
+        source.service_account_token().path().set("token");
+    });
+    projected.sources().push_with(|source| {
+        source.config_map().name().set("kube-root-ca.crt");
+        source.config_map().items().push_with(|item| {
+            item.key().set("ca.crt");
+            item.path().set("ca.crt");
+        });
+    });
+    projected.sources().push_with(|source| {
+        source.downward_api().items().push_with(|item| {
+            item.path().set("namespace");
+            item.field_ref().api_version().set("v1");
+            item.field_ref().field_path().set("metadata.namespace");
+        });
+    });
 }
 
 #[cfg(test)]
@@ -170,9 +164,7 @@ mod tests {
 
     fn pod() -> Object {
         let mut pod = Object::of("v1", "Pod").unwrap();
-        let mut container = pod.body.struct_at("spec").new_item("containers").unwrap();
-        container.set("name", "a");
-        pod.body.list_at("spec.containers").push(Node::Struct(container));
+        Pod::edit(&mut pod).spec().containers().push_with(|container| container.name().set("a"));
         pod
     }
 

@@ -3,10 +3,14 @@
 use std::collections::BTreeSet;
 
 use api::{
-    Node, Object,
+    Object,
     core::v1::service::{check_addresses, keep_allocated, needs_health_check},
     status::Status,
     validation::{Errors, Path, Value},
+    view::{
+        View as _,
+        core::v1::{Service, ServicePort, ServiceSpec},
+    },
 };
 
 use super::{Change, Operation};
@@ -25,7 +29,7 @@ pub(super) fn admit(change: &Change<'_>, service: &mut Object) -> Result<()> {
         return Ok(());
     }
     keep_allocated(service, change.old);
-    let external = service.str_at("spec.type") == "ExternalName";
+    let external = Service::of(&*service).spec().type_() == "ExternalName";
     if !external {
         addresses(change, service)?;
     }
@@ -42,18 +46,13 @@ fn addresses(change: &Change<'_>, service: &mut Object) -> Result<()> {
         let errors = families::fill(service, change.old, &change.config.service_cidrs);
         return refuse(change, service, &errors);
     }
-    let mut ips: Vec<String> =
-        service.body.items_at("spec.clusterIPs").iter().filter_map(Node::as_str).map(str::to_owned).collect();
+    let mut ips = Service::of(&*service).spec().cluster_ips().to_strings();
     let ranges = match families::choose(service, change.old, &change.config.service_cidrs) {
         Ok(ranges) => ranges,
         Err(errors) => return refuse(change, service, &errors),
     };
-    if families::is_reduced(service, change.old, "spec.clusterIPs") {
+    if families::is_reduced(service, change.old, ServiceSpec::cluster_ips) {
         ips.truncate(ranges.len());
-    }
-    service.set("spec.ipFamilies", ranges.iter().map(families::name).collect::<Vec<_>>());
-    if service.at("spec.ipFamilyPolicy").is_none() {
-        service.set("spec.ipFamilyPolicy", "SingleStack");
     }
     if ips.first().is_none_or(|ip| ip != "None") {
         for range in ranges.iter().skip(ips.len()) {
@@ -61,8 +60,12 @@ fn addresses(change: &Change<'_>, service: &mut Object) -> Result<()> {
         }
         check(change, service, &ips)?;
     }
-    service.set("spec.clusterIP", ips.first().map(String::as_str).unwrap_or_default());
-    service.set("spec.clusterIPs", ips);
+    let mut service = Service::edit(service);
+    let mut spec = service.spec();
+    spec.ip_families().set(ranges.iter().map(families::name).collect::<Vec<_>>());
+    spec.ip_family_policy().set_default("SingleStack");
+    spec.cluster_ip().set(ips.first().map(String::as_str).unwrap_or_default());
+    spec.cluster_ips().set(ips);
     Ok(())
 }
 
@@ -94,9 +97,9 @@ fn free_address_in(change: &Change<'_>, range: &Cidr) -> Option<String> {
 
 /// Addresses a client chose must be in a range. A Service keeps the ones it has.
 fn check(change: &Change<'_>, service: &Object, ips: &[String]) -> Result<()> {
-    let had = change.old.map_or(&[][..], |old| old.body.items_at("spec.clusterIPs"));
+    let had = Service::of(change.old).spec().cluster_ips();
     let is_in = |ranges: &[Cidr], ip: &str| ip.parse().is_ok_and(|ip| ranges.iter().any(|range| range.contains(ip)));
-    let is_new = |ip: &&String| !had.iter().any(|had| had.as_str() == Some(ip));
+    let is_new = |ip: &&String| !had.contains(ip);
     let outside: Vec<&String> =
         ips.iter().filter(is_new).filter(|ip| !is_in(&change.config.service_cidrs, ip)).collect();
     let ranges = if outside.is_empty() { Vec::new() } else { ranges::all(change)? };
@@ -113,22 +116,19 @@ fn check(change: &Change<'_>, service: &Object, ips: &[String]) -> Result<()> {
 
 /// Gives every port that needs one a node port, and takes away those that are no longer needed.
 fn ports(change: &Change<'_>, service: &mut Object, internal: bool) -> Result<()> {
-    let kind = service.str_at("spec.type").to_owned();
-    let allocate = service.body.bool_at("spec.allocateLoadBalancerNodePorts").unwrap_or(true);
+    let spec = Service::of(&*service).spec();
+    let kind = spec.type_();
+    let allocate = spec.allocate_load_balancer_node_ports().unwrap_or(true);
     let wanted = internal && (kind == "NodePort" || (kind == "LoadBalancer" && allocate));
-    let keeps = internal && matches!(kind.as_str(), "NodePort" | "LoadBalancer");
-    let old = change.old.map_or(&[][..], |old| old.body.items_at("spec.ports"));
-    let old: BTreeSet<i64> = old.iter().filter_map(|port| port.i64_at("nodePort")).collect();
+    let keeps = internal && matches!(kind, "NodePort" | "LoadBalancer");
+    let old = node_ports(Service::of(change.old));
     let view = change.storage.view();
     let mut used = BTreeSet::new();
-    if service.body.items_at("spec.ports").is_empty() {
-        return Ok(());
-    }
     let mut errors = Errors::default();
     let list = Path::Root.field("spec");
     let list = list.field("ports");
-    for (at, port) in service.body.list_at("spec.ports").iter_mut().enumerate() {
-        let mut number = port.i64_at("nodePort").unwrap_or_default();
+    for (at, mut port) in Service::edit(&mut *service).spec().ports().iter_mut().enumerate() {
+        let mut number = port.view().node_port();
         if !keeps && old.contains(&number) {
             number = 0;
         }
@@ -142,11 +142,15 @@ fn ports(change: &Change<'_>, service: &mut Object, internal: bool) -> Result<()
         }
         used.insert(number);
         match number {
-            0 => drop(port.remove("nodePort")),
-            _ => port.set("nodePort", number),
+            0 => port.node_port().unset(),
+            _ => port.node_port().set(number),
         }
     }
     refuse(change, service, &errors)
+}
+
+fn node_ports(service: Service<'_>) -> BTreeSet<i64> {
+    service.spec().ports().iter().map(ServicePort::node_port).filter(|port| *port != 0).collect()
 }
 
 /// Gives a Service the port at which a load balancer asks nodes whether they have pods of it.
@@ -154,19 +158,18 @@ fn health_check_port(change: &Change<'_>, service: &mut Object) -> Result<()> {
     if !needs_health_check(service) {
         return Ok(());
     }
-    let port = |service: &Object| service.body.i64_at("spec.healthCheckNodePort").unwrap_or_default();
+    let port = |service: &Object| Service::of(service).spec().health_check_node_port();
     let mut number = port(service);
     if number == 0 {
         number = change.old.filter(|old| needs_health_check(old)).map(port).unwrap_or_default();
     }
     if number == 0 {
         let view = change.storage.view();
-        let own: BTreeSet<i64> =
-            service.body.items_at("spec.ports").iter().filter_map(|own| own.i64_at("nodePort")).collect();
+        let own = node_ports(Service::of(&*service));
         let taken = |port: &i64| own.contains(port) || view.get(allocator::node_port(*port).as_bytes()).is_some();
         number = free_port(change, taken).unwrap_or_default();
     }
-    service.set("spec.healthCheckNodePort", number);
+    Service::edit(&mut *service).spec().health_check_node_port().set(number);
     let mut errors = Errors::default();
     check_port(change, number, &Path::Root.field("spec").field("healthCheckNodePort"), &mut errors);
     refuse(change, service, &errors)

@@ -5,26 +5,27 @@
 use api::{
     Object,
     status::{Grouped, Status},
+    view::{View as _, storage::v1::StorageClass},
 };
 use kontiki_api::shared_storage::{DRIVER, Engine};
 
 use super::{Change, Operation, pod_security};
-use crate::{error::Result, registry::storage::value_of};
+use crate::{error::Result, registry::storage::object_of};
 
 const ALLOW: &str = "kontiki.io/allow-inline-volumes";
 
 pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
-    let Some(path) = pod_security::pod_path(change.kind).filter(|_| change.subresource.is_empty()) else {
+    let Some(pod) = pod_security::pod_in(change.kind, object).filter(|_| change.subresource.is_empty()) else {
         return Ok(());
     };
-    let is_pod = path.is_empty();
+    let is_pod = change.is("", "pods");
     // A pod's volumes do not change.
     if is_pod && change.operation != Operation::Create {
         return Ok(());
     }
-    let volumes = object.body.items_at(&[path, &["spec", "volumes"]].concat().join("."));
+    let volumes = pod.spec().volumes();
     for kind in Engine::ALL.map(Engine::name) {
-        let Some(volume) = volumes.iter().find(|volume| volume.at(kind).is_some()) else { continue };
+        let Some(volume) = volumes.iter().find(|volume| volume.member(kind).is_set()) else { continue };
         if !pod_security::is_confined(change)? {
             return Ok(());
         }
@@ -32,7 +33,7 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
         let why = format!(
             "the inline {kind} volume {:?} could reach all claims of StorageClass {class}: use a claim, or have an \
              administrator annotate that class with {ALLOW}=true",
-            volume.str_at("name")
+            volume.name()
         );
         if is_pod {
             return Err(Status::forbidden(Grouped::new("", "pods"), object.name(), &why).into());
@@ -45,9 +46,10 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
 /// The name of a shared class of this type that does not allow inline volumes.
 fn guarded_class(change: &Change<'_>, kind: &str) -> Result<Option<String>> {
     for stored in change.storage.lookup_containing("storage.k8s.io", "storageclasses", "", DRIVER)? {
-        let class = value_of(&stored)?;
-        let is_of_kind = class["parameters"]["type"].as_str().is_some_and(|it| it.trim() == kind);
-        if class["provisioner"] == DRIVER && is_of_kind && class["metadata"]["annotations"][ALLOW] != "true" {
+        let object = object_of(&stored, StorageClass::TYPE)?;
+        let class = StorageClass::of(&object);
+        let is_of_kind = class.parameters().get("type").is_some_and(|it| it.trim() == kind);
+        if class.provisioner() == DRIVER && is_of_kind && object.annotation(ALLOW) != Some("true") {
             return Ok(Some(stored.header().name.to_string()));
         }
     }

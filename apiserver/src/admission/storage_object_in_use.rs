@@ -1,7 +1,10 @@
 //! StorageObjectInUseProtection: adds the protection finalizer to new volumes, claims and volume attribute classes.
 //! Controllers remove it.
 
-use api::{Node, Object};
+use api::{
+    Object,
+    view::{Unstructured, View as _},
+};
 
 use super::{Change, Operation};
 
@@ -17,7 +20,6 @@ pub(super) fn admit(change: &Change<'_>, object: &mut Object) {
     }
     let Some((.., finalizer)) = FINALIZERS.iter().find(|(group, plural, _)| change.is(group, plural)) else { return };
     if !object.finalizers().any(|present| present == *finalizer) {
-        let all: Vec<String> = object.finalizers().chain([*finalizer]).map(str::to_owned).collect();
-        object.set("metadata.finalizers", Node::from(all));
+        Unstructured::edit(object).metadata().finalizers().push(*finalizer);
     }
 }

@@ -1,6 +1,9 @@
 //! TaintNodesByCondition: taints a new node as not ready until the node lifecycle controller sees it Ready.
 
-use api::{Node, Object};
+use api::{
+    Object,
+    view::{View as _, core::v1::Node},
+};
 
 use super::{Change, Operation};
 
@@ -14,14 +17,13 @@ pub(super) fn admit(change: &Change<'_>, node: &mut Object) {
 }
 
 fn taint(node: &mut Object) {
-    let is_there = |taint: &Node| taint.str_at("key") == KEY && taint.str_at("effect") == EFFECT;
-    if node.body.items_at("spec.taints").iter().any(is_there) {
+    if Node::of(&*node).spec().taints().iter().any(|taint| taint.key() == KEY && taint.effect() == EFFECT) {
         return;
     }
-    let Some(mut taint) = node.body.struct_at("spec").new_item("taints") else { return };
-    taint.set("key", KEY);
-    taint.set("effect", EFFECT);
-    node.body.list_at("spec.taints").push(Node::Struct(taint));
+    Node::edit(node).spec().taints().push_with(|taint| {
+        taint.key().set(KEY);
+        taint.effect().set(EFFECT);
+    });
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use api::{Node, Object, json, kind::Kind, patch, status::Status};
+use api::{Object, kind::Kind, patch, status::Status, view::admissionregistration::v1::MutatingWebhook};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, histogram::Histogram},
@@ -85,7 +85,7 @@ impl Webhooks {
 pub(crate) struct Webhook {
     configuration: String,
     name: String,
-    client_config: Result<Value, json::Error>,
+    client_config: Value,
     client: OnceLock<WebhookClient>,
     /// The version of AdmissionReview.
     protocol: &'static str,
@@ -95,20 +95,19 @@ pub(crate) struct Webhook {
 }
 
 impl Webhook {
-    pub(crate) fn new(configuration: &str, webhook: &Node) -> Self {
-        let client_config = webhook.get("clientConfig").and_then(Node::as_struct).map(json::encode_struct);
-        let client_config = client_config.map_or(Ok(Value::Null), |text| json::to_value(&text));
-        let mut accepted = webhook.items_at("admissionReviewVersions").iter().filter_map(Node::as_str);
+    pub(crate) fn new(configuration: &str, webhook: MutatingWebhook<'_>) -> Self {
+        let client_config = webhook.client_config().to_json();
+        let mut accepted = webhook.admission_review_versions().iter();
         let protocol = accepted.find_map(|version| ["v1", "v1beta1"].into_iter().find(|known| *known == version));
         Self {
             configuration: configuration.to_owned(),
-            name: webhook.str_at("name").to_owned(),
+            name: webhook.name().to_owned(),
             client_config,
             client: OnceLock::new(),
             protocol: protocol.unwrap_or("v1"),
-            timeout_seconds: webhook.i64_at("timeoutSeconds").map_or(10, i64::unsigned_abs),
-            ignore_failures: webhook.str_at("failurePolicy") == "Ignore",
-            supports_dry_run: matches!(webhook.str_at("sideEffects"), "None" | "NoneOnDryRun"),
+            timeout_seconds: webhook.timeout_seconds().map_or(10, i64::unsigned_abs),
+            ignore_failures: webhook.failure_policy() == Some("Ignore"),
+            supports_dry_run: matches!(webhook.side_effects(), Some("None" | "NoneOnDryRun")),
         }
     }
 
@@ -178,8 +177,7 @@ impl Webhook {
     /// An error is one to which the failure policy applies.
     async fn review(&self, invocation: &Invocation<'_>, mutating: bool) -> Result<Verdict, String> {
         let change = &invocation.request.change;
-        let config = self.client_config.as_ref().map_err(|error| format!("clientConfig cannot be read: {error}"))?;
-        let client = self.client.get_or_init(|| change.webhooks.dialer.webhook(config));
+        let client = self.client.get_or_init(|| change.webhooks.dialer.webhook(&self.client_config));
         let uid = random::uuid(&change.config.surroundings);
         let request = review::request(self.protocol, &uid, invocation);
         let response = client.post(request.into(), self.timeout_seconds).await;

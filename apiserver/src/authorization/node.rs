@@ -5,11 +5,17 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use api::stored::StoredObject;
+use api::{
+    stored::{Part, StoredObject},
+    view::{
+        View as _,
+        core::v1::{PersistentVolume, PersistentVolumeSpec, Pod},
+        storage::v1::VolumeAttachment,
+    },
+};
 use apimachinery::{node_network, storage_tasks};
 use bytes::Bytes;
 use kontiki_api::{GROUP, node_storage::NodeStorage};
-use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use super::Attributes;
@@ -149,11 +155,10 @@ impl NodeAuthorizer {
                 | ("", "persistentvolumeclaims", "status", "update" | "patch")
                 | ("", "serviceaccounts", "token", "create")
                 | ("resource.k8s.io", "resourceclaims", "", "get") => is_referenced(),
-                ("", "persistentvolumes", "", "get") => {
-                    self.storage.local_json("", resource, "", name).is_some_and(|volume| self.claims(node, &volume))
-                }
+                ("", "persistentvolumes", "", "get") => self.claims(node, name),
                 ("storage.k8s.io", "volumeattachments", "", "get") => {
-                    self.storage.local_json(group, resource, "", name).is_some_and(|it| it["spec"]["nodeName"] == node)
+                    let attachment = self.storage.local_object(VolumeAttachment::TYPE, group, resource, "", name);
+                    attachment.is_some_and(|it| VolumeAttachment::of(&it).spec().node_name() == node)
                 }
                 // The addresses of the masters.
                 ("discovery.k8s.io", "endpointslices", "", "get") => (namespace, name) == ("default", "kubernetes"),
@@ -171,9 +176,10 @@ impl NodeAuthorizer {
     }
 
     /// True when a pod bound to the node refers to the claim that the PersistentVolume belongs to.
-    fn claims(&self, node: &str, volume: &Value) -> bool {
-        let text = |field: &str| volume["spec"]["claimRef"][field].as_str().unwrap_or_default();
-        self.is_referenced(node, "persistentvolumeclaims", text("namespace"), text("name"))
+    fn claims(&self, node: &str, volume: &str) -> bool {
+        let volume = self.storage.local_object(PersistentVolume::TYPE, "", "persistentvolumes", "", volume);
+        let claim = PersistentVolume::of(volume.as_ref()).spec().claim_ref();
+        self.is_referenced(node, "persistentvolumeclaims", claim.namespace(), claim.name())
     }
 
     /// True when one of the node's storage tasks names the Secret.
@@ -190,8 +196,8 @@ impl NodeAuthorizer {
             return false;
         }
         let needs_secret = |volume: &StoredObject| {
-            api::json::to_value(volume.json())
-                .is_ok_and(|volume| references::secrets_of_volume(&volume).contains(&(namespace, name)))
+            let Ok(spec) = volume.decode_part(Part::Spec, PersistentVolumeSpec::TYPE) else { return false };
+            references::secrets_of_volume(PersistentVolumeSpec::of(&spec)).contains(&(namespace, name))
         };
         self.pods_by_node.any(node, "", |pod| {
             referenced_by(pod, "persistentvolumeclaims").iter().any(|claim| {
@@ -203,9 +209,9 @@ impl NodeAuthorizer {
 
 /// The names of the objects of a resource that a pod gives its node access to.
 fn referenced_by(pod: &StoredObject, resource: &str) -> Vec<String> {
-    match api::json::to_value(pod.json()) {
+    match pod.to_object(Pod::TYPE).as_ref().map(Pod::of) {
         // A node makes its mirror pods itself, so they grant it nothing.
-        Ok(pod) if !references::is_mirror(&pod) => references::of_pod(&pod, resource),
+        Ok(pod) if !references::is_mirror(pod) => references::of_pod(pod, resource),
         _ => Vec::new(),
     }
 }
@@ -216,8 +222,8 @@ fn node_of(pods: &Resource, pod: &StoredObject) -> Option<String> {
 
 /// `namespace/name` of the claim that a PersistentVolume belongs to.
 fn claim_of(_: &Resource, volume: &StoredObject) -> Option<String> {
-    let volume = api::json::to_value(volume.json()).ok()?;
-    let claim = &volume["spec"]["claimRef"];
-    let namespace = claim["namespace"].as_str().filter(|namespace| !namespace.contains('/'))?;
-    Some(format!("{namespace}/{}", claim["name"].as_str()?))
+    let spec = volume.decode_part(Part::Spec, PersistentVolumeSpec::TYPE).ok()?;
+    let claim = PersistentVolumeSpec::of(&spec).claim_ref();
+    let is_named = !claim.namespace().is_empty() && !claim.namespace().contains('/') && !claim.name().is_empty();
+    is_named.then(|| format!("{}/{}", claim.namespace(), claim.name()))
 }

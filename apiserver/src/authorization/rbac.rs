@@ -7,7 +7,15 @@ mod coverage;
 
 use std::collections::{BTreeMap, HashMap};
 
-use serde::{Deserialize, Serialize};
+use api::{
+    Object,
+    json::Options,
+    view::{
+        View as _,
+        rbac::v1::{Role, RoleBinding, Subject},
+    },
+};
+use serde::Serialize;
 
 use super::Attributes;
 use crate::request::user::{SERVICE_ACCOUNT_PREFIX, UserInfo};
@@ -15,8 +23,8 @@ use crate::request::user::{SERVICE_ACCOUNT_PREFIX, UserInfo};
 pub(crate) use coverage::Missing;
 
 /// One rule of a role.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct PolicyRule {
     /// Allowed verbs.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -36,6 +44,18 @@ pub(crate) struct PolicyRule {
 }
 
 impl PolicyRule {
+    /// The rules of a Role or a ClusterRole.
+    pub(crate) fn of_role(role: &Object) -> Vec<Self> {
+        let rules = Role::like(role).rules().iter().map(|rule| Self {
+            verbs: rule.verbs().to_strings(),
+            api_groups: rule.api_groups().to_strings(),
+            resources: rule.resources().to_strings(),
+            resource_names: rule.resource_names().to_strings(),
+            non_resource_urls: rule.non_resource_urls().to_strings(),
+        });
+        rules.collect()
+    }
+
     /// The rules of who may do all there is.
     pub(crate) fn everything() -> [Self; 2] {
         let all = || vec!["*".to_owned()];
@@ -76,35 +96,6 @@ fn names(rule: &str, resource: &str, subresource: &str) -> bool {
     }
 }
 
-#[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Subject {
-    kind: String,
-    name: String,
-    #[serde(default)]
-    namespace: String,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-struct RoleRef {
-    kind: String,
-    name: String,
-}
-
-#[derive(Debug, Deserialize)]
-struct Role {
-    #[serde(default)]
-    rules: Option<Vec<PolicyRule>>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Binding {
-    #[serde(default)]
-    subjects: Option<Vec<Subject>>,
-    role_ref: RoleRef,
-}
-
 /// The four kinds of objects the index is made of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RoleKind {
@@ -136,23 +127,25 @@ pub(crate) struct RoleIndex {
 }
 
 impl RoleIndex {
-    /// Takes in an object's JSON, or forgets it when there is none.
+    /// Takes in an object's JSON, or forgets it when there is none. One that cannot be read grants nothing.
     pub(crate) fn update(&mut self, kind: RoleKind, namespace: &str, name: &str, json: Option<&[u8]>) {
         let cluster = matches!(kind, RoleKind::ClusterRole | RoleKind::ClusterRoleBinding);
         let namespace = if cluster { "" } else { namespace };
+        // The kinds for the whole cluster have the same fields as those for a namespace.
+        let decode = |ty| Some(api::json::decode(ty, json?, Options::LENIENT).ok()?.object);
         match kind {
             RoleKind::ClusterRole | RoleKind::Role => {
                 let key = (cluster, namespace.to_owned(), name.to_owned());
-                match json.and_then(|json| serde_json::from_slice::<Role>(json).ok()) {
-                    Some(role) => self.roles.insert(key, role.rules.unwrap_or_default()),
+                match decode(Role::TYPE) {
+                    Some(role) => self.roles.insert(key, PolicyRule::of_role(&role)),
                     None => self.roles.remove(&key),
                 };
             }
             RoleKind::ClusterRoleBinding | RoleKind::RoleBinding => {
                 let key = (namespace.to_owned(), name.to_owned());
                 self.unbind(&key);
-                if let Some(binding) = json.and_then(|json| serde_json::from_slice::<Binding>(json).ok()) {
-                    self.bind(key, binding);
+                if let Some(binding) = decode(RoleBinding::TYPE) {
+                    self.bind(key, RoleBinding::of(&binding));
                 }
             }
         }
@@ -185,16 +178,17 @@ impl RoleIndex {
         }
     }
 
-    fn bind(&mut self, key: BindingKey, binding: Binding) {
+    fn bind(&mut self, key: BindingKey, binding: RoleBinding<'_>) {
         let namespace = &key.0;
         let subjects: Vec<String> =
-            binding.subjects.unwrap_or_default().iter().filter_map(|subject| subject_key(subject, namespace)).collect();
+            binding.subjects().iter().filter_map(|subject| subject_key(subject, namespace)).collect();
         for subject in &subjects {
             self.by_subject.entry(subject.clone()).or_default().insert(key.clone(), ());
         }
-        let cluster = binding.role_ref.kind == "ClusterRole";
+        let role = binding.role_ref();
+        let cluster = role.kind() == "ClusterRole";
         let role_namespace = if cluster { String::new() } else { namespace.clone() };
-        self.bindings.insert(key, Held { role: (cluster, role_namespace, binding.role_ref.name), subjects });
+        self.bindings.insert(key, Held { role: (cluster, role_namespace, role.name().to_owned()), subjects });
     }
 
     /// Every rule `user` holds in `namespace` (cluster-wide ones alone when it is empty), until `visit` says stop.
@@ -262,13 +256,14 @@ impl RoleIndex {
 }
 
 /// Users and service accounts are found by user name, groups by group name.
-fn subject_key(subject: &Subject, binding_namespace: &str) -> Option<String> {
-    match subject.kind.as_str() {
-        "User" => Some(format!("u:{}", subject.name)),
-        "Group" => Some(format!("g:{}", subject.name)),
+fn subject_key(subject: Subject<'_>, binding_namespace: &str) -> Option<String> {
+    let name = Some(subject.name()).filter(|name| !name.is_empty())?;
+    match subject.kind() {
+        "User" => Some(format!("u:{name}")),
+        "Group" => Some(format!("g:{name}")),
         "ServiceAccount" => {
-            let namespace = if subject.namespace.is_empty() { binding_namespace } else { &subject.namespace };
-            (!namespace.is_empty()).then(|| format!("u:{SERVICE_ACCOUNT_PREFIX}{namespace}:{}", subject.name))
+            let namespace = if subject.namespace().is_empty() { binding_namespace } else { subject.namespace() };
+            (!namespace.is_empty()).then(|| format!("u:{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}"))
         }
         _ => None,
     }
@@ -343,6 +338,16 @@ mod tests {
         let account = UserInfo::service_account("a", "sa", "");
         index.update(RoleKind::RoleBinding, "a", "view", None);
         assert!(!index.allows(&account, &resource("list", "a", "pods", "")));
+    }
+
+    #[test]
+    fn a_role_with_a_field_of_the_wrong_type_grants_nothing_and_leaves_the_others() {
+        let mut index = index();
+        let account = UserInfo::service_account("a", "sa", "");
+        let role = br#"{"rules":[{"verbs":["get"],"apiGroups":[""],"resources":["pods"],"resourceNames":"one"}]}"#;
+        index.update(RoleKind::ClusterRole, "", "view", Some(role));
+        assert!(!index.allows(&account, &resource("get", "a", "pods", "two")));
+        assert!(index.allows(&account, &Attributes { verb: "get", path: "/healthz", ..Attributes::default() }));
     }
 
     #[test]

@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use api::selector::{FieldSelector, LabelSelector, Operator};
+use api::{
+    selector::{FieldSelector, LabelSelector, Operator},
+    view::{View as _, authorization::v1::SubjectAccessReviewSpec},
+};
 use futures_util::FutureExt as _;
 use prometheus_client::{
     metrics::{counter::Counter, family::Family, histogram::Histogram},
@@ -138,16 +141,17 @@ fn review(version: ReviewVersion, user: &UserInfo, request: &Attributes<'_>) -> 
     let groups = if version == ReviewVersion::V1 { "groups" } else { "group" };
     let mut spec = json!({ "user": user.name, "uid": user.uid, "extra": user.extra });
     spec[groups] = json!(user.groups);
+    let mut editor = SubjectAccessReviewSpec::edit(&mut spec);
     if request.is_resource {
-        spec["resourceAttributes"] = without_empty(json!({
+        editor.resource_attributes().set_json(without_empty(json!({
             "namespace": request.namespace, "verb": request.verb, "group": request.group,
             "version": if request.version.is_empty() { "*" } else { request.version },
             "resource": request.resource, "subresource": request.subresource, "name": request.name,
             "fieldSelector": field_requirements(request.field_selector),
             "labelSelector": label_requirements(request.label_selector),
-        }));
+        })));
     } else {
-        spec["nonResourceAttributes"] = json!({ "path": request.path, "verb": request.verb });
+        editor.non_resource_attributes().set_json(json!({ "path": request.path, "verb": request.verb }));
     }
     json!({
         "apiVersion": format!("authorization.k8s.io/{}", version.name()), "kind": "SubjectAccessReview",

@@ -1,9 +1,23 @@
 //! The quota evaluator of ResourceClaims: devices by class, and as the extended resources that their classes stand for.
 
-use api::{Node, Object, kind::Kind, quantity::Quantity};
+use api::{
+    Object,
+    kind::Kind,
+    quantity::Quantity,
+    stored::Part,
+    view::{
+        self, View as _,
+        core::v1::Pod,
+        resource::v1::{DeviceClassSpec, ExactDeviceRequest, ResourceClaim},
+    },
+};
 
 use super::resource_list::{self, Amounts};
-use crate::{error::Result, registry::storage::Storage, response::encode};
+use crate::{
+    error::Result,
+    registry::storage::{Storage, part_of},
+    response::encode,
+};
 
 const GROUP: &str = "resource.k8s.io";
 const BY_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
@@ -28,8 +42,9 @@ pub(super) fn of(storage: &Storage, namespace: &str, claim: &Object) -> Result<A
     for (class, devices) in by_class(claim) {
         used.insert(format!("{class}{BY_CLASS}"), devices);
         extended.insert(format!("{IMPLICIT}{class}"), devices);
-        let class = storage.lookup_json(GROUP, "deviceclasses", "", &class)?.unwrap_or_default();
-        if let Some(name) = class["spec"]["extendedResourceName"].as_str() {
+        let Some(class) = storage.lookup(GROUP, "deviceclasses", "", &class)? else { continue };
+        let spec = part_of(&class, Part::Spec, DeviceClassSpec::TYPE)?;
+        if let Some(name) = DeviceClassSpec::of(&spec).extended_resource_name() {
             resource_list::add(&mut extended, &Amounts::from([(format!("requests.{name}"), devices)]));
         }
     }
@@ -45,17 +60,20 @@ pub(super) fn of(storage: &Storage, namespace: &str, claim: &Object) -> Result<A
 /// Of a request's alternatives, the largest of each class counts.
 fn by_class(claim: &Object) -> Amounts {
     let mut all = Amounts::new();
-    for request in claim.body.items_at("spec.devices.requests") {
-        let alternatives: &[Node] = match request.items_at("firstAvailable") {
+    for request in ResourceClaim::like(claim).spec().devices().requests() {
+        let mut alternatives: Vec<_> = request.first_available().iter().map(ExactDeviceRequest::like).collect();
+        if alternatives.is_empty() {
             // The first beta has the fields in the request itself.
-            [] => std::slice::from_ref(request.get("exactly").unwrap_or(request)),
-            alternatives => alternatives,
-        };
+            alternatives.push(request.exactly().present().unwrap_or(ExactDeviceRequest::like(request)));
+        }
         let mut most = Amounts::new();
         for alternative in alternatives {
-            let is_all = alternative.str_at("allocationMode") == "All";
-            let devices = if is_all { DEVICES_MAX } else { alternative.i64_at("count").unwrap_or(1) };
-            let known = most.entry(alternative.str_at("deviceClassName").to_owned()).or_default();
+            let devices = match (alternative.allocation_mode(), alternative.count()) {
+                ("All", _) => DEVICES_MAX,
+                (_, 0) => 1,
+                (_, count) => count,
+            };
+            let known = most.entry(alternative.device_class_name().to_owned()).or_default();
             *known = Quantity::from_units(devices).max(*known);
         }
         resource_list::add(&mut all, &most);
@@ -66,15 +84,14 @@ fn by_class(claim: &Object) -> Amounts {
 /// What a pod uses, if this is the one claim for its extended resources. Anybody can write the annotation, so the pod must name the
 /// claim, or still wait for a node and own no other like it.
 fn charged_to_pod(storage: &Storage, namespace: &str, claim: &Object) -> Result<Option<Amounts>> {
-    let mut owners = claim.body.items_at("metadata.ownerReferences").iter();
-    let owner = owners.find(|owner| owner.bool_at("controller") == Some(true));
+    let owner = view::metadata(claim).owner_references().iter().find(|owner| owner.controller() == Some(true));
     let Some(owner) = owner.filter(|_| claim.annotation(EXTENDED) == Some("true")) else { return Ok(None) };
-    let uid = owner.str_at("uid");
-    let stored = storage.lookup("", "pods", namespace, owner.str_at("name"))?.filter(|pod| *pod.header().uid == *uid);
+    let uid = owner.uid();
+    let stored = storage.lookup("", "pods", namespace, owner.name())?.filter(|pod| *pod.header().uid == *uid);
     let Some((pods, stored)) = storage.resources().get("", "pods").zip(stored) else { return Ok(None) };
     let pod = encode::decode(&pods, &stored)?;
-    let named = pod.str_at("status.extendedResourceClaimStatus.resourceClaimName");
-    let is_open = named.is_empty() && pod.str_at("spec.nodeName").is_empty();
+    let named = Pod::of(&pod).status().extended_resource_claim_status().resource_claim_name();
+    let is_open = named.is_empty() && Pod::of(&pod).spec().node_name().is_empty();
     let is_the_one = if is_open {
         storage.lookup_containing(GROUP, "resourceclaims", namespace, EXTENDED)?.iter().all(|other| {
             let header = other.header();

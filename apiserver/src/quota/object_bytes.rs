@@ -23,7 +23,7 @@ pub(super) fn count(storage: &Storage, view: &View, namespace: &str, quota: &Quo
     for resource in storage.resources().iter().filter(|resource| counts(resource.kind)) {
         for row in view.prefix(resource.prefix(namespace).as_bytes(), b"", usize::MAX, 0)?.kvs {
             let decode = || encode::decode(&resource, &storage.decode(&resource, &row)?);
-            if quota.is_unscoped() || scope::matches(&quota.spec, resource.kind, &decode()?) {
+            if quota.is_unscoped() || scope::matches(quota.spec(), resource.kind, &decode()?) {
                 bytes += row.value.len() as u64;
             }
         }

@@ -2,22 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use api::{Map, Node, Object, pod_resources::at_most, quantity::Quantity};
+use api::{
+    Map, Node, Object,
+    pod_resources::at_most,
+    quantity::Quantity,
+    view::{
+        Any, Entries, View as _,
+        core::v1::{Container, Pod, PodSpec, PodStatus, ResourceRequirements},
+    },
+};
 use apimachinery::collect::CollectMap as _;
 
 /// Quantities by resource name, in the order of the names.
 pub(crate) type Amounts = BTreeMap<String, Quantity>;
 
 /// The quantities of a map; what cannot be read counts as nothing, validation reports it.
-pub(crate) fn amounts(map: Option<&Node>) -> Amounts {
-    let entries = map.and_then(Node::as_map).into_iter().flat_map(Map::iter);
-    entries.filter_map(|(name, text)| Some((name.to_owned(), text.as_str()?.parse().ok()?))).collect_map()
-}
-
-/// The same from JSON.
-pub(crate) fn from_json(map: &serde_json::Value) -> Amounts {
-    let entries = map.as_object().into_iter().flatten();
-    entries.filter_map(|(name, text)| Some((name.clone(), text.as_str()?.parse().ok()?))).collect_map()
+pub(crate) fn amounts(map: Entries<'_, Any<'_>>) -> Amounts {
+    map.iter().filter_map(|(name, amount)| Some((name.to_owned(), amount.as_quantity()?))).collect_map()
 }
 
 /// Amounts as a node of the kind that holds them.
@@ -56,37 +57,47 @@ fn raise(all: &mut Amounts, other: &Amounts) {
     }
 }
 
-/// What a pod asks for (`list` is `requests`) or may use at most (`limits`), with its overhead. What the pod says for itself counts
-/// instead of what its containers say.
-pub(crate) fn of_pod(pod: &Object, list: &str) -> Amounts {
-    total(pod, list, None)
+/// One of the two lists of a pod's or a container's resources.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Side {
+    Requests,
+    Limits,
+}
+
+impl Side {
+    fn of(self, resources: ResourceRequirements<'_>) -> Amounts {
+        amounts(if self == Self::Requests { resources.requests() } else { resources.limits() })
+    }
+}
+
+/// What a pod asks for or may use at most, with its overhead. What the pod says for itself counts instead of what its containers say.
+pub(crate) fn of_pod(pod: &Object, side: Side) -> Amounts {
+    total(Pod::of(pod).spec(), PodStatus::default(), side)
 }
 
 /// The same, but a pod that shrinks holds its old amounts until its node reports the new ones.
-pub(crate) fn held_by_pod(pod: &Object, list: &str) -> Amounts {
-    total(pod, list, pod.at("status"))
+pub(crate) fn held_by_pod(pod: &Object, side: Side) -> Amounts {
+    total(Pod::of(pod).spec(), Pod::of(pod).status(), side)
 }
 
-fn total(pod: &Object, list: &str, status: Option<&Node>) -> Amounts {
-    let path = format!("resources.{list}");
-    let statuses = |name| status.map_or(&[][..], |status| status.items_at(name));
-    let statuses = statuses("containerStatuses").iter().chain(statuses("initContainerStatuses"));
-    let reported: BTreeMap<&str, &Node> = statuses.map(|status| (status.str_at("name"), status)).collect_map();
-    let of = |container: &Node| {
-        let mut own = amounts(container.at(&path));
-        raise(&mut own, &amounts(reported.get(container.str_at("name")).and_then(|status| status.at(&path))));
+fn total(spec: PodSpec<'_>, status: PodStatus<'_>, side: Side) -> Amounts {
+    let statuses = status.container_statuses().iter().chain(status.init_container_statuses());
+    let reported: BTreeMap<_, _> = statuses.map(|status| (status.name(), status.resources())).collect_map();
+    let of = |container: Container<'_>| {
+        let mut own = side.of(container.resources());
+        raise(&mut own, &side.of(reported.get(container.name()).copied().unwrap_or_default()));
         own
     };
-    let init = pod.body.items_at("spec.initContainers").iter();
-    let init = init.map(|container| (container.str_at("restartPolicy") == "Always", of(container)));
-    let mut all = at_most(init, pod.body.items_at("spec.containers").iter().map(of), add, raise);
-    let actual = amounts(status.and_then(|status| status.at(&path)));
-    for (name, amount) in amounts(pod.at(&format!("spec.{path}"))) {
+    let init =
+        spec.init_containers().iter().map(|container| (container.restart_policy() == Some("Always"), of(container)));
+    let mut all = at_most(init, spec.containers().iter().map(of), add, raise);
+    let actual = side.of(status.resources());
+    for (name, amount) in side.of(spec.resources()) {
         let amount = actual.get(&name).map_or(amount, |actual| amount.max(*actual));
         all.insert(name, amount);
     }
-    let overhead = amounts(pod.at("spec.overhead"));
-    if list == "requests" {
+    let overhead = amounts(spec.overhead());
+    if side == Side::Requests {
         add(&mut all, &overhead);
     } else {
         // What has no limit gets none by the overhead.
@@ -125,15 +136,15 @@ mod tests {
             ("containers: [{resources: {requests: {cpu: 1}}}], resources: {requests: {cpu: 4}}", "cpu=4"),
         ] {
             let pod = pod(&format!("spec: {{{spec}}}"));
-            assert_eq!(text(&of_pod(&pod, "requests")), requests, "{spec}");
+            assert_eq!(text(&of_pod(&pod, Side::Requests)), requests, "{spec}");
         }
         let limited = pod("spec: {containers: [{resources: {limits: {cpu: 1}}}], overhead: {cpu: 100m, memory: 1Mi}}");
-        assert_eq!(text(&of_pod(&limited, "limits")), "cpu=1100m");
+        assert_eq!(text(&of_pod(&limited, Side::Limits)), "cpu=1100m");
         let shrinking = pod(
             "spec: {containers: [{name: c, resources: {requests: {cpu: 1}}}], resources: {requests: {memory: 1Gi}}}
 status: {containerStatuses: [{name: c, resources: {requests: {cpu: 2}}}], resources: {requests: {memory: 2Gi}}}",
         );
-        assert_eq!(text(&of_pod(&shrinking, "requests")), "cpu=1,memory=1Gi");
-        assert_eq!(text(&held_by_pod(&shrinking, "requests")), "cpu=2,memory=2Gi");
+        assert_eq!(text(&of_pod(&shrinking, Side::Requests)), "cpu=1,memory=1Gi");
+        assert_eq!(text(&held_by_pod(&shrinking, Side::Requests)), "cpu=2,memory=2Gi");
     }
 }

@@ -1,20 +1,19 @@
 //! Quota scopes: which objects a quota applies to.
 
-use api::{Object, core::v1::pod::quality_of_service_class, kind::Kind};
-use serde_json::Value;
-
-/// Where a claim names volume attributes classes: the wanted one, the present one, and the one it is changing to.
-const CLAIM_CLASSES: [&str; 3] = [
-    "spec.volumeAttributesClassName",
-    "status.currentVolumeAttributesClassName",
-    "status.modifyVolumeStatus.targetVolumeAttributesClassName",
-];
+use api::{
+    Object,
+    core::v1::pod::quality_of_service_class,
+    kind::Kind,
+    view::{
+        View as _,
+        core::v1::{Affinity, PersistentVolumeClaim, Pod, PodAffinity, ResourceQuotaSpec},
+    },
+};
 
 /// True when a quota with this `spec` is about the object.
-pub(crate) fn matches(spec: &Value, kind: &Kind, object: &Object) -> bool {
-    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
-    let plain = list(&spec["scopes"]);
-    let selected = list(&spec["scopeSelector"]["matchExpressions"]);
+pub(crate) fn matches(spec: ResourceQuotaSpec<'_>, kind: &Kind, object: &Object) -> bool {
+    let plain = spec.scopes();
+    let selected = spec.scope_selector().match_expressions();
     if plain.is_empty() && selected.is_empty() {
         return true;
     }
@@ -23,17 +22,18 @@ pub(crate) fn matches(spec: &Value, kind: &Kind, object: &Object) -> bool {
         ("", "persistentvolumeclaims") => holds_for_claim,
         _ => return false,
     };
-    plain.iter().all(|scope| holds(scope.as_str().unwrap_or_default(), "Exists", &[], object))
-        && selected.iter().all(|one| {
-            let values: Vec<Value> = list(&one["values"]);
-            let values: Vec<&str> = values.iter().filter_map(Value::as_str).collect();
-            let text = |field: &str| one[field].as_str().unwrap_or_default().to_owned();
-            holds(&text("scopeName"), &text("operator"), &values, object)
-        })
+    plain.iter().all(|scope| holds(scope, "Exists", &[], object))
+        && selected.iter().all(|one| holds(one.scope_name(), one.operator(), &one.values().to_vec(), object))
 }
 
 fn holds_for_claim(scope: &str, operator: &str, values: &[&str], claim: &Object) -> bool {
-    let mut classes = CLAIM_CLASSES.into_iter().map(|path| claim.str_at(path)).filter(|it| !it.is_empty()).peekable();
+    let claim = PersistentVolumeClaim::like(claim);
+    let classes = [
+        claim.spec().volume_attributes_class_name().unwrap_or_default(),
+        claim.status().current_volume_attributes_class_name().unwrap_or_default(),
+        claim.status().modify_volume_status().target_volume_attributes_class_name(),
+    ];
+    let mut classes = classes.into_iter().filter(|it| !it.is_empty()).peekable();
     match classes.peek() {
         _ if scope != "VolumeAttributesClass" => false,
         None => selects(operator, values, ""),
@@ -52,28 +52,28 @@ fn selects(operator: &str, values: &[&str], class: &str) -> bool {
 }
 
 fn holds_for_pod(scope: &str, operator: &str, values: &[&str], pod: &Object) -> bool {
-    let ends = pod.body.i64_at("spec.activeDeadlineSeconds").is_some();
+    let spec = Pod::of(pod).spec();
+    let ends = spec.active_deadline_seconds().is_some();
     let best_effort = || quality_of_service_class(pod) == "BestEffort";
     match scope {
         "Terminating" => ends,
         "NotTerminating" => !ends,
         "BestEffort" => best_effort(),
         "NotBestEffort" => !best_effort(),
-        "CrossNamespacePodAffinity" => crosses_namespaces(pod),
-        "PriorityClass" => selects(operator, values, pod.str_at("spec.priorityClassName")),
+        "CrossNamespacePodAffinity" => crosses_namespaces(spec.affinity()),
+        "PriorityClass" => selects(operator, values, spec.priority_class_name()),
         _ => false,
     }
 }
 
 /// True when an affinity looks at pods of other namespaces.
-fn crosses_namespaces(pod: &Object) -> bool {
-    ["podAffinity", "podAntiAffinity"].iter().any(|affinity| {
-        let terms = |list: &str| pod.body.items_at(&format!("spec.affinity.{affinity}.{list}"));
-        let required = terms("requiredDuringSchedulingIgnoredDuringExecution").iter();
-        let preferred = terms("preferredDuringSchedulingIgnoredDuringExecution").iter();
+fn crosses_namespaces(affinity: Affinity<'_>) -> bool {
+    [affinity.pod_affinity(), PodAffinity::like(affinity.pod_anti_affinity())].iter().any(|terms| {
+        let required = terms.required_during_scheduling_ignored_during_execution().iter();
+        let preferred = terms.preferred_during_scheduling_ignored_during_execution().iter();
         required
-            .chain(preferred.filter_map(|term| term.get("podAffinityTerm")))
-            .any(|term| !term.items_at("namespaces").is_empty() || term.get("namespaceSelector").is_some())
+            .chain(preferred.map(|term| term.pod_affinity_term()))
+            .any(|term| !term.namespaces().is_empty() || term.namespace_selector().is_set())
     })
 }
 
@@ -105,10 +105,10 @@ mod tests {
             (selector("Exists", &[]), true),
             (selector("DoesNotExist", &[]), false),
         ] {
-            assert_eq!(matches(&spec, kind, &pod), expected, "{spec}");
+            assert_eq!(matches(ResourceQuotaSpec::of(&spec), kind, &pod), expected, "{spec}");
         }
         let claims = api::kind::lookup("", "v1", "persistentvolumeclaims").unwrap();
-        assert!(!matches(&json!({ "scopes": ["Terminating"] }), claims, &pod));
-        assert!(!matches(&json!({ "scopes": ["VolumeAttributesClass"] }), kind, &pod));
+        assert!(!matches(ResourceQuotaSpec::of(&json!({ "scopes": ["Terminating"] })), claims, &pod));
+        assert!(!matches(ResourceQuotaSpec::of(&json!({ "scopes": ["VolumeAttributesClass"] })), kind, &pod));
     }
 }

@@ -1,10 +1,17 @@
 //! Quota evaluators: the resources that one object uses.
 
-use api::{Node, Object, kind::Kind};
-use jiff::{SignedDuration, Timestamp};
+use api::{
+    Object,
+    kind::Kind,
+    view::{
+        Any, View as _,
+        core::v1::{Container, PersistentVolumeClaim, Pod, ResourceRequirements, Service, ServiceSpec},
+    },
+};
+use jiff::SignedDuration;
 
 use crate::quota::devices;
-use crate::quota::resource_list::{self, Amounts, amounts, count};
+use crate::quota::resource_list::{self, Amounts, Side, amounts, count};
 
 /// Kinds that are also counted under their bare name.
 const BARE: [&str; 7] =
@@ -19,8 +26,8 @@ pub(crate) fn of(kind: &Kind, object: &Object) -> Amounts {
     }
     match kind.plural {
         "pods" => pod(object, &mut used),
-        "services" => service(object, &mut used),
-        "persistentvolumeclaims" => claim(object, &mut used),
+        "services" => service(Service::of(object).spec(), &mut used),
+        "persistentvolumeclaims" => claim(PersistentVolumeClaim::of(object), &mut used),
         other if BARE.contains(&other) => drop(used.insert(other.to_owned(), count(1))),
         _ => {}
     }
@@ -51,16 +58,16 @@ pub(crate) fn concerns(kind: &Kind, name: &str) -> bool {
 
 /// A pod that is over, or should be gone, uses nothing any more but its place among the objects.
 fn pod(pod: &Object, used: &mut Amounts) {
-    if matches!(pod.str_at("status.phase"), "Succeeded" | "Failed") || is_overdue(pod) {
+    if matches!(Pod::of(pod).status().phase(), "Succeeded" | "Failed") || is_overdue(Pod::of(pod)) {
         return;
     }
     used.insert("pods".into(), count(1));
-    compute(&resource_list::held_by_pod(pod, "requests"), &resource_list::held_by_pod(pod, "limits"), used);
+    compute(&resource_list::held_by_pod(pod, Side::Requests), &resource_list::held_by_pod(pod, Side::Limits), used);
 }
 
-fn is_overdue(pod: &Object) -> bool {
-    let grace = pod.body.i64_at("metadata.deletionGracePeriodSeconds").unwrap_or_default();
-    let end: Option<Timestamp> = pod.str_at("metadata.deletionTimestamp").parse().ok();
+fn is_overdue(pod: Pod<'_>) -> bool {
+    let grace = pod.metadata().deletion_grace_period_seconds().unwrap_or_default();
+    let end = pod.metadata().deletion_timestamp().as_time();
     let overdue = end.and_then(|end| end.checked_add(SignedDuration::from_secs(grace)).ok());
     overdue.is_some_and(|overdue| overdue < api::clock::now())
 }
@@ -82,12 +89,12 @@ pub(super) fn compute(requests: &Amounts, limits: &Amounts, used: &mut Amounts) 
     }
 }
 
-fn service(service: &Object, used: &mut Amounts) {
-    let ports = service.body.items_at("spec.ports");
-    let chosen = || ports.iter().filter(|port| port.i64_at("nodePort").is_some_and(|port| port > 0)).count();
-    let (balancers, node_ports) = match service.str_at("spec.type") {
+fn service(spec: ServiceSpec<'_>, used: &mut Amounts) {
+    let ports = spec.ports();
+    let chosen = || ports.iter().filter(|port| port.node_port() > 0).count();
+    let (balancers, node_ports) = match spec.type_() {
         "NodePort" => (0, ports.len()),
-        "LoadBalancer" if service.body.bool_at("spec.allocateLoadBalancerNodePorts") == Some(false) => (1, chosen()),
+        "LoadBalancer" if spec.allocate_load_balancer_node_ports() == Some(false) => (1, chosen()),
         "LoadBalancer" => (1, ports.len()),
         _ => (0, 0),
     };
@@ -96,18 +103,16 @@ fn service(service: &Object, used: &mut Amounts) {
     used.insert("services.nodeports".into(), count(node_ports));
 }
 
-fn claim(claim: &Object, used: &mut Amounts) {
-    let class = match claim.annotation("volume.beta.kubernetes.io/storage-class") {
-        Some(class) => class,
-        None => claim.str_at("spec.storageClassName"),
-    };
+fn claim(claim: PersistentVolumeClaim<'_>, used: &mut Amounts) {
+    let annotated = claim.metadata().annotations().get("volume.beta.kubernetes.io/storage-class");
+    let class = annotated.or(claim.spec().storage_class_name()).unwrap_or_default();
     let own = |name: &str| format!("{class}.storageclass.storage.k8s.io/{name}");
     used.insert("persistentvolumeclaims".into(), count(1));
     if !class.is_empty() {
         used.insert(own("persistentvolumeclaims"), count(1));
     }
-    let asked = amounts(claim.at("spec.resources.requests")).get("storage").copied();
-    let allocated = amounts(claim.at("status.allocatedResources")).get("storage").copied();
+    let asked = claim.spec().resources().requests().get("storage").and_then(Any::as_quantity);
+    let allocated = claim.status().allocated_resources().get("storage").and_then(Any::as_quantity);
     if let Some(storage) = asked.max(allocated) {
         used.insert("requests.storage".into(), storage);
         if !class.is_empty() {
@@ -119,15 +124,13 @@ fn claim(claim: &Object, used: &mut Amounts) {
 /// What the containers of a pod leave unsaid of the resources a quota limits; nothing if all is said.
 pub(crate) fn unsaid(pod: &Object, limited: &[&str]) -> Option<String> {
     const NEEDED: [&str; 6] = ["cpu", "limits.cpu", "limits.memory", "memory", "requests.cpu", "requests.memory"];
-    let whole = Amounts::from_iter(compute_of(pod.at("spec.resources.requests"), pod.at("spec.resources.limits")));
+    let spec = Pod::of(pod).spec();
+    let whole = compute_of(spec.resources());
     let needed = NEEDED.into_iter().filter(|name| limited.contains(name) && !whole.contains_key(*name));
-    let lists = ["spec.containers", "spec.initContainers"];
     let complaint = |name: &str| {
-        let containers = lists.iter().flat_map(|list| pod.body.items_at(list));
-        let silent = containers.filter(|container| {
-            !compute_of(container.at("resources.requests"), container.at("resources.limits")).contains_key(name)
-        });
-        let mut names: Vec<&str> = silent.map(|container| container.str_at("name")).collect();
+        let containers = spec.containers().iter().chain(spec.init_containers());
+        let silent = containers.filter(|container| !compute_of(container.resources()).contains_key(name));
+        let mut names: Vec<&str> = silent.map(Container::name).collect();
         names.sort_unstable();
         (!names.is_empty()).then(|| format!("{name} for: {}", names.join(",")))
     };
@@ -135,9 +138,9 @@ pub(crate) fn unsaid(pod: &Object, limited: &[&str]) -> Option<String> {
     (!complaints.is_empty()).then(|| format!("must specify {}", complaints.join("; ")))
 }
 
-fn compute_of(requests: Option<&Node>, limits: Option<&Node>) -> Amounts {
+fn compute_of(resources: ResourceRequirements<'_>) -> Amounts {
     let mut used = Amounts::new();
-    compute(&amounts(requests), &amounts(limits), &mut used);
+    compute(&amounts(resources.requests()), &amounts(resources.limits()), &mut used);
     used
 }
 

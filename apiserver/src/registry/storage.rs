@@ -5,7 +5,12 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use api::{status::Status, stored::StoredObject};
+use api::{
+    Object, Struct,
+    schema::Type,
+    status::Status,
+    stored::{Part, StoredObject},
+};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use store::{
@@ -345,7 +350,8 @@ impl Storage {
         let mut found = Vec::new();
         let Some(resource) = self.0.resources.get(group, plural) else { return Ok(found) };
         for row in self.view().prefix(resource.prefix(namespace).as_bytes(), b"", usize::MAX, 0)?.kvs {
-            let lacks_text = std::str::from_utf8(&self.text(&row)?).is_ok_and(|json| !json.contains(text));
+            let lacks_text =
+                !text.is_empty() && std::str::from_utf8(&self.text(&row)?).is_ok_and(|json| !json.contains(text));
             if !lacks_text {
                 found.push(self.decode(&resource, &row)?);
             }
@@ -375,6 +381,18 @@ impl Storage {
         let object = self.local(group, plural, namespace, name)?;
         let resource = self.0.resources.get(group, plural)?;
         resource.field(object.header(), label).map(str::to_owned)
+    }
+
+    /// A decoded object, as the local replica has it.
+    pub(crate) fn local_object(
+        &self,
+        ty: Type,
+        group: &str,
+        plural: &str,
+        namespace: &str,
+        name: &str,
+    ) -> Option<Object> {
+        self.local(group, plural, namespace, name)?.to_object(ty).ok()
     }
 
     /// An object as JSON, as the local replica has it.
@@ -420,6 +438,24 @@ impl Storage {
             }
         }
     }
+}
+
+/// Decodes a stored object for a guard. A field of the wrong type is an error.
+pub(crate) fn object_of(stored: &StoredObject, ty: Type) -> Result<Object> {
+    stored.to_object(ty).map_err(|error| undecodable(stored, ty, &error))
+}
+
+/// The same for its spec or its status alone.
+pub(crate) fn part_of(stored: &StoredObject, part: Part, ty: Type) -> Result<Struct> {
+    stored.decode_part(part, ty).map_err(|error| undecodable(stored, ty, &error))
+}
+
+fn undecodable(stored: &StoredObject, ty: Type, error: &api::stored::Error) -> Error {
+    let header = stored.header();
+    let slash = if header.namespace.is_empty() { "" } else { "/" };
+    // The cause says which value is wrong.
+    let cause = std::error::Error::source(error).unwrap_or(error);
+    cannot_read(&format!("{} {}{slash}{}", ty.name, header.namespace, header.name), &cause)
 }
 
 /// A stored object as JSON.

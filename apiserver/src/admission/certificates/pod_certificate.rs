@@ -4,6 +4,7 @@ use api::{
     Object,
     certificates::v1::pod_certificate_request::chain,
     validation::{Errors, Path},
+    view::{Any, View as _, certificates::v1::PodCertificateRequest},
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jiff::Timestamp;
@@ -24,7 +25,7 @@ const LIFETIME_SECONDS_MIN: i64 = 3600;
 const REFRESH_MARGIN_SECONDS: i64 = 600;
 
 fn stub_der(request: &Object) -> Vec<u8> {
-    STANDARD.decode(request.str_at("spec.stubPKCS10Request")).unwrap_or_default()
+    STANDARD.decode(PodCertificateRequest::like(request).spec().stub_pkcs10_request()).unwrap_or_default()
 }
 
 /// The stub proves possession of a key of a supported type.
@@ -52,7 +53,7 @@ fn stub_problem(der: &[u8]) -> Option<&'static str> {
 /// An issued certificate fits the request and the times in the status. `now` is in seconds since the epoch.
 pub(super) fn check_issued(request: &Object, now: i64) -> Errors {
     let (mut errors, status) = (Errors::new(), Path::Root.field("status"));
-    match request.str_at("status.certificateChain").len() {
+    match PodCertificateRequest::like(request).status().certificate_chain().len() {
         0 => {}
         1..=CHAIN_MAX => {
             if let Some((field, problem)) = chain_problem(request, now) {
@@ -77,18 +78,20 @@ fn chain_problem(request: &Object, now: i64) -> Option<(&'static str, &'static s
         .subject_alternative_name()
         .is_ok_and(|names| names.is_none_or(|names| names.value.general_names.iter().all(is_well_formed)));
     let (start, end) = (leaf.validity().not_before.timestamp(), leaf.validity().not_after.timestamp());
-    let time = |path: &str| api::time::parse(request.str_at(path)).map_or(0, Timestamp::as_second);
-    let lifetimes = LIFETIME_SECONDS_MIN..=request.body.i64_at("spec.maxExpirationSeconds").unwrap_or_default();
+    let request = PodCertificateRequest::like(request);
+    let status = request.status();
+    let time = |field: Any<'_>| field.as_time().map_or(0, Timestamp::as_second);
+    let lifetimes = LIFETIME_SECONDS_MIN..=request.spec().max_expiration_seconds().unwrap_or_default();
     let refresh = start + REFRESH_MARGIN_SECONDS..=end - REFRESH_MARGIN_SECONDS;
     let rules = [
         (has_key, CHAIN, "the leaf certificate must have the key of spec.stubPKCS10Request"),
         (has_valid_names, CHAIN, "the leaf certificate's DNS names and email addresses must be well-formed"),
-        (time("status.notBefore") == start, "notBefore", "must equal that of the leaf certificate"),
+        (time(status.not_before()) == start, "notBefore", "must equal that of the leaf certificate"),
         ((start - now).abs() < CLOCK_SKEW_SECONDS, "notBefore", "must be within 5 minutes of the API server's time"),
-        (time("status.notAfter") == end, "notAfter", "must equal that of the leaf certificate"),
+        (time(status.not_after()) == end, "notAfter", "must equal that of the leaf certificate"),
         (lifetimes.contains(&(end - start)), CHAIN, "the lifetime must be from 1 hour to spec.maxExpirationSeconds"),
         (
-            refresh.contains(&time("status.beginRefreshAt")),
+            refresh.contains(&time(status.begin_refresh_at())),
             "beginRefreshAt",
             "must be at least 10 minutes after notBefore and before notAfter",
         ),

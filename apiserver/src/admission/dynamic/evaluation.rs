@@ -11,6 +11,10 @@ use api::{
     admissionregistration::expressions::{Compiler, Expression, Input, Usage},
     kind::Kind,
     selector::FieldSelector,
+    view::{
+        List,
+        admissionregistration::v1::{MatchCondition, Variable},
+    },
 };
 use cel::{
     Activation, Arena, Context, Error, ErrorKind, Program, Schema, Value,
@@ -66,11 +70,11 @@ pub(super) struct Variables {
 
 impl Variables {
     /// Compiles the variables, and declares them to `compiler`.
-    pub(super) fn new(compiler: &mut Compiler, variables: &[Node]) -> Self {
+    pub(super) fn new(compiler: &mut Compiler, variables: List<'_, Variable<'_>>) -> Self {
         let mut expressions = BTreeMap::new();
         for variable in variables {
-            let name = variable.str_at("name");
-            expressions.insert(name.into(), compiler.variable(name, variable.str_at("expression")));
+            let name = variable.name();
+            expressions.insert(name.into(), compiler.variable(name, variable.expression()));
         }
         Self { schema: compiler.variables(), expressions }
     }
@@ -270,13 +274,8 @@ fn node_of(json: serde_json::Value) -> Node {
 pub(super) struct Conditions(Vec<Expression>);
 
 impl Conditions {
-    pub(super) fn new(compiler: &Compiler, conditions: &[Node]) -> Self {
-        Self(
-            conditions
-                .iter()
-                .map(|condition| compiler.compile(condition.str_at("expression"), Usage::Condition))
-                .collect(),
-        )
+    pub(super) fn new(compiler: &Compiler, conditions: List<'_, MatchCondition<'_>>) -> Self {
+        Self(conditions.iter().map(|condition| compiler.compile(condition.expression(), Usage::Condition)).collect())
     }
 
     pub(super) fn is_empty(&self) -> bool {

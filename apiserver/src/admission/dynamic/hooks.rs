@@ -5,7 +5,10 @@ use std::{
     sync::Arc,
 };
 
-use api::Object;
+use api::{
+    Object,
+    view::{View as _, admissionregistration::v1::MutatingWebhookConfiguration},
+};
 
 use super::{
     mutating_policy::Mutations,
@@ -79,7 +82,9 @@ impl Configurations {
         let name = object.name().to_owned();
         self.unreadable.remove(&(RESOURCES[index], name.clone()));
         let webhooks = || -> Vec<Arc<Hook>> {
-            object.body.items_at("webhooks").iter().map(|webhook| Arc::new(Hook::new(object.name(), webhook))).collect()
+            // A validating webhook has the same fields, except for `reinvocationPolicy`.
+            let webhooks = MutatingWebhookConfiguration::like(object).webhooks();
+            webhooks.iter().map(|webhook| Arc::new(Hook::new(object.name(), webhook))).collect()
         };
         match index {
             0 => drop(self.mutating_webhooks.insert(name, webhooks())),

@@ -1,6 +1,14 @@
 //! Decides whether a policy, binding or webhook applies to a request: rules, scope, match policy and selectors.
 
-use api::{Node, Object, kind::Kind, selector::LabelSelector};
+use api::{
+    Object,
+    kind::Kind,
+    selector::LabelSelector,
+    view::{
+        Any, View as _,
+        admissionregistration::v1::{MatchResources, MutatingWebhook, NamedRuleWithOperations},
+    },
+};
 
 use super::request::Request;
 use crate::{
@@ -30,23 +38,20 @@ fn any_covers(patterns: &[String], value: &str) -> bool {
 }
 
 impl Rule {
-    fn new(rule: &Node) -> Self {
-        let texts = |field: &str| -> Vec<String> {
-            rule.items_at(field).iter().filter_map(Node::as_str).map(str::to_owned).collect()
-        };
-        let split = |text: &String| {
+    fn new(rule: NamedRuleWithOperations<'_>) -> Self {
+        let split = |text: &str| {
             let (resource, subresource) = text.split_once('/').unwrap_or((text, ""));
             (resource.to_owned(), subresource.to_owned())
         };
         Self {
-            operations: texts("operations"),
-            groups: texts("apiGroups"),
-            versions: texts("apiVersions"),
-            resources: texts("resources").iter().map(split).collect(),
-            names: texts("resourceNames"),
-            namespaced: match rule.str_at("scope") {
-                "Namespaced" => Some(true),
-                "Cluster" => Some(false),
+            operations: rule.operations().to_strings(),
+            groups: rule.api_groups().to_strings(),
+            versions: rule.api_versions().to_strings(),
+            resources: rule.resources().iter().map(split).collect(),
+            names: rule.resource_names().to_strings(),
+            namespaced: match rule.scope() {
+                Some("Namespaced") => Some(true),
+                Some("Cluster") => Some(false),
                 _ => None,
             },
         }
@@ -100,25 +105,21 @@ pub(crate) struct Matcher {
 
 impl Matcher {
     /// The matcher of one webhook of a configuration.
-    pub(crate) fn of_webhook(webhook: &Node) -> Self {
-        Self::new(webhook, "rules")
+    pub(crate) fn of_webhook(webhook: MutatingWebhook<'_>) -> Self {
+        let rules = webhook.rules().iter().map(NamedRuleWithOperations::like).map(Rule::new).collect();
+        Self { rules, unrestricted: false, ..Self::of_resources(MatchResources::like(webhook)) }
     }
 
     /// The matcher of a policy's `matchConstraints` or a binding's `matchResources`.
-    pub(crate) fn of_resources(resources: Option<&Node>) -> Self {
-        let matcher = Self::new(resources.unwrap_or(&Node::Null), "resourceRules");
-        Self { unrestricted: matcher.rules.is_empty(), ..matcher }
-    }
-
-    fn new(holder: &Node, rules: &str) -> Self {
-        let selector = |field: &str| holder.get(field).and_then(LabelSelector::from_object).unwrap_or_default();
+    pub(crate) fn of_resources(resources: MatchResources<'_>) -> Self {
+        let selector = |field: Any<'_>| field.as_node().and_then(LabelSelector::from_object).unwrap_or_default();
         Self {
-            rules: holder.items_at(rules).iter().map(Rule::new).collect(),
-            excluded: holder.items_at("excludeResourceRules").iter().map(Rule::new).collect(),
-            unrestricted: false,
-            equivalent: holder.str_at("matchPolicy") != "Exact",
-            namespaces: selector("namespaceSelector"),
-            objects: selector("objectSelector"),
+            rules: resources.resource_rules().iter().map(Rule::new).collect(),
+            excluded: resources.exclude_resource_rules().iter().map(Rule::new).collect(),
+            unrestricted: resources.resource_rules().is_empty(),
+            equivalent: resources.match_policy() != Some("Exact"),
+            namespaces: selector(*resources.namespace_selector()),
+            objects: selector(*resources.object_selector()),
         }
     }
 

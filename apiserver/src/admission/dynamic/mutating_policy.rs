@@ -8,6 +8,7 @@ use api::{
     managed_fields, patch,
     schema::FieldKind,
     status::{Cause, Reason, Status},
+    view::{View as _, admissionregistration::v1::MutatingAdmissionPolicy},
 };
 use cel::{Arena, Context, Value, limits::VALUE_DEPTH};
 
@@ -33,14 +34,15 @@ pub(super) struct Mutations {
 
 impl Rules for Mutations {
     fn compile(policy: &Object, compiler: &Compiler) -> Self {
-        let mutations = policy.body.items_at("spec.mutations").iter().map(|mutation| {
-            let (usage, field) = match mutation.str_at("patchType") {
-                "JSONPatch" => (Usage::JsonPatch, "jsonPatch.expression"),
-                _ => (Usage::ApplyConfiguration, "applyConfiguration.expression"),
+        let spec = MutatingAdmissionPolicy::like(policy).spec();
+        let mutations = spec.mutations().iter().map(|mutation| {
+            let (usage, source) = match mutation.patch_type() {
+                "JSONPatch" => (Usage::JsonPatch, mutation.json_patch().expression()),
+                _ => (Usage::ApplyConfiguration, mutation.apply_configuration().expression()),
             };
-            (usage, compiler.compile(mutation.str_at(field), usage))
+            (usage, compiler.compile(source, usage))
         });
-        Self { mutations: mutations.collect(), reinvoke: policy.str_at("spec.reinvocationPolicy") == "IfNeeded" }
+        Self { mutations: mutations.collect(), reinvoke: spec.reinvocation_policy() == "IfNeeded" }
     }
 
     fn expressions(&self) -> impl Iterator<Item = &Expression> {

@@ -5,11 +5,15 @@ use std::sync::Arc;
 use api::{
     Node, Object,
     admissionregistration::expressions::{Compiler, Expression, Input},
-    core::v1::namespace,
     kind::Kind,
     schema::split_api_version,
     selector::LabelSelector,
     status::Status,
+    view::{
+        View as _,
+        admissionregistration::v1::{ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding},
+        core::v1::Namespace,
+    },
 };
 
 use super::{
@@ -55,21 +59,21 @@ impl<T: Rules> Policy<T> {
     /// An expression that does not compile is kept, and fails when it is evaluated.
     pub(super) fn new(policy: &Object) -> Self {
         let mut compiler = Compiler::of_policy(policy);
-        let variables = Variables::new(&mut compiler, policy.body.items_at("spec.variables"));
+        let spec = ValidatingAdmissionPolicy::like(policy).spec();
+        let variables = Variables::new(&mut compiler, spec.variables());
         let rules = T::compile(policy, &compiler);
         let uses_namespace = variables
             .expressions
             .values()
             .chain(rules.expressions())
             .any(|expression| expression.uses(Input::Namespace));
-        let param_kind = policy.at("spec.paramKind");
         let common = Common {
             name: policy.name().to_owned(),
-            matcher: Matcher::of_resources(policy.at("spec.matchConstraints")),
-            fails_closed: policy.str_at("spec.failurePolicy") != "Ignore",
-            conditions: Conditions::new(&compiler, policy.body.items_at("spec.matchConditions")),
+            matcher: Matcher::of_resources(spec.match_constraints()),
+            fails_closed: spec.failure_policy() != Some("Ignore"),
+            conditions: Conditions::new(&compiler, spec.match_conditions()),
             variables,
-            param_kind: param_kind.map(|kind| (kind.str_at("apiVersion").to_owned(), kind.str_at("kind").to_owned())),
+            param_kind: spec.param_kind().present().map(|kind| (kind.api_version().to_owned(), kind.kind().to_owned())),
             uses_namespace,
         };
         Self { common, rules }
@@ -96,17 +100,17 @@ struct ParamRef {
 
 impl Binding {
     pub(super) fn new(binding: &Object) -> Self {
-        let actions = binding.body.items_at("spec.validationActions").iter().filter_map(Node::as_str);
+        let spec = ValidatingAdmissionPolicyBinding::like(binding).spec();
         Self {
             name: binding.name().to_owned(),
-            policy: binding.str_at("spec.policyName").to_owned(),
-            actions: actions.map(str::to_owned).collect(),
-            matcher: Matcher::of_resources(binding.at("spec.matchResources")),
-            param_ref: binding.at("spec.paramRef").map(|reference| ParamRef {
-                namespace: reference.str_at("namespace").to_owned(),
-                name: reference.str_at("name").to_owned(),
-                selector: reference.get("selector").and_then(LabelSelector::from_object).unwrap_or_default(),
-                required: reference.str_at("parameterNotFoundAction") == "Deny",
+            policy: spec.policy_name().to_owned(),
+            actions: spec.validation_actions().to_strings(),
+            matcher: Matcher::of_resources(spec.match_resources()),
+            param_ref: spec.param_ref().present().map(|reference| ParamRef {
+                namespace: reference.namespace().to_owned(),
+                name: reference.name().to_owned(),
+                selector: reference.selector().as_node().and_then(LabelSelector::from_object).unwrap_or_default(),
+                required: reference.parameter_not_found_action() == Some("Deny"),
             }),
         }
     }
@@ -153,10 +157,10 @@ impl Common {
             return Ok(None);
         }
         let Some(stored) = request.namespace().await? else { return Ok(None) };
-        let mut object = stored.to_object(namespace::KIND.ty).map_err(Status::internal)?;
-        for field in ["managedFields", "ownerReferences"] {
-            object.metadata_mut().remove(field);
-        }
+        let mut object = stored.to_object(Namespace::TYPE).map_err(Status::internal)?;
+        let mut namespace = Namespace::edit(&mut object);
+        namespace.metadata().managed_fields().unset();
+        namespace.metadata().owner_references().unset();
         Ok(Some(Node::Struct(object.body)))
     }
 }

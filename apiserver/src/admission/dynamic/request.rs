@@ -13,6 +13,7 @@ use api::{
     kind::Kind,
     status::{Grouped, Status},
     stored::StoredObject,
+    view,
 };
 use serde_json::{Map, Value, json};
 
@@ -113,8 +114,8 @@ impl Request<'_> {
 
     /// A 403 that names the object.
     pub(crate) fn forbidden(&self, object: Option<&Object>, why: &str) -> Status {
-        let own = |path: &str| object.map_or("", |object| object.str_at(path));
-        let names = [self.change.name, own("metadata.name"), own("metadata.generateName")];
+        let metadata = view::metadata(object);
+        let names = [self.change.name, metadata.name(), metadata.generate_name()];
         let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or("Unknown");
         Status::forbidden(self.change.kind.resource(), name, why)
     }

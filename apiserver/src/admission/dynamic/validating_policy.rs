@@ -7,6 +7,7 @@ use api::{
     admissionregistration::expressions::{Compiler, Expression, Usage},
     size::clip,
     status::{Cause, Reason},
+    view::{View as _, admissionregistration::v1::ValidatingAdmissionPolicy},
 };
 use cel::{Arena, Value, limits::REQUEST_COST};
 use serde::Serialize;
@@ -41,25 +42,26 @@ struct Validation {
 
 impl Rules for Validations {
     fn compile(policy: &Object, compiler: &Compiler) -> Self {
-        let validations = policy.body.items_at("spec.validations").iter().map(|validation| {
-            let (source, message) = (validation.str_at("expression"), validation.str_at("messageExpression"));
+        let spec = ValidatingAdmissionPolicy::like(policy).spec();
+        let validations = spec.validations().iter().map(|validation| {
+            let source = validation.expression();
+            let message = validation.message_expression();
             Validation {
                 expression: compiler.compile(source, Usage::Validation),
                 message_expression: (!message.is_empty()).then(|| compiler.compile(message, Usage::Message)),
-                message: match validation.str_at("message").trim() {
+                message: match validation.message().trim() {
                     "" => format!("failed expression: {}", source.trim()),
                     message => message.to_owned(),
                 },
-                reason: match validation.str_at("reason") {
+                reason: match validation.reason().unwrap_or_default() {
                     "Forbidden" => Reason::Forbidden,
                     "RequestEntityTooLarge" => Reason::RequestEntityTooLarge,
                     _ => Reason::Invalid,
                 },
             }
         });
-        let annotations = policy.body.items_at("spec.auditAnnotations").iter().map(|annotation| {
-            let expression = compiler.compile(annotation.str_at("valueExpression"), Usage::Annotation);
-            (annotation.str_at("key").to_owned(), expression)
+        let annotations = spec.audit_annotations().iter().map(|annotation| {
+            (annotation.key().to_owned(), compiler.compile(annotation.value_expression(), Usage::Annotation))
         });
         Self { validations: validations.collect(), annotations: annotations.collect() }
     }

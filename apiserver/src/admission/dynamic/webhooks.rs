@@ -1,6 +1,8 @@
 //! Selects the webhooks of a request and calls them: mutating ones in order, validating ones concurrently.
 
-use api::{Node, Object, admissionregistration::expressions::Compiler, kind::Kind};
+use api::{
+    Object, admissionregistration::expressions::Compiler, kind::Kind, view::admissionregistration::v1::MutatingWebhook,
+};
 use futures_util::future::join_all;
 
 use super::{
@@ -26,12 +28,12 @@ pub(super) struct Hook {
 }
 
 impl Hook {
-    pub(super) fn new(configuration: &str, webhook: &Node) -> Self {
+    pub(super) fn new(configuration: &str, webhook: MutatingWebhook<'_>) -> Self {
         Self {
             matcher: Matcher::of_webhook(webhook),
-            conditions: Conditions::new(&Compiler::new(false), webhook.items_at("matchConditions")),
-            fails_closed: webhook.str_at("failurePolicy") != "Ignore",
-            reinvoke: webhook.str_at("reinvocationPolicy") == "IfNeeded",
+            conditions: Conditions::new(&Compiler::new(false), webhook.match_conditions()),
+            fails_closed: webhook.failure_policy() != Some("Ignore"),
+            reinvoke: webhook.reinvocation_policy() == Some("IfNeeded"),
             webhook: Webhook::new(configuration, webhook),
         }
     }

@@ -4,15 +4,21 @@ use api::{
     Object,
     certificates::v1::certificate_signing_request::request_der,
     status::{Grouped, Status},
+    view::{
+        View as _,
+        authentication::v1::TokenRequest,
+        certificates::v1::{CertificateSigningRequest, PodCertificateRequest},
+        core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume},
+        storage::v1::CSIDriver,
+    },
 };
-use serde_json::Value;
 use x509_parser::{certification_request::X509CertificationRequest, prelude::FromDer};
 
 use super::{Change, Operation, require};
 use crate::{
     authorization::{
         Attributes,
-        node::references::{claim_of, is_mirror, items, projections},
+        node::references::{claim_of, is_mirror, projections},
     },
     error::Result,
 };
@@ -22,45 +28,47 @@ const KUBELET_SIGNERS: [&str; 2] = ["kubernetes.io/kubelet-serving", "kubernetes
 /// A node gets a token only for a pod of its own, and only for an audience that the pod asks for or that RBAC grants.
 pub(crate) fn admit_token(change: &Change<'_>, request: &Object) -> Result<()> {
     let Some(node) = change.user.node_name() else { return Ok(()) };
-    let bound = |field: &str| request.str_at(&format!("spec.boundObjectRef.{field}"));
-    let is_pod = bound("apiVersion") == "v1" && bound("kind") == "Pod" && !bound("name").is_empty();
+    let spec = TokenRequest::like(request).spec();
+    let bound = spec.bound_object_ref();
+    let is_pod = bound.api_version() == "v1" && bound.kind() == "Pod" && !bound.name().is_empty();
     require(change, is_pod, format_args!("node requested token not bound to a pod"))?;
-    require(change, !bound("uid").is_empty(), format_args!("node requested token with a pod binding without a uid"))?;
-    let pod = change.storage.local_json("", "pods", change.namespace, bound("name"));
-    let pod = pod.ok_or_else(|| Status::not_found(Grouped::new("", "pods"), bound("name")))?;
-    let uid = bound("uid");
+    let uid = bound.uid();
+    require(change, !uid.is_empty(), format_args!("node requested token with a pod binding without a uid"))?;
+    let pod = change.storage.local_object(Pod::TYPE, "", "pods", change.namespace, bound.name());
+    let pod = pod.as_ref().map(Pod::of).ok_or_else(|| Status::not_found(Grouped::new("", "pods"), bound.name()))?;
     let why = format_args!(
         "the UID in the bound object reference ({uid}) does not match the UID in record. The object might have been deleted and then recreated"
     );
-    require(change, pod["metadata"]["uid"] == uid, why)?;
+    require(change, pod.metadata().uid() == uid, why)?;
     let why = format_args!("node requested token bound to a pod scheduled on a different node");
-    require(change, !node.is_empty() && pod["spec"]["nodeName"] == node, why)?;
-    let audiences = request.body.items_at("spec.audiences");
-    require(change, audiences.len() <= 1, format_args!("node may only request 0 or 1 audiences"))?;
-    let audience = audiences.first().and_then(|audience| audience.as_str()).unwrap_or_default();
-    let allowed = uses_audience(change, &pod, audience)
+    require(change, !node.is_empty() && pod.spec().node_name() == node, why)?;
+    require(change, spec.audiences().len() <= 1, format_args!("node may only request 0 or 1 audiences"))?;
+    let audience = spec.audiences().first().unwrap_or_default();
+    let allowed = uses_audience(change, pod, audience)
         || is_granted(change, "request-serviceaccounts-token-audience", audience, change.name);
     let user = &change.user.name;
     require(change, allowed, format_args!("{user} is not authorized to request tokens for audience \"{audience}\""))
 }
 
 /// Whether a projected volume of the pod, or the CSI driver of one of its volumes, asks for this audience.
-fn uses_audience(change: &Change<'_>, pod: &Value, audience: &str) -> bool {
-    let asks = |request: &Value| request.is_object() && request["audience"].as_str().unwrap_or_default() == audience;
+fn uses_audience(change: &Change<'_>, pod: Pod<'_>, audience: &str) -> bool {
+    let mut tokens = projections(pod).filter_map(|source| source.service_account_token().present());
+    let mut drivers = pod.spec().volumes().iter().filter_map(|volume| driver_of(change, pod, volume));
+    tokens.any(|token| token.audience() == audience)
+        || drivers
+            .any(|driver| CSIDriver::of(&driver).spec().token_requests().iter().any(|it| it.audience() == audience))
+}
+
+/// The CSIDriver of an inline volume, or of the PersistentVolume behind a claim.
+fn driver_of(change: &Change<'_>, pod: Pod<'_>, volume: Volume<'_>) -> Option<Object> {
     let storage = change.storage;
-    let driver_of = |volume: &Value| {
-        let source = match claim_of(pod, volume) {
-            None => volume.clone(),
-            Some(claim) => {
-                let claim = storage.local_json("", "persistentvolumeclaims", change.namespace, &claim)?;
-                storage.local_json("", "persistentvolumes", "", claim["spec"]["volumeName"].as_str()?)?["spec"].clone()
-            }
-        };
-        storage.local_json("storage.k8s.io", "csidrivers", "", source["csi"]["driver"].as_str()?)
-    };
-    let mut drivers = items(&pod["spec"]["volumes"]).filter_map(driver_of);
-    projections(pod).any(|source| asks(&source["serviceAccountToken"]))
-        || drivers.any(|driver| items(&driver["spec"]["tokenRequests"]).any(asks))
+    let driver = |name: &str| storage.local_object(CSIDriver::TYPE, "storage.k8s.io", "csidrivers", "", name);
+    let Some(name) = claim_of(pod, volume) else { return driver(volume.csi().present()?.driver()) };
+    let claim =
+        storage.local_object(PersistentVolumeClaim::TYPE, "", "persistentvolumeclaims", change.namespace, &name)?;
+    let name = PersistentVolumeClaim::of(&claim).spec().volume_name();
+    let volume = storage.local_object(PersistentVolume::TYPE, "", "persistentvolumes", "", name)?;
+    driver(PersistentVolume::of(&volume).spec().csi().present()?.driver())
 }
 
 /// Whether RBAC lets the node ask for `resource`, an audience or a signer, on behalf of a service account.
@@ -73,7 +81,8 @@ fn is_granted(change: &Change<'_>, verb: &str, resource: &str, account: &str) ->
 
 /// A node asks the kubelet's signers only for its own name.
 pub(super) fn admit_signing_request(change: &Change<'_>, request: &Object, node: &str) -> Result<()> {
-    if change.operation != Operation::Create || !KUBELET_SIGNERS.contains(&request.str_at("spec.signerName")) {
+    let signer = CertificateSigningRequest::like(request).spec().signer_name();
+    if change.operation != Operation::Create || !KUBELET_SIGNERS.contains(&signer) {
         return Ok(());
     }
     let (der, own) = (request_der(request).unwrap_or_default(), format!("system:node:{node}"));
@@ -90,28 +99,32 @@ pub(super) fn admit_pod_certificate(change: &Change<'_>, request: Option<&Object
     else {
         return require(change, false, format_args!("node \"{node}\" can only create PodCertificateRequests"));
     };
-    let spec = |field: &str| request.str_at(&format!("spec.{field}"));
-    let (storage, namespace, account) = (change.storage, change.namespace, spec("serviceAccountName"));
-    let pod = storage.local_json("", "pods", namespace, spec("podName")).unwrap_or_default();
-    let has_uid = |plural, namespace, name, field| {
-        storage.local_uid("", plural, namespace, name).is_some_and(|uid| uid == spec(field))
+    let Change { storage, namespace, .. } = *change;
+    let spec = PodCertificateRequest::like(request).spec();
+    let account = spec.service_account_name();
+    let pod = storage.local_object(Pod::TYPE, "", "pods", namespace, spec.pod_name());
+    let pod = Pod::of(pod.as_ref());
+    let has_uid = |plural, namespace, name, uid: &str| {
+        storage.local_uid("", plural, namespace, name).is_some_and(|own| own == uid)
     };
+    let has_account = !account.is_empty() && pod.spec().service_account_name() == account;
     for (holds, field, expected) in [
-        (spec("nodeName") == node, "nodeName", "the requesting node"),
-        (has_uid("nodes", "", node, "nodeUID"), "nodeUID", "the UID of the requesting node"),
-        (pod["spec"]["nodeName"] == node && !is_mirror(&pod), "podName", "a pod of the node, and no mirror pod"),
-        (pod["metadata"]["uid"] == spec("podUID"), "podUID", "the UID of the pod"),
-        (pod["spec"]["serviceAccountName"] == account, "serviceAccountName", "the pod's service account"),
+        (spec.node_name() == node, "nodeName", "the requesting node"),
+        (has_uid("nodes", "", node, spec.node_uid()), "nodeUID", "the UID of the requesting node"),
+        (pod.spec().node_name() == node && !is_mirror(pod), "podName", "a pod of the node, and no mirror pod"),
+        (pod.metadata().uid() == spec.pod_uid(), "podUID", "the UID of the pod"),
+        (has_account, "serviceAccountName", "the pod's service account"),
         (
-            has_uid("serviceaccounts", namespace, account, "serviceAccountUID"),
+            has_uid("serviceaccounts", namespace, account, spec.service_account_uid()),
             "serviceAccountUID",
             "that account's UID",
         ),
     ] {
         require(change, holds, format_args!("spec.{field} must be {expected}"))?;
     }
-    let signer = spec("signerName");
-    let allowed = projections(&pod).any(|source| source["podCertificate"]["signerName"] == signer)
+    let signer = spec.signer_name();
+    let mut mounted = projections(pod).filter_map(|source| source.pod_certificate().present());
+    let allowed = mounted.any(|certificate| certificate.signer_name() == signer)
         || is_granted(change, "request-serviceaccounts-podcertificate-signer", &signer.replace('/', ":"), account);
     require(
         change,

@@ -1,6 +1,11 @@
 //! The checks of the Pod Security Standards, with upstream's messages.
 
-use serde_json::Value;
+use std::collections::BTreeSet;
+
+use api::view::{
+    View as _,
+    core::v1::{Container, PodSpec, Probe, SecurityContext, Volume},
+};
 
 use super::Level;
 
@@ -76,7 +81,7 @@ const SAFE_VOLUMES: [&str; 9] = [
 ];
 
 /// The violations of a level in a version of the standards, which is `latest` or `v1.N`.
-pub(super) fn violations(level: Level, version: &str, spec: &Value) -> Option<String> {
+pub(super) fn violations(level: Level, version: &str, spec: PodSpec<'_>) -> Option<String> {
     let minor = version.strip_prefix("v1.").and_then(|minor| minor.parse().ok()).unwrap_or(u16::MAX);
     let pod = Pod { spec, minor };
     let checks: Vec<Check> = match level {
@@ -95,41 +100,36 @@ pub(super) fn violations(level: Level, version: &str, spec: &Value) -> Option<St
 }
 
 struct Pod<'a> {
-    spec: &'a Value,
+    spec: PodSpec<'a>,
     /// The Kubernetes minor version whose standards apply.
     minor: u16,
 }
 
 impl<'a> Pod<'a> {
-    fn containers(&self) -> impl Iterator<Item = &'a Value> {
-        let spec = self.spec;
-        ["initContainers", "containers", "ephemeralContainers"]
-            .into_iter()
-            .flat_map(move |list| spec[list].as_array().into_iter().flatten())
+    fn containers(&self) -> impl Iterator<Item = Container<'a>> {
+        let ephemeral = self.spec.ephemeral_containers().iter().map(Container::like);
+        self.spec.init_containers().iter().chain(self.spec.containers()).chain(ephemeral)
+    }
+
+    /// The pod's own security context, by the fields that it shares with a container's.
+    fn context(&self) -> SecurityContext<'a> {
+        SecurityContext::like(self.spec.security_context())
     }
 
     /// The names of containers for which `bad` holds, as they are told; nothing if there are none.
-    fn bad(&self, bad: impl Fn(&Value) -> bool) -> Option<String> {
-        let names = self.containers().filter(|container| bad(&container["securityContext"])).map(name);
+    fn bad(&self, bad: impl Fn(SecurityContext<'a>) -> bool) -> Option<String> {
+        let names = self.containers().filter(|container| bad(container.security_context())).map(Container::name);
         told("container", names.collect())
-    }
-
-    fn volumes(&self) -> impl Iterator<Item = &'a Value> {
-        self.spec["volumes"].as_array().into_iter().flatten()
     }
 
     /// Root in a user namespace has no rights on the node, which the standards recognise from 1.35.
     fn may_be_root(&self) -> bool {
-        self.minor >= 35 && self.spec["hostUsers"] == false
+        self.minor >= 35 && self.spec.host_users() == Some(false)
     }
 
     fn is_windows(&self) -> bool {
-        self.spec["os"]["name"] == "windows"
+        self.spec.os().name() == "windows"
     }
-}
-
-fn name(named: &Value) -> &str {
-    named["name"].as_str().unwrap_or_default()
 }
 
 /// `container "a"` or `containers "a", "b"`.
@@ -153,47 +153,46 @@ fn both(pod: Option<String>, containers: Option<String>) -> Option<String> {
 }
 
 fn privileged(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    let bad = pod.bad(|context| context["privileged"] == true)?;
+    let bad = pod.bad(|context| context.privileged() == Some(true))?;
     Some(("privileged", format!("{bad} must not set securityContext.privileged=true")))
 }
 
 fn host_namespaces(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    let shared = ["hostNetwork", "hostPID", "hostIPC"].into_iter().filter(|field| pod.spec[*field] == true);
-    let shared: Vec<String> = shared.map(|field| format!("{field}=true")).collect();
+    let spec = pod.spec;
+    let fields = [("hostNetwork", spec.host_network()), ("hostPID", spec.host_pid()), ("hostIPC", spec.host_ipc())];
+    let shared: Vec<String> =
+        fields.iter().filter(|(_, is_shared)| *is_shared).map(|(field, _)| format!("{field}=true")).collect();
     (!shared.is_empty()).then(|| ("host namespaces", shared.join(", ")))
 }
 
 fn host_path_volumes(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    let volumes = pod.volumes().filter(|volume| volume["hostPath"].is_object()).map(name);
+    let volumes = pod.spec.volumes().iter().filter(|volume| volume.host_path().is_set()).map(Volume::name);
     Some(("hostPath volumes", told("volume", volumes.collect())?))
 }
 
 fn host_ports(pod: &Pod<'_>) -> Option<(&'static str, String)> {
     let mut names = Vec::new();
-    let mut ports = std::collections::BTreeSet::new();
+    let mut ports = BTreeSet::new();
     for container in pod.containers() {
-        let own = container["ports"].as_array().into_iter().flatten().filter_map(|port| port["hostPort"].as_u64());
-        let own: Vec<u64> = own.filter(|port| *port > 0).collect();
+        let own: Vec<i64> = container.ports().iter().map(|port| port.host_port()).filter(|port| *port > 0).collect();
         if !own.is_empty() {
-            names.push(name(container));
+            names.push(container.name());
             ports.extend(own);
         }
     }
     let (use_, plural) = (if names.len() > 1 { "use" } else { "uses" }, if ports.len() > 1 { "s" } else { "" });
-    let ports: Vec<String> = ports.iter().map(u64::to_string).collect();
+    let ports: Vec<String> = ports.iter().map(i64::to_string).collect();
     Some(("hostPort", format!("{} {use_} hostPort{plural} {}", told("container", names)?, ports.join(", "))))
 }
 
-fn added<'a>(container: &'a Value, allowed: &'a [&'a str]) -> impl Iterator<Item = &'a str> {
-    let list = container["securityContext"]["capabilities"]["add"].as_array().into_iter().flatten();
-    list.filter_map(Value::as_str).filter(|capability| !allowed.contains(capability))
+fn added<'a>(context: SecurityContext<'a>, allowed: &'a [&'a str]) -> impl Iterator<Item = &'a str> {
+    context.capabilities().add().iter().filter(|capability| !allowed.contains(capability))
 }
 
 fn forbidden_capabilities(pod: &Pod<'_>, allowed: &[&str]) -> Option<String> {
-    let names = pod.containers().filter(|container| added(container, allowed).next().is_some()).map(name);
-    let names = told("container", names.collect())?;
-    let all: std::collections::BTreeSet<&str> =
-        pod.containers().flat_map(|container| added(container, allowed)).collect();
+    let names = pod.bad(|context| added(context, allowed).next().is_some())?;
+    let all: BTreeSet<&str> =
+        pod.containers().flat_map(|container| added(container.security_context(), allowed)).collect();
     Some(format!("{names} must not include {} in securityContext.capabilities.add", quoted(all)))
 }
 
@@ -205,36 +204,33 @@ fn restricted_capabilities(pod: &Pod<'_>) -> Option<(&'static str, String)> {
     if pod.is_windows() {
         return None;
     }
-    let drops_all = |context: &Value| {
-        context["capabilities"]["drop"].as_array().is_some_and(|drop| drop.iter().any(|one| one == "ALL"))
-    };
-    let keeps = pod.bad(|context| !drops_all(context));
+    let keeps = pod.bad(|context| !context.capabilities().drop().contains("ALL"));
     let keeps = keeps.map(|names| format!("{names} must set securityContext.capabilities.drop=[\"ALL\"]"));
     Some(("unrestricted capabilities", both(keeps, forbidden_capabilities(pod, &["NET_BIND_SERVICE"]))?))
 }
 
 /// Probes and hooks with a `host` would let a pod send requests from the node to any address.
 fn host_probes(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    fn hosts(container: &Value) -> impl Iterator<Item = &str> {
-        ["/livenessProbe", "/readinessProbe", "/startupProbe", "/lifecycle/postStart", "/lifecycle/preStop"]
+    fn hosts(container: Container<'_>) -> impl Iterator<Item = &str> {
+        let hooks = [container.lifecycle().post_start(), container.lifecycle().pre_stop()];
+        [container.liveness_probe(), container.readiness_probe(), container.startup_probe()]
             .into_iter()
-            .filter_map(|handler| container.pointer(handler))
-            .flat_map(|handler| [&handler["httpGet"]["host"], &handler["tcpSocket"]["host"]])
-            .filter_map(Value::as_str)
+            .chain(hooks.map(Probe::like))
+            .flat_map(|handler| [handler.http_get().host(), handler.tcp_socket().host()])
             .filter(|host| !host.is_empty())
     }
     const HEADLINE: &str = "probe or lifecycle host";
-    let has_host = |container: &&Value| pod.minor >= 34 && hosts(container).next().is_some();
-    let mut names: Vec<&str> = pod.containers().filter(has_host).map(name).collect();
+    let has_host = |container: &Container<'_>| pod.minor >= 34 && hosts(*container).next().is_some();
+    let mut names: Vec<&str> = pod.containers().filter(has_host).map(Container::name).collect();
     names.sort_unstable();
-    let all: std::collections::BTreeSet<&str> = pod.containers().flat_map(hosts).collect();
+    let all: BTreeSet<&str> = pod.containers().flat_map(hosts).collect();
     let verb = if names.len() > 1 { "use" } else { "uses" };
     Some((HEADLINE, format!("{} {verb} {}", told("container", names)?, told(HEADLINE, all.into_iter().collect())?)))
 }
 
 fn host_process(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    let is_set = |context: &Value| context["windowsOptions"]["hostProcess"] == true;
-    let setters = is_set(&pod.spec["securityContext"]).then(|| "pod".to_owned()).into_iter().chain(pod.bad(is_set));
+    let is_set = |context: SecurityContext<'_>| context.windows_options().host_process() == Some(true);
+    let setters = is_set(pod.context()).then(|| "pod".to_owned()).into_iter().chain(pod.bad(is_set));
     let setters = setters.reduce(|first, second| format!("{first} and {second}"))?;
     Some(("hostProcess", format!("{setters} must not set securityContext.windowsOptions.hostProcess=true")))
 }
@@ -244,64 +240,55 @@ fn baseline_proc_mount(pod: &Pod<'_>) -> Option<(&'static str, String)> {
 }
 
 fn proc_mount(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    let odd = |context: &Value| context["procMount"].as_str().is_some_and(|mount| mount != "Default");
-    let names = pod.bad(odd)?;
-    let mounts: std::collections::BTreeSet<&str> = pod
-        .containers()
-        .filter(|container| odd(&container["securityContext"]))
-        .filter_map(|container| container["securityContext"]["procMount"].as_str())
-        .collect();
+    fn odd(context: SecurityContext<'_>) -> Option<&str> {
+        context.proc_mount().filter(|mount| *mount != "Default")
+    }
+    let names = pod.bad(|context| odd(context).is_some())?;
+    let mounts: BTreeSet<&str> = pod.containers().map(Container::security_context).filter_map(odd).collect();
     Some(("procMount", format!("{names} must not set securityContext.procMount to {}", quoted(mounts))))
 }
 
 fn se_linux(pod: &Pod<'_>) -> Option<(&'static str, String)> {
     const TYPES: [&str; 5] = ["", "container_t", "container_init_t", "container_kvm_t", "container_engine_t"];
-    let text = |context: &Value, field: &str| context["seLinuxOptions"][field].as_str().unwrap_or_default().to_owned();
-    let odd = |context: &Value| {
-        !TYPES.contains(&&*text(context, "type"))
-            || !text(context, "user").is_empty()
-            || !text(context, "role").is_empty()
+    let odd = |context: SecurityContext<'_>| {
+        let options = context.se_linux_options();
+        !TYPES.contains(&options.type_()) || !options.user().is_empty() || !options.role().is_empty()
     };
-    let own = &pod.spec["securityContext"];
-    let whole = odd(own).then(|| "pod".to_owned());
+    let whole = odd(pod.context()).then(|| "pod".to_owned());
     let who = match (whole, pod.bad(odd)) {
         (Some(pod), Some(containers)) => format!("{pod} and {containers}"),
         (one, other) => one.or(other)?,
     };
-    let contexts: Vec<&Value> =
-        std::iter::once(own).chain(pod.containers().map(|container| &container["securityContext"])).collect();
-    let types: std::collections::BTreeSet<String> =
-        contexts.iter().map(|context| text(context, "type")).filter(|kind| !TYPES.contains(&&**kind)).collect();
+    let contexts = pod.containers().map(Container::security_context).chain([pod.context()]);
+    let options: Vec<_> = contexts.map(SecurityContext::se_linux_options).collect();
+    let types: BTreeSet<&str> = options.iter().map(|it| it.type_()).filter(|kind| !TYPES.contains(kind)).collect();
     let mut what = Vec::new();
     if !types.is_empty() {
         let plural = if types.len() > 1 { "s" } else { "" };
-        what.push(format!("type{plural} {}", quoted(types.iter().map(String::as_str))));
+        what.push(format!("type{plural} {}", quoted(types)));
     }
-    for field in ["user", "role"] {
-        if contexts.iter().any(|context| !text(context, field).is_empty()) {
-            what.push(format!("{field} may not be set"));
-        }
+    if options.iter().any(|it| !it.user().is_empty()) {
+        what.push("user may not be set".to_owned());
+    }
+    if options.iter().any(|it| !it.role().is_empty()) {
+        what.push("role may not be set".to_owned());
     }
     Some(("seLinuxOptions", format!("{who} set forbidden securityContext.seLinuxOptions: {}", what.join("; "))))
 }
 
-fn profile<'a>(context: &'a Value, field: &str) -> &'a str {
-    context[field]["type"].as_str().unwrap_or_default()
-}
-
-fn unconfined(pod: &Pod<'_>, field: &str) -> Option<String> {
-    let odd = |context: &Value| profile(context, field) == "Unconfined";
+fn unconfined(pod: &Pod<'_>, field: &str, profile: fn(SecurityContext<'_>) -> &str) -> Option<String> {
+    let odd = |context: SecurityContext<'_>| profile(context) == "Unconfined";
     let complaint = |who: String| format!("{who} must not set securityContext.{field}.type to \"Unconfined\"");
-    let whole = odd(&pod.spec["securityContext"]).then(|| complaint("pod".to_owned()));
+    let whole = odd(pod.context()).then(|| complaint("pod".to_owned()));
     both(whole, pod.bad(odd).map(complaint))
 }
 
 fn app_armor(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    Some(("forbidden AppArmor profile", unconfined(pod, "appArmorProfile")?))
+    Some(("forbidden AppArmor profile", unconfined(pod, "appArmorProfile", |it| it.app_armor_profile().type_())?))
 }
 
 fn seccomp(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    Some(("seccompProfile", unconfined(pod, "seccompProfile")?))
+    Some(("seccompProfile", unconfined(pod, "seccompProfile", |it| it.seccomp_profile().type_())?))
 }
 
 fn restricted_seccomp(pod: &Pod<'_>) -> Option<(&'static str, String)> {
@@ -311,8 +298,9 @@ fn restricted_seccomp(pod: &Pod<'_>) -> Option<(&'static str, String)> {
     if let Some(violation) = seccomp(pod) {
         return Some(violation);
     }
-    let confined = |context: &Value| matches!(profile(context, "seccompProfile"), "RuntimeDefault" | "Localhost");
-    if confined(&pod.spec["securityContext"]) {
+    let confined =
+        |context: SecurityContext<'_>| matches!(context.seccomp_profile().type_(), "RuntimeDefault" | "Localhost");
+    if confined(pod.context()) {
         return None;
     }
     let names = pod.bad(|context| !confined(context))?;
@@ -321,7 +309,7 @@ fn restricted_seccomp(pod: &Pod<'_>) -> Option<(&'static str, String)> {
 }
 
 fn sysctls(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    let set = pod.spec["securityContext"]["sysctls"].as_array().into_iter().flatten().map(name);
+    let set = pod.spec.security_context().sysctls().iter().map(|sysctl| sysctl.name());
     let odd: Vec<&str> = set.filter(|sysctl| !SAFE_SYSCTLS.contains(sysctl)).collect();
     (!odd.is_empty()).then(|| ("forbidden sysctls", odd.join(", ")))
 }
@@ -330,7 +318,7 @@ fn privilege_escalation(pod: &Pod<'_>) -> Option<(&'static str, String)> {
     if pod.is_windows() {
         return None;
     }
-    let bad = pod.bad(|context| context["allowPrivilegeEscalation"] != false)?;
+    let bad = pod.bad(|context| context.allow_privilege_escalation() != Some(false))?;
     Some((
         "allowPrivilegeEscalation != false",
         format!("{bad} must set securityContext.allowPrivilegeEscalation=false"),
@@ -338,16 +326,15 @@ fn privilege_escalation(pod: &Pod<'_>) -> Option<(&'static str, String)> {
 }
 
 fn restricted_volumes(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    let kind = |volume: &Value| {
-        let fields = volume.as_object()?;
-        let odd = fields.keys().find(|field| *field != "name" && !SAFE_VOLUMES.contains(&field.as_str()));
-        odd.cloned()
-    };
-    let names: Vec<&str> = pod.volumes().filter(|volume| kind(volume).is_some()).map(name).collect();
-    let kinds: std::collections::BTreeSet<String> = pod.volumes().filter_map(kind).collect();
+    fn kind(volume: Volume<'_>) -> Option<&str> {
+        volume.members().map(|(field, _)| field).find(|field| *field != "name" && !SAFE_VOLUMES.contains(field))
+    }
+    let volumes = pod.spec.volumes();
+    let names: Vec<&str> = volumes.iter().filter(|volume| kind(*volume).is_some()).map(Volume::name).collect();
+    let kinds: BTreeSet<&str> = volumes.iter().filter_map(kind).collect();
     let (use_, plural) = (if names.len() > 1 { "use" } else { "uses" }, if kinds.len() > 1 { "s" } else { "" });
     let names = told("volume", names)?;
-    let kinds = quoted(kinds.iter().map(String::as_str));
+    let kinds = quoted(kinds);
     Some(("restricted volume types", format!("{names} {use_} restricted volume type{plural} {kinds}")))
 }
 
@@ -356,17 +343,16 @@ fn run_as_non_root(pod: &Pod<'_>) -> Option<(&'static str, String)> {
     if pod.may_be_root() {
         return None;
     }
-    let own = &pod.spec["securityContext"]["runAsNonRoot"];
-    let as_root = |context: &Value| context["runAsNonRoot"] == false;
-    let whole = (*own == false).then(|| "pod must not set securityContext.runAsNonRoot=false".to_owned());
+    let as_root = |context: SecurityContext<'_>| context.run_as_non_root() == Some(false);
+    let whole = as_root(pod.context()).then(|| "pod must not set securityContext.runAsNonRoot=false".to_owned());
     let containers = pod.bad(as_root).map(|names| format!("{names} must not set securityContext.runAsNonRoot=false"));
     if let Some(explicit) = both(whole, containers) {
         return Some((HEADLINE, explicit));
     }
-    if *own == true {
+    if pod.context().run_as_non_root() == Some(true) {
         return None;
     }
-    let silent = pod.bad(|context| context["runAsNonRoot"] != true)?;
+    let silent = pod.bad(|context| context.run_as_non_root() != Some(true))?;
     Some((HEADLINE, format!("pod or {silent} must set securityContext.runAsNonRoot=true")))
 }
 
@@ -374,15 +360,21 @@ fn run_as_user(pod: &Pod<'_>) -> Option<(&'static str, String)> {
     if pod.may_be_root() {
         return None;
     }
-    let whole = (pod.spec["securityContext"]["runAsUser"] == 0).then(|| "pod must not set runAsUser=0".to_owned());
-    let containers = pod.bad(|context| context["runAsUser"] == 0);
+    let whole = (pod.context().run_as_user() == Some(0)).then(|| "pod must not set runAsUser=0".to_owned());
+    let containers = pod.bad(|context| context.run_as_user() == Some(0));
     Some(("runAsUser=0", both(whole, containers.map(|names| format!("{names} must not set runAsUser=0")))?))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use serde_json::{Value, json};
+
+    /// Checks the spec as a tree, as admission does.
+    fn violations(level: Level, version: &str, spec: &Value) -> Option<String> {
+        let spec = api::json::decode(PodSpec::TYPE, spec.to_string().as_bytes(), api::json::Options::LENIENT);
+        super::violations(level, version, PodSpec::of(&spec.unwrap().object))
+    }
 
     #[test]
     fn violations_read_as_upstream_writes_them() {

@@ -3,8 +3,12 @@
 use std::net::IpAddr;
 
 use api::{
-    Node, Object,
+    Object,
     validation::{Errors, Path},
+    view::{
+        List, View as _,
+        core::v1::{Service, ServiceSpec},
+    },
 };
 
 use apimachinery::cidr::Cidr;
@@ -16,18 +20,33 @@ pub(super) fn name(range: &Cidr) -> &'static str {
     if range.is_ipv4() { "IPv4" } else { "IPv6" }
 }
 
+fn spec_of(service: &Object) -> ServiceSpec<'_> {
+    Service::of(service).spec()
+}
+
+fn policy_of(service: &Object) -> &str {
+    spec_of(service).ip_family_policy().unwrap_or_default()
+}
+
 /// Whether an update leaves this list as it was, and makes the Service single-stack: then the second entry is dropped.
-pub(super) fn is_reduced(service: &Object, old: Option<&Object>, list: &str) -> bool {
-    let is_single = |service: &Object| service.str_at("spec.ipFamilyPolicy") == "SingleStack";
-    old.is_some_and(|old| is_single(service) && !is_single(old) && service.at(list) == old.at(list))
+pub(super) fn is_reduced<'a>(
+    service: &'a Object,
+    old: Option<&'a Object>,
+    list: fn(ServiceSpec<'a>) -> List<'a, &'a str>,
+) -> bool {
+    let is_single = |service: &Object| policy_of(service) == "SingleStack";
+    old.is_some_and(|old| is_single(service) && !is_single(old) && list(spec_of(service)) == list(spec_of(old)))
 }
 
 /// A Service gives up its second family only by its policy.
 fn check_release(service: &Object, old: &Object) -> Errors {
     let mut errors = Errors::default();
-    let policy = service.str_at("spec.ipFamilyPolicy");
-    for (list, what) in [("spec.clusterIPs", "cluster IP"), ("spec.ipFamilies", "IP family")] {
-        if policy != "SingleStack" && (old.body.items_at(list).len(), service.body.items_at(list).len()) == (2, 1) {
+    let policy = policy_of(service);
+    for (before, now, what) in [
+        (spec_of(old).cluster_ips(), spec_of(service).cluster_ips(), "cluster IP"),
+        (spec_of(old).ip_families(), spec_of(service).ip_families(), "IP family"),
+    ] {
+        if policy != "SingleStack" && (before.len(), now.len()) == (2, 1) {
             let detail = format!("must be 'SingleStack' to release the secondary {what}");
             errors.invalid(&Path::Root.field("spec").field("ipFamilyPolicy"), policy, detail);
         }
@@ -37,59 +56,57 @@ fn check_release(service: &Object, old: &Object) -> Errors {
 
 /// Whether any family will do, since the cluster gives the Service neither an address nor endpoints.
 pub(super) fn are_free(service: &Object) -> bool {
-    let selector = service.at("spec.selector");
-    service.str_at("spec.clusterIP") == "None" && selector.is_none_or(Node::is_zero)
+    let spec = spec_of(service);
+    spec.cluster_ip() == "None" && spec.selector().is_empty()
 }
 
 /// Gives such a Service both families, unless it wants one: whoever writes its endpoints may have addresses of either.
 pub(super) fn fill(service: &mut Object, old: Option<&Object>, ranges: &[Cidr]) -> Errors {
-    if service.at("spec.ipFamilyPolicy").is_none() {
-        service.set("spec.ipFamilyPolicy", "RequireDualStack");
-    }
-    let own = service.body.items_at("spec.ipFamilies").iter().filter_map(Node::as_str);
-    let mut families: Vec<String> = own.map(str::to_owned).collect();
-    if is_reduced(service, old, "spec.ipFamilies") {
+    Service::edit(&mut *service).spec().ip_family_policy().set_default("RequireDualStack");
+    let mut families = spec_of(service).ip_families().to_strings();
+    if is_reduced(service, old, ServiceSpec::ip_families) {
         families.truncate(1);
     }
     let mut errors = Errors::default();
-    if families.len() > 1 && service.str_at("spec.ipFamilyPolicy") == "SingleStack" {
+    if families.len() > 1 && policy_of(service) == "SingleStack" {
         errors.invalid(&Path::Root.field("spec").field("ipFamilyPolicy"), "SingleStack", TWO_FAMILIES);
     }
     if families.is_empty() {
         families.push(ranges.first().map_or("IPv4", name).to_owned());
     }
-    if families.len() == 1 && service.str_at("spec.ipFamilyPolicy") != "SingleStack" {
+    if families.len() == 1 && policy_of(service) != "SingleStack" {
         families.push(if families[0] == "IPv4" { "IPv6" } else { "IPv4" }.to_owned());
     }
-    service.set("spec.ipFamilies", families);
+    Service::edit(service).spec().ip_families().set(families);
     errors
 }
 
 /// The ranges a Service gets addresses from, in its own order of families.
 pub(super) fn choose(service: &Object, old: Option<&Object>, ranges: &[Cidr]) -> Result<Vec<Cidr>, Errors> {
-    let mut asked: Vec<&str> = service.body.items_at("spec.ipFamilies").iter().filter_map(Node::as_str).collect();
+    let spec = spec_of(service);
+    let mut asked = spec.ip_families().to_vec();
     if let Some(errors) = old.map(|old| check_release(service, old)).filter(|errors| !errors.is_empty()) {
         return Err(errors);
     }
-    if is_reduced(service, old, "spec.ipFamilies") {
+    if is_reduced(service, old, ServiceSpec::ip_families) {
         asked.truncate(1);
     }
-    let is_reduced = is_reduced(service, old, "spec.clusterIPs");
+    let is_reduced = is_reduced(service, old, ServiceSpec::cluster_ips);
     let mut chosen: Vec<Cidr> = Vec::new();
     for asked in &asked {
         chosen.extend(ranges.iter().find(|range| name(range) == *asked));
     }
     // An address that was given without its family implies it.
-    let given = service.body.items_at("spec.clusterIPs").iter().take(if is_reduced { 1 } else { 2 }).skip(asked.len());
-    for address in given.filter_map(|address| address.as_str()?.parse::<IpAddr>().ok()) {
+    let given = spec.cluster_ips().iter().take(if is_reduced { 1 } else { 2 }).skip(asked.len());
+    for address in given.filter_map(|address| address.parse::<IpAddr>().ok()) {
         chosen.extend(ranges.iter().find(|range| range.is_ipv4() == address.is_ipv4()));
     }
     chosen.dedup();
-    let both = match service.str_at("spec.ipFamilyPolicy") {
+    let both = match policy_of(service) {
         // A Service from before the cluster had a second range stays as it is through unrelated updates.
-        policy @ "PreferDualStack" => !old.is_some_and(|old| {
-            old.str_at("spec.ipFamilyPolicy") == policy && old.at("spec.ipFamilies") == service.at("spec.ipFamilies")
-        }),
+        policy @ "PreferDualStack" => {
+            !old.is_some_and(|old| policy_of(old) == policy && spec_of(old).ip_families() == spec.ip_families())
+        }
         policy => policy == "RequireDualStack",
     };
     for range in ranges {
@@ -98,7 +115,7 @@ pub(super) fn choose(service: &Object, old: Option<&Object>, ranges: &[Cidr]) ->
             chosen.push(*range);
         }
     }
-    let addresses = if is_reduced { 1 } else { service.body.items_at("spec.clusterIPs").len() };
+    let addresses = if is_reduced { 1 } else { spec.cluster_ips().len() };
     let errors = check(service, &asked, addresses, &chosen);
     if errors.is_empty() { Ok(chosen) } else { Err(errors) }
 }
@@ -108,7 +125,7 @@ fn check(service: &Object, asked: &[&str], addresses: usize, chosen: &[Cidr]) ->
     let mut errors = Errors::default();
     let spec = Path::Root.field("spec");
     let policy_path = spec.field("ipFamilyPolicy");
-    match service.str_at("spec.ipFamilyPolicy") {
+    match policy_of(service) {
         "" | "SingleStack" if asked.len() > 1 => {
             errors.invalid(&policy_path, "SingleStack", TWO_FAMILIES);
             return errors;

@@ -6,6 +6,7 @@ use api::{
     json,
     size::{self, clip},
     status::{Cause, Details, Reason, Status},
+    view::{View as _, meta},
 };
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde::Deserialize;
@@ -177,32 +178,31 @@ fn has_operations(patch: &[u8]) -> Result<bool, String> {
 
 /// The client's error, from the webhook's `status`.
 fn denial(webhook: &str, given: &Value) -> Status {
-    let text = |value: &Value| clip(value.as_str().unwrap_or_default(), MESSAGE_MAX).to_owned();
-    let (message, reason) = (text(&given["message"]), text(&given["reason"]));
+    let given = meta::v1::Status::of(given);
+    let text = |text: &str| clip(text, MESSAGE_MAX).to_owned();
+    let message = text(given.message());
+    let reason = text(given.reason());
     let denied = format!("admission webhook {webhook:?} denied the request");
     let mut status = Status::unknown(match [&message, &reason].into_iter().find(|text| !text.is_empty()) {
         Some(explanation) => format!("{denied}: {explanation}"),
         None => format!("{denied} without explanation"),
     });
     status.reason = REASONS.into_iter().find(|known| format!("{known:?}") == reason);
-    let code = given["code"].as_u64().and_then(|code| u16::try_from(code).ok());
+    let code = u16::try_from(given.code()).ok();
     status.code = code.filter(|code| (400..1000).contains(code)).unwrap_or(400);
-    let details = &given["details"];
-    let cause = |cause: &Value| Cause {
-        reason: text(&cause["reason"]),
-        message: text(&cause["message"]),
-        field: text(&cause["field"]),
+    let details = given.details();
+    let cause = |cause: meta::v1::StatusCause<'_>| Cause {
+        reason: text(cause.reason()),
+        message: text(cause.message()),
+        field: text(cause.field()),
     };
-    status.details = details.is_object().then(|| Details {
-        name: text(&details["name"]),
-        group: text(&details["group"]),
-        kind: text(&details["kind"]),
-        uid: text(&details["uid"]),
-        causes: details["causes"].as_array().into_iter().flatten().map(cause).collect(),
-        retry_after_seconds: details["retryAfterSeconds"]
-            .as_u64()
-            .and_then(|seconds| u32::try_from(seconds).ok())
-            .unwrap_or(0),
+    status.details = details.as_json().is_some_and(Value::is_object).then(|| Details {
+        name: text(details.name()),
+        group: text(details.group()),
+        kind: text(details.kind()),
+        uid: text(details.uid()),
+        causes: details.causes().iter().map(cause).collect(),
+        retry_after_seconds: u32::try_from(details.retry_after_seconds()).unwrap_or(0),
     });
     status
 }

@@ -1,91 +1,111 @@
 //! The API objects that a pod or a PersistentVolume refers to.
 
-use serde_json::Value;
+use api::view::{
+    View as _,
+    core::v1::{
+        Container, LocalObjectReference, PersistentVolumeSpec, Pod, PodSpec, SecretReference, Volume, VolumeProjection,
+    },
+};
 
 /// The annotation of a pod that stands for one which an agent runs from a file.
 pub(crate) const MIRROR: &str = "kubernetes.io/config.mirror";
-/// The volume types, in pods and PersistentVolumes, that have a `secretRef`.
-const WITH_SECRET_REF: [&str; 7] = ["cephfs", "cinder", "flexVolume", "iscsi", "rbd", "scaleIO", "storageos"];
-/// The Secrets of a CSI volume that its node needs; the others are for the driver's controller.
-const CSI_NODE_SECRETS: [&str; 3] = ["nodePublishSecretRef", "nodeStageSecretRef", "nodeExpandSecretRef"];
 
-/// The elements of a list; none if it is absent.
-pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
+/// The containers, then the init containers and the ephemeral ones.
+pub(crate) fn containers(spec: PodSpec<'_>) -> impl Iterator<Item = Container<'_>> {
+    let ephemeral = spec.ephemeral_containers().iter().map(Container::like);
+    spec.containers().iter().chain(spec.init_containers()).chain(ephemeral)
 }
 
 /// The sources of all projected volumes of a pod.
-pub(crate) fn projections(pod: &Value) -> impl Iterator<Item = &Value> {
-    items(&pod["spec"]["volumes"]).flat_map(|volume| items(&volume["projected"]["sources"]))
+pub(crate) fn projections(pod: Pod<'_>) -> impl Iterator<Item = VolumeProjection<'_>> {
+    pod.spec().volumes().iter().flat_map(|volume| volume.projected().sources())
 }
 
-pub(crate) fn is_mirror(pod: &Value) -> bool {
-    !pod["metadata"]["annotations"][MIRROR].is_null()
+pub(crate) fn is_mirror(pod: Pod<'_>) -> bool {
+    pod.metadata().annotations().contains_key(MIRROR)
 }
 
 /// The names of the objects of a resource, in the pod's namespace, that the pod refers to.
-pub(crate) fn of_pod(pod: &Value, resource: &str) -> Vec<String> {
-    let (spec, status) = (&pod["spec"], &pod["status"]);
-    let volumes = || items(&spec["volumes"]);
-    let mut names: Vec<&Value> = Vec::new();
+pub(crate) fn of_pod(pod: Pod<'_>, resource: &str) -> Vec<String> {
+    let spec = pod.spec();
+    let mut names = Vec::new();
     match resource {
-        "serviceaccounts" => names.push(&spec["serviceAccountName"]),
+        "serviceaccounts" => names.push(spec.service_account_name()),
         "configmaps" => {
-            names.extend(volumes().map(|volume| &volume["configMap"]["name"]));
-            names.extend(projections(pod).map(|source| &source["configMap"]["name"]));
-            names.extend(in_environment(spec, "configMapRef", "configMapKeyRef"));
+            names.extend(spec.volumes().iter().map(|volume| volume.config_map().name()));
+            names.extend(projections(pod).map(|source| source.config_map().name()));
+            for container in containers(spec) {
+                names.extend(container.env_from().iter().map(|source| source.config_map_ref().name()));
+                names.extend(container.env().iter().map(|variable| variable.value_from().config_map_key_ref().name()));
+            }
         }
         "secrets" => {
-            for volume in volumes() {
-                names.extend(["secret", "azureFile"].map(|kind| &volume[kind]["secretName"]));
-                names.extend(WITH_SECRET_REF.map(|kind| &volume[kind]["secretRef"]["name"]));
-                names.push(&volume["csi"]["nodePublishSecretRef"]["name"]);
-            }
-            names.extend(projections(pod).map(|source| &source["secret"]["name"]));
-            names.extend(in_environment(spec, "secretRef", "secretKeyRef"));
-            names.extend(items(&spec["imagePullSecrets"]).map(|secret| &secret["name"]));
+            names = mounted_secrets(pod);
+            names.extend(spec.image_pull_secrets().iter().map(LocalObjectReference::name));
         }
-        "persistentvolumeclaims" => return volumes().filter_map(|volume| claim_of(pod, volume)).collect(),
+        "persistentvolumeclaims" => return spec.volumes().iter().filter_map(|volume| claim_of(pod, volume)).collect(),
         "resourceclaims" => {
-            let claims = items(&spec["resourceClaims"]).chain(items(&status["resourceClaimStatuses"]));
-            names.extend(claims.chain([&status["extendedResourceClaimStatus"]]).map(|it| &it["resourceClaimName"]));
+            names.extend(spec.resource_claims().iter().filter_map(|it| it.resource_claim_name()));
+            names.extend(pod.status().resource_claim_statuses().iter().filter_map(|it| it.resource_claim_name()));
+            names.push(pod.status().extended_resource_claim_status().resource_claim_name());
         }
         _ => {}
     }
-    names.into_iter().filter_map(Value::as_str).filter(|name| !name.is_empty()).map(str::to_owned).collect()
+    names.into_iter().filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-fn in_environment<'a>(spec: &'a Value, whole: &str, key: &str) -> Vec<&'a Value> {
+/// The names of the Secrets in the pod's volumes and environment.
+pub(crate) fn mounted_secrets(pod: Pod<'_>) -> Vec<&str> {
     let mut names = Vec::new();
-    for container in
-        ["containers", "initContainers", "ephemeralContainers"].into_iter().flat_map(|list| items(&spec[list]))
-    {
-        names.extend(items(&container["envFrom"]).map(|source| &source[whole]["name"]));
-        names.extend(items(&container["env"]).map(|variable| &variable["valueFrom"][key]["name"]));
+    for volume in pod.spec().volumes() {
+        names.extend([volume.secret().secret_name(), volume.azure_file().secret_name()]);
+        names.extend(secret_refs(volume).map(LocalObjectReference::name));
+        names.push(volume.csi().node_publish_secret_ref().name());
     }
+    names.extend(projections(pod).map(|source| source.secret().name()));
+    for container in containers(pod.spec()) {
+        names.extend(container.env_from().iter().map(|source| source.secret_ref().name()));
+        names.extend(container.env().iter().map(|variable| variable.value_from().secret_key_ref().name()));
+    }
+    names.retain(|name| !name.is_empty());
     names
 }
 
+/// The `secretRef` of each volume type that has one, in pods and PersistentVolumes alike.
+fn secret_refs(volume: Volume<'_>) -> [LocalObjectReference<'_>; 7] {
+    [
+        volume.cephfs().secret_ref(),
+        volume.cinder().secret_ref(),
+        volume.flex_volume().secret_ref(),
+        volume.iscsi().secret_ref(),
+        volume.rbd().secret_ref(),
+        volume.scale_io().secret_ref(),
+        volume.storageos().secret_ref(),
+    ]
+}
+
 /// The PersistentVolumeClaim behind a volume of the pod. That of an ephemeral volume is named after both.
-pub(crate) fn claim_of(pod: &Value, volume: &Value) -> Option<String> {
-    if volume["ephemeral"].is_object() {
-        return Some(format!("{}-{}", pod["metadata"]["name"].as_str()?, volume["name"].as_str()?));
+pub(crate) fn claim_of(pod: Pod<'_>, volume: Volume<'_>) -> Option<String> {
+    if volume.ephemeral().is_set() {
+        let name = pod.metadata().name();
+        return (!name.is_empty()).then(|| format!("{name}-{}", volume.name()));
     }
-    volume["persistentVolumeClaim"]["claimName"].as_str().map(str::to_owned)
+    Some(volume.persistent_volume_claim().present()?.claim_name().to_owned())
 }
 
 /// Namespace and name of the Secrets that a node needs to mount a PersistentVolume. The claim's namespace is the default.
-pub(crate) fn secrets_of_volume(volume: &Value) -> Vec<(&str, &str)> {
-    let spec = &volume["spec"];
-    let references = WITH_SECRET_REF.map(|kind| &spec[kind]["secretRef"]).into_iter();
-    let references = references.chain(CSI_NODE_SECRETS.map(|field| &spec["csi"][field]));
-    let azure = (&spec["azureFile"]["secretNamespace"], &spec["azureFile"]["secretName"]);
-    let secrets = references.map(|secret| (&secret["namespace"], &secret["name"])).chain([azure]);
-    let secrets = secrets.filter_map(|(namespace, name)| {
-        let namespace = namespace.as_str().filter(|it| !it.is_empty()).or(spec["claimRef"]["namespace"].as_str())?;
-        Some((namespace, name.as_str()?))
-    });
-    secrets.collect()
+pub(crate) fn secrets_of_volume(spec: PersistentVolumeSpec<'_>) -> Vec<(&str, &str)> {
+    let csi = spec.csi();
+    // The other Secrets of a CSI volume are for the driver's controller.
+    let of_csi = [csi.node_publish_secret_ref(), csi.node_stage_secret_ref(), csi.node_expand_secret_ref()];
+    let references = secret_refs(Volume::like(spec)).map(SecretReference::like).into_iter().chain(of_csi);
+    let azure = (spec.azure_file().secret_namespace().unwrap_or_default(), spec.azure_file().secret_name());
+    references
+        .map(|secret| (secret.namespace(), secret.name()))
+        .chain([azure])
+        .map(|(namespace, name)| (if namespace.is_empty() { spec.claim_ref().namespace() } else { namespace }, name))
+        .filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty())
+        .collect()
 }
 
 #[cfg(test)]
@@ -110,9 +130,10 @@ mod tests {
         });
         let status = json!({"resourceClaimStatuses": [{"resourceClaimName": "generated"}]});
         let pod = json!({"metadata": {"name": "p"}, "spec": spec, "status": status});
-        assert_eq!(of_pod(&pod, "secrets"), ["mounted", "ceph", "key", "pull"]);
-        assert_eq!(of_pod(&pod, "configmaps"), ["root-ca", "all"]);
-        assert_eq!(of_pod(&pod, "persistentvolumeclaims"), ["data", "p-scratch"]);
-        assert_eq!(of_pod(&pod, "resourceclaims"), ["gpu", "generated"]);
+        let pod = Pod::of(&pod);
+        assert_eq!(of_pod(pod, "secrets"), ["mounted", "ceph", "key", "pull"]);
+        assert_eq!(of_pod(pod, "configmaps"), ["root-ca", "all"]);
+        assert_eq!(of_pod(pod, "persistentvolumeclaims"), ["data", "p-scratch"]);
+        assert_eq!(of_pod(pod, "resourceclaims"), ["gpu", "generated"]);
     }
 }
