@@ -122,6 +122,7 @@ struct Case {
     user: Option<String>,
     labels: Value,
     given: Vec<Value>,
+    reads: Option<String>,
     object: Value,
     subresource: Option<String>,
     set: Option<(String, Value)>,
@@ -276,6 +277,24 @@ async fn a_guard_refuses_while_what_it_depends_on_is_damaged() {
         case.rows[0].put(&api, Bytes::from_static(b"damaged")).await;
         case.until_refused(&api, "repair or delete it").await;
         case.rows[0].put_with(&api, "{}").await;
+        case.until_refused(&api, &case.refusal).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_guard_refuses_while_a_field_that_it_reads_has_the_wrong_type() {
+    let api = Fixture::start().await;
+    let webhook = Server::start(&Certificate::new(false)).await;
+    for case in cases(&api, &webhook).await {
+        let Some(pointer) = &case.reads else { continue };
+        let row = &case.rows[0];
+        let mut object = row.object.clone();
+        // In a list, the value is still found by a search of the text.
+        let field = object.pointer_mut(pointer).unwrap();
+        *field = json!([field.take()]);
+        row.put(&api, format!("J{object}").into()).await;
+        case.until_refused(&api, "repair or delete it").await;
+        row.put_with(&api, "{}").await;
         case.until_refused(&api, &case.refusal).await;
     }
 }

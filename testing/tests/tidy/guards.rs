@@ -22,6 +22,9 @@ const MAY_SKIP: &[&str] = &[
     "apiserver/src/admission/pod_topology_labels.rs",
 ];
 
+/// Code that reads built-in objects only as trees. In a `serde_json::Value`, a field of the wrong type reads as absent.
+const TREE_READERS: &[&str] = &["apiserver/src/admission/", "apiserver/src/authorization", "apiserver/src/quota"];
+
 /// Files that parse an object into a struct without free-form JSON. serde_json skips the other fields at any depth.
 const NARROW_READERS: &[&str] = &[
     "controllers/src/framework/caches.rs",
@@ -53,6 +56,9 @@ fn drops_an_error(statement: &str) -> bool {
         "::decode(",
         "::deserialize(",
         ".to_object(",
+        ".decode_part(",
+        "object_of(",
+        "part_of(",
         ".lookup",
         ".local_namespace(",
     ];
@@ -61,13 +67,20 @@ fn drops_an_error(statement: &str) -> bool {
         before.contains("letOk(")
             || has_any(until_returned, &[".ok()", ".unwrap_or", ".is_ok", ".map_or", ".flatten()"])
     };
-    has_any(statement, &[".local(", ".local_json(", ".local_uid(", ".local_field(", ".visit_local"])
+    has_any(statement, &[".local(", ".local_json(", ".local_object(", ".local_uid(", ".local_field(", ".visit_local"])
         || reads.iter().filter_map(|read| statement.split_once(read)).any(is_dropped)
 }
 
 fn parses_an_object_with_serde(statement: &str) -> bool {
     let is_object = |(_, input): (&str, &str)| has_any(input, &[".json()", ".json_with_revision()", "json::encode"]);
     statement.split_once("serde_json::from_slice").is_some_and(is_object)
+}
+
+fn makes_untyped_json(statement: &str) -> bool {
+    // The first two are custom resources with serde types, and the dialer takes the third as JSON.
+    let is_exempt = has_any(statement, &["\"hostclaims\"", "\"nodestorages\"", ".client_config()"]);
+    let makers = ["json::to_value(", "value_of(", "json_of(", ".lookup_json(", ".local_json(", ".to_json("];
+    has_any(statement, &makers) && !is_exempt
 }
 
 fn offences(applies: impl Fn(&str) -> bool, offends: fn(&str) -> bool) -> Vec<String> {
@@ -93,12 +106,20 @@ fn objects_are_not_parsed_by_serde_json_alone() {
 }
 
 #[test]
+fn guards_read_built_in_objects_as_trees() {
+    let found = offences(|name| has_any(name, TREE_READERS), makes_untyped_json);
+    complain("view the request's tree, or decode the stored object with `object_of` or `part_of`", &found);
+}
+
+#[test]
 fn the_rules_find_planted_mistakes() {
+    assert!(makes_untyped_json(&statements("let range = value_of(&stored)?;")[0]));
     for (code, drops, uses_serde) in [
         ("let pod: Value = serde_json::from_slice(&api::json::encode(object)).unwrap_or_default();", true, true),
         ("let pod: Pod = serde_json::from_slice(\n    stored.json(),\n)?;", false, true),
         ("let range = value_of(&stored)\n    .ok()?;", true, false),
         ("let Ok(spec) = serde_json::to_value(&pod.spec) else { return findings };", true, false),
+        ("let class = object_of(&stored, StorageClass::TYPE).ok();", true, false),
         ("storage.visit_local(group, plural, namespace, visit);", true, false),
         ("let class = storage.lookup_json(group, plural, namespace, name)?.unwrap_or_default();", false, false),
     ] {

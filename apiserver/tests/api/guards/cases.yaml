@@ -1,6 +1,7 @@
 # One forbidden request for each guard. `given` is stored first, and its first object is the one that the guard depends on.
 # Without `set`, the request creates `object`. With it, `object` is stored too, and the request sets one field of it.
 # Each case has a namespace of its own, with the `labels`. A Pod without containers gets one.
+# `reads` points to a field that the guard reads in the first given object.
 - refusal: violates PodSecurity
   labels: &baseline {pod-security.kubernetes.io/enforce: baseline}
   object: {kind: Pod, spec: {hostPID: true}}
@@ -12,9 +13,11 @@
 - refusal: could reach all claims
   labels: *baseline
   given: [{kind: StorageClass, provisioner: shared.kontiki.io, parameters: {type: nfs}}]
+  reads: /parameters/type
   object: {kind: Pod, spec: {volumes: [{name: v, nfs: {server: files.example.com, path: /}}]}}
 - refusal: maximum cpu usage per Container
   given: &range [{kind: LimitRange, spec: {limits: [{type: Container, max: {cpu: "1"}}]}}]
+  reads: /spec/limits/0/max
   object: {kind: Pod, spec: {containers: &large [{name: c, image: i, resources: {requests: {cpu: "2"}, limits: {cpu: "2"}}}]}}
 - refusal: maximum cpu usage per Container
   given: *range
@@ -23,6 +26,7 @@
   set: [/spec/containers, *large]
 - refusal: exceeded quota
   given: [{kind: ResourceQuota, spec: {hard: {pods: "0"}}}]
+  reads: /spec/hard
   object: {kind: Pod}
 - refusal: exceeded quota
   given: [{kind: ResourceQuota, spec: {hard: {services.nodeports: "0"}}}]
@@ -32,11 +36,13 @@
   given:
     - {kind: DeviceClass, spec: {extendedResourceName: example.com/gpu}}
     - {kind: ResourceQuota, spec: {hard: {requests.example.com/gpu: "0"}}}
+  reads: /spec/extendedResourceName
   object: {kind: ResourceClaim, spec: {devices: {requests: [{name: a, exactly: {deviceClassName: given}}]}}}
 - refusal: admin access to devices requires
   object: {kind: ResourceClaim, spec: {devices: {requests: [{name: a, exactly: {deviceClassName: c, adminAccess: true}}]}}}
 - refusal: does not list the secret
   given: &account [{kind: ServiceAccount, metadata: {annotations: {kubernetes.io/enforce-mountable-secrets: "true"}}}]
+  reads: /metadata/annotations
   object: {kind: Pod, spec: {serviceAccountName: given, volumes: [{name: v, secret: {secretName: s}}]}}
 - refusal: does not list the secret
   given: *account
@@ -47,20 +53,25 @@
   object: {kind: Pod, metadata: {annotations: {kubernetes.io/config.mirror: a}}, spec: {nodeName: one, imagePullSecrets: [{name: s}]}}
 - refusal: Only one default can exist
   given: [{kind: PriorityClass, value: 0, globalDefault: true}]
+  reads: /globalDefault
   object: {kind: PriorityClass, value: 1}
   set: [/globalDefault, true]
 - refusal: "conflict: runtimeClass.scheduling"
   given: [{kind: RuntimeClass, handler: h, scheduling: {nodeSelector: {a: b}}}]
+  reads: /scheduling
   object: {kind: Pod, spec: {runtimeClassName: given, nodeSelector: {a: c}}}
 - refusal: is used by Service default/given
   given: [{kind: Service, metadata: {namespace: default}, spec: {ports: [{port: 80}], externalIPs: [192.0.2.1]}}]
+  reads: /spec/externalIPs
   object: {kind: Service, spec: {ports: [{port: 80}]}}
   set: [/spec/externalIPs, [192.0.2.1]]
 - refusal: is used by SSH
   given: [{kind: Node, status: {addresses: [{type: InternalIP, address: 192.0.2.2}]}}]
+  reads: /status/addresses
   object: {kind: Service, spec: {ports: [{port: 22}], externalIPs: [192.0.2.2]}}
 - refusal: in the range of Services
   given: [{kind: ServiceCIDR, spec: {cidrs: [198.51.100.0/24]}}]
+  reads: /spec/cidrs
   object: {kind: Service, spec: {ports: [{port: 80}], externalIPs: [198.51.100.9]}}
 - refusal: belongs to node
   user: system:node:copier
@@ -69,12 +80,14 @@
       metadata:
         name: owner
         annotations: &key {kontiki.io/network: '{"port":51830,"keys":[{"generation":0,"public":"AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE="}]}'}
+  reads: /metadata/annotations
   object: {kind: Node, metadata: {name: copier}}
   subresource: status
   set: [/metadata/annotations, *key]
 - refusal: overlaps that of node
   user: system:node:new
   given: [{kind: Node, metadata: {name: ranged}, spec: {podCIDR: 10.244.1.0/24, podCIDRs: [10.244.1.0/24]}}]
+  reads: /spec/podCIDRs
   object: {kind: Node, metadata: {name: new}, spec: {podCIDR: 10.244.1.0/25, podCIDRs: [10.244.1.0/25]}}
 - refusal: is not allowed to modify labels
   user: system:node:one
@@ -93,6 +106,7 @@
   set: [/rules, &rules [{apiGroups: [""], resources: [secrets], verbs: [delete]}]]
 - refusal: permissions not currently held
   given: [{kind: Role, rules: *rules}]
+  reads: /rules
   object: {kind: RoleBinding, roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: given}}
 - refusal: permission on the object referenced by paramRef
   object:

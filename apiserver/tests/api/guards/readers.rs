@@ -120,6 +120,18 @@ async fn a_node_may_read_only_the_secrets_of_its_odd_pod() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pod_with_a_field_of_the_wrong_type_grants_nothing_and_stops_no_stricter_level() {
+    let api = Fixture::start().await;
+    let mut pod = pod(&api).await;
+    pod.object["spec"]["hostPID"] = json!("true");
+    pod.put(&api, format!("J{}", pod.object).into()).await;
+    let node = UserInfo::new("system:node:one", ["system:nodes"]);
+    api.send_as(Some(node), Method::GET, "/api/v1/namespaces/shop/secrets/used", JSON, "").await.expect(403);
+    let stricter = json!({ "metadata": { "labels": { "pod-security.kubernetes.io/enforce": "baseline" } } });
+    api.merge("/api/v1/namespaces/shop", &stricter).await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_container_joins_a_pod_whose_account_is_gone() {
     let api = Fixture::start().await;
     let own = path(&pod(&api).await.object);
