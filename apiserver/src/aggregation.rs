@@ -7,10 +7,13 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
+use api::view::{
+    View as _,
+    apiregistration::v1::{APIService, APIServiceCondition},
+};
 use arc_swap::ArcSwap;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::{
     sync::{Notify, watch},
     time::Instant,
@@ -120,27 +123,26 @@ impl Aggregation {
 impl Spec {
     /// `None` for an APIService without a Service. An earlier release stored Services for built-in versions, too; they are
     /// never used.
-    pub(crate) fn of(api_service: &Value) -> Option<Self> {
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let spec = &api_service["spec"];
-        let (group, version, service) = (text(&spec["group"]), text(&spec["version"]), &spec["service"]);
-        if !service.is_object() || !api::kind::in_version(&group, &version).is_empty() {
+    pub(crate) fn of(api_service: APIService<'_>) -> Option<Self> {
+        let spec = api_service.spec();
+        let service = spec.service().present()?;
+        if !api::kind::in_version(spec.group(), spec.version()).is_empty() {
             return None;
         }
-        let bundle = text(&spec["caBundle"]).replace(['\r', '\n'], "");
+        let bundle = spec.ca_bundle().replace(['\r', '\n'], "");
         Some(Self {
-            group,
-            version,
-            namespace: text(&service["namespace"]),
-            service: text(&service["name"]),
-            port: service["port"].as_u64().and_then(|port| u16::try_from(port).ok()).unwrap_or(443),
+            group: spec.group().to_owned(),
+            version: spec.version().to_owned(),
+            namespace: service.namespace().to_owned(),
+            service: service.name().to_owned(),
+            port: service.port().and_then(|port| u16::try_from(port).ok()).unwrap_or(443),
             ca_bundle: STANDARD.decode(&bundle).unwrap_or_else(|_| bundle.into_bytes()),
-            skip_verify: spec["insecureSkipTLSVerify"] == true,
+            skip_verify: spec.insecure_skip_tls_verify(),
         })
     }
 }
 
 /// The condition Available of an APIService.
-pub(crate) fn condition(api_service: &Value) -> Option<&Value> {
-    api_service["status"]["conditions"].as_array()?.iter().find(|condition| condition["type"] == AVAILABLE)
+pub(crate) fn condition(api_service: APIService<'_>) -> Option<APIServiceCondition<'_>> {
+    api_service.status().conditions().iter().find(|condition| condition.type_() == AVAILABLE)
 }

@@ -11,6 +11,7 @@ use api::{
     kind::Kind,
     status::{Reason, Status},
     stored::StoredObject,
+    view::{View as _, apiextensions::v1::WebhookConversion},
 };
 use arc_swap::ArcSwap;
 use serde_json::Value;
@@ -99,10 +100,11 @@ impl Converter {
         dialer: &ServiceDialer,
         surroundings: Surroundings,
     ) -> Self {
-        let mut accepted = webhook["conversionReviewVersions"].as_array().into_iter().flatten();
-        let protocol = accepted.find_map(|version| ["v1", "v1beta1"].into_iter().find(|known| *version == *known));
+        let webhook = WebhookConversion::of(webhook);
+        let mut accepted = webhook.conversion_review_versions().iter();
+        let protocol = accepted.find_map(|version| ["v1", "v1beta1"].into_iter().find(|known| version == *known));
         Self {
-            webhook: dialer.webhook(&webhook["clientConfig"]),
+            webhook: dialer.webhook(webhook.client_config()),
             protocol: protocol.unwrap_or("v1"),
             versions: kinds.iter().map(|&kind| Arc::new(Resource::new(kind, false))).collect(),
             surroundings,

@@ -13,7 +13,10 @@ pub(crate) mod resource_metrics;
 
 use std::collections::BTreeMap;
 
-use api::kind::{Kind, Scope};
+use api::{
+    kind::{Kind, Scope},
+    view::{Unstructured, View as _, meta::v1::APIResource},
+};
 use apimachinery::collect::CollectMap as _;
 use axum::body::Body;
 use axum::response::Response;
@@ -121,8 +124,8 @@ impl Documents {
             if !group.is_empty() {
                 let mut value = group_value(group, &versions);
                 groups.push(value.clone());
-                value["kind"] = "APIGroup".into();
-                value["apiVersion"] = "v1".into();
+                Unstructured::edit(&mut value).kind().set("APIGroup");
+                Unstructured::edit(&mut value).api_version().set("v1");
                 plain.insert(format!("/apis/{group}"), value);
             }
             for (version, origin) in versions {
@@ -209,7 +212,8 @@ fn resource_list(group: &str, version: &str, kinds: &[&Kind]) -> Value {
         });
         add_names(&mut resource, kind);
         if kind.stored {
-            resource["storageVersionHash"] = storage_version_hash(kind.stored_as.unwrap_or(kind)).into();
+            let hash = storage_version_hash(kind.stored_as.unwrap_or(kind));
+            APIResource::edit(&mut resource).storage_version_hash().set(hash);
         }
         resources.push(resource);
         for subresource in kind.subresources {
@@ -221,9 +225,9 @@ fn resource_list(group: &str, version: &str, kinds: &[&Kind]) -> Value {
                 "verbs": subresource.verbs,
             });
             if !subresource.version.is_empty() {
-                value["version"] = subresource.version.into();
+                APIResource::edit(&mut value).version().set(subresource.version);
                 if !subresource.group.is_empty() {
-                    value["group"] = subresource.group.into();
+                    APIResource::edit(&mut value).group().set(subresource.group);
                 }
             }
             resources.push(value);
@@ -232,7 +236,7 @@ fn resource_list(group: &str, version: &str, kinds: &[&Kind]) -> Value {
     let mut list =
         json!({ "kind": "APIResourceList", "groupVersion": group_version(group, version), "resources": resources });
     if !group.is_empty() {
-        list["apiVersion"] = "v1".into();
+        Unstructured::edit(&mut list).api_version().set("v1");
     }
     list
 }
@@ -244,11 +248,12 @@ fn storage_version_hash(stored: &Kind) -> String {
 }
 
 fn add_names(resource: &mut Value, kind: &Kind) {
+    let mut resource = APIResource::edit(resource);
     if !kind.short_names.is_empty() {
-        resource["shortNames"] = kind.short_names.into();
+        resource.short_names().set_json(kind.short_names);
     }
     if !kind.categories.is_empty() {
-        resource["categories"] = kind.categories.into();
+        resource.categories().set_json(kind.categories);
     }
 }
 

@@ -17,6 +17,10 @@ use std::{
     time::Duration,
 };
 
+use api::view::{
+    self, Unstructured, View as _,
+    flowcontrol::v1::{FlowSchema, PriorityLevelConfiguration},
+};
 use apimachinery::collect::CollectMap as _;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -72,7 +76,7 @@ impl ObjectKind {
     }
 
     pub(crate) fn of(object: &Value) -> Self {
-        if object["kind"] == "FlowSchema" { Self::FlowSchema } else { Self::PriorityLevel }
+        if Unstructured::of(object).kind() == "FlowSchema" { Self::FlowSchema } else { Self::PriorityLevel }
     }
 }
 
@@ -195,13 +199,14 @@ impl Table {
         let mut levels = BTreeMap::new();
         for (name, object) in objects(ObjectKind::PriorityLevel) {
             let level = before.get(name).cloned().unwrap_or_else(|| Arc::new(Level::new(name)));
+            let object = PriorityLevelConfiguration::of(object);
             level.configure(LevelSpec::of(object));
             levels.insert(name.clone(), (level, object));
         }
         // A schema without its level is dangling, and matches nothing.
         let schema = |object: &Value| {
             let (level, level_object) = levels.get(level_of(object))?;
-            Some(Arc::new(Schema::new(object, level.clone(), level_object, metrics)))
+            Some(Arc::new(Schema::new(FlowSchema::of(object), level.clone(), *level_object, metrics)))
         };
         let mut schemas: Vec<_> = objects(ObjectKind::FlowSchema).filter_map(|(_, object)| schema(object)).collect();
         schemas.sort_by(|a, b| (a.precedence, &a.name).cmp(&(b.precedence, &b.name)));
@@ -213,12 +218,12 @@ impl Table {
 
 /// The name of an object.
 pub(crate) fn name(object: &Value) -> &str {
-    object["metadata"]["name"].as_str().unwrap_or_default()
+    view::metadata(object).name()
 }
 
 /// The name of the level that a FlowSchema refers to.
 pub(crate) fn level_of(schema: &Value) -> &str {
-    schema["spec"]["priorityLevelConfiguration"]["name"].as_str().unwrap_or_default()
+    FlowSchema::of(schema).spec().priority_level_configuration().name()
 }
 
 /// A hash that is the same in every run, so that a simulation can be repeated.

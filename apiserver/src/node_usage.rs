@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
+use api::view::{Any, List, View as _};
 use axum::body::Body;
 use client_base::http1::{self, HeaderCase};
 use http::{Request, header};
@@ -57,7 +58,7 @@ impl NodeUsage {
         }
         let fetched = timeout(TIMEOUT, fetch(dialer, node, address)).await;
         let (report, lifetime) = match fetched.unwrap_or_else(|_| Err("timed out".to_owned())) {
-            Ok(summary) => (Report::of(&summary), CACHED_FOR),
+            Ok(summary) => (Report::of(Summary::of(&summary)), CACHED_FOR),
             Err(error) => {
                 tracing::debug!(node, error, "cannot get a node's resource usage");
                 (Report::default(), SILENT_FOR)
@@ -100,28 +101,40 @@ fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
+api::view! {
+    /// The kubelet's summary, as far as it is read here.
+    struct Summary, SummaryMut { "node" node: Stats<'a>, "pods" pods: List<'a, PodStats<'a>>, }
+    struct PodStats, PodStatsMut { "podRef" pod_ref: PodRef<'a>, "containers" containers: List<'a, Stats<'a>>, }
+    struct PodRef, PodRefMut { "uid" uid: Option<&'a str>, }
+    /// Of a node or of a container.
+    struct Stats, StatsMut { "name" name: Option<&'a str>, "cpu" cpu: Cpu<'a>, "memory" memory: Memory<'a>, }
+    struct Memory, MemoryMut { "workingSetBytes" working_set_bytes: Any<'a>, }
+    struct Cpu, CpuMut {
+        "time" time: Any<'a>,
+        "windowNanoSeconds" window_nano_seconds: Any<'a>,
+        "usageNanoCores" usage_nano_cores: Any<'a>,
+    }
+}
+
 impl Report {
-    fn of(summary: &Value) -> Self {
-        let of_pod = |pod: &Value| {
-            let of_container = |one: &Value| Some((one["name"].as_str()?.to_owned(), Usage::of(one)?));
-            let containers: BTreeMap<_, _> =
-                pod["containers"].as_array()?.iter().map(of_container).collect::<Option<_>>()?;
-            Some((pod["podRef"]["uid"].as_str()?.to_owned(), containers))
-                .filter(|(_, containers)| !containers.is_empty())
+    fn of(summary: Summary<'_>) -> Self {
+        let of_pod = |pod: PodStats<'_>| {
+            let of_container = |one: Stats<'_>| Some((one.name()?.to_owned(), Usage::of(one)?));
+            let containers: BTreeMap<_, _> = pod.containers().iter().map(of_container).collect::<Option<_>>()?;
+            Some((pod.pod_ref().uid()?.to_owned(), containers)).filter(|(_, containers)| !containers.is_empty())
         };
-        let pods = summary["pods"].as_array().into_iter().flatten().filter_map(of_pod).collect();
-        Self { node: Usage::of(&summary["node"]), pods }
+        Self { node: Usage::of(summary.node()), pods: summary.pods().iter().filter_map(of_pod).collect() }
     }
 }
 
 impl Usage {
-    fn of(figures: &Value) -> Option<Self> {
-        let cpu = &figures["cpu"];
+    fn of(stats: Stats<'_>) -> Option<Self> {
+        let unsigned = |figure: Any<'_>| figure.as_json()?.as_u64();
         Some(Self {
-            time: cpu["time"].as_str()?.parse().ok()?,
-            window: Duration::from_nanos(cpu["windowNanoSeconds"].as_u64()?),
-            nano_cores: cpu["usageNanoCores"].as_u64()?,
-            working_set_bytes: figures["memory"]["workingSetBytes"].as_u64()?,
+            time: stats.cpu().time().as_time()?,
+            window: Duration::from_nanos(unsigned(stats.cpu().window_nano_seconds())?),
+            nano_cores: unsigned(stats.cpu().usage_nano_cores())?,
+            working_set_bytes: unsigned(stats.memory().working_set_bytes())?,
         })
     }
 }

@@ -5,6 +5,7 @@ use std::io::Read as _;
 use api::{
     protobuf,
     schema::{object_type, split_api_version},
+    view::{Unstructured, UnstructuredList, View as _, meta::v1::Table},
 };
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
@@ -121,16 +122,13 @@ fn without_managed_fields(raw: &RawValue) -> Option<Box<RawValue>> {
         return None;
     }
     body::check_size(raw.get().as_bytes()).ok()?;
-    let remove = |object: &mut Value, metadata: &str| {
-        if let Some(Value::Object(metadata)) = object.pointer_mut(metadata) {
-            metadata.remove("managedFields");
-        }
-    };
     let mut value: Value = serde_json::from_str(raw.get()).ok()?;
-    remove(&mut value, "/metadata");
-    for (list, metadata) in [("items", "/metadata"), ("rows", "/object/metadata")] {
-        let items = value.get_mut(list).and_then(Value::as_array_mut);
-        items.into_iter().flatten().for_each(|item| remove(item, metadata));
+    Unstructured::edit(&mut value).metadata().managed_fields().unset();
+    for mut item in UnstructuredList::edit(&mut value).items().iter_mut() {
+        item.metadata().managed_fields().unset();
+    }
+    for mut row in Table::edit(&mut value).rows().iter_mut() {
+        Unstructured::edit(row.object()).metadata().managed_fields().unset();
     }
     serde_json::value::to_raw_value(&value).ok()
 }

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use api::status::Status;
+use api::{
+    status::Status,
+    view::{View as _, meta},
+};
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode, request::Parts};
@@ -176,8 +179,8 @@ impl Record {
             }
             if self.decision.level >= Level::Request {
                 // Whatever the server accepted is recorded, even if it is not quite JSON.
-                let code = self.event.response_status.as_ref().and_then(|status| status["code"].as_u64());
-                let is_accepted = code.is_some_and(|code| code < 300);
+                let code = meta::v1::Status::of(self.event.response_status.as_ref()).code();
+                let is_accepted = (1..300).contains(&code);
                 self.event.request_object = object.or_else(|| if is_accepted { request.text() } else { None });
             }
         }

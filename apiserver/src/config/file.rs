@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use api::view::{Unstructured, View as _};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -41,7 +42,8 @@ pub(crate) fn parse<T: DeserializeOwned>(text: &str, kind: &str, versions: &[&st
         return Err(duplicate);
     }
     let mut document: Value = serde_json::from_slice(&json).map_err(|error| error.to_string())?;
-    if document["kind"] != kind || !versions.iter().any(|version| document["apiVersion"] == *version) {
+    let given = Unstructured::of(&document);
+    if given.kind() != kind || !versions.contains(&given.api_version()) {
         return Err(format!("the file must have `apiVersion: {}` and `kind: {kind}`", versions[0]));
     }
     if let Some(fields) = document.as_object_mut() {

@@ -8,11 +8,15 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use api::{apiregistration::v1::api_service::KIND, stored::StoredObject};
+use api::{
+    Object,
+    apiregistration::v1::api_service::KIND,
+    stored::StoredObject,
+    view::{View as _, apiregistration::v1::APIService},
+};
 use apimachinery::collect::CollectMap as _;
 use futures_util::{FutureExt as _, StreamExt};
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{
@@ -27,7 +31,7 @@ mod check;
 pub(crate) mod status;
 
 /// The APIServices that name a Service, by name.
-type Registered = BTreeMap<String, (Spec, Value)>;
+type Registered = BTreeMap<String, (Spec, Object)>;
 
 /// Keeps [`Server::aggregation`] as the local replica is, until shutdown.
 pub(crate) async fn follow(server: Arc<Server>) {
@@ -65,16 +69,17 @@ pub(crate) async fn follow(server: Arc<Server>) {
     }
 }
 
-fn read(object: &StoredObject) -> Option<(String, (Spec, Value))> {
-    let json = api::json::to_value(object.json()).ok()?;
-    Some((object.header().name.to_string(), (Spec::of(&json)?, json)))
+fn read(stored: &StoredObject) -> Option<(String, (Spec, Object))> {
+    let object = stored.to_object(APIService::TYPE).ok()?;
+    Some((object.name().to_owned(), (Spec::of(APIService::of(&object))?, object)))
 }
 
 /// Makes the backends match the APIServices. With `renew`, all get a client with the present certificate.
 fn update(server: &Arc<Server>, registered: &Registered, written: Option<&str>, renew: bool) {
     let before = server.aggregation.backends.load_full();
     let (mut backends, mut fresh) = (BTreeMap::new(), Vec::new());
-    for (name, (spec, json)) in registered {
+    for (name, (spec, object)) in registered {
+        let api_service = APIService::of(object);
         let backend = match before.get(name) {
             Some(known) if known.spec == *spec && !renew => known.clone(),
             former => {
@@ -84,9 +89,10 @@ fn update(server: &Arc<Server>, registered: &Registered, written: Option<&str>, 
             }
         };
         let mut state = backend.state.lock();
-        state.reported_available = condition(json).is_some_and(|it| it["status"] == "True" && it["reason"] != LOCAL);
-        state.remote.group_priority = json["spec"]["groupPriorityMinimum"].as_i64().unwrap_or_default();
-        state.remote.version_priority = json["spec"]["versionPriority"].as_i64().unwrap_or_default();
+        state.reported_available =
+            condition(api_service).is_some_and(|it| it.status() == "True" && it.reason() != LOCAL);
+        state.remote.group_priority = api_service.spec().group_priority_minimum();
+        state.remote.version_priority = api_service.spec().version_priority();
         if written == Some(name.as_str()) {
             state.written = Instant::now();
             backend.wake.notify_one();

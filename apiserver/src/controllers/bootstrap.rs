@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use api::view::{View as _, core::v1::Service};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::{MissedTickBehavior, interval};
@@ -127,7 +128,7 @@ fn service(server: &Server) -> Option<Value> {
     });
     let disabled = &server.admission_options().disabled;
     if !disabled.is_empty() {
-        service["metadata"]["annotations"][repair::DISABLED] = disabled.as_str().into();
+        Service::edit(&mut service).metadata().annotations().insert(repair::DISABLED, disabled.as_str());
     }
     Some(service)
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use api::apiextensions::v1::custom_resource_definition::{CLEANUP_FINALIZER, KIND, settle};
 use api::custom::Definition;
 use api::kind::{KINDS, Kind};
+use api::view::{View as _, apiextensions::v1::CustomResourceDefinition};
 use api::{Object, json};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -70,7 +71,7 @@ async fn pass(server: &Server, writer: &Writer, ahead: &mut Ahead) -> bool {
         let others = definitions.values().map(Arc::as_ref);
         let built_in = KINDS.iter().copied().filter(|kind| kind.group != KIND.group);
         let settled = settle(&definition, others, built_in, &api::time::format(server.config.surroundings.now()));
-        if settled.at("status") != definition.at("status") {
+        if CustomResourceDefinition::of(&settled).status() != CustomResourceDefinition::of(&*definition).status() {
             // The write comes back as a change, and so does whatever was in its way.
             match write_status(writer, &settled).await {
                 Some(written) => {
@@ -99,12 +100,10 @@ fn path(definition: &Object) -> String {
 /// The definition as it was written; `None` when it was not.
 async fn write_status(writer: &Writer, settled: &Object) -> Option<Arc<Object>> {
     let object = json::to_value(&json::encode(settled)).unwrap_or_default();
+    let status = CustomResourceDefinition::of(&object).status();
     let patch = json!({
         "metadata": { "resourceVersion": settled.resource_version() },
-        "status": {
-            "acceptedNames": object["status"]["acceptedNames"],
-            "conditions": object["status"]["conditions"],
-        },
+        "status": { "acceptedNames": status.accepted_names().to_json(), "conditions": status.conditions().to_json() },
     });
     let body = send(writer, &format!("{}/status", path(settled)), &patch).await?;
     let decoded = json::decode(KIND.ty, body.as_bytes(), json::Options::LENIENT).ok()?;

@@ -9,6 +9,7 @@ use std::sync::{Arc, atomic::Ordering};
 
 use api::apiextensions::v1::custom_resource_definition::{KIND, settle};
 use api::custom::{Compiler, Definition};
+use api::view::{View as _, apiextensions::v1::CustomResourceDefinition};
 use api::{Object, json, stored::StoredObject};
 use futures_util::StreamExt;
 
@@ -49,8 +50,10 @@ impl Registry {
             return tracing::error!(name, "a CustomResourceDefinition has the name of a built-in kind: delete it");
         }
         let same = self.definitions.get(&name).is_some_and(|old| {
-            old.at("spec") == object.at("spec")
-                && old.at("status") == object.at("status")
+            let before = CustomResourceDefinition::of(&old.body);
+            let after = CustomResourceDefinition::of(&object.body);
+            before.spec() == after.spec()
+                && before.status() == after.status()
                 && old.is_deleting() == object.is_deleting()
         });
         if !same {

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use api::view::{View as _, core::v1::Event};
 use http::Method;
 use serde_json::json;
 use tokio::time::sleep;
@@ -64,20 +65,22 @@ async fn write_event(server: &Arc<Server>, notice: Notice) {
     let namespace = if namespace.is_empty() { "default" } else { &namespace };
     let (name, now) =
         (format!("kontiki.{}", reason.to_lowercase()), api::time::format(server.config.surroundings.now()));
-    let former = server.storage.local_json("", "events", namespace, &name).unwrap_or_default();
+    let stored = server.storage.local("", "events", namespace, &name);
+    let object = stored.and_then(|stored| stored.to_object(Event::TYPE).ok());
+    let former = Event::of(object.as_ref());
     let event = json!({
         "metadata": { "name": name }, "type": "Warning", "reason": reason, "message": message, "involvedObject": involved,
         "source": { "component": "kontiki-apiserver", "host": server.config.name },
-        "firstTimestamp": former["firstTimestamp"].as_str().unwrap_or(&now), "lastTimestamp": now,
-        "count": former["count"].as_u64().unwrap_or(0) + 1,
+        "firstTimestamp": former.first_timestamp().as_str().unwrap_or(&now), "lastTimestamp": now,
+        "count": former.count().max(0) + 1,
     });
     let events = format!("/api/v1/namespaces/{namespace}/events");
     let (method, path) =
-        if former.is_null() { (Method::POST, events) } else { (Method::PUT, format!("{events}/{name}")) };
+        if object.is_none() { (Method::POST, events) } else { (Method::PUT, format!("{events}/{name}")) };
     let term = server.storage.store().leadership().borrow().term;
     let (code, body) =
         Writer::new(server.clone(), Fence { term }).send(method, &path, "application/json", &event).await;
-    if former.is_null() {
+    if object.is_none() {
         tracing::warn!(reason, refusal = message, "the memory budget refuses writes");
     }
     if !code.is_success() {

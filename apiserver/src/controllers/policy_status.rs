@@ -7,6 +7,7 @@ use api::{
     admissionregistration::{type_checking, v1::validating_admission_policy::KIND},
     custom::Definition,
     kind::Kind,
+    view::{View as _, admissionregistration::v1::ValidatingAdmissionPolicy},
 };
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -50,7 +51,9 @@ async fn keep(server: &Server, writer: &Writer) {
 fn outdated(server: &Server) -> Vec<Object> {
     let mut policies = Vec::new();
     server.storage.visit_local(KIND.group, KIND.plural, "", |_, stored| {
-        let is_outdated = |policy: &Object| policy.body.i64_at("status.observedGeneration") < Some(policy.generation());
+        let is_outdated = |policy: &Object| {
+            ValidatingAdmissionPolicy::of(policy).status().observed_generation() < policy.generation().max(1)
+        };
         policies.extend(stored.to_object(KIND.ty).ok().filter(is_outdated));
         true
     });

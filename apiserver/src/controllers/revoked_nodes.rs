@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use api::view;
 use apimachinery::collect::CollectMap as _;
 use apimachinery::node_network::{self, RECORD, REPORT};
 use bytes::Bytes;
@@ -86,7 +87,9 @@ fn outdated(storage: &Storage, row_key: &[u8], name: &str) -> Option<i64> {
     let (node, row) = (view.get(format!("{NODES}{name}").as_bytes())?, view.get(row_key)?);
     let keys = accepted_keys(&row)?;
     let is_outdated = if keys.is_empty() {
-        annotations(storage, &node).is_some_and(|all| all[RECORD].is_string() || all[REPORT].is_string())
+        let json = annotated(storage, &node);
+        let annotations = view::metadata(json.as_ref()).annotations();
+        annotations.contains_key(RECORD) || annotations.contains_key(REPORT)
     } else {
         // The node may have joined again before any leader saw that it was revoked.
         let former = view.versions(row_key, view.revision()).nth(1).and_then(accepted_keys);
@@ -100,16 +103,16 @@ fn accepted_keys(row: &KeyValue) -> Option<Vec<String>> {
 }
 
 /// A Node that mentions neither of the two is not decoded.
-fn annotations(storage: &Storage, node: &KeyValue) -> Option<Value> {
+fn annotated(storage: &Storage, node: &KeyValue) -> Option<Value> {
     let json = storage.text(node).ok()?;
     let text = std::str::from_utf8(&json).ok().filter(|text| text.contains(RECORD) || text.contains(REPORT))?;
-    let mut node = api::json::to_value(text.as_bytes()).ok()?;
-    Some(node.pointer_mut("/metadata/annotations")?.take())
+    api::json::to_value(text.as_bytes()).ok()
 }
 
 /// Whether the Node's record has a key, and has not been written since the node joined. One that is published again has been.
 fn has_keys_from_before(storage: &Storage, view: &View, node: &KeyValue, joined: i64) -> bool {
-    let record = |node: &KeyValue| Some(annotations(storage, node)?[RECORD].as_str()?.to_owned());
+    let record =
+        |node: &KeyValue| view::metadata(&annotated(storage, node)?).annotations().get(RECORD).map(str::to_owned);
     let Some(present) = record(node) else { return false };
     let mut same = view.versions(&node.key, node.mod_revision).take_while(|it| record(it).as_ref() == Some(&present));
     node_network::Record::parse(&present).is_ok_and(|record| !record.keys.is_empty())

@@ -4,8 +4,14 @@
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use api::{
-    apiextensions::v1::custom_resource_definition::KIND as DEFINITIONS, custom::Definition,
+    apiextensions::v1::custom_resource_definition::KIND as DEFINITIONS,
+    custom::Definition,
     storagemigration::v1::storage_version_migration::KIND,
+    view::{
+        View as _,
+        meta::v1::{Condition, Status},
+        storagemigration::v1::StorageVersionMigration as Migration,
+    },
 };
 use apimachinery::percent;
 use futures_util::{StreamExt as _, future::join_all};
@@ -65,14 +71,14 @@ impl Migrator<'_> {
             loop {
                 let mut open = Vec::new();
                 self.server.storage.visit_local(KIND.group, KIND.plural, "", |_, migration| {
-                    open.extend(api::json::to_value(migration.json()).ok().filter(|it| !is_over(it)));
+                    open.extend(migration.to_object(Migration::TYPE).ok().filter(|it| !is_over(it)));
                     true
                 });
-                cursors.retain(|uid, _| open.iter().any(|migration| migration["metadata"]["uid"] == uid.as_str()));
+                cursors.retain(|uid, _| open.iter().any(|migration| migration.uid() == uid));
                 let mut is_done = true;
                 for migration in &open {
-                    let uid = migration["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
-                    is_done &= self.advance(migration, cursors.entry(uid).or_default()).await;
+                    let cursor = cursors.entry(migration.uid().to_owned()).or_default();
+                    is_done &= self.advance(Migration::of(migration), cursor).await;
                 }
                 if is_done {
                     break;
@@ -83,16 +89,16 @@ impl Migrator<'_> {
     }
 
     /// False if it has to be tried again.
-    async fn advance(&self, migration: &Value, cursor: &mut Vec<u8>) -> bool {
+    async fn advance(&self, migration: Migration<'_>, cursor: &mut Vec<u8>) -> bool {
         const RUNNING: &str = "StorageVersionMigrationInProgress";
-        let target = |field: &str| migration["spec"]["resource"][field].as_str().unwrap_or_default();
-        let created = migration["metadata"]["creationTimestamp"].as_str().and_then(api::time::parse);
+        let target = migration.spec().resource();
+        let created = migration.metadata().creation_timestamp().as_time();
         let now = self.server.config.surroundings.now();
         let is_young = created.is_some_and(|created| now.duration_since(created) < DISCOVERY_TIME);
-        if is_young && self.server.storage.resources().get(target("group"), target("resource")).is_none() {
+        if is_young && self.server.storage.resources().get(target.group(), target.resource()).is_none() {
             return false;
         }
-        let is_new = migration["status"]["resourceVersion"].as_str().is_none_or(str::is_empty);
+        let is_new = migration.status().resource_version().is_empty();
         if is_new && !self.report(migration, "Running", RUNNING, "the objects are being rewritten").await {
             return false;
         }
@@ -110,40 +116,41 @@ impl Migrator<'_> {
     }
 
     /// The migration as it is now, unless it is over or gone.
-    fn current(&self, migration: &Value) -> Option<Value> {
-        let metadata = &migration["metadata"];
-        let current = self.server.storage.local_json(KIND.group, KIND.plural, "", metadata["name"].as_str()?)?;
-        (current["metadata"]["uid"] == metadata["uid"] && !is_over(&current)).then_some(current)
+    fn current(&self, migration: Migration<'_>) -> Option<api::Object> {
+        let stored = self.server.storage.local(KIND.group, KIND.plural, "", migration.metadata().name())?;
+        let current = stored.to_object(Migration::TYPE).ok()?;
+        (current.uid() == migration.metadata().uid() && !is_over(&current)).then_some(current)
     }
 
     /// Makes one condition true; any other than `Running` makes that false.
-    async fn report(&self, migration: &Value, kind: &str, reason: &str, message: &str) -> bool {
+    async fn report(&self, migration: Migration<'_>, kind: &str, reason: &str, message: &str) -> bool {
         let Some(current) = self.current(migration) else { return true };
-        let before = current["status"]["conditions"].as_array().cloned().unwrap_or_default();
-        let (mut conditions, now) = (before.clone(), api::time::format(self.server.config.surroundings.now()));
+        let before = Migration::of(&current).status();
+        let now = api::time::format(self.server.config.surroundings.now());
+        let mut patch =
+            json!({ "metadata": { "uid": current.uid() }, "status": { "conditions": before.conditions().to_json() } });
+        let mut after = Migration::edit(&mut patch);
         for (kind, status) in [("Running", if kind == "Running" { "True" } else { "False" }), (kind, "True")] {
-            let same = before.iter().find(|it| it["type"] == kind && it["status"] == status);
-            let since = same.map_or_else(|| Value::from(now.as_str()), |same| same["lastTransitionTime"].clone());
-            conditions.retain(|it| it["type"] != kind);
+            let same = before.conditions().iter().find(|it| it.type_() == kind && it.status() == status);
+            let since = same.map_or(Some(now.as_str()), |same| same.last_transition_time().as_str());
+            after.status().conditions().retain(|it| Condition::of(it).type_() != kind);
             let message = format!("{message:.1024}");
-            conditions.push(
+            after.status().conditions().push_json(
                 json!({ "type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": since }),
             );
         }
-        let mut patch =
-            json!({ "metadata": { "uid": current["metadata"]["uid"] }, "status": { "conditions": conditions } });
-        if current["status"]["resourceVersion"].as_str().is_none_or(str::is_empty) {
-            patch["status"]["resourceVersion"] = self.server.storage.view().revision().to_string().into();
+        if before.resource_version().is_empty() {
+            after.status().resource_version().set(self.server.storage.view().revision().to_string());
         }
-        let name = current["metadata"]["name"].as_str().unwrap_or_default();
+        let name = current.name();
         let path = format!("{}/{}/{name}/status", version_path(KIND.group, KIND.version), KIND.plural);
         self.writer.send(Method::PATCH, &path, MERGE, &patch).await.0.is_success()
     }
 
-    async fn migrate(&self, migration: &Value, cursor: &mut Vec<u8>) -> Result<(), Stop> {
+    async fn migrate(&self, migration: Migration<'_>, cursor: &mut Vec<u8>) -> Result<(), Stop> {
         let storage = &self.server.storage;
-        let text = |field: &str| migration["spec"]["resource"][field].as_str().unwrap_or_default();
-        let (group, plural) = (text("group"), text("resource"));
+        let group = migration.spec().resource().group();
+        let plural = migration.spec().resource().resource();
         let name = if group.is_empty() { plural.to_owned() } else { format!("{plural}.{group}") };
         storage.barrier().await?;
         let definition = self.definition(&name)?;
@@ -204,7 +211,8 @@ impl Migrator<'_> {
             (code, _) if code.is_success() || code == StatusCode::NOT_FOUND => Ok(()),
             (code, body) => {
                 let status: Value = serde_json::from_str(&body).unwrap_or_default();
-                let why = format!("{id}: {}", status["message"].as_str().unwrap_or(code.as_str()));
+                let message = Status::of(&status).message();
+                let why = format!("{id}: {}", if message.is_empty() { code.as_str() } else { message });
                 let may_pass = code.is_server_error() || code == StatusCode::TOO_MANY_REQUESTS;
                 Err(if may_pass { Stop::Retry(why) } else { Stop::Fail(why) })
             }
@@ -238,7 +246,7 @@ impl Migrator<'_> {
     }
 }
 
-fn is_over(migration: &Value) -> bool {
-    let conditions = migration["status"]["conditions"].as_array().into_iter().flatten();
-    conditions.filter(|it| it["status"] == "True").any(|it| it["type"] == "Succeeded" || it["type"] == "Failed")
+fn is_over(migration: &api::Object) -> bool {
+    let conditions = Migration::of(migration).status().conditions();
+    conditions.iter().any(|it| it.status() == "True" && matches!(it.type_(), "Succeeded" | "Failed"))
 }

@@ -1,9 +1,10 @@
 //! ConversionReview: writes the request, and checks the response.
 
 use api::{
-    Node, Object, json,
+    Object, json,
     kind::Kind,
     validation::{Errors, Path},
+    view::{View as _, meta::v1::ObjectMeta},
 };
 use apimachinery::meta;
 use serde::Deserialize;
@@ -104,8 +105,11 @@ fn decode(text: &[u8], to: &Kind) -> Result<Object, String> {
 }
 
 fn check_identity(original: &Object, converted: &Object) -> Result<(), String> {
-    for (label, path) in [("name", "metadata.name"), ("namespace", "metadata.namespace"), ("UID", "metadata.uid")] {
-        let (before, after) = (original.str_at(path), converted.str_at(path));
+    for (label, before, after) in [
+        ("name", original.name(), converted.name()),
+        ("namespace", original.namespace(), converted.namespace()),
+        ("UID", original.uid(), converted.uid()),
+    ] {
         if before != after {
             return Err(format!("must have the same {label}: {before} != {after}"));
         }
@@ -126,12 +130,10 @@ fn restore_metadata(original: &Object, converted: &mut Object) -> Result<(), Str
         return Err(errors.to_string());
     }
     let Some(mut metadata) = original.metadata().cloned() else { return Ok(()) };
-    for field in ["labels", "annotations"] {
-        metadata.remove(field);
-        if let Some(value) = converted.metadata_mut().remove(field).filter(|value| *value != Node::Null) {
-            metadata.set(field, value);
-        }
-    }
+    let changed = ObjectMeta::of(converted.metadata());
+    let mut restored = ObjectMeta::edit(&mut metadata);
+    restored.labels().copy_from(*changed.labels().present().unwrap_or_default());
+    restored.annotations().copy_from(*changed.annotations().present().unwrap_or_default());
     *converted.metadata_mut() = metadata;
     Ok(())
 }

@@ -2,6 +2,10 @@
 //!
 //! Lists are written as space-separated words.
 
+use api::view::{
+    View as _,
+    flowcontrol::v1::{FlowSchemaSpec, ResourcePolicyRule},
+};
 use serde_json::{Value, json};
 
 pub(crate) const GROUP: &str = "flowcontrol.apiserver.k8s.io";
@@ -203,10 +207,11 @@ fn schema(schema: &Schema) -> Value {
             Requests::Paths(urls) => paths.push(json!({ "verbs": ["get"], "nonResourceURLs": words(urls) })),
             Requests::Resources(verbs, of) => resources.extend(of.iter().map(|(group, names, namespaces)| {
                 let mut rule = json!({ "verbs": words(verbs), "resources": words(names) });
-                rule["apiGroups"] = json!([if *group == "core" { "" } else { group }]);
+                let mut editor = ResourcePolicyRule::edit(&mut rule);
+                editor.api_groups().push(if *group == "core" { "" } else { *group });
                 match *namespaces {
-                    "-" => rule["clusterScope"] = true.into(),
-                    namespaces => rule["namespaces"] = words(namespaces).into(),
+                    "-" => editor.cluster_scope().set(true),
+                    namespaces => editor.namespaces().set(words(namespaces)),
                 }
                 rule
             })),
@@ -224,7 +229,7 @@ fn schema(schema: &Schema) -> Value {
         "rules": [rule],
     });
     if !schema.method.is_empty() {
-        spec["distinguisherMethod"] = json!({ "type": schema.method });
+        FlowSchemaSpec::edit(&mut spec).distinguisher_method().type_().set(schema.method);
     }
     json!({
         "apiVersion": API_VERSION, "kind": "FlowSchema", "metadata": metadata(schema.name), "spec": spec,

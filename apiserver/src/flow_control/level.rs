@@ -8,8 +8,11 @@ use std::{
     sync::Arc,
 };
 
+use api::view::{
+    View as _,
+    flowcontrol::v1::{LimitedPriorityLevelConfiguration, PriorityLevelConfiguration},
+};
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::{sync::oneshot, time::Instant};
 
 use super::borrowing::{Claim, Seats};
@@ -140,19 +143,21 @@ pub(super) struct QueueSnapshot {
 }
 
 impl LevelSpec {
-    pub(super) fn of(object: &Value) -> Self {
-        let number = |value: &Value| value.as_u64().and_then(|number| usize::try_from(number).ok());
-        let exempt = object["spec"]["type"] == "Exempt";
-        let spec = &object["spec"][if exempt { "exempt" } else { "limited" }];
-        let (response, queuing) = (&spec["limitResponse"], &spec["limitResponse"]["queuing"]);
+    pub(super) fn of(object: PriorityLevelConfiguration<'_>) -> Self {
+        let number = |value: i64| usize::try_from(value).ok();
+        let spec = match object.spec().type_() {
+            "Exempt" => LimitedPriorityLevelConfiguration::like(object.spec().exempt()),
+            _ => object.spec().limited(),
+        };
+        let queuing = spec.limit_response().queuing();
         Self {
-            shares: number(&spec["nominalConcurrencyShares"]).unwrap_or_default(),
-            lendable_percent: number(&spec["lendablePercent"]).unwrap_or_default(),
-            borrowing_percent: number(&spec["borrowingLimitPercent"]),
-            queuing: (response["type"] == "Queue").then(|| Queuing {
-                queues: queuing["queues"].as_u64().unwrap_or(1).max(1),
-                hand_size: number(&queuing["handSize"]).unwrap_or(1).max(1),
-                length: number(&queuing["queueLengthLimit"]).unwrap_or(1),
+            shares: spec.nominal_concurrency_shares().and_then(number).unwrap_or_default(),
+            lendable_percent: spec.lendable_percent().and_then(number).unwrap_or_default(),
+            borrowing_percent: spec.borrowing_limit_percent().and_then(number),
+            queuing: (spec.limit_response().type_() == "Queue").then(|| Queuing {
+                queues: queuing.queues().max(1).unsigned_abs(),
+                hand_size: number(queuing.hand_size()).unwrap_or(1).max(1),
+                length: number(queuing.queue_length_limit()).unwrap_or(1).max(1),
             }),
         }
     }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use api::view::flowcontrol::v1::{FlowSchema, PriorityLevelConfiguration};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::{
     level::Level,
@@ -38,6 +38,7 @@ enum Method {
     ByNamespace,
 }
 
+/// Every request is matched against the rules, so they are decoded once.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Rule {
@@ -81,25 +82,32 @@ struct PathRule {
 }
 
 impl Schema {
-    pub(super) fn new(object: &Value, level: Arc<Level>, level_object: &Value, metrics: &Metrics) -> Self {
-        let (name, spec) = (super::name(object), &object["spec"]);
-        let rules = Option::<Vec<Rule>>::deserialize(&spec["rules"]).unwrap_or_else(|error| {
+    pub(super) fn new(
+        object: FlowSchema<'_>,
+        level: Arc<Level>,
+        level_object: PriorityLevelConfiguration<'_>,
+        metrics: &Metrics,
+    ) -> Self {
+        let name = object.metadata().name();
+        let spec = object.spec();
+        let rules = Option::<Vec<Rule>>::deserialize(&spec.rules().to_json()).unwrap_or_else(|error| {
             tracing::error!(%error, name, "the rules of a FlowSchema cannot be read, so it matches nothing");
             None
         });
         Self {
             name: name.to_owned(),
-            precedence: spec["matchingPrecedence"].as_i64().unwrap_or_default(),
-            exempt: level_object["spec"]["type"] == "Exempt",
+            precedence: spec.matching_precedence(),
+            exempt: level_object.spec().type_() == "Exempt",
             metrics: metrics.of_schema(name, &level.name),
             level,
-            method: match spec["distinguisherMethod"]["type"].as_str() {
-                Some("ByUser") => Method::ByUser,
-                Some("ByNamespace") => Method::ByNamespace,
+            method: match spec.distinguisher_method().type_() {
+                "ByUser" => Method::ByUser,
+                "ByNamespace" => Method::ByNamespace,
                 _ => Method::OneFlow,
             },
             rules: rules.unwrap_or_default(),
-            uids: [object, level_object].map(|object| object["metadata"]["uid"].as_str()?.parse().ok()),
+            uids: [object.metadata().uid(), level_object.metadata().uid()]
+                .map(|uid| uid.parse().ok().filter(|_| !uid.is_empty())),
         }
     }
 

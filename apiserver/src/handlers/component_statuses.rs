@@ -1,6 +1,11 @@
 //! `componentstatuses`: the health of the control plane's components, computed on request.
 
-use api::{Object, status::Status, stored::StoredObject};
+use api::{
+    Object,
+    status::Status,
+    stored::StoredObject,
+    view::{View as _, core::v1::ComponentStatus},
+};
 use axum::response::Response;
 use http::StatusCode;
 
@@ -52,13 +57,13 @@ fn all(call: &Call) -> Result<(i64, Vec<StoredObject>)> {
     let make = |(name, trouble): &(&str, &str)| -> Result<StoredObject> {
         let kind = call.resource.kind;
         let mut object = Object::new(&kind.api_version(), kind.kind, kind.ty);
-        object.set("metadata.name", *name);
-        if let Some(mut condition) = object.body.new_item("conditions") {
-            condition.set("type", "Healthy");
-            condition.set("status", if healthy { "True" } else { "False" });
-            condition.set("message", if healthy { "ok" } else { *trouble });
-            object.body.list_at("conditions").push(condition.into());
-        }
+        let mut component = ComponentStatus::edit(&mut object);
+        component.metadata().name().set(*name);
+        component.conditions().push_with(|condition| {
+            condition.type_().set("Healthy");
+            condition.status().set(if healthy { "True" } else { "False" });
+            condition.message().set(if healthy { "ok" } else { *trouble });
+        });
         Ok(StoredObject::parse(&api::stored::value(&mut object), revision, kind.field_paths)
             .map_err(Status::internal)?)
     };

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use api::status::Status;
+use api::{
+    status::Status,
+    view::{View as _, meta::v1::ObjectMeta},
+};
 use axum::{
     body::Body,
     response::{IntoResponse, Response},
@@ -139,11 +142,11 @@ pub(crate) fn check_name(call: &Call, object: &api::Object) -> Result<()> {
 /// A body's namespace must be the URL's, and is if it has none. Where there are no namespaces it means nothing.
 pub(crate) fn check_namespace(call: &Call, object: &mut api::Object) -> Result<()> {
     if !call.resource.kind.is_namespaced() {
-        object.metadata_mut().remove("namespace");
+        ObjectMeta::edit(object.metadata_mut()).namespace().unset();
         return Ok(());
     }
     if object.namespace().is_empty() {
-        object.set("metadata.namespace", call.namespace());
+        ObjectMeta::edit(object.metadata_mut()).namespace().set(call.namespace());
     }
     if object.namespace() == call.namespace() {
         return Ok(());

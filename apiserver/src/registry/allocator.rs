@@ -6,10 +6,14 @@
 use std::collections::BTreeSet;
 
 use api::{
-    Node, Object,
+    Object,
     kind::Kind,
     status::Status,
     validation::{Errors, Path, Value},
+    view::{
+        View as _,
+        core::v1::{Node, Service, ServicePort},
+    },
 };
 
 use crate::{error::Error, registry::storage::Storage};
@@ -31,15 +35,16 @@ pub(crate) fn node_port(port: i64) -> String {
 
 /// Everything an object claims.
 pub(crate) fn of(kind: &Kind, object: &Object) -> BTreeSet<String> {
-    let texts = |path| object.body.items_at(path).iter().filter_map(Node::as_str);
     match (kind.group, kind.plural) {
         ("", "services") => {
-            let addresses = texts("spec.clusterIPs").filter(|ip| !matches!(*ip, "" | "None")).map(address);
-            let ports = object.body.items_at("spec.ports").iter().filter_map(|port| port.i64_at("nodePort"));
-            let health = object.body.i64_at("spec.healthCheckNodePort");
-            addresses.chain(ports.chain(health).filter(|port| *port > 0).map(node_port)).collect()
+            let spec = Service::of(object).spec();
+            let addresses = spec.cluster_ips().iter().filter(|ip| !matches!(*ip, "" | "None")).map(address);
+            let ports = spec.ports().iter().map(ServicePort::node_port).chain([spec.health_check_node_port()]);
+            addresses.chain(ports.filter(|port| *port > 0).map(node_port)).collect()
         }
-        ("", "nodes") => texts("spec.podCIDRs").map(|range| format!("{ROOT}pod-range/{range}")).collect(),
+        ("", "nodes") => {
+            Node::of(object).spec().pod_cidrs().iter().map(|range| format!("{ROOT}pod-range/{range}")).collect()
+        }
         _ => BTreeSet::new(),
     }
 }
@@ -68,9 +73,9 @@ pub(crate) fn taken(kind: &Kind, object: &Object, claims: &BTreeSet<String>, sto
                 errors.invalid(&spec.field("clusterIPs"), Value::text(format!("[\"{value}\"]")), detail);
             }
             "node-port" => {
-                let ports = object.body.items_at("spec.ports");
+                let ports = Service::of(object).spec().ports();
                 let number = value.parse().ok();
-                let index = ports.iter().position(|port| number.is_some() && port.i64_at("nodePort") == number);
+                let index = ports.iter().position(|port| Some(port.node_port()) == number);
                 let list = spec.field("ports");
                 let port = list.index(index.unwrap_or_default());
                 let path = if index.is_some() { port.field("nodePort") } else { spec.field("healthCheckNodePort") };
@@ -95,7 +100,7 @@ mod tests {
         for port in ports {
             let mut entry = service.body.struct_at("spec").new_item("ports").unwrap();
             entry.set("nodePort", *port);
-            service.body.list_at("spec.ports").push(Node::Struct(entry));
+            service.body.list_at("spec.ports").push(entry.into());
         }
         service
     }

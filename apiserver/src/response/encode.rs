@@ -11,6 +11,7 @@ use api::{
     status::Status,
     stored::StoredObject,
     validation::{Errors, Path},
+    view::{Unstructured, View as _},
 };
 use axum::body::Body;
 use bytes::Bytes;
@@ -182,10 +183,10 @@ pub(crate) fn value(kind: &'static Kind, object: &mut Object) -> Bytes {
 
 /// The metadata alone.
 pub(crate) fn partial(mut object: Object) -> Object {
-    let metadata = object.body.remove("metadata");
+    let metadata = Unstructured::edit(&mut object).metadata().take_node();
     let mut partial = Object::of("meta.k8s.io/v1", "PartialObjectMetadata").unwrap_or(object);
     if let Some(metadata) = metadata {
-        partial.body.set("metadata", metadata);
+        Unstructured::edit(&mut partial).metadata().set(metadata);
     }
     partial
 }

@@ -4,6 +4,7 @@ use api::{
     Object,
     kind::Kind,
     table::{Cell, RowCondition},
+    view::{View as _, meta::v1::ListMeta},
 };
 
 use crate::response::encode::{Include, Show, partial};
@@ -25,10 +26,10 @@ pub(crate) fn table(kind: &Kind, head: &Head<'_>, objects: impl IntoIterator<Ite
     let now = api::clock::now();
     let mut metadata = serde_json::json!({ "resourceVersion": head.revision });
     if !head.next.is_empty() {
-        metadata["continue"] = head.next.into();
+        ListMeta::edit(&mut metadata).continue_().set(head.next);
     }
     if let Some(remaining) = head.remaining {
-        metadata["remainingItemCount"] = remaining.into();
+        ListMeta::edit(&mut metadata).remaining_item_count().set_json(remaining);
     }
     let mut out =
         format!("{{\"kind\":\"Table\",\"apiVersion\":\"meta.k8s.io/{}\",\"metadata\":{metadata}", head.version)

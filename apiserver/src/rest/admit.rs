@@ -2,7 +2,12 @@
 //!
 //! As in Kubernetes 1.37, token and access reviews are exempt: a broken hook must not break authentication.
 
-use api::{Node, Object, schema::FieldKind, status::Status};
+use api::{
+    Node, Object,
+    schema::FieldKind,
+    status::Status,
+    view::{View as _, core::v1::PodProxyOptions, meta::v1::ObjectMeta},
+};
 use apimachinery::percent;
 
 use super::call::Call;
@@ -20,7 +25,7 @@ pub(crate) async fn create(call: &Call, body: &mut Object) -> Result<()> {
     let change = call.change(&call.info.name, Operation::Create, None);
     let Some(hooks) = call.hooks(&change).await? else { return Ok(()) };
     if !change.namespace.is_empty() && body.namespace().is_empty() {
-        body.set("metadata.namespace", change.namespace);
+        ObjectMeta::edit(body.metadata_mut()).namespace().set(change.namespace);
     }
     let freshness = &Freshness::new(true, None);
     let request = Request { change, hooks, options: Options::Write(call.query()), freshness };
@@ -42,7 +47,7 @@ pub(crate) async fn connect(call: &mut Call) -> Result<()> {
         let path = call.parts.uri.path();
         let base = &path[..path.len() - proxy_path(call).len()];
         let segments: Vec<String> =
-            admitted.str_at("path").trim_start_matches('/').split('/').map(percent::encode).collect();
+            PodProxyOptions::like(&admitted).path().trim_start_matches('/').split('/').map(percent::encode).collect();
         let query = call.parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
         format!("{base}/{}{query}", segments.join("/"))
     } else {
@@ -73,7 +78,7 @@ fn options(call: &Call, kind: &str) -> Result<Object> {
     if call.info.subresource == "proxy" {
         let slash = if proxy_path(call).ends_with('/') && !call.info.rest.is_empty() { "/" } else { "" };
         if !proxy_path(call).is_empty() {
-            options.set("path", format!("/{}{slash}", call.info.rest.join("/")));
+            PodProxyOptions::edit(&mut options).path().set(format!("/{}{slash}", call.info.rest.join("/")));
         }
         return Ok(options);
     }

@@ -5,7 +5,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use api::Object;
+use api::{
+    Object,
+    view::{View as _, coordination::v1::Lease},
+};
 use apimachinery::{
     fence::{HEARTBEAT_ANNOTATION, LEASE_ANNOTATION},
     heartbeat::NAMESPACE,
@@ -29,7 +32,7 @@ pub(super) fn concerns_node_leases(call: &Call) -> bool {
 /// Whether a write says that it is a heartbeat, and changes nothing but the time of the renewal.
 pub(super) fn is_heartbeat(call: &Call, options: &WriteOptions, old: &Object, new: &Object) -> bool {
     let promises = |lease: &Object, annotation| lease.annotation(annotation).is_some_and(|time| !time.is_empty());
-    let is_renewed = |lease: &Object| lease.at("spec.renewTime").is_some();
+    let is_renewed = |lease: &Object| Lease::of(lease).spec().renew_time().is_set();
     options.heartbeat
         && !options.dry_run
         && concerns_node_leases(call)
@@ -44,9 +47,10 @@ pub(super) fn is_heartbeat(call: &Call, options: &WriteOptions, old: &Object, ne
 
 fn without_times(lease: &Object) -> Object {
     let mut lease = lease.clone();
-    for path in ["spec.renewTime", "metadata.managedFields", "metadata.resourceVersion"] {
-        lease.body.remove(path);
-    }
+    let mut editor = Lease::edit(&mut lease);
+    editor.spec().renew_time().unset();
+    editor.metadata().managed_fields().unset();
+    editor.metadata().resource_version().unset();
     lease.set_annotation(HEARTBEAT_ANNOTATION, "");
     lease
 }

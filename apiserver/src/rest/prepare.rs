@@ -2,7 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use api::{Node, Object, status::Status, validation::Errors};
+use api::{
+    Node, Object,
+    status::Status,
+    validation::Errors,
+    view::{
+        self, View as _,
+        meta::v1::{ObjectMeta, OwnerReference},
+    },
+};
 
 use crate::{admission::dynamic::evaluation::off_request_thread, error::Result, registry::random, rest::call::Call};
 
@@ -12,8 +20,9 @@ const SERVER_SET: [&str; 6] =
 
 /// Leaves each owner once, and tells the client if one stood there twice.
 pub(crate) fn distinct_owners(call: &Call, object: &mut Object, when: &str) {
-    let owners = object.body.items_at("metadata.ownerReferences");
-    let repeated = |(at, owner): (usize, &Node)| owners[..at].contains(owner).then(|| owner.str_at("uid").to_owned());
+    let owners = view::metadata(&*object).owner_references().as_node().map(Node::items).unwrap_or_default();
+    let repeated =
+        |(at, owner): (usize, &Node)| owners[..at].contains(owner).then(|| OwnerReference::of(owner).uid().to_owned());
     let uids: BTreeSet<String> = owners.iter().enumerate().filter_map(repeated).collect();
     if uids.is_empty() {
         return;
@@ -24,7 +33,7 @@ pub(crate) fn distinct_owners(call: &Call, object: &mut Object, when: &str) {
             distinct.push(owner.clone());
         }
     }
-    *object.body.list_at("metadata.ownerReferences") = distinct;
+    ObjectMeta::edit(object.metadata_mut()).owner_references().set(distinct);
     let uids = Vec::from_iter(uids).join(", ");
     call.warn(format!(
         ".metadata.ownerReferences contains duplicate entries{when}; API server dedups owner references in 1.20+, and may reject such requests as early as 1.24; please fix your requests; duplicate UID(s) observed: {uids}"
@@ -37,14 +46,15 @@ pub(crate) fn create(call: &Call, name: &str, object: &mut Object) {
     for field in SERVER_SET {
         metadata.remove(field);
     }
+    let mut metadata = ObjectMeta::edit(metadata);
     if !name.is_empty() {
-        metadata.set("name", name);
+        metadata.name().set(name);
     }
     if !call.namespace().is_empty() {
-        metadata.set("namespace", call.namespace());
+        metadata.namespace().set(call.namespace());
     }
-    metadata.set("uid", random::uuid(call.surroundings()));
-    metadata.set("creationTimestamp", api::time::format(call.surroundings().now()));
+    metadata.uid().set(random::uuid(call.surroundings()));
+    metadata.creation_timestamp().set(api::time::format(call.surroundings().now()));
     call.resource.kind.prepare_for_create(object);
 }
 
@@ -104,7 +114,7 @@ impl api::custom::RuleHost for Call {
 
 /// True when nothing holds an object any longer whose deletion has begun.
 pub(crate) fn is_released(call: &Call, object: &Object) -> bool {
-    let grace = object.body.i64_at("metadata.deletionGracePeriodSeconds").unwrap_or_default();
+    let grace = view::metadata(object).deletion_grace_period_seconds().unwrap_or_default();
     object.is_deleting() && grace == 0 && object.finalizers().next().is_none() && !(call.resource.kind.held)(object)
 }
 

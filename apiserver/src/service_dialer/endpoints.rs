@@ -1,6 +1,9 @@
 //! Finds the endpoints of a target in the local replica.
 
-use serde_json::Value;
+use api::{
+    stored::Part,
+    view::{View as _, core::v1::ServiceSpec, discovery::v1::EndpointSlice},
+};
 
 use super::{DialError, Target};
 use crate::registry::storage::Storage;
@@ -30,44 +33,45 @@ pub(super) fn resolve(storage: &Storage, target: &Target) -> Result<Vec<Endpoint
         Target::Host { host, port } => return Ok(vec![Endpoint { host: host.clone(), port: *port, pod: None }]),
         Target::Service { namespace, name, port } => (namespace, name, *port),
     };
-    let service = storage.local_json("", "services", namespace, name);
-    let service = service.ok_or_else(|| DialError::NoService(name.clone()))?;
-    let spec = &service["spec"];
-    if spec["type"] == "ExternalName" {
-        return Ok(vec![Endpoint { host: text(&spec["externalName"]).to_owned(), port, pod: None }]);
+    let service = storage.local("", "services", namespace, name);
+    let spec = service.and_then(|service| service.decode_part(Part::Spec, ServiceSpec::TYPE).ok());
+    let spec = ServiceSpec::of(spec.as_ref()).present().ok_or_else(|| DialError::NoService(name.clone()))?;
+    if spec.type_() == "ExternalName" {
+        return Ok(vec![Endpoint { host: spec.external_name().to_owned(), port, pod: None }]);
     }
-    let service_port = items(&spec["ports"]).iter().find(|one| one["port"] == port && one["protocol"] == "TCP");
+    let service_port = spec.ports().iter().find(|one| one.port() == i64::from(port) && one.protocol() == "TCP");
     let service_port = service_port.ok_or_else(|| DialError::NoPort(name.clone(), port))?;
-    let mut slices: Vec<Value> = Vec::new();
+    let mut slices = Vec::new();
     storage.visit_local_containing("discovery.k8s.io", "endpointslices", namespace, name, |_, slice| {
         if slice.header().label(SERVICE_LABEL) == Some(name.as_str()) {
-            slices.extend(api::json::to_value(slice.json()).ok());
+            slices.extend(slice.to_object(EndpointSlice::TYPE).ok());
         }
         true
     });
-    let found = usable(&slices, namespace, text(&service_port["name"]));
+    let found = usable(slices.iter().map(EndpointSlice::of), namespace, service_port.name());
     if found.is_empty() { Err(DialError::NoEndpoints(name.clone())) } else { Ok(found) }
 }
 
 /// The ready endpoints or, as in the service proxy, those that still serve while they terminate.
-fn usable(slices: &[Value], namespace: &str, port_name: &str) -> Vec<Endpoint> {
+fn usable<'a>(slices: impl Iterator<Item = EndpointSlice<'a>>, namespace: &str, port_name: &str) -> Vec<Endpoint> {
     let (mut ready, mut terminating) = (Vec::new(), Vec::new());
     for slice in slices {
-        let port = items(&slice["ports"]).iter().find(|port| text(&port["name"]) == port_name);
-        let Some(port) = port.and_then(|port| u16::try_from(port["port"].as_u64()?).ok()) else { continue };
-        for endpoint in items(&slice["endpoints"]) {
-            let Some(host) = endpoint["addresses"][0].as_str() else { continue };
-            let (target, node) = (&endpoint["targetRef"], text(&endpoint["nodeName"]));
-            let is_local_pod = target["kind"] == "Pod" && ["", namespace].contains(&text(&target["namespace"]));
+        let port = slice.ports().iter().find(|port| port.name().unwrap_or_default() == port_name);
+        let Some(port) = port.and_then(|port| u16::try_from(port.port()?).ok()) else { continue };
+        for endpoint in slice.endpoints() {
+            let Some(host) = endpoint.addresses().first() else { continue };
+            let target = endpoint.target_ref();
+            let node = endpoint.node_name().unwrap_or_default();
+            let is_local_pod = target.kind() == "Pod" && ["", namespace].contains(&target.namespace());
             let pod = (is_local_pod && !node.is_empty()).then(|| Pod {
                 node: node.to_owned(),
                 namespace: namespace.to_owned(),
-                name: text(&target["name"]).to_owned(),
+                name: target.name().to_owned(),
             });
-            let conditions = &endpoint["conditions"];
-            let list = if conditions["ready"] != false {
+            let conditions = endpoint.conditions();
+            let list = if conditions.ready() != Some(false) {
                 &mut ready
-            } else if conditions["serving"] == true && conditions["terminating"] == true {
+            } else if conditions.serving() == Some(true) && conditions.terminating() == Some(true) {
                 &mut terminating
             } else {
                 continue;
@@ -81,17 +85,9 @@ fn usable(slices: &[Value], namespace: &str, port_name: &str) -> Vec<Endpoint> {
     if ready.is_empty() { terminating } else { ready }
 }
 
-fn items(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -102,7 +98,10 @@ mod tests {
         let ready = json!({ "addresses": ["10.0.0.1"], "nodeName": "n", "targetRef": { "kind": "Pod", "name": "p" } });
         let found = |endpoints: Value, port: &str| -> Vec<(String, bool)> {
             let slices = [json!({ "ports": [{ "name": "https", "port": 8443 }], "endpoints": endpoints })];
-            usable(&slices, "ns", port).into_iter().map(|endpoint| (endpoint.host, endpoint.pod.is_some())).collect()
+            usable(slices.iter().map(EndpointSlice::of), "ns", port)
+                .into_iter()
+                .map(|endpoint| (endpoint.host, endpoint.pod.is_some()))
+                .collect()
         };
         assert_eq!(found(json!([ready, terminating, unready, ready]), "https"), [("10.0.0.1".to_owned(), true)]);
         assert_eq!(found(json!([terminating, unready]), "https"), [("10.0.0.2".to_owned(), false)]);

@@ -5,11 +5,11 @@ use std::{
     time::Duration,
 };
 
+use api::view::{Any, View as _, admissionregistration::v1::WebhookClientConfig};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use http::{Request, Response, Uri, header};
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::time::timeout;
 
 use super::{Client, ServiceDialer, Target, Tls};
@@ -34,8 +34,9 @@ pub(crate) struct WebhookClient {
 
 impl ServiceDialer {
     /// The client for a `clientConfig`.
-    pub(crate) fn webhook(&self, config: &Value) -> WebhookClient {
-        let ca_bundle = BASE64_STANDARD.decode(config["caBundle"].as_str().unwrap_or_default());
+    pub(crate) fn webhook<'a>(&self, config: impl Into<Any<'a>>) -> WebhookClient {
+        let config = WebhookClientConfig::like(config);
+        let ca_bundle = BASE64_STANDARD.decode(config.ca_bundle());
         let parsed = ca_bundle.map_err(|error| format!("invalid caBundle: {error}")).and_then(|ca_bundle| {
             let (target, origin, path) = address(config)?;
             Ok((self.shared_client(target, ca_bundle), origin, path))
@@ -62,20 +63,21 @@ impl ServiceDialer {
 }
 
 /// The target, origin and path.
-fn address(config: &Value) -> Result<(Target, String, String), String> {
-    if let Some(url) = config["url"].as_str() {
+fn address(config: WebhookClientConfig<'_>) -> Result<(Target, String, String), String> {
+    if let Some(url) = config.url() {
         let uri: Uri = url.parse().map_err(|error| format!("invalid url {url:?}: {error}"))?;
         let authority = uri.authority().ok_or_else(|| format!("invalid url {url:?}: it has no host"))?;
         let host = authority.host().trim_start_matches('[').trim_end_matches(']').to_owned();
         let target = Target::Host { host, port: authority.port_u16().unwrap_or(443) };
         return Ok((target, format!("https://{authority}"), uri.path().to_owned()));
     }
-    let service = &config["service"];
-    let text = |field: &str| service[field].as_str().unwrap_or_default().to_owned();
-    let (namespace, name, path) = (text("namespace"), text("name"), text("path"));
-    let port = service["port"].as_u64().and_then(|port| u16::try_from(port).ok()).unwrap_or(443);
+    let service = config.service();
+    let namespace = service.namespace().to_owned();
+    let name = service.name().to_owned();
+    let path = service.path().filter(|path| !path.is_empty()).unwrap_or("/");
+    let port = service.port().and_then(|port| u16::try_from(port).ok()).unwrap_or(443);
     let origin = format!("https://{name}.{namespace}.svc:{port}");
-    Ok((Target::Service { namespace, name, port }, origin, if path.is_empty() { "/".to_owned() } else { path }))
+    Ok((Target::Service { namespace, name, port }, origin, path.to_owned()))
 }
 
 impl WebhookClient {
@@ -173,9 +175,9 @@ mod tests {
                 "https://hook.ns.svc:8443/",
             ),
         ] {
-            let (found, origin, path) = address(&config).unwrap();
+            let (found, origin, path) = address(WebhookClientConfig::of(&config)).unwrap();
             assert_eq!((found, format!("{origin}{path}").as_str()), (target, url));
         }
-        assert!(address(&json!({ "url": "https://a b/" })).is_err());
+        assert!(address(WebhookClientConfig::of(&json!({ "url": "https://a b/" }))).is_err());
     }
 }

@@ -3,6 +3,10 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use api::view::{
+    View as _,
+    coordination::v1::{Lease, LeaseList},
+};
 use http::{Method, Request, header};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -22,11 +26,11 @@ impl Notice {
     /// The names of the masters that have posted it, each with its message.
     pub(crate) async fn list(&self, client: &kube::Client) -> Result<Vec<(String, String)>> {
         let list = send(client, Method::GET, &format!("{LEASES}?labelSelector={}", self.label), Vec::new()).await?;
-        let read = |lease: &Value| {
-            let message = lease["metadata"]["annotations"][MESSAGE].as_str()?;
-            Some((lease["spec"]["holderIdentity"].as_str()?.to_owned(), message.to_owned()))
+        let read = |lease: Lease<'_>| {
+            let message = lease.metadata().annotations().get(MESSAGE)?;
+            Some((lease.spec().holder_identity()?.to_owned(), message.to_owned()))
         };
-        Ok(list["items"].as_array().into_iter().flatten().filter_map(read).collect())
+        Ok(LeaseList::of(&list).items().iter().filter_map(read).collect())
     }
 
     pub(crate) async fn post(&self, client: &kube::Client, master: &str, message: &str) -> Result<()> {

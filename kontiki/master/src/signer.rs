@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use anyhow::{Result, ensure};
-use api::stored::StoredObject;
+use api::{
+    stored::StoredObject,
+    view::{View as _, authorization::v1::SubjectAccessReview, certificates::v1::CertificateSigningRequest as Csr},
+};
 use apiserver::SourceEvent;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use client::Identity;
@@ -93,50 +96,54 @@ impl Signers<'_> {
 
     /// False if the request has to be looked at again, even without a change.
     async fn handle(&self, object: &StoredObject) -> Result<bool> {
-        let mut csr: Value = client::readable::decode(&object.json_with_revision())?;
-        let Some(signer) = Signer::named(csr["spec"]["signerName"].as_str().unwrap_or_default()) else {
+        let mut json: Value = client::readable::decode(&object.json_with_revision())?;
+        let csr = Csr::of(&json);
+        let Some(signer) = Signer::named(csr.spec().signer_name()) else {
             return Ok(true);
         };
-        let is_issued = csr["status"]["certificate"].as_str().is_some_and(|pem| !pem.is_empty());
-        if is_issued || has_condition(&csr, "Denied") || has_condition(&csr, "Failed") {
+        let is_issued = !csr.status().certificate().is_empty();
+        if is_issued || has_condition(csr, "Denied") || has_condition(csr, "Failed") {
             return Ok(true);
         }
-        if !has_condition(&csr, "Approved") {
+        if !has_condition(csr, "Approved") {
             return if signer == Signer::KubeletClient { self.approve(csr).await } else { Ok(true) };
         }
-        let (name, issued) = (&*object.header().name, issue::issue(self.service, signer, &csr, self.longest).await);
+        let (name, issued) = (&*object.header().name, issue::issue(self.service, signer, csr, self.longest).await);
         match issued {
-            Ok(pem) => csr["status"]["certificate"] = STANDARD.encode(pem).into(),
-            Err(Refusal::Invalid(message)) => add_condition(&mut csr, "Failed", "SignerValidationFailure", &message),
+            Ok(pem) => Csr::edit(&mut json).status().certificate().set(STANDARD.encode(pem)),
+            Err(Refusal::Invalid(message)) => add_condition(&mut json, "Failed", "SignerValidationFailure", &message),
             Err(Refusal::Retry(error)) => return Err(error),
         }
-        self.send(Method::PUT, &format!("/apis/{GROUP}/v1/{PLURAL}/{}/status", client::percent_encode(name)), &csr)
+        self.send(Method::PUT, &format!("/apis/{GROUP}/v1/{PLURAL}/{}/status", client::percent_encode(name)), &json)
             .await?;
-        let (requester, issued) = (csr["spec"]["username"].as_str(), !has_condition(&csr, "Failed"));
+        let requester = Csr::of(&json).spec().username();
+        let issued = !has_condition(Csr::of(&json), "Failed");
         tracing::info!(name, requester, issued, "handled a signing request");
         Ok(true)
     }
 
     /// Approves a kubelet's client certificate if RBAC says so. No role says so by default.
-    async fn approve(&self, mut csr: Value) -> Result<bool> {
-        let valid = parse(&csr).ok().filter(|request| Signer::KubeletClient.check(request, &usages(&csr)).is_ok());
+    async fn approve(&self, csr: Csr<'_>) -> Result<bool> {
+        let spec = csr.spec();
+        let usages = spec.usages().to_vec();
+        let valid = parse(csr).ok().filter(|request| Signer::KubeletClient.check(request, &usages).is_ok());
         let Some(request) = valid else { return Ok(true) };
-        let spec = csr["spec"].clone();
-        let is_own = spec["username"] == request.common_name.as_str();
+        let is_own = spec.username() == request.common_name;
         for (subresource, whose) in [("selfnodeclient", "self kubelet"), ("nodeclient", "kubelet")] {
             if subresource == "selfnodeclient" && !is_own {
                 continue;
             }
             let review = json!({ "spec": {
-                "user": spec["username"], "uid": spec["uid"], "groups": spec["groups"], "extra": spec["extra"],
+                "user": spec.username(), "uid": spec.uid(), "groups": spec.groups().to_json(), "extra": spec.extra().to_json(),
                 "resourceAttributes": { "verb": "create", "group": GROUP, "resource": PLURAL, "subresource": subresource },
             }});
             let review = self.send(Method::POST, "/apis/authorization.k8s.io/v1/subjectaccessreviews", &review).await?;
-            if review["status"]["allowed"].as_bool() == Some(true) {
+            if SubjectAccessReview::of(&review).status().allowed() {
                 let message = format!("Auto approving {whose} client certificate after SubjectAccessReview.");
-                add_condition(&mut csr, "Approved", "AutoApproved", &message);
-                let name = client::percent_encode(csr["metadata"]["name"].as_str().unwrap_or_default());
-                self.send(Method::PUT, &format!("/apis/{GROUP}/v1/{PLURAL}/{name}/approval"), &csr).await?;
+                let mut approved = csr.to_json();
+                add_condition(&mut approved, "Approved", "AutoApproved", &message);
+                let name = client::percent_encode(csr.metadata().name());
+                self.send(Method::PUT, &format!("/apis/{GROUP}/v1/{PLURAL}/{name}/approval"), &approved).await?;
                 return Ok(true);
             }
         }
@@ -151,21 +158,16 @@ impl Signers<'_> {
     }
 }
 
-fn parse(csr: &Value) -> Result<Requested, String> {
-    let pem = STANDARD.decode(csr["spec"]["request"].as_str().unwrap_or_default()).unwrap_or_default();
+fn parse(csr: Csr<'_>) -> Result<Requested, String> {
+    let pem = STANDARD.decode(csr.spec().request()).unwrap_or_default();
     Requested::read(&pem).map_err(|error| format!("{error:.512}"))
 }
 
-fn usages(csr: &Value) -> Vec<&str> {
-    csr["spec"]["usages"].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
-}
-
-fn has_condition(csr: &Value, kind: &str) -> bool {
-    csr["status"]["conditions"].as_array().into_iter().flatten().any(|condition| condition["type"] == kind)
+fn has_condition(csr: Csr<'_>, kind: &str) -> bool {
+    csr.status().conditions().iter().any(|condition| condition.type_() == kind)
 }
 
 fn add_condition(csr: &mut Value, kind: &str, reason: &str, message: &str) {
-    let mut conditions = csr["status"]["conditions"].as_array().cloned().unwrap_or_default();
-    conditions.push(json!({ "type": kind, "status": "True", "reason": reason, "message": message }));
-    csr["status"]["conditions"] = conditions.into();
+    let condition = json!({ "type": kind, "status": "True", "reason": reason, "message": message });
+    Csr::edit(csr).status().conditions().push_json(condition);
 }

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use api::view::{View as _, core::v1::Service};
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use serde_json::value::RawValue;
@@ -98,9 +99,10 @@ fn explain(server: &Server, spec: &Spec, error: &DialError) -> Verdict {
         DialError::NoPort(..) => ("ServicePortError", format!("{about} is not listening on port {port}")),
         _ if !has_slices => ("EndpointsNotFound", format!("cannot find endpointslices for {about}")),
         _ => {
-            let json = server.storage.local_json("", "services", namespace, service).unwrap_or_default();
-            let found = json["spec"]["ports"].as_array().into_iter().flatten().find(|one| one["port"] == *port);
-            let name = found.and_then(|one| one["name"].as_str()).unwrap_or_default();
+            let stored = server.storage.local("", "services", namespace, service);
+            let object = stored.and_then(|stored| stored.to_object(Service::TYPE).ok());
+            let ports = Service::of(object.as_ref()).spec().ports();
+            let name = ports.iter().find(|one| one.port() == i64::from(*port)).unwrap_or_default().name();
             ("MissingEndpoints", format!("endpointslices for {about} have no addresses with port name {name:?}"))
         }
     };

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use api::apiregistration::v1::api_service::KIND;
+use api::{
+    apiregistration::v1::api_service::KIND,
+    view::{View as _, apiregistration::v1::APIService},
+};
 use http::Method;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -25,14 +28,14 @@ pub(crate) async fn keep(writer: &Writer, server: &Server) {
     let mut changes = server.aggregation.changes.subscribe();
     loop {
         changes.mark_unchanged();
-        let mut stored: Vec<(Value, i64)> = Vec::new();
+        let mut stored = Vec::new();
         server.storage.visit_local(KIND.group, KIND.plural, "", |_, object| {
-            stored.extend(api::json::to_value(object.json()).ok().map(|json| (json, object.revision())));
+            stored.extend(object.to_object(APIService::TYPE).ok());
             true
         });
         let mut done = true;
-        for (api_service, revision) in &stored {
-            done &= settle(writer, server, api_service, *revision).await;
+        for api_service in &stored {
+            done &= settle(writer, server, APIService::of(api_service)).await;
         }
         let changed =
             if done { changes.changed().await } else { timeout(RETRY, changes.changed()).await.unwrap_or(Ok(())) };
@@ -43,32 +46,33 @@ pub(crate) async fn keep(writer: &Writer, server: &Server) {
 }
 
 /// Writes the condition if it differs; false if that is still to be done.
-async fn settle(writer: &Writer, server: &Server, api_service: &Value, revision: i64) -> bool {
-    let name = api_service["metadata"]["name"].as_str().unwrap_or_default();
+async fn settle(writer: &Writer, server: &Server, api_service: APIService<'_>) -> bool {
+    let name = api_service.metadata().name();
     let Some((verdict, age)) = verdict_of(server, name, api_service) else { return true };
     let status = if verdict.is_available() { "True" } else { "False" };
-    let old = condition(api_service).cloned().unwrap_or_default();
-    let has_same_reason = old["status"] == status && old["reason"] == verdict.reason;
-    if has_same_reason && old["message"] == verdict.message {
+    let old = condition(api_service).unwrap_or_default();
+    let has_same_reason = old.status() == status && old.reason() == verdict.reason;
+    if has_same_reason && old.message() == verdict.message {
         return true;
     }
     let wait = if has_same_reason { MESSAGE_PERIOD } else { SETTLE };
     // `Local` on an APIService that has been given a Service is wrong at once.
-    if !verdict.is_available() && old["reason"] != LOCAL && age < wait {
+    if !verdict.is_available() && old.reason() != LOCAL && age < wait {
         return false;
     }
-    let now = Value::from(api::time::format(server.config.surroundings.now()));
-    let since = old.get("lastTransitionTime").filter(|_| old["status"] == status).unwrap_or(&now);
+    let now = api::time::format(server.config.surroundings.now());
+    let since = old.last_transition_time().as_str().filter(|_| old.status() == status).unwrap_or(&now);
     let new = json!({
         "type": AVAILABLE, "status": status, "reason": verdict.reason, "message": verdict.message, "lastTransitionTime": since,
     });
-    let mut conditions = api_service["status"]["conditions"].as_array().cloned().unwrap_or_default();
-    match conditions.iter_mut().find(|condition| condition["type"] == AVAILABLE) {
-        Some(condition) => *condition = new,
+    let before = api_service.status().conditions();
+    let mut conditions: Vec<Value> = before.iter().map(|condition| condition.to_json()).collect();
+    match before.iter().position(|condition| condition.type_() == AVAILABLE) {
+        Some(index) => conditions[index] = new,
         None => conditions.push(new),
     }
-    let patch =
-        json!({ "metadata": { "resourceVersion": revision.to_string() }, "status": { "conditions": conditions } });
+    let version = api_service.metadata().resource_version();
+    let patch = json!({ "metadata": { "resourceVersion": version }, "status": { "conditions": conditions } });
     let path = format!("{}/{}/{name}/status", version_path(KIND.group, KIND.version), KIND.plural);
     let (code, body) = writer.send(Method::PATCH, &path, "application/merge-patch+json", &patch).await;
     if !code.is_success() {
@@ -78,7 +82,7 @@ async fn settle(writer: &Writer, server: &Server, api_service: &Value, revision:
 }
 
 /// The verdict, and how long ago the APIService was written; `None` until its server has been checked.
-fn verdict_of(server: &Server, name: &str, api_service: &Value) -> Option<(Verdict, Duration)> {
+fn verdict_of(server: &Server, name: &str, api_service: APIService<'_>) -> Option<(Verdict, Duration)> {
     let Some(spec) = Spec::of(api_service) else { return Some((Verdict::local(), Duration::MAX)) };
     let backends = server.aggregation.backends.load();
     let state = backends.get(name).filter(|backend| backend.spec == spec)?.state.lock();

@@ -3,6 +3,7 @@
 //! Kontiki's controllers run as one user. These roles are for an external kube-controller-manager, and for bindings
 //! that refer to them.
 
+use api::view::{View as _, rbac::v1::PolicyRule};
 use serde_json::{Value, json};
 
 use super::policy::{READ, Rule, metadata, rule, words};
@@ -218,7 +219,7 @@ const ROLES: &[(&str, &[Rule])] = &[
 fn named() -> [(&'static str, Vec<Value>); 2] {
     let of = |what: Rule, names: &str| {
         let mut rule = rule(&what);
-        rule["resourceNames"] = words(names).into();
+        PolicyRule::edit(&mut rule).resource_names().set(words(names));
         rule
     };
     let signers = |verb, names| of(("certificates.k8s.io", "signers", verb), names);

@@ -1,6 +1,9 @@
 //! Default objects other than roles.
 
-use api::scheduling::v1::priority_class;
+use api::{
+    scheduling::v1::priority_class,
+    view::{View as _, apiregistration::v1::APIServiceSpec},
+};
 use serde_json::{Value, json};
 
 use apimachinery::cidr::Cidr;
@@ -71,7 +74,7 @@ fn api_service(group: &str, version: &str) -> Value {
         "version": version, "groupPriorityMinimum": group_priority, "versionPriority": version_priority,
     });
     if !group.is_empty() {
-        spec["group"] = group.into();
+        APIServiceSpec::edit(&mut spec).group().set(group);
     }
     json!({
         "apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService",

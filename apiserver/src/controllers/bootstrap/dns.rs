@@ -4,6 +4,10 @@
 
 use std::net::IpAddr;
 
+use api::view::{
+    self, View as _,
+    core::v1::{Node, Service},
+};
 use apimachinery::node_network::{PROVIDED_ADDRESSES, agent_addresses};
 use http::Method;
 use serde_json::{Value, json};
@@ -29,7 +33,7 @@ fn present(server: &Server) -> Option<Value> {
 }
 
 pub(super) fn present_address(server: &Server) -> Option<String> {
-    let address: IpAddr = present(server)?["spec"]["clusterIP"].as_str()?.parse().ok()?;
+    let address: IpAddr = Service::of(&present(server)?).spec().cluster_ip().parse().ok()?;
     server.config.service_cidrs.first()?.contains(address).then(|| address.to_string())
 }
 
@@ -80,11 +84,10 @@ pub(super) fn service(server: &Server, former: Option<String>) -> Option<Value> 
 fn has_stand_in(server: &Server, address: &str) -> bool {
     let mut found = false;
     server.storage.visit_local("", "services", NAMESPACE, |_, stored| {
-        let service = api::json::to_value(stored.json()).unwrap_or_default();
-        let mut ports = service["spec"]["ports"].as_array().into_iter().flatten();
-        found = service["metadata"]["name"] != NAME
-            && service["spec"]["clusterIP"] == address
-            && ports.any(|port| port["port"] == 53);
+        let Ok(service) = stored.to_object(Service::TYPE) else { return true };
+        let spec = Service::of(&service).spec();
+        found =
+            service.name() != NAME && spec.cluster_ip() == address && spec.ports().iter().any(|port| port.port() == 53);
         !found
     });
     found
@@ -107,23 +110,23 @@ pub(super) async fn keep(writer: &Writer, server: &Server) {
 }
 
 async fn write(writer: &Writer, server: &Server, needs_slices: bool) -> bool {
-    let service = present(server).unwrap_or_default();
+    let object = present(server);
+    let service = Service::of(object.as_ref());
     // With a selector, or made by somebody else, it is not the built-in one.
-    let mut managers = service["metadata"]["managedFields"].as_array().into_iter().flatten();
-    let is_built_in = service["spec"]["selector"].as_object().is_none_or(serde_json::Map::is_empty)
-        && managers.any(|entry| entry["manager"] == MANAGER);
+    let is_built_in = service.spec().selector().is_empty()
+        && service.metadata().managed_fields().iter().any(|entry| entry.manager() == MANAGER);
     let wanted = if is_built_in && needs_slices { slices(server) } else { Vec::new() };
     let mut stale = Vec::new();
     server.storage.visit_local("discovery.k8s.io", "endpointslices", NAMESPACE, |_, slice| {
         let header = slice.header();
         let is_own = header.label("endpointslice.kubernetes.io/managed-by") == Some(MANAGER);
-        if is_own && !wanted.iter().any(|slice| slice["metadata"]["name"] == *header.name) {
+        if is_own && !wanted.iter().any(|slice| view::metadata(slice).name() == &*header.name) {
             stale.push(format!("{SLICES}/{}", header.name));
         }
         true
     });
-    let (version, is_local) =
-        (&service["metadata"]["resourceVersion"], service["spec"]["internalTrafficPolicy"] == "Local");
+    let version = Some(service.metadata().resource_version()).filter(|version| !version.is_empty());
+    let is_local = service.spec().internal_traffic_policy() == Some("Local");
     let set_policy = |policy: &str| json!({ "metadata": { "resourceVersion": version }, "spec": { "internalTrafficPolicy": policy } });
     let request = match wanted.is_empty() {
         _ if is_built_in && server.admission_options().is_dns_disabled => {
@@ -155,10 +158,9 @@ async fn write(writer: &Writer, server: &Server, needs_slices: bool) -> bool {
 fn slices(server: &Server) -> Vec<Value> {
     let mut by_family = [("IPv4", Vec::new()), ("IPv6", Vec::new())];
     server.storage.visit_local("", "nodes", "", |_, stored| {
-        let node = api::json::to_value(stored.json()).unwrap_or_default();
-        let listed = node["status"]["addresses"].as_array().into_iter().flatten();
-        let listed = listed.filter_map(|entry| entry["type"].as_str().zip(entry["address"].as_str()));
-        let addresses = agent_addresses(node["metadata"]["annotations"][PROVIDED_ADDRESSES].as_str(), listed);
+        let Ok(node) = stored.to_object(Node::TYPE) else { return true };
+        let listed = Node::of(&node).status().addresses().iter().map(|entry| (entry.type_(), entry.address()));
+        let addresses = agent_addresses(node.annotation(PROVIDED_ADDRESSES), listed);
         let addresses = addresses.into_iter().filter(may_be_endpoint);
         for (family, endpoints) in &mut by_family {
             endpoints.extend(addresses.clone().find(|it| it.is_ipv4() == (*family == "IPv4")).map(|address| {

@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use api::view::{
+    View as _,
+    flowcontrol::v1::{FlowSchema, FlowSchemaCondition},
+};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
@@ -39,16 +43,18 @@ pub(super) async fn keep_conditions(writer: &Writer, server: &Server) {
 /// False when it has to be tried again.
 async fn set_condition(writer: &Writer, server: &Server, schema: &Value, dangling: bool) -> bool {
     let mut condition = defaults::dangling_condition(level_of(schema), dangling);
-    let mut conditions = schema["status"]["conditions"].as_array().cloned().unwrap_or_default();
-    let present = conditions.iter().find(|present| present["type"] == "Dangling");
-    let present = present.filter(|present| present["status"] == condition["status"]);
-    if present.is_some_and(|present| present["message"] == condition["message"]) {
+    let wanted = FlowSchemaCondition::of(&condition);
+    let before = FlowSchema::of(schema).status().conditions();
+    let present = before.iter().find(|present| present.type_() == "Dangling");
+    let present = present.filter(|present| present.status() == wanted.status());
+    if present.is_some_and(|present| present.message() == wanted.message()) {
         return true;
     }
     let now = || api::time::format(server.config.surroundings.now()).into();
-    condition["lastTransitionTime"] = present.map_or_else(now, |present| present["lastTransitionTime"].clone());
-    conditions.retain(|present| present["type"] != "Dangling");
-    conditions.push(condition);
+    let since = present.map_or_else(now, |present| present.last_transition_time().to_json());
+    FlowSchemaCondition::edit(&mut condition).last_transition_time().set_json(since);
+    let others = before.iter().filter(|other| other.type_() != "Dangling");
+    let conditions: Vec<Value> = others.map(|other| other.to_json()).chain([condition]).collect();
     let path = format!("/apis/{GROUP}/v1/flowschemas/{}/status", name(schema));
     let patch = json!({ "status": { "conditions": conditions } });
     let (code, _) = writer.send(Method::PATCH, &path, "application/merge-patch+json", &patch).await;

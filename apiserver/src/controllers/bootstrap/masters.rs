@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
+use api::view::{self, View as _, discovery::v1::EndpointSlice};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use store::{
@@ -138,11 +139,12 @@ async fn write(writer: &Writer, server: &Server, by_port: &BTreeMap<u16, Vec<Mas
     let mut written = writer.ensure(endpoints(by_port)).await;
     let annotations = annotations(by_port);
     for mut slice in slices {
-        let name = slice["metadata"]["name"].as_str().unwrap_or_default();
-        let present = server.storage.local_json("discovery.k8s.io", "endpointslices", "default", name);
+        let stored =
+            server.storage.local("discovery.k8s.io", "endpointslices", "default", view::metadata(&slice).name());
+        let present = stored.and_then(|stored| stored.to_object(EndpointSlice::TYPE).ok());
         for (key, value) in &annotations {
-            if value.is_some() || present.as_ref().is_some_and(|it| it["metadata"]["annotations"][*key].is_string()) {
-                slice["metadata"]["annotations"][*key] = json!(value);
+            if value.is_some() || view::metadata(present.as_ref()).annotations().contains_key(key) {
+                EndpointSlice::edit(&mut slice).metadata().annotations().entry(key).set_json(value.as_deref());
             }
         }
         written &= writer.ensure(slice).await;
@@ -218,7 +220,7 @@ async fn remove_others(writer: &Writer, server: &Server, wanted: &[Value]) {
         let header = slice.header();
         let ours =
             header.name.starts_with("kubernetes-") && header.label("kubernetes.io/service-name") == Some("kubernetes");
-        if ours && !wanted.iter().any(|slice| slice["metadata"]["name"] == *header.name) {
+        if ours && !wanted.iter().any(|slice| view::metadata(slice).name() == &*header.name) {
             others.push(header.name.to_string());
         }
         true

@@ -3,6 +3,7 @@
 //! Kontiki does not use them. They are for an external scheduler, controller manager or cloud controller, under its
 //! usual identity.
 
+use api::view::{View as _, meta::v1::ObjectMeta, rbac::v1::PolicyRule};
 use serde_json::{Value, json};
 
 use super::policy::{AUTHENTICATION, READ, Rule, metadata, rule};
@@ -73,12 +74,12 @@ pub(super) fn objects() -> Vec<Value> {
 fn role(namespace: &str, name: &str, rules: &[Rule], named: &[Named]) -> Value {
     let of_one = |(rules, name): &Named| {
         let mut rule = rule(rules);
-        rule["resourceNames"] = json!([name]);
+        PolicyRule::edit(&mut rule).resource_names().push(*name);
         rule
     };
     let rules: Vec<Value> = rules.iter().map(rule).chain(named.iter().map(of_one)).collect();
     let mut metadata = metadata(name);
-    metadata["namespace"] = namespace.into();
+    ObjectMeta::edit(&mut metadata).namespace().set(namespace);
     json!({ "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", "metadata": metadata, "rules": rules })
 }
 
@@ -89,7 +90,7 @@ fn binding(namespace: &str, name: &str, role: &str, subjects: &[&str]) -> Value 
         None => json!({ "kind": "User", "apiGroup": GROUP, "name": subject.trim_start_matches("u:") }),
     };
     let mut metadata = metadata(name);
-    metadata["namespace"] = namespace.into();
+    ObjectMeta::edit(&mut metadata).namespace().set(namespace);
     json!({
         "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding", "metadata": metadata,
         "roleRef": { "apiGroup": GROUP, "kind": "Role", "name": role },

@@ -3,6 +3,7 @@
 //! Lists are written as space-separated words, and `core` is the unnamed group. `admin`, `edit` and `view` start with
 //! rules, and are then aggregated from labelled roles in this file and elsewhere.
 
+use api::view::{View as _, meta::v1::ObjectMeta};
 use serde_json::{Value, json};
 
 /// Groups, resources, verbs.
@@ -331,7 +332,7 @@ pub(crate) fn aggregated_roles() -> Vec<Value> {
     let role = |(name, by, rules): (&str, &str, &[&[Rule]])| {
         let mut metadata = metadata(name);
         if !by.is_empty() {
-            metadata["labels"][format!("{AGGREGATE}{by}")] = "true".into();
+            ObjectMeta::edit(&mut metadata).labels().insert(&format!("{AGGREGATE}{by}"), "true");
         }
         let rules: Vec<Value> = rules.iter().copied().flatten().map(rule).collect();
         json!({
@@ -354,7 +355,7 @@ pub(crate) fn cluster_roles() -> Vec<Value> {
         let mut metadata = metadata(name);
         let parent = name.split_once(":aggregate-to-").map(|(_, parent)| parent);
         if let Some(to) = parent.or((*name == METRICS_READER).then_some("view")) {
-            metadata["labels"][format!("{AGGREGATE}{to}")] = "true".into();
+            ObjectMeta::edit(&mut metadata).labels().insert(&format!("{AGGREGATE}{to}"), "true");
         }
         json!({
             "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": metadata, "rules": rules,
@@ -379,7 +380,7 @@ pub(crate) const AUTHENTICATION: &str = "extension-apiserver-authentication";
 /// The Role of those who may read it.
 pub(crate) fn authentication_reader() -> Value {
     let mut metadata = metadata(&format!("{AUTHENTICATION}-reader"));
-    metadata["namespace"] = "kube-system".into();
+    ObjectMeta::edit(&mut metadata).namespace().set("kube-system");
     let rule = json!({
         "apiGroups": [""], "resources": ["configmaps"], "resourceNames": [AUTHENTICATION], "verbs": words(READ),
     });

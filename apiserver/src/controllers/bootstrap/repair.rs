@@ -1,5 +1,12 @@
 //! Which edits of a built-in object stay, and which are undone. It does no I/O.
 
+use api::view::{
+    self, Any, List, Place, Unstructured, View as _,
+    core::v1::Service,
+    discovery::v1::EndpointSlice,
+    networking::v1::ServiceCIDR,
+    rbac::v1::{ClusterRole, PolicyRule, RoleBinding},
+};
 use serde_json::{Value, json};
 
 use crate::flow_control::{defaults, name};
@@ -8,8 +15,6 @@ use crate::flow_control::{defaults, name};
 const RBAC_AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 /// On the Service `kubernetes`: the leader's `--disable`, unless that is empty.
 pub(super) const DISABLED: &str = "kontiki.io/disabled";
-/// The fields that no patch can change.
-const IMMUTABLE: [&str; 3] = ["/roleRef", "/spec/clusterIP", "/addressType"];
 
 /// What an existing object needs.
 #[derive(Debug, PartialEq)]
@@ -23,8 +28,7 @@ pub(super) enum Repair {
 
 pub(super) fn of(present: &Value, built_in: &Value) -> Repair {
     let Some(required) = required(present, built_in) else { return Repair::Nothing };
-    let differs = |path: &&str| required.pointer(path).is_some_and(|value| present.pointer(path) != Some(value));
-    if IMMUTABLE.iter().any(differs) {
+    if changes_immutable(present, &required) {
         Repair::Replace
     } else if covers(present, &required) {
         Repair::Nothing
@@ -33,30 +37,41 @@ pub(super) fn of(present: &Value, built_in: &Value) -> Repair {
     }
 }
 
+/// Whether a field differs that no patch can change.
+fn changes_immutable(present: &Value, required: &Value) -> bool {
+    let role = RoleBinding::like(required).role_ref();
+    let address = Service::like(required).spec().cluster_ip();
+    let address_type = EndpointSlice::like(required).address_type();
+    (role.is_set() && role != RoleBinding::like(present).role_ref())
+        || (!address.is_empty() && address != Service::like(present).spec().cluster_ip())
+        || (!address_type.is_empty() && address_type != EndpointSlice::like(present).address_type())
+}
+
 /// The fields that the object must have; `None` if it only has to exist.
 fn required(present: &Value, built_in: &Value) -> Option<Value> {
-    let annotations = &present["metadata"]["annotations"];
-    match built_in["kind"].as_str()? {
+    let annotations = view::metadata(present).annotations();
+    match Unstructured::of(built_in).kind() {
         "ClusterRole" | "ClusterRoleBinding" | "Role" | "RoleBinding" => {
-            (annotations[RBAC_AUTO_UPDATE] != "false").then(|| with_additions(present, built_in))
+            (annotations.get(RBAC_AUTO_UPDATE) != Some("false")).then(|| with_additions(present, built_in))
         }
         // Validation fixes the mandatory objects, except for what an administrator may change.
-        "FlowSchema" | "PriorityLevelConfiguration" => (annotations[defaults::AUTO_UPDATE] == "true"
+        "FlowSchema" | "PriorityLevelConfiguration" => (annotations.get(defaults::AUTO_UPDATE) == Some("true")
             && !defaults::is_mandatory(name(present)))
         .then(|| built_in.clone()),
         // With a selector, the endpoints would be those of pods.
         "Service" if name(built_in) == "kubernetes" => {
-            let (spec, disabled) = (&built_in["spec"], &built_in["metadata"]["annotations"][DISABLED]);
+            let spec = Service::of(built_in).spec();
+            let disabled = view::metadata(built_in).annotations().get(DISABLED);
             let mut required = json!({ "spec": {
-                "type": spec["type"], "clusterIP": spec["clusterIP"], "ports": spec["ports"], "selector": null,
+                "type": spec.type_(), "clusterIP": spec.cluster_ip(), "ports": spec.ports().to_json(), "selector": null,
             } });
-            if annotations[DISABLED] != *disabled {
-                required["metadata"]["annotations"][DISABLED] = disabled.clone();
+            if annotations.get(DISABLED) != disabled {
+                Service::edit(&mut required).metadata().annotations().entry(DISABLED).set_json(disabled);
             }
             Some(required)
         }
         // The masters may have been given a second range since the object was created.
-        "ServiceCIDR" => built_in["spec"]["cidrs"].get(1).map(|_| built_in.clone()),
+        "ServiceCIDR" => ServiceCIDR::of(built_in).spec().cidrs().get(1).map(|_| built_in.clone()),
         "ConfigMap" | "Endpoints" | "EndpointSlice" => Some(built_in.clone()),
         _ => None,
     }
@@ -65,33 +80,37 @@ fn required(present: &Value, built_in: &Value) -> Option<Value> {
 /// A role or a binding with the rules, subjects, selectors and label values that have been added to it.
 fn with_additions(present: &Value, built_in: &Value) -> Value {
     let mut required = built_in.clone();
-    for path in ["/rules", "/subjects", "/aggregationRule/clusterRoleSelectors"] {
-        let Some(Value::Array(items)) = required.pointer_mut(path) else { continue };
-        let own = list(present.pointer(path).unwrap_or(&Value::Null));
-        items.retain(|item| !own.iter().any(|own| own == item || (path == "/rules" && grants(own, item))));
-        *items = [own, items.as_slice()].concat();
-    }
-    if let Some(labels) = required["metadata"]["labels"].as_object_mut() {
-        labels.retain(|key, _| present["metadata"]["labels"].get(key).is_none());
-    }
+    let is_same = |own: Any<'_>, item: Any<'_>| own == item;
+    put_first(&mut RoleBinding::edit(&mut required).subjects(), *RoleBinding::like(present).subjects(), is_same);
+    let present = ClusterRole::like(present);
+    let mut role = ClusterRole::edit(&mut required);
+    put_first(&mut role.rules(), *present.rules(), |own, rule| grants(PolicyRule::of(own), PolicyRule::of(rule)));
+    let selectors = present.aggregation_rule().cluster_role_selectors();
+    put_first(&mut role.aggregation_rule().cluster_role_selectors(), *selectors, is_same);
+    role.metadata().labels().retain(|key| !present.metadata().labels().contains_key(key));
     // A controller overwrites the rules of an aggregated role.
-    if built_in["aggregationRule"].is_object() {
-        required["rules"] = present["rules"].clone();
-    } else if present["aggregationRule"].is_object() {
-        required["aggregationRule"] = Value::Null;
+    if role.view().aggregation_rule().is_set() {
+        role.rules().set_json(present.rules().to_json());
+    } else if present.aggregation_rule().is_set() {
+        role.aggregation_rule().set_json(Value::Null);
     }
     required
 }
 
-/// Whether a rule lists everything that another does.
-fn grants(rule: &Value, other: &Value) -> bool {
-    let includes = |field: &&str| list(&other[*field]).iter().all(|item| list(&rule[*field]).contains(item));
-    ["apiGroups", "resources", "verbs", "nonResourceURLs"].iter().all(includes)
-        && (list(&rule["resourceNames"]).is_empty() || rule["resourceNames"] == other["resourceNames"])
+/// Puts an object's `own` items first in a built-in list, in place of those that they stand for. An absent list stays absent.
+fn put_first(list: &mut Place<'_>, own: Any<'_>, stands_for: fn(Any<'_>, Any<'_>) -> bool) {
+    let Some(built_in) = List::of(list.current()).present() else { return };
+    let own = List::of(own);
+    let missing = built_in.iter().filter(|item| !own.iter().any(|own| stands_for(own, *item)));
+    let items: Value = own.iter().chain(missing).map(Any::to_json).collect();
+    list.set_json(items);
 }
 
-fn list(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
+/// Whether a rule lists everything that another does.
+fn grants<'a>(rule: PolicyRule<'a>, other: PolicyRule<'a>) -> bool {
+    let lists = [PolicyRule::api_groups, PolicyRule::resources, PolicyRule::verbs, PolicyRule::non_resource_urls];
+    lists.iter().all(|list| list(other).iter().all(|item| list(rule).contains(item)))
+        && (rule.resource_names().is_empty() || rule.resource_names() == other.resource_names())
 }
 
 /// True when everything of `desired` is so in `present`.

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use api::schema::split_api_version;
+use api::{
+    schema::split_api_version,
+    view::{CommonStatus, Unstructured, View as _},
+};
 use axum::body::Body;
 use http::{Method, Request, StatusCode, header};
 use http_body_util::BodyExt;
@@ -36,13 +39,14 @@ impl Writer {
             return false;
         };
         let object = format!("{collection}/{name}");
-        let status = desired.as_object_mut().and_then(|desired| desired.remove("status"));
+        let status = Unstructured::of(&desired).status().as_json().cloned();
+        Unstructured::edit(&mut desired).status().unset();
         let present = self.get(&desired);
         let written = match present.as_ref().map(|(present, revision)| (repair::of(present, &desired), revision)) {
             None => accepted(&object, self.send(Method::POST, &collection, "application/json", &desired).await),
             Some((Repair::Nothing, _)) => true,
             Some((Repair::Patch(mut patch), revision)) => {
-                patch["metadata"]["resourceVersion"] = revision.to_string().into();
+                Unstructured::edit(&mut patch).metadata().resource_version().set(revision.to_string());
                 accepted(&object, self.send(Method::PATCH, &object, MERGE_PATCH, &patch).await)
             }
             Some((Repair::Replace, revision)) => {
@@ -51,11 +55,10 @@ impl Writer {
                     && accepted(&object, self.send(Method::POST, &collection, "application/json", &desired).await)
             }
         };
+        let is_first = present.is_none_or(|(present, _)| Unstructured::of(&present).status().conditions().is_empty());
         match status {
             // Later conditions are a controller's.
-            Some(status)
-                if written && present.is_none_or(|(present, _)| present["status"]["conditions"][0].is_null()) =>
-            {
+            Some(status) if written && is_first => {
                 let path = format!("{object}/status");
                 let patch = json!({ "status": with_times(status, self.server.config.surroundings.now()) });
                 accepted(&path, self.send(Method::PATCH, &path, MERGE_PATCH, &patch).await)
@@ -87,23 +90,25 @@ impl Writer {
 
     /// Group, plural, namespace and name.
     fn identity<'a>(&'a self, desired: &'a Value) -> Option<[&'a str; 4]> {
-        let (group, _) = split_api_version(desired["apiVersion"].as_str()?);
+        let desired = Unstructured::of(desired);
+        let (group, _) = split_api_version(desired.api_version());
         let mut resources = self.server.storage.resources().iter();
-        let kind = resources.find(|own| own.kind.group == group && own.kind.kind == desired["kind"])?.kind;
-        let metadata = &desired["metadata"];
-        Some([group, kind.plural, metadata["namespace"].as_str().unwrap_or_default(), metadata["name"].as_str()?])
+        let kind = resources.find(|own| own.kind.group == group && own.kind.kind == desired.kind())?.kind;
+        Some([group, kind.plural, desired.metadata().namespace(), desired.metadata().name()])
     }
 
     /// The path of the object's collection, and its name.
     fn address(&self, desired: &Value) -> Option<(String, String)> {
-        let (group, version) = split_api_version(desired["apiVersion"].as_str()?);
-        let kind = api::kind::lookup_kind(group, version, desired["kind"].as_str()?)?;
+        let desired = Unstructured::of(desired);
+        let (group, version) = split_api_version(desired.api_version());
+        let kind = api::kind::lookup_kind(group, version, desired.kind())?;
         let root = if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{group}/{version}") };
-        let place = match desired["metadata"]["namespace"].as_str() {
-            Some(namespace) => format!("{root}/namespaces/{namespace}/{}", kind.plural),
-            None => format!("{root}/{}", kind.plural),
+        let place = match desired.metadata().namespace() {
+            "" => format!("{root}/{}", kind.plural),
+            namespace => format!("{root}/namespaces/{namespace}/{}", kind.plural),
         };
-        Some((place, desired["metadata"]["name"].as_str()?.to_owned()))
+        let name = desired.metadata().name();
+        (!name.is_empty()).then(|| (place, name.to_owned()))
     }
 
     /// Sends a request; its code and its body.
@@ -158,8 +163,8 @@ pub(super) fn accepted(object: &str, sent: (StatusCode, String)) -> bool {
 /// A status whose conditions are as they are from now on.
 fn with_times(mut status: Value, now: jiff::Timestamp) -> Value {
     let now = api::time::format(now);
-    for condition in status["conditions"].as_array_mut().into_iter().flatten() {
-        condition["lastTransitionTime"] = now.as_str().into();
+    for mut condition in CommonStatus::edit(&mut status).conditions().iter_mut() {
+        condition.last_transition_time().set(now.as_str());
     }
     status
 }

@@ -1,6 +1,9 @@
 //! OpenAPI definitions of custom resources: the CRD's schema plus the common object fields.
 
-use api::kind::Kind;
+use api::{
+    kind::Kind,
+    view::{View as _, apiextensions::v1::JSONSchemaProps},
+};
 use serde_json::{Map, Value, json};
 
 use super::Dialect;
@@ -8,7 +11,6 @@ use super::descriptions::Description;
 use crate::discovery::catalog::Custom;
 
 const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
-const PRESERVE_UNKNOWN: &str = "x-kubernetes-preserve-unknown-fields";
 const LIST_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
 
 /// The name of a kind's definition: `com.example.stable.v1.CronTab`.
@@ -28,7 +30,7 @@ pub(super) fn list_name(kind: &Kind) -> String {
 pub(super) fn definition(custom: &Custom, dialect: Dialect) -> Value {
     let mut schema = api::json::to_value(custom.schema.as_bytes()).unwrap_or_default();
     // A client of version 2 refuses every field that a list of properties lacks.
-    if !schema.is_object() || dialect == Dialect::V2 && is_set(&schema, PRESERVE_UNKNOWN) {
+    if !schema.is_object() || dialect == Dialect::V2 && preserves_unknown(&schema) {
         schema = json!({ "type": "object" });
     } else {
         publish(&mut schema, dialect);
@@ -70,7 +72,7 @@ fn kinds(kind: &Kind, name: &str) -> Value {
 /// A reference stands alone in version 3.
 fn described(reference: Value, description: Value, dialect: Dialect) -> Value {
     let mut schema = if dialect == Dialect::V3 { json!({ "allOf": [reference] }) } else { reference };
-    schema["description"] = description;
+    JSONSchemaProps::edit(&mut schema).description().set_json(description);
     schema
 }
 
@@ -79,8 +81,8 @@ fn of_pod(field: &str) -> Value {
     pod.and_then(|pod| pod.field(field).cloned()).unwrap_or_default()
 }
 
-fn is_set(schema: &Value, word: &str) -> bool {
-    schema[word] == true
+fn preserves_unknown(schema: &Value) -> bool {
+    JSONSchemaProps::of(schema).x_kubernetes_preserve_unknown_fields() == Some(true)
 }
 
 fn add_object_fields(schema: &mut Value, dialect: Dialect) {
@@ -104,28 +106,28 @@ fn publish(schema: &mut Value, dialect: Dialect) {
             publish(inner, dialect);
         }
     }
-    if is_set(schema, "x-kubernetes-embedded-resource") && !(dialect == Dialect::V2 && is_set(schema, PRESERVE_UNKNOWN))
+    if JSONSchemaProps::of(&*schema).x_kubernetes_embedded_resource()
+        && !(dialect == Dialect::V2 && preserves_unknown(schema))
     {
         add_object_fields(schema, dialect);
-        let mut required = schema["required"].as_array().cloned().unwrap_or_default();
-        for name in ["kind", "apiVersion"].map(Value::from) {
-            if !required.contains(&name) {
-                required.push(name);
+        let mut schema = JSONSchemaProps::edit(schema);
+        for name in ["kind", "apiVersion"] {
+            if !schema.view().required().contains(name) {
+                schema.required().push(name);
             }
         }
-        schema["required"] = required.into();
     }
 }
 
 /// Version 2 knows neither alternatives, null nor unknown fields, and its clients refuse whatever the schema does not allow.
 fn simplify(schema: &mut Value) {
-    let is_open = is_set(schema, "nullable") || is_set(schema, PRESERVE_UNKNOWN);
-    let is_untyped = is_set(schema, "nullable") || is_open && (schema["type"] == "object" || schema["type"] == "array");
-    let may_be_null = |name: &str| is_set(&schema["properties"][name], "nullable");
-    let required = schema["required"].as_array().into_iter().flatten();
-    let required = required.filter(|name| is_open || !name.as_str().is_some_and(may_be_null));
-    let required: Vec<Value> = required.cloned().collect();
-    let requires_nothing = required.is_empty() || is_set(&schema["additionalProperties"], "nullable");
+    let given = JSONSchemaProps::of(&*schema);
+    let is_open = given.nullable() || preserves_unknown(schema);
+    let is_untyped = given.nullable() || is_open && matches!(given.type_(), "object" | "array");
+    let may_be_null = |name: &str| given.properties().get(name).is_some_and(JSONSchemaProps::nullable);
+    let mut required = given.required().to_strings();
+    required.retain(|name| is_open || !may_be_null(name));
+    let requires_nothing = required.is_empty() || JSONSchemaProps::of(given.additional_properties()).nullable();
     let Some(fields) = schema.as_object_mut() else { return };
     fields.insert("required".to_owned(), required.into());
     fields.retain(|word, value| match word.as_str() {

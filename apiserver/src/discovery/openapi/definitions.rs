@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use api::kind::Kind;
 use api::schema::{self, FieldDef, FieldKind, PatchStrategy, Topology, Type, types};
+use api::view::{View as _, apiextensions::v1::JSONSchemaProps};
 use apimachinery::collect::CollectMap as _;
 use serde_json::{Map, Value, json};
 
@@ -151,7 +152,7 @@ pub(super) fn all(used: Used, kinds: &KindsOfShapes, dialect: Dialect) -> Map<St
     for (name, leaf) in used.leaves {
         let mut schema = if dialect == Dialect::V2 { (leaf.v2)() } else { (leaf.v3)() };
         if let Some(text) = Description::of(name).and_then(|description| description.text()) {
-            schema["description"] = text.clone();
+            JSONSchemaProps::edit(&mut schema).description().set_json(text.clone());
         }
         definitions.insert(name.to_owned(), schema);
     }
@@ -165,19 +166,20 @@ pub(super) fn all(used: Used, kinds: &KindsOfShapes, dialect: Dialect) -> Map<St
 fn definition(name: &str, ty: Type, kinds: &KindsOfShapes, dialect: Dialect) -> Value {
     let description = Description::of(name);
     let mut schema = json!({ "type": "object" });
+    let mut editor = JSONSchemaProps::edit(&mut schema);
     let list_of = ty.name.strip_suffix("List").filter(|_| description.is_none());
     match (&description, list_of) {
         (Some(description), _) => {
             if let Some(text) = description.text() {
-                schema["description"] = text.clone();
+                editor.description().set_json(text.clone());
             }
             if let Some(required) = description.required() {
-                schema["required"] = required;
+                editor.required().set_json(required);
             }
         }
         (None, Some(kind)) => {
-            schema["description"] = format!("{} is a list of objects of the kind {kind}.", ty.name).into();
-            schema["required"] = json!(["items"]);
+            editor.description().set(format!("{} is a list of objects of the kind {kind}.", ty.name));
+            editor.required().push("items");
         }
         (None, None) => {}
     }
@@ -193,10 +195,10 @@ fn definition(name: &str, ty: Type, kinds: &KindsOfShapes, dialect: Dialect) -> 
         properties.insert(field.name.to_owned(), property(ty, field, text, dialect));
     }
     if !properties.is_empty() {
-        schema["properties"] = properties.into();
+        editor.properties().set_json(properties);
     }
     if ty.atomic {
-        schema["x-kubernetes-map-type"] = "atomic".into();
+        editor.x_kubernetes_map_type().set("atomic");
     }
     if let Some(kinds) = kinds.get(name) {
         schema["x-kubernetes-group-version-kind"] = kinds.clone();
@@ -220,31 +222,35 @@ fn list_field(field: &str, kind: &str) -> Value {
 fn property(owner: Type, field: &FieldDef, description: Option<Value>, dialect: Dialect) -> Value {
     let mut schema = shape(owner, &field.kind, dialect);
     if !field.values.is_empty() {
-        let of = if matches!(field.kind, FieldKind::List(_)) { &mut schema["items"] } else { &mut schema };
-        of["enum"] = field.values.into();
+        let mut editor = JSONSchemaProps::edit(&mut schema);
+        match field.kind {
+            FieldKind::List(_) => JSONSchemaProps::edit(editor.items()).enum_().set_json(field.values),
+            _ => editor.enum_().set_json(field.values),
+        }
     }
     if let Some(text) = description {
         // A reference stands alone in version 3.
-        if dialect == Dialect::V3 && schema.get("$ref").is_some() {
+        if dialect == Dialect::V3 && JSONSchemaProps::of(&schema).ref_().is_some() {
             schema = json!({ "allOf": [schema] });
         }
-        schema["description"] = text;
+        JSONSchemaProps::edit(&mut schema).description().set_json(text);
     }
     if !field.default.is_empty()
-        && let Ok(default) = serde_json::from_str(field.default)
+        && let Ok(default) = serde_json::from_str::<Value>(field.default)
     {
-        schema["default"] = default;
+        JSONSchemaProps::edit(&mut schema).default().set_json(default);
     }
     let is_list = matches!(field.kind, FieldKind::List(_));
+    let mut editor = JSONSchemaProps::edit(&mut schema);
     match field.topology {
         Topology::Natural => {}
-        Topology::Atomic if is_list => schema["x-kubernetes-list-type"] = "atomic".into(),
-        Topology::Atomic => schema["x-kubernetes-map-type"] = "atomic".into(),
-        Topology::Granular => schema["x-kubernetes-map-type"] = "granular".into(),
-        Topology::Set => schema["x-kubernetes-list-type"] = "set".into(),
+        Topology::Atomic if is_list => editor.x_kubernetes_list_type().set("atomic"),
+        Topology::Atomic => editor.x_kubernetes_map_type().set("atomic"),
+        Topology::Granular => editor.x_kubernetes_map_type().set("granular"),
+        Topology::Set => editor.x_kubernetes_list_type().set("set"),
         Topology::Keyed(keys) => {
-            schema["x-kubernetes-list-type"] = "map".into();
-            schema["x-kubernetes-list-map-keys"] = keys.into();
+            editor.x_kubernetes_list_type().set("map");
+            editor.x_kubernetes_list_map_keys().set_json(keys);
         }
     }
     let PatchStrategy { merge, retain_keys, replace, merge_key } = field.patch;

@@ -2,7 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use api::{quantity, stored::Header};
+use api::{
+    quantity,
+    stored::Header,
+    view::{View as _, meta::v1::ObjectMeta},
+};
 use serde_json::{Value, json};
 
 use crate::{
@@ -40,10 +44,10 @@ impl<'a> Item<'a> {
     fn metadata(&self) -> Value {
         let mut metadata = json!({ "name": self.header.name, "creationTimestamp": self.usage.time.to_string() });
         if !self.header.namespace.is_empty() {
-            metadata["namespace"] = json!(self.header.namespace);
+            ObjectMeta::edit(&mut metadata).namespace().set(&*self.header.namespace);
         }
         for (key, value) in &self.header.labels {
-            metadata["labels"][&**key] = json!(value);
+            ObjectMeta::edit(&mut metadata).labels().insert(key, &**value);
         }
         metadata
     }

@@ -5,6 +5,10 @@ use std::net::IpAddr;
 use api::{
     Object,
     status::{Grouped, Status},
+    view::{
+        View as _,
+        core::v1::{Container, EphemeralContainer, Pod},
+    },
 };
 use axum::body::Body;
 use http::Request;
@@ -19,9 +23,6 @@ use crate::{
 
 /// The port of every agent.
 pub(super) const PORT: u16 = 10250;
-const CONTAINERS: &str = "spec.containers";
-const OTHERS: [(&str, &str); 2] =
-    [("spec.initContainers", "init containers"), ("spec.ephemeralContainers", "ephemeral containers")];
 
 /// An agent, as the Node object describes it.
 pub(super) struct Agent<'a> {
@@ -75,23 +76,22 @@ pub(super) async fn send(
 /// The container that is meant: the only one, or the one that is named.
 pub(super) fn container(call: &Call, pod: &Object) -> Result<String> {
     let asked = query_pairs(call.query()).find(|(key, _)| key == "container").map(|(_, name)| name);
-    let names = |list: &str| -> Vec<String> {
-        pod.body.items_at(list).iter().map(|container| container.str_at("name").to_owned()).collect()
-    };
+    let spec = Pod::of(pod).spec();
+    let regular: Vec<&str> = spec.containers().iter().map(Container::name).collect();
+    let init: Vec<&str> = spec.init_containers().iter().map(Container::name).collect();
+    let ephemeral: Vec<&str> = spec.ephemeral_containers().iter().map(EphemeralContainer::name).collect();
     let name = pod.name();
     if let Some(asked) = asked.filter(|name| !name.is_empty()) {
-        let known = names(CONTAINERS).contains(&asked) || OTHERS.iter().any(|(list, _)| names(list).contains(&asked));
+        let known = regular.iter().chain(&init).chain(&ephemeral).any(|name| *name == asked);
         let unknown = || Status::bad_request(format!("container {asked} is not valid for pod {name}"));
         return if known { Ok(asked) } else { Err(unknown().into()) };
     }
-    let regular = names(CONTAINERS);
-    if let [only] = regular.as_slice() {
-        return Ok(only.clone());
+    if let [only] = regular[..] {
+        return Ok(only.to_owned());
     }
     let mut message =
         format!("a container name must be specified for pod {name}, choose one of: [{}]", regular.join(" "));
-    for (list, title) in OTHERS {
-        let others = names(list);
+    for (others, title) in [(init, "init containers"), (ephemeral, "ephemeral containers")] {
         if !others.is_empty() {
             message.push_str(&format!(" or one of the {title}: [{}]", others.join(" ")));
         }

@@ -1,10 +1,14 @@
 //! `binding`: assigns a pod to a node, once.
 
 use api::{
-    Node, Object,
+    Object,
     env::Planted,
     status::{Grouped, Status},
     validation::{Errors, Path},
+    view::{
+        View as _,
+        core::v1::{Binding, Pod, PodCondition},
+    },
 };
 use axum::{body::Body, response::Response};
 use jiff::Timestamp;
@@ -26,12 +30,12 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     let options = WriteOptions::parse(call.query(), "CreateOptions")?;
     let Some(subresource) = call.subresource else { return Err(Status::no_such_resource().into()) };
     let mut binding = verbs::decode_as(call, body, &expected(subresource)?, FieldValidation::Ignore).await?;
-    let node = binding.str_at("target.name").to_owned();
+    let node = Binding::of(&binding).target().name().to_owned();
     pod_topology_labels::copy(&call.server.storage, &node, &mut binding);
     admit::create(call, &mut binding).await?;
     check_labels(&binding, &call.info.name)?;
-    let target = binding.str_at("target.kind");
-    if !matches!(target, "" | "Node") || binding.str_at("target.name").is_empty() {
+    let target = Binding::of(&binding).target();
+    if !matches!(target.kind(), "" | "Node") || target.name().is_empty() {
         return Err(Status::bad_request("a binding must have a target of kind Node with a name").into());
     }
     let draft = |live: Option<&Live>| {
@@ -44,12 +48,13 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
             let why = format!("pod {} is being deleted, cannot be assigned to a host", call.info.name);
             return Err(refuse(&why).into());
         }
-        let bound = live.object.str_at("spec.nodeName");
+        let spec = Pod::of(&live.object).spec();
+        let bound = spec.node_name();
         if !bound.is_empty() && !call.surroundings().has(Planted::BindAgain) {
             let why = format!("pod {} is already assigned to node {bound:?}", call.info.name);
             return Err(refuse(&why).into());
         }
-        if !live.object.body.items_at("spec.schedulingGates").is_empty() {
+        if !spec.scheduling_gates().is_empty() {
             let why = format!("pod {} has non-empty .spec.schedulingGates", call.info.name);
             return Err(refuse(&why).into());
         }
@@ -69,22 +74,23 @@ fn check_labels(binding: &Object, name: &str) -> Result<()> {
 }
 
 fn bind(pod: &mut Object, binding: &Object, now: Timestamp) {
-    pod.set("spec.nodeName", binding.str_at("target.name"));
-    for (key, value) in binding.annotations().into_iter().flat_map(api::Map::iter) {
-        pod.set_annotation(key, value.as_str().unwrap_or_default());
+    let binding = Binding::of(binding);
+    let mut pod = Pod::edit(pod);
+    pod.spec().node_name().set(binding.target().name());
+    for (key, value) in binding.metadata().annotations().iter() {
+        pod.metadata().annotations().insert(key, value);
     }
-    for (key, value) in binding.labels().into_iter().flat_map(api::Map::iter) {
-        pod_topology_labels::set_label(pod, key, value.clone());
+    for (key, value) in binding.metadata().labels().iter() {
+        pod.metadata().labels().insert(key, value);
     }
-    pod.body.struct_at("status").remove("nominatedNodeName");
-    let conditions = pod.body.list_at("status.conditions");
-    conditions.retain(|condition| condition.str_at("type") != "PodScheduled");
-    if let Some(mut condition) = pod.body.struct_at("status").new_item("conditions") {
-        condition.set("type", "PodScheduled");
-        condition.set("status", "True");
-        condition.set("lastTransitionTime", api::time::format(now));
-        pod.body.list_at("status.conditions").push(Node::Struct(condition));
-    }
+    let mut status = pod.status();
+    status.nominated_node_name().unset();
+    status.conditions().retain(|condition| PodCondition::of(condition).type_() != "PodScheduled");
+    status.conditions().push_with(|condition| {
+        condition.type_().set("PodScheduled");
+        condition.status().set("True");
+        condition.last_transition_time().set(api::time::format(now));
+    });
 }
 
 #[cfg(test)]

@@ -1,6 +1,14 @@
 //! `eviction`: deletes a pod if its PodDisruptionBudget allows it.
 
-use api::{Object, status::Status};
+use api::{
+    Object,
+    status::Status,
+    view::{
+        View as _,
+        core::v1::{Pod, PodCondition},
+        policy::v1::Eviction,
+    },
+};
 use axum::{body::Body, response::Response};
 use jiff::Timestamp;
 
@@ -28,9 +36,8 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     if !eviction.name().is_empty() && eviction.name() != call.info.name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object").into());
     }
-    let json = admission::json_of(&eviction)?;
-    let mut options = match json.get("deleteOptions") {
-        Some(options) => DeleteOptions::parse("", Some(options))?,
+    let mut options = match Eviction::of(&eviction).delete_options().present() {
+        Some(options) => DeleteOptions::parse("", Some(&options.to_json()))?,
         None => DeleteOptions::default(),
     };
     options.dry_run |= write.dry_run;
@@ -50,14 +57,13 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
 
 /// Says on the pod that it did not end by itself: whoever counts failures leaves this one out.
 fn note(pod: &mut Object, now: Timestamp) {
-    let status = pod.body.struct_at("status");
-    let Some(mut condition) = status.new_item("conditions") else { return };
-    condition.set("type", "DisruptionTarget");
-    condition.set("status", "True");
-    condition.set("lastTransitionTime", api::time::format(now));
-    condition.set("reason", "EvictionByEvictionAPI");
-    condition.set("message", "Eviction API: evicting");
-    let conditions = status.list_at("conditions");
-    conditions.retain(|known| known.str_at("type") != "DisruptionTarget");
-    conditions.push(condition.into());
+    let mut pod = Pod::edit(pod);
+    pod.status().conditions().retain(|known| PodCondition::of(known).type_() != "DisruptionTarget");
+    pod.status().conditions().push_with(|condition| {
+        condition.type_().set("DisruptionTarget");
+        condition.status().set("True");
+        condition.last_transition_time().set(api::time::format(now));
+        condition.reason().set("EvictionByEvictionAPI");
+        condition.message().set("Eviction API: evicting");
+    });
 }

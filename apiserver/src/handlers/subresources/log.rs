@@ -3,6 +3,7 @@
 use api::{
     status::{Grouped, Reason, Status},
     validation::{Errors, Path},
+    view::{View as _, core::v1::Pod},
 };
 use axum::{body::Body, response::Response};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -30,7 +31,7 @@ pub(super) async fn get(call: &Call) -> Result<Response> {
     check(call)?;
     let pod = call.load(&call.info.name, true).await?.ok_or_else(|| call.not_found())?.object;
     let container = agent::container(call, &pod)?;
-    let node = pod.str_at("spec.nodeName").to_owned();
+    let node = Pod::of(&pod).spec().node_name().to_owned();
     if node.is_empty() {
         return respond(call, Body::empty());
     }

@@ -5,6 +5,7 @@ use api::{
     kind::ScaleFields,
     status::Status,
     validation::{Errors, Path},
+    view::{self, View as _, autoscaling::v1::Scale},
 };
 use axum::{body::Body, response::Response};
 use http::StatusCode;
@@ -130,7 +131,7 @@ impl Projection for ScaleOf<'_> {
     }
 }
 
-/// The count that a Scale asks for.
+/// The count that a Scale asks for. An apply tells an absent count from 0, which a view does not.
 fn replicas(wanted: &Object, expected: &Expected<'_>) -> Result<Option<i64>> {
     match wanted.body.i64_at("spec.replicas") {
         Some(replicas) if replicas < 0 => Err(negative(wanted, replicas, expected)),
@@ -150,25 +151,26 @@ fn negative(wanted: &Object, replicas: i64, expected: &Expected<'_>) -> Error {
 fn scale(object: &Object, revision: i64, expected: &Expected<'_>, fields: &ScaleFields) -> Object {
     let api_version = format!("{}/{}", expected.group, expected.version);
     let mut scale = Object::new(&api_version, expected.kind, expected.ty);
-    for field in ["name", "namespace", "uid", "creationTimestamp"] {
-        let path = format!("metadata.{field}");
-        if !object.str_at(&path).is_empty() {
-            scale.set(&path, object.str_at(&path));
-        }
-    }
     scale.set_resource_version(revision);
+    let mut editor = Scale::edit(&mut scale);
+    let mut metadata = editor.metadata();
+    metadata.name().set(object.name());
+    metadata.namespace().set(object.namespace());
+    metadata.uid().set(object.uid());
+    metadata.creation_timestamp().copy_from(view::metadata(object).creation_timestamp());
+    metadata.make_struct().drop_zeros();
     if let Some(replicas) = object.body.i64_at(fields.replicas) {
-        scale.set("spec.replicas", replicas);
+        editor.spec().replicas().set(replicas);
     }
     // The status of a custom resource without a schema is one of its unknown fields.
     let at = |path: &str| path.split_once('.').and_then(|(first, rest)| object.body.member(first)?.at(rest));
-    scale.set("status.replicas", at(fields.status_replicas).and_then(Node::as_i64).unwrap_or_default());
+    editor.status().replicas().set(at(fields.status_replicas).and_then(Node::as_i64).unwrap_or_default());
     match at(fields.selector) {
         // A custom resource has it as text.
-        Some(Node::Str(selector)) => scale.set("status.selector", &**selector),
+        Some(Node::Str(selector)) => editor.status().selector().set(&**selector),
         Some(selector) => {
             let selector = api::selector::LabelSelector::from_object(selector).unwrap_or_default();
-            scale.set("status.selector", selector.to_string());
+            editor.status().selector().set(selector.to_string());
         }
         None => {}
     }

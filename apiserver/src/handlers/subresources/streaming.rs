@@ -3,7 +3,11 @@
 //! Nothing is translated, because the agent supports every client protocol. The API server only authorizes the request,
 //! finds the container's node and copies bytes.
 
-use api::{Object, status::Status};
+use api::{
+    Object,
+    status::Status,
+    view::{View as _, core::v1::Pod},
+};
 use apimachinery::percent;
 use axum::{body::Body, response::Response};
 use http::{HeaderMap, Request, header};
@@ -66,7 +70,7 @@ async fn begin(call: &Call) -> Result<Object> {
 }
 
 async fn connect(call: &Call, pod: &Object, uri: &str) -> Result<Response> {
-    let node = pod.str_at("spec.nodeName");
+    let node = Pod::of(pod).spec().node_name();
     if node.is_empty() {
         return Err(Status::bad_request(format!("pod {} does not have a host assigned", pod.name())).into());
     }

@@ -1,9 +1,15 @@
 //! `token`: issues a service account token (TokenRequest), optionally bound to an object.
 
 use api::{
-    Node, Object,
+    Object,
     status::Status,
+    stored::Part,
     validation::{Errors, Path},
+    view::{
+        View as _,
+        authentication::v1::{BoundObjectReference, TokenRequest},
+        core::v1::PodSpec,
+    },
 };
 use axum::{body::Body, response::Response};
 use http::StatusCode;
@@ -33,20 +39,19 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     let Some(subresource) = call.subresource else { return Err(Status::no_such_resource().into()) };
     let mut request = verbs::decode_as(call, body, &expected(subresource)?, FieldValidation::Ignore).await?;
     admit::create(call, &mut request).await?;
-    for (field, own) in [("name", call.info.name.as_str()), ("namespace", call.namespace())] {
-        check_own(&request, field, own)?;
-    }
+    check_own("name", request.name(), &call.info.name)?;
+    check_own("namespace", request.namespace(), call.namespace())?;
     let account = call.load(&call.info.name, true).await?.ok_or_else(|| call.not_found())?.object;
     credentials::admit_token(&call.change(&call.info.name, Operation::Create, None), &request)?;
-    let seconds = request.body.i64_at("spec.expirationSeconds").unwrap_or(USUAL);
+    let spec = TokenRequest::of(&request).spec();
+    let seconds = spec.expiration_seconds().unwrap_or(USUAL);
     check(&request, seconds)?;
     let keys = &call.server.keys;
-    let mut audiences: Vec<String> =
-        request.body.items_at("spec.audiences").iter().filter_map(Node::as_str).map(str::to_owned).collect();
+    let mut audiences = spec.audiences().to_strings();
     if audiences.is_empty() {
         audiences.push(keys.issuer().to_owned());
     }
-    let (pod, secret, node) = bound(call, &request, account.name()).await?;
+    let (pod, secret, node) = bound(call, spec.bound_object_ref(), account.name()).await?;
     let now = call.surroundings().now();
     let expires = now.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX);
     let claims = Claims {
@@ -66,15 +71,16 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
         sub: format!("{SERVICE_ACCOUNT_PREFIX}{}:{}", account.namespace(), account.name()),
     };
     let token = keys.sign(&claims).map_err(Status::internal)?;
-    request.set("metadata.name", account.name());
-    request.set("metadata.namespace", account.namespace());
-    request.set("metadata.creationTimestamp", api::time::format(now));
-    request.set("spec.audiences", audiences);
-    request.set("spec.expirationSeconds", seconds);
+    let mut response = TokenRequest::edit(&mut request);
+    response.metadata().name().set(account.name());
+    response.metadata().namespace().set(account.namespace());
+    response.metadata().creation_timestamp().set(api::time::format(now));
+    response.spec().audiences().set(audiences);
+    response.spec().expiration_seconds().set(seconds);
     if !options.dry_run {
-        request.set("status.token", token);
+        response.status().token().set(token);
     }
-    request.set("status.expirationTimestamp", api::time::format(expires));
+    response.status().expiration_timestamp().set(api::time::format(expires));
     Ok(respond(StatusCode::CREATED, call.encoding, encode::body(&request, call.encoding).into()))
 }
 
@@ -98,8 +104,7 @@ fn check(request: &Object, seconds: i64) -> Result<()> {
 }
 
 /// What the body says of the account must be what the URL says.
-fn check_own(request: &Object, field: &str, own: &str) -> Result<()> {
-    let given = request.str_at(&format!("metadata.{field}"));
+fn check_own(field: &str, given: &str, own: &str) -> Result<()> {
     if given.is_empty() || given == own {
         return Ok(());
     }
@@ -113,8 +118,9 @@ fn check_own(request: &Object, field: &str, own: &str) -> Result<()> {
 type Bound = (Option<Reference>, Option<Reference>, Option<Reference>);
 
 /// What the token is bound to: a pod (with the node it runs on), a secret or a node, if the request says so.
-async fn bound(call: &Call, request: &Object, account: &str) -> Result<Bound> {
-    let (kind, name) = (request.str_at("spec.boundObjectRef.kind"), request.str_at("spec.boundObjectRef.name"));
+async fn bound(call: &Call, target: BoundObjectReference<'_>, account: &str) -> Result<Bound> {
+    let kind = target.kind();
+    let name = target.name();
     let storage = &call.server.storage;
     let plural = match kind {
         "" => return Ok((None, None, None)),
@@ -122,13 +128,13 @@ async fn bound(call: &Call, request: &Object, account: &str) -> Result<Bound> {
         "Secret" => "secrets",
         "Node" => "nodes",
         other => {
-            let (group, version) = api::schema::split_api_version(request.str_at("spec.boundObjectRef.apiVersion"));
+            let (group, version) = api::schema::split_api_version(target.api_version());
             let message = format!("cannot bind token to object of type {group}/{version}, Kind={other}");
             return Err(Status::bad_request(message).into());
         }
     };
     let namespace = if kind == "Node" { "" } else { call.namespace() };
-    let read = || storage.local_json("", plural, namespace, name);
+    let read = || storage.local("", plural, namespace, name);
     let mut object = read();
     if object.is_none() {
         storage.barrier().await?;
@@ -137,9 +143,8 @@ async fn bound(call: &Call, request: &Object, account: &str) -> Result<Bound> {
     let Some(object) = object else {
         return Err(Status::not_found(api::status::Grouped::new("", plural), name).into());
     };
-    let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
-    let uid = text(&object["metadata"]["uid"]);
-    let asked = request.str_at("spec.boundObjectRef.uid");
+    let uid = object.header().uid.to_string();
+    let asked = target.uid();
     if !asked.is_empty() && asked != uid {
         let why = format!(
             "the UID in the bound object reference ({asked}) does not match the UID in record. The object might have been deleted and then recreated"
@@ -152,13 +157,15 @@ async fn bound(call: &Call, request: &Object, account: &str) -> Result<Bound> {
         "Node" => return Ok((None, None, Some(reference))),
         _ => {}
     }
-    if text(&object["spec"]["serviceAccountName"]) != account {
+    let spec = object.decode_part(Part::Spec, PodSpec::TYPE).map_err(Status::internal)?;
+    let spec = PodSpec::of(&spec);
+    if spec.service_account_name() != account {
         let message = format!(
             "cannot bind token for serviceaccount {account:?} to pod running with different serviceaccount name."
         );
         return Err(Status::bad_request(message).into());
     }
-    let node = text(&object["spec"]["nodeName"]);
+    let node = spec.node_name().to_owned();
     if node.is_empty() {
         return Ok((Some(reference), None, None));
     }

@@ -1,6 +1,9 @@
 //! POST: creates an object, with a given or generated name.
 
-use api::status::{Reason, Status};
+use api::{
+    status::{Reason, Status},
+    view::{self, View as _, meta::v1::ObjectMeta},
+};
 use axum::{body::Body, response::Response};
 use http::StatusCode;
 
@@ -24,7 +27,7 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     check_namespace(call, &mut object)?;
     call.resource.kind.default(&mut object);
     let mut name = object.name().to_owned();
-    let base = object.str_at("metadata.generateName");
+    let base = view::metadata(&object).generate_name();
     if name.is_empty() && base.is_empty() && call.resource.kind.names_nameless {
         name = random::uuid(call.surroundings());
     }
@@ -35,7 +38,7 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
         let draft = |_: Option<&Live>| {
             let mut object = object.clone();
             if generated {
-                object.set("metadata.name", name.as_str());
+                ObjectMeta::edit(object.metadata_mut()).name().set(name.as_str());
             }
             Ok(Draft { object, owned: false, revision: None })
         };

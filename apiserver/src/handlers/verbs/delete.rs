@@ -1,6 +1,10 @@
 //! DELETE: immediately, gracefully, or when the last finalizer is removed.
 
-use api::{Node, Object, status::Status};
+use api::{
+    Object,
+    status::Status,
+    view::{self, Unstructured, View as _, meta::v1::ObjectMeta},
+};
 use axum::{body::Body, response::Response};
 use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
@@ -65,8 +69,10 @@ pub(crate) async fn options(call: &Call, body: Body) -> Result<DeleteOptions> {
     let value: serde_json::Value =
         serde_json::from_slice(&json).map_err(|error| Status::bad_request(error.to_string()))?;
     // Every group may have options of its own, by the same name. Anything else was meant for something else.
-    if let Some(kind) = value["kind"].as_str().filter(|kind| !["", "DeleteOptions"].contains(kind)) {
-        let version = value["apiVersion"].as_str().unwrap_or_default();
+    let given = Unstructured::of(&value);
+    let kind = given.kind();
+    if !matches!(kind, "" | "DeleteOptions") {
+        let version = given.api_version();
         return Err(
             Status::bad_request(format!("{kind} in version \"{version}\" cannot be handled as DeleteOptions")).into()
         );
@@ -181,8 +187,9 @@ fn mark(call: &Call, object: &mut Object, options: &DeleteOptions) {
         return;
     }
     set_end(object, call.surroundings().now(), grace);
-    if object.generation() > 0 {
-        object.set("metadata.generation", object.generation() + 1);
+    let generation = object.generation();
+    if generation > 0 {
+        ObjectMeta::edit(object.metadata_mut()).generation().set(generation + 1);
     }
     (kind.on_delete)(object);
     if let Some((note, now)) = options.note {
@@ -192,8 +199,9 @@ fn mark(call: &Call, object: &mut Object, options: &DeleteOptions) {
 
 /// Shortens the time an object has to end, which began when it was first deleted.
 fn hurry(object: &mut Object, grace: i64, now: Timestamp) {
-    let before = object.body.i64_at("metadata.deletionGracePeriodSeconds").unwrap_or_default();
-    let end: Option<Timestamp> = object.str_at("metadata.deletionTimestamp").parse().ok();
+    let metadata = view::metadata(&*object);
+    let before = metadata.deletion_grace_period_seconds().unwrap_or_default();
+    let end = metadata.deletion_timestamp().as_time();
     let began = end.and_then(|end| end.checked_sub(SignedDuration::from_secs(before)).ok());
     if grace < before {
         set_end(object, began.unwrap_or(now), grace);
@@ -202,8 +210,8 @@ fn hurry(object: &mut Object, grace: i64, now: Timestamp) {
 
 fn set_end(object: &mut Object, began: Timestamp, grace: i64) {
     let end = began.checked_add(SignedDuration::from_secs(grace)).unwrap_or(Timestamp::MAX);
-    object.set("metadata.deletionTimestamp", api::time::format(end));
-    object.set("metadata.deletionGracePeriodSeconds", grace);
+    ObjectMeta::edit(object.metadata_mut()).deletion_timestamp().set(api::time::format(end));
+    ObjectMeta::edit(object.metadata_mut()).deletion_grace_period_seconds().set(grace);
 }
 
 /// Orphaning and foreground deletion are the garbage collector's work, which a finalizer waits for.
@@ -222,9 +230,9 @@ fn set_finalizers(object: &mut Object, orphan_by_default: bool, propagation: Opt
         .collect();
     finalizers.extend(wanted.map(str::to_owned));
     if finalizers.is_empty() {
-        object.metadata_mut().remove("finalizers");
+        ObjectMeta::edit(object.metadata_mut()).finalizers().unset();
     } else {
-        object.set("metadata.finalizers", Node::from(finalizers));
+        ObjectMeta::edit(object.metadata_mut()).finalizers().set(finalizers);
     }
 }
 
@@ -246,8 +254,8 @@ fn check(call: &Call, live: &Live, preconditions: &Preconditions) -> Result<()> 
 
 /// Counts the deletion of a young object against the memory budget: it is a part of a loop, and not of a clean-up.
 fn count_churn(call: &Call, live: &crate::rest::call::Live) {
-    let created = live.object.str_at("metadata.creationTimestamp").parse::<jiff::Timestamp>();
-    if created.is_ok_and(|created| call.surroundings().now().duration_since(created).as_secs() < 60) {
+    let created = view::metadata(&live.object).creation_timestamp().as_time();
+    if created.is_some_and(|created| call.surroundings().now().duration_since(created).as_secs() < 60) {
         call.server.memory.replace(&call.write_of(live.object.namespace(), live.object.name()), live.json.len());
     }
 }

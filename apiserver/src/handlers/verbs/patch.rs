@@ -6,6 +6,7 @@ use api::{
     managed_fields, patch,
     status::{Grouped, Status},
     validation::{Errors, Path},
+    view::{self, View as _, meta::v1::ObjectMeta},
 };
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
@@ -202,10 +203,10 @@ pub(crate) async fn configuration(
     if !applied.name().is_empty() {
         super::check_name(call, &applied)?;
     }
-    if applied.at("metadata.managedFields").is_some() {
+    if view::metadata(&applied).managed_fields().as_node().is_some() {
         return Err(Status::bad_request("metadata.managedFields must be nil").into());
     }
-    applied.set("metadata.name", call.info.name.as_str());
+    ObjectMeta::edit(applied.metadata_mut()).name().set(call.info.name.as_str());
     Ok((applied, json))
 }
 

@@ -7,8 +7,12 @@ use std::{ops::Range, sync::Arc};
 
 use api::{
     Struct, protobuf,
-    schema::{self, Type},
+    schema::Type,
     status::Status,
+    view::{
+        View as _,
+        meta::v1::{ListMeta, PartialObjectMetadata},
+    },
 };
 use axum::body::Body;
 use bytes::Bytes;
@@ -39,29 +43,24 @@ struct Form {
 }
 
 impl Form {
-    fn new(resource: &Resource, target: Target) -> Result<Self> {
+    fn new(resource: &Resource, target: Target) -> Self {
         let kind = resource.kind;
         if target == Target::Object {
             let (api_version, list_kind) = (kind.api_version(), kind.list_kind());
-            return Ok(Self { ty: kind.ty, api_version, kind: kind.kind.to_owned(), list_kind });
+            return Self { ty: kind.ty, api_version, kind: kind.kind.to_owned(), list_kind };
         }
-        Ok(Self {
-            ty: meta_type("PartialObjectMetadata")?,
+        Self {
+            ty: PartialObjectMetadata::TYPE,
             api_version: "meta.k8s.io/v1".to_owned(),
             kind: "PartialObjectMetadata".to_owned(),
             list_kind: "PartialObjectMetadataList".to_owned(),
-        })
+        }
     }
-}
-
-fn meta_type(name: &str) -> Result<Type> {
-    let ty = schema::type_named(&format!("meta/v1.{name}"));
-    ty.ok_or_else(|| Status::internal(format!("the schema lacks {name}")).into())
 }
 
 /// An object from its JSON.
 pub(super) fn object(resource: &Resource, json: &[u8], target: Target) -> Result<Vec<u8>> {
-    let form = Form::new(resource, target)?;
+    let form = Form::new(resource, target);
     let message = protobuf::message(form.ty, json).map_err(Status::internal)?;
     Ok(protobuf::wrap(&form.api_version, &form.kind, &message))
 }
@@ -74,7 +73,7 @@ pub(super) async fn list<T: Element + Send + Sync + 'static>(
     target: Target,
     gzip: bool,
 ) -> Result<(Body, bool)> {
-    let form = Form::new(resource, target)?;
+    let form = Form::new(resource, target);
     let items = Arc::new(Items::new(form.ty, elements));
     let count = items.pieces.len();
     let make = |number| {
@@ -101,7 +100,7 @@ pub(super) async fn list<T: Element + Send + Sync + 'static>(
         number += 1;
     }
     drop(made);
-    let (head, tail) = protobuf::list_around(&form.api_version, &form.list_kind, &metadata(about)?, size);
+    let (head, tail) = protobuf::list_around(&form.api_version, &form.list_kind, &metadata(about), size);
     // What could be made once can be made again.
     let others = (kept.len()..count).map_while(move |number| items.piece(number).ok());
     let kept = kept.into_iter().map(|(piece, _)| piece);
@@ -110,16 +109,17 @@ pub(super) async fn list<T: Element + Send + Sync + 'static>(
     Ok(if size < PIECE { (Body::from(pieces.collect::<Vec<_>>().concat()), false) } else { stream(pieces, gzip) })
 }
 
-fn metadata(about: &About) -> Result<Struct> {
-    let mut metadata = Struct::new(meta_type("ListMeta")?);
-    metadata.set("resourceVersion", about.revision.to_string());
+fn metadata(about: &About) -> Struct {
+    let mut metadata = Struct::new(ListMeta::TYPE);
+    let mut editor = ListMeta::edit(&mut metadata);
+    editor.resource_version().set(about.revision.to_string());
     if !about.next.is_empty() {
-        metadata.set("continue", about.next.as_str());
+        editor.continue_().set(about.next.as_str());
     }
     if let Some(remaining) = about.remaining {
-        metadata.set("remainingItemCount", i64::try_from(remaining).unwrap_or(i64::MAX));
+        editor.remaining_item_count().set(i64::try_from(remaining).unwrap_or(i64::MAX));
     }
-    Ok(metadata)
+    metadata
 }
 
 /// The items of a list, and in which pieces they are made.

@@ -2,7 +2,11 @@
 
 use std::sync::Arc;
 
-use api::{Object, status::Status};
+use api::{
+    Object,
+    status::Status,
+    view::{self, View as _, meta::v1::ObjectMeta},
+};
 
 use crate::{
     admission::{
@@ -84,7 +88,7 @@ impl<'a> Dynamic<'a> {
         }
         api::limits::check(change.kind.storage().grouped_kind(), object, change.old).map_err(Error)?;
         if change.namespace.is_empty() {
-            object.metadata_mut().remove("namespace");
+            ObjectMeta::edit(object.metadata_mut()).namespace().unset();
         }
         if object.name().is_empty() || object.name() == change.name {
             return Ok(None);
@@ -105,11 +109,11 @@ impl<'a> Dynamic<'a> {
                 projection.merge(&body, object)
             }
             Subject::Unnamed => {
-                object.metadata_mut().remove("name");
+                ObjectMeta::edit(object.metadata_mut()).name().unset();
                 self.request(Change { name: "", ..*change }, freshness).mutate(Some(&mut *object), true).await?;
                 if object.name().is_empty() {
-                    let name = random::name(self.call.surroundings(), object.str_at("metadata.generateName"));
-                    object.set("metadata.name", name);
+                    let name = random::name(self.call.surroundings(), view::metadata(&*object).generate_name());
+                    ObjectMeta::edit(object.metadata_mut()).name().set(name);
                 }
                 Ok(())
             }

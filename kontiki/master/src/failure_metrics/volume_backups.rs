@@ -5,14 +5,15 @@
 use std::{collections::BTreeMap, fmt};
 
 use anyhow::Result;
-use api::stored::StoredObject;
+use api::{
+    stored::StoredObject,
+    view::{View as _, core::v1::PersistentVolume},
+};
 use apiserver::ApiServer;
-use k8s_openapi::api::core::v1::ObjectReference;
 use kontiki_api::condition;
 use kontiki_api::repository::{Repository, STATE, State};
 use kontiki_api::volume_backup::VolumeBackupPolicy;
 use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
-use serde::Deserialize;
 
 use super::{Gauge, Labels, Summaries, encode_gauge};
 
@@ -68,37 +69,13 @@ fn read_policy(stored: &StoredObject) -> Option<Backups> {
     Some(Backups { labels, is_failing: condition::failure(&status.conditions).is_some(), newest })
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Object {
-    metadata: Metadata,
-    spec: Spec,
-    status: Status,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Metadata {
-    annotations: BTreeMap<String, String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Spec {
-    claim_ref: ObjectReference,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Status {
-    phase: String,
-}
-
 fn read_volume(stored: &StoredObject) -> Option<Backups> {
-    let Object { metadata: Metadata { annotations }, spec, status } = client::readable::decode(stored.json()).ok()?;
+    let object = stored.to_object(PersistentVolume::TYPE).ok()?;
+    let volume = PersistentVolume::of(&object);
     // A retained volume still names its former claim, which may have another volume by now.
-    let state = State::parse(annotations.get(STATE).filter(|_| status.phase == "Bound")?);
-    let claim = Repository { namespace: spec.claim_ref.namespace?, claim: spec.claim_ref.name? };
+    let state = State::parse(object.annotation(STATE).filter(|_| volume.status().phase() == "Bound")?);
+    let claim = volume.spec().claim_ref();
+    let claim = Repository { namespace: claim.namespace().to_owned(), claim: claim.name().to_owned() };
     let Repository { namespace, claim } = Some(claim).filter(Repository::is_valid)?;
     let labels = labels(namespace, claim);
     let newest = state.backups.last().map_or(0, |backup| backup.time.as_second());

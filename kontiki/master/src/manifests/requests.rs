@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use api::view::{self, List, View as _, meta::v1::APIResourceList};
 use client::percent_encode;
 use http::{Method, Request, header};
 use serde_json::{Value, json};
@@ -32,8 +33,8 @@ pub(super) struct Version {
 
 impl Version {
     fn of(object: &Value) -> Self {
-        let field = |name: &str| object["metadata"][name].as_str().unwrap_or_default().to_owned();
-        Self { uid: field("uid"), revision: field("resourceVersion") }
+        let metadata = view::metadata(object);
+        Self { uid: metadata.uid().to_owned(), revision: metadata.resource_version().to_owned() }
     }
 }
 
@@ -94,21 +95,22 @@ impl Requests {
             self.discovered.insert(prefix.clone(), list);
         }
         let resources = match &self.discovered[&prefix] {
-            Ok(list) => list["resources"].as_array(),
-            Err(Failure { code: 404, .. }) => None,
+            Ok(list) => APIResourceList::of(list).resources(),
+            Err(Failure { code: 404, .. }) => List::default(),
             Err(failure) => return Err(failure.clone()),
         };
-        let found = resources.into_iter().flatten().find_map(|resource| {
-            let plural = resource["name"].as_str().filter(|name| !name.contains('/'))?;
-            (resource["kind"] == key.kind.as_str()).then(|| (plural, resource["namespaced"] == true))
-        });
-        let Some((plural, is_namespaced)) = found else {
+        let found =
+            resources.iter().find(|it| it.kind() == key.kind && !it.name().is_empty() && !it.name().contains('/'));
+        let Some(resource) = found else {
             let message = format!("{prefix} has no such kind: check apiVersion and kind, or add its CRD");
             return Err(Failure { code: 404, message });
         };
-        let scope =
-            if is_namespaced { format!("/namespaces/{}", percent_encode(&key.namespace)) } else { String::new() };
-        Ok(format!("{prefix}{scope}/{}/{}", percent_encode(plural), percent_encode(&key.name)))
+        let scope = if resource.namespaced() {
+            format!("/namespaces/{}", percent_encode(&key.namespace))
+        } else {
+            String::new()
+        };
+        Ok(format!("{prefix}{scope}/{}/{}", percent_encode(resource.name()), percent_encode(&key.name)))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use api::view::certificates::v1::CertificateSigningRequest as Csr;
 use apiserver::{NODE_PREFIX, revocation};
 use jiff::{SignedDuration, Timestamp};
 use kontiki_pki::{
@@ -13,13 +14,11 @@ use kontiki_pki::{
     },
     records::{self, NODE_OBJECTS},
 };
-use serde_json::Value;
 use store::{Proposal, View};
 
 use super::{
     parse,
     rules::{self, NodeState, Signer},
-    usages,
 };
 
 const REQUESTS: &str = "/registry/certificates.k8s.io/certificatesigningrequests/";
@@ -53,10 +52,11 @@ impl From<anyhow::Error> for Refusal {
 pub(super) async fn issue(
     service: &JoinService,
     signer: Signer,
-    csr: &Value,
+    csr: Csr<'_>,
     longest: Duration,
 ) -> Result<String, Refusal> {
-    let (request, usages) = (parse(csr)?, usages(csr));
+    let request = parse(csr)?;
+    let usages = csr.spec().usages().to_vec();
     signer.check(&request, &usages)?;
     service.store.read_index().await.context("no quorum")?;
     let view = service.store.view();
@@ -65,7 +65,8 @@ pub(super) async fn issue(
     }
     check_names(service, &view, &request)?;
     let authority = Authority::from_pair(service.keys().for_clients().cluster.clone())?;
-    let asked = csr["spec"]["expirationSeconds"].as_u64().map_or(longest, Duration::from_secs);
+    let seconds = csr.spec().expiration_seconds().and_then(|seconds| u64::try_from(seconds).ok());
+    let asked = seconds.map_or(longest, Duration::from_secs);
     let mut validity = validity(&authority, asked.min(longest))?;
     let key = revocation::name_row(&request.common_name);
     let row = view.get(key.as_bytes());
@@ -84,7 +85,7 @@ pub(super) async fn issue(
         }
         let object = format!("{NODE_OBJECTS}{name}");
         let node = view.get(object.as_bytes());
-        let is_requester = csr["spec"]["username"] == request.common_name.as_str();
+        let is_requester = csr.spec().username() == request.common_name;
         let state = NodeState { record, has_object: node.is_some(), is_requester };
         txn.compare.extend(node.is_none().then(|| records::unchanged(&object, None)));
         txn.success
@@ -120,10 +121,9 @@ fn after(revoked_at: i64) -> anyhow::Result<Timestamp> {
 }
 
 /// A request that was pending at a revocation may be the thief's.
-fn check_made_after(csr: &Value, view: &View, revoked_at: i64, revision: i64) -> Result<(), String> {
-    let metadata = &csr["metadata"];
-    let created = metadata["creationTimestamp"].as_str().and_then(api::time::parse);
-    let row = view.get(format!("{REQUESTS}{}", metadata["name"].as_str().unwrap_or_default()).as_bytes());
+fn check_made_after(csr: Csr<'_>, view: &View, revoked_at: i64, revision: i64) -> Result<(), String> {
+    let created = csr.metadata().creation_timestamp().as_time();
+    let row = view.get(format!("{REQUESTS}{}", csr.metadata().name()).as_bytes());
     if created.is_some_and(|time| time.as_second() > revoked_at)
         || row.is_some_and(|row| row.create_revision > revision)
     {

@@ -6,6 +6,12 @@ use api::{
     kind::Kind,
     selector::LabelSelector,
     status::{Cause, Reason, Status},
+    view::{
+        View as _,
+        core::v1::Pod,
+        meta::v1::Condition,
+        policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatusMut},
+    },
 };
 use jiff::Timestamp;
 
@@ -26,7 +32,7 @@ const CONDITION: &str = "DisruptionAllowed";
 
 /// Whether budgets count the pod at all: one that does not run, or is going anyway, is nobody's loss.
 pub(super) fn protects(pod: &Object) -> bool {
-    !pod.is_deleting() && !matches!(pod.str_at("status.phase"), "Pending" | "Succeeded" | "Failed")
+    !pod.is_deleting() && !matches!(Pod::of(pod).status().phase(), "Pending" | "Succeeded" | "Failed")
 }
 
 /// Takes a disruption from the budget of a pod, if it has one; refuses if there is none left.
@@ -65,18 +71,18 @@ fn budgets_of(call: &Call, pod: &Object) -> Result<Vec<(Object, i64)>> {
 
 /// No selector selects nothing, an empty or malformed one everything.
 fn selects(budget: &Object, pod: &Object) -> bool {
-    let Some(selector) = budget.at("spec.selector") else { return false };
+    let Some(selector) = PodDisruptionBudget::of(budget).spec().selector().as_node() else { return false };
     LabelSelector::from_object(selector).is_none_or(|selector| selector.matches(|key| pod.label(key)))
 }
 
 /// Whether the pod, which is not ready, is none of those that keep the budget.
 fn is_free(pod: &Object, budget: &Object) -> bool {
-    let conditions = pod.body.items_at("status.conditions");
-    let ready =
-        conditions.iter().any(|condition| condition.str_at("type") == "Ready" && condition.str_at("status") == "True");
-    let count = |field: &str| budget.body.i64_at(&format!("status.{field}")).unwrap_or(0);
-    let enough = count("desiredHealthy") > 0 && count("currentHealthy") >= count("desiredHealthy");
-    !ready && (enough || budget.str_at("spec.unhealthyPodEvictionPolicy") == "AlwaysAllow")
+    let conditions = Pod::of(pod).status().conditions();
+    let ready = conditions.iter().any(|condition| condition.type_() == "Ready" && condition.status() == "True");
+    let budget = PodDisruptionBudget::of(budget);
+    let status = budget.status();
+    let enough = status.desired_healthy() > 0 && status.current_healthy() >= status.desired_healthy();
+    !ready && (enough || budget.spec().unhealthy_pod_eviction_policy() == Some("AlwaysAllow"))
 }
 
 fn refused(retry_after: u32, why: String) -> Error {
@@ -89,57 +95,54 @@ fn refused(retry_after: u32, why: String) -> Error {
 /// Takes one disruption for a pod, or says why there is none.
 fn take(budget: &mut Object, pod: &str, now: Timestamp) -> Result<()> {
     let name = budget.name().to_owned();
-    let count = |field: &str| budget.body.i64_at(&format!("status.{field}")).unwrap_or(0);
+    let status = PodDisruptionBudget::of(&*budget).status();
     let forbidden = |why: &str| {
         Error::from(Status::forbidden(api::status::Grouped::new("policy", "poddisruptionbudget"), &name, why))
     };
-    if count("observedGeneration") < budget.generation() {
+    if status.observed_generation() < budget.generation() {
         return Err(refused(10, format!("The disruption budget {name} is still being processed by the server.")));
     }
-    let (allowed, healthy, desired) = (count("disruptionsAllowed"), count("currentHealthy"), count("desiredHealthy"));
-    let waiting = budget.at("status.disruptedPods").and_then(api::Node::as_map).map_or(0, api::Map::len);
+    let allowed = status.disruptions_allowed();
     if allowed < 0 {
         return Err(forbidden("pdb disruptions allowed is negative"));
     }
-    if waiting > MAX_DISRUPTED {
+    if status.disrupted_pods().len() > MAX_DISRUPTED {
         return Err(forbidden("DisruptedPods map too big - too many evictions not confirmed by PDB controller"));
     }
     if allowed == 0 {
-        let conditions = budget.body.items_at("status.conditions");
-        let failed = conditions.iter().find(|condition| {
-            condition.str_at("type") == CONDITION
-                && condition.str_at("status") == "False"
-                && condition.str_at("reason") == "SyncFailed"
+        let healthy = status.current_healthy();
+        let desired = status.desired_healthy();
+        let failed = status.conditions().iter().find(|condition| {
+            condition.type_() == CONDITION && condition.status() == "False" && condition.reason() == "SyncFailed"
         });
         let why = match failed {
             Some(condition) => format!(
                 "The disruption budget {name} does not allow evicting pods currently because it failed sync: {}",
-                condition.str_at("message")
+                condition.message()
             ),
             None => format!("The disruption budget {name} needs {desired} healthy pods and has {healthy} currently"),
         };
         return Err(refused(0, why));
     }
-    budget.set("status.disruptionsAllowed", allowed - 1);
-    budget.body.struct_at("status").entry("disruptedPods").set(pod, api::time::format(now));
+    let mut budget = PodDisruptionBudget::edit(budget);
+    budget.status().disruptions_allowed().set(allowed - 1);
+    budget.status().disrupted_pods().insert(pod, api::time::format(now));
     if allowed == 1 {
-        note_exhaustion(budget, now);
+        note_exhaustion(&mut budget.status(), now);
     }
     Ok(())
 }
 
-fn note_exhaustion(budget: &mut Object, now: Timestamp) {
-    let observed = budget.body.i64_at("status.observedGeneration").unwrap_or(0);
-    let status = budget.body.struct_at("status");
-    let Some(mut condition) = status.new_item("conditions") else { return };
-    condition.set("type", CONDITION);
-    condition.set("status", "False");
-    condition.set("observedGeneration", observed);
-    condition.set("lastTransitionTime", api::time::format(now));
-    condition.set("reason", "InsufficientPods");
-    let conditions = status.list_at("conditions");
-    conditions.retain(|known| known.str_at("type") != CONDITION);
-    conditions.push(condition.into());
+fn note_exhaustion(status: &mut PodDisruptionBudgetStatusMut<'_>, now: Timestamp) {
+    let observed = status.view().observed_generation();
+    status.conditions().retain(|known| Condition::of(known).type_() != CONDITION);
+    status.conditions().push_with(|condition| {
+        condition.type_().set(CONDITION);
+        condition.status().set("False");
+        condition.observed_generation().set(observed);
+        condition.last_transition_time().set(api::time::format(now));
+        condition.reason().set("InsufficientPods");
+    });
 }
 
 /// Writes a budget as it was read at `revision`; false if somebody else changed it meanwhile.

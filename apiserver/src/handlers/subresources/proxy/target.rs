@@ -2,8 +2,15 @@
 
 use std::net::IpAddr;
 
-use api::{Object, status::Status};
-use serde_json::Value;
+use api::{
+    Object,
+    status::Status,
+    view::{
+        View as _,
+        core::v1::{Container, Pod, Service},
+        discovery::v1::{Endpoint, EndpointSlice},
+    },
+};
 
 use crate::{error::Result, rest::call::Call};
 
@@ -90,15 +97,15 @@ pub(super) async fn pod(call: &Call) -> Result<Target> {
     let name = Name::parse(&call.info.name)?;
     let missing = || Status::not_found(call.resource.kind.resource(), name.object);
     let pod = call.load(name.object, true).await?.ok_or_else(missing)?.object;
-    let ports = pod.body.items_at("spec.containers").iter().flat_map(|container| container.items_at("ports"));
-    let mut ports = ports.filter_map(|port| u16::try_from(port.i64_at("containerPort")?).ok());
+    let ports = Pod::of(&pod).spec().containers().iter().flat_map(Container::ports);
+    let mut ports = ports.filter_map(|port| u16::try_from(port.container_port()).ok());
     let port = name.number()?.or_else(|| ports.next()).unwrap_or(80);
     in_pod(&pod, call.namespace(), port, name.tls)
 }
 
 fn in_pod(pod: &Object, namespace: &str, port: u16, tls: bool) -> Result<Target> {
-    let node = pod.str_at("spec.nodeName").to_owned();
-    if node.is_empty() || pod.str_at("status.podIP").is_empty() {
+    let node = Pod::of(pod).spec().node_name().to_owned();
+    if node.is_empty() || Pod::of(pod).status().pod_ip().is_empty() {
         return Err(Status::bad_request("address not allowed").into());
     }
     Ok(Target::Pod { node, namespace: namespace.to_owned(), name: pod.name().to_owned(), port, tls })
@@ -111,44 +118,40 @@ pub(super) async fn service(call: &Call, random: u64) -> Result<Target> {
     let missing = || Status::not_found(call.resource.kind.resource(), name.object);
     let service = call.load(name.object, true).await?.ok_or_else(missing)?.object;
     let unavailable = || Status::unavailable(format!("no endpoints available for service \"{}\"", name.object));
-    let port_name = port_name(&service, name.port).ok_or_else(unavailable)?;
+    let port_name = port_name(Service::of(&service), name.port).ok_or_else(unavailable)?;
     let slices = slices(call, namespace, name.object);
-    let ready = endpoints(&slices, &port_name);
+    let ready = endpoints(slices.iter().map(EndpointSlice::of), port_name);
     let count = u64::try_from(ready.len()).unwrap_or(u64::MAX);
     let chosen = random.checked_rem(count).and_then(|index| ready.get(usize::try_from(index).ok()?));
     let (endpoint, port) = chosen.ok_or_else(unavailable)?;
-    let pod = &endpoint["targetRef"];
-    if pod["kind"] == "Pod"
-        && let (Some(node), Some(pod)) = (endpoint["nodeName"].as_str(), pod["name"].as_str())
+    let pod = endpoint.target_ref();
+    if pod.kind() == "Pod"
+        && !pod.name().is_empty()
+        && let Some(node) = endpoint.node_name()
     {
-        let (node, namespace, pod) = (node.to_owned(), namespace.to_owned(), pod.to_owned());
+        let (node, namespace, pod) = (node.to_owned(), namespace.to_owned(), pod.name().to_owned());
         return Ok(Target::Pod { node, namespace, name: pod, port: *port, tls: name.tls });
     }
     name.check_direct()?;
-    let address = endpoint["addresses"][0].as_str().and_then(|address| address.parse().ok());
+    let address = endpoint.addresses().first().and_then(|address| address.parse().ok());
     Ok(Target::Direct { address: address.ok_or_else(unavailable)?, port: *port })
 }
 
 /// The name of the service's port that is meant: by its name, by its number, or the only one.
-fn port_name(service: &Object, asked: &str) -> Option<String> {
-    let ports = service.body.items_at("spec.ports");
-    let is_asked = |port: &&api::Node| {
-        port.str_at("name") == asked || port.i64_at("port").is_some_and(|number| number.to_string() == asked)
+fn port_name<'a>(service: Service<'a>, asked: &str) -> Option<&'a str> {
+    let ports = service.spec().ports();
+    let found = match asked {
+        "" if ports.len() == 1 => ports.first(),
+        _ => ports.iter().find(|port| port.name() == asked || port.port().to_string() == asked),
     };
-    let found = match (asked, ports) {
-        ("", [only]) => Some(only),
-        ("", _) => ports.iter().find(|port| port.str_at("name").is_empty()),
-        _ => ports.iter().find(is_asked),
-    };
-    found.map(|port| port.str_at("name").to_owned())
+    Some(found?.name())
 }
 
-fn slices(call: &Call, namespace: &str, service: &str) -> Vec<Value> {
+fn slices(call: &Call, namespace: &str, service: &str) -> Vec<Object> {
     let mut found = Vec::new();
     call.server.storage.visit_local("discovery.k8s.io", "endpointslices", namespace, |_, slice| {
-        let slice = api::json::to_value(slice.json()).unwrap_or_default();
-        if slice["metadata"]["labels"][SERVICE_LABEL] == service {
-            found.push(slice);
+        if slice.header().label(SERVICE_LABEL) == Some(service) {
+            found.extend(slice.to_object(EndpointSlice::TYPE).ok());
         }
         true
     });
@@ -156,22 +159,20 @@ fn slices(call: &Call, namespace: &str, service: &str) -> Vec<Value> {
 }
 
 /// The ready endpoints with the number of the named port.
-fn endpoints<'a>(slices: &'a [Value], port_name: &str) -> Vec<(&'a Value, u16)> {
+fn endpoints<'a>(slices: impl Iterator<Item = EndpointSlice<'a>>, port_name: &str) -> Vec<(Endpoint<'a>, u16)> {
     let mut found = Vec::new();
     for slice in slices {
-        let ports = slice["ports"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let port = ports.iter().find(|port| port["name"].as_str().unwrap_or_default() == port_name);
-        let Some(port) = port.and_then(|port| u16::try_from(port["port"].as_u64()?).ok()) else { continue };
-        let endpoints = slice["endpoints"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let is_ready = |endpoint: &&Value| endpoint["conditions"]["ready"] != false;
-        found.extend(endpoints.iter().filter(is_ready).map(|endpoint| (endpoint, port)));
+        let port = slice.ports().iter().find(|port| port.name().unwrap_or_default() == port_name);
+        let Some(port) = port.and_then(|port| u16::try_from(port.port()?).ok()) else { continue };
+        let ready = slice.endpoints().iter().filter(|endpoint| endpoint.conditions().ready() != Some(false));
+        found.extend(ready.map(|endpoint| (endpoint, port)));
     }
     found
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -210,7 +211,8 @@ mod tests {
             ],
         })];
         let addresses = |name| -> Vec<(Value, u16)> {
-            endpoints(&slices, name).into_iter().map(|(one, port)| (one["addresses"][0].clone(), port)).collect()
+            let found = endpoints(slices.iter().map(EndpointSlice::of), name);
+            found.into_iter().map(|(one, port)| (json!(one.addresses().first()), port)).collect()
         };
         assert_eq!(addresses("http"), [(json!("10.0.0.1"), 8080), (json!("10.0.0.3"), 8080)]);
         assert!(addresses("grpc").is_empty());
