@@ -4,9 +4,12 @@
 
 use std::net::IpAddr;
 
-use api::view::{
-    self, View as _,
-    core::v1::{Node, Service},
+use api::{
+    stored::StoredObject,
+    view::{
+        self, View as _,
+        core::v1::{Node, Service},
+    },
 };
 use apimachinery::node_network::{PROVIDED_ADDRESSES, agent_addresses};
 use http::Method;
@@ -28,12 +31,13 @@ const NODE_PORT: u16 = 10053;
 /// The most that a slice may have.
 const ENDPOINTS_MAX: usize = 1000;
 
-fn present(server: &Server) -> Option<Value> {
-    server.storage.local_json("", "services", NAMESPACE, NAME)
+fn present(server: &Server) -> Option<StoredObject> {
+    server.storage.local("", "services", NAMESPACE, NAME)
 }
 
 pub(super) fn present_address(server: &Server) -> Option<String> {
-    let address: IpAddr = Service::of(&present(server)?).spec().cluster_ip().parse().ok()?;
+    let service = present(server)?.to_object(Service::TYPE).ok()?;
+    let address: IpAddr = Service::of(&service).spec().cluster_ip().parse().ok()?;
     server.config.service_cidrs.first()?.contains(address).then(|| address.to_string())
 }
 
@@ -110,7 +114,8 @@ pub(super) async fn keep(writer: &Writer, server: &Server) {
 }
 
 async fn write(writer: &Writer, server: &Server, needs_slices: bool) -> bool {
-    let object = present(server);
+    let stored = present(server);
+    let object = stored.as_ref().and_then(|stored| stored.to_object(Service::TYPE).ok());
     let service = Service::of(object.as_ref());
     // With a selector, or made by somebody else, it is not the built-in one.
     let is_built_in = service.spec().selector().is_empty()
@@ -125,20 +130,14 @@ async fn write(writer: &Writer, server: &Server, needs_slices: bool) -> bool {
         }
         true
     });
-    let version = Some(service.metadata().resource_version()).filter(|version| !version.is_empty());
     let is_local = service.spec().internal_traffic_policy() == Some("Local");
-    let set_policy = |policy: &str| json!({ "metadata": { "resourceVersion": version }, "spec": { "internalTrafficPolicy": policy } });
-    let request = match wanted.is_empty() {
-        _ if is_built_in && server.admission_options().is_dns_disabled => {
-            Some((Method::DELETE, "application/json", json!({ "preconditions": { "resourceVersion": version } })))
-        }
+    let request = stored.and_then(|stored| match wanted.is_empty() {
+        _ if is_built_in && server.admission_options().is_dns_disabled => Some(deletion(&stored)),
         // A server answers only the pods of its own node.
-        false if !is_local => Some((Method::PATCH, "application/merge-patch+json", set_policy("Local"))),
-        true if is_local && !stale.is_empty() => {
-            Some((Method::PATCH, "application/merge-patch+json", set_policy("Cluster")))
-        }
+        false if !is_local => Some(policy_change(&stored, "Local")),
+        true if is_local && !stale.is_empty() => Some(policy_change(&stored, "Cluster")),
         _ => None,
-    };
+    });
     if let Some((method, content_type, body)) = request
         && !super::writer::accepted(SERVICE, writer.send(method, SERVICE, content_type, &body).await)
     {
@@ -152,6 +151,20 @@ async fn write(writer: &Writer, server: &Server, needs_slices: bool) -> bool {
         is_written &= writer.ensure(slice).await;
     }
     is_written
+}
+
+/// A method, a content type and a body. It names the revision that was read, since the Service may be somebody else's by now.
+type Request = (Method, &'static str, Value);
+
+fn deletion(service: &StoredObject) -> Request {
+    let options = json!({ "preconditions": { "resourceVersion": service.revision().to_string() } });
+    (Method::DELETE, "application/json", options)
+}
+
+fn policy_change(service: &StoredObject, policy: &str) -> Request {
+    let version = service.revision().to_string();
+    let patch = json!({ "metadata": { "resourceVersion": version }, "spec": { "internalTrafficPolicy": policy } });
+    (Method::PATCH, "application/merge-patch+json", patch)
 }
 
 /// Each node's first address of each family.
@@ -196,4 +209,18 @@ fn may_be_endpoint(address: &IpAddr) -> bool {
         IpAddr::V6(address) => address.is_unicast_link_local() || address.to_ipv4_mapped().is_some(),
     };
     !(is_odd || address.is_loopback() || address.is_unspecified() || address.is_multicast())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_service_is_changed_only_at_the_revision_that_was_read() {
+        let service = StoredObject::from_json(r#"{"metadata":{"name":"kube-dns"}}"#.into(), 7, &[]).unwrap();
+        let (_, _, options) = deletion(&service);
+        assert_eq!(options["preconditions"]["resourceVersion"], "7");
+        let (_, _, patch) = policy_change(&service, "Local");
+        assert_eq!(patch["metadata"]["resourceVersion"], "7");
+    }
 }
