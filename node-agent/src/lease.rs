@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use apimachinery::heartbeat::{NAMESPACE, QUERY};
+use apimachinery::view::{View as _, coordination::v1 as view};
 use apimachinery::{clock, fence};
 use http::{Request, header};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -38,7 +39,10 @@ pub(crate) async fn run(node: &Inputs, fences: &Fences, stop: &CancellationToken
         keep_renewing(node, fences, &leases, stop).await;
         if is_restart() {
             let mut lease = renewal(node, fences);
-            lease["spec"]["holderIdentity"] = json!(format!("{}{RESTARTING}", node.config.node_name));
+            view::Lease::edit(&mut lease)
+                .spec()
+                .holder_identity()
+                .set(format!("{}{RESTARTING}", node.config.node_name));
             if let Err(error) =
                 leases.patch(&node.config.node_name, &PatchParams::default(), &Patch::Merge(lease)).await
             {
@@ -90,13 +94,14 @@ async fn renew(node: &Inputs, fences: &Fences, leases: &Api<Lease>) -> Result<()
         // The Lease is deleted with its Node, which may have to be registered again, under another uid.
         Err(kube::Error::Api(status)) if status.code == 404 => {
             let uid = node_status::try_register(node).await?;
-            lease["metadata"]["name"] = json!(name);
+            let mut editor = view::Lease::edit(&mut lease);
+            let mut metadata = editor.metadata();
+            metadata.name().set(name.as_str());
             // A null means something only in a patch.
-            if let Some(annotations) = lease["metadata"]["annotations"].as_object_mut() {
-                annotations.remove(fence::LEASE_ANNOTATION);
-            }
-            lease["metadata"]["ownerReferences"] =
-                json!([{ "apiVersion": "v1", "kind": "Node", "name": name, "uid": uid }]);
+            metadata.annotations().remove(fence::LEASE_ANNOTATION);
+            metadata
+                .owner_references()
+                .push_json(json!({ "apiVersion": "v1", "kind": "Node", "name": name, "uid": uid }));
             let lease = serde_json::from_value(lease).map_err(kube::Error::SerdeError)?;
             leases.create(&PostParams::default(), &lease).await.map(drop)
         }

@@ -14,6 +14,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::view::{View as _, core::v1 as view};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeStatus, Taint};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -273,29 +274,34 @@ async fn report(
 
 /// The part of `new` that differs from `old`; unchanged heartbeats do not count before they are old.
 fn patch(old: &NodeStatus, new: &NodeStatus) -> Option<Value> {
-    let (Ok(Value::Object(old)), Ok(Value::Object(new))) = (serde_json::to_value(old), serde_json::to_value(new))
-    else {
+    let (Ok(old), Ok(Value::Object(mut changed))) = (serde_json::to_value(old), serde_json::to_value(new)) else {
         return None;
     };
-    let mut changed: Map<String, Value> = new.into_iter().filter(|(key, value)| old.get(key) != Some(value)).collect();
-    // A patch merges maps, so a resource that is gone has to be named.
-    if let (Some(Value::Object(new)), Some(Value::Object(old))) =
-        (changed.get_mut("allocatable"), old.get("allocatable"))
-    {
-        for name in old.keys() {
-            new.entry(name).or_insert(Value::Null);
+    changed.retain(|key, value| old.get(key) != Some(value));
+    if changed.is_empty() {
+        return None;
+    }
+    let changed = Value::Object(changed);
+    let before = view::NodeStatus::of(&old);
+    let after = view::NodeStatus::of(&changed);
+    let mut patch = changed.clone();
+    let mut status = view::NodeStatus::edit(&mut patch);
+    // A patch merges maps, so a resource that is gone has to be named, with a null.
+    if after.allocatable().is_set() {
+        for name in before.allocatable().keys() {
+            status.allocatable().entry(name).make_json();
         }
     }
     // Extended resources in the capacity belong to whoever put them there, so only those that the node changes are sent.
-    if let Some(Value::Object(capacity)) = changed.get_mut("capacity") {
-        let before = |name: &str| old.get("capacity")?.get(name);
-        capacity.retain(|name, amount| !is_extended(name) || before(name) != Some(&*amount));
-        let former = old.get("capacity").and_then(Value::as_object).into_iter().flat_map(Map::keys);
-        for name in former.filter(|name| name.starts_with("hugepages-") && !is_extended(name)) {
-            capacity.entry(name).or_insert(Value::Null);
+    if after.capacity().is_set() {
+        status
+            .capacity()
+            .retain(|name| !is_extended(name) || before.capacity().get(name) != after.capacity().get(name));
+        for name in before.capacity().keys().filter(|name| name.starts_with("hugepages-") && !is_extended(name)) {
+            status.capacity().entry(name).make_json();
         }
     }
-    (!changed.is_empty()).then(|| json!({ "status": changed }))
+    Some(json!({ "status": patch }))
 }
 
 /// The default handler, which has no name, and those that a RuntimeClass can name.

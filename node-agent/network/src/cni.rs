@@ -7,6 +7,7 @@ mod attachment;
 mod built_in;
 mod capabilities;
 mod config;
+mod documents;
 mod invoke;
 mod names;
 mod upkeep;

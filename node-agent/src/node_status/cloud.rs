@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use apimachinery::node_network::PROVIDED_ADDRESSES;
+use apimachinery::view::{View as _, meta::v1 as view};
 use client::EventRecorder;
 use client::event_recorder::{Note, Severity};
 use k8s_openapi::api::core::v1::{Node, NodeStatus, ObjectReference, Taint};
@@ -99,7 +100,8 @@ impl Cloud {
     /// Adds what the annotation needs to a patch of the metadata.
     pub(super) fn annotate(&self, metadata: &ObjectMeta, patch: &mut Option<Value>) {
         if !self.is_annotated(metadata) {
-            patch.get_or_insert_default()["annotations"][PROVIDED_ADDRESSES] = json!(self.provided);
+            let mut patch = view::ObjectMeta::edit(patch.get_or_insert_default());
+            patch.annotations().entry(PROVIDED_ADDRESSES).set_json(self.provided.clone());
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use apimachinery::view::{View as _, core::v1 as view};
 use client::manifests::{Directory, File, Object, Problem};
 use k8s_openapi::api::core::v1::{Pod, Toleration};
 use serde_json::{Value, json};
@@ -89,7 +90,7 @@ impl Reader<'_> {
             return Err(format!("{kind} of {version} is no Pod of v1: put it into a master's manifests directory"));
         }
         let mut pod: Value = serde_json::from_slice(&object.json).map_err(|error| error.to_string())?;
-        if let Some(field) = api_reference(&pod) {
+        if let Some(field) = api_reference(view::Pod::of(&pod)) {
             return Err(format!(
                 "a static pod runs without the API, so it cannot have {field}: use hostPath volumes and plain values, or a DaemonSet"
             ));
@@ -97,16 +98,15 @@ impl Reader<'_> {
         // Without the defaults, which a later release may change.
         let hash = Sha256::new().chain_update(format!("{}\n{file}\n", self.node)).chain_update(&object.json).finalize();
         let uid = format!("{:032x}", u128::from_be_bytes(hash.first_chunk().copied().unwrap_or_default()));
-        let given = pod["metadata"].take();
-        let mut fields = given.as_object().into_iter().flatten();
-        if let Some((field, _)) = fields.find(|(field, value)| !value.is_null() && !METADATA.contains(&field.as_str()))
-        {
+        let given = view::Pod::of(&pod).metadata();
+        if let Some((field, _)) = given.members().find(|(field, value)| value.is_set() && !METADATA.contains(field)) {
             return Err(format!("a static pod cannot have metadata.{field}: use only {}", METADATA.join(", ")));
         }
-        pod["metadata"] = json!({
+        let metadata = json!({
             "name": format!("{}-{}", object.name, self.node), "namespace": object.namespace, "uid": uid,
-            "labels": given["labels"], "annotations": given["annotations"],
+            "labels": given.labels().as_json(), "annotations": given.annotations().as_json(),
         });
+        view::Pod::edit(&mut pod).metadata().set_json(metadata);
         let mut json = pod.to_string().into_bytes();
         if let Some(validate) = self.validator {
             json = validate(&json)?;
@@ -136,13 +136,14 @@ fn selects_nodes(pod: &Pod) -> bool {
 }
 
 /// The first field that needs the API.
-fn api_reference(pod: &Value) -> Option<String> {
-    if pod["metadata"]["annotations"][apimachinery::fence::ANNOTATION] == "true" {
+fn api_reference(pod: view::Pod<'_>) -> Option<String> {
+    if pod.metadata().annotations().get(apimachinery::fence::ANNOTATION) == Some("true") {
         return Some(format!("the annotation {}", apimachinery::fence::ANNOTATION));
     }
+    let spec = pod.spec().as_json()?;
     let is_set = |value: &Value| ![Value::Null, json!(""), json!([]), json!(false)].contains(value);
-    let direct = SPEC_REFERENCES.into_iter().find(|field| is_set(&pod["spec"][*field]));
-    direct.map(|field| format!("spec.{field}")).or_else(|| nested_reference("spec", &pod["spec"]))
+    let direct = SPEC_REFERENCES.into_iter().find(|field| is_set(&spec[*field]));
+    direct.map(|field| format!("spec.{field}")).or_else(|| nested_reference("spec", spec))
 }
 
 /// Maps whose keys users choose have only strings as values, so they never match.

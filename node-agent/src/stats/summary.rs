@@ -2,6 +2,7 @@
 //!
 //! `cpu.windowNanoSeconds` is an addition: the time over which `usageNanoCores` is averaged.
 
+use apimachinery::view::{Any, List, View as _};
 use jiff::Timestamp;
 use node_agent_host::capacity::Amounts;
 use serde_json::{Value, json};
@@ -13,26 +14,76 @@ use crate::eviction::PodDiskUsage;
 use crate::pod::status::seconds;
 use crate::volumes::Readings;
 
+apimachinery::view! {
+    /// The document.
+    struct Summary, SummaryMut {
+        "pods" pods: List<'a, Stats<'a>>,
+    }
+
+    /// The figures of the node, a pod or a container. Each has only some of these fields.
+    struct Stats, StatsMut {
+        "name" name: &'a str,
+        "nodeName" node_name: &'a str,
+        "podRef" pod_ref: Any<'a>,
+        "startTime" start_time: Any<'a>,
+        "cpu" cpu: Cpu<'a>,
+        "memory" memory: Memory<'a>,
+        "network" network: Network<'a>,
+        "rlimit" rlimit: Any<'a>,
+        "process_stats" process_stats: Any<'a>,
+        "runtime" runtime: Any<'a>,
+        "fs" fs: FileSystem<'a>,
+        "rootfs" rootfs: FileSystem<'a>,
+        "logs" logs: FileSystem<'a>,
+        "ephemeral-storage" ephemeral_storage: FileSystem<'a>,
+        "volume" volumes: List<'a, FileSystem<'a>>,
+        "containers" containers: List<'a, Stats<'a>>,
+    }
+
+    struct Cpu, CpuMut {
+        "usageNanoCores" usage_nano_cores: i64,
+        "windowNanoSeconds" window_nano_seconds: i64,
+    }
+
+    struct Memory, MemoryMut {
+        "availableBytes" available_bytes: i64,
+    }
+
+    struct Network, NetworkMut {
+        "time" time: Any<'a>,
+        "interfaces" interfaces: Any<'a>,
+    }
+
+    struct FileSystem, FileSystemMut {
+        "name" name: &'a str,
+        "inodesUsed" inodes_used: i64,
+        "pvcRef" pvc_ref: Any<'a>,
+    }
+}
+
 /// Without `disks` it has only CPU and memory.
 pub(super) fn document(node_name: &str, sample: &Sample, amounts: &Amounts, disks: Option<&Disks>) -> Value {
     let now = seconds(sample.time);
     let mut node = cpu_and_memory(&sample.node, now);
-    node["nodeName"] = json!(node_name);
-    node["memory"]["availableBytes"] = json!(amounts.memory_available);
+    let mut stats = Stats::edit(&mut node);
+    stats.node_name().set(node_name);
+    stats.memory().available_bytes().set(amounts.memory_available);
     if disks.is_some() {
-        node["rlimit"] = json!({ "time": now, "maxpid": amounts.processes_max, "curproc": amounts.processes });
-        node["fs"] = file_system(amounts, now, amounts.storage - amounts.storage_available);
-        node["fs"]["inodesUsed"] = json!(amounts.inodes - amounts.inodes_free);
-        node["runtime"] = json!({ "imageFs": node["fs"] });
-        add_network(&mut node, &sample.interfaces, now);
+        stats.rlimit().set_json(json!({ "time": now, "maxpid": amounts.processes_max, "curproc": amounts.processes }));
+        let mut disk = file_system(amounts, now, amounts.storage - amounts.storage_available);
+        FileSystem::edit(&mut disk).inodes_used().set(amounts.inodes - amounts.inodes_free);
+        stats.runtime().set_json(json!({ "imageFs": disk }));
+        stats.fs().set_json(disk);
+        add_network(&mut stats, &sample.interfaces, now);
     }
     let pods = sample.pods.iter().map(|pod| {
         let mut value = of_pod(pod, now);
         if let Some(disks) = disks {
-            value["process_stats"] = json!({ "process_count": pod.usage.cgroup.basic.pids });
-            add_network(&mut value, &pod.interfaces, now);
+            let mut stats = Stats::edit(&mut value);
+            stats.process_stats().set_json(json!({ "process_count": pod.usage.cgroup.basic.pids }));
+            add_network(&mut stats, &pod.interfaces, now);
             if let Some(disk) = disks.get(&pod.uid) {
-                add_disk(&mut value, pod, disk, amounts);
+                add_disk(&mut stats, pod, disk, amounts);
             }
         }
         value
@@ -51,11 +102,10 @@ pub(super) fn add_volumes(document: &mut Value, sample: &Sample, readings: &Read
             "inodes": inodes.capacity, "inodesFree": inodes.available, "inodesUsed": inodes.used,
         });
         if let Some((namespace, claim)) = &reading.claim {
-            volume["pvcRef"] = json!({ "name": claim, "namespace": namespace });
+            FileSystem::edit(&mut volume).pvc_ref().set_json(json!({ "name": claim, "namespace": namespace }));
         }
-        match &mut document["pods"][index]["volume"] {
-            Value::Array(volumes) => volumes.push(volume),
-            none => *none = json!([volume]),
+        if let Some(mut pod) = Summary::edit(&mut *document).pods().iter_mut().nth(index) {
+            pod.volumes().push_json(volume);
         }
     }
 }
@@ -63,12 +113,13 @@ pub(super) fn add_volumes(document: &mut Value, sample: &Sample, readings: &Read
 fn of_pod(pod: &PodSample, now: Timestamp) -> Value {
     let containers = pod.containers.iter().map(|container| {
         let mut value = cpu_and_memory(&container.usage, now);
-        value["name"] = json!(container.name);
+        Stats::edit(&mut value).name().set(container.name.as_str());
         value
     });
     let mut value = cpu_and_memory(&pod.usage, now);
-    value["podRef"] = json!({ "name": pod.name, "namespace": pod.namespace, "uid": pod.uid });
-    value["containers"] = containers.collect();
+    let mut stats = Stats::edit(&mut value);
+    stats.pod_ref().set_json(json!({ "name": pod.name, "namespace": pod.namespace, "uid": pod.uid }));
+    stats.containers().set_json(Value::from_iter(containers));
     value
 }
 
@@ -81,21 +132,22 @@ fn cpu_and_memory(usage: &Usage, now: Timestamp) -> Value {
             "rssBytes": stats.memory_rss, "pageFaults": stats.page_faults, "majorPageFaults": stats.major_page_faults,
         },
     });
+    let mut figures = Stats::edit(&mut value);
     if let Some(rate) = usage.rate {
-        value["cpu"]["usageNanoCores"] = json!(rate.nano_cores);
-        value["cpu"]["windowNanoSeconds"] = json!(u64::try_from(rate.window.as_nanos()).unwrap_or(u64::MAX));
+        figures.cpu().usage_nano_cores().set_json(rate.nano_cores);
+        figures.cpu().window_nano_seconds().set_json(u64::try_from(rate.window.as_nanos()).unwrap_or(u64::MAX));
     }
     if let Some(limit) = usage.cgroup.memory_limit {
-        value["memory"]["availableBytes"] = json!(limit.saturating_sub(stats.memory_working_set));
+        figures.memory().available_bytes().set_json(limit.saturating_sub(stats.memory_working_set));
     }
     if let Some(started) = usage.started {
-        value["startTime"] = json!(seconds(started));
+        figures.start_time().set_json(json!(seconds(started)));
     }
     value
 }
 
 /// The figures of `eth0`, if there is one, are repeated at the top.
-fn add_network(value: &mut Value, interfaces: &[Interface], now: Timestamp) {
+fn add_network(stats: &mut StatsMut<'_>, interfaces: &[Interface], now: Timestamp) {
     if interfaces.is_empty() {
         return;
     }
@@ -105,26 +157,26 @@ fn add_network(value: &mut Value, interfaces: &[Interface], now: Timestamp) {
             "txBytes": interface.transmitted.bytes, "txErrors": interface.transmitted.errors,
         })
     };
-    let mut network =
-        interfaces.iter().find(|interface| interface.name == "eth0").map_or(json!({ "name": "" }), figures);
-    network["time"] = json!(now);
-    network["interfaces"] = interfaces.iter().map(figures).collect();
-    value["network"] = network;
+    let first = interfaces.iter().find(|interface| interface.name == "eth0").map_or(json!({ "name": "" }), figures);
+    let mut network = stats.network();
+    network.set_json(first);
+    network.time().set_json(json!(now));
+    network.interfaces().set_json(Value::from_iter(interfaces.iter().map(figures)));
 }
 
-fn add_disk(value: &mut Value, pod: &PodSample, disk: &PodDiskUsage, amounts: &Amounts) {
+fn add_disk(stats: &mut StatsMut<'_>, pod: &PodSample, disk: &PodDiskUsage, amounts: &Amounts) {
     let using = |bytes: i64| file_system(amounts, seconds(disk.time), bytes);
-    value["ephemeral-storage"] = using(disk.total);
+    stats.ephemeral_storage().set_json(using(disk.total));
     let volumes = disk.volumes.iter().map(|(name, bytes)| {
         let mut volume = using(*bytes);
-        volume["name"] = json!(name);
+        FileSystem::edit(&mut volume).name().set(name.as_str());
         volume
     });
-    value["volume"] = volumes.collect();
-    for (index, container) in pod.containers.iter().enumerate() {
+    stats.volumes().set_json(Value::from_iter(volumes));
+    for (container, mut figures) in pod.containers.iter().zip(stats.containers().iter_mut()) {
         if let Some(used) = disk.containers.get(&container.name) {
-            value["containers"][index]["rootfs"] = using(used.written);
-            value["containers"][index]["logs"] = using(used.logs);
+            figures.rootfs().set_json(using(used.written));
+            figures.logs().set_json(using(used.logs));
         }
     }
 }

@@ -10,12 +10,14 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use apimachinery::view::View as _;
 use k8s_openapi::api::core::v1::Pod;
 use node_agent_host::files::remove_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::config::{Network, Plugin, has_capability, type_of};
+use super::documents::{Address, Success};
 use super::invoke::{CONTAINER_ID, Call};
 use super::names;
 use crate::network::netns;
@@ -99,8 +101,8 @@ impl Attachment {
         let call = self.call("ADD", timeout);
         for plugin in self.network.programs() {
             let mut next = call.run(self.request(plugin, result)).await?;
-            if next["cniVersion"].as_str().is_none_or(str::is_empty) {
-                next["cniVersion"] = self.network.cni_version.clone().into();
+            if Success::of(&next).cni_version().is_empty() {
+                Success::edit(&mut next).cni_version().set_json(self.network.cni_version.as_str());
             }
             result = Some(next);
         }
@@ -131,13 +133,13 @@ impl Attachment {
 
     /// The first address of each family that the result gives [`INTERFACE`], with the family of the node's address first.
     pub(super) fn reported_addresses(&self, node: Option<&IpAddr>) -> Result<Vec<IpAddr>, String> {
-        let result = self.result.as_ref().unwrap_or(&Value::Null);
-        let is_of_interface = |ip: &&Value| {
-            let index = ip["interface"].as_u64().and_then(|index| usize::try_from(index).ok());
-            index.is_none_or(|index| result["interfaces"][index]["name"] == INTERFACE)
+        let result = Success::of(self.result.as_ref());
+        let is_of_interface = |ip: &Address<'_>| {
+            let index = ip.interface().and_then(|index| usize::try_from(index).ok());
+            index.is_none_or(|index| result.interfaces().get(index).is_some_and(|link| link.name() == INTERFACE))
         };
-        let ips = result["ips"].as_array().into_iter().flatten().filter(is_of_interface);
-        let parsed = ips.filter_map(|ip| ip["address"].as_str()?.split('/').next()?.parse::<IpAddr>().ok());
+        let ips = result.ips().iter().filter(is_of_interface);
+        let parsed = ips.filter_map(|ip| ip.address().split('/').next()?.parse::<IpAddr>().ok());
         let mut addresses: Vec<IpAddr> = parsed.filter(|it| !it.is_unspecified() && !it.is_loopback()).collect();
         addresses.sort_by_key(|address| address.is_ipv6() != node.is_some_and(IpAddr::is_ipv6));
         addresses.dedup_by_key(|address| address.is_ipv6());

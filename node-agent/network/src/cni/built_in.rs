@@ -7,12 +7,14 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::Path;
 
+use apimachinery::view::View as _;
 use node_agent_host::files::write_atomically;
 use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::attachment::Attachment;
 use super::config::{BUILT_IN, type_of};
+use super::documents::Success;
 
 const SCRIPT: &str = include_str!("kontiki.sh");
 /// The script names it too. All agents of a machine share both.
@@ -21,7 +23,7 @@ const RESULTS: &str = "/run/kontiki-cni";
 /// Returns the `prevResult` of the first plugin that is executed. `result` has no version yet.
 pub(super) fn hand_over(attachment: &Attachment, mut result: Value) -> io::Result<Option<Value>> {
     if attachment.network.plugins.first().map(type_of) == Some(BUILT_IN) {
-        result["cniVersion"] = attachment.network.cni_version.clone().into();
+        Success::edit(&mut result).cni_version().set_json(attachment.network.cni_version.as_str());
         return Ok(Some(result));
     }
     attachment.bin_dirs.iter().take(1).try_for_each(|dir| install(dir))?;

@@ -5,12 +5,14 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use apimachinery::view::View as _;
 use rustix::process::{Pid, PidfdFlags, Signal};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
 
 use super::config::{Plugin, type_of};
+use super::documents::Failure;
 
 const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const OUTPUT_MAX: u64 = 1 << 20;
@@ -63,8 +65,9 @@ impl Call<'_> {
             (true, _) if self.command != "ADD" => Ok(Value::Null),
             (true, Some(result)) => Ok(result),
             (true, None) => Err(failed(format!("it printed no result, but {:?}", quote(&output)))),
-            (false, Some(error)) if error["msg"].is_string() => {
-                let parts = ["msg", "details"].into_iter().filter_map(|key| error[key].as_str());
+            (false, Some(error)) if Failure::of(&error).message().is_some() => {
+                let error = Failure::of(&error);
+                let parts = error.message().into_iter().chain(error.details());
                 Err(failed(quote(parts.collect::<Vec<_>>().join("; ").as_bytes())))
             }
             (false, _) => Err(failed(format!("{status}: {}", quote(if log.is_empty() { &output } else { &log })))),

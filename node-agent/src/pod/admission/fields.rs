@@ -9,10 +9,11 @@ use std::collections::BTreeSet;
 
 use apimachinery::schema::types::CORE_V1_POD_SPEC;
 use apimachinery::schema::{FieldKind, Type};
+use apimachinery::view::{View as _, core::v1::PodSpec};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value;
 
-use crate::pod::{Rejection, containers, ephemeral_containers, init_containers};
+use crate::pod::{Rejection, containers, init_containers};
 
 /// The reason in the status and the Events of a pod that asks for what this node does not implement.
 pub(crate) const REASON: &str = "Unsupported";
@@ -62,19 +63,20 @@ pub(crate) fn check(pod: &Pod) -> Findings {
         Err(error) => return Findings { refused: vec![format!("the spec cannot be checked: {error}")], ..findings },
     };
     let used = used_volumes(pod);
-    for volume in spec.get_mut("volumes").and_then(Value::as_array_mut).into_iter().flatten() {
-        if !volume["name"].as_str().is_some_and(|name| used.contains(name)) {
-            *volume = Value::Null;
+    for mut volume in PodSpec::edit(&mut spec).volumes().iter_mut() {
+        if !used.contains(volume.view().name()) {
+            volume.set_json(Value::Null);
         }
     }
     walk(&CORE_V1_POD_SPEC, &spec, "spec", &mut findings);
     findings
 }
 
-fn used_volumes(pod: &Pod) -> BTreeSet<String> {
-    let ephemeral = ephemeral_containers(pod);
-    let all = init_containers(pod).iter().chain(containers(pod)).chain(&ephemeral);
-    all.flat_map(|container| container.volume_mounts.iter().flatten()).map(|mount| mount.name.clone()).collect()
+fn used_volumes(pod: &Pod) -> BTreeSet<&str> {
+    let ephemeral = pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
+    let mounts = init_containers(pod).iter().chain(containers(pod)).map(|container| &container.volume_mounts);
+    let mounts = mounts.chain(ephemeral.map(|container| &container.volume_mounts));
+    mounts.flatten().flatten().map(|mount| mount.name.as_str()).collect()
 }
 
 fn walk(schema: Type, value: &Value, path: &str, findings: &mut Findings) {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::view::View as _;
+use apimachinery::view::core::v1::{PersistentVolumeSpec, SecretReference};
 use client::{csi_translation, matching};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use kube::Api;
@@ -10,6 +12,14 @@ use serde_json::{Value, json};
 use crate::pod::{containers, ephemeral_containers, init_containers, name, namespace, uid};
 use crate::volumes::plugin::VolumeSpec;
 use crate::volumes::{VolumeError, is_api_data};
+
+apimachinery::view! {
+    /// What many kinds of volume source have in common.
+    struct AnySource, AnySourceMut {
+        "readOnly" read_only: bool,
+        "secretRef" secret_ref: SecretReference<'a>,
+    }
+}
 
 /// Whether the volume manager sets the volume up, and not the pod's worker.
 pub(crate) fn is_managed(volume: &Volume) -> bool {
@@ -60,7 +70,7 @@ pub(super) fn is_read_only(pod: &Pod, volume: &Volume, spec: &VolumeSpec) -> boo
     let mut uses = crate::volumes::declared(pod).iter().filter(|other| key(pod, other) == own);
     let source = json!(spec.source);
     let mut fields = source.as_object().into_iter().flatten();
-    fields.any(|(_, field)| field["readOnly"] == true) || uses.all(asks_read_only)
+    fields.any(|(_, field)| AnySource::of(field).read_only()) || uses.all(asks_read_only)
 }
 
 /// The volume, and its claim if it has one.
@@ -126,19 +136,20 @@ fn inline(pod: &Pod, volume: &Volume) -> Result<VolumeSpec, VolumeError> {
         return Ok(of_persistent_volume(&volume.name, translated.map_err(VolumeError::Unmet)?));
     }
     let mut fields = json!(volume);
-    for (kind, source) in fields.as_object_mut().into_iter().flatten().filter(|(_, source)| source.is_object()) {
-        for field in ["secretRef", "nodePublishSecretRef"] {
-            if let Some(reference) = source.get_mut(field) {
-                reference["namespace"] = json!(namespace(pod));
-            }
+    for (_, source) in fields.as_object_mut().into_iter().flatten() {
+        if AnySource::of(&*source).secret_ref().is_set() {
+            AnySource::edit(source).secret_ref().namespace().set(namespace(pod));
         }
-        match kind.as_str() {
-            "glusterfs" => source["endpointsNamespace"] = json!(namespace(pod)),
-            "csi" => {
-                let digest = crate::volumes::plugin::sha256(&format!("{}{}", uid(pod), volume.name));
-                source["volumeHandle"] = json!(format!("csi-{digest}"));
-            }
-            _ => {}
+    }
+    let mut spec = PersistentVolumeSpec::edit(&mut fields);
+    if volume.glusterfs.is_some() {
+        spec.glusterfs().endpoints_namespace().set(namespace(pod));
+    }
+    if let Some(csi) = &volume.csi {
+        let digest = crate::volumes::plugin::sha256(&format!("{}{}", uid(pod), volume.name));
+        spec.csi().volume_handle().set(format!("csi-{digest}"));
+        if csi.node_publish_secret_ref.is_some() {
+            spec.csi().node_publish_secret_ref().namespace().set(namespace(pod));
         }
     }
     Ok(VolumeSpec {

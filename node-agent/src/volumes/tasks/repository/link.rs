@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use apimachinery::view::{View as _, meta::v1::Status};
 use bytes::Bytes;
 use client::balancer::Bulk;
 use http::{Method, StatusCode, header};
@@ -121,7 +122,7 @@ impl Link {
         }
         let body = timeout(STALL, response.into_body().collect()).await.ok().and_then(Result::ok);
         let said: serde_json::Value = serde_json::from_slice(&body.unwrap_or_default().to_bytes()).unwrap_or_default();
-        match said["message"].as_str() {
+        match Some(Status::of(&said).message()).filter(|message| !message.is_empty()) {
             // With a message, it is the bucket or the route that is missing.
             None if status == StatusCode::NOT_FOUND => Ok(None),
             message => {

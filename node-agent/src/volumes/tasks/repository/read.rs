@@ -95,8 +95,12 @@ impl Restic<'_> {
 
     /// The length of all files of a backup, with their holes.
     pub(in crate::volumes::tasks) fn whole_bytes(&self, snapshot: &Snapshot) -> Result<u64, VolumeError> {
+        #[derive(serde::Deserialize)]
+        struct Statistics {
+            total_size: u64,
+        }
         let output = self.run(&["stats", "--no-lock", "--json", &snapshot.id])?.require_success()?.output;
-        let total = |line: &str| serde_json::from_str::<serde_json::Value>(line).ok()?["total_size"].as_u64();
+        let total = |line: &str| serde_json::from_str(line).ok().map(|it: Statistics| it.total_size);
         output.lines().find_map(total).ok_or_else(|| unmet("restic does not tell the size of the backup"))
     }
 }
