@@ -52,3 +52,8 @@ pub(crate) async fn set_report(client: &Client, node: &str, status: Option<NodeS
     let patch = Patch::Merge(json!({"metadata": {"annotations": {REPORT: text}}}));
     Api::<Node>::all(client.clone()).patch_status(node, &PatchParams::default(), &patch).await.map(drop)
 }
+
+/// Whether this message of a 400 is that of a master of 0.2.0 that lacks a route of the backups. It gave no reason to tell that by.
+pub(crate) fn is_unknown_route(message: &str) -> bool {
+    message.contains("no path of a restic")
+}

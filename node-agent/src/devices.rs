@@ -82,20 +82,26 @@ struct State {
     orphans: BTreeSet<String>,
     /// By resource name or claim UID.
     turns: BTreeMap<String, Weak<tokio::sync::Mutex<()>>>,
-    /// With the time of their last Event.
-    problems: BTreeMap<String, Instant>,
+    /// By their messages.
+    problems: BTreeMap<String, Problem>,
+}
+
+struct Problem {
+    /// The resource or driver whose registration ends it. With `None`, any registration may.
+    plugin: Option<String>,
+    last_event: Instant,
 }
 
 impl State {
     /// Returns whether the problem is due for an Event.
-    fn note_problem(&mut self, message: &str, now: Instant) -> bool {
-        if self.problems.get(message).is_some_and(|told| now < *told + REMINDER) {
+    fn note_problem(&mut self, plugin: Option<&str>, message: &str, now: Instant) -> bool {
+        if self.problems.get(message).is_some_and(|problem| now < problem.last_event + REMINDER) {
             return false;
         }
         if self.problems.len() >= PROBLEMS_MAX {
             self.problems.clear();
         }
-        self.problems.insert(message.to_owned(), now);
+        self.problems.insert(message.to_owned(), Problem { plugin: plugin.map(str::to_owned), last_event: now });
         true
     }
 }
@@ -240,7 +246,9 @@ impl Devices {
         match notify(&socket, checked).await {
             Ok(None) => self.follow_plugin(&info.name, &endpoint).await,
             Ok(Some(service)) => self.follow_driver(&info.name, &endpoint, service).await,
-            Err(problem) => self.warn("PluginRefused", format!("cannot register {}: {problem}", socket.display())),
+            Err(problem) => {
+                self.warn(Some(&info.name), "PluginRefused", format!("cannot register {}: {problem}", socket.display()))
+            }
         }
     }
 
@@ -284,7 +292,7 @@ impl Devices {
             for uid in orphans {
                 match self.release(&uid).await {
                     Ok(()) => _ = self.state.lock().orphans.remove(&uid),
-                    Err(problem) => _ = self.warn("FailedUnprepareDynamicResources", problem),
+                    Err(problem) => _ = self.warn(None, "FailedUnprepareDynamicResources", problem),
                 }
             }
             let is_tidy = self.wipe_slices().await && self.state.lock().orphans.is_empty();
@@ -298,7 +306,7 @@ impl Devices {
     fn enter<'a>(&'a self, name: &'a str) -> Presence<'a> {
         let mut state = self.state.lock();
         state.last_serial += 1;
-        state.problems.retain(|problem, _| !problem.contains(name));
+        state.problems.retain(|_, problem| problem.plugin.as_ref().is_some_and(|plugin| plugin != name));
         Presence { devices: self, name, serial: state.last_serial }
     }
 
@@ -315,8 +323,8 @@ impl Devices {
     }
 
     /// Gives the node an Event, unless it has had this one lately. Returns the message.
-    fn warn(&self, reason: &str, message: String) -> String {
-        let is_due = self.state.lock().note_problem(&message, Instant::now());
+    fn warn(&self, plugin: Option<&str>, reason: &str, message: String) -> String {
+        let is_due = self.state.lock().note_problem(plugin, &message, Instant::now());
         if is_due {
             tracing::warn!("{message}");
             let (about, reason) = (node_reference(&self.config.node_name), reason.to_owned());
@@ -352,7 +360,8 @@ mod tests {
     #[test]
     fn a_problem_that_comes_back_later_gets_another_event() {
         let (mut state, first) = (State::default(), Instant::now());
-        let due = [Duration::ZERO, REMINDER / 2, REMINDER].map(|after| state.note_problem("unhealthy", first + after));
+        let due =
+            [Duration::ZERO, REMINDER / 2, REMINDER].map(|after| state.note_problem(None, "unhealthy", first + after));
         assert_eq!(due, [true, false, true]);
     }
 }

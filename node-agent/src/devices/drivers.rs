@@ -128,7 +128,7 @@ impl Devices {
                 describe(&status)
             }
         };
-        self.warn("DRADriverLost", format!("the DRA driver {name} is lost: {problem}; see its log"))
+        self.warn(Some(name), "DRADriverLost", format!("the DRA driver {name} is lost: {problem}; see its log"))
     }
 
     /// Deletes this node's slices of the drivers that have been gone for a while, so that no more pods are scheduled for them.
@@ -161,7 +161,7 @@ impl Devices {
         let deleted = api.delete_collection(&DeleteParams::default(), &own).await;
         if let Err(error) = &deleted {
             let message = format!("cannot delete the ResourceSlices of the lost DRA driver {driver}: {error}");
-            self.warn("FailedDeleteResourceSlices", message);
+            self.warn(Some(driver), "FailedDeleteResourceSlices", message);
         }
         deleted.is_ok()
     }

@@ -122,8 +122,10 @@ impl Devices {
             true => Err(format!("its endpoint must be a socket in {DEVICE_PLUGINS}")),
             false => self.check_plugin(&request.resource, std::slice::from_ref(&request.version)),
         };
-        let refusal = |problem| format!("cannot register the device plugin for {:.320}: {problem}", request.resource);
-        checked.map_err(|problem| Status::invalid_argument(self.warn("PluginRefused", refusal(problem))))?;
+        let resource = format!("{:.320}", request.resource);
+        let refusal = |problem| format!("cannot register the device plugin for {resource}: {problem}");
+        let warn = |problem| self.warn(Some(&resource), "PluginRefused", refusal(problem));
+        checked.map_err(warn).map_err(Status::invalid_argument)?;
         Ok(request)
     }
 
@@ -146,7 +148,11 @@ impl Devices {
         while let Some(RegisterRequest { resource, endpoint, .. }) = registrations.recv().await {
             while followed.try_join_next().is_some() {}
             if followed.len() >= PLUGINS_MAX {
-                self.warn("PluginRefused", format!("{resource} is not offered: {PLUGINS_MAX} plugins run already"));
+                self.warn(
+                    Some(&resource),
+                    "PluginRefused",
+                    format!("{resource} is not offered: {PLUGINS_MAX} plugins run already"),
+                );
                 continue;
             }
             let (devices, endpoint) = (self.clone(), directory.join(endpoint.trim_start_matches('/')));
@@ -162,7 +168,7 @@ impl Devices {
         }
         let Err(status) = self.watch_plugin(resource, endpoint).await;
         let message = format!("the device plugin for {resource} is lost: {}; see its log", describe(&status));
-        self.warn("DevicePluginLost", message)
+        self.warn(Some(resource), "DevicePluginLost", message)
     }
 
     async fn watch_plugin(&self, resource: &str, endpoint: &Path) -> Result<Infallible, Status> {
@@ -190,7 +196,7 @@ impl Devices {
         };
         if !failed.is_empty() {
             let message = format!("devices of {} are unhealthy or gone: {}", presence.name, failed.join(", "));
-            self.warn("DeviceUnhealthy", message);
+            self.warn(Some(presence.name), "DeviceUnhealthy", message);
         }
         self.changes.send_replace(());
         self.health_changes.send_replace(());

@@ -12,6 +12,7 @@ use kontiki_api::snapshot::Snapshot;
 use super::link::{Failure, Link};
 use super::parts::Parts;
 use super::relay::{Relay, Seen};
+use crate::compat;
 use crate::volumes::VolumeError;
 use crate::volumes::plugins::program::Program;
 use crate::volumes::plugins::unmet;
@@ -92,7 +93,7 @@ fn version() -> Result<Version, VolumeError> {
 async fn session(link: &Link, method: Method) -> Result<Session, Failure> {
     let said = match link.fetch(method, SESSION, None).await {
         // A master of 0.2.0 gives a part of the same fields.
-        Err(Failure { status: Some(StatusCode::BAD_REQUEST), message }) if message.contains("no path of a restic") => {
+        Err(Failure { status: Some(StatusCode::BAD_REQUEST), message }) if compat::is_unknown_route(&message) => {
             link.fetch(Method::GET, ACCESS, None).await?
         }
         said => said?,
