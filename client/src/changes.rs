@@ -4,10 +4,12 @@
 
 use apimachinery::stored::StoredObject;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use k8s_openapi::api::core::v1::Pod;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
-use crate::{Resource, Selection, Source, SourceEvent, readable};
+use crate::{HttpSource, Resource, Selection, Source, SourceEvent, readable};
 
 /// What a consumer learns.
 #[derive(Debug)]
@@ -38,6 +40,12 @@ pub async fn follow_with_placeholders<K: Watched>(
     changes: mpsc::Sender<Change<K>>,
 ) {
     feed(source, all::<K>().with_fields(fields), decode_or_placeholder, changes).await;
+}
+
+/// [`follow_with_placeholders`] for pods. It is boxed so that it is compiled here, like the [decoders](crate::decoders).
+#[inline(never)]
+pub fn follow_pods(source: HttpSource, fields: String, changes: mpsc::Sender<Change<Pod>>) -> BoxFuture<'static, ()> {
+    Box::pin(follow_with_placeholders(source, fields, changes))
 }
 
 fn all<K: Watched>() -> Selection {
@@ -89,10 +97,8 @@ mod tests {
     use std::time::Duration;
 
     use http::{Request, Response};
-    use k8s_openapi::api::core::v1::{Node, Pod, Service};
+    use k8s_openapi::api::core::v1::{Node, Service};
     use kube::client::Body;
-
-    use crate::HttpSource;
 
     /// An API that answers each request with the next canned response and keeps the query strings.
     fn scripted(answers: &[(u16, &str)]) -> (HttpSource, Arc<Mutex<Vec<String>>>) {

@@ -38,6 +38,18 @@ decoders! {
     resource_slice: ResourceSlice,
 }
 
+/// As [`pod`], for an object that may lack its kind, as the items of a list do.
+#[inline(never)]
+pub fn listed_pod(object: &StoredObject) -> Result<Pod, serde_json::Error> {
+    crate::readable::decode_as("v1", "Pod", &object.json_with_revision())
+}
+
+/// A pod from a file or a response. It is not repaired, and a failure is not reported.
+#[inline(never)]
+pub fn pod_from_json(json: &[u8]) -> Result<Pod, serde_json::Error> {
+    serde_json::from_slice(json)
+}
+
 /// As [`serde_json::from_value`], but with the decoder for bytes, which the kinds above have already.
 pub fn from_value<T: serde::de::DeserializeOwned>(value: &serde_json::Value) -> Result<T, serde_json::Error> {
     serde_json::from_slice(&serde_json::to_vec(value)?)

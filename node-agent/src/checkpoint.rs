@@ -94,14 +94,15 @@ impl Checkpoint {
     pub(crate) async fn pods(&self) -> Vec<Pod> {
         let mut pods = Vec::new();
         for uid in self.earlier_uids() {
-            pods.extend(self.get::<Pod>(uid, OBJECT).await);
+            let entries = self.directory.read(pod_file(uid)).await;
+            pods.extend(entries.get(OBJECT).and_then(|json| client::decoders::pod_from_json(json).ok()));
         }
         pods
     }
 
     /// Records the object of an admitted pod.
     pub(crate) fn put_pod(&self, pod: &Pod) {
-        self.put(crate::pod::uid(pod), OBJECT, pod);
+        self.put(client::pod::uid(pod), OBJECT, pod);
     }
 
     /// Removes the pod with all that it has read.

@@ -3,6 +3,7 @@
 //! [`crate::pod_workers`] applies them to the node.
 
 pub(crate) mod admission;
+pub(crate) mod api;
 pub(crate) mod environment;
 pub(crate) mod events;
 pub(crate) mod field_ref;
@@ -24,7 +25,7 @@ pub(crate) mod table;
 pub(crate) mod worker_state;
 
 pub(crate) use client::pod::{containers, init_containers, is_host_network, is_sidecar, name, namespace, uid};
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod};
 
 /// The pod asks for something this node cannot give; shown as `CreateContainerConfigError`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -58,8 +59,38 @@ pub(crate) fn container<'a>(pod: &'a Pod, name: &str) -> Option<&'a Container> {
 /// The containers that were added to debug the pod, in the form of the others.
 pub(crate) fn ephemeral_containers(pod: &Pod) -> Vec<Container> {
     let all = pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
-    // The two types have the same fields, but for `targetContainerName`.
-    all.filter_map(|container| serde_json::to_value(container).and_then(serde_json::from_value).ok()).collect()
+    all.cloned().map(as_regular).collect()
+}
+
+/// The two types have the same fields, but for `targetContainerName`.
+fn as_regular(container: EphemeralContainer) -> Container {
+    Container {
+        args: container.args,
+        command: container.command,
+        env: container.env,
+        env_from: container.env_from,
+        image: container.image,
+        image_pull_policy: container.image_pull_policy,
+        lifecycle: container.lifecycle,
+        liveness_probe: container.liveness_probe,
+        name: container.name,
+        ports: container.ports,
+        readiness_probe: container.readiness_probe,
+        resize_policy: container.resize_policy,
+        resources: container.resources,
+        restart_policy: container.restart_policy,
+        restart_policy_rules: container.restart_policy_rules,
+        security_context: container.security_context,
+        startup_probe: container.startup_probe,
+        stdin: container.stdin,
+        stdin_once: container.stdin_once,
+        termination_message_path: container.termination_message_path,
+        termination_message_policy: container.termination_message_policy,
+        tty: container.tty,
+        volume_devices: container.volume_devices,
+        volume_mounts: container.volume_mounts,
+        working_dir: container.working_dir,
+    }
 }
 
 /// The container of that name: regular, init or ephemeral.

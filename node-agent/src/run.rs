@@ -10,10 +10,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use client::built_in::Component;
-use client::changes::follow_with_placeholders;
+use client::changes::follow_pods;
 use client::{EventRecorder, HttpSource};
 use futures_util::FutureExt as _;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Node;
 use node_agent_host::capacity;
 use node_agent_network::cni::Cni;
 use node_agent_network::network::{self, NetworkError, PodNetwork};
@@ -460,7 +460,7 @@ async fn run_pods(context: Arc<Context>, mut readiness: watch::Receiver<Readines
         }
         ready.cancel();
         let mine = format!("spec.nodeName={}", context.config.node_name);
-        follow_with_placeholders::<Pod>(HttpSource::new(context.config.client.clone()), mine, sender).await;
+        follow_pods(HttpSource::new(context.config.client.clone()), mine, sender).await;
     };
     let events = context.runtime.events();
     let manager = Manager::new(context.clone(), stop.clone()).run(changes, events, ready.clone());

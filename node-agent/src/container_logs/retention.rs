@@ -2,7 +2,6 @@
 //!
 //! A rotated log is `<attempt>.log.<UTC time>`, so the order of the names is the order in which they were written.
 
-use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +9,6 @@ use std::{fs, io};
 
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::Pod;
-use kube::Api;
-use kube::api::ListParams;
 use node_agent_host::files::remove_all;
 use node_agent_runtime::runtime::{ContainerState, Runtime};
 
@@ -119,9 +116,8 @@ async fn sweep_once(inputs: &Inputs) -> io::Result<()> {
         return Ok(());
     }
     // Only the API can tell a deleted pod from one that this agent has not heard of yet.
-    let bound = ListParams::default().fields(&format!("spec.nodeName={}", inputs.config.node_name));
-    let pods = Api::<Pod>::all(inputs.config.client.clone()).list(&bound).await.map_err(io::Error::other)?;
-    let existing: HashSet<&str> = pods.items.iter().map(pod::uid).collect();
+    let existing =
+        pod::api::bound_uids(&inputs.config.client, &inputs.config.node_name).await.map_err(io::Error::other)?;
     unknown.retain(|(uid, _)| !existing.contains(uid.as_str()));
     blocking(move || unknown.iter().try_for_each(|(_, directory)| layout::remove(directory))).await
 }

@@ -9,14 +9,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
-use kube::Api;
-use kube::api::{Patch, PatchParams};
 use node_agent_runtime::runtime::{ContainerState, ContainerStatus, SandboxStatus};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::context::Context;
+use crate::pod::api::PodApi;
 use crate::pod::events::PodEvents;
 use crate::pod::lifecycle::{self, GRACE_MIN, Place};
 use crate::pod::{container, containers, init_containers, is_host_network, is_sidecar, status};
@@ -144,11 +143,9 @@ async fn report_unready(context: &Context, pod: &Pod) {
     let conditions = ["Ready", "ContainersReady"].map(|kind| {
         json!({ "type": kind, "status": "False", "reason": "NodeShutdown", "message": MESSAGE, "lastTransitionTime": now })
     });
-    let patch = Patch::Strategic(json!({ "metadata": { "uid": uid }, "status": { "conditions": conditions } }));
-    let pods: Api<Pod> = Api::namespaced(context.config.client.clone(), crate::pod::namespace(pod));
-    let parameters = PatchParams::default();
-    let result =
-        tokio::time::timeout(REPORT_TIMEOUT, pods.patch_status(crate::pod::name(pod), &parameters, &patch)).await;
+    let patch = json!({ "metadata": { "uid": uid }, "status": { "conditions": conditions } });
+    let api = PodApi::new(&context.config.client, pod);
+    let result = tokio::time::timeout(REPORT_TIMEOUT, api.patch_status(patch)).await;
     if !matches!(result, Ok(Ok(_))) {
         tracing::debug!(?result, pod = uid, "cannot report that a pod is stopping");
     }

@@ -111,7 +111,7 @@ impl Reader<'_> {
         if let Some(validate) = self.validator {
             json = validate(&json)?;
         }
-        let mut pod: Pod = serde_json::from_slice(&json).map_err(|error| error.to_string())?;
+        let mut pod = client::decoders::pod_from_json(&json).map_err(|error| error.to_string())?;
         let annotations = pod.metadata.annotations.get_or_insert_default();
         annotations.remove(MIRROR);
         let own = [("kubernetes.io/config.source", "file"), ("kubernetes.io/config.hash", uid.as_str()), (FILE, file)];

@@ -10,7 +10,6 @@ use client::manifests::Problem;
 use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::Api;
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -18,6 +17,7 @@ use tokio::time::Instant;
 use super::files::{MIRROR, file_of};
 use super::{Inputs, Pods, StaticPods, same_name};
 use crate::api_errors::{Unavailable as _, is_unauthorized};
+use crate::pod::api::PodApi;
 use crate::pod::{is_static, name, namespace, status, uid};
 
 /// How often the pods' statuses are compared with their mirrors', while there are any.
@@ -54,10 +54,6 @@ fn mirrored_uid(pod: &Pod) -> Option<&str> {
 
 fn revision(pod: &Pod) -> u64 {
     pod.metadata.resource_version.as_ref().and_then(|version| version.parse().ok()).unwrap_or(0)
-}
-
-fn api(client: &kube::Client, pod: &Pod) -> Api<Pod> {
-    Api::namespaced(client.clone(), namespace(pod))
 }
 
 impl Mirrors {
@@ -138,30 +134,26 @@ impl Mirrors {
 
     async fn carry_out(&self, inputs: &Inputs, step: &Step) -> Result<(), kube::Error> {
         let client = &inputs.config.client;
+        let api = PodApi::new(client, step.pod());
         match step {
             Step::Create(pod) => {
                 let node = Api::<Node>::all(client.clone()).get(&inputs.config.node_name).await?;
-                let created = api(client, pod).create(&PostParams::default(), &mirror_of(pod, node)).await?;
+                let created = api.create(&mirror_of(pod, node)).await?;
                 self.remember(created);
             }
             Step::Report(mirror, status) => {
                 let Some(patch) = status_patch(mirror, status) else { return Ok(()) };
-                let (parameters, patch) = (PatchParams::default(), Patch::Strategic(patch));
-                match api(client, mirror).patch_status(name(mirror), &parameters, &patch).await {
+                match api.patch_status(patch).await {
                     Ok(patched) => self.acknowledge(patched, status),
                     Err(kube::Error::Api(answer)) if answer.code == 404 => self.forget(mirror),
                     Err(error) => return Err(error),
                 }
             }
-            Step::Delete(mirror) => {
-                let only_this = Preconditions { uid: mirror.metadata.uid.clone(), resource_version: None };
-                let parameters = DeleteParams::default().grace_period(0).preconditions(only_this);
-                match api(client, mirror).delete(name(mirror), &parameters).await {
-                    Ok(_) => {}
-                    Err(kube::Error::Api(answer)) if matches!(answer.code, 404 | 409) => self.forget(mirror),
-                    Err(error) => return Err(error),
-                }
-            }
+            Step::Delete(mirror) => match api.delete(uid(mirror)).await {
+                Ok(()) => {}
+                Err(kube::Error::Api(answer)) if matches!(answer.code, 404 | 409) => self.forget(mirror),
+                Err(error) => return Err(error),
+            },
         }
         Ok(())
     }

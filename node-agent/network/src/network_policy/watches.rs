@@ -13,7 +13,6 @@ use client::{HttpSource, Resource, Selection, Source, SourceEvent, readable};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use http::{HeaderValue, Request, StatusCode, header};
-use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use serde::Deserialize;
 use tokio::sync::mpsc;
@@ -152,7 +151,7 @@ pub(super) fn namespace(object: &StoredObject) -> (String, Labels) {
 
 /// A pod that cannot be read has no addresses, so no rule allows it.
 pub(super) fn peer(object: &StoredObject) -> Peer {
-    match readable::decode_as::<Pod>("v1", "Pod", &object.json_with_revision()) {
+    match client::decoders::listed_pod(object) {
         Ok(pod) => Peer::of(&pod),
         Err(_) => Peer { uid: object.header().uid.to_string(), ..Peer::default() },
     }

@@ -9,13 +9,12 @@ use std::time::Duration;
 use apimachinery::fence::{self, ANNOTATION, CONDITION};
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::Api;
-use kube::api::{Patch, PatchParams};
 use node_agent_runtime::runtime::FenceState;
 use serde_json::{Value, json};
 
 use super::report::revision;
 use super::{Desired, Worker};
+use crate::pod::api::PodApi;
 use crate::pod::plan::Action;
 use crate::pod::status;
 
@@ -183,11 +182,9 @@ impl Worker {
     /// Patches the condition. Success, even of a patch that changes nothing, proves that `pod` was the pod's current state.
     async fn write_fence(&mut self, pod: &Pod, condition: Value) -> bool {
         let metadata = json!({ "uid": self.uid, "resourceVersion": pod.metadata.resource_version });
-        let patch = Patch::Strategic(json!({ "metadata": metadata, "status": { "conditions": [condition] } }));
-        let pods: Api<Pod> = Api::namespaced(self.context.config.client.clone(), crate::pod::namespace(pod));
-        let parameters = PatchParams::default();
-        let request = pods.patch_status(crate::pod::name(pod), &parameters, &patch);
-        match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
+        let patch = json!({ "metadata": metadata, "status": { "conditions": [condition] } });
+        let api = PodApi::new(&self.context.config.client, pod);
+        match tokio::time::timeout(REQUEST_TIMEOUT, api.patch_status(patch)).await {
             Ok(Ok(written)) => {
                 self.fence.written = revision(&written);
                 true

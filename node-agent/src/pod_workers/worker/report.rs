@@ -1,11 +1,10 @@
 //! Writes a pod's status to the API, and deletes the object after termination.
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use kube::Api;
-use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 
 use crate::api_errors::is_unauthorized;
 use crate::contact::Contact;
+use crate::pod::api::PodApi;
 use crate::pod::status;
 use crate::pod_workers::Context;
 
@@ -31,7 +30,7 @@ pub(super) struct Reporter {
 
 struct Target {
     contact: Contact,
-    pods: Api<Pod>,
+    api: PodApi,
     namespace: String,
     name: String,
     uid: String,
@@ -39,11 +38,10 @@ struct Target {
 
 impl Reporter {
     pub(super) fn new(context: &Context, pod: &Pod, acknowledged: PodStatus) -> Self {
-        let namespace = crate::pod::namespace(pod).to_owned();
         let target = Target {
             contact: context.contact.clone(),
-            pods: Api::namespaced(context.config.client.clone(), &namespace),
-            namespace,
+            api: PodApi::new(&context.config.client, pod),
+            namespace: crate::pod::namespace(pod).to_owned(),
             name: crate::pod::name(pod).to_owned(),
             uid: crate::pod::uid(pod).to_owned(),
         };
@@ -77,8 +75,7 @@ impl Reporter {
         if self.is_withheld {
             return Reported::Refused;
         }
-        let (parameters, patch) = (PatchParams::default(), Patch::Strategic(patch));
-        let request = target.pods.patch_status(&target.name, &parameters, &patch);
+        let request = target.api.patch_status(patch);
         let Some(answer) = target.contact.unless_lost(request).await else { return Reported::Refused };
         match answer {
             Ok(pod) => {
@@ -99,10 +96,8 @@ impl Reporter {
     /// Removes the object; returns whether it is gone.
     pub(super) async fn delete_object(&self) -> bool {
         let Some(target) = &self.target else { return true };
-        let only_this = Preconditions { uid: Some(target.uid.clone()), resource_version: None };
-        let parameters = DeleteParams::default().grace_period(0).preconditions(only_this);
-        match target.pods.delete(&target.name, &parameters).await {
-            Ok(_) => true,
+        match target.api.delete(&target.uid).await {
+            Ok(()) => true,
             Err(kube::Error::Api(answer)) if matches!(answer.code, 404 | 409) => true,
             Err(error) if is_unauthorized(&error) => false,
             Err(error) => {
