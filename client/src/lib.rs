@@ -18,6 +18,7 @@ pub mod control_plane;
 pub mod csi_translation;
 pub mod decoders;
 pub mod event_recorder;
+pub mod exposition;
 pub mod kube_client;
 pub mod kubeconfig;
 pub mod listener;

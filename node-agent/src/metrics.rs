@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use client::exposition::{Exposition, Kind};
 use http::{Method, StatusCode};
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -43,8 +44,8 @@ const RENEWAL_ERRORS: [Metric; 2] = [
     Metric("kubelet_server_expiration_renew_errors", "Failed renewals.", &[]),
 ];
 
-/// By metric and by its labels as text. Their values are constants, HTTP methods and status codes, so the maps are bounded.
-type Series<T> = Mutex<BTreeMap<Metric, BTreeMap<String, T>>>;
+/// By metric and by the values of its labels. Those are constants, HTTP methods and status codes, so the maps are bounded.
+type Series<T> = Mutex<BTreeMap<Metric, BTreeMap<Vec<String>, T>>>;
 
 static COUNTERS: Series<u64> = Mutex::new(BTreeMap::new());
 static GAUGES: Series<u64> = Mutex::new(BTreeMap::new());
@@ -64,22 +65,26 @@ struct Histogram {
     sum: f64,
 }
 
+fn owned(values: &[&str]) -> Vec<String> {
+    values.iter().copied().map(str::to_owned).collect()
+}
+
 impl Metric {
-    fn labels(self, values: &[&str]) -> String {
-        Vec::from_iter(self.2.iter().zip(values).map(|(name, value)| format!("{name}=\"{value}\""))).join(",")
+    fn labels(self, values: &[String]) -> Vec<(&str, &str)> {
+        self.2.iter().copied().zip(values.iter().map(String::as_str)).collect()
     }
 
     pub(crate) fn add(self, labels: &[&str], amount: u64) {
-        *COUNTERS.lock().entry(self).or_default().entry(self.labels(labels)).or_default() += amount;
+        *COUNTERS.lock().entry(self).or_default().entry(owned(labels)).or_default() += amount;
     }
 
     pub(crate) fn set(self, labels: &[&str], value: u64) {
-        GAUGES.lock().entry(self).or_default().insert(self.labels(labels), value);
+        GAUGES.lock().entry(self).or_default().insert(owned(labels), value);
     }
 
     pub(crate) fn observe(self, labels: &[&str], time: Duration) {
         let (mut all, seconds) = (HISTOGRAMS.lock(), time.as_secs_f64());
-        let histogram = all.entry(self).or_default().entry(self.labels(labels)).or_default();
+        let histogram = all.entry(self).or_default().entry(owned(labels)).or_default();
         histogram.count += 1;
         histogram.sum += seconds;
         for (count, bound) in histogram.buckets.iter_mut().zip(BUCKETS) {
@@ -142,32 +147,28 @@ pub(crate) fn probe_counts(container_id: &str) -> ProbeCounts {
     PROBES.lock().get(container_id).cloned().unwrap_or_default()
 }
 
-/// The lines before a metric's samples.
-pub(crate) fn header(name: &str, kind: &str, help: &str) -> String {
-    format!("# HELP {name} {help}\n# TYPE {name} {kind}\n")
-}
-
 /// All counters, gauges and histograms but those of probes, in Prometheus' text format.
 pub(crate) fn text() -> String {
-    let mut text = String::new();
-    let braced = |labels: &str| if labels.is_empty() { String::new() } else { format!("{{{labels}}}") };
-    for (kind, all) in [("counter", &COUNTERS), ("gauge", &GAUGES)] {
-        for (Metric(name, help, _), series) in all.lock().iter() {
-            text += &header(name, kind, help);
-            text.extend(series.iter().map(|(labels, value)| format!("{name}{} {value}\n", braced(labels))));
+    let mut out = Exposition::default();
+    for (kind, all) in [(Kind::Counter, &COUNTERS), (Kind::Gauge, &GAUGES)] {
+        for (metric @ Metric(name, help, _), series) in all.lock().iter() {
+            let family = out.family(name, kind, help);
+            series.iter().for_each(|(values, value)| family.add(&metric.labels(values), value));
         }
     }
-    for (Metric(name, help, _), series) in HISTOGRAMS.lock().iter() {
-        text += &header(name, "histogram", help);
-        for (labels, Histogram { buckets, count, sum }) in series {
-            let (before, own) = (if labels.is_empty() { String::new() } else { format!("{labels},") }, braced(labels));
+    for (metric @ Metric(name, help, _), series) in HISTOGRAMS.lock().iter() {
+        let family = out.family(name, Kind::Histogram, help);
+        for (values, Histogram { buckets, count, sum }) in series {
+            let labels = metric.labels(values);
             let bounds = BUCKETS.iter().map(f64::to_string).chain(["+Inf".to_owned()]);
-            let counts = bounds.zip(buckets.iter().chain([count]));
-            text.extend(counts.map(|(bound, count)| format!("{name}_bucket{{{before}le=\"{bound}\"}} {count}\n")));
-            text += &format!("{name}_sum{own} {sum}\n{name}_count{own} {count}\n");
+            for (bound, count) in bounds.zip(buckets.iter().chain([count])) {
+                family.add_part("_bucket", &[&labels[..], &[("le", bound.as_str())]].concat(), count);
+            }
+            family.add_part("_sum", &labels, sum);
+            family.add_part("_count", &labels, count);
         }
     }
-    text
+    out.finish()
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::event_recorder::{EventRecorder, Note, Severity};
+use crate::exposition::{Exposition, Kind};
 
 /// The name of the counter, without `_total`.
 pub const METRIC: &str = "kontiki_unreadable_objects";
@@ -76,9 +77,10 @@ pub fn counts() -> Vec<(String, u64)> {
 
 /// [`METRIC`] in Prometheus' text format.
 pub fn metrics_text() -> String {
-    let mut text = format!("# HELP {METRIC}_total {METRIC_HELP}\n# TYPE {METRIC}_total counter\n");
+    let mut out = Exposition::default();
+    let family = out.family(&format!("{METRIC}_total"), Kind::Counter, METRIC_HELP);
     for (kind, count) in counts() {
-        text.push_str(&format!("{METRIC}_total{{{METRIC_LABEL}={kind:?}}} {count}\n"));
+        family.add(&[(METRIC_LABEL, &kind)], count);
     }
-    text
+    out.finish()
 }

@@ -1,16 +1,12 @@
 //! `/metrics`, `/metrics/probes` and `/metrics/slis`, with the kubelet's names.
 
 use axum::extract::State;
+use client::exposition::{Exposition, Kind};
 
 use super::Api;
-use crate::metrics::{self, header};
+use crate::metrics;
 use crate::node_status::system::KUBERNETES_VERSION;
 use crate::pod;
-
-fn single(name: &str, help: &str, labels: &str, value: impl std::fmt::Display) -> String {
-    let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-    format!("{}{name}{labels} {value}\n", header(name, kind, help))
-}
 
 pub(super) async fn kubelet(State(api): State<Api>) -> String {
     let entries = api.pods.all();
@@ -19,28 +15,25 @@ pub(super) async fn kubelet(State(api): State<Api>) -> String {
     let running =
         containers.filter(|status| status.state.as_ref().is_some_and(|state| state.running.is_some())).count();
     let (cpu_seconds, resident) = crate::stats::own_usage();
-    let help = "The time until the serving certificate expires.";
-    let expiry =
-        seconds_left(&api).map(|left| single("kubelet_certificate_manager_server_ttl_seconds", help, "", left));
-    let client_expiry = metrics::client_certificate_expiry().map(|expiry| {
+    let mut out = Exposition::default();
+    let version = [("git_version", KUBERNETES_VERSION)];
+    out.add("kubernetes_build_info", "Always 1; the version is in the labels.", &version, 1);
+    out.add("kubelet_node_name", "The node's name; always 1.", &[("node", &api.config.node_name)], 1);
+    out.add("kubelet_running_pods", "Running pods.", &[], pods);
+    out.add("kubelet_running_containers", "Running containers.", &[("container_state", "running")], running);
+    out.add("process_cpu_seconds_total", "The agent's CPU time.", &[], cpu_seconds);
+    out.add("process_resident_memory_bytes", "The agent's resident memory.", &[], resident);
+    if let Some(left) = seconds_left(&api) {
+        let help = "The time until the serving certificate expires.";
+        out.add("kubelet_certificate_manager_server_ttl_seconds", help, &[], left);
+    }
+    if let Some(expiry) = metrics::client_certificate_expiry() {
         let left = expiry.as_second() - apimachinery::clock::now().as_second();
-        single(
-            "kubelet_certificate_manager_client_ttl_seconds",
-            "The time until the client certificate expires.",
-            "",
-            left,
-        )
-    });
-    let version = format!("{{git_version=\"{KUBERNETES_VERSION}\"}}");
+        let help = "The time until the client certificate expires.";
+        out.add("kubelet_certificate_manager_client_ttl_seconds", help, &[], left);
+    }
     [
-        single("kubernetes_build_info", "Always 1; the version is in the labels.", &version, 1),
-        single("kubelet_node_name", "The node's name; always 1.", &format!("{{node=\"{}\"}}", api.config.node_name), 1),
-        single("kubelet_running_pods", "Running pods.", "", pods),
-        single("kubelet_running_containers", "Running containers.", "{container_state=\"running\"}", running),
-        single("process_cpu_seconds_total", "The agent's CPU time.", "", cpu_seconds),
-        single("process_resident_memory_bytes", "The agent's resident memory.", "", resident),
-        expiry.unwrap_or_default(),
-        client_expiry.unwrap_or_default(),
+        out.finish(),
         metrics::text(),
         api.volumes.metrics(),
         client::readable::metrics_text(),
@@ -58,25 +51,31 @@ fn seconds_left(api: &Api) -> Option<i64> {
 
 /// The checks of the containers that are running.
 pub(super) async fn probes(State(api): State<Api>) -> String {
-    let mut text = header("prober_probe_total", "counter", "Checks of probes, by result.");
+    let mut out = Exposition::default();
+    let family = out.family("prober_probe_total", Kind::Counter, "Checks of probes, by result.");
     for entry in api.pods.all() {
-        let (namespace, name, uid) = (pod::namespace(&entry.pod), pod::name(&entry.pod), pod::uid(&entry.pod));
         let lists = [&entry.status.init_container_statuses, &entry.status.container_statuses];
         for status in lists.into_iter().flatten().flatten() {
             let id = status.container_id.as_deref().and_then(|id| id.rsplit('/').next()).unwrap_or_default();
             for ((kind, result), count) in metrics::probe_counts(id) {
-                text += &format!(
-                    "prober_probe_total{{container=\"{}\",namespace=\"{namespace}\",pod=\"{name}\",pod_uid=\"{uid}\",\
-                     probe_type=\"{kind}\",result=\"{result}\"}} {count}\n",
-                    status.name
-                );
+                let labels = [
+                    ("container", status.name.as_str()),
+                    ("namespace", pod::namespace(&entry.pod)),
+                    ("pod", pod::name(&entry.pod)),
+                    ("pod_uid", pod::uid(&entry.pod)),
+                    ("probe_type", kind),
+                    ("result", result),
+                ];
+                family.add(&labels, count);
             }
         }
     }
-    text
+    out.finish()
 }
 
 /// The one check of `/healthz`.
 pub(super) async fn health() -> String {
-    single("kubernetes_healthcheck", "The result of a health check.", "{name=\"ping\",type=\"healthz\"}", 1)
+    let mut out = Exposition::default();
+    out.add("kubernetes_healthcheck", "The result of a health check.", &[("name", "ping"), ("type", "healthz")], 1);
+    out.finish()
 }

@@ -1,8 +1,7 @@
 //! `/metrics/resource` and `/metrics/cadvisor`, with the kubelet's metric names and labels.
 
-use std::collections::BTreeMap;
-use std::fmt::Display;
-
+use client::exposition::Exposition;
+use jiff::Timestamp;
 use node_agent_host::capacity::Amounts;
 
 use super::Disks;
@@ -12,45 +11,13 @@ use super::sample::{OomKills, Sample, Usage};
 /// The CFS period that the agent sets with every CPU limit, in microseconds.
 const CPU_PERIOD: u64 = 100_000;
 
-/// The Prometheus text format, in which the samples of one metric must be adjacent.
-struct Exposition {
-    /// The lines of each metric, by name.
-    metrics: BTreeMap<String, String>,
-    /// In milliseconds.
-    time: i64,
-}
-
-impl Exposition {
-    fn new(sample: &Sample) -> Self {
-        Self { metrics: BTreeMap::new(), time: sample.time.as_millisecond() }
-    }
-
-    /// A name that ends in `_total` is that of a counter.
-    fn add(&mut self, name: &str, help: &str, labels: &[(&str, &str)], value: impl Display) {
-        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        let lines = self.metrics.entry(name.to_owned());
-        let lines = lines.or_insert_with(|| format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
-        let labels = Vec::from_iter(labels.iter().map(|(key, value)| format!("{key}=\"{}\"", escape(value))));
-        let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
-        lines.push_str(&format!("{name}{labels} {value} {}\n", self.time));
-    }
-
-    fn finish(self) -> String {
-        self.metrics.into_values().collect()
-    }
-}
-
-fn escape(value: &str) -> String {
-    value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
-}
-
 fn seconds(nanos: u64) -> f64 {
     nanos as f64 / 1e9
 }
 
 /// The few series from which a metrics server computes usage.
 pub(super) fn resource(sample: &Sample) -> String {
-    let mut out = Exposition::new(sample);
+    let mut out = Exposition::with_time(sample.time.as_millisecond());
     add_resource(&mut out, "node", &[], &sample.node);
     for pod in &sample.pods {
         let (namespace, name) = (("namespace", pod.namespace.as_str()), ("pod", pod.name.as_str()));
@@ -87,21 +54,21 @@ fn cadvisor_labels<'a>(id: &'a str, pod: [&'a str; 2], container: [&'a str; 3]) 
 
 /// The series that common dashboards and alerting rules read.
 pub(super) fn cadvisor(sample: &Sample, amounts: &Amounts, disks: &Disks) -> String {
-    let mut out = Exposition::new(sample);
+    let mut out = Exposition::with_time(sample.time.as_millisecond());
     out.add("machine_cpu_cores", "Logical CPU cores.", &[], amounts.cpus);
     out.add("machine_memory_bytes", "Installed memory.", &[], amounts.memory);
     let labels = cadvisor_labels(&sample.node.cgroup.id, [""; 2], [""; 3]);
-    add_cgroup(&mut out, &labels, &sample.node);
+    add_cgroup(&mut out, &labels, &sample.node, sample.time);
     add_network(&mut out, &labels, &sample.interfaces);
     for pod in &sample.pods {
         let names = [pod.namespace.as_str(), pod.name.as_str()];
         let labels = cadvisor_labels(&pod.usage.cgroup.id, names, [""; 3]);
-        add_cgroup(&mut out, &labels, &pod.usage);
+        add_cgroup(&mut out, &labels, &pod.usage, sample.time);
         add_network(&mut out, &labels, &pod.interfaces);
         for container in &pod.containers {
             let own = [container.name.as_str(), container.image.as_str(), container.id.as_str()];
             let labels = cadvisor_labels(&container.usage.cgroup.id, names, own);
-            add_cgroup(&mut out, &labels, &container.usage);
+            add_cgroup(&mut out, &labels, &container.usage, sample.time);
             if let Some(used) = disks.get(&pod.uid).and_then(|disk| disk.containers.get(&container.name)) {
                 out.add("container_fs_usage_bytes", "The size of the writable layer.", &labels, used.written);
             }
@@ -115,7 +82,7 @@ pub(super) fn cadvisor(sample: &Sample, amounts: &Amounts, disks: &Disks) -> Str
     out.finish()
 }
 
-fn add_cgroup(out: &mut Exposition, labels: &[(&str, &str)], usage: &Usage) {
+fn add_cgroup(out: &mut Exposition, labels: &[(&str, &str)], usage: &Usage, time: Timestamp) {
     let (cgroup, stats) = (&usage.cgroup, &usage.cgroup.basic);
     let total = [labels, &[("cpu", "total")]].concat();
     out.add("container_cpu_usage_seconds_total", "CPU time used.", &total, seconds(stats.cpu_nanos));
@@ -130,7 +97,7 @@ fn add_cgroup(out: &mut Exposition, labels: &[(&str, &str)], usage: &Usage) {
     ] {
         out.add(name, help, labels, value);
     }
-    out.add("container_last_seen", "When the cgroup was read, since the Unix epoch.", labels, out.time / 1000);
+    out.add("container_last_seen", "When the cgroup was read, since the Unix epoch.", labels, time.as_second());
     add_start_time(out, labels, usage);
     if let Some(limit) = cgroup.cpu_limit {
         let quota = limit.saturating_mul(CPU_PERIOD / 1000);

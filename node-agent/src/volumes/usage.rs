@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use apimachinery::collect::CollectMap as _;
+use client::exposition::Exposition;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 
@@ -42,26 +43,21 @@ impl VolumeUsage {
     pub(crate) fn metrics(&self) -> String {
         let readings = self.readings().into_values();
         let claims: BTreeMap<_, _> = readings.filter_map(|it| Some((it.claim?, it.statistics))).collect_map();
-        let series = [
-            ("available_bytes", "Bytes available in the volume."),
-            ("capacity_bytes", "The volume's capacity in bytes."),
-            ("used_bytes", "Bytes used in the volume."),
-            ("inodes_free", "Free inodes in the volume."),
-            ("inodes", "The volume's capacity in inodes."),
-            ("inodes_used", "Inodes used in the volume."),
-        ];
-        let mut text = String::new();
-        for (index, (name, help)) in series.into_iter().enumerate().filter(|_| !claims.is_empty()) {
-            let name = format!("kubelet_volume_stats_{name}");
-            text.push_str(&format!("# HELP {name} {help}\n# TYPE {name} gauge\n"));
-            for ((namespace, claim), Statistics { bytes, inodes }) in &claims {
-                let values =
-                    [bytes.available, bytes.capacity, bytes.used, inodes.available, inodes.capacity, inodes.used];
-                let labels = format!("namespace=\"{namespace}\",persistentvolumeclaim=\"{claim}\"");
-                text.push_str(&format!("{name}{{{labels}}} {}\n", values[index]));
+        let mut out = Exposition::default();
+        for ((namespace, claim), Statistics { bytes, inodes }) in &claims {
+            let labels = [("namespace", namespace.as_str()), ("persistentvolumeclaim", claim.as_str())];
+            for (name, help, value) in [
+                ("available_bytes", "Bytes available in the volume.", bytes.available),
+                ("capacity_bytes", "The volume's capacity in bytes.", bytes.capacity),
+                ("used_bytes", "Bytes used in the volume.", bytes.used),
+                ("inodes_free", "Free inodes in the volume.", inodes.available),
+                ("inodes", "The volume's capacity in inodes.", inodes.capacity),
+                ("inodes_used", "Inodes used in the volume.", inodes.used),
+            ] {
+                out.add(&format!("kubelet_volume_stats_{name}"), help, &labels, value);
             }
         }
-        text
+        out.finish()
     }
 }
 

@@ -1,5 +1,6 @@
 //! DNS' part of the agent's `/metrics`. The DNS process counts, and sends its figures to the agent.
 
+use client::exposition::{Exposition, Kind};
 use hickory_proto::op::ResponseCode;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -34,21 +35,22 @@ pub(super) fn count_response(code: ResponseCode) {
 /// In Prometheus' text format.
 pub fn metrics_text() -> String {
     let Some(it) = *FIGURES.lock() else { return String::new() };
-    let family = |name: &str, kind: &str, help: &str, samples: &[String]| {
-        let samples: Vec<String> = samples.iter().map(|sample| format!("kontiki_dns_{name}{sample}\n")).collect();
-        format!("# HELP kontiki_dns_{name} {help}\n# TYPE kontiki_dns_{name} {kind}\n{}", samples.concat())
-    };
-    let counter = |name: &str, help: &str, value: u64| family(name, "counter", help, &[format!(" {value}")]);
-    let responses = CODES.iter().zip(it.responses).map(|(code, count)| format!("{{rcode=\"{code}\"}} {count}"));
-    let waits = [format!("_sum {}", it.upstream_seconds), format!("_count {}", it.upstream_responses)];
-    [
-        family("responses_total", "counter", "Responses to this node and its pods.", &Vec::from_iter(responses)),
-        counter("dropped_queries_total", "Queries dropped because too many were waiting.", it.dropped),
-        counter("cache_hits_total", "Queries for outside names that the cache answered.", it.cache_hits),
-        counter("cache_misses_total", "Queries for outside names that had to wait.", it.cache_misses),
-        family("cache_entries", "gauge", "Responses in the cache.", &[format!(" {}", it.cache_entries)]),
-        counter("upstream_failures_total", "Forwarded queries that no server responded to.", it.upstream_failures),
-        family("upstream_duration_seconds", "summary", "The wait for the responses to forwarded queries.", &waits),
-    ]
-    .concat()
+    let mut out = Exposition::default();
+    for (code, count) in CODES.into_iter().zip(it.responses) {
+        out.add("kontiki_dns_responses_total", "Responses to this node and its pods.", &[("rcode", code)], count);
+    }
+    for (name, help, value) in [
+        ("dropped_queries_total", "Queries dropped because too many were waiting.", it.dropped),
+        ("cache_hits_total", "Queries for outside names that the cache answered.", it.cache_hits),
+        ("cache_misses_total", "Queries for outside names that had to wait.", it.cache_misses),
+        ("cache_entries", "Responses in the cache.", it.cache_entries as u64),
+        ("upstream_failures_total", "Forwarded queries that no server responded to.", it.upstream_failures),
+    ] {
+        out.add(&format!("kontiki_dns_{name}"), help, &[], value);
+    }
+    let help = "The wait for the responses to forwarded queries.";
+    let waits = out.family("kontiki_dns_upstream_duration_seconds", Kind::Summary, help);
+    waits.add_part("_sum", &[], &it.upstream_seconds);
+    waits.add_part("_count", &[], &it.upstream_responses);
+    out.finish()
 }

@@ -1,5 +1,6 @@
 //! The enforcer's part of the agent's `/metrics`.
 
+use client::exposition::Exposition;
 use parking_lot::Mutex;
 
 /// `None` while no enforcer runs.
@@ -20,19 +21,17 @@ pub(super) fn publish(figures: Figures) {
 
 /// In Prometheus' text format.
 pub fn metrics_text() -> String {
-    let Some(Figures { is_failing, load_failures, isolated: [ingress, egress] }) = *FIGURES.lock() else {
+    let Some(Figures { is_failing, load_failures, isolated }) = *FIGURES.lock() else {
         return String::new();
     };
-    format!(
-        "# HELP kontiki_network_policy_failing 1 while this node cannot read NetworkPolicies or load their rules.\n\
-         # TYPE kontiki_network_policy_failing gauge\nkontiki_network_policy_failing {}\n\
-         # HELP kontiki_network_policy_load_failures_total Attempts to load the rules that the kernel refused.\n\
-         # TYPE kontiki_network_policy_load_failures_total counter\n\
-         kontiki_network_policy_load_failures_total {load_failures}\n\
-         # HELP kontiki_network_policy_isolated_pods Pods of this node that a NetworkPolicy isolates.\n\
-         # TYPE kontiki_network_policy_isolated_pods gauge\n\
-         kontiki_network_policy_isolated_pods{{direction=\"ingress\"}} {ingress}\n\
-         kontiki_network_policy_isolated_pods{{direction=\"egress\"}} {egress}\n",
-        u8::from(is_failing)
-    )
+    let mut out = Exposition::default();
+    let help = "1 while this node cannot read NetworkPolicies or load their rules.";
+    out.add("kontiki_network_policy_failing", help, &[], u8::from(is_failing));
+    let help = "Attempts to load the rules that the kernel refused.";
+    out.add("kontiki_network_policy_load_failures_total", help, &[], load_failures);
+    let help = "Pods of this node that a NetworkPolicy isolates.";
+    for (direction, pods) in ["ingress", "egress"].into_iter().zip(isolated) {
+        out.add("kontiki_network_policy_isolated_pods", help, &[("direction", direction)], pods);
+    }
+    out.finish()
 }
