@@ -7,7 +7,6 @@ mod allocation;
 mod claims;
 mod drivers;
 mod health;
-mod messages;
 mod plugins;
 mod pod_resources;
 mod records;
@@ -25,17 +24,18 @@ use k8s_openapi::api::core::v1::Pod;
 use node_agent_runtime::runtime::cdi::{self, Edits};
 use node_agent_runtime::runtime::{ContainerOptions, ContainerSpec, Mount};
 use parking_lot::Mutex;
+use proto::kubelet::device_plugin::Allocation;
+use proto::kubelet::registration::PluginInfo;
 use tokio::sync::{Notify, OwnedMutexGuard, watch};
 use tokio::time::Instant;
 
 use crate::checkpoint::Checkpoint;
 use crate::config::Config;
 use crate::grpc::server;
-use crate::plugin_registration::{Handler, PluginInfo, notify};
+use crate::plugin_registration::{Handler, notify};
 use crate::pod::table::PodTable;
 use crate::volumes::KUBELET_DIR;
 use drivers::Driver;
-use messages::Allocation;
 use plugins::Plugin;
 use records::Records;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use prost::Message;
+use proto::kubelet::registration::{PluginInfo, RegistrationStatus};
 
 use crate::grpc::{describe, unix};
 
@@ -13,26 +13,6 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Registers the plugin of a socket and uses it; returns why that has ended. It is dropped when the socket goes.
 pub(crate) type Handler = Arc<dyn Fn(PathBuf, PluginInfo) -> BoxFuture<'static, String> + Send + Sync>;
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct PluginInfo {
-    #[prost(string, tag = "1")]
-    pub(crate) kind: String,
-    #[prost(string, tag = "2")]
-    pub(crate) name: String,
-    #[prost(string, tag = "3")]
-    pub(crate) endpoint: String,
-    #[prost(string, repeated, tag = "4")]
-    pub(crate) versions: Vec<String>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct RegistrationStatus {
-    #[prost(bool, tag = "1")]
-    is_registered: bool,
-    #[prost(string, tag = "2")]
-    error: String,
-}
 
 pub(crate) async fn get_info(socket: &Path) -> Result<PluginInfo, String> {
     let info = unix::call(socket, "/pluginregistration.Registration/GetInfo", &(), TIMEOUT).await;

@@ -41,6 +41,28 @@ pub mod healthpb {
     include!("generated/grpc.health.v1.rs");
 }
 
+/// The messages between the agent and its plugins, with only the fields that it uses. The numbers and types are those of Kubernetes and
+/// CSI, and the names are ours. They gain fields as the agent needs them, so they are no part of the released API.
+#[doc(hidden)]
+#[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
+pub mod kubelet {
+    pub mod csi {
+        include!("generated/kubelet.csi.rs");
+    }
+    pub mod device_plugin {
+        include!("generated/kubelet.device_plugin.rs");
+    }
+    pub mod dra {
+        include!("generated/kubelet.dra.rs");
+    }
+    pub mod pod_resources {
+        include!("generated/kubelet.pod_resources.rs");
+    }
+    pub mod registration {
+        include!("generated/kubelet.registration.rs");
+    }
+}
+
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
 mod kontiki {
     pub mod raft {

@@ -6,6 +6,16 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::{env, fs, io};
 
+/// The messages that the agent keeps in its records, as JSON.
+const STORED: [&str; 5] = [
+    ".kubelet.device_plugin.Allocation",
+    ".kubelet.device_plugin.CdiDevice",
+    ".kubelet.device_plugin.DeviceFile",
+    ".kubelet.device_plugin.HostMount",
+    ".kubelet.dra.ClaimedDevice",
+];
+const SERDE: &str = r#"#[derive(serde::Serialize, serde::Deserialize)] #[serde(default, rename_all = "camelCase")]"#;
+
 /// Compiles the protobuf definitions without protoc.
 fn generate(directory: &Path) -> Result<(), Box<dyn Error>> {
     let files = [
@@ -15,9 +25,18 @@ fn generate(directory: &Path) -> Result<(), Box<dyn Error>> {
         "etcd/election.proto",
         "grpc/health.proto",
         "kontiki/raft.proto",
+        "kubelet/csi.proto",
+        "kubelet/device_plugin.proto",
+        "kubelet/dra.proto",
+        "kubelet/pod_resources.proto",
+        "kubelet/registration.proto",
     ];
     let descriptors = protox::compile(files, [concat!(env!("CARGO_MANIFEST_DIR"), "/proto")])?;
-    Ok(tonic_prost_build::configure().bytes(".").out_dir(directory).compile_fds(descriptors)?)
+    let mut builder = tonic_prost_build::configure().bytes(".").btree_map(".kubelet");
+    for message in STORED {
+        builder = builder.type_attribute(message, SERDE);
+    }
+    Ok(builder.out_dir(directory).compile_fds(descriptors)?)
 }
 
 fn files(directory: &Path) -> io::Result<BTreeMap<OsString, String>> {

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::Pod;
+use proto::kubelet::device_plugin::{
+    AllocateResponse, Allocation, Candidates, DeviceIds, IdsByContainer, PreferenceRequest,
+};
 
 use super::Devices;
-use super::messages::{AllocateResponse, Allocation, Candidates, DeviceIds, IdsByContainer, PreferenceRequest};
 use super::plugins::Plugin;
 use super::records::{Grant, Records};
 use crate::pod::resources::{amount, claimed_extended};
@@ -159,12 +161,12 @@ impl Devices {
 
 #[cfg(test)]
 mod tests {
+    use proto::kubelet::device_plugin::Device;
     use std::sync::Arc;
 
     use serde_json::json;
 
     use super::*;
-    use crate::devices::messages::Device;
 
     /// Allocates for each container of the pod; a device in upper case is unhealthy.
     async fn allocate(records: &mut Records, devices: &str, pod: &Pod) -> Result<String, String> {

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{Pod, PodResourceClaim, ResourceClaim as ContainerClaim};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::Api;
+use proto::kubelet::dra::{ClaimId, ClaimedDevice};
 
 use super::Devices;
 use super::drivers::Driver;
-use super::messages::{ClaimId, ClaimedDevice};
 use super::records::{Claim, Records};
 use crate::pod::resources::claimed_extended;
 use crate::pod::{namespace, uid};

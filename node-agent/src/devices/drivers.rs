@@ -9,10 +9,10 @@ use kube::Api;
 use kube::api::{DeleteParams, ListParams};
 use parking_lot::Mutex;
 use prost::Message;
+use proto::kubelet::dra::{ClaimId, ClaimedDevice, ClaimsRequest, PrepareResponse, UnprepareResponse};
 use tokio::time::Instant;
 
 use super::health::{self, Reports};
-use super::messages::{ClaimId, ClaimedDevice, ClaimsRequest, PrepareResponse, UnprepareResponse};
 use super::{Devices, State};
 use crate::grpc::{describe, unix};
 

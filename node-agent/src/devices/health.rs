@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus, ResourceClaim, ResourceHealth, ResourceStatus};
 use parking_lot::Mutex;
+use proto::kubelet::dra::{ClaimedDevice, DeviceHealth, HealthList};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Status};
 
-use super::messages::{ClaimedDevice, DeviceHealth, HealthList};
 use super::records::Grant;
 use super::{Devices, State, claims};
 use crate::grpc::{describe, unix};
@@ -174,6 +174,8 @@ impl Devices {
 
 #[cfg(test)]
 mod tests {
+    use proto::kubelet::device_plugin::{Allocation, Device};
+    use proto::kubelet::dra::DeviceName;
     use std::sync::Arc;
 
     use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -182,7 +184,6 @@ mod tests {
     use tokio::net::UnixListener;
 
     use super::*;
-    use crate::devices::messages::{Allocation, Device, DeviceName};
     use crate::devices::plugins::Plugin;
     use crate::devices::records::Claim;
 

@@ -12,12 +12,12 @@ use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::NodeStatus;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use prost::Message;
+use proto::kubelet::device_plugin::{Device, DeviceList, PluginOptions, RegisterRequest, Topology};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status, Streaming};
 
-use super::messages::{Device, DeviceList, PluginOptions, RegisterRequest, Topology};
 use super::{DEVICE_PLUGINS, Devices, Presence, State, kubelet_dir};
 use crate::grpc::server::{self, Methods};
 use crate::grpc::{describe, unix};

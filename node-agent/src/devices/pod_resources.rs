@@ -3,89 +3,18 @@
 use std::sync::Arc;
 
 use prost::Message;
+use proto::kubelet::device_plugin::{CdiDevice, Topology};
+use proto::kubelet::dra::ClaimedDevice;
+use proto::kubelet::pod_resources::{
+    Allocatable, ClaimResource, ContainerDevices, ContainerResources, DynamicResource, GetRequest, PodResources, Pods,
+};
 use tonic::Status;
 
 use super::Devices;
-use super::messages::{CdiDevice, ClaimedDevice, Topology};
 use super::records::Claim;
 use crate::grpc::server::{Methods, decode};
 use crate::pod::table::{Entry, PodTable};
 use crate::pod::{containers, init_containers, is_sidecar, name, namespace, uid};
-
-#[derive(Clone, PartialEq, Message)]
-struct GetRequest {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(string, tag = "2")]
-    namespace: String,
-}
-
-/// The response of `List`. With one pod, it is encoded as that of `Get`.
-#[derive(Clone, PartialEq, Message)]
-struct Pods {
-    #[prost(message, repeated, tag = "1")]
-    pods: Vec<PodResources>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Allocatable {
-    #[prost(message, repeated, tag = "1")]
-    devices: Vec<ContainerDevices>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct PodResources {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(string, tag = "2")]
-    namespace: String,
-    #[prost(message, repeated, tag = "3")]
-    containers: Vec<ContainerResources>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct ContainerResources {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(message, repeated, tag = "2")]
-    devices: Vec<ContainerDevices>,
-    #[prost(message, repeated, tag = "5")]
-    claims: Vec<DynamicResource>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct ContainerDevices {
-    #[prost(string, tag = "1")]
-    resource: String,
-    #[prost(string, repeated, tag = "2")]
-    ids: Vec<String>,
-    #[prost(message, optional, tag = "3")]
-    topology: Option<Topology>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct DynamicResource {
-    #[prost(string, tag = "2")]
-    name: String,
-    #[prost(string, tag = "3")]
-    namespace: String,
-    #[prost(message, repeated, tag = "4")]
-    devices: Vec<ClaimResource>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct ClaimResource {
-    #[prost(message, repeated, tag = "1")]
-    cdi_devices: Vec<CdiDevice>,
-    #[prost(string, tag = "2")]
-    driver: String,
-    #[prost(string, tag = "3")]
-    pool: String,
-    #[prost(string, tag = "4")]
-    name: String,
-    #[prost(string, optional, tag = "5")]
-    share: Option<String>,
-}
 
 pub(super) fn methods(devices: Arc<Devices>, table: PodTable) -> Methods {
     Arc::new(move |method: &str, request: &[u8]| respond(&devices, &table, method, request))

@@ -6,9 +6,9 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use proto::kubelet::device_plugin::Allocation;
+use proto::kubelet::dra::ClaimedDevice;
 use serde::{Deserialize, Serialize};
-
-use super::messages::{Allocation, ClaimedDevice};
 
 const FILE: &str = "devices.json";
 const TEMPORARY: &str = "devices.json.tmp";

@@ -1,9 +1,9 @@
 //! The CSI plugin: the node service of the drivers that have registered with this agent.
 
-mod messages;
 mod node_info;
 mod registration;
 mod request;
+mod values;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,12 +15,13 @@ use k8s_openapi::api::storage::v1::{CSIDriver, CSIDriverSpec, VolumeAttachment};
 use kube::Api;
 use parking_lot::Mutex;
 use prost::Message;
+use proto::kubelet::csi::{self as messages, Empty};
 use tonic::{Code, Status};
 
 use super::plugin::{Amounts, Call, Cutoff, Needs, Plugin, Published, Staged, Statistics, VolumeSpec, sha256};
 use super::{KubeletDir, VolumeError, fs_group};
 use crate::grpc::{self, unix};
-use messages::{Empty, capability};
+use values::capability;
 
 const NAME: &str = "kubernetes.io/csi";
 /// As the kubelet's.
@@ -257,8 +258,8 @@ impl Csi {
                 available: number(usage.available),
             })
         };
-        let inodes = amounts(messages::INODES).unwrap_or_default();
-        Ok(amounts(messages::BYTES).map(|bytes| Statistics { bytes, inodes }))
+        let inodes = amounts(values::INODES).unwrap_or_default();
+        Ok(amounts(values::BYTES).map(|bytes| Statistics { bytes, inodes }))
     }
 }
 

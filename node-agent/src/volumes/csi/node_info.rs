@@ -146,7 +146,8 @@ fn node_patch(node: &Node, drivers: &[Driver]) -> Result<Option<serde_json::Valu
 
 #[cfg(test)]
 mod tests {
-    use super::super::messages::{NodeInfo, Topology};
+    use proto::kubelet::csi::{NodeInfo, Topology};
+
     use super::*;
 
     #[test]

@@ -10,13 +10,14 @@ use std::time::Duration;
 use apimachinery::collect::CollectMap as _;
 use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::Node;
+use proto::kubelet::csi::{Capabilities, Empty, NodeInfo};
+use proto::kubelet::registration::PluginInfo;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::messages::{Capabilities, Empty, NodeInfo};
 use super::{Csi, Driver};
-use crate::plugin_registration::{Handler, PluginInfo, get_info, notify};
+use crate::plugin_registration::{Handler, get_info, notify};
 use crate::volumes::VolumeError;
 use crate::volumes::kubelet_dir::REGISTRY;
 

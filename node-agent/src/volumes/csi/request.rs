@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Pod, Secret, SecretReference};
 use k8s_openapi::api::storage::v1::CSIDriverSpec;
 use kube::Api;
+use proto::kubelet::csi::{Empty, Enumerated, MountVolume, VolumeCapability};
 use serde_json::{Map, Value, json};
 
 use super::Driver;
-use super::messages::{Empty, Enumerated, MountVolume, VolumeCapability, access, capability};
+use super::values::{access, capability};
 use crate::pod::{name, namespace, uid};
 use crate::volumes::plugin::VolumeSpec;
 use crate::volumes::{VolumeError, service_account_token};
