@@ -29,10 +29,10 @@ use proto::kubelet::registration::PluginInfo;
 use tokio::sync::{Notify, OwnedMutexGuard, watch};
 use tokio::time::Instant;
 
-use crate::checkpoint::Checkpoint;
-use crate::config::Config;
-use crate::grpc::server;
-use crate::plugin_registration::{Handler, notify};
+use crate::base::checkpoint::Checkpoint;
+use crate::base::config::Config;
+use crate::base::grpc::server;
+use crate::base::plugin_registration::{Handler, notify};
 use crate::pod::table::PodTable;
 use crate::volumes::KUBELET_DIR;
 use drivers::Driver;

@@ -5,42 +5,39 @@
 //!
 //! Pods outlive the agent, and the next agent adopts them, from its checkpoint while no master responds. A node is Ready only after it has run a container. A missing
 //! image or volume is reported in an Event.
+//!
+//! Each module imports only from those below it:
+//!
+//! | module | job |
+//! |---|---|
+//! | `run` | starts and stops everything |
+//! | `server` | the kubelet's API |
+//! | `pod_workers` | one task for each pod, from the API or from a file |
+//! | `node` | the Node's status, Lease and health, and eviction |
+//! | `devices` | device plugins and DRA drivers |
+//! | `volumes` | volumes, their plugins and their backups |
+//! | `pod` | the rules for one pod, and its logs |
+//! | `compat` | what masters of 0.2.0 need |
+//! | `base` | settings, contact with the masters, the checkpoint, metrics and gRPC |
 
-mod api_errors;
-mod checkpoint;
+mod base;
 mod compat;
-mod config;
-mod contact;
-mod container_logs;
 mod devices;
-mod diagnosis;
-mod eviction;
-mod fence;
-mod grpc;
-mod health;
-mod image_gc;
-mod image_sharing;
-mod lease;
-mod metrics;
-mod nat;
-mod node_status;
-mod options;
-mod plugin_registration;
+mod node;
 mod pod;
-mod pod_tls;
 mod pod_workers;
 mod run;
-mod runtime_handlers;
 mod server;
-mod static_pods;
-mod stats;
-mod streaming;
 mod volumes;
 
-pub use checkpoint::remove_checkpoint;
-pub use config::{Config, ServerTls};
-pub use container_logs::layout::VAR_LOG;
-pub use metrics::{record_api_request, record_certificate};
+pub use base::checkpoint::remove_checkpoint;
+pub use base::config::{Config, ServerTls};
+pub use base::metrics::{record_api_request, record_certificate};
+pub use base::options::{
+    EvictionOptions, EvictionOptions as ProtectionOptions, ImageOptions, LocalMaster, NetworkOptions, Options,
+    PodValidator, SecurityOptions, ServiceOptions,
+};
+pub use node::status::plugins::NETWORK_PLUGIN_NOT_READY;
 pub use node_agent_network::cni::remove_names as remove_cni_names;
 pub use node_agent_network::dns::process::run as serve_dns;
 pub use node_agent_network::network::{self, PodRouting};
@@ -48,11 +45,7 @@ pub use node_agent_network::service_proxy::{Destinations, observe_services};
 pub use node_agent_runtime::self_test::test_runtime;
 pub use node_agent_runtime::{cgroup, image, runtime};
 pub use node_agent_sys::name_service::use_builtin_name_services;
-pub use node_status::plugins::NETWORK_PLUGIN_NOT_READY;
-pub use options::{
-    EvictionOptions, EvictionOptions as ProtectionOptions, ImageOptions, LocalMaster, NetworkOptions, Options,
-    PodValidator, SecurityOptions, ServiceOptions,
-};
+pub use pod::container_logs::layout::VAR_LOG;
 pub use run::{RunError, clean_up, run, run_with};
 pub use server::ServeError;
 pub use volumes::{KUBELET_DIR, detach_loop_devices};

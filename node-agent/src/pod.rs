@@ -4,6 +4,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod api;
+pub(crate) mod container_logs;
 pub(crate) mod environment;
 pub(crate) mod events;
 pub(crate) mod field_ref;
@@ -22,6 +23,7 @@ pub(crate) mod security;
 pub(crate) mod service_environment;
 pub(crate) mod status;
 pub(crate) mod table;
+pub(crate) mod tls;
 pub(crate) mod worker_state;
 
 pub(crate) use client::pod::{containers, init_containers, is_host_network, is_sidecar, name, namespace, uid};

@@ -13,6 +13,7 @@ mod context;
 mod manager;
 mod monotonic_clock;
 pub(crate) mod node_shutdown;
+pub(crate) mod static_pods;
 mod worker;
 
 pub(crate) use context::Context;

@@ -26,23 +26,23 @@ use node_agent_runtime::runtime::{self, Runtime};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::checkpoint::{Checkpoint, remove_checkpoint};
-use crate::config::Config;
-use crate::contact::Contact;
-use crate::container_logs::{layout, retention};
+use crate::base::checkpoint::{Checkpoint, remove_checkpoint};
+use crate::base::config::Config;
+use crate::base::contact::Contact;
+use crate::base::options::Options;
 use crate::devices::{self, Devices};
-use crate::eviction::{self, EvictionManager};
-use crate::fence::Fences;
-use crate::node_status::{self, Readiness};
-use crate::options::Options;
+use crate::node::eviction::{self, EvictionManager};
+use crate::node::fence::Fences;
+use crate::node::status::{self, Readiness};
+use crate::node::{image_gc, lease, nat};
 use crate::pod::admission::Admission;
+use crate::pod::container_logs::{layout, retention};
 use crate::pod::table::PodTable;
-use crate::pod_workers::{Context, Manager, node_shutdown};
-use crate::server::{self, ServeError, Server};
-use crate::stats::{self, Sampler};
-use crate::streaming::Streaming;
+use crate::pod_workers::{Context, Manager, node_shutdown, static_pods};
+use crate::server::stats::{self, Sampler};
+use crate::server::streaming::Streaming;
+use crate::server::{self, ServeError, Server, image_sharing};
 use crate::volumes::{self, KubeletDir, VolumeManager, Volumes, local_report};
-use crate::{image_gc, image_sharing, lease, nat, static_pods};
 use tasks::Tasks;
 
 /// Changes between a watch and its consumer.
@@ -183,12 +183,12 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     follow_static_pods(&mut tasks, &context);
     // Pods of the last agent ask already, whether or not a master answers.
     let names = networking::serve_names(&mut tasks, &context).await.map_err(RunError::Names)?;
-    let node = node_status::Inputs {
+    let node = status::Inputs {
         config: config.clone(),
         contact: context.contact.clone(),
         taints: context.options.register_with_taints.clone(),
         external_address: context.options.service.external_address,
-        cloud: node_status::Cloud::new(&context.options, config.node_ip),
+        cloud: status::Cloud::new(&context.options, config.node_ip),
         devices: context.devices.clone(),
         eviction: context.eviction.clone(),
         images: context.images.clone(),
@@ -210,7 +210,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     tasks.spawn_until_stop("unreadable", client::readable::record_events(context.recorder.clone()));
     tasks.spawn_until_stop("checkpoint", context.checkpoint.clone().keep());
     tasks.spawn_until_stop("pod health", pod_health::run(context.clone()));
-    let status = node_status::run(node, own, readiness.subscribe(), stop.clone());
+    let status = status::run(node, own, readiness.subscribe(), stop.clone());
     tasks.spawn_until_stop("status", registered.cancelled_owned().then(|()| status));
     tasks.spawn("self-tests", self_tests::run(context.clone(), readiness.clone(), stop.clone()));
     let (deadlines, other_plugins) = (context.fences.deadlines(), context.devices.clone().handler());
@@ -225,7 +225,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     let routes = routes.merge(image_sharing::router(context.images.clone()));
     let routes = routes.merge(server::successor::router(context.options.service.masters.clone()));
     let server = server.with_tunnels(context.options.service.masters.clone());
-    let routes = routes.merge(crate::diagnosis::router(config, &context.options));
+    let routes = routes.merge(crate::server::diagnosis::router(config, &context.options));
     tasks.spawn("server", server.run(api, routes, stop.clone()));
     tasks.spawn("pods", run_pods_to_the_end(context.clone(), readiness, shutdown.clone(), stop));
 
@@ -367,7 +367,7 @@ fn network_settings(config: &Config) -> network::Settings {
     network::Settings {
         agent: config.agent_identity(),
         run_dir: config.run_dir.clone(),
-        state_dir: config.dir.join(crate::config::NETWORK_DIR),
+        state_dir: config.dir.join(crate::base::config::NETWORK_DIR),
         node_ip: config.node_ip,
     }
 }
@@ -383,13 +383,13 @@ async fn wait_for_a_job(context: &Context, registered: &CancellationToken) {
 
 /// Runs until `stop`. After `shutdown`, which leaves the pods running unless the machine goes down, it announces a restart.
 async fn register_and_renew(
-    node: node_status::Inputs,
+    node: status::Inputs,
     context: Arc<Context>,
     registered: CancellationToken,
     shutdown: CancellationToken,
     stop: CancellationToken,
 ) {
-    if stop.run_until_cancelled(node_status::register(&node)).await.is_none() {
+    if stop.run_until_cancelled(status::register(&node)).await.is_none() {
         return;
     }
     registered.cancel();

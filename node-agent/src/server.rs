@@ -1,4 +1,4 @@
-//! The kubelet API on port 10250, over TLS: logs, pods, health, metrics, [`crate::stats`] and [`crate::streaming`].
+//! The kubelet API on port 10250, over TLS: logs, pods, health, metrics, [`stats`] and [`streaming`].
 //!
 //! Callers are authenticated by client certificate or bearer token. Masters and cluster administrators have full access; others
 //! need the permission `nodes/proxy`, or `nodes/metrics`, `nodes/stats` or `nodes/pods` for those paths. The streams of the node's tunnels
@@ -6,7 +6,11 @@
 
 mod authorization;
 mod container_logs;
+pub(crate) mod diagnosis;
+pub(crate) mod image_sharing;
 mod metrics;
+pub(crate) mod stats;
+pub(crate) mod streaming;
 pub(crate) mod successor;
 mod tls;
 mod tokens;
@@ -34,8 +38,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::config::{Config, ServerTls};
-use crate::nat::tunnels;
+use crate::base::config::{Config, ServerTls};
+use crate::node::nat::tunnels;
 use crate::pod::table::PodTable;
 pub(crate) use authorization::Identity;
 use authorization::{Authorizer, TokenAccepted};

@@ -49,9 +49,9 @@ pub use plugins::detach_loop_devices;
 pub(crate) use pod_view::EMPTY_DIRS;
 pub(crate) use usage::{Readings, VolumeUsage};
 
-use crate::api_errors::Unavailable;
-use crate::checkpoint::Checkpoint;
-use crate::container_logs::layout::VAR_LOG;
+use crate::base::api_errors::Unavailable;
+use crate::base::checkpoint::Checkpoint;
+use crate::pod::container_logs::layout::VAR_LOG;
 use crate::pod::field_ref::Facts;
 
 /// Why a volume cannot be had; shown in a `FailedMount` event.

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::health::{self, Reports};
 use super::{Devices, State};
-use crate::grpc::{describe, unix};
+use crate::base::grpc::{describe, unix};
 
 /// The versions that a driver may name, the preferred one first, with their services.
 const SERVICES: [(&str, &str); 2] = [

@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 
 use super::records::Grant;
 use super::{Devices, State, claims};
-use crate::grpc::{describe, unix};
+use crate::base::grpc::{describe, unix};
 use crate::pod::uid;
 
 const METHOD: &str = "/v1alpha1.DRAResourceHealth/NodeWatchResources";

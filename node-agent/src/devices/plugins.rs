@@ -19,8 +19,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status, Streaming};
 
 use super::{DEVICE_PLUGINS, Devices, Presence, State, kubelet_dir};
-use crate::grpc::server::{self, Methods};
-use crate::grpc::{describe, unix};
+use crate::base::grpc::server::{self, Methods};
+use crate::base::grpc::{describe, unix};
 
 const VERSION: &str = "v1beta1";
 const SERVICE: &str = "/v1beta1.DevicePlugin";

@@ -12,7 +12,7 @@ use tonic::Status;
 
 use super::Devices;
 use super::records::Claim;
-use crate::grpc::server::{Methods, decode};
+use crate::base::grpc::server::{Methods, decode};
 use crate::pod::table::{Entry, PodTable};
 use crate::pod::{containers, init_containers, is_sidecar, name, namespace, uid};
 

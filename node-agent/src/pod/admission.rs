@@ -20,7 +20,7 @@ use node_agent_runtime::runtime::Runtime;
 use parking_lot::Mutex;
 
 use super::{Rejection, resources, security, uid};
-use crate::runtime_handlers::{self, Handler};
+use crate::base::runtime_handlers::{self, Handler};
 use claims::Claim;
 
 /// The pods that this node has admitted, and its rules for more.

@@ -18,7 +18,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::pauses::Pauses;
 use super::worker_state::ProbeState;
-use crate::metrics::ProbeCounter;
+use crate::base::metrics::ProbeCounter;
 use check::Outcome;
 pub(crate) use check::{Programs, http_get};
 

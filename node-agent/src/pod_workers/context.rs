@@ -14,19 +14,19 @@ use node_agent_runtime::image::Images;
 use node_agent_runtime::runtime::Runtime;
 use tokio::sync::{Notify, watch};
 
-use crate::checkpoint::Checkpoint;
-use crate::config::Config;
-use crate::contact::Contact;
+use crate::base::checkpoint::Checkpoint;
+use crate::base::config::Config;
+use crate::base::contact::Contact;
+use crate::base::options::Options;
 use crate::devices::Devices;
-use crate::eviction::EvictionManager;
-use crate::fence::Fences;
-use crate::options::Options;
+use crate::node::eviction::EvictionManager;
+use crate::node::fence::Fences;
 use crate::pod::admission::Admission;
 use crate::pod::field_ref::Facts;
 use crate::pod::host_files::ClusterDns;
 use crate::pod::resources::amount;
 use crate::pod::table::PodTable;
-use crate::static_pods::StaticPods;
+use crate::pod_workers::static_pods::StaticPods;
 use crate::volumes::{VolumeManager, Volumes};
 
 /// The node, as a worker sees it.

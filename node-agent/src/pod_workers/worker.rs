@@ -88,9 +88,9 @@ pub(crate) async fn run(
             next = worker.round() => next,
             () = shutdown.cancelled() => return,
         };
-        crate::metrics::POD_WORKER.observe(&["sync"], began.elapsed());
+        crate::base::metrics::POD_WORKER.observe(&["sync"], began.elapsed());
         if let Some(since) = pending_since.take_if(|_| worker.status.phase.as_deref() == Some("Running")) {
-            crate::metrics::POD_START.observe(&[], since.elapsed());
+            crate::base::metrics::POD_START.observe(&[], since.elapsed());
         }
         let pause = match next {
             Next::Again => continue,

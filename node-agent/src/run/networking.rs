@@ -17,9 +17,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::CHANGES_MAX;
 use super::tasks::Tasks;
-use crate::contact::Contact;
-use crate::fence::Fences;
-use crate::node_status::Readiness;
+use crate::base::contact::Contact;
+use crate::node::fence::Fences;
+use crate::node::status::Readiness;
 use crate::pod::table::PodTable;
 use crate::pod_workers::Context;
 

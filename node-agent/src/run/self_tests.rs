@@ -11,8 +11,8 @@ use node_agent_runtime::self_test;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::health::{self, Subject, Writes};
-use crate::node_status::Readiness;
+use crate::node::health::{self, Subject, Writes};
+use crate::node::status::Readiness;
 use crate::pod_workers::Context;
 
 /// How long a stopping agent lets a test finish. The next agent removes what an interrupted one leaves.

@@ -12,7 +12,7 @@ use kube::api::PostParams;
 use node_agent_runtime::image::peers;
 
 use super::tokens::Tokens;
-use crate::config::Config;
+use crate::base::config::Config;
 
 /// The name in the certificates with which masters call.
 const MASTERS: &str = "kontiki:kubelet-client";

@@ -12,8 +12,8 @@ use serde::Deserialize;
 use tokio::sync::mpsc;
 
 use super::Api;
-use crate::container_logs::format::{Formatter, Selection};
-use crate::container_logs::reader::LogReader;
+use crate::pod::container_logs::format::{Formatter, Selection};
+use crate::pod::container_logs::reader::LogReader;
 use crate::pod::table::Entry;
 
 /// How often a followed log is looked at while it does not grow.

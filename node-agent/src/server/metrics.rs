@@ -4,8 +4,8 @@ use axum::extract::State;
 use client::exposition::{Exposition, Kind};
 
 use super::Api;
-use crate::metrics;
-use crate::node_status::system::KUBERNETES_VERSION;
+use crate::base::metrics;
+use crate::node::status::system::KUBERNETES_VERSION;
 use crate::pod;
 
 pub(super) async fn kubelet(State(api): State<Api>) -> String {
@@ -14,7 +14,7 @@ pub(super) async fn kubelet(State(api): State<Api>) -> String {
     let containers = entries.iter().flat_map(|entry| entry.status.container_statuses.iter().flatten());
     let running =
         containers.filter(|status| status.state.as_ref().is_some_and(|state| state.running.is_some())).count();
-    let (cpu_seconds, resident) = crate::stats::own_usage();
+    let (cpu_seconds, resident) = crate::server::stats::own_usage();
     let mut out = Exposition::default();
     let version = [("git_version", KUBERNETES_VERSION)];
     out.add("kubernetes_build_info", "Always 1; the version is in the labels.", &version, 1);

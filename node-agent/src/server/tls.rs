@@ -9,7 +9,7 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
 
 use super::ServeError;
-use crate::config::ServerTls;
+use crate::base::config::ServerTls;
 
 /// `given` verifies clients in place of the CA of `tls`.
 pub(super) fn server_config(

@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 
 use super::plugin::{Amounts, Call, Cutoff, Needs, Plugin, Published, Staged, Statistics, VolumeSpec, sha256};
 use super::{KubeletDir, VolumeError, fs_group};
-use crate::grpc::{self, unix};
+use crate::base::grpc::{self, unix};
 use values::capability;
 
 const NAME: &str = "kubernetes.io/csi";

@@ -26,9 +26,9 @@ use super::plugins::local::pool::Pool;
 use super::plugins::{loop_device, on_thread, unmet};
 use super::tasks::{self, Node as TaskNode, runner::Runner};
 use super::{VolumeError, VolumeManager};
-use crate::api_errors::ErrorLog;
+use crate::base::api_errors::ErrorLog;
+use crate::base::config::Config;
 use crate::compat::{self, SecretTasks};
-use crate::config::Config;
 use crate::pod::table::PodTable;
 
 const FAILED: &str = "LocalStorageFailed";

@@ -25,7 +25,7 @@ pub(super) use program::SYSTEM_PATH;
 
 use super::VolumeError;
 use super::plugin::{Plugin, VolumeSpec};
-use crate::config::Config;
+use crate::base::config::Config;
 
 /// The first plugin that recognises a volume handles it.
 pub(super) fn built_in(config: &Arc<Config>) -> Vec<Arc<dyn Plugin>> {

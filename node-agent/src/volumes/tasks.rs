@@ -32,7 +32,7 @@ pub(super) use self::shared::engines;
 use super::plugins::local::pool::{Pool, Volume};
 use super::plugins::unmet;
 use super::{VolumeError, VolumeManager};
-use crate::config::Config;
+use crate::base::config::Config;
 use crate::pod::table::PodTable;
 
 /// What tasks use of this node.

@@ -31,7 +31,7 @@ impl Fixture {
         });
         let dir = tempfile::tempdir().unwrap();
         let kubelet_dir = Arc::new(KubeletDir::create(dir.path(), None).unwrap());
-        let checkpoint = Checkpoint::open(dir.path(), None, "n1", crate::contact::Contact::default()).unwrap();
+        let checkpoint = Checkpoint::open(dir.path(), None, "n1", crate::base::contact::Contact::default()).unwrap();
         let volumes =
             Volumes::new(kube::Client::new(service, "default"), checkpoint, kubelet_dir, dir.path().join("log"));
         let mut fixture = Self { dir, pod, directories: Directories::new() };

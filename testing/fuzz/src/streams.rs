@@ -1,13 +1,13 @@
 //! What the agent reads from streams: HTTP/2 frames of plugins, and SPDY and WebSocket frames of `kubectl exec`.
 
-#[path = "../../../node-agent/src/grpc/authority.rs"]
+#[path = "../../../node-agent/src/base/grpc/authority.rs"]
 mod authority;
 #[rustfmt::skip]
-#[path = "../../../node-agent/src/streaming/spdy/frame.rs"]
+#[path = "../../../node-agent/src/server/streaming/spdy/frame.rs"]
 mod spdy;
-#[path = "../../../node-agent/src/streaming/spdy/headers.rs"]
+#[path = "../../../node-agent/src/server/streaming/spdy/headers.rs"]
 mod spdy_headers;
-#[path = "../../../node-agent/src/streaming/websocket/frame.rs"]
+#[path = "../../../node-agent/src/server/streaming/websocket/frame.rs"]
 mod websocket;
 
 use crate::input::{Parser, ready};

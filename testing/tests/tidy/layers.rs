@@ -16,6 +16,7 @@ use crate::{
 
 /// The top-level modules of the crates that have a fixed order, from the top down. Other crates need no entry.
 const LAYERS: &[(&str, &str)] = &[
+    ("node-agent", "run server pod_workers node devices volumes pod compat base"),
     (
         "store",
         "world fuzz start metrics service member maintenance restore membership consensus raft storage state_machine command \

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
-use crate::pod_tls;
+use crate::pod::tls;
 
 pub(super) const USER_AGENT_NAME: &str = concat!("kube-probe/1.37 kontiki/", env!("CARGO_PKG_VERSION"));
 
@@ -56,7 +56,7 @@ impl Endpoint {
         if !with_tls {
             return Ok(Either::Left(tcp));
         }
-        let tls = pod_tls::connect_to(tcp, &self.host, for_http2).await;
+        let tls = tls::connect_to(tcp, &self.host, for_http2).await;
         tls.map(Either::Right).map_err(|error| format!("TLS with {self}: {error}"))
     }
 }

@@ -6,7 +6,7 @@ use tonic::Code;
 
 use super::check::Outcome;
 use super::connection::{Endpoint, USER_AGENT_NAME};
-use crate::grpc::{self, Call};
+use crate::base::grpc::{self, Call};
 
 /// A response has a few bytes.
 const RESPONSE_MAX: usize = 4096;

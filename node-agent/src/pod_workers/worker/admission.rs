@@ -55,7 +55,7 @@ impl Worker {
             match admit(&self.context, pod).await {
                 Ok(Some(rejection)) => self.reject(rejection),
                 Ok(None) => {}
-                Err(error) if crate::api_errors::is_unauthorized(&error) => return false,
+                Err(error) if crate::base::api_errors::is_unauthorized(&error) => return false,
                 Err(error) => {
                     tracing::warn!(%error, pod = self.uid, "cannot read the node to admit a pod");
                     return false;

@@ -11,9 +11,9 @@ use tokio::time::Instant;
 
 use super::report::Reported;
 use super::{Desired, Worker};
+use crate::base::runtime_handlers::Handler;
 use crate::pod::{Rejection, admission, containers, init_containers, namespace, status};
 use crate::pod_workers::Context;
-use crate::runtime_handlers::Handler;
 use crate::volumes;
 
 /// `"true"` or `"false"`: whether the pod may start before a master has confirmed that it is still this node's.

@@ -14,10 +14,10 @@ use tokio::time::Instant;
 use super::Worker;
 use super::network::host_name;
 use super::sandbox::chain;
+use crate::base::metrics::runtime_operation;
+use crate::base::runtime_handlers::Handler;
 use crate::devices::Additions;
-use crate::metrics::runtime_operation;
 use crate::pod::{ConfigError, containers, init_containers, is_host_network, name, namespace, resources, security};
-use crate::runtime_handlers::Handler;
 use crate::volumes::mount_target;
 
 /// A container's confinement beyond its [`ContainerSpec`].

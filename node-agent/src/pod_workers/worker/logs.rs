@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 use node_agent_host::files::remove_all;
 
 use super::Worker;
-use crate::container_logs::layout;
+use crate::pod::container_logs::layout;
 use crate::pod::{name, namespace};
 
 impl Worker {

@@ -2,8 +2,8 @@
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 
-use crate::api_errors::is_unauthorized;
-use crate::contact::Contact;
+use crate::base::api_errors::is_unauthorized;
+use crate::base::contact::Contact;
 use crate::pod::api::PodApi;
 use crate::pod::status;
 use crate::pod_workers::Context;

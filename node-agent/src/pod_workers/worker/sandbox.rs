@@ -4,11 +4,11 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::Worker;
-use crate::node_status::plugins;
+use crate::base::runtime_handlers::Handler;
+use crate::node::status::plugins;
 use crate::pod::admission::fields;
 use crate::pod::is_host_network;
 use crate::pod::worker_state::Failure;
-use crate::runtime_handlers::Handler;
 
 /// Between two tries to make a sandbox or mount a volume.
 const RETRY: SignedDuration = SignedDuration::from_secs(2);

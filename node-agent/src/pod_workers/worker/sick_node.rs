@@ -4,7 +4,7 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::Worker;
-use crate::health::{CONDITION, TAINT};
+use crate::node::health::{CONDITION, TAINT};
 
 /// The controllers that replace a failed pod anywhere and at no cost. A Job would count it against its `backoffLimit`.
 const REPLACING: [&str; 3] = ["ReplicaSet", "ReplicationController", "StatefulSet"];

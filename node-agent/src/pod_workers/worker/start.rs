@@ -276,7 +276,7 @@ impl Worker {
             let read = tokio::task::spawn_blocking(move || {
                 let message = node_agent_host::files::read_end(&path, limit).unwrap_or_default();
                 match message.is_empty() && falls_back {
-                    true => crate::container_logs::reader::last_lines(&log, limit.min(MESSAGE_FROM_LOG_MAX))
+                    true => crate::pod::container_logs::reader::last_lines(&log, limit.min(MESSAGE_FROM_LOG_MAX))
                         .unwrap_or_default(),
                     false => String::from_utf8_lossy(&message).into_owned(),
                 }

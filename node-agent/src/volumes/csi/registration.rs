@@ -17,7 +17,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Csi, Driver};
-use crate::plugin_registration::{Handler, get_info, notify};
+use crate::base::plugin_registration::{Handler, get_info, notify};
 use crate::volumes::VolumeError;
 use crate::volumes::kubelet_dir::REGISTRY;
 

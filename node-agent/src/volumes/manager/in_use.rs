@@ -12,7 +12,7 @@ use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
 use super::VolumeManager;
-use crate::api_errors::ErrorLog;
+use crate::base::api_errors::ErrorLog;
 use crate::volumes::VolumeError;
 use crate::volumes::plugin::VolumeSpec;
 

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use super::program::Program;
 use super::{check_characters, device, loop_device, on_thread, read_secret, short_hash, unmet};
-use crate::config::Config;
+use crate::base::config::Config;
 use crate::volumes::VolumeError;
 use crate::volumes::plugin::{Call, Cutoff, Needs, Plugin, Published, Staged, VolumeSpec};
 

@@ -21,7 +21,7 @@ use pool::{Pool, Volume};
 
 use super::loop_device::LoopDevice;
 use super::{device, on_thread, unmet};
-use crate::config::Config;
+use crate::base::config::Config;
 use crate::volumes::VolumeError;
 use crate::volumes::kubelet_dir::create_private;
 use crate::volumes::plugin::{Call, Plugin, Published, Staged, Statistics, VolumeSpec};

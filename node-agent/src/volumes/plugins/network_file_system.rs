@@ -9,7 +9,7 @@ use kube::Api;
 
 use super::network_mount::{self, Source};
 use super::{id_by_name, read_secret, unmet};
-use crate::config::Config;
+use crate::base::config::Config;
 use crate::volumes::VolumeError;
 use crate::volumes::plugin::{Call, Needs, Plugin, Published, Staged, Statistics, VolumeSpec};
 

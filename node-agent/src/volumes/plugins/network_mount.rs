@@ -14,7 +14,7 @@ use node_agent_host::mount_point;
 
 use super::program::Program;
 use super::{check_characters, on_thread, short_hash, unmet};
-use crate::config::Config;
+use crate::base::config::Config;
 use crate::volumes::VolumeError;
 use crate::volumes::plugin::{Published, Statistics};
 

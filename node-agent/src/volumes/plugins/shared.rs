@@ -9,7 +9,7 @@ use kontiki_api::shared_storage::{DRIVER, Engine, Share};
 use super::network_file_system::ceph_key;
 use super::network_mount::{self, Source};
 use super::unmet;
-use crate::config::Config;
+use crate::base::config::Config;
 use crate::volumes::VolumeError;
 use crate::volumes::plugin::{Call, Cutoff, Needs, Plugin, Published, Staged, Statistics, VolumeSpec};
 

@@ -14,7 +14,7 @@ use kontiki_api::shared_storage::{Engine, GLUSTER_SERVER};
 use node_agent_host::mount_point;
 
 use super::Work;
-use crate::config::Config;
+use crate::base::config::Config;
 use crate::volumes::VolumeError;
 use crate::volumes::plugins::network_mount::{Source, client_of};
 use crate::volumes::plugins::program::Program;

@@ -1,0 +1,32 @@
+//! What `kontiki doctor` needs besides the pod network's probes: a node's clock, certificate and security settings.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::routing::get;
+use axum::{Json, Router};
+use serde_json::{Value, json};
+
+use crate::base::config::Config;
+use crate::base::options::Options;
+
+/// `GET /diagnosis` of the kubelet API.
+pub(crate) fn router<S: Clone + Send + Sync + 'static>(config: Arc<Config>, options: &Options) -> Router<S> {
+    let settings = json!({
+        "allowed-unsafe-sysctls": options.allowed_unsafe_sysctls,
+        "disable-image-sharing": options.images.disable_image_sharing,
+        "network-policy": options.enforces_policies(),
+        "pod-max-pids": options.protection.pod_max_pids,
+        "seccomp-default": options.security.seccomp_default,
+        "seccomp-refuse-socketcall": options.security.seccomp_refuse_socketcall,
+    });
+    Router::new().route("/diagnosis", get(serve)).with_state((config, settings))
+}
+
+async fn serve(State((config, settings)): State<(Arc<Config>, Value)>) -> Json<Value> {
+    let expires = config.tls.certificate.leaf().and_then(|der| {
+        let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
+        jiff::Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()
+    });
+    Json(json!({ "time": apimachinery::clock::now(), "certificateExpires": expires, "settings": settings }))
+}

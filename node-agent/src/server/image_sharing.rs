@@ -1,0 +1,155 @@
+//! Carries the protocol of [`node_agent_runtime::image::peers`]: this node's requests, and its routes for the others.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{DefaultBodyLimit, State};
+use axum::response::{IntoResponse, Response};
+use axum::routing::post;
+use axum::{Json, Router};
+use client::Masters;
+use client::masters::{Health, SERVER_NAME};
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use http::{Request, StatusCode, header};
+use node_agent_runtime::image::Images;
+use node_agent_runtime::image::peers::{self, Answer, Claim, Content, Findings, Peer, Peers, Question, Survey, Want};
+use rustls::pki_types::ServerName;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use crate::base::config::Config;
+use crate::base::options::Options;
+use crate::server::Identity;
+
+/// The name in every node's serving certificate. The common name tells nodes apart.
+const NODE_SERVER_NAME: &str = "node.kontiki.invalid";
+/// A master needs at most 4 s.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
+/// With the TLS handshake. A node that takes longer is reached at its other address, or through a master.
+const DIRECT_TIMEOUT: Duration = Duration::from_millis(1500);
+const MASTER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The way to the other nodes, unless sharing is turned off.
+pub(crate) fn other_nodes(config: &Config, options: &Options) -> Option<Arc<dyn Peers>> {
+    let masters = options.service.masters.clone().filter(|_| !options.images.disable_image_sharing)?;
+    Some(Arc::new(Link { kube: config.client.clone(), masters }))
+}
+
+struct Link {
+    kube: kube::Client,
+    masters: Masters,
+}
+
+impl std::fmt::Debug for Link {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Link").field(&self.masters).finish()
+    }
+}
+
+impl Peers for Link {
+    fn survey<'a>(&'a self, survey: &'a Survey) -> BoxFuture<'a, Result<Findings, String>> {
+        self.ask_master(survey).map(|result| result.map_err(|error| error.to_string())).boxed()
+    }
+
+    fn fetch<'a>(&'a self, peer: &'a mut Peer, want: &'a Want) -> BoxFuture<'a, Result<Content, String>> {
+        self.ask_node(peer, want).map(|result| result.map_err(|error| error.to_string())).boxed()
+    }
+}
+
+impl Link {
+    async fn ask_master(&self, survey: &Survey) -> io::Result<Findings> {
+        if self.masters.list().iter().all(|(_, health)| *health == Health::Dead) {
+            return Err(io::Error::other("no master responds"));
+        }
+        let request = Request::post(peers::SURVEY_PATH).header(header::CONTENT_TYPE, "application/json");
+        let request = request.body(serde_json::to_vec(survey)?).map_err(io::Error::other)?;
+        timeout(SURVEY_TIMEOUT, self.kube.request::<Findings>(request)).await?.map_err(io::Error::other)
+    }
+
+    /// A relay has a connection of its own, so that no layer holds up the node's heartbeats.
+    async fn ask_node(&self, peer: &mut Peer, want: &Want) -> io::Result<Content> {
+        while let Some(address) = peer.address {
+            let connected = timeout(DIRECT_TIMEOUT, self.connect_to_node(&peer.name, address)).await;
+            match connected.map_err(io::Error::from).flatten() {
+                Ok(stream) => return exchange(stream, peers::CONTENT_PATH, want).await,
+                Err(error) => tracing::debug!(node = peer.name, %address, %error, "cannot reach a node for images"),
+            }
+            peer.address = peer.alternative.take();
+        }
+        let master = self.masters.pick(Instant::now() + MASTER_TIMEOUT).await.map_err(io::Error::other)?;
+        let stream = self.connect(master.address, SERVER_NAME).await?;
+        let path = format!("{}{}", peers::RELAY_PATH, client::percent_encode(&peer.name));
+        exchange(stream, &path, want).await
+    }
+
+    async fn connect_to_node(&self, node: &str, address: IpAddr) -> io::Result<TlsStream<TcpStream>> {
+        let stream = self.connect((address, peers::NODE_PORT).into(), NODE_SERVER_NAME).await?;
+        let leaf = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+        let identity = leaf.and_then(|leaf| Identity::of_certificate(leaf));
+        if identity.as_ref().and_then(Identity::node) != Some(node) {
+            return Err(io::Error::other("another node has the address"));
+        }
+        Ok(stream)
+    }
+
+    /// With this node's client certificate.
+    async fn connect(&self, address: SocketAddr, name: &'static str) -> io::Result<TlsStream<TcpStream>> {
+        let name = ServerName::try_from(name).map_err(io::Error::other)?;
+        let tcp = TcpStream::connect(address).await?;
+        tcp.set_nodelay(true)?;
+        TlsConnector::from(self.masters.tls()).connect(name, tcp).await
+    }
+}
+
+async fn exchange(stream: TlsStream<TcpStream>, path: &str, want: &Want) -> io::Result<Content> {
+    let request =
+        Request::post(path).header(header::HOST, SERVER_NAME).header(header::CONTENT_TYPE, "application/json");
+    let request = request.body(serde_json::to_string(want)?).map_err(io::Error::other)?;
+    let (mut sender, _) = client::http1::handshake(stream).await.map_err(io::Error::other)?;
+    let response = sender.send_request(request).await.map_err(io::Error::other)?;
+    match response.status() {
+        StatusCode::OK => {
+            let pieces = Body::new(response.into_body()).into_data_stream();
+            Ok(Content::Pieces(pieces.map_err(io::Error::other).boxed()))
+        }
+        StatusCode::ACCEPTED => Ok(Content::Later { is_slow: response.headers().contains_key(peers::SLOW_HEADER) }),
+        StatusCode::NOT_FOUND => Ok(Content::Absent),
+        status => Err(io::Error::other(format!("the response is {status}"))),
+    }
+}
+
+/// The routes of the kubelet API for images. A node that shares none has none.
+pub(crate) fn router<S: Clone + Send + Sync + 'static>(images: Images) -> Router<S> {
+    if !images.is_shared() {
+        return Router::new();
+    }
+    Router::new()
+        .route(peers::QUESTION_PATH, post(answer))
+        .route(peers::CLAIM_PATH, post(claim))
+        .route(peers::CONTENT_PATH, post(content))
+        .layer(DefaultBodyLimit::max(peers::MESSAGE_BYTES_MAX))
+        .with_state(images)
+}
+
+async fn answer(State(images): State<Images>, Json(question): Json<Question>) -> Json<Answer> {
+    Json(images.answer(question).await)
+}
+
+async fn claim(State(images): State<Images>, Json(claim): Json<Claim>) -> Json<Vec<String>> {
+    Json(images.claim(claim))
+}
+
+async fn content(State(images): State<Images>, Json(want): Json<Want>) -> Response {
+    match images.content(&want).await {
+        Content::Pieces(pieces) => Body::from_stream(pieces).into_response(),
+        Content::Later { is_slow: true } => (StatusCode::ACCEPTED, [(peers::SLOW_HEADER, "true")]).into_response(),
+        Content::Later { is_slow: false } => StatusCode::ACCEPTED.into_response(),
+        Content::Absent => StatusCode::NOT_FOUND.into_response(),
+    }
+}
