@@ -1,5 +1,9 @@
 //! The pods that use a claim, and the workloads whose pods would.
 
+use apimachinery::view::apps::v1::StatefulSet;
+use apimachinery::view::batch::v1::CronJob;
+use apimachinery::view::core::v1::Pod;
+use apimachinery::view::{self, Unstructured, View as _};
 use k8s_openapi::api::core::v1::PodSpec;
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -30,25 +34,27 @@ pub struct User {
 impl User {
     /// `None` unless this unfinished pod, or a pod of this one of [`WORKLOADS`], uses the claim of that name.
     pub fn of(object: &Value, claim: &str) -> Option<Self> {
-        let (name, spec) = (object["metadata"]["name"].as_str()?, &object["spec"]);
+        let name = Some(view::metadata(object).name()).filter(|name| !name.is_empty())?;
+        let spec = StatefulSet::like(object).spec();
         let template =
-            [&spec["template"], &spec["jobTemplate"]["spec"]["template"]].into_iter().find(|it| it.is_object());
-        if matches!(object["status"]["phase"].as_str(), Some("Succeeded" | "Failed")) {
+            spec.template().present().or(CronJob::like(object).spec().job_template().spec().template().present());
+        if matches!(Pod::like(object).status().phase(), "Succeeded" | "Failed") {
             return None;
         }
-        let mut pod = PodSpec::deserialize(template.map_or(spec, |template| &template["spec"])).ok()?;
+        let pod = template.map_or(Pod::like(object).spec(), |template| template.spec());
+        let mut pod = PodSpec::deserialize(pod.as_json()?).ok()?;
         pod.node_name.take_if(|_| template.is_none());
         let sources = pod.volumes.iter().flatten().filter_map(|volume| volume.persistent_volume_claim.as_ref());
         let mut claims = Vec::from_iter(sources.map(|source| source.claim_name.clone()));
-        let templates = spec["volumeClaimTemplates"].as_array().into_iter().flatten();
-        let prefixes =
-            Vec::from_iter(templates.filter_map(|it| Some(format!("{}-{name}-", it["metadata"]["name"].as_str()?))));
-        let first = spec["ordinals"]["start"].as_u64().unwrap_or(0);
+        let templates = spec.volume_claim_templates().iter().map(|template| template.metadata().name());
+        let prefixes = Vec::from_iter(templates.filter(|it| !it.is_empty()).map(|it| format!("{it}-{name}-")));
+        let first = u64::try_from(spec.ordinals().start()).unwrap_or(0);
         let ordinal =
             prefixes.iter().find_map(|prefix| claim.strip_prefix(prefix)?.parse::<u64>().ok()).unwrap_or(first);
         claims.extend(prefixes.iter().map(|prefix| format!("{prefix}{ordinal}")));
-        let is_expected = (first..first.saturating_add(spec["replicas"].as_u64().unwrap_or(0))).contains(&ordinal);
-        let name = format!("{} {name}", object["kind"].as_str().unwrap_or_default());
+        let replicas = u64::try_from(spec.replicas().unwrap_or(0)).unwrap_or(0);
+        let is_expected = (first..first.saturating_add(replicas)).contains(&ordinal);
+        let name = format!("{} {name}", Unstructured::of(object).kind());
         claims.iter().any(|it| it == claim).then_some(Self { name, spec: pod, claims, is_expected })
     }
 }

@@ -1,5 +1,7 @@
 //! The nodes on the masters' machines, to which Jobs with an administrator's rights are kept.
 
+use apimachinery::view::View as _;
+use apimachinery::view::core::v1::{Node, Taint};
 use serde_json::Value;
 
 /// It marks them. The API does not let a node set it.
@@ -11,12 +13,12 @@ const PASSING: [&str; 2] = ["node.kubernetes.io/", "node.cloudprovider.kubernete
 
 /// Whether the Node has the label, and is not reserved for something else.
 pub fn takes_jobs(node: &Value) -> bool {
-    let repels = |taint: &Value| {
-        let key = taint["key"].as_str().unwrap_or_default();
-        taint["effect"] != "PreferNoSchedule" && !TAINTS.contains(&key) && !PASSING.iter().any(|it| key.starts_with(it))
+    let repels = |taint: Taint<'_>| {
+        let key = taint.key();
+        taint.effect() != "PreferNoSchedule" && !TAINTS.contains(&key) && !PASSING.iter().any(|it| key.starts_with(it))
     };
-    node["metadata"]["labels"][LABEL].is_string()
-        && !node["spec"]["taints"].as_array().into_iter().flatten().any(repels)
+    let node = Node::of(node);
+    node.metadata().labels().contains_key(LABEL) && !node.spec().taints().iter().any(repels)
 }
 
 #[cfg(test)]

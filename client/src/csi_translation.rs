@@ -4,8 +4,10 @@
 //! Volume handles, attributes and topology keys are those that Kubernetes gives the drivers. Stored objects are never
 //! changed: each reader translates its own copy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use apimachinery::view::core::v1 as core;
+use apimachinery::view::{self, View as _};
 use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 use serde_json::{Value, json};
 
@@ -104,49 +106,51 @@ fn typed(volume: Value) -> Result<PersistentVolume, String> {
     crate::decoders::from_value(&volume).map_err(|error| error.to_string())
 }
 
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
 fn translate_inline(kind: &Migrated, volume: &Value, namespace: &str) -> Result<Value, String> {
     let mut source = volume[kind.field].clone();
+    let disk = core::GCEPersistentDiskVolumeSource::like(&volume[kind.field]);
     let mode = match kind.field {
         "azureFile" => "ReadWriteMany",
-        "gcePersistentDisk" | "portworxVolume" if source["readOnly"] == true => "ReadOnlyMany",
+        "gcePersistentDisk" | "portworxVolume" if disk.read_only() => "ReadOnlyMany",
         _ => "ReadWriteOnce",
     };
     if kind.field == "azureFile" {
-        source["secretNamespace"] = namespace.into();
+        core::AzureFilePersistentVolumeSource::edit(&mut source).secret_namespace().set_json(namespace);
     }
     let mut inline = json!({
-        "apiVersion": "v1", "kind": "PersistentVolume", "metadata": { "name": volume["name"] },
+        "apiVersion": "v1", "kind": "PersistentVolume", "metadata": { "name": core::Volume::of(volume).name() },
         "spec": { "accessModes": [mode], "volumeMode": "Filesystem" },
     });
-    inline["spec"][kind.field] = source;
+    core::PersistentVolume::edit(&mut inline).spec().member(kind.field).set_json(source);
     let mut translated = translate(kind, inline)?;
-    let handle = text(&translated["spec"]["csi"]["volumeHandle"]);
+    let handle = core::PersistentVolume::of(&translated).spec().csi().volume_handle();
     let name = match kind.field {
         "azureDisk" | "azureFile" => handle.to_owned(),
-        "gcePersistentDisk" => format!("{}-{}", kind.driver, text(&volume[kind.field]["pdName"])),
+        "gcePersistentDisk" => format!("{}-{}", kind.driver, disk.pd_name()),
         _ => format!("{}-{handle}", kind.driver),
     };
-    translated["metadata"]["name"] = name.into();
+    core::PersistentVolume::edit(&mut translated).metadata().name().set_json(name);
     Ok(translated)
 }
 
 fn translate(kind: &Migrated, mut volume: Value) -> Result<Value, String> {
-    let source = volume["spec"].as_object_mut().and_then(|spec| spec.remove(kind.field)).unwrap_or_default();
-    let mut csi = driver_fields(kind.field, &source, &volume)?;
-    csi["driver"] = kind.driver.into();
-    csi["fsType"] = source["fsType"].clone();
-    csi["readOnly"] = source["readOnly"].clone();
-    volume["spec"]["csi"] = csi;
+    let source = core::PersistentVolume::of(&volume).spec().member(kind.field).to_json();
+    let csi = driver_fields(kind.field, &source, &volume)?;
+    let mut editor = core::PersistentVolume::edit(&mut volume);
+    let mut spec = editor.spec();
+    spec.member(kind.field).unset();
+    spec.csi().set_json(csi);
+    spec.csi().driver().set(kind.driver);
+    // In this type both fields are optional, so an absent one stays absent.
+    let common = core::AzureDiskVolumeSource::like(&source);
+    spec.csi().fs_type().set_json(common.fs_type());
+    spec.csi().read_only().set_json(common.read_only());
     if kind.field == "gcePersistentDisk"
-        && let Some(modes) = volume["spec"]["accessModes"].as_array_mut()
+        && let Some(modes) = spec.view().access_modes().present()
     {
         // The driver takes one mode, and no disk can be written by several nodes.
         let read_only = !modes.is_empty() && modes.iter().all(|mode| mode == "ReadOnlyMany");
-        *modes = vec![Value::from(if read_only { "ReadOnlyMany" } else { "ReadWriteOnce" })];
+        spec.access_modes().set_json([if read_only { "ReadOnlyMany" } else { "ReadWriteOnce" }]);
     }
     if let Some(zone_key) = kind.zone_key {
         move_topology(&mut volume, &ZONE_LABELS, zone_key);
@@ -160,37 +164,38 @@ fn translate(kind: &Migrated, mut volume: Value) -> Result<Value, String> {
 
 /// The fields of `spec.csi` that differ by type.
 fn driver_fields(field: &str, source: &Value, volume: &Value) -> Result<Value, String> {
-    let partition = source["partition"].as_i64().unwrap_or(0);
-    let mut attributes = json!({});
+    let mut attributes = BTreeMap::new();
     let handle = match field {
         "awsElasticBlockStore" => {
-            attributes["partition"] = partition.to_string().into();
-            ebs_handle(text(&source["volumeID"]))?
+            let disk = core::AWSElasticBlockStoreVolumeSource::of(source);
+            attributes.insert("partition", disk.partition().to_string());
+            ebs_handle(disk.volume_id())?
         }
         "azureDisk" => {
-            if let Some(kind) = source["kind"].as_str().filter(|kind| !kind.eq_ignore_ascii_case("Managed")) {
+            let disk = core::AzureDiskVolumeSource::of(source);
+            if let Some(kind) = disk.kind().filter(|kind| !kind.eq_ignore_ascii_case("Managed")) {
                 return Err(format!("the CSI driver has no Azure disks of kind {kind}: use a disk of kind Managed"));
             }
-            attributes["kind"] = "Managed".into();
-            for (from, to) in [("cachingMode", "cachingmode"), ("fsType", "fstype")] {
-                if let Some(value) = source[from].as_str() {
-                    attributes[to] = value.into();
-                }
-            }
-            text(&source["diskURI"]).to_owned()
+            attributes.insert("kind", "Managed".to_owned());
+            attributes.extend(disk.caching_mode().map(|mode| ("cachingmode", mode.to_owned())));
+            attributes.extend(disk.fs_type().map(|name| ("fstype", name.to_owned())));
+            disk.disk_uri().to_owned()
         }
         "azureFile" => return azure_file(source, volume),
         "gcePersistentDisk" => {
-            attributes["partition"] = Value::from(if partition == 0 { String::new() } else { partition.to_string() });
-            format!("projects/UNSPECIFIED/{}/disks/{}", gce_location(volume)?, text(&source["pdName"]))
+            let disk = core::GCEPersistentDiskVolumeSource::of(source);
+            let partition = disk.partition();
+            attributes.insert("partition", if partition == 0 { String::new() } else { partition.to_string() });
+            format!("projects/UNSPECIFIED/{}/disks/{}", gce_location(volume)?, disk.pd_name())
         }
         "vsphereVolume" => {
-            if let Some(policy) = source["storagePolicyName"].as_str().filter(|policy| !policy.is_empty()) {
-                attributes["storagepolicyname"] = policy.into();
+            let disk = core::VsphereVirtualDiskVolumeSource::of(source);
+            if !disk.storage_policy_name().is_empty() {
+                attributes.insert("storagepolicyname", disk.storage_policy_name().to_owned());
             }
-            text(&source["volumePath"]).to_owned()
+            disk.volume_path().to_owned()
         }
-        _ => text(&source["volumeID"]).to_owned(),
+        _ => core::CinderVolumeSource::like(source).volume_id().to_owned(),
     };
     Ok(json!({ "volumeHandle": handle, "volumeAttributes": attributes }))
 }
@@ -205,16 +210,18 @@ fn ebs_handle(id: &str) -> Result<String, String> {
 }
 
 fn azure_file(source: &Value, volume: &Value) -> Result<Value, String> {
-    let namespace = source["secretNamespace"].as_str().or(volume["spec"]["claimRef"]["namespace"].as_str());
-    let namespace = namespace.filter(|namespace| !namespace.is_empty());
+    let source = core::AzureFilePersistentVolumeSource::of(source);
+    let namespace =
+        source.secret_namespace().unwrap_or(core::PersistentVolume::of(volume).spec().claim_ref().namespace());
+    let namespace = Some(namespace).filter(|namespace| !namespace.is_empty());
     let namespace =
         namespace.ok_or("the Secret of an unbound azureFile volume has no namespace: set secretNamespace")?;
-    let (secret, share) = (text(&source["secretName"]), text(&source["shareName"]));
+    let (secret, share) = (source.secret_name(), source.share_name());
     let account = secret.strip_prefix("azure-storage-account-").and_then(|rest| rest.strip_suffix("-secret"));
-    let metadata = &volume["metadata"];
-    let group = text(&metadata["annotations"]["kubernetes.io/azure-file-resource-group"]);
+    let metadata = view::metadata(volume);
+    let group = metadata.annotations().get("kubernetes.io/azure-file-resource-group").unwrap_or_default();
     Ok(json!({
-        "volumeHandle": ([group, account.unwrap_or(secret), share, text(&metadata["name"]), namespace].join("#")),
+        "volumeHandle": ([group, account.unwrap_or(secret), share, metadata.name(), namespace].join("#")),
         "volumeAttributes": { "sharename": share },
         "nodeStageSecretRef": { "name": secret, "namespace": namespace },
     }))
@@ -222,7 +229,7 @@ fn azure_file(source: &Value, volume: &Value) -> Result<Value, String> {
 
 /// The sorted values of the first of these labels that the volume has.
 fn label_values<'a>(volume: &'a Value, keys: &[&str]) -> BTreeSet<&'a str> {
-    let label = keys.iter().find_map(|key| volume["metadata"]["labels"][*key].as_str()).unwrap_or_default();
+    let label = keys.iter().find_map(|key| view::metadata(volume).labels().get(key)).unwrap_or_default();
     label.split(ZONE_SEPARATOR).map(str::trim).filter(|value| !value.is_empty()).collect()
 }
 
@@ -238,16 +245,15 @@ fn gce_location(volume: &Value) -> Result<String, String> {
     }
 }
 
-const TERMS: &str = "/spec/nodeAffinity/required/nodeSelectorTerms";
-
 /// Renames these keys in the node affinity; false if it has none of them.
 fn rename_topology(volume: &mut Value, from: &[&str], to: &str) -> bool {
-    let terms = volume.pointer_mut(TERMS).and_then(Value::as_array_mut).into_iter().flatten();
-    let expressions = terms.filter_map(|term| term.get_mut("matchExpressions")?.as_array_mut()).flatten();
+    let mut volume = core::PersistentVolume::edit(volume);
     let mut found = false;
-    for expression in expressions.filter(|expression| from.contains(&text(&expression["key"]))) {
-        expression["key"] = to.into();
-        found = true;
+    for mut term in volume.spec().node_affinity().required().node_selector_terms().iter_mut() {
+        for mut expression in term.match_expressions().iter_mut().filter(|it| from.contains(&it.view().key())) {
+            expression.key().set(to);
+            found = true;
+        }
     }
     found
 }
@@ -262,14 +268,13 @@ fn move_topology(volume: &mut Value, from: &[&str], to: &str) {
         return;
     }
     let requirement = json!({ "key": to, "operator": "In", "values": values });
-    let present = volume.pointer(TERMS).and_then(Value::as_array).filter(|terms| !terms.is_empty());
-    let mut terms = present.cloned().unwrap_or_else(|| vec![json!({})]);
-    for term in &mut terms {
-        let mut expressions = term["matchExpressions"].as_array().cloned().unwrap_or_default();
-        expressions.push(requirement.clone());
-        term["matchExpressions"] = expressions.into();
+    let mut volume = core::PersistentVolume::edit(volume);
+    if volume.view().spec().node_affinity().required().node_selector_terms().is_empty() {
+        volume.spec().node_affinity().required().node_selector_terms().push_json(json!({}));
     }
-    volume["spec"]["nodeAffinity"] = json!({ "required": { "nodeSelectorTerms": terms } });
+    for mut term in volume.spec().node_affinity().required().node_selector_terms().iter_mut() {
+        term.match_expressions().push_json(requirement.clone());
+    }
 }
 
 #[cfg(test)]
@@ -280,6 +285,10 @@ mod tests {
         let volume = json!({ "metadata": { "name": "data", "labels": labels }, "spec": spec });
         let translated = persistent_volume(&serde_json::from_value(volume).unwrap()).unwrap()?;
         Ok(serde_json::to_value(translated).unwrap()["spec"].take())
+    }
+
+    fn text(value: &Value) -> &str {
+        value.as_str().unwrap_or_default()
     }
 
     #[test]

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apimachinery::env::Defect;
+use apimachinery::view::{Unstructured, View as _};
 use client::Key;
 use client::storage::{CsiVolume, RESTORED};
 use serde_json::{Value, json};
@@ -133,7 +134,7 @@ impl View<'_> {
     fn attach(&self, plan: &mut Plan, node: &str, used: &Use, exclusive: bool) {
         if exclusive && !self.context.surroundings.has_defect(Defect::AttachBeforeDetached) {
             let uses = |attachment: &Value, volume: &Key| {
-                attachment["metadata"]["annotations"][ATTACHED_VOLUME] == *volume.name
+                Unstructured::of(attachment).metadata().annotations().get(ATTACHED_VOLUME) == Some(&*volume.name)
             };
             plan.act(Action::Confirm(Confirm::Unused { key: Key::new("", self.name), by: VOLUME_ATTACHMENTS, uses }));
         }
@@ -225,7 +226,7 @@ impl View<'_> {
         volumes.extend(attached.then(|| json!({"name": self.name, "devicePath": ""})));
         let mut patch = json!({"status": {"volumesAttached": (!volumes.is_empty()).then_some(volumes)}});
         if node.is_restored && self.context.instant >= self.context.watching_since + RESTORE_WAIT {
-            patch["metadata"] = json!({"annotations": {RESTORED: null}});
+            Unstructured::edit(&mut patch).metadata().set_json(json!({"annotations": {RESTORED: null}}));
         }
         let patch = at_revision(patch, Some(&node.revision.to_string()));
         Action::Patch { resource: NODES, key: node.key.clone(), subresource: "status", patch }

@@ -6,6 +6,7 @@
 //! ReplicaSet the new one.
 
 use apimachinery::env::Planted;
+use apimachinery::view::{self, View as _};
 use client::matching::label_selector;
 use client::{Key, Resource};
 use jiff::Timestamp;
@@ -190,11 +191,11 @@ fn scale_to(view: &View<'_>, spec: &DeploymentSpec, replica_set: &ReplicaSet, si
     let mut patch = json!({});
     let before = asked(replica_set);
     if before != size {
-        patch["spec"]["replicas"] = size.into();
+        view::apps::v1::ReplicaSet::edit(&mut patch).spec().replicas().set_json(size);
     }
     let notes = annotations::sizes(spec);
     if let Some(changed) = annotations::missing(replica_set, &notes) {
-        patch["metadata"]["annotations"] = changed;
+        view::apps::v1::ReplicaSet::edit(&mut patch).metadata().annotations().set_json(changed);
     }
     if patch == json!({}) {
         return None;

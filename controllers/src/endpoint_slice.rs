@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apimachinery::collect::CollectMap as _;
+use apimachinery::view::{Unstructured, View as _};
 use client::Key;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -135,8 +136,11 @@ fn write(metadata: &ObjectMeta, family: &str, slot: Slot<'_>, names: &mut Names)
     };
     let (mut before, mut after) = (kept(existing), kept(&slice));
     if let Some(annotations) = &metadata.annotations {
-        before["metadata"]["annotations"] = json!(existing.metadata.annotations.clone().unwrap_or_default());
-        after["metadata"]["annotations"] = json!(annotations);
+        Unstructured::edit(&mut before)
+            .metadata()
+            .annotations()
+            .set_json(json!(existing.metadata.annotations.clone().unwrap_or_default()));
+        Unstructured::edit(&mut after).metadata().annotations().set_json(json!(annotations));
     }
     let endpoints = [existing, &slice].map(|slice| slice.endpoints.as_deref().unwrap_or_default());
     let patch = with_list(merge_diff(&before, &after), "endpoints", endpoints)?;

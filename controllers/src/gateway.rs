@@ -5,12 +5,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ::ingress::translation::gateway::views::{ClassStatus, GatewayStatus};
 use ::ingress::translation::gateway::{
     self as api, BackendTlsPolicy, CONTROLLER_NAME, GROUP, Gateway, GatewayClass, Input, ListenerSet, ProxyState,
     ReferenceGrant, Route, Translation,
 };
 use ::ingress::translation::{Metadata, Reference};
 use apimachinery::collect::CollectMap as _;
+use apimachinery::view::View as _;
+use apimachinery::view::apiextensions::v1::{
+    CustomResourceDefinition, CustomResourceDefinitionVersion, JSONSchemaProps,
+};
 use client::built_in::Component;
 use client::{Key, Resource};
 use serde::de::DeserializeOwned;
@@ -237,8 +242,8 @@ fn definition(caches: &Caches, plural: &str) -> Option<Value> {
     caches.get(&CUSTOM_RESOURCE_DEFINITIONS, &Key::new("", format!("{plural}.{GROUP}")))?.decode().ok()
 }
 
-fn served_versions(definition: &Value) -> impl Iterator<Item = &Value> {
-    definition["spec"]["versions"].as_array().into_iter().flatten().filter(|version| version["served"] == true)
+fn served_versions(definition: &Value) -> impl Iterator<Item = CustomResourceDefinitionVersion<'_>> {
+    CustomResourceDefinition::of(definition).spec().versions().iter().filter(|version| version.served())
 }
 
 /// Whether every kind whose CRD serves a version is in the caches. A table without one of them would drop traffic.
@@ -252,10 +257,13 @@ pub(crate) fn is_complete(caches: &Caches) -> bool {
 
 /// `status.supportedFeatures`, unless the CRD lacks the field or has its earlier form, a list of strings.
 fn supported_features(caches: &Caches, classes: &Resource) -> Option<Value> {
-    const ITEM_TYPE: &str = "/schema/openAPIV3Schema/properties/status/properties/supportedFeatures/items/type";
     let definition = definition(caches, &classes.plural)?;
-    let version = served_versions(&definition).find(|version| version["name"] == *classes.version)?;
-    version.pointer(ITEM_TYPE).filter(|it| *it == "object")?;
+    let version = served_versions(&definition).find(|version| version.name() == classes.version)?;
+    let status = version.schema().open_api_v3_schema().properties().get("status")?;
+    let features = status.properties().get("supportedFeatures")?;
+    if JSONSchemaProps::like(features.items()).type_() != "object" {
+        return None;
+    }
     let names = api::supported_features(|plural| caches.served_resource(GROUP, plural).is_some());
     Some(names.into_iter().map(|name| json!({"name": name})).collect())
 }
@@ -303,13 +311,14 @@ fn reconcile_class(caches: &Caches, key: &Key, now: &str) -> Option<Plan> {
         plan.act(deletion(&resource, &entry));
         return Some(plan);
     }
+    let old = ClassStatus::of(&class.status);
     let conditions = if disabled {
-        api::unserved_conditions(&class.status["conditions"], class.metadata.generation, now, DISABLED)
+        api::unserved_conditions(&old.conditions().to_json(), class.metadata.generation, now, DISABLED)
     } else {
         api::class_conditions(&class, now)
     };
     let features = supported_features(caches, &resource).filter(|_| !disabled).unwrap_or_default();
-    if conditions != class.status["conditions"] || features != class.status["supportedFeatures"] {
+    if conditions != old.conditions().to_json() || features != old.supported_features().to_json() {
         let status = json!({"conditions": conditions, "supportedFeatures": features});
         plan.act(status_patch(&resource, &class.metadata, &status));
     }
@@ -436,7 +445,8 @@ fn reconcile_gateway(context: &Context<'_>, key: &Key, now: &str) -> Option<Plan
         _ if disabled => DISABLED,
         _ => "the GatewayClass does not exist",
     };
-    let conditions = api::unserved_conditions(&gateway.status["conditions"], gateway.metadata.generation, now, why);
+    let old = GatewayStatus::of(&gateway.status).conditions().to_json();
+    let conditions = api::unserved_conditions(&old, gateway.metadata.generation, now, why);
     let status = json!({"conditions": conditions, "addresses": null, "listeners": null, "attachedListenerSets": null});
     Some(withdraw(&proxy, key, &attached, Some(status_patch(&resource, &gateway.metadata, &status))))
 }
@@ -485,13 +495,12 @@ fn serve(
     let mut acts = routes.statuses(output.route_parents);
     acts.extend(sets.patches(|set| &set.metadata, output.set_statuses.into_iter()));
     acts.extend(policies.statuses(output.policy_ancestors));
-    let differs = |field: &str| {
-        let (new, old) = (&output.status[field], &gateway.status[field]);
-        new != old && !(old.is_null() && *new == json!([]))
-    };
-    if ["addresses", "attachedListenerSets", "conditions", "listeners"].into_iter().any(differs) {
+    let [new, old] = [&output.status, &gateway.status]
+        .map(GatewayStatus::of)
+        .map(|it| [it.addresses(), it.attached_listener_sets(), *it.conditions(), *it.listeners()]);
+    if new.into_iter().zip(old).any(|(new, old)| new != old && (old.is_set() || new.to_json() != json!([]))) {
         // Only an explicit null removes it.
-        output.status["attachedListenerSets"] = output.status["attachedListenerSets"].clone();
+        GatewayStatus::edit(&mut output.status).attached_listener_sets().make_json();
         acts.push(status_patch(resource, &gateway.metadata, &output.status));
     }
     if !acts.is_empty() {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use ::ingress::route_table::parts::Kind;
 use ::ingress::translation::Metadata;
 use ::ingress::translation::ingress::{Claims, HTTP_PORT, HTTPS_PORT, Ingress, Translation, Warning, translate_some};
+use apimachinery::view::{self, View as _};
 use client::Key;
 use client::built_in::Component;
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -301,17 +302,18 @@ fn reconcile_status(caches: &Caches, classes: &Classes, key: &Key) -> Option<Pla
     let mut plan = Plan::default();
     let entry = caches.get(&INGRESSES, key)?;
     let (ingress, whole): (Ingress, Value) = (entry.decode().ok()?, entry.decode().ok()?);
-    let mut managers = whole["metadata"]["managedFields"].as_array().into_iter().flatten();
+    let whole = view::networking::v1::Ingress::of(&whole);
+    let mut managers = whole.metadata().managed_fields().iter();
     let wrote_status = managers
-        .any(|entry| entry["manager"] == crate::framework::IDENTITY.component && entry["subresource"] == "status");
-    let present = &whole["status"]["loadBalancer"]["ingress"];
-    let has_foreign_address = !wrote_status && !present[0].is_null();
+        .any(|entry| entry.manager() == crate::framework::IDENTITY.component && entry.subresource() == "status");
+    let present = whole.status().load_balancer().ingress();
+    let has_foreign_address = !wrote_status && !present.is_empty();
     if let Some(why) = classes.why_unserved(&ingress, has_foreign_address) {
         plan.notes.push(warning(&subject(&ingress.metadata), "NotServed", why));
     }
     let addresses = match (classes.proxy_of(&ingress).map(|key| Proxy { caches, key }), wrote_status) {
         // Scripts wait for the address, so it first appears when it serves.
-        (Some(proxy), _) if present.is_null() && proxy.state().why_unavailable.is_some() => return Some(plan),
+        (Some(proxy), _) if !present.is_set() && proxy.state().why_unavailable.is_some() => return Some(plan),
         (Some(proxy), _) => proxy.addresses(),
         (None, true) => Vec::new(),
         (None, false) => return Some(plan),
@@ -321,7 +323,7 @@ fn reconcile_status(caches: &Caches, classes: &Classes, key: &Key) -> Option<Pla
         Err(_) => json!({"hostname": address}),
     };
     let wanted = if addresses.is_empty() { Value::Null } else { addresses.into_iter().map(entry).collect() };
-    if *present != wanted && !(wanted.is_null() && *present == json!([])) {
+    if present.to_json() != wanted && !(wanted.is_null() && present.is_empty()) {
         let patch = json!({"status": {"loadBalancer": {"ingress": wanted}}});
         let patch = at_revision(patch, ingress.metadata.resource_version.as_deref());
         plan.act(Action::Patch { resource: INGRESSES, key: key.clone(), subresource: "status", patch });

@@ -27,10 +27,13 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use apimachinery::view::View as _;
+use apimachinery::view::core::v1::{PersistentVolume, PersistentVolumeClaim as Claim};
 use client::Key;
 use jiff::Timestamp;
 use kontiki_api::local_storage::DRIVER;
 use kontiki_api::node_storage::{NodeStorageStatus, Outcome, Task};
+use kontiki_api::volume_snapshot::VolumeSnapshotContent;
 use serde_json::Value;
 
 use self::turns::Turns;
@@ -43,7 +46,7 @@ use crate::framework::caches::resources::{
 use crate::framework::caches::{self, Caches, mentions};
 use crate::framework::plan::{Act, Pace, Plan, key_of};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
-use crate::shared::storage_objects::{about, annotation, bytes, delete, is_block, json_of, patch, size, text};
+use crate::shared::storage_objects::{about, annotation, bytes, delete, is_block, json_of, patch, size};
 use crate::shared::storage_tasks::{self, LOCAL_OWNER, is_reporting, report_of, reporting_nodes};
 
 /// See the module's documentation.
@@ -227,7 +230,8 @@ fn of_backup(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 fn of_volume(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     for entry in occurrence.both() {
         node_of(entry).into_iter().for_each(|node| wake(node_item(node)));
-        let claim = Some(key_of(&json_of(entry)["spec"]["claimRef"])).filter(|claim| !claim.name.is_empty());
+        let claim = Some(key_of(PersistentVolume::of(&json_of(entry)).spec().claim_ref()))
+            .filter(|claim| !claim.name.is_empty());
         claim.into_iter().for_each(|claim| wake(Item::new(VOLUME_BACKUP_POLICIES, claim)));
     }
 }
@@ -236,7 +240,7 @@ fn of_claim(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     occurrence.both().filter_map(|claim| node_of(claim)).for_each(|node| wake(node_item(node)));
     wake(Item::new(VOLUME_BACKUP_POLICIES, occurrence.key.clone()));
     let claim = occurrence.after.or(occurrence.before).map(json_of).unwrap_or_default();
-    match text(&claim["spec"]["volumeName"]) {
+    match Claim::of(&claim).spec().volume_name() {
         "" => wake(Item::new(PERSISTENT_VOLUME_CLAIMS, occurrence.key.clone())),
         name => {
             let volume = occurrence.caches.get(&PERSISTENT_VOLUMES, &Key::new("", name));
@@ -287,7 +291,7 @@ fn of_snapshot_api(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
             wake(Item::new(VOLUME_SNAPSHOT_CONTENTS, Key::new("", snapshots::content_name(&object))));
         } else if *resource == VOLUME_SNAPSHOT_CONTENTS {
             wake(Item::new(VOLUME_SNAPSHOT_CONTENTS, occurrence.key.clone()));
-            wake(Item::new(VOLUME_SNAPSHOTS, key_of(&object["spec"]["volumeSnapshotRef"])));
+            wake(Item::new(VOLUME_SNAPSHOTS, key_of(VolumeSnapshotContent::of(&object).spec().volume_snapshot_ref())));
             node_of_content(entry).into_iter().for_each(|node| wake(node_item(node)));
         }
     }

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use apimachinery::int_or_string::IntOrString;
 use apimachinery::selector::LabelSelector;
 use apimachinery::stored::{Header, StoredObject};
+use apimachinery::view::{Unstructured, View as _};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
 use k8s_openapi::apimachinery::pkg::util::intstr;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// An object's map of strings, labels or annotations.
 pub(crate) type Strings = BTreeMap<String, String>;
@@ -64,10 +65,7 @@ pub(crate) fn reference(api_version: &str, kind: &str, metadata: &meta::ObjectMe
 /// A patch on the condition that the object is still at the revision it was read at.
 pub(crate) fn at_revision(mut patch: Value, resource_version: Option<&str>) -> Value {
     if let Some(resource_version) = resource_version {
-        if patch["metadata"].is_null() {
-            patch["metadata"] = json!({});
-        }
-        patch["metadata"]["resourceVersion"] = resource_version.into();
+        Unstructured::edit(&mut patch).metadata().resource_version().set(resource_version);
     }
     patch
 }

@@ -6,6 +6,7 @@
 //! There are three kinds of keys. A storage class hands out its available volumes to all its waiting claims at once, so that
 //! workers never compete for a volume. A claim completes its binding or says why it waits. A volume follows its claim's life.
 
+use apimachinery::view::{Unstructured, View as _};
 use client::storage::{Claim, Volume, WAIT_FOR_FIRST_CONSUMER};
 use client::{Key, Resource};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -89,7 +90,7 @@ fn waits_for_consumer(class: &StorageClass) -> bool {
 
 /// A patch of an object, or of its status, if it is still at that revision.
 fn patch(resource: Resource, key: Key, revision: i64, patch: Value) -> Action {
-    let subresource = if patch.get("status").is_some() { "status" } else { "" };
+    let subresource = if Unstructured::of(&patch).status().is_set() { "status" } else { "" };
     Action::Patch { resource, key, subresource, patch: at_revision(patch, Some(&revision.to_string())) }
 }
 

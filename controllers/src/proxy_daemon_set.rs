@@ -6,6 +6,8 @@
 use std::time::Duration;
 
 use ::ingress::IMAGE_NODE_LABEL;
+use apimachinery::view::apps::v1::DaemonSet;
+use apimachinery::view::{self, View as _};
 use client::Key;
 use client::load_balancer::{self as status, EXCLUDE_LABEL, NODE_ADDRESSES};
 use k8s_openapi::api::apps::v1::Deployment;
@@ -168,23 +170,26 @@ fn manifest(key: &Key, deployment: &Deployment) -> Value {
 /// The request that creates or updates the DaemonSet, unless it is current.
 fn write(key: &Key, mut wanted: Value, present: Option<&Cached>) -> Option<Action> {
     let hash = format!("{:08x}", meta::fnv1a(&[wanted.to_string().as_bytes()]));
-    wanted["metadata"]["annotations"][APPLIED] = hash.as_str().into();
+    DaemonSet::edit(&mut wanted).metadata().annotations().insert(APPLIED, hash.as_str());
     let Some(present) = present else { return Some(Action::Create { resource: DAEMON_SETS, body: wanted }) };
     let present = present.decode::<Value>().ok()?;
-    let (notes, generation) = (&present["metadata"]["annotations"], present["metadata"]["generation"].as_i64());
-    let (before, after) = (&present["spec"]["template"], &wanted["spec"]["template"]);
-    let template = if notes[APPLIED] == *hash {
-        let applied = notes[GENERATION].as_str().and_then(|text| text.parse::<i64>().ok()).unwrap_or(1);
+    let present = DaemonSet::of(&present);
+    let notes = present.metadata().annotations();
+    let generation = present.metadata().generation().max(1);
+    let before = present.spec().template();
+    let after = DaemonSet::of(&wanted).spec().template();
+    let template = if notes.get(APPLIED) == Some(&hash) {
+        let applied = notes.get(GENERATION).and_then(|text| text.parse::<i64>().ok()).unwrap_or(1);
         // The template's metadata stays, for `kubectl rollout restart`.
-        let spec = merge_diff(&before["spec"], &after["spec"]).filter(|_| generation > Some(applied))?;
+        let spec = merge_diff(&before.spec().to_json(), &after.spec().to_json()).filter(|_| generation > applied)?;
         Some(json!({"spec": spec}))
     } else {
-        merge_diff(before, after)
+        merge_diff(&before.to_json(), &after.to_json())
     };
-    let next = generation.unwrap_or(1).saturating_add(i64::from(template.is_some()));
-    wanted["metadata"]["annotations"][GENERATION] = next.to_string().into();
+    let next = generation.saturating_add(i64::from(template.is_some()));
+    DaemonSet::edit(&mut wanted).metadata().annotations().insert(GENERATION, next.to_string());
     let template = template.unwrap_or_else(|| json!({}));
-    let patch = json!({"metadata": wanted["metadata"], "spec": {"template": template}});
+    let patch = json!({"metadata": view::metadata(&wanted).to_json(), "spec": {"template": template}});
     Some(Action::Patch { resource: DAEMON_SETS, key: key.clone(), subresource: "", patch })
 }
 

@@ -1,5 +1,8 @@
 //! PV protection: a bound PersistentVolume is not deleted.
 
+use apimachinery::view::View as _;
+use apimachinery::view::core::v1::PersistentVolume;
+
 use crate::framework::caches::resources::PERSISTENT_VOLUMES;
 use crate::framework::{Controller, Watch, itself};
 use crate::shared::protection::{Protection, protect};
@@ -15,7 +18,7 @@ pub static CONTROLLER: Controller = Controller {
 
 const PROTECTION: Protection = Protection {
     finalizer: "kubernetes.io/pv-protection",
-    is_used: |volume| volume["status"]["phase"] == "Bound",
+    is_used: |volume| PersistentVolume::of(volume).status().phase() == "Bound",
     users: &[],
 };
 

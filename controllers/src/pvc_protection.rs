@@ -1,5 +1,7 @@
 //! PVC protection: a claim is not deleted while a scheduled pod, in any phase, uses it.
 
+use apimachinery::view::View as _;
+use apimachinery::view::core::v1::{Pod, Volume};
 use client::Key;
 use serde_json::Value;
 
@@ -26,20 +28,19 @@ const PROTECTION: Protection = Protection {
 };
 
 fn uses(pod: &Value, claim: &Key) -> bool {
-    pod["spec"]["nodeName"].as_str().is_some_and(|node| !node.is_empty())
-        && names(pod).iter().any(|name| *name == *claim.name)
+    !Pod::of(pod).spec().node_name().is_empty() && names(pod).iter().any(|name| *name == *claim.name)
 }
 
 /// The claims that a pod names, and those that were made for its ephemeral volumes, unless it has ended for good: such a claim
 /// goes with the pod, which may be waiting for the claim.
 fn names(pod: &Value) -> Vec<String> {
-    let metadata = &pod["metadata"];
-    let has_ended = !metadata["deletionTimestamp"].is_null() && metadata["deletionGracePeriodSeconds"] == 0;
-    let volumes = pod["spec"]["volumes"].as_array().into_iter().flatten();
-    let claim = |volume: &Value| match volume["persistentVolumeClaim"]["claimName"].as_str() {
-        Some(name) => Some(name.to_owned()),
-        None if volume["ephemeral"].is_null() || has_ended => None,
-        None => Some(format!("{}-{}", metadata["name"].as_str()?, volume["name"].as_str()?)),
+    let metadata = Pod::of(pod).metadata();
+    let has_ended = metadata.deletion_timestamp().is_set() && metadata.deletion_grace_period_seconds() == Some(0);
+    let volumes = Pod::of(pod).spec().volumes().iter();
+    let claim = |volume: Volume<'_>| match volume.persistent_volume_claim().present() {
+        Some(source) => Some(source.claim_name().to_owned()),
+        None if !volume.ephemeral().is_set() || has_ended => None,
+        None => Some(format!("{}-{}", metadata.name(), volume.name())),
     };
     volumes.filter_map(claim).collect()
 }

@@ -1,5 +1,7 @@
 //! ReplicationController: a [`crate::replica_set`] whose selector is a plain map of labels.
 
+use apimachinery::view::core::v1::ReplicationController;
+use apimachinery::view::{self, Unstructured, View as _};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use serde_json::{Value, json};
 
@@ -24,10 +26,10 @@ static KIND: Kind = Kind { api_version: "v1", name: "ReplicationController", res
 
 fn read(entry: &Cached) -> Option<ReplicaSet> {
     let mut object: Value = decode(&REPLICATION_CONTROLLERS, entry)?;
-    let labels = object.pointer_mut("/spec/selector")?.take();
-    object["spec"]["selector"] = json!({"matchLabels": labels});
-    object["apiVersion"] = "apps/v1".into();
-    object["kind"] = "ReplicaSet".into();
+    let labels = ReplicationController::of(&object).spec().selector().as_json()?.clone();
+    view::apps::v1::ReplicaSet::edit(&mut object).spec().selector().set_json(json!({"matchLabels": labels}));
+    Unstructured::edit(&mut object).api_version().set("apps/v1");
+    Unstructured::edit(&mut object).kind().set("ReplicaSet");
     serde_json::from_str(&object.to_string()).ok()
 }
 

@@ -5,6 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use apimachinery::view::core::v1::{Node, PersistentVolume, PersistentVolumeClaim as Claim, TopologySelectorTerm};
+use apimachinery::view::storage::v1::StorageClass;
+use apimachinery::view::{self, Entries, List, View as _};
 use client::Key;
 use client::matching::term_matches;
 use client::storage::CsiVolume;
@@ -25,7 +28,7 @@ use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::meta::fnv1a;
 use crate::shared::storage_objects::{
     PROVISIONING_FAILED, about, bytes, capacity, claim_of, class_of_pending, create_volume, delete, get, handle,
-    is_block, is_deleting, json_of, let_go, new_volume, patch, requested, text,
+    is_block, is_deleting, json_of, let_go, new_volume, patch, reclaim_policy, requested, storage,
 };
 use crate::shared::storage_tasks::{self, report_of, reporting_nodes};
 
@@ -73,8 +76,8 @@ fn reconcile(context: &Context<'_>, handle: &str) -> Plan {
         work.provision(&json_of(&claim));
     }
     for volume in &volumes {
-        work.allowed = serde_json::from_value(volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"].clone())
-            .unwrap_or_default();
+        let terms = PersistentVolume::of(volume).spec().node_affinity().required().node_selector_terms();
+        work.allowed = serde_json::from_value(terms.to_json()).unwrap_or_default();
         match claim_of(caches, volume) {
             Some(claim) => work.expand(volume, &claim),
             None => work.reclaim(volume, volumes.len() > 1),
@@ -90,14 +93,14 @@ fn reconcile(context: &Context<'_>, handle: &str) -> Plan {
 }
 
 fn check_claim(claim: &Value) -> Result<(), String> {
-    let spec = &claim["spec"];
+    let spec = Claim::of(claim).spec();
     let why = if is_block(claim) {
         "a shared volume is a directory: use the volumeMode Filesystem"
-    } else if !spec["selector"].is_null() {
+    } else if spec.selector().is_set() {
         "a claim with a selector is not provisioned: remove the selector, or create a matching volume"
-    } else if !spec["dataSource"].is_null() || !spec["dataSourceRef"].is_null() {
+    } else if spec.data_source().is_set() || spec.data_source_ref().is_set() {
         "shared volumes have no snapshots or clones: remove dataSource, and copy the data with a Job"
-    } else if !text(&spec["volumeAttributesClassName"]).is_empty() {
+    } else if !spec.volume_attributes_class_name().unwrap_or_default().is_empty() {
         "shared volumes have no attributes: remove volumeAttributesClassName"
     } else {
         return Ok(());
@@ -112,11 +115,16 @@ impl Work<'_> {
     }
 
     /// From a class's parameters or a volume's attributes, and its mount options.
-    fn directory(&self, parameters: &Value, options: &Value) -> Result<SharedDirectory, String> {
-        let options: Vec<String> = serde_json::from_value(options.clone()).unwrap_or_default();
-        let share = Share::parse(&serde_json::from_value(parameters.clone()).unwrap_or_default(), &options);
+    fn directory<'a>(
+        &self,
+        parameters: Entries<'a, &'a str>,
+        options: List<'a, &'a str>,
+    ) -> Result<SharedDirectory, String> {
+        let share =
+            Share::parse(&serde_json::from_value(parameters.to_json()).unwrap_or_default(), &options.to_strings());
         let share = share.map_err(|why| format!("create the class again, and {why}"))?;
-        let [namespace, name] = [SECRET_NAMESPACE, SECRET_NAME].map(|name| text(&parameters[name]).trim().to_owned());
+        let [namespace, name] =
+            [SECRET_NAMESPACE, SECRET_NAME].map(|name| parameters.get(name).unwrap_or_default().trim().to_owned());
         let secret_ref = (share.engine == Engine::CephFs).then(|| build!(SecretReference { namespace, name }));
         let key = secret_ref.as_ref().map(|secret| {
             let key = Key::new(secret.namespace.as_str(), secret.name.as_str());
@@ -135,11 +143,11 @@ impl Work<'_> {
         let needs_server = engine == Engine::GlusterFs && directory.share.quota;
         let can = |name: &str| {
             let node = get(caches, &NODES, "", name)?;
-            let labels = serde_json::from_value(node["metadata"]["labels"].clone()).unwrap_or_default();
+            let labels = serde_json::from_value(view::metadata(&node).labels().to_json()).unwrap_or_default();
             let is_allowed =
                 self.allowed.is_empty() || self.allowed.iter().any(|term| term_matches(term, name, &labels));
-            let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
-            let is_ready = conditions.any(|it| it["type"] == "Ready" && it["status"] == "True");
+            let mut conditions = Node::of(&node).status().conditions().iter();
+            let is_ready = conditions.any(|it| it.type_() == "Ready" && it.status() == "True");
             let has = |report: &NodeStorageStatus| {
                 report.engines.contains(engine.name()) && (!needs_server || report.engines.contains(GLUSTER_SERVER))
             };
@@ -174,25 +182,24 @@ impl Work<'_> {
 
     fn provision(&mut self, claim: &Value) {
         let Some(class) = class_of_pending(self.context.caches, claim, DRIVER) else { return };
-        let parameters = &class["parameters"];
-        self.allowed =
-            class["allowedTopologies"].as_array().into_iter().flatten().filter_map(node_selector_term).collect();
-        let directory = check_claim(claim).and_then(|()| self.directory(parameters, &class["mountOptions"]));
+        let parameters = StorageClass::of(&class).parameters();
+        self.allowed = StorageClass::of(&class).allowed_topologies().iter().filter_map(node_selector_term).collect();
+        let directory =
+            check_claim(claim).and_then(|()| self.directory(parameters, StorageClass::of(&class).mount_options()));
         match directory.and_then(|directory| {
             self.run(Task::Provide(build!(ProvideTask { directory, bytes: requested(claim), creates: true })))
         }) {
             Err(why) => self.warn(claim, PROVISIONING_FAILED, why),
             Ok(false) => {}
             Ok(true) => {
-                let mut body = new_volume(claim, &class, FINALIZER, parameters);
-                if let (Some(namespace), Some(name)) =
-                    (parameters[SECRET_NAMESPACE].as_str(), parameters[SECRET_NAME].as_str())
-                {
-                    body["spec"]["csi"]["nodeStageSecretRef"] =
-                        json!({"namespace": namespace.trim(), "name": name.trim()});
+                let mut body = new_volume(claim, &class, FINALIZER, &parameters.to_json());
+                if let (Some(namespace), Some(name)) = (parameters.get(SECRET_NAMESPACE), parameters.get(SECRET_NAME)) {
+                    let secret = json!({"namespace": namespace.trim(), "name": name.trim()});
+                    PersistentVolume::edit(&mut body).spec().csi().node_stage_secret_ref().set_json(secret);
                 }
                 if !self.allowed.is_empty() {
-                    body["spec"]["nodeAffinity"] = json!({"required": {"nodeSelectorTerms": self.allowed}});
+                    let affinity = json!({"required": {"nodeSelectorTerms": self.allowed}});
+                    PersistentVolume::edit(&mut body).spec().node_affinity().set_json(affinity);
                 }
                 self.plan.act(create_volume(claim, body));
             }
@@ -200,18 +207,21 @@ impl Work<'_> {
     }
 
     fn directory_of(&self, volume: &Value) -> Result<SharedDirectory, String> {
-        self.directory(&volume["spec"]["csi"]["volumeAttributes"], &volume["spec"]["mountOptions"])
+        let spec = PersistentVolume::of(volume).spec();
+        self.directory(spec.csi().volume_attributes(), spec.mount_options())
     }
 
     /// Raises the quota, then the volume's capacity, then the claim's.
     fn expand(&mut self, volume: &Value, claim: &Value) {
-        let (request, size) =
-            (&claim["spec"]["resources"]["requests"]["storage"], &volume["spec"]["capacity"]["storage"]);
-        if claim["status"]["phase"] != "Bound" || bytes(request) <= bytes(&claim["status"]["capacity"]["storage"]) {
+        let request = storage(Claim::of(claim).spec().resources().requests());
+        let size = storage(PersistentVolume::of(volume).spec().capacity());
+        let status = Claim::of(claim).status();
+        if status.phase() != "Bound" || bytes(request) <= bytes(storage(status.capacity())) {
             return;
         }
         if bytes(request) <= capacity(volume) {
-            let done = normal(&about(claim), "VolumeResizeSuccessful", format!("The volume has {}", text(size)));
+            let message = format!("The volume has {}", size.as_str().unwrap_or_default());
+            let done = normal(&about(claim), "VolumeResizeSuccessful", message);
             let change = json!({"status": {"capacity": {"storage": size}}});
             return self.plan.act(patch(PERSISTENT_VOLUME_CLAIMS, claim, "status", change).say(done));
         }
@@ -233,8 +243,8 @@ impl Work<'_> {
 
     /// Takes the next step for a volume without a claim.
     fn reclaim(&mut self, volume: &Value, has_twin: bool) {
-        let phase = text(&volume["status"]["phase"]);
-        let is_due = phase == "Released" && volume["spec"]["persistentVolumeReclaimPolicy"] == "Delete";
+        let phase = PersistentVolume::of(volume).status().phase();
+        let is_due = phase == "Released" && reclaim_policy(volume) == "Delete";
         let is_settled = match is_due && !has_twin && is_handle(self.handle) {
             true => self.directory_of(volume).and_then(|directory| self.run(Task::Remove(directory))),
             // The binder has yet to release a volume that is still Bound or Pending.
@@ -252,9 +262,9 @@ impl Work<'_> {
     }
 }
 
-fn node_selector_term(topology: &Value) -> Option<NodeSelectorTerm> {
-    let expressions = topology["matchLabelExpressions"].as_array().into_iter().flatten();
-    let expressions = expressions.map(|it| json!({"key": it["key"], "operator": "In", "values": it["values"]}));
+fn node_selector_term(topology: TopologySelectorTerm<'_>) -> Option<NodeSelectorTerm> {
+    let expressions = topology.match_label_expressions().iter();
+    let expressions = expressions.map(|it| json!({"key": it.key(), "operator": "In", "values": it.values().to_json()}));
     serde_json::from_value(json!({"matchExpressions": Vec::from_iter(expressions)})).ok()
 }
 

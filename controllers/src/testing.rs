@@ -112,6 +112,10 @@ pub(crate) fn configure(caches: &mut Caches, change: impl FnOnce(&mut Options)) 
     *caches = caches.clone().with_options(options);
 }
 
+pub(crate) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
 pub(crate) fn settings() -> Settings {
     Settings {
         cluster_cidrs: vec![("10.244.0.0/22".parse().unwrap(), 24)],

@@ -1,5 +1,7 @@
 //! VolumeAttributesClass protection: a class is not deleted while a volume or claim uses or requests it.
 
+use apimachinery::view::View as _;
+use apimachinery::view::core::v1::PersistentVolumeClaim as Claim;
 use client::Key;
 use serde_json::Value;
 
@@ -32,12 +34,13 @@ fn uses(user: &Value, class: &Key) -> bool {
 
 /// The classes that a volume or a claim names.
 fn names(user: &Value) -> Vec<String> {
+    let user = Claim::like(user);
     let named = [
-        &user["spec"]["volumeAttributesClassName"],
-        &user["status"]["currentVolumeAttributesClassName"],
-        &user["status"]["modifyVolumeStatus"]["targetVolumeAttributesClassName"],
+        user.spec().volume_attributes_class_name(),
+        user.status().current_volume_attributes_class_name(),
+        Some(user.status().modify_volume_status().target_volume_attributes_class_name()).filter(|it| !it.is_empty()),
     ];
-    named.into_iter().filter_map(Value::as_str).map(str::to_owned).collect()
+    named.into_iter().flatten().map(str::to_owned).collect()
 }
 
 fn of_user(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {

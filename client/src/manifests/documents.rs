@@ -3,6 +3,7 @@
 use std::error::Error as _;
 
 use apimachinery::codec::yaml;
+use apimachinery::view::{self, Unstructured, View as _};
 use serde_json::Value;
 
 /// `"true"` or `"false"`: whether the object is deleted when it is removed from the files.
@@ -155,13 +156,15 @@ fn add(objects: &mut Vec<Object>, line: usize, mut value: Value) -> Result<(), S
     if value.is_null() {
         return Ok(());
     }
-    let text = |pointer: &str| value.pointer(pointer).and_then(Value::as_str).filter(|text| !text.is_empty());
-    let required = |field: &str| {
-        let found = text(&format!("/{}", field.replace('.', "/"))).map(str::to_owned);
-        found.ok_or_else(|| format!("this is no Kubernetes object: it needs {field}, as a string"))
+    let object = Unstructured::of(&value);
+    let required = |field: &str, text: &str| match text {
+        "" => Err(format!("this is no Kubernetes object: it needs {field}, as a string")),
+        text => Ok(text.to_owned()),
     };
-    let (api_version, kind, name) = (required("apiVersion")?, required("kind")?, required("metadata.name"));
-    let namespace = text("/metadata/namespace").unwrap_or("default").to_owned();
+    let api_version = required("apiVersion", object.api_version())?;
+    let kind = required("kind", object.kind())?;
+    let name = required("metadata.name", object.metadata().name());
+    let namespace = Some(object.metadata().namespace()).filter(|it| !it.is_empty()).unwrap_or("default").to_owned();
     if let Some(item_kind) = kind.strip_suffix("List")
         && let Some(items) = value.get_mut("items")
     {
@@ -176,7 +179,7 @@ fn add(objects: &mut Vec<Object>, line: usize, mut value: Value) -> Result<(), S
         }
         return Ok(());
     }
-    let prune = match value["metadata"]["annotations"].get(PRUNE_ANNOTATION).map(Value::as_str) {
+    let prune = match view::metadata(&value).annotations().member(PRUNE_ANNOTATION).as_json().map(Value::as_str) {
         None => None,
         Some(Some("true")) => Some(true),
         Some(Some("false")) => Some(false),

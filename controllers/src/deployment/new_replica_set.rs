@@ -1,5 +1,6 @@
 //! Finds, updates or creates the ReplicaSet for the Deployment's current template.
 
+use apimachinery::view::{self, View as _};
 use k8s_openapi::api::apps::v1::{DeploymentSpec, ReplicaSet, ReplicaSetSpec};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -150,11 +151,14 @@ fn update(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>, new: &ReplicaSet) {
     wanted.extend(annotations::sizes(spec).into_iter().filter(|(name, _)| annotations::number(new, name).is_none()));
     let mut patch = json!({});
     if let Some(annotations) = annotations::missing(new, &wanted) {
-        patch["metadata"]["annotations"] = annotations;
+        view::apps::v1::ReplicaSet::edit(&mut patch).metadata().annotations().set_json(annotations);
     }
     let min_ready = |spec: Option<i32>| spec.unwrap_or_default();
     if min_ready(new.spec.min_ready_seconds) != min_ready(spec.min_ready_seconds) {
-        patch["spec"]["minReadySeconds"] = min_ready(spec.min_ready_seconds).into();
+        view::apps::v1::ReplicaSet::edit(&mut patch)
+            .spec()
+            .min_ready_seconds()
+            .set_json(min_ready(spec.min_ready_seconds));
     }
     if patch != json!({}) {
         plan.act(patch_replica_set(new, patch));

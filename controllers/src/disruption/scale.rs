@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::stored::OwnerReference;
+use apimachinery::view::View as _;
+use apimachinery::view::apiextensions::v1::CustomResourceDefinition;
 use client::{Key, Resource};
 use serde_json::Value;
 
@@ -71,8 +73,8 @@ fn custom(caches: &Caches, owner: &OwnerReference) -> Option<(Resource, String)>
     let name = format!("{}.{}", resource.plural, resource.group);
     let definition = caches.get(&CUSTOM_RESOURCE_DEFINITIONS, &Key::new("", name))?;
     let definition: Value = definition.decode().ok()?;
-    let versions = definition["spec"]["versions"].as_array()?;
-    let version = versions.iter().find(|version| version["name"] == *resource.version)?;
-    let path = version["subresources"]["scale"]["specReplicasPath"].as_str()?.replace('.', "/");
-    Some((resource, path))
+    let versions = CustomResourceDefinition::of(&definition).spec().versions();
+    let version = versions.iter().find(|version| version.name() == resource.version)?;
+    let path = version.subresources().scale().spec_replicas_path();
+    (!path.is_empty()).then(|| (resource, path.replace('.', "/")))
 }

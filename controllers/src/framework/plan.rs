@@ -5,6 +5,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use apimachinery::view::apps::v1::Deployment;
+use apimachinery::view::{self, Any, View as _};
 use client::event_recorder::{Note, Severity};
 use client::{Key, Resource};
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -241,12 +243,12 @@ impl fmt::Display for Action {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Create { resource, body } => {
-                let metadata = &body["metadata"];
+                let metadata = view::metadata(body);
                 write!(formatter, "create {resource} {}", key_of(metadata))?;
                 for (what, value) in [
-                    ("replicas", &body["spec"]["replicas"]),
-                    ("labels", &metadata["labels"]),
-                    ("annotations", &metadata["annotations"]),
+                    ("replicas", Value::from(Deployment::like(body).spec().replicas())),
+                    ("labels", metadata.labels().to_json()),
+                    ("annotations", metadata.annotations().to_json()),
                 ] {
                     if !value.is_null() {
                         write!(formatter, " {what}={value}")?;
@@ -290,8 +292,8 @@ impl fmt::Display for Slash<'_> {
     }
 }
 
-/// The key that an object's metadata gives.
-pub(crate) fn key_of(metadata: &Value) -> Key {
-    let text = |name: &str| metadata[name].as_str().unwrap_or_default();
-    Key::new(text("namespace"), text("name"))
+/// The key that an object's metadata or a reference gives.
+pub(crate) fn key_of<'a>(metadata: impl Into<Any<'a>>) -> Key {
+    let metadata = view::meta::v1::ObjectMeta::like(metadata);
+    Key::new(metadata.namespace(), metadata.name())
 }

@@ -1,5 +1,7 @@
 //! The CRDs of HelmChart and HelmChartConfig. They are created if missing and never changed, so k3s' own can take their place.
 
+use apimachinery::view::View as _;
+use apimachinery::view::apiextensions::v1::CustomResourceDefinitionVersion;
 use client::built_in::Component;
 use client::{Key, Resource};
 use serde_json::{Map, Value, json};
@@ -27,7 +29,10 @@ pub(super) fn create_missing(caches: &Caches) -> Plan {
 }
 
 fn creation(resource: &Resource, kind: &str, short_name: &str, mut version: Value) -> Action {
-    (version["name"], version["served"], version["storage"]) = ("v1".into(), true.into(), true.into());
+    let mut fields = CustomResourceDefinitionVersion::edit(&mut version);
+    fields.name().set("v1");
+    fields.served().set(true);
+    fields.storage().set(true);
     let body = json!({
         "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
         "metadata": {"name": resource.to_string()},

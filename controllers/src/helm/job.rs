@@ -1,5 +1,8 @@
 //! The Job that runs Helm. By default its pod meets the Pod Security level `restricted`.
 
+use apimachinery::view::View as _;
+use apimachinery::view::batch::v1::Job;
+use apimachinery::view::core::v1::Volume;
 use client::control_plane;
 use serde_json::{Value, json};
 
@@ -50,7 +53,7 @@ pub(super) fn manifest(parts: &Parts<'_>, run: &Run, retry: u32) -> Value {
     let mut volumes = vec![json!({"name": "home", "emptyDir": {"medium": "Memory"}})];
     let mut mounts = vec![json!({"name": "home", "mountPath": "/tmp"})];
     for (name, mut volume) in inputs(parts, run) {
-        volume["name"] = name.into();
+        Volume::edit(&mut volume).name().set_json(name);
         volumes.push(volume);
         mounts.push(json!({"name": name, "mountPath": format!("{INPUTS}/{name}"), "readOnly": true}));
     }
@@ -88,6 +91,6 @@ pub(super) fn manifest(parts: &Parts<'_>, run: &Run, retry: u32) -> Value {
         "template": {"metadata": {"labels": parts.labels()}, "spec": pod},
     });
     let mut job = parts.object(&parts.job_place(run.operation), "Job", run, json!({"spec": spec}));
-    job["metadata"]["annotations"][retries::ANNOTATION] = retry.to_string().into();
+    Job::edit(&mut job).metadata().annotations().insert(retries::ANNOTATION, retry.to_string());
     job
 }

@@ -3,6 +3,8 @@
 //! They are known by labels and have no owner. A ClusterRoleBinding cannot have this one, and a deletion in the foreground would
 //! take the uninstalling Job with it.
 
+use apimachinery::view::batch::v1::Job;
+use apimachinery::view::{self, Unstructured, View as _};
 use client::{Key, Resource, control_plane};
 use serde_json::{Map, Value, json};
 
@@ -32,8 +34,8 @@ pub(super) enum Progress {
 impl Progress {
     pub(super) fn of(job: &Cached) -> Self {
         let job: Value = job.decode().unwrap_or_default();
-        let conditions = job["status"]["conditions"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let is = |kind: &str| conditions.iter().any(|it| it["type"] == kind && it["status"] == "True");
+        let conditions = Job::of(&job).status().conditions();
+        let is = |kind: &str| conditions.iter().any(|it| it.type_() == kind && it.status() == "True");
         match (is("Complete"), is("Failed")) {
             (true, _) => Self::Complete,
             (_, true) => Self::Failed,
@@ -43,7 +45,7 @@ impl Progress {
 }
 
 fn has_annotation(entry: &Cached, key: &str, value: &str) -> bool {
-    entry.decode::<Value>().is_ok_and(|object| object["metadata"]["annotations"][key] == value)
+    entry.decode::<Value>().is_ok_and(|object| view::metadata(&object).annotations().get(key) == Some(value))
 }
 
 /// The key of a file in the Secret. A node whose copy of the Secret is old finds no such key, and waits.
@@ -148,12 +150,13 @@ impl<'a> Parts<'a> {
 
     /// Completes an object with its type and metadata.
     pub(super) fn object(&self, (resource, key): &Place, kind: &str, run: &Run, mut fields: Value) -> Value {
-        fields["apiVersion"] = resource.api_version().into();
-        fields["kind"] = kind.into();
-        fields["metadata"] = json!({
+        let mut object = Unstructured::edit(&mut fields);
+        object.api_version().set_json(resource.api_version());
+        object.kind().set_json(kind);
+        object.metadata().set_json(json!({
             "namespace": &*key.namespace, "name": &*key.name, "labels": self.labels(),
             "annotations": {HASH: run.hash(), IMAGE: self.image(run)},
-        });
+        }));
         fields
     }
 

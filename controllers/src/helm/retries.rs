@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use apimachinery::view::batch::v1::Job;
+use apimachinery::view::{self, View as _};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -29,14 +31,14 @@ pub(super) fn of_chart(chart: &Chart, run: &Run) -> u32 {
 
 /// `None` for a Job of 0.2.0, which retries by itself and keeps its rights meanwhile.
 pub(super) fn of_job(job: &Value) -> Option<u32> {
-    job["metadata"]["annotations"][ANNOTATION].as_str()?.parse().ok()
+    view::metadata(job).annotations().get(ANNOTATION)?.parse().ok()
 }
 
 /// The number of the attempt that follows a failed Job, and the time until then.
 pub(super) fn next(job: &Value, limit: Option<i32>, now: Timestamp) -> Option<(u32, Duration)> {
     let retry = of_job(job).filter(|retry| i64::from(*retry) < i64::from(limit.unwrap_or(BACK_OFF_LIMIT)))?;
-    let failed = job["status"]["conditions"].as_array()?.iter().find(|condition| condition["type"] == "Failed")?;
-    let since = failed["lastTransitionTime"].as_str().and_then(|time| time.parse::<Timestamp>().ok());
+    let failed = Job::of(job).status().conditions().iter().find(|condition| condition.type_() == "Failed")?;
+    let since = failed.last_transition_time().as_time();
     // A time in the future is from a clock that was wrong.
     let passed = since.map_or(PAUSE_MAX, |since| now.duration_since(since).unsigned_abs());
     let pause = PAUSE_FIRST.saturating_mul(2_u32.saturating_pow(retry)).min(PAUSE_MAX);

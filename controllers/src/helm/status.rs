@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use apimachinery::view::core::v1::{ContainerStateTerminated, Pod};
+use apimachinery::view::meta::v1::Condition;
+use apimachinery::view::{List, View as _};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -25,6 +28,14 @@ const CHART_WAIT: Duration = Duration::from_secs(30);
 const RIGHTS_HINT: &str = "Here Helm has only the role edit. For more, move the HelmChart to kube-system, or add its \
                            namespace to the masters' --helm-admin-namespaces";
 
+apimachinery::view! {
+    /// The status of a HelmChart.
+    struct ChartStatus, ChartStatusMut {
+        "jobName" job_name: Option<&'a str>,
+        "conditions" conditions: List<'a, Condition<'a>>,
+    }
+}
+
 pub(super) enum State {
     Running,
     Installed,
@@ -45,13 +56,13 @@ fn shorten(text: &str) -> String {
 }
 
 /// Helm's error, from the end of its output.
-fn helm_message(terminated: &Value, is_admin: bool) -> String {
-    let output = terminated["message"].as_str().unwrap_or_default();
+fn helm_message(terminated: ContainerStateTerminated<'_>, is_admin: bool) -> String {
+    let output = terminated.message();
     let error = output.strip_prefix("Error: ").or_else(|| Some(output.split_once("\nError: ")?.1)).unwrap_or(output);
     let message = shorten(error);
     if message.is_empty() {
-        let reason = terminated["reason"].as_str().unwrap_or("Error");
-        format!("Helm ended with code {} ({reason})", terminated["exitCode"])
+        let reason = if terminated.reason().is_empty() { "Error" } else { terminated.reason() };
+        format!("Helm ended with code {} ({reason})", terminated.exit_code())
     } else if !is_admin && error.contains("is forbidden: ") && error.contains("system:serviceaccount:") {
         format!("{message}. {RIGHTS_HINT}")
     } else {
@@ -59,8 +70,8 @@ fn helm_message(terminated: &Value, is_admin: bool) -> String {
     }
 }
 
-fn condition<'a>(chart: &'a Chart, kind: &str) -> Option<&'a Value> {
-    chart.status["conditions"].as_array()?.iter().find(|condition| condition["type"] == kind)
+fn condition<'a>(chart: &'a Chart, kind: &str) -> Option<Condition<'a>> {
+    ChartStatus::of(&chart.status).conditions().iter().find(|condition| condition.type_() == kind)
 }
 
 /// The reason and the message of the Job's last failure.
@@ -73,15 +84,15 @@ pub(super) fn failure(
 ) -> Option<(&'static str, String)> {
     for pod in caches.of(&PODS).owned_by(&job.object.header().uid) {
         let pod: Value = pod.decode().unwrap_or_default();
-        let mut containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
-        let Some(helm) = containers.find(|container| container["name"] == "helm") else { continue };
-        let waits_for = helm["state"]["waiting"]["reason"].as_str();
-        if matches!(waits_for, Some("ErrImagePull" | "ImagePullBackOff" | "InvalidImageName")) {
+        let mut containers = Pod::of(&pod).status().container_statuses().iter();
+        let Some(helm) = containers.find(|container| container.name() == "helm") else { continue };
+        let waits_for = helm.state().waiting().reason();
+        if matches!(waits_for, "ErrImagePull" | "ImagePullBackOff" | "InvalidImageName") {
             let fix = "import it, or name another in spec.jobImage or the masters' --helm-job-image";
             return Some(("ImagePull", format!("the image {} cannot be pulled: {fix}", parts.image(run))));
         }
-        let ends = [&helm["state"]["terminated"], &helm["lastState"]["terminated"]];
-        if let Some(end) = ends.into_iter().find(|end| end["exitCode"].as_i64().is_some_and(|code| code != 0)) {
+        let ends = [helm.state().terminated(), helm.last_state().terminated()];
+        if let Some(end) = ends.into_iter().find(|end| end.exit_code() != 0) {
             return Some((HELM_FAILED, helm_message(end, parts.is_admin())));
         }
     }
@@ -90,8 +101,8 @@ pub(super) fn failure(
 
 /// Helm's message in the chart's status, which outlives the pod.
 pub(super) fn known_failure(chart: &Chart) -> Option<String> {
-    let known = condition(chart, "Failed").filter(|it| it["reason"] == HELM_FAILED || it["reason"] == JOB_FAILED)?;
-    known["message"].as_str().map(str::to_owned)
+    let known = condition(chart, "Failed").filter(|it| it.reason() == HELM_FAILED || it.reason() == JOB_FAILED)?;
+    (!known.message().is_empty()).then(|| known.message().to_owned())
 }
 
 /// Plans the status, and an Event if it says something new.
@@ -109,14 +120,18 @@ pub(super) fn report(plan: &mut Plan, chart: &Chart, parts: &Parts<'_>, state: &
         let status = if holds { "True" } else { "False" };
         let mut made = json!({"type": kind, "status": status, "observedGeneration": chart.metadata.generation});
         if is_explained {
-            (made["reason"], made["message"]) = (reason.into(), message.as_str().into());
+            Condition::edit(&mut made).reason().set(reason);
+            Condition::edit(&mut made).message().set(message.as_str());
         }
         made
     };
     let ready = make("Ready", matches!(state, State::Installed), true);
     let says_the_same = |new: &Value| {
-        let old = condition(chart, new["type"].as_str().unwrap_or_default());
-        old.is_some_and(|old| ["status", "reason", "message"].into_iter().all(|field| old[field] == new[field]))
+        let new = Condition::of(new);
+        let old = condition(chart, new.type_());
+        old.is_some_and(|old| {
+            old.status() == new.status() && old.reason() == new.reason() && old.message() == new.message()
+        })
     };
     if !says_the_same(&ready) {
         let about = reference(&CHARTS.api_version(), "HelmChart", &chart.metadata);
@@ -124,11 +139,11 @@ pub(super) fn report(plan: &mut Plan, chart: &Chart, parts: &Parts<'_>, state: &
         plan.notes.push(if has_failed { warning(&about, reason, text) } else { normal(&about, reason, text) });
     }
     // The CRD of k3s has no field for the generation.
-    let observed = condition(chart, "Ready").and_then(|old| old["observedGeneration"].as_i64());
+    let observed = condition(chart, "Ready").map(Condition::observed_generation).filter(|observed| *observed != 0);
     let is_outdated = observed.is_some() && observed != chart.metadata.generation;
     let conditions = [make("JobCreated", has_job, false), make("Failed", has_failed, has_failed), ready];
     let job_name = has_job.then_some(&*job.name);
-    if is_outdated || chart.status["jobName"].as_str() != job_name || !conditions.iter().all(says_the_same) {
+    if is_outdated || ChartStatus::of(&chart.status).job_name() != job_name || !conditions.iter().all(says_the_same) {
         let patch = json!({"status": {"jobName": job_name, "conditions": conditions}});
         plan.always(Action::Patch { resource: CHARTS, key: chart.key(), subresource: "status", patch });
     }
@@ -167,7 +182,9 @@ mod tests {
 
     #[test]
     fn helms_error_is_taken_from_the_end_of_its_output() {
-        let said = |output: &str| helm_message(&json!({"exitCode": 137, "message": output}), false);
+        let said = |output: &str| {
+            helm_message(ContainerStateTerminated::of(&json!({"exitCode": 137, "message": output})), false)
+        };
         assert_eq!(said("level=WARN msg=failed\nError: 1 error occurred:\n\t* no\n\n"), "1 error occurred: * no");
         assert_eq!(said("sh: helm: not found\n"), "sh: helm: not found");
         assert_eq!(said(""), "Helm ended with code 137 (Error)");

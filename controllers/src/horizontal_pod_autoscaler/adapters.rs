@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use apimachinery::collect::CollectMap as _;
+use apimachinery::view::{self, Any, UnstructuredList, View as _};
 use k8s_openapi::api::autoscaling::v2::{
     ExternalMetricSource, ExternalMetricStatus, MetricIdentifier, MetricSpec, MetricStatus, MetricTarget,
     MetricValueStatus, ObjectMetricSource, ObjectMetricStatus, PodsMetricSource, PodsMetricStatus,
@@ -17,15 +18,23 @@ use super::replicas::{Calculator, Failure, Proposal, quantity};
 /// The values that an adapter returned, each with the name of the object that it describes; or why there are none.
 pub(crate) type Samples = Result<Vec<(String, i64)>, String>;
 
+apimachinery::view! {
+    /// A MetricValue or an ExternalMetricValue.
+    struct MetricValue, MetricValueMut {
+        "describedObject" described_object: view::core::v1::ObjectReference<'a>,
+        "value" value: Any<'a>,
+    }
+}
+
 /// The items of a MetricValueList or an ExternalMetricValueList. A value that cannot be read fails all, since a sum without
 /// it could remove replicas.
 pub(crate) fn read_samples(list: &Value) -> Samples {
-    let read = |item: &Value| {
-        let value = item["value"].as_str().map_or_else(|| item["value"].to_string(), str::to_owned);
-        let name = item["describedObject"]["name"].as_str().unwrap_or_default().to_owned();
+    let read = |item: MetricValue<'_>| {
+        let value = item.value().as_str().map_or_else(|| item.value().to_json().to_string(), str::to_owned);
+        let name = item.described_object().name().to_owned();
         milli(&value).map(|value| (name, value)).ok_or_else(|| "a value in the response is not a quantity".to_owned())
     };
-    list["items"].as_array().into_iter().flatten().map(read).collect()
+    UnstructuredList::of(list).items().iter().map(MetricValue::of).map(read).collect()
 }
 
 /// The selector of a metric's series in its text form; empty if there is none.

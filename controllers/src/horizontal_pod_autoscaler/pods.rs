@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use apimachinery::collect::CollectMap as _;
 use apimachinery::quantity::Quantity;
+use apimachinery::view::meta::v1::ObjectMeta;
+use apimachinery::view::{Any, Entries, List, UnstructuredList, View as _};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use serde_json::Value;
@@ -46,24 +48,37 @@ pub(crate) struct PodFacts {
     containers: Vec<(String, Amounts)>,
 }
 
-/// The items of a PodMetricsList. Those that cannot be read count as missing.
-pub(crate) fn read_metrics(list: &Value) -> Metrics {
-    list["items"].as_array().into_iter().flatten().filter_map(read_item).collect_map()
+apimachinery::view! {
+    /// An item of a PodMetricsList.
+    struct PodUsage, PodUsageMut {
+        "metadata" metadata: ObjectMeta<'a>,
+        "timestamp" timestamp: Any<'a>,
+        "window" window: &'a str,
+        "containers" containers: List<'a, ContainerUsage<'a>>,
+    }
+
+    struct ContainerUsage, ContainerUsageMut {
+        "name" name: Option<&'a str>,
+        "usage" usage: Entries<'a, Any<'a>>,
+    }
 }
 
-fn read_item(item: &Value) -> Option<(String, PodMetrics)> {
-    let time: Timestamp = item["timestamp"].as_str()?.parse().ok()?;
-    let window: SignedDuration = item["window"].as_str()?.parse().ok()?;
+/// The items of a PodMetricsList. Those that cannot be read count as missing.
+pub(crate) fn read_metrics(list: &Value) -> Metrics {
+    UnstructuredList::of(list).items().iter().map(PodUsage::of).filter_map(read_item).collect_map()
+}
+
+fn read_item(item: PodUsage<'_>) -> Option<(String, PodMetrics)> {
+    let name = Some(item.metadata().name()).filter(|name| !name.is_empty())?;
+    let time = item.timestamp().as_time()?;
+    let window: SignedDuration = item.window().parse().ok()?;
     let mut containers = BTreeMap::new();
-    for container in item["containers"].as_array()? {
-        let usage = container["usage"].as_object()?.iter();
-        let usage = usage.filter_map(|(resource, amount)| Some((resource.clone(), milli(amount.as_str()?)?)));
-        containers.insert(container["name"].as_str()?.to_owned(), usage.collect::<Amounts>());
+    for container in item.containers().present()? {
+        let usage = container.usage().present()?.iter();
+        let usage = usage.filter_map(|(resource, amount)| Some((resource.to_owned(), milli(amount.as_str()?)?)));
+        containers.insert(container.name()?.to_owned(), usage.collect::<Amounts>());
     }
-    Some((
-        item["metadata"]["name"].as_str()?.to_owned(),
-        PodMetrics { since: time.checked_sub(window).ok()?, containers },
-    ))
+    Some((name.to_owned(), PodMetrics { since: time.checked_sub(window).ok()?, containers }))
 }
 
 pub(super) fn milli(quantity: &str) -> Option<i64> {

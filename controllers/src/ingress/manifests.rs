@@ -6,6 +6,8 @@ use std::net::IpAddr;
 use ::ingress::route_table::parts::{Kind, PARTS_MAX};
 use ::ingress::route_table::{ADMIN_PORT, Format};
 use ::ingress::{IMAGE, IMAGE_NODE_LABEL};
+use apimachinery::view::core::v1::{PodSpec, Service};
+use apimachinery::view::{Unstructured, View as _};
 use client::{Key, Resource};
 use serde_json::{Value, json};
 
@@ -61,9 +63,10 @@ impl Spec {
     }
 
     fn object(&self, resource: Resource, kind: &str, mut fields: Value) -> (Resource, Value) {
-        fields["apiVersion"] = resource.api_version().into();
-        fields["kind"] = kind.into();
-        fields["metadata"] = self.metadata(&self.key.name);
+        let mut object = Unstructured::edit(&mut fields);
+        object.api_version().set_json(resource.api_version());
+        object.kind().set_json(kind);
+        object.metadata().set_json(self.metadata(&self.key.name));
         (resource, fields)
     }
 
@@ -93,14 +96,14 @@ impl Spec {
         });
         let (resource, mut service) = self.object(SERVICES, "Service", json!({"spec": spec}));
         if !self.has_node_ports {
-            service["spec"]["allocateLoadBalancerNodePorts"] = false.into();
+            Service::edit(&mut service).spec().allocate_load_balancer_node_ports().set(false);
         }
         match self.addresses.as_slice() {
             [] => {}
-            [address] => service["spec"]["loadBalancerIP"] = address.to_string().into(),
+            [address] => Service::edit(&mut service).spec().load_balancer_ip().set_json(address.to_string()),
             several => {
                 let addresses: Vec<String> = several.iter().map(IpAddr::to_string).collect();
-                service["metadata"]["annotations"][ADDRESSES_ANNOTATION] = addresses.join(",").into();
+                Service::edit(&mut service).metadata().annotations().insert(ADDRESSES_ANNOTATION, addresses.join(","));
             }
         }
         (resource, service)
@@ -128,11 +131,11 @@ impl Spec {
             "containers": [self.container()],
         });
         if self.critical {
-            pod["priorityClassName"] = "system-cluster-critical".into();
+            PodSpec::edit(&mut pod).priority_class_name().set("system-cluster-critical");
         }
         if let Some(label) = &self.nodes {
             let (key, value) = label.split_once('=').unwrap_or((label, ""));
-            pod["nodeSelector"] = json!({key: value});
+            PodSpec::edit(&mut pod).node_selector().set_json(json!({key: value}));
         }
         let mut annotations = self.annotations.clone();
         annotations.insert(RELEASE_ANNOTATION.to_owned(), release.to_owned());

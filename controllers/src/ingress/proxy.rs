@@ -11,6 +11,9 @@ use ::ingress::route_table::parts::{Data, Document, Kind, PARTS_MAX};
 use ::ingress::route_table::{Configuration, Format};
 use ::ingress::translation::Metadata;
 use ::ingress::translation::gateway::ProxyState;
+use apimachinery::view::apps::v1::Deployment;
+use apimachinery::view::core::v1::Service;
+use apimachinery::view::{self, Unstructured, View as _};
 use client::event_recorder::Note;
 use client::{Key, Resource};
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -136,18 +139,19 @@ impl Proxy<'_> {
     /// The IP addresses and host names of its Service.
     pub(crate) fn addresses(&self) -> Vec<String> {
         let service = self.own(&SERVICES);
-        let entries = service["status"]["loadBalancer"]["ingress"].as_array().into_iter().flatten();
-        entries.filter_map(|entry| entry["ip"].as_str().or(entry["hostname"].as_str())).map(str::to_owned).collect()
+        let entries = Service::of(&service).status().load_balancer().ingress().iter();
+        let addresses = entries.map(|entry| if entry.ip().is_empty() { entry.hostname() } else { entry.ip() });
+        addresses.filter(|address| !address.is_empty()).map(str::to_owned).collect()
     }
 
     pub(crate) fn state(&self) -> ProxyState {
         let failure = |object: &Value, kind: &str, status: &str| {
-            let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
-            let found = conditions.find(|condition| condition["type"] == kind && condition["status"] == status)?;
-            found["message"].as_str().map(str::to_owned)
+            let mut conditions = Unstructured::of(object).status().conditions().iter();
+            let found = conditions.find(|condition| condition.type_() == kind && condition.status() == status)?;
+            (!found.message().is_empty()).then(|| found.message().to_owned())
         };
         let deployment = self.own(&DEPLOYMENTS);
-        let why_unavailable = (deployment["status"]["availableReplicas"].as_i64().unwrap_or(0) == 0).then(|| {
+        let why_unavailable = (Deployment::of(&deployment).status().available_replicas() == 0).then(|| {
             let cause = failure(&deployment, "ReplicaFailure", "True").map(|cause| format!(": {cause}"));
             format!("Deployment {} has no ready pod{}", self.key, cause.unwrap_or_default())
         });
@@ -179,7 +183,7 @@ impl Proxy<'_> {
             steps.extend(self.publish(spec, kind, &configuration.document(kind, format))?);
         }
         let deployment = self.own(&DEPLOYMENTS);
-        let current = deployment["spec"]["template"]["metadata"]["annotations"][RELEASE_ANNOTATION].as_str();
+        let current = Deployment::of(&deployment).spec().template().metadata().annotations().get(RELEASE_ANNOTATION);
         let workload = vec![spec.deployment(&release_for(self.caches, current), newest), spec.service()];
         for objects in spec.access().into_iter().chain([workload]) {
             steps.push(objects.into_iter().filter_map(|(resource, wanted)| self.apply(resource, wanted)).collect());
@@ -237,20 +241,20 @@ impl Proxy<'_> {
         let text = wanted.to_string();
         let Some(entry) = self.caches.get(&resource, &self.key) else {
             let mut body = wanted;
-            body["metadata"]["annotations"][LAST_APPLIED] = text.into();
+            Unstructured::edit(&mut body).metadata().annotations().insert(LAST_APPLIED, text);
             return Some(Action::Create { resource, body }.into());
         };
         let present: Value = entry.decode().ok()?;
-        let last = present["metadata"]["annotations"][LAST_APPLIED].as_str().unwrap_or_default();
+        let last = view::metadata(&present).annotations().get(LAST_APPLIED).unwrap_or_default();
         let last = serde_json::from_str::<Value>(last).unwrap_or_else(|_| json!({}));
         let mut patch = merge_diff(&last, &wanted)?;
-        patch["metadata"]["annotations"][LAST_APPLIED] = text.into();
+        Unstructured::edit(&mut patch).metadata().annotations().insert(LAST_APPLIED, text);
         // A merge patch replaces the list of ports, whose node ports must not change.
-        for port in patch.pointer_mut("/spec/ports").and_then(Value::as_array_mut).into_iter().flatten() {
-            let mut old = present["spec"]["ports"].as_array().into_iter().flatten();
-            let same = old.find(|old| old["port"] == port["port"] && old["protocol"] == port["protocol"]);
-            if let Some(node_port) = same.and_then(|old| old.get("nodePort")) {
-                port["nodePort"] = node_port.clone();
+        for mut port in Service::edit(&mut patch).spec().ports().iter_mut() {
+            let mut old = Service::like(&present).spec().ports().iter();
+            let same = old.find(|old| old.port() == port.view().port() && old.protocol() == port.view().protocol());
+            if let Some(old) = same.filter(|old| old.node_port() != 0) {
+                port.node_port().set(old.node_port());
             }
         }
         Some(Action::Patch { resource, key: self.key.clone(), subresource: "", patch }.into())

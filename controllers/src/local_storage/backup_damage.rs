@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use apimachinery::view;
 use client::Key;
 use jiff::Timestamp;
 use kontiki_api::node_storage::Task;
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::backup_progress::age;
-use super::{NodePlan, annotation, json_of, patch, text};
+use super::{NodePlan, annotation, json_of, patch};
 use crate::compat::node_storage::tells_of_damage;
 use crate::framework::caches::resources::PERSISTENT_VOLUMES;
 use crate::shared::storage_tasks::{LOCAL_OWNER, given_tasks};
@@ -105,7 +106,7 @@ impl NodePlan<'_> {
 
     /// Warns of the volume's damage, or removes the annotation when it has expired.
     pub(super) fn tend_damage(&mut self, volume: &Value, claim: &Value) {
-        match message(text(&volume["metadata"]["name"]), annotation(volume, DAMAGE), self.now) {
+        match message(view::metadata(volume).name(), annotation(volume, DAMAGE), self.now) {
             Some(message) => self.warn(claim, REASON, message),
             None if annotation(volume, DAMAGE).is_empty() => {}
             None => {

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::tests::{bound, finish_tasks, object, update};
 use super::*;
 use crate::framework::plan::Action;
-use crate::testing::plan_after;
+use crate::testing::{plan_after, text};
 
 pub(super) const CLAIM: &str = "volumebackuppolicies a/data";
 

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use apimachinery::view;
 use client::Key;
 use jiff::Timestamp;
 use kontiki_api::build;
@@ -21,7 +22,7 @@ use super::backup_objects::{FAILED_EVENT, FAILED_REASON, next_requests, set_read
 use super::backup_progress::{Headway, LATE, Schedule, age};
 use super::backup_settings::BackupSettings;
 use super::volumes::form_of;
-use super::{NodePlan, about, annotation, backup_damage, patch, text};
+use super::{NodePlan, about, annotation, backup_damage, patch};
 use crate::framework::caches::resources::{NAMESPACES, PERSISTENT_VOLUMES};
 use crate::framework::plan::{normal, warning};
 use crate::shared::storage_objects::{capacity, handle};
@@ -117,7 +118,7 @@ impl NodePlan<'_> {
     ) -> Result<Progress, String> {
         let every = settings.interval()?;
         let wait = every.map(|every| {
-            let created = text(&volume["metadata"]["creationTimestamp"]).parse().unwrap_or(Timestamp::UNIX_EPOCH);
+            let created = view::metadata(volume).creation_timestamp().as_time().unwrap_or(Timestamp::UNIX_EPOCH);
             let (wait, since) = state.ended.map_or((every.min(FIRST_DELAY), created), |ended| (every, ended));
             wait.saturating_sub(age(self.now, since))
         });

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use apimachinery::view::View as _;
+use apimachinery::view::core::v1::{PersistentVolume, PersistentVolumeClaim as Claim};
+use apimachinery::view::storage::v1::StorageClass;
 use client::Key;
 use client::storage::SELECTED_NODE;
 use kontiki_api::local_storage::{DIRECTORY, DRIVER, POOL, TYPE, WRAP, image_size, largest_volume};
@@ -11,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::sources::{self, Fill, activity};
 use super::volumes::{FINALIZER, on_node};
-use super::{NodePlan, about, annotation, classes, is_block, json_of, patch, report_of, reporting_nodes, size, text};
+use super::{NodePlan, about, annotation, classes, is_block, json_of, patch, report_of, reporting_nodes, size};
 use crate::framework::caches::Caches;
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use crate::framework::plan::{Plan, normal, warning};
@@ -29,15 +32,15 @@ pub(super) const REPEAT: Duration = Duration::from_secs(60);
 
 /// The type of the claim's volume. The error says why it can have none.
 pub(super) fn volume_type<'a>(claim: &Value, class: &'a Value) -> Result<&'a str, String> {
-    let (kind, spec) = (classes::volume_type(class)?, &claim["spec"]);
-    let mut modes = spec["accessModes"].as_array().into_iter().flatten().map(text);
-    let why = if modes.any(|mode| mode.ends_with("Many")) {
+    let kind = classes::volume_type(class)?;
+    let spec = Claim::of(claim).spec();
+    let why = if spec.access_modes().iter().any(|mode| mode.ends_with("Many")) {
         "a local volume is on one node: use the access mode ReadWriteOnce, which pods on that node can share, or a shared class"
     } else if kind == DIRECTORY && is_block(claim) {
         "a directory is not a block device: use the class `local`"
-    } else if !spec["selector"].is_null() {
+    } else if spec.selector().is_set() {
         "a claim with a selector is not provisioned: remove the selector, or create a matching volume"
-    } else if !text(&spec["volumeAttributesClassName"]).is_empty() {
+    } else if !spec.volume_attributes_class_name().unwrap_or_default().is_empty() {
         "local volumes have no attributes: remove volumeAttributesClassName"
     } else {
         return Ok(kind);
@@ -122,7 +125,7 @@ impl NodePlan<'_> {
             // `explain` says why.
             Ok(_) | Err(_) => return self.plan.wake(SOURCE_WAIT),
         };
-        let is_unwrapped = class["parameters"][WRAP] == "false";
+        let is_unwrapped = StorageClass::of(&class).parameters().get(WRAP) == Some("false");
         match fill.as_mut().map(|fill| &mut fill.task) {
             Some(Task::Copy(task)) => task.unwrapped = is_unwrapped,
             Some(Task::Restore(task)) => task.unwrapped = is_unwrapped,
@@ -152,20 +155,23 @@ impl NodePlan<'_> {
             }
         };
         let mut body = new_volume(claim, &class, FINALIZER, &json!({TYPE: kind, POOL: pool}));
-        body["spec"]["nodeAffinity"] = on_node(self.name);
+        let mut volume = PersistentVolume::edit(&mut body);
+        volume.spec().node_affinity().set_json(on_node(self.name));
         if is_unwrapped {
-            body["spec"]["csi"]["volumeAttributes"][WRAP] = "false".into();
+            volume.spec().csi().volume_attributes().insert(WRAP, "false");
         }
         if capacity > requested(claim) {
-            body["spec"]["capacity"] = storage_of_size(capacity);
+            volume.spec().capacity().set_json(storage_of_size(capacity));
         }
         if let Some(Fill { task, .. }) = fill {
             match self.want(task.clone()) {
                 None => return self.tell_progress(claim, &task),
                 Some(Outcome { error: Some(why), .. }) => return self.warn(claim, FAILED, why),
                 Some(Outcome { ref backups, .. }) if let Some(backup) = backups.last() => {
-                    body["metadata"]["annotations"][RESTORED_FROM] =
-                        json!(format!("{} of {:.0}", backup.id, backup.time));
+                    volume
+                        .metadata()
+                        .annotations()
+                        .insert(RESTORED_FROM, format!("{} of {:.0}", backup.id, backup.time));
                 }
                 Some(_) => {}
             }

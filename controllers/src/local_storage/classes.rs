@@ -4,13 +4,15 @@
 
 use std::time::Duration;
 
+use apimachinery::view::storage::v1::StorageClass;
+use apimachinery::view::{self, View as _};
 use client::Key;
 use client::built_in::Component;
 use client::storage::WAIT_FOR_FIRST_CONSUMER;
 use kontiki_api::local_storage::{DIRECTORY, DRIVER, IMAGE, TYPE, WRAP};
 use serde_json::{Value, json};
 
-use super::{annotation, delete, json_of, patch, reporting_nodes, text};
+use super::{annotation, delete, json_of, patch, reporting_nodes};
 use crate::framework::Context;
 use crate::framework::caches::Caches;
 use crate::framework::caches::resources::{CSI_DRIVERS, STORAGE_CLASSES};
@@ -30,13 +32,14 @@ const BUILT_IN: &str = "local.kontiki.io/built-in";
 
 /// The type of a class's volumes. The error says why the class cannot be used.
 pub(super) fn volume_type(class: &Value) -> Result<&str, String> {
-    let name = text(&class["metadata"]["name"]);
-    if class["volumeBindingMode"] != WAIT_FOR_FIRST_CONSUMER {
+    let class = StorageClass::of(class);
+    let name = class.metadata().name();
+    if class.volume_binding_mode() != Some(WAIT_FOR_FIRST_CONSUMER) {
         return Err(format!("the class {name} must have the volumeBindingMode {WAIT_FOR_FIRST_CONSUMER}"));
     }
-    for (key, value) in class["parameters"].as_object().into_iter().flatten() {
+    for (key, value) in class.parameters().iter() {
         if !matches!(
-            (key.as_str(), text(value)),
+            (key, value),
             (TYPE, IMAGE | DIRECTORY) | (WRAP, "true" | "false") | ("csi.storage.k8s.io/fstype", "ext4")
         ) {
             return Err(format!(
@@ -44,15 +47,16 @@ pub(super) fn volume_type(class: &Value) -> Result<&str, String> {
             ));
         }
     }
-    if class["parameters"][TYPE] == DIRECTORY && !class["parameters"][WRAP].is_null() {
+    if class.parameters().get(TYPE) == Some(DIRECTORY) && class.parameters().get(WRAP).is_some() {
         return Err(format!("the class {name} has directories, which have no wrapper: remove the parameter {WRAP}"));
     }
-    Ok(class["parameters"][TYPE].as_str().unwrap_or(IMAGE))
+    Ok(class.parameters().get(TYPE).unwrap_or(IMAGE))
 }
 
 /// The classes of this provisioner, also those of users.
 pub(super) fn ours(caches: &Caches) -> Vec<Value> {
-    caches.of(&STORAGE_CLASSES).list().iter().map(json_of).filter(|class| class["provisioner"] == DRIVER).collect()
+    let all = caches.of(&STORAGE_CLASSES).list();
+    all.iter().map(json_of).filter(|class| StorageClass::of(class).provisioner() == DRIVER).collect()
 }
 
 fn is_wanted(caches: &Caches) -> bool {
@@ -129,10 +133,10 @@ pub(super) fn create(caches: &Caches) -> Plan {
 /// Removes the built-in classes if they are disabled, and lets a user's default class win for as long as there is one.
 pub(super) fn adjust(caches: &Caches) -> Plan {
     let mut acts: Vec<Act> = Vec::new();
-    for class in ours(caches).iter().filter(|class| class["metadata"]["labels"][BUILT_IN] == "true") {
+    for class in ours(caches).iter().filter(|&class| view::metadata(class).labels().get(BUILT_IN) == Some("true")) {
         if caches.is_disabled(Component::LocalStorage) {
             acts.push(delete(STORAGE_CLASSES, class));
-        } else if class["metadata"]["name"] == DEFAULT {
+        } else if view::metadata(class).name() == DEFAULT {
             let yields = has_other_default(caches);
             let is_due =
                 if yields { annotation(class, IS_DEFAULT) == "true" } else { !annotation(class, YIELDED).is_empty() };

@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use apimachinery::view::core::v1::{Node, PersistentVolume, PersistentVolumeClaim as Claim};
+use apimachinery::view::{self, View as _};
 use client::Key;
 use client::cache::Entry;
 use jiff::Timestamp;
@@ -23,7 +25,7 @@ use sha2::{Digest as _, Sha256};
 use super::backup_objects::patch_status;
 use super::backup_progress::age;
 use super::volumes::{form_of, is_provisioned};
-use super::{NodePlan, annotation, json_of, report_of, reporting_nodes, size, text};
+use super::{NodePlan, annotation, json_of, report_of, reporting_nodes, size};
 use crate::framework::Context;
 use crate::framework::caches::local_volumes::node_of;
 use crate::framework::caches::resources::{
@@ -196,7 +198,7 @@ impl Pass<'_> {
             let Some((volume, home)) = local_volume(self.caches, &key) else { continue };
             let backup = match State::parse(annotation(&volume, STATE)).backups.is_empty() {
                 true => origin_of(&volume),
-                false => Some(text(&volume["spec"]["claimRef"]["uid"])),
+                false => Some(PersistentVolume::of(&volume).spec().claim_ref().uid()),
             };
             if let Some(backup) = backup.map(str::to_owned) {
                 let trial =
@@ -219,8 +221,8 @@ impl Pass<'_> {
         let rank = |name: String| {
             let (node, report) = usable_node(self.caches, &name)?;
             // A trial lets a node read the backups, so a node that is set apart gets only those of its own volumes.
-            let mut taints = node["spec"]["taints"].as_array().into_iter().flatten();
-            let is_open = node["spec"]["unschedulable"] != true && taints.all(|it| it["effect"] == "PreferNoSchedule");
+            let spec = Node::of(&node).spec();
+            let is_open = !spec.unschedulable() && spec.taints().iter().all(|it| it.effect() == "PreferNoSchedule");
             let (is_free, has_room) = (!self.busy.contains(&name), report.available >= needed);
             // A directory may hold much less than its claim requests, and a busy node may have room afterwards.
             let is_able = is_directory || (report.unavailable.is_none() && (has_room || !is_free));
@@ -299,7 +301,7 @@ fn origin_of(volume: &Value) -> Option<&str> {
 /// A node with its report, if it is ready and its agent knows rehearsals.
 fn usable_node(caches: &Caches, name: &str) -> Option<(Value, NodeStorageStatus)> {
     let node = get(caches, &NODES, "", name).filter(|_| storage_tasks::has_storage(caches, name))?;
-    node["status"]["conditions"].as_array()?.iter().find(|it| it["type"] == "Ready" && it["status"] == "True")?;
+    Node::of(&node).status().conditions().iter().find(|it| it.type_() == "Ready" && it.status() == "True")?;
     let report = report_of(caches, name).filter(|it| it.takes_tasks && condition::failure(&it.conditions).is_none())?;
     Some((node, report))
 }
@@ -307,8 +309,9 @@ fn usable_node(caches: &Caches, name: &str) -> Option<(Value, NodeStorageStatus)
 /// The local volume to which a claim is bound, and that volume's node.
 fn local_volume(caches: &Caches, claim: &Key) -> Option<(Value, String)> {
     let claim = json_of(&caches.get(&PERSISTENT_VOLUME_CLAIMS, claim)?);
-    let entry = caches.get(&PERSISTENT_VOLUMES, &Key::new("", text(&claim["spec"]["volumeName"])))?;
-    let is_own =
-        |volume: &Value| is_provisioned(volume) && volume["spec"]["claimRef"]["uid"] == claim["metadata"]["uid"];
+    let entry = caches.get(&PERSISTENT_VOLUMES, &Key::new("", Claim::of(&claim).spec().volume_name()))?;
+    let is_own = |volume: &Value| {
+        is_provisioned(volume) && PersistentVolume::of(volume).spec().claim_ref().uid() == view::metadata(&claim).uid()
+    };
     Some((Some(json_of(&entry)).filter(is_own)?, node_of(&entry).unwrap_or_default()))
 }

@@ -19,6 +19,7 @@ mod start;
 
 use std::time::Duration;
 
+use apimachinery::view;
 use client::Key;
 use jiff::Timestamp;
 use kontiki_api::condition::{self, Condition, READY, Status, Time};
@@ -34,7 +35,7 @@ use crate::framework::caches::resources::{
 use crate::framework::caches::{Caches, mentions};
 use crate::framework::plan::{Act, Pace, Plan, merge_diff};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
-use crate::shared::storage_objects::{delete, get, is_deleting, patch, text};
+use crate::shared::storage_objects::{delete, get, is_deleting, patch};
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -103,12 +104,12 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
     let (caches, now, mut plan) = (context.caches, context.now, Plan::default());
     let json = get(caches, &VOLUME_RESTORES, "", &item.key.name).unwrap_or_default();
     let Some(object) = caches.typed::<VolumeRestore>(&VOLUME_RESTORES, &item.key) else { return plan };
-    if json["metadata"]["resourceVersion"].as_str() != object.metadata.resource_version.as_deref() {
+    if object.metadata.resource_version.as_deref() != Some(view::metadata(&json).resource_version()) {
         plan.wake(Duration::ZERO);
         return plan;
     }
     let (before, is_cancelled) = (object.status.clone().unwrap_or_default(), is_deleting(&json));
-    let (name, uid) = (&*item.key.name, text(&json["metadata"]["uid"]));
+    let (name, uid) = (&*item.key.name, view::metadata(&json).uid());
     let mut work = Restore { caches, now, name, uid, spec: &object.spec, status: before.clone(), acts: Vec::new() };
     let has_ended = object.has_ended() || (is_cancelled && before.step.is_none());
     if object.finalizers().iter().any(|it| it == FINALIZER) == has_ended {
@@ -225,7 +226,7 @@ impl Restore<'_> {
     }
 
     fn age_of(&self, object: &Value) -> Duration {
-        self.age(text(&object["metadata"]["creationTimestamp"]).parse().unwrap_or(Timestamp::UNIX_EPOCH))
+        self.age(view::metadata(object).creation_timestamp().as_time().unwrap_or(Timestamp::UNIX_EPOCH))
     }
 
     fn step_age(&self) -> Duration {

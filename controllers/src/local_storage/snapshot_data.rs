@@ -1,13 +1,15 @@
 //! The data of a node's snapshots: has it copied, and deleted.
 
+use apimachinery::view::{self, View as _};
 use client::storage::CsiVolume;
 use kontiki_api::build;
 use kontiki_api::local_storage::{DRIVER, Form, SNAPSHOT_PREFIX, is_handle};
 use kontiki_api::node_storage::{CopyTask, NewVolume, Outcome, Task};
+use kontiki_api::volume_snapshot::VolumeSnapshotContent;
 use serde_json::{Value, json};
 
 use super::backup_settings::BackupSettings;
-use super::{NodePlan, annotation, json_of, patch, text};
+use super::{NodePlan, annotation, json_of, patch};
 use crate::framework::caches::resources::{PERSISTENT_VOLUMES, VOLUME_SNAPSHOT_CONTENTS};
 use crate::shared::storage_objects::{claim_of, is_deleting, let_go};
 
@@ -22,9 +24,9 @@ pub(super) fn form_of(content: &Value) -> Option<Form> {
 
 /// Its handle in the pool. The API's is `HANDLE@NODE`.
 pub(super) fn handle_of(content: &Value) -> String {
-    match text(&content["spec"]["source"]["snapshotHandle"]).split_once('@') {
+    match VolumeSnapshotContent::of(content).spec().source().snapshot_handle().unwrap_or_default().split_once('@') {
         Some((handle, _)) => handle.to_owned(),
-        None => format!("{SNAPSHOT_PREFIX}{}", text(&content["metadata"]["uid"])),
+        None => format!("{SNAPSHOT_PREFIX}{}", view::metadata(content).uid()),
     }
 }
 
@@ -35,17 +37,18 @@ impl NodePlan<'_> {
         if is_deleting(content) {
             let has_data =
                 self.report.as_ref().is_some_and(|it| handle.as_ref().is_some_and(|own| !it.deleted.contains(own)));
-            let deletes = content["spec"]["deletionPolicy"] == "Delete";
+            let deletes = VolumeSnapshotContent::of(content).spec().deletion_policy() == "Delete";
             if !(has_data && deletes) {
                 self.acts.extend(let_go(VOLUME_SNAPSHOT_CONTENTS, content, FINALIZER));
             }
             return handle.filter(|_| deletes);
         }
-        if content["status"]["readyToUse"] == true {
+        let old = VolumeSnapshotContent::of(content).status();
+        if old.ready_to_use() {
             return None;
         }
         let status = match self.copy_for(content, handle.as_ref()?)? {
-            Outcome { error: Some(why), .. } if why == content["status"]["error"]["message"] => return None,
+            Outcome { error: Some(why), .. } if old.error().message() == Some(&why) => return None,
             Outcome { error: Some(why), .. } => json!({"readyToUse": false, "error": {"message": why}}),
             Outcome { .. } => json!({
                 "readyToUse": true, "error": null, "snapshotHandle": format!("{}@{}", handle?, self.name),
@@ -58,7 +61,9 @@ impl NodePlan<'_> {
 
     /// `None` while the node is at work.
     fn copy_for(&mut self, content: &Value, handle: &str) -> Option<Outcome> {
-        let Some(from) = content["spec"]["source"]["volumeHandle"].as_str() else { return Some(Outcome::default()) };
+        let Some(from) = VolumeSnapshotContent::of(content).spec().source().volume_handle() else {
+            return Some(Outcome::default());
+        };
         let name = CsiVolume { driver: DRIVER.to_owned(), handle: from.to_owned() }.unique_name();
         let volume = self.caches.naming_csi_volume(&PERSISTENT_VOLUMES, &name).first().map(json_of).unwrap_or_default();
         let claim = claim_of(self.caches, &volume).unwrap_or_default();
@@ -66,8 +71,8 @@ impl NodePlan<'_> {
             Ok(seconds) => seconds,
             Err(why) => return Some(Outcome { error: Some(why), ..Outcome::default() }),
         };
-        let snapshot = &content["spec"]["volumeSnapshotRef"];
-        let claim = format!("{}/{}", text(&snapshot["namespace"]), text(&snapshot["name"]));
+        let snapshot = VolumeSnapshotContent::of(content).spec().volume_snapshot_ref();
+        let claim = format!("{}/{}", snapshot.namespace(), snapshot.name());
         let to = NewVolume { handle: handle.to_owned(), form: form_of(content)?, capacity: 0, claim };
         self.want(Task::Copy(build!(CopyTask { from: from.to_owned(), to, pause_seconds })))
     }

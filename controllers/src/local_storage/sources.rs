@@ -1,5 +1,7 @@
 //! A claim's `dataSource`: another claim, a VolumeSnapshot, a backup, or a VolumeRestore.
 
+use apimachinery::view::core::v1::{PersistentVolumeClaim as Claim, TypedObjectReference};
+use apimachinery::view::{self, View as _};
 use client::Key;
 use client::volume_backup as released;
 use kontiki_api::condition::Time;
@@ -8,6 +10,7 @@ use kontiki_api::node_storage::{CopyTask, NewVolume, Owner, Progress, RestoreTas
 use kontiki_api::repository::Repository;
 use kontiki_api::volume_backup::{VolumeBackup, annotation::VERSION};
 use kontiki_api::volume_restore::{Mode, VolumeRestore};
+use kontiki_api::volume_snapshot::VolumeSnapshotContent;
 use kontiki_api::{GROUP, build};
 use serde_json::{Value, json};
 
@@ -15,7 +18,7 @@ use super::backup_settings::BackupSettings;
 use super::snapshot_data::{self, handle_of};
 use super::snapshots::bound_content;
 use super::volumes::{form_of, is_provisioned};
-use super::{annotation, bytes, is_block, json_of, size, text};
+use super::{annotation, bytes, is_block, json_of, size};
 use crate::framework::caches::Caches;
 use crate::framework::caches::local_volumes::{SNAPSHOT_NODE, node_of};
 use crate::framework::caches::resources::{
@@ -45,17 +48,19 @@ pub(super) struct Data {
 
 /// `None` if the claim is to be empty. The error says why its source cannot be used now.
 pub(super) fn of(caches: &Caches, claim: &Value, kind: &str) -> Result<Option<Fill>, String> {
-    let (namespace, spec) = (text(&claim["metadata"]["namespace"]), &claim["spec"]);
-    let Some(source) = [&spec["dataSourceRef"], &spec["dataSource"]].into_iter().find(|it| !it.is_null()) else {
+    let namespace = view::metadata(claim).namespace();
+    let spec = Claim::of(claim).spec();
+    let Some(source) = spec.data_source_ref().present().or(TypedObjectReference::like(spec.data_source()).present())
+    else {
         return Ok(None);
     };
-    if !["", namespace].contains(&text(&source["namespace"])) {
+    if !["", namespace].contains(&source.namespace().unwrap_or_default()) {
         return Err("the data source must be in the claim's namespace: remove dataSourceRef.namespace".to_owned());
     }
-    let (name, form) = (text(&source["name"]), Form::of(kind, is_block(claim)));
-    let own = format!("{namespace}/{}", text(&claim["metadata"]["name"]));
+    let (name, form) = (source.name(), Form::of(kind, is_block(claim)));
+    let own = format!("{namespace}/{}", view::metadata(claim).name());
     let to = NewVolume { handle: handle_for(claim), form, capacity: requested(claim), claim: own };
-    let data = match (text(&source["apiGroup"]), text(&source["kind"])) {
+    let data = match (source.api_group().unwrap_or_default(), source.kind()) {
         ("", "PersistentVolumeClaim") => of_claim(caches, namespace, name)?,
         ("snapshot.storage.k8s.io", "VolumeSnapshot") => of_snapshot(caches, namespace, name)?,
         (GROUP, "VolumeBackup") => {
@@ -101,7 +106,8 @@ pub(super) fn activity(progress: Option<&Progress>) -> String {
 
 /// An administrator has named the claim, so the backups of any namespace may be read.
 fn of_restore(caches: &Caches, name: &str, claim: &Value, mut to: NewVolume) -> Result<Fill, String> {
-    let [namespace, own] = ["namespace", "name"].map(|field| text(&claim["metadata"][field]));
+    let namespace = view::metadata(claim).namespace();
+    let own = view::metadata(claim).name();
     let uid = caches.get(&NAMESPACES, &Key::new("", namespace)).map(|it| it.object.header().uid.to_string());
     let serves = |it: &VolumeRestore| {
         let is_for_namespace = uid.is_some() && it.status.as_ref().is_some_and(|status| status.namespace_uid == uid);
@@ -124,19 +130,21 @@ fn restore(caches: &Caches, namespace: &str, claim: &str, version: &str, to: New
         return Err("set dataSourceRef.name to the name of the claim that was backed up".to_owned());
     }
     let version = version.trim().chars().take(64).collect();
-    let metadata =
-        get(caches, &NAMESPACES, "", namespace).ok_or("the claim's namespace is not known yet")?["metadata"].take();
-    let since = text(&metadata["creationTimestamp"]).parse().ok().map(Time);
-    let (owner, capacity) = (Some(build!(Owner { uid: text(&metadata["uid"]).to_owned(), since })), to.capacity);
+    let namespace = get(caches, &NAMESPACES, "", namespace).ok_or("the claim's namespace is not known yet")?;
+    let metadata = view::metadata(&namespace);
+    let since = metadata.creation_timestamp().as_time().map(Time);
+    let owner = Some(build!(Owner { uid: metadata.uid().to_owned(), since }));
+    let capacity = to.capacity;
     Ok(Fill { node: None, capacity, task: Task::Restore(build!(RestoreTask { repository, version, to, owner })) })
 }
 
 pub(super) fn of_claim(caches: &Caches, namespace: &str, name: &str) -> Result<Data, String> {
     let claim = get(caches, &PERSISTENT_VOLUME_CLAIMS, namespace, name).filter(|claim| !is_deleting(claim));
     let claim = claim.ok_or_else(|| format!("the claim {name} does not exist, or is being deleted: name another"))?;
-    let entry = caches.get(&PERSISTENT_VOLUMES, &Key::new("", text(&claim["spec"]["volumeName"])));
-    let is_own =
-        |volume: &Value| claim_of(caches, volume).is_some_and(|it| it["metadata"]["uid"] == claim["metadata"]["uid"]);
+    let entry = caches.get(&PERSISTENT_VOLUMES, &Key::new("", Claim::of(&claim).spec().volume_name()));
+    let is_own = |volume: &Value| {
+        claim_of(caches, volume).is_some_and(|it| view::metadata(&it).uid() == view::metadata(&claim).uid())
+    };
     let volume = entry.as_ref().map(json_of).filter(is_own);
     let volume = volume.ok_or_else(|| format!("the claim {name} is not bound yet: start a pod that uses it"))?;
     let node = entry.and_then(|entry| node_of(&entry)).filter(|_| is_provisioned(&volume));
@@ -150,12 +158,14 @@ fn of_snapshot(caches: &Caches, namespace: &str, name: &str) -> Result<Data, Str
     let snapshot = get(caches, &VOLUME_SNAPSHOTS, namespace, name).filter(|snapshot| !is_deleting(snapshot));
     let snapshot =
         snapshot.ok_or_else(|| format!("the VolumeSnapshot {name} does not exist: create it, or name another"))?;
-    let content = bound_content(caches, &snapshot).filter(|it| it["status"]["readyToUse"] == true && !is_deleting(it));
+    let content = bound_content(caches, &snapshot)
+        .filter(|it| VolumeSnapshotContent::of(it).status().ready_to_use() && !is_deleting(it));
     let content = content.ok_or_else(|| format!("the VolumeSnapshot {name} is not ready yet: see its status"))?;
-    let form = snapshot_data::form_of(&content).filter(|_| content["spec"]["driver"] == DRIVER);
+    let form =
+        snapshot_data::form_of(&content).filter(|_| VolumeSnapshotContent::of(&content).spec().driver() == DRIVER);
     let form =
         form.ok_or_else(|| format!("the VolumeSnapshot {name} is not of {DRIVER}: use a class of its driver"))?;
-    let (node, capacity) =
-        (annotation(&content, SNAPSHOT_NODE).to_owned(), content["status"]["restoreSize"].as_u64().unwrap_or(0));
+    let node = annotation(&content, SNAPSHOT_NODE).to_owned();
+    let capacity = u64::try_from(VolumeSnapshotContent::of(&content).status().restore_size().unwrap_or(0)).unwrap_or(0);
     Ok(Data { node, handle: handle_of(&content), form, capacity, pause_seconds: 0 })
 }

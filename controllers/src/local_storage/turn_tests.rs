@@ -9,6 +9,7 @@ use super::backup_tests::{CLAIM, backed_up, listed, merge, own, settle, shown, s
 use super::tests::{finish_tasks, object, update};
 use super::*;
 use crate::framework::caches::local_volumes::PROVISIONER;
+use crate::testing::text;
 
 fn tasks(caches: &Caches) -> BTreeMap<String, Task> {
     storage_tasks::given_tasks(caches, "n1", LOCAL_OWNER)

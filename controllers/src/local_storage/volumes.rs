@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use apimachinery::view::core::v1::{Node, PersistentVolume, PersistentVolumeClaim as Claim};
+use apimachinery::view::{self, View as _};
 use client::storage::NODE_LOST;
 use kontiki_api::local_storage::{DIRECTORY, DRIVER, Form, HOLD, POOL, SNAPSHOT_PREFIX, TYPE, image_size, is_handle};
 use kontiki_api::node_storage::{NodeStorageStatus, Task};
@@ -9,11 +11,13 @@ use kontiki_api::repository::{STATE, State};
 use serde_json::{Value, json};
 
 use super::claims::REPEAT;
-use super::{NodePlan, about, annotation, bytes, delete, is_block, patch, size, text};
+use super::{NodePlan, about, annotation, bytes, delete, is_block, patch, size};
 use crate::framework::caches::local_volumes::HOSTNAME;
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use crate::framework::plan::{normal, warning};
-use crate::shared::storage_objects::{capacity, claim_of, handle, handle_for, is_deleting, let_go};
+use crate::shared::storage_objects::{
+    attribute, capacity, claim_of, handle, handle_for, is_deleting, let_go, reclaim_policy, storage,
+};
 
 /// Keeps a volume that is deleted before its claim until its data is gone.
 pub(super) const FINALIZER: &str = "local.kontiki.io/delete-data";
@@ -23,15 +27,15 @@ const ORPHAN_REPEAT: std::time::Duration = std::time::Duration::from_secs(1800);
 const RESIZE_PENDING: &str = "FileSystemResizePending";
 
 pub(super) fn form_of(volume: &Value) -> Form {
-    Form::of(text(&volume["spec"]["csi"]["volumeAttributes"][TYPE]), is_block(volume))
+    Form::of(attribute(volume, TYPE).unwrap_or_default(), is_block(volume))
 }
 
 pub(super) fn is_provisioned(volume: &Value) -> bool {
-    volume["spec"]["csi"]["driver"] == DRIVER
+    PersistentVolume::of(volume).spec().csi().driver() == DRIVER
 }
 
 pub(super) fn is_image(volume: &Value) -> bool {
-    is_provisioned(volume) && volume["spec"]["csi"]["volumeAttributes"][TYPE] != DIRECTORY
+    is_provisioned(volume) && attribute(volume, TYPE) != Some(DIRECTORY)
 }
 
 /// The node affinity of a volume on this node.
@@ -42,7 +46,7 @@ pub(super) fn on_node(node: &str) -> Value {
 
 /// Whether a node's report shows another disk than that of the volume.
 pub(super) fn has_lost(report: &NodeStorageStatus, volume: &Value) -> bool {
-    let pool = volume["spec"]["csi"]["volumeAttributes"][POOL].as_str();
+    let pool = attribute(volume, POOL);
     pool.is_some_and(|pool| report.pool != pool) && !report.images.contains_key(handle(volume))
 }
 
@@ -59,6 +63,11 @@ pub(super) fn room_after_promises(report: &NodeStorageStatus, volumes: &[Value])
     (room, images)
 }
 
+fn conditions_except(claim: &Value, kind: &str) -> Vec<Value> {
+    let all = Claim::of(claim).status().conditions().iter();
+    all.filter(|condition| condition.type_() != kind).map(|condition| condition.to_json()).collect()
+}
+
 impl NodePlan<'_> {
     /// Takes from the node's room what it has not created or grown yet.
     pub(super) fn count_promises(&mut self, volumes: &[Value]) {
@@ -73,12 +82,12 @@ impl NodePlan<'_> {
         for volume in volumes {
             if let Some(claim) = claim_of(self.caches, volume) {
                 self.warn_of_loss(volume, &claim);
-                if is_provisioned(volume) && claim["status"]["phase"] == "Bound" {
+                if is_provisioned(volume) && Claim::of(&claim).status().phase() == "Bound" {
                     self.expand(volume, &claim, &self.now.strftime("%FT%TZ").to_string());
                     self.back_up(volume, &claim);
                 }
             } else if let Ok(task) = serde_json::from_str(annotation(volume, RESTORING))
-                && volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain"
+                && reclaim_policy(volume) == "Retain"
                 && !is_deleting(volume)
             {
                 // The VolumeRestore reads the outcome.
@@ -127,8 +136,8 @@ impl NodePlan<'_> {
     }
 
     pub(super) fn is_unreachable(&self) -> bool {
-        let mut conditions = self.node["status"]["conditions"].as_array().into_iter().flatten();
-        conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "Unknown")
+        let mut conditions = Node::of(&self.node).status().conditions().iter();
+        conditions.any(|condition| condition.type_() == "Ready" && condition.status() == "Unknown")
     }
 
     fn warn_of_loss(&mut self, volume: &Value, claim: &Value) {
@@ -140,7 +149,8 @@ impl NodePlan<'_> {
             None => return self.record_loss(claim, None),
         };
         let restore = State::parse(annotation(volume, STATE)).backups.last().map(|backup| {
-            let (namespace, name) = (text(&claim["metadata"]["namespace"]), text(&claim["metadata"]["name"]));
+            let namespace = view::metadata(claim).namespace();
+            let name = view::metadata(claim).name();
             format!(
                 "or go back to its backup of {:.0} with `kontiki volume restore -n {namespace} {name}`, ",
                 backup.time
@@ -157,9 +167,9 @@ impl NodePlan<'_> {
 
     /// Unlike an Event, the claim's condition goes when the loss has ended.
     fn record_loss(&mut self, claim: &Value, loss: Option<(&str, &str)>) {
-        let all = claim["status"]["conditions"].as_array().into_iter().flatten().cloned();
-        let (own, mut conditions): (Vec<_>, Vec<_>) = all.partition(|condition| condition["type"] == NODE_LOST);
-        if own.first().map(|own| (text(&own["reason"]), text(&own["message"]))) != loss {
+        let own = Claim::of(claim).status().conditions().iter().find(|condition| condition.type_() == NODE_LOST);
+        if own.map(|own| (own.reason(), own.message())) != loss {
+            let mut conditions = conditions_except(claim, NODE_LOST);
             let now = self.now.strftime("%FT%TZ").to_string();
             conditions.extend(loss.map(|(reason, message)| {
                 json!({"type": NODE_LOST, "status": "True", "reason": reason, "message": message, "lastTransitionTime": now})
@@ -175,9 +185,9 @@ impl NodePlan<'_> {
 
     /// Takes the next step for a volume without a claim, and returns whether the node must delete its data.
     fn reclaim(&mut self, volume: &Value, all: &[Value]) -> bool {
-        let phase = text(&volume["status"]["phase"]);
+        let phase = PersistentVolume::of(volume).status().phase();
         let has_twin = || all.iter().filter(|other| handle(other) == handle(volume)).count() > 1;
-        let is_due = phase == "Released" && volume["spec"]["persistentVolumeReclaimPolicy"] == "Delete";
+        let is_due = phase == "Released" && reclaim_policy(volume) == "Delete";
         if !is_due || !is_handle(handle(volume)) || has_twin() {
             // The binder has yet to release a volume that is still Bound or Pending.
             if matches!(phase, "Released" | "Available" | "Failed") {
@@ -188,7 +198,7 @@ impl NodePlan<'_> {
         if let Some(loss) = self.loss_of(volume) {
             let message = format!(
                 "cannot delete the data, because {loss}. It is deleted if the node returns; to forget it, run `kubectl delete pv {}`",
-                text(&volume["metadata"]["name"])
+                view::metadata(volume).name()
             );
             self.plan.notes.push(warning(&about(volume), "VolumeFailedDelete", message));
             self.plan.wake(REPEAT);
@@ -216,23 +226,23 @@ impl NodePlan<'_> {
 
     /// First raises the volume's capacity, then asks the node to grow it.
     fn expand(&mut self, volume: &Value, claim: &Value, now: &str) {
-        let (request, status) = (&claim["spec"]["resources"]["requests"]["storage"], &claim["status"]);
-        let current = &volume["spec"]["capacity"]["storage"];
-        if bytes(request) <= bytes(&status["capacity"]["storage"]) {
+        let request = storage(Claim::of(claim).spec().resources().requests());
+        let status = Claim::of(claim).status();
+        let current = storage(PersistentVolume::of(volume).spec().capacity());
+        if bytes(request) <= bytes(storage(status.capacity())) {
             return;
         }
         if bytes(request) > bytes(current) {
             return self.raise_capacity(volume, claim, request);
         }
-        let is_asked = bytes(&status["allocatedResources"]["storage"]) == bytes(current)
-            && !status["allocatedResourceStatuses"]["storage"].is_null();
+        let is_asked = bytes(storage(status.allocated_resources())) == bytes(current)
+            && status.allocated_resource_statuses().contains_key("storage");
         let change = if !is_image(volume) {
             json!({"capacity": {"storage": current}})
         } else if is_asked {
             return;
         } else {
-            let mut conditions = status["conditions"].as_array().cloned().unwrap_or_default();
-            conditions.retain(|condition| condition["type"] != RESIZE_PENDING);
+            let mut conditions = conditions_except(claim, RESIZE_PENDING);
             conditions.push(json!({
                 "type": RESIZE_PENDING, "status": "True", "lastTransitionTime": now,
                 "message": "Waiting for the node to grow the volume, which it does when a pod uses it.",
@@ -256,11 +266,12 @@ impl NodePlan<'_> {
         };
         self.room = left;
         // Whoever sees the larger volume must see what was allocated to its claim.
-        if bytes(&claim["status"]["allocatedResources"]["storage"]) != bytes(request) {
+        if bytes(storage(Claim::of(claim).status().allocated_resources())) != bytes(request) {
             let status = json!({"allocatedResources": {"storage": request}, "allocatedResourceStatuses": null});
             return self.acts.push(patch(PERSISTENT_VOLUME_CLAIMS, claim, "status", json!({"status": status})));
         }
-        let note = normal(&about(claim), "Resizing", format!("Growing the volume to {}", text(request)));
+        let message = format!("Growing the volume to {}", request.as_str().unwrap_or_default());
+        let note = normal(&about(claim), "Resizing", message);
         self.acts
             .push(patch(PERSISTENT_VOLUMES, volume, "", json!({"spec": {"capacity": {"storage": request}}})).say(note));
     }

@@ -1,6 +1,8 @@
 //! The writes that bind a claim and a volume, and what a bound claim's status shows.
 
 use apimachinery::env::Defect;
+use apimachinery::view::core::v1::PersistentVolumeClaimStatus as ClaimStatus;
+use apimachinery::view::{Unstructured, View as _};
 use client::Key;
 use client::storage::{BIND_COMPLETED, BOUND_BY_CONTROLLER, Claim, Volume, annotation, storage_bytes};
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim};
@@ -72,7 +74,7 @@ pub(super) fn reserved_for(context: &Context<'_>, claim: &Claim) -> Option<Volum
 pub(super) fn reserve(context: &Context<'_>, volume: &str, revision: i64, claim: &Claim) -> Action {
     let mut patch = claim.reservation(revision);
     if context.surroundings.has_defect(Defect::BindByOldVolume) {
-        patch["metadata"]["resourceVersion"] = Value::Null;
+        Unstructured::edit(&mut patch).metadata().resource_version().set_json(Value::Null);
     }
     Action::Patch { resource: PERSISTENT_VOLUMES, key: Key::new("", volume), subresource: "", patch }
 }
@@ -87,7 +89,8 @@ pub(super) fn bind(context: &Context<'_>, claim: &ClaimView, volume: &VolumeView
     }
     if !volume.has_claim_uid() {
         // A user has reserved it, so it does not get the annotation.
-        plan.act(patch_volume(offered, json!({"spec": wanted.reservation(offered.revision)["spec"]})));
+        let spec = Unstructured::of(&wanted.reservation(offered.revision)).spec().to_json();
+        plan.act(patch_volume(offered, json!({"spec": spec})));
         return plan;
     }
     if offered.phase != "Bound" {
@@ -123,7 +126,7 @@ fn bound_status(claim: &ClaimView, volume: &VolumeView) -> Option<Value> {
     };
     let mut bound = json!({"phase": "Bound", "accessModes": spec.access_modes, "capacity": capacity});
     if let Some(class) = spec.volume_attributes_class_name.as_ref().filter(|_| claim.facts.phase == "Pending") {
-        bound["currentVolumeAttributesClassName"] = class.as_str().into();
+        ClaimStatus::edit(&mut bound).current_volume_attributes_class_name().set_json(class.as_str());
     }
     Some(bound)
 }

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apimachinery::collect::CollectMap as _;
+use apimachinery::view::View as _;
+use apimachinery::view::resource::v1::ResourceClaimTemplate;
 use client::Key;
 use client::resource_claims::{
     CONSUMERS_MAX, PodClaim, RESOURCE_CLAIM_TEMPLATES, RESOURCE_CLAIMS, consumer, generated_names,
@@ -105,18 +107,18 @@ fn generate(
     let free = names.iter().find(|name| caches.get(&RESOURCE_CLAIMS, &in_namespace(name)).is_none());
     let name =
         free.ok_or_else(|| format!("other claims have its names: delete {}, or create the pod again", names[0]))?;
-    let (metadata, spec) = (&found["spec"]["metadata"], &found["spec"]["spec"]);
-    let mut annotations = metadata["annotations"].as_object().cloned().unwrap_or_default();
-    annotations.insert(POD_CLAIM_NAME.to_owned(), entry.into());
+    let template = ResourceClaimTemplate::of(&found).spec();
+    let mut annotations = template.metadata().annotations().to_json();
+    annotations[POD_CLAIM_NAME] = entry.into();
     // It does not block the pod's deletion in the foreground, since it is kept until the pod has ended.
     let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": &*pod.name, "uid": uid, "controller": true});
     let body = json!({
         "apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaim",
         "metadata": {
             "namespace": &*pod.namespace, "name": name, "ownerReferences": [owner],
-            "labels": metadata["labels"], "annotations": annotations,
+            "labels": template.metadata().labels().to_json(), "annotations": annotations,
         },
-        "spec": spec,
+        "spec": template.spec().to_json(),
     });
     Ok((name.clone(), Some(Action::Create { resource: RESOURCE_CLAIMS, body })))
 }

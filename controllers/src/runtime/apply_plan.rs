@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use apimachinery::view::meta::v1::{DeleteOptions, ListMeta};
+use apimachinery::view::{self, UnstructuredList, View as _};
 use client::cache::Key;
 use client::event_recorder::Note;
 use client::kube_client::retry_after;
@@ -123,7 +125,7 @@ async fn run_act(client: &kube::Client, recorder: &EventRecorder, act: Act) -> R
 async fn send(client: &kube::Client, action: Action) -> Result<Option<Expected>, Failed> {
     match action {
         Action::Create { resource, body } => {
-            let path = resource.path(body["metadata"]["namespace"].as_str().unwrap_or_default());
+            let path = resource.path(view::metadata(&body).namespace());
             let made = write(client, Method::POST, &path, &body).await?;
             let key = Key::new(made.namespace.as_deref().unwrap_or_default(), made.name.as_deref().unwrap_or_default());
             Ok(revision(&made).map(|what| Expected { resource, key, what }))
@@ -158,7 +160,7 @@ async fn delete(
         "kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": policy, "preconditions": {"uid": uid},
     });
     if let Some(seconds) = grace_seconds {
-        options["gracePeriodSeconds"] = seconds.into();
+        DeleteOptions::edit(&mut options).grace_period_seconds().set_json(seconds);
     }
     let path = object_path(resource, key, "");
     match write(client, Method::DELETE, &path, &options).await {
@@ -176,9 +178,9 @@ fn is_uid_conflict(message: &str) -> bool {
 async fn delete_all(client: &kube::Client, resource: &Resource, namespace: &str) -> Result<(), Failed> {
     let mut waiting = Vec::new();
     visit_page(client, &format!("{}?limit={PAGE}", resource.path(namespace)), METADATA_LIST, |item| {
-        let metadata = &item["metadata"];
-        if metadata["deletionTimestamp"].is_null() {
-            waiting.push((key_of(metadata), metadata["uid"].as_str().unwrap_or_default().to_owned()));
+        let metadata = view::metadata(&item);
+        if !metadata.deletion_timestamp().is_set() {
+            waiting.push((key_of(metadata), metadata.uid().to_owned()));
         }
     })
     .await?;
@@ -195,13 +197,13 @@ async fn confirm(client: &kube::Client, claim: Confirm) -> Result<(), Failed> {
     match claim {
         Confirm::Empty { resource, namespace } => {
             let listed = get_metadata(client, &format!("{}?limit=1", resource.path(&namespace)), METADATA_LIST).await?;
-            if listed["items"].as_array().is_some_and(|items| !items.is_empty()) {
+            if !UnstructuredList::of(&listed).items().is_empty() {
                 return unconfirmed(format!("namespace {namespace} still has {resource}"));
             }
         }
         Confirm::Absent { resource, key, uid } => {
             let found = gone_is_fine(get_metadata(client, &object_path(&resource, &key, ""), METADATA).await)?;
-            if found.is_some_and(|found| uid.is_none_or(|uid| found["metadata"]["uid"] == *uid)) {
+            if found.is_some_and(|found| uid.is_none_or(|uid| view::metadata(&found).uid() == uid)) {
                 return unconfirmed(format!("{resource} {key} is still there"));
             }
         }
@@ -211,7 +213,7 @@ async fn confirm(client: &kube::Client, claim: Confirm) -> Result<(), Failed> {
             while let Some(path) = next {
                 let note = |item: Value| {
                     if user.is_none() && uses(&item, &key) {
-                        user = Some(key_of(&item["metadata"]));
+                        user = Some(key_of(view::metadata(&item)));
                     }
                 };
                 let token = visit_page(client, &path, "application/json", note).await?;
@@ -223,10 +225,10 @@ async fn confirm(client: &kube::Client, claim: Confirm) -> Result<(), Failed> {
         }
         Confirm::Unclaimed { resource, by, field, values } => {
             let listed = request(client, Method::GET, &resource.path(""), None).await?;
-            for item in listed["items"].as_array().into_iter().flatten() {
-                let claimed = item.pointer(field).and_then(Value::as_array).into_iter().flatten();
+            for item in UnstructuredList::of(&listed).items() {
+                let claimed = item.as_json().and_then(|item| item.pointer(field)?.as_array()).into_iter().flatten();
                 let clash = claimed.filter_map(Value::as_str).any(|value| values.iter().any(|ours| ours == value));
-                let other = key_of(&item["metadata"]);
+                let other = key_of(item.metadata());
                 if clash && other != by {
                     return unconfirmed(format!("{} is already taken by {other}", values.join(", ")));
                 }
@@ -261,7 +263,8 @@ async fn visit_page(
     for item in page.items.into_iter().flatten() {
         visit(serde_json::from_str(item.get()).map_err(kube::Error::SerdeError)?);
     }
-    Ok(page.metadata["continue"].as_str().filter(|token| !token.is_empty()).map(str::to_owned))
+    let token = ListMeta::of(&page.metadata).continue_();
+    Ok((!token.is_empty()).then(|| token.to_owned()))
 }
 
 /// Reads metadata only, which needs no conversion webhook.

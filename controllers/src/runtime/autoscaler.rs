@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use apimachinery::env::Defect;
 use apimachinery::selector::LabelSelector;
+use apimachinery::view::autoscaling::v1::Scale;
+use apimachinery::view::{self, View as _};
 use client::event_recorder::{Note, Severity};
 use client::work_queue::BackOff;
 use client::{EventRecorder, Key, Resource, WorkQueue, panics, percent_encode};
@@ -187,9 +189,9 @@ impl Autoscalers {
         memory: &mut Memory,
     ) -> Outcome {
         let replicas = replicas_of(&scale);
-        let selector = scale["status"]["selector"].as_str().unwrap_or_default().to_owned();
+        let selector = Scale::of(&scale).status().selector().to_owned();
         let pods = self.select(key, &selector);
-        let running = scale["status"]["replicas"].as_i64().and_then(|count| i32::try_from(count).ok()).unwrap_or(0);
+        let running = i32::try_from(Scale::of(&scale).status().replicas()).unwrap_or(0);
         let wanted = autoscaler.spec.metrics.as_deref().filter(|_| pods.is_ok() && replicas > 0).unwrap_or_default();
         let has_resources =
             wanted.iter().any(|metric| metric.resource.is_some() || metric.container_resource.is_some());
@@ -253,16 +255,17 @@ impl Autoscalers {
 
     /// Never overwrites a number of replicas that the decision did not see.
     async fn put_scale(&self, path: &str, mut scale: Value, replicas: i32) -> Result<(), kube::Error> {
-        let (seen, uid) = (replicas_of(&scale), scale["metadata"]["uid"].clone());
+        let seen = replicas_of(&scale);
+        let uid = view::metadata(&scale).uid().to_owned();
         let mut attempts = 1;
         loop {
-            scale["spec"] = json!({ "replicas": replicas });
+            Scale::edit(&mut scale).spec().set_json(json!({ "replicas": replicas }));
             let Err(error) = request(&self.acting.client, Method::PUT, path, Some(&scale)).await else { return Ok(()) };
             if attempts == SCALE_ATTEMPTS || !matches!(&error, kube::Error::Api(status) if status.code == 409) {
                 return Err(error);
             }
             scale = request(&self.acting.client, Method::GET, path, None).await?;
-            if replicas_of(&scale) != seen || scale["metadata"]["uid"] != uid {
+            if replicas_of(&scale) != seen || view::metadata(&scale).uid() != uid {
                 return Err(error);
             }
             attempts += 1;
@@ -297,9 +300,10 @@ impl Autoscalers {
             return;
         }
         let mut patch = json!({ "metadata": { "uid": autoscaler.metadata.uid }, "status": status });
+        let mut change = view::autoscaling::v2::HorizontalPodAutoscaler::edit(&mut patch);
         // A merge patch removes only what it sets to null.
-        patch["status"]["currentMetrics"] = json!(status.current_metrics);
-        patch["status"]["currentReplicas"] = json!(status.current_replicas);
+        change.status().current_metrics().set_json(json!(status.current_metrics));
+        change.status().current_replicas().set_json(json!(status.current_replicas));
         let path = object_path(&HORIZONTAL_POD_AUTOSCALERS, key, "status");
         match request(&self.acting.client, Method::PATCH, &path, Some(&patch)).await {
             Ok(_) => memory.status_written = Some(Instant::now()),
@@ -316,7 +320,7 @@ fn scaled_pods(caches: &Caches, namespace: &str, selector: &LabelSelector) -> Ve
 }
 
 fn replicas_of(scale: &Value) -> i32 {
-    scale["spec"]["replicas"].as_i64().map_or(0, |replicas| i32::try_from(replicas).unwrap_or(i32::MAX))
+    i32::try_from(Scale::of(scale).spec().replicas()).unwrap_or(i32::MAX)
 }
 
 fn message(error: kube::Error) -> String {

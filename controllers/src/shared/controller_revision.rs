@@ -1,5 +1,7 @@
 //! ControllerRevisions: the template history of StatefulSets and DaemonSets.
 
+use apimachinery::view::View as _;
+use apimachinery::view::apps::v1::StatefulSet;
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -22,7 +24,7 @@ pub(crate) fn normal(mut template: PodTemplateSpec) -> PodTemplateSpec {
 
 /// The template that a revision holds.
 pub(crate) fn template(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
-    PodTemplateSpec::deserialize(revision.data.0.pointer("/spec/template")?).ok().map(normal)
+    PodTemplateSpec::deserialize(StatefulSet::like(&revision.data.0).spec().template().as_json()?).ok().map(normal)
 }
 
 /// A new revision of a set's template: its name is `prefix` and a hash, which `label` carries, too. A name that was taken counts as

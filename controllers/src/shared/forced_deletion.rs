@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use apimachinery::fence;
+use apimachinery::view::View as _;
+use apimachinery::view::core::v1::PodStatus;
 use client::Key;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -77,7 +79,7 @@ fn delete(pod: &Pod, grace_seconds: Option<i64>) -> Action {
 
 /// Gives a pod that has not finished the phase Failed, for which whoever holds a finalizer on it waits. `status` is set with it.
 pub(crate) fn fail(pod: &Pod, mut status: Value) -> Option<Action> {
-    status["phase"] = json!("Failed");
+    PodStatus::edit(&mut status).phase().set("Failed");
     (!PodDigest::new(pod).is_finished()).then(|| patch_status(pod, &status))
 }
 

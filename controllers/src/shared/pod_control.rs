@@ -2,6 +2,8 @@
 
 use apimachinery::selector::LabelSelector;
 use apimachinery::stored::StoredObject;
+use apimachinery::view::meta::v1::OwnerReference;
+use apimachinery::view::{self, View as _};
 use client::{Key, Resource};
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -129,7 +131,7 @@ impl Owner<'_> {
     /// The owners of a pod once it is let go.
     pub(crate) fn without_us(&self, pod: &StoredObject) -> Vec<Value> {
         let ours = self.metadata.uid.as_deref().unwrap_or_default();
-        owner_references(pod).into_iter().filter(|owner| owner["uid"] != ours).collect()
+        owner_references(pod).into_iter().filter(|owner| OwnerReference::of(owner).uid() != ours).collect()
     }
 
     /// A pod of a template.
@@ -177,7 +179,7 @@ pub(crate) fn patch_metadata(pod: &StoredObject, metadata: Value) -> Action {
 
 /// The same for another object.
 pub(crate) fn patch_metadata_of(resource: Resource, object: &StoredObject, mut metadata: Value) -> Action {
-    metadata["uid"] = (&*object.header().uid).into();
+    view::meta::v1::ObjectMeta::edit(&mut metadata).uid().set(&*object.header().uid);
     let revision = object.revision().to_string();
     let patch = meta::at_revision(json!({ "metadata": metadata }), Some(&revision));
     Action::Patch { resource, key: Key::of(object), subresource: "", patch }

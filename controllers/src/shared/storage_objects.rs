@@ -1,6 +1,9 @@
 //! How the built-in provisioners read claims, volumes and nodes, which they keep as JSON, and what they have in common.
 
 use apimachinery::quantity::Quantity;
+use apimachinery::view::core::v1::{PersistentVolume, PersistentVolumeClaim as Claim};
+use apimachinery::view::storage::v1::StorageClass;
+use apimachinery::view::{self, Any, Entries, Unstructured, View as _};
 use client::Key;
 use k8s_openapi::api::core::v1::ObjectReference;
 use serde_json::{Value, json};
@@ -16,16 +19,17 @@ pub(crate) fn json_of(entry: &Cached) -> Value {
     entry.decode().unwrap_or_default()
 }
 
-pub(crate) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
 pub(crate) fn annotation<'a>(object: &'a Value, name: &str) -> &'a str {
-    text(&object["metadata"]["annotations"][name])
+    view::metadata(object).annotations().get(name).unwrap_or_default()
 }
 
-pub(crate) fn bytes(quantity: &Value) -> u64 {
-    text(quantity).parse::<Quantity>().map_or(0, |quantity| quantity.value().unsigned_abs())
+/// The quantity `storage` of a list of resources, which is null if there is none.
+pub(crate) fn storage<'a>(resources: Entries<'a, Any<'a>>) -> &'a Value {
+    resources.get("storage").and_then(Any::as_json).unwrap_or(&Value::Null)
+}
+
+pub(crate) fn bytes<'a>(quantity: impl Into<Any<'a>>) -> u64 {
+    quantity.into().as_quantity().map_or(0, |quantity| quantity.value().unsigned_abs())
 }
 
 /// The capacity of a volume or a claim of this size.
@@ -39,33 +43,33 @@ pub(crate) fn size(bytes: u64) -> String {
 }
 
 pub(crate) fn is_block(object: &Value) -> bool {
-    object["spec"]["volumeMode"] == "Block"
+    Claim::like(object).spec().volume_mode() == Some("Block")
 }
 
 /// Events about an object refer to this.
 pub(crate) fn about(object: &Value) -> ObjectReference {
-    let field = |value: &Value| value.as_str().map(str::to_owned);
-    let metadata = &object["metadata"];
+    let field = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let metadata = view::metadata(object);
     ObjectReference {
-        api_version: field(&object["apiVersion"]),
-        kind: field(&object["kind"]),
-        name: field(&metadata["name"]),
-        namespace: field(&metadata["namespace"]),
-        uid: field(&metadata["uid"]),
+        api_version: field(Unstructured::of(object).api_version()),
+        kind: field(Unstructured::of(object).kind()),
+        name: field(metadata.name()),
+        namespace: field(metadata.namespace()),
+        uid: field(metadata.uid()),
         ..ObjectReference::default()
     }
 }
 
 /// Changes an object if it is still as it was read.
 pub(crate) fn patch(resource: client::Resource, object: &Value, subresource: &'static str, patch: Value) -> Act {
-    let metadata = &object["metadata"];
-    let patch = at_revision(patch, metadata["resourceVersion"].as_str());
+    let metadata = view::metadata(object);
+    let patch = at_revision(patch, Some(metadata.resource_version()).filter(|version| !version.is_empty()));
     Action::Patch { resource, key: key_of(metadata), subresource, patch }.into()
 }
 
 pub(crate) fn delete(resource: client::Resource, object: &Value) -> Act {
-    let metadata = &object["metadata"];
-    let (key, uid) = (key_of(metadata), text(&metadata["uid"]).to_owned());
+    let metadata = view::metadata(object);
+    let (key, uid) = (key_of(metadata), metadata.uid().to_owned());
     Action::Delete { resource, key, uid, grace_seconds: None, foreground: false }.into()
 }
 
@@ -74,61 +78,72 @@ pub(crate) fn get(caches: &Caches, resource: &client::Resource, namespace: &str,
 }
 
 pub(crate) fn is_deleting(object: &Value) -> bool {
-    !object["metadata"]["deletionTimestamp"].is_null()
+    view::metadata(object).deletion_timestamp().is_set()
 }
 
 pub(crate) fn requested(claim: &Value) -> u64 {
-    bytes(&claim["spec"]["resources"]["requests"]["storage"])
+    bytes(storage(Claim::of(claim).spec().resources().requests()))
 }
 
 pub(crate) fn capacity(volume: &Value) -> u64 {
-    bytes(&volume["spec"]["capacity"]["storage"])
+    bytes(storage(PersistentVolume::of(volume).spec().capacity()))
 }
 
 pub(crate) fn handle(volume: &Value) -> &str {
-    text(&volume["spec"]["csi"]["volumeHandle"])
+    PersistentVolume::of(volume).spec().csi().volume_handle()
+}
+
+pub(crate) fn attribute<'a>(volume: &'a Value, name: &str) -> Option<&'a str> {
+    PersistentVolume::of(volume).spec().csi().volume_attributes().get(name)
+}
+
+pub(crate) fn reclaim_policy(volume: &Value) -> &str {
+    PersistentVolume::of(volume).spec().persistent_volume_reclaim_policy()
 }
 
 /// The name and the handle of the volume that is provisioned for a claim.
 pub(crate) fn handle_for(claim: &Value) -> String {
-    format!("pvc-{}", text(&claim["metadata"]["uid"]))
+    format!("pvc-{}", view::metadata(claim).uid())
 }
 
 /// The class of a claim that has no volume yet, if it has this provisioner.
 pub(crate) fn class_of_pending(caches: &Caches, claim: &Value, provisioner: &str) -> Option<Value> {
-    if !text(&claim["spec"]["volumeName"]).is_empty() || is_deleting(claim) {
+    if !Claim::of(claim).spec().volume_name().is_empty() || is_deleting(claim) {
         return None;
     }
     let old_name = Some(annotation(claim, "volume.beta.kubernetes.io/storage-class")).filter(|name| !name.is_empty());
-    let name = old_name.or(claim["spec"]["storageClassName"].as_str())?;
-    get(caches, &STORAGE_CLASSES, "", name).filter(|class| class["provisioner"] == provisioner)
+    let name = old_name.or(Claim::of(claim).spec().storage_class_name())?;
+    get(caches, &STORAGE_CLASSES, "", name).filter(|class| StorageClass::of(class).provisioner() == provisioner)
 }
 
 /// The claim that a volume belongs to, if it exists.
 pub(crate) fn claim_of(caches: &Caches, volume: &Value) -> Option<Value> {
-    let reference = &volume["spec"]["claimRef"];
+    let reference = PersistentVolume::of(volume).spec().claim_ref();
     let claim = caches.get(&PERSISTENT_VOLUME_CLAIMS, &key_of(reference))?;
-    (*claim.object.header().uid == *text(&reference["uid"])).then(|| json_of(&claim))
+    (*claim.object.header().uid == *reference.uid()).then(|| json_of(&claim))
 }
 
 /// The PersistentVolume for a claim, with these volume attributes.
 pub(crate) fn new_volume(claim: &Value, class: &Value, finalizer: &str, attributes: &Value) -> Value {
-    let (name, metadata, spec) = (handle_for(claim), &claim["metadata"], &claim["spec"]);
+    let name = handle_for(claim);
+    let metadata = view::metadata(claim);
+    let spec = Claim::of(claim).spec();
+    let class = StorageClass::of(class);
     json!({
         "apiVersion": "v1", "kind": "PersistentVolume",
-        "metadata": {"name": name, "annotations": {"pv.kubernetes.io/provisioned-by": class["provisioner"]}, "finalizers": [finalizer]},
+        "metadata": {"name": name, "annotations": {"pv.kubernetes.io/provisioned-by": class.provisioner()}, "finalizers": [finalizer]},
         "spec": {
-            "capacity": {"storage": spec["resources"]["requests"]["storage"]},
-            "accessModes": spec["accessModes"],
-            "volumeMode": spec["volumeMode"],
-            "storageClassName": class["metadata"]["name"],
-            "persistentVolumeReclaimPolicy": class["reclaimPolicy"].as_str().unwrap_or("Delete"),
-            "mountOptions": class["mountOptions"],
+            "capacity": {"storage": storage(spec.resources().requests())},
+            "accessModes": spec.access_modes().to_json(),
+            "volumeMode": spec.volume_mode(),
+            "storageClassName": class.metadata().name(),
+            "persistentVolumeReclaimPolicy": class.reclaim_policy().unwrap_or("Delete"),
+            "mountOptions": class.mount_options().to_json(),
             "claimRef": {
-                "apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": metadata["namespace"],
-                "name": metadata["name"], "uid": metadata["uid"],
+                "apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": metadata.namespace(),
+                "name": metadata.name(), "uid": metadata.uid(),
             },
-            "csi": {"driver": class["provisioner"], "volumeHandle": name, "volumeAttributes": attributes},
+            "csi": {"driver": class.provisioner(), "volumeHandle": name, "volumeAttributes": attributes},
         },
     })
 }
@@ -142,8 +157,8 @@ pub(crate) fn create_volume(claim: &Value, body: Value) -> Act {
 
 /// Removes a finalizer of an object that is being deleted.
 pub(crate) fn let_go(resource: client::Resource, object: &Value, finalizer: &str) -> Option<Act> {
-    let finalizers = object["metadata"]["finalizers"].as_array().into_iter().flatten();
-    let (own, others): (Vec<&Value>, Vec<&Value>) = finalizers.partition(|it| **it == finalizer);
+    let finalizers = view::metadata(object).finalizers().iter();
+    let (own, others): (Vec<&str>, Vec<&str>) = finalizers.partition(|it| *it == finalizer);
     (is_deleting(object) && !own.is_empty())
         .then(|| patch(resource, object, "", json!({"metadata": {"finalizers": others}})))
 }

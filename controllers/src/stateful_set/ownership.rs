@@ -1,6 +1,8 @@
 //! Finds the pods and revisions that a StatefulSet owns.
 
 use apimachinery::selector::LabelSelector;
+use apimachinery::view::View as _;
+use apimachinery::view::meta::v1::OwnerReference;
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
@@ -34,8 +36,8 @@ pub(super) fn claim<'a>(view: &View<'a>, selector: &LabelSelector) -> Own<'a> {
         match meta::controller_uid(pod.object) {
             Some(owner) if owner == uid && matches => own.pods.push(*pod),
             Some(owner) if owner == uid && !leaving => {
-                let owners = owner_references(pod.object).into_iter();
-                own.claims.push(owners_patch(pod, owners.filter(|owner| owner["uid"] != uid).collect()).into());
+                let others = owner_references(pod.object).into_iter().filter(|it| OwnerReference::of(it).uid() != uid);
+                own.claims.push(owners_patch(pod, others.collect()).into());
             }
             None if matches && !leaving && pod.digest.deletion.is_none() => {
                 let mut owners = owner_references(pod.object);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use apimachinery::view::View as _;
 use serde_json::{Value, json};
 
 use self::conditions::{Condition, Fault};
@@ -13,6 +14,7 @@ pub use self::objects::{Gateway, GatewayClass, Infrastructure, ListenerSet, Refe
 pub use self::policies::BackendTlsPolicy;
 use self::policies::Policies;
 use self::rules::Rules;
+use self::views::{ClassStatus, ParentStatus};
 use super::budget::{self, Budget, ITEM_STEPS};
 use super::checks::quoted;
 use super::resolver::Resolver;
@@ -29,6 +31,7 @@ mod objects;
 mod policies;
 mod rules;
 mod status;
+pub mod views;
 mod wishes;
 
 /// The API group.
@@ -218,13 +221,14 @@ pub fn detached_from(route: &Route, parent: Reference) -> Option<Vec<Value>> {
 /// The `conditions` of a built-in class.
 pub fn class_conditions(class: &GatewayClass, now: &str) -> Value {
     let accepted = Condition::unless("Accepted", class_fault(class).as_ref());
-    conditions::merged(&class.status["conditions"], &[accepted], class.metadata.generation, now)
+    conditions::merged(ClassStatus::of(&class.status).conditions(), &[accepted], class.metadata.generation, now)
 }
 
 /// The `conditions` of a Gateway or a class that is no longer served.
 pub fn unserved_conditions(old: &Value, generation: i64, now: &str, why: &str) -> Value {
     let fault = Fault::new("Pending", why);
-    let present = |kind: &&str| old.as_array().into_iter().flatten().any(|condition| condition["type"] == *kind);
+    let old = views::Conditions::of(old);
+    let present = |kind: &&str| old.iter().any(|condition| condition.type_() == *kind);
     let kinds = ["Accepted"].into_iter().chain(["Programmed"].into_iter().filter(present));
     let new: Vec<Condition> = kinds.map(|kind| Condition::unless(kind, Some(&fault))).collect();
     conditions::merged(old, &new, generation, now)
@@ -283,21 +287,22 @@ fn with_entries(
     mut own: Vec<(&Value, Vec<Condition>)>,
     now: &str,
 ) -> Option<Vec<Value>> {
-    let entry = |parent: &Value, old: &Value, new: &[Condition]| {
+    let entry = |parent: &Value, old: views::Conditions<'_>, new: &[Condition]| {
         let conditions = conditions::merged(old, new, route.metadata.generation, now);
         json!({"parentRef": parent, "controllerName": CONTROLLER_NAME, "conditions": conditions})
     };
     let mut parents = Vec::new();
-    for old in route.parent_statuses() {
-        let is_served = route.parent(&old["parentRef"]).is_some_and(|(parent, _)| served.contains(&parent));
-        if old["controllerName"] != CONTROLLER_NAME || !is_served {
-            parents.push(old.clone());
-        } else if let Some(index) = own.iter().position(|(parent, _)| **parent == old["parentRef"]) {
+    for old in route.parent_statuses().iter().map(ParentStatus::of) {
+        let written = old.parent_ref().as_json().unwrap_or(&Value::Null);
+        let is_served = route.parent(written).is_some_and(|(parent, _)| served.contains(&parent));
+        if old.controller_name() != CONTROLLER_NAME || !is_served {
+            parents.push(old.to_json());
+        } else if let Some(index) = own.iter().position(|(parent, _)| *parent == written) {
             let (parent, new) = own.remove(index);
-            parents.push(entry(parent, &old["conditions"], &new));
+            parents.push(entry(parent, old.conditions(), &new));
         }
     }
-    parents.extend(own.iter().map(|(parent, new)| entry(parent, &Value::Null, new)));
+    parents.extend(own.iter().map(|(parent, new)| entry(parent, views::Conditions::default(), new)));
     (parents != route.parent_statuses()).then_some(parents)
 }
 

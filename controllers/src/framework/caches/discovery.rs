@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use apimachinery::view::View as _;
+use apimachinery::view::apiregistration::v1::APIService;
 use client::Resource;
 use futures_util::future::join_all;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResource;
@@ -28,9 +30,9 @@ impl AggregatedApi {
     /// The API of an APIService, if that names a Service.
     pub(super) fn of(api_service: &Cached) -> Option<Self> {
         let json: Value = client::readable::decode(api_service.object.json()).ok()?;
-        let (group, version) = (json["spec"]["group"].as_str()?, json["spec"]["version"].as_str()?);
-        let api = Self { group: group.to_owned(), version: version.to_owned(), ..Self::default() };
-        json["spec"]["service"].is_object().then_some(api)
+        let spec = APIService::of(&json).spec();
+        let api = Self { group: spec.group().to_owned(), version: spec.version().to_owned(), ..Self::default() };
+        (spec.service().is_set() && !api.group.is_empty() && !api.version.is_empty()).then_some(api)
     }
 
     pub(crate) fn serves(&self, resource: &Resource) -> bool {

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use apimachinery::stored::Part;
+use apimachinery::view::View as _;
+use apimachinery::view::core::v1::ServiceSpec;
 use client::cache::Entry;
 use client::load_balancer::EXCLUDE_LABEL;
 use client::simulated;
 use k8s_openapi::api::core::v1::Node;
-use serde::Deserialize;
-use serde_json::Value;
 
-use super::resources::SERVICES;
-use super::{Digest, decode, mentions};
+use super::{Digest, mentions};
 
 /// Index terms of Services: those that may concern the load balancer controller, and the owner of a node port.
 pub(crate) const BALANCED: &str = "balanced";
@@ -24,10 +24,6 @@ pub(crate) const NODE_ADDRESS: &str = "node address ";
 
 /// The index terms of a Service. Most have none of these words, and are not decoded.
 pub(super) fn service_terms(entry: &Entry<Digest>) -> Vec<String> {
-    #[derive(Deserialize)]
-    struct Slim {
-        spec: Value,
-    }
     let mut terms = Vec::new();
     // The type, or the condition.
     if mentions(entry, "LoadBalancer\"") {
@@ -37,10 +33,11 @@ pub(super) fn service_terms(entry: &Entry<Digest>) -> Vec<String> {
         terms.push(EXTERNAL.to_owned());
     }
     if mentions(entry, "odePort\"")
-        && let Some(Slim { spec }) = decode(&SERVICES, entry)
+        && let Ok(spec) = entry.object.decode_part(Part::Spec, ServiceSpec::TYPE)
     {
-        let ports = spec["ports"].as_array().into_iter().flatten().map(|port| &port["nodePort"]);
-        let numbers: BTreeSet<i64> = ports.chain([&spec["healthCheckNodePort"]]).filter_map(Value::as_i64).collect();
+        let spec = ServiceSpec::of(&spec);
+        let ports = spec.ports().iter().map(|port| port.node_port()).chain([spec.health_check_node_port()]);
+        let numbers: BTreeSet<i64> = ports.filter(|number| *number != 0).collect();
         terms.extend(numbers.into_iter().map(|number| format!("{NODE_PORT}{number}")));
     }
     terms

@@ -1,8 +1,11 @@
 //! The index of local volumes, their claims and their snapshots by node.
 
+use apimachinery::view::core::v1::{PersistentVolume, PersistentVolumeClaim as Claim};
+use apimachinery::view::{self, View as _};
 use client::cache::Entry;
 use client::storage::SELECTED_NODE;
 use kontiki_api::local_storage::DRIVER;
+use kontiki_api::volume_snapshot::VolumeSnapshotContent;
 use serde_json::Value;
 
 use super::{Digest, mentions};
@@ -19,18 +22,15 @@ pub(crate) fn node_of(entry: &Entry<Digest>) -> Option<String> {
         return None;
     }
     let object: Value = entry.decode().ok()?;
-    let spec = &object["spec"];
-    if spec["csi"]["driver"] == DRIVER || spec["local"].is_object() {
-        let [term] = spec["nodeAffinity"]["required"]["nodeSelectorTerms"].as_array()?.as_slice() else { return None };
-        let is_hostname = |it: &&Value| it["key"] == HOSTNAME && it["operator"] == "In";
-        let [node] = term["matchExpressions"].as_array()?.iter().find(is_hostname)?["values"].as_array()?.as_slice()
-        else {
-            return None;
-        };
-        return node.as_str().map(str::to_owned);
+    let spec = PersistentVolume::like(&object).spec();
+    if spec.csi().driver() == DRIVER || spec.local().is_set() {
+        let [term] = spec.node_affinity().required().node_selector_terms().to_vec()[..] else { return None };
+        let hostname = term.match_expressions().iter().find(|it| it.key() == HOSTNAME && it.operator() == "In")?;
+        let [node] = hostname.values().to_vec()[..] else { return None };
+        return Some(node.to_owned());
     }
-    let annotation = |name: &str| object["metadata"]["annotations"][name].as_str().unwrap_or_default();
-    let is_waiting = annotation(PROVISIONER) == DRIVER && spec["volumeName"].as_str().unwrap_or_default().is_empty();
+    let annotation = |name: &str| view::metadata(&object).annotations().get(name).unwrap_or_default();
+    let is_waiting = annotation(PROVISIONER) == DRIVER && Claim::like(&object).spec().volume_name().is_empty();
     Some(annotation(SELECTED_NODE).to_owned()).filter(|node| is_waiting && !node.is_empty())
 }
 
@@ -41,10 +41,8 @@ pub(super) fn term(entry: &Entry<Digest>) -> Option<String> {
 
 pub(crate) fn node_of_content(entry: &Entry<Digest>) -> Option<String> {
     let content: Value = entry.decode().ok()?;
-    content["metadata"]["annotations"][SNAPSHOT_NODE]
-        .as_str()
-        .filter(|_| content["spec"]["driver"] == DRIVER)
-        .map(str::to_owned)
+    let content = VolumeSnapshotContent::of(&content);
+    content.metadata().annotations().get(SNAPSHOT_NODE).filter(|_| content.spec().driver() == DRIVER).map(str::to_owned)
 }
 
 pub(super) fn content_terms(entry: &Entry<Digest>) -> Vec<String> {

@@ -4,6 +4,8 @@
 //! orphan, and is deleted like any other data. One write gives it to the claim's volume, and the next gives the former data to the
 //! second volume.
 
+use apimachinery::view::core::v1::{PersistentVolume, PersistentVolumeClaim as Claim, PersistentVolumeSpec};
+use apimachinery::view::{Unstructured, View as _};
 use client::Key;
 use client::storage::CANDIDATE_NODES;
 use kontiki_api::build;
@@ -13,6 +15,7 @@ use kontiki_api::node_storage::{NewVolume, Outcome, RestoreTask, Task};
 use kontiki_api::repository::{Repository, STATE, State};
 use kontiki_api::volume_backup::{VolumeBackup, VolumeBackupSpec, annotation::RESTORED_FROM};
 use kontiki_api::volume_restore::{RestoredVolume, Step};
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::super::sources::activity;
@@ -21,11 +24,10 @@ use super::{Restore, Turn};
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_BACKUPS};
 use crate::framework::plan::Action;
 use crate::shared::storage_objects::{
-    annotation, bytes, claim_of, delete, get, handle, is_deleting, patch, storage_of_size,
+    annotation, attribute, bytes, claim_of, delete, get, handle, is_deleting, patch, reclaim_policy, storage,
+    storage_of_size,
 };
 use crate::shared::storage_tasks::{self, LOCAL_OWNER, report_of};
-
-const POLICY: &str = "persistentVolumeReclaimPolicy";
 
 /// The fields of a volume's specification that say which data it has.
 fn data(node: &str, handle: &str, pool: &str, capacity: u64) -> Value {
@@ -57,7 +59,7 @@ impl Restore<'_> {
             else {
                 let mut body =
                     json!(VolumeBackup::new(&name, build!(VolumeBackupSpec { claim_name: record.claim.clone() })));
-                body["metadata"]["namespace"] = json!(namespace);
+                Unstructured::edit(&mut body).metadata().namespace().set_json(json!(namespace));
                 self.acts.push(Action::Create { resource: VOLUME_BACKUPS, body }.into());
                 continue;
             };
@@ -93,14 +95,16 @@ impl Restore<'_> {
             }
             let report = report_of(self.caches, self.node());
             let pool = report.ok_or_else(|| format!("node {} reports no local storage", self.node()))?.pool;
-            let mut spec = volume["spec"].clone();
-            (spec["nodeAffinity"], spec["capacity"]) = (on_node(self.node()), storage_of_size(record.capacity));
-            spec["csi"]["volumeHandle"] = json!(record.other);
-            spec["csi"]["volumeAttributes"][POOL] = json!(pool);
-            spec[POLICY] = json!("Retain");
+            let mut spec = PersistentVolume::of(volume).spec().to_json();
+            let mut new = PersistentVolumeSpec::edit(&mut spec);
+            new.node_affinity().set_json(on_node(self.node()));
+            new.capacity().set_json(storage_of_size(record.capacity));
+            new.csi().volume_handle().set(record.other.as_str());
+            new.csi().volume_attributes().insert(POOL, pool);
+            new.persistent_volume_reclaim_policy().set("Retain");
             // No claim has this UID, so none is ever bound to it.
             let claim = format!("restore-{:.240}", record.claim);
-            spec["claimRef"] = json!({"namespace": self.spec.namespace, "name": claim, "uid": self.uid});
+            new.claim_ref().set_json(json!({"namespace": self.spec.namespace, "name": claim, "uid": self.uid}));
             let annotations = json!({"pv.kubernetes.io/provisioned-by": DRIVER});
             let metadata = json!({"name": record.other, "annotations": annotations, "finalizers": [FINALIZER]});
             let body = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": metadata, "spec": spec});
@@ -119,7 +123,7 @@ impl Restore<'_> {
                 claim
             },
             version: record.backup.clone(),
-            unwrapped: volume["spec"]["csi"]["volumeAttributes"][kontiki_api::local_storage::WRAP] == "false",
+            unwrapped: attribute(volume, kontiki_api::local_storage::WRAP) == Some("false"),
         })
     }
 
@@ -129,7 +133,7 @@ impl Restore<'_> {
         let report = report_of(self.caches, &node).unwrap_or_default();
         for (record, volume) in self.status.volumes.iter().zip(volumes) {
             let Some(other) = self.volume(&record.other) else { continue };
-            if is_deleting(&other) || other["spec"][POLICY] != "Retain" {
+            if is_deleting(&other) || reclaim_policy(&other) != "Retain" {
                 return Err(format!("somebody has deleted the volume {} for the new data", record.other));
             }
             let task = self.task(record, volume);
@@ -176,8 +180,7 @@ impl Restore<'_> {
                 continue;
             };
             if handle(&own) == record.former_handle {
-                let pool =
-                    other.as_ref().and_then(|it| it["spec"]["csi"]["volumeAttributes"][POOL].as_str()).unwrap_or(&pool);
+                let pool = other.as_ref().and_then(|it| attribute(it, POOL)).unwrap_or(&pool);
                 let from = Some(&record.restored_from).filter(|from| !from.is_empty());
                 let metadata = json!({"annotations": {CANDIDATE_NODES: null, RESTORED_FROM: from}});
                 let spec = data(self.node(), &record.other, pool, record.capacity);
@@ -185,11 +188,12 @@ impl Restore<'_> {
             } else if let Some(other) = other {
                 let mut spec =
                     data(&record.former_node, &record.former_handle, &record.former_pool, record.former_capacity);
-                spec[POLICY] = if self.is_move() { own["spec"][POLICY].clone() } else { json!("Retain") };
+                let policy = if self.is_move() { reclaim_policy(&own) } else { "Retain" };
+                PersistentVolumeSpec::edit(&mut spec).persistent_volume_reclaim_policy().set(policy);
                 let change = json!({"metadata": {"annotations": {RESTORING: null}}, "spec": spec});
                 self.acts.push(patch(PERSISTENT_VOLUMES, &other, "", change));
             } else if let Some(claim) = claim_of(self.caches, &own).filter(|_| record.capacity > record.former_capacity)
-                && bytes(&claim["status"]["capacity"]["storage"]) < record.capacity
+                && bytes(storage(Claim::of(&claim).status().capacity())) < record.capacity
             {
                 let change = json!({"status": {"capacity": storage_of_size(record.capacity)}});
                 self.acts.push(patch(PERSISTENT_VOLUME_CLAIMS, &claim, "status", change));
@@ -204,14 +208,16 @@ impl Restore<'_> {
             let names = [false, true].map(|is_last| request_name(record, is_last));
             let requests =
                 names.iter().filter_map(|name| get(self.caches, &VOLUME_BACKUPS, &self.spec.namespace, name));
-            let unsaved = requests.filter(|request| request["status"]["id"].is_null() && !is_deleting(request));
+            let is_unsaved = |it: VolumeBackup| it.status.is_none_or(|status| status.id.is_none());
+            let unsaved = requests.filter(|it| VolumeBackup::deserialize(it).is_ok_and(is_unsaved) && !is_deleting(it));
             self.acts.extend(unsaved.map(|request| delete(VOLUME_BACKUPS, &request)));
             let is_in_use = self.volume(&record.name).is_some_and(|own| handle(&own) == record.other);
             let other = self.volume(&record.other).filter(|other| handle(other) == record.other && !is_in_use);
             if let Some(other) =
-                other.filter(|it| it["spec"][POLICY] != "Delete" || !annotation(it, RESTORING).is_empty())
+                other.filter(|it| reclaim_policy(it) != "Delete" || !annotation(it, RESTORING).is_empty())
             {
-                let change = json!({"metadata": {"annotations": {RESTORING: null}}, "spec": {POLICY: "Delete"}});
+                let spec = json!({"persistentVolumeReclaimPolicy": "Delete"});
+                let change = json!({"metadata": {"annotations": {RESTORING: null}}, "spec": spec});
                 self.acts.push(patch(PERSISTENT_VOLUMES, &other, "", change));
             }
         }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use apimachinery::view::core::v1::{PersistentVolumeClaim as Claim, Pod};
+use apimachinery::view::{self, View as _};
 use client::Key;
 use client::storage::SELECTED_NODE;
 use kontiki_api::GROUP;
@@ -15,7 +17,7 @@ use super::super::sources::{self, activity};
 use super::nodes::Needs;
 use super::{Restore, Turn};
 use crate::framework::caches::resources::{NAMESPACES, PERSISTENT_VOLUME_CLAIMS};
-use crate::shared::storage_objects::{annotation, class_of_pending, is_block, json_of, patch, text};
+use crate::shared::storage_objects::{annotation, class_of_pending, is_block, json_of, patch};
 use crate::shared::storage_tasks::{self, LOCAL_OWNER, report_of};
 
 /// How long after a claim its pod or its workload may be created.
@@ -63,17 +65,17 @@ impl Restore<'_> {
 
     fn fill_claim(&mut self, name: &str) -> Result<Turn, String> {
         let Some(claim) = self.claim(name) else { return Ok(Turn::Waiting("the claim does not exist yet".to_owned())) };
-        let source = &claim["spec"]["dataSourceRef"];
-        if source["apiGroup"] != GROUP || source["kind"] != sources::RESTORE_KIND || source["name"] != self.name {
+        let source = Claim::of(&claim).spec().data_source_ref();
+        if source.api_group() != Some(GROUP) || source.kind() != sources::RESTORE_KIND || source.name() != self.name {
             return Err(
                 "the claim's dataSourceRef does not name this VolumeRestore; the mode Replace is for a bound claim"
                     .to_owned(),
             );
         }
-        let bound = text(&claim["spec"]["volumeName"]);
+        let bound = Claim::of(&claim).spec().volume_name();
         if !bound.is_empty() {
-            return match claim["status"]["phase"] == "Bound" {
-                _ if bound != format!("pvc-{}", text(&claim["metadata"]["uid"])) => Err(format!(
+            return match Claim::of(&claim).status().phase() == "Bound" {
+                _ if bound != format!("pvc-{}", view::metadata(&claim).uid()) => Err(format!(
                     "the claim has been bound to the existing volume {bound} instead, and keeps that one's data"
                 )),
                 true => Ok(Turn::Next(Step::Succeeded)),
@@ -103,18 +105,18 @@ impl Restore<'_> {
 
     /// Leaves a claim to the scheduler if it has a pod or will soon, and else gives it a node.
     fn choose_for(&mut self, claim: &Value, needed: u64) -> Turn {
-        let (namespace, name) = (&*self.spec.namespace, text(&claim["metadata"]["name"]));
+        let (namespace, name) = (&*self.spec.namespace, view::metadata(claim).name());
         let pods = Vec::from_iter(self.caches.pods_using_claim(&Key::new(namespace, name)).iter().map(json_of));
-        let pod = pods.iter().find(|pod| !["Succeeded", "Failed"].contains(&text(&pod["status"]["phase"])));
+        let pod = pods.iter().map(Pod::of).find(|pod| !matches!(pod.status().phase(), "Succeeded" | "Failed"));
         let choosing = Turn::Busy("choosing a node".to_owned());
-        let node = match pod.map(|pod| (pod, text(&pod["spec"]["nodeName"]))) {
+        let node = match pod.map(|pod| (pod, pod.spec().node_name())) {
             _ if self.spec.node.is_some() || !self.acts.is_empty() => return choosing,
             Some((pod, "")) => {
-                let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
-                let refusal = conditions.find(|it| it["type"] == "PodScheduled" && it["status"] == "False");
-                let name = text(&pod["metadata"]["name"]);
+                let mut conditions = pod.status().conditions().iter();
+                let refusal = conditions.find(|it| it.type_() == "PodScheduled" && it.status() == "False");
+                let name = pod.metadata().name();
                 return refusal.map_or(choosing, |it| {
-                    Turn::Waiting(format!("the pod {name} is not scheduled: {}", text(&it["message"])))
+                    Turn::Waiting(format!("the pod {name} is not scheduled: {}", it.message()))
                 });
             }
             Some((_, node)) => Ok(node.to_owned()),

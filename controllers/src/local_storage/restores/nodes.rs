@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use apimachinery::view::View as _;
+use apimachinery::view::core::v1::PersistentVolumeClaim as Claim;
 use client::Key;
 use client::claim_users::{User, WORKLOADS};
 use client::matching::{is_tolerated, selects_node};
@@ -20,7 +22,7 @@ use crate::framework::caches::Caches;
 use crate::framework::caches::local_volumes::{TERM, node_of};
 use crate::framework::caches::resources::{NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use crate::node_health::readiness;
-use crate::shared::storage_objects::{annotation, get, is_block, json_of, size, text};
+use crate::shared::storage_objects::{annotation, get, is_block, json_of, size};
 use crate::shared::storage_tasks::{report_of, reporting_nodes};
 
 /// A refusal gives the reasons of so many nodes.
@@ -72,7 +74,7 @@ impl<'a> Needs<'a> {
         }
         let tie = |name: &String| {
             let claim = get(caches, &PERSISTENT_VOLUME_CLAIMS, namespace, name)?;
-            let entry = caches.get(&PERSISTENT_VOLUMES, &Key::new("", text(&claim["spec"]["volumeName"])));
+            let entry = caches.get(&PERSISTENT_VOLUMES, &Key::new("", Claim::of(&claim).spec().volume_name()));
             let selected = Some(annotation(&claim, SELECTED_NODE).to_owned()).filter(|node| !node.is_empty());
             let volume = entry.as_ref().and_then(|it| it.decode::<PersistentVolume>().ok()).map(|it| Volume::new(&it));
             Some(Tie { claim: name.clone(), node: entry.map_or(selected, |entry| node_of(&entry)), volume })

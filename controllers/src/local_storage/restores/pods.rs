@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use apimachinery::view::core::v1 as core;
+use apimachinery::view::{self, View as _};
 use client::Key;
 use client::storage::CANDIDATE_NODES;
 use kontiki_api::local_storage::HOLD;
@@ -17,7 +19,7 @@ use super::{Restore, Turn};
 use crate::framework::caches::resources::{PERSISTENT_VOLUMES, PODS};
 use crate::framework::plan::{Action, key_of};
 use crate::meta::controller_uid;
-use crate::shared::storage_objects::{annotation, is_deleting, json_of, patch, text};
+use crate::shared::storage_objects::{annotation, is_deleting, json_of, patch};
 
 /// Added to the pods' own grace periods.
 const STOP_MARGIN: Duration = Duration::from_secs(120);
@@ -42,33 +44,32 @@ pub(super) struct Pod {
 }
 
 impl Pod {
+    fn view(&self) -> core::Pod<'_> {
+        core::Pod::of(&self.json)
+    }
+
     fn has_started(&self) -> bool {
-        let status = &self.json["status"];
-        let mut containers =
-            ["initContainerStatuses", "containerStatuses"].into_iter().flat_map(|list| items(&status[list]));
-        containers.any(|it| it["state"]["running"].is_object() || !text(&it["containerID"]).is_empty())
+        let status = self.view().status();
+        let mut containers = status.init_container_statuses().iter().chain(status.container_statuses());
+        containers.any(|it| it.state().running().is_set() || !it.container_id().is_empty())
     }
 
     fn grace(&self) -> Duration {
-        Duration::from_secs(self.json["spec"]["terminationGracePeriodSeconds"].as_u64().unwrap_or(0))
+        let seconds = self.view().spec().termination_grace_period_seconds().unwrap_or(0);
+        Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
     }
 
     /// What the scheduler says, unless it is making room by preemption.
     fn refusal(&self) -> Option<&str> {
-        let status = &self.json["status"];
-        let condition =
-            items(&status["conditions"]).find(|it| it["type"] == "PodScheduled" && it["status"] == "False")?;
-        text(&status["nominatedNodeName"]).is_empty().then(|| text(&condition["message"]))
+        let status = self.view().status();
+        let condition = status.conditions().iter().find(|it| it.type_() == "PodScheduled" && it.status() == "False")?;
+        status.nominated_node_name().is_empty().then(|| condition.message())
     }
 
     pub(super) fn may_still_run(&self) -> String {
         let Self { name, node, .. } = self;
         format!("pod {name} may still run on node {node}. If that is off for good, run: kubectl delete node {node}")
     }
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
 }
 
 impl Restore<'_> {
@@ -78,11 +79,12 @@ impl Restore<'_> {
         let pods =
             BTreeMap::from_iter(entries.map(|entry| (Key::of(&entry.object), entry))).into_values().map(|entry| {
                 let (json, header) = (json_of(&entry), entry.object.header());
-                let (name, uid, node) =
-                    (header.name.to_string(), header.uid.to_string(), text(&json["spec"]["nodeName"]).to_owned());
+                let name = header.name.to_string();
+                let uid = header.uid.to_string();
+                let node = core::Pod::of(&json).spec().node_name().to_owned();
                 Pod { name, uid, node, has_controller: controller_uid(&entry.object).is_some(), json }
             });
-        pods.filter(|pod| !["Succeeded", "Failed"].contains(&text(&pod.json["status"]["phase"]))).collect()
+        pods.filter(|pod| !matches!(pod.view().status().phase(), "Succeeded" | "Failed")).collect()
     }
 
     fn is_stopped(&self, pod: &Pod) -> bool {
@@ -93,7 +95,7 @@ impl Restore<'_> {
     fn restart(&mut self, pod: &Pod) {
         if pod.has_controller && !is_deleting(&pod.json) {
             // Without a grace period, a pod would go before its containers have ended.
-            let (key, grace_seconds) = (key_of(&pod.json["metadata"]), pod.grace().is_zero().then_some(1));
+            let (key, grace_seconds) = (key_of(pod.view().metadata()), pod.grace().is_zero().then_some(1));
             self.acts.push(
                 Action::Delete { resource: PODS, key, uid: pod.uid.clone(), grace_seconds, foreground: false }.into(),
             );
@@ -118,7 +120,7 @@ impl Restore<'_> {
     fn remove_stranded(&mut self, nodes: &[String]) {
         for pod in self.pods().iter().filter(|it| it.has_controller && is_deleting(&it.json) && !it.has_started()) {
             if !pod.node.is_empty() && !nodes.contains(&pod.node) && !is_ready(self.caches, &pod.node) {
-                let (key, uid) = (key_of(&pod.json["metadata"]), pod.uid.clone());
+                let (key, uid) = (key_of(pod.view().metadata()), pod.uid.clone());
                 self.acts.push(
                     Action::Delete { resource: PODS, key, uid, grace_seconds: Some(0), foreground: false }.into(),
                 );
@@ -129,8 +131,9 @@ impl Restore<'_> {
     /// Holds the volumes and offers these nodes to the scheduler. It returns whether that is done.
     fn hold(&mut self, volumes: &[Value], nodes: &[String]) -> bool {
         let nodes = nodes.join(",");
-        let is_set =
-            |it: &&Value| annotation(it, HOLD) == self.name && it["metadata"]["annotations"][CANDIDATE_NODES] == nodes;
+        let is_set = |it: &Value| {
+            annotation(it, HOLD) == self.name && view::metadata(it).annotations().get(CANDIDATE_NODES) == Some(&nodes)
+        };
         let change = json!({"metadata": {"annotations": {HOLD: self.name, CANDIDATE_NODES: nodes}}});
         let acts = Vec::from_iter(
             volumes.iter().filter(|it| !is_set(it)).map(|it| patch(PERSISTENT_VOLUMES, it, "", change.clone())),

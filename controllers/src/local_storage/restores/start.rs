@@ -1,5 +1,7 @@
 //! What is checked before a claim is replaced or moved, so that a restore which cannot succeed stops no pod.
 
+use apimachinery::view::core::v1::{PersistentVolume, PersistentVolumeClaim as Claim};
+use apimachinery::view::{self, View as _};
 use client::Key;
 use kontiki_api::build;
 use kontiki_api::local_storage::{DRIVER, POOL};
@@ -13,7 +15,7 @@ use super::{Restore, Turn};
 use crate::framework::caches::decode;
 use crate::framework::caches::local_volumes::node_of;
 use crate::framework::caches::resources::{PERSISTENT_VOLUMES, VOLUME_RESTORES};
-use crate::shared::storage_objects::{bytes, capacity, claim_of, handle, is_deleting, requested, text};
+use crate::shared::storage_objects::{attribute, bytes, capacity, claim_of, handle, is_deleting, requested};
 use crate::shared::storage_tasks::report_of;
 
 impl Restore<'_> {
@@ -43,11 +45,12 @@ impl Restore<'_> {
         let name = format!("{}/{}", self.spec.namespace, asked.name);
         let claim = self.claim(&asked.name).filter(|claim| !is_deleting(claim));
         let claim = claim.ok_or_else(|| format!("there is no claim {name}: see `kontiki volume list`"))?;
-        if claim["metadata"]["ownerReferences"].as_array().into_iter().flatten().any(|owner| owner["kind"] == "Pod") {
+        if view::metadata(&claim).owner_references().iter().any(|owner| owner.kind() == "Pod") {
             return Err(format!("{name} would be deleted with its pod: restore its backup into a new claim instead"));
         }
-        let (bound, uid) = (text(&claim["spec"]["volumeName"]), text(&claim["metadata"]["uid"]));
-        let volume = self.volume(bound).filter(|volume| volume["spec"]["claimRef"]["uid"] == uid);
+        let bound = Claim::of(&claim).spec().volume_name();
+        let uid = view::metadata(&claim).uid();
+        let volume = self.volume(bound).filter(|volume| PersistentVolume::of(volume).spec().claim_ref().uid() == uid);
         let volume = volume.ok_or_else(|| format!("the claim {name} has no volume yet: see `kontiki why pvc`"))?;
         let node = self.caches.get(&PERSISTENT_VOLUMES, &Key::new("", bound)).and_then(|entry| node_of(&entry));
         let former_node = node
@@ -63,7 +66,7 @@ impl Restore<'_> {
             backup: asked.backup.as_deref().unwrap_or(if is_own { uid } else { "" }).to_owned(),
             former_node,
             former_handle: handle(&volume).to_owned(),
-            former_pool: text(&volume["spec"]["csi"]["volumeAttributes"][POOL]).to_owned(),
+            former_pool: attribute(&volume, POOL).unwrap_or_default().to_owned(),
             former_capacity: capacity(&volume),
         });
         Ok((record, volume))

@@ -14,7 +14,7 @@ use super::*;
 use crate::framework::plan::Action;
 use crate::shared::storage_objects::{annotation, handle, json_of};
 use crate::shared::storage_tasks::{self, LOCAL_OWNER};
-use crate::testing::{caches, plan_for};
+use crate::testing::{caches, plan_for, text};
 
 const CLAIMS: [&str; 2] = ["data", "log"];
 const EARLIER: &str = "2026-01-01T00:09:40Z";

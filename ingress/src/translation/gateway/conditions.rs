@@ -2,6 +2,8 @@
 
 use serde_json::{Value, json};
 
+use super::views::Conditions;
+
 /// The CRDs allow 32,768.
 const MESSAGE_CHARACTERS_MAX: usize = 2000;
 /// The types that this controller writes. Those of other writers are kept.
@@ -51,18 +53,17 @@ impl Condition {
 }
 
 /// The list that replaces `old`. A condition keeps its time while its status stays the same.
-pub(super) fn merged(old: &Value, new: &[Condition], generation: i64, now: &str) -> Value {
-    let old = old.as_array().map(Vec::as_slice).unwrap_or_default();
+pub(super) fn merged(old: Conditions<'_>, new: &[Condition], generation: i64, now: &str) -> Value {
     let own = new.iter().map(|condition| {
         let status = if condition.holds { "True" } else { "False" };
-        let same = old.iter().find(|old| old["type"] == condition.kind && old["status"] == status);
+        let same = old.iter().find(|old| old.type_() == condition.kind && old.status() == status);
         let message: String = condition.message.chars().take(MESSAGE_CHARACTERS_MAX).collect();
         json!({
             "type": condition.kind, "status": status, "reason": condition.reason, "message": message,
             "observedGeneration": generation,
-            "lastTransitionTime": same.and_then(|old| old["lastTransitionTime"].as_str()).unwrap_or(now),
+            "lastTransitionTime": same.and_then(|old| old.last_transition_time().as_str()).unwrap_or(now),
         })
     });
-    let foreign = old.iter().filter(|old| !OWN_TYPES.iter().any(|kind| old["type"] == *kind)).cloned();
+    let foreign = old.iter().filter(|old| !OWN_TYPES.contains(&old.type_())).map(|old| old.to_json());
     own.chain(foreign).collect()
 }

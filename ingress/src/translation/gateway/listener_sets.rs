@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use apimachinery::view::View as _;
 use serde_json::{Value, json};
 
 use super::conditions::{self, Condition, Fault};
 use super::listeners::{self, Listener, Owner};
 use super::objects::ListenerSet;
+use super::views::GatewayStatus;
 use super::{Builder, CONTROLLER_NAME, contained};
 use crate::translation::RULE_BYTES;
 use crate::translation::checks::quoted;
@@ -84,10 +86,11 @@ impl<'a> Builder<'a> {
         };
         let pending = pending.map(|_| Fault::new("Pending", "the Gateway is not programmed: see its status"));
         let new = [accepted, Condition::unless("Programmed", refusal.as_ref().or(pending.as_ref()))];
-        let conditions = conditions::merged(&set.status["conditions"], &new, set.metadata.generation, self.input.now);
+        let old = GatewayStatus::of(&set.status);
+        let conditions = conditions::merged(old.conditions(), &new, set.metadata.generation, self.input.now);
         let listeners = Some(self.listener_statuses(&set.metadata, &set.status, pending.as_ref()));
         let listeners = json!(listeners.filter(|all| !all.is_empty()));
-        let changes = conditions != set.status["conditions"] || listeners != set.status["listeners"];
+        let changes = conditions != old.conditions().to_json() || listeners != old.listeners().to_json();
         (changes.then(|| json!({"conditions": conditions, "listeners": listeners})), refusal.is_none())
     }
 }
@@ -100,8 +103,8 @@ fn mark() -> String {
 impl ListenerSet {
     /// Its new status if this controller has accepted it, but does not serve its Gateway now.
     pub fn detached(&self, now: &str) -> Option<Value> {
-        let old = &self.status["conditions"];
-        old.as_array()?.iter().find(|it| it["message"].as_str().is_some_and(|text| text.starts_with(&mark())))?;
+        let old = GatewayStatus::of(&self.status).conditions();
+        old.iter().find(|it| it.message().starts_with(&mark()))?;
         let fault = Fault::new("ParentNotAccepted", "the Gateway does not exist, or is no longer served");
         let new = ["Accepted", "Programmed"].map(|kind| Condition::unless(kind, Some(&fault)));
         Some(json!({"conditions": conditions::merged(old, &new, self.metadata.generation, now), "listeners": null}))

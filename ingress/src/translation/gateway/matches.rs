@@ -2,9 +2,11 @@
 
 use std::cmp::Reverse;
 
+use apimachinery::view::View as _;
 use serde_json::Value;
 
 use super::objects::{Pair, RouteMatch};
+use super::views::GrpcMethod;
 use crate::route_table::{Match, PathMatch, ValueMatch};
 use crate::translation::checks::{self, quoted};
 
@@ -50,9 +52,9 @@ pub(super) fn steps(spec: &RouteMatch) -> usize {
     let values = pairs
         .filter(|pair| pair.r#type.as_deref() == Some("RegularExpression"))
         .filter_map(|pair| pair.value.as_deref());
-    let is_pattern = spec.method["type"] == "RegularExpression" || spec.method["service"].is_null();
-    let names =
-        ["service", "method"].into_iter().filter(|_| is_pattern).filter_map(|field| spec.method[field].as_str());
+    let grpc = GrpcMethod::of(&spec.method);
+    let is_pattern = grpc.type_() == Some("RegularExpression") || grpc.service().is_none();
+    let names = [grpc.service(), grpc.method()].into_iter().flatten().filter(|_| is_pattern);
     values.chain(names).map(checks::regex_steps).sum()
 }
 
@@ -83,7 +85,9 @@ fn grpc_path(method: &Value) -> Result<(PathRank, PathMatch), String> {
     if method.is_null() {
         return Ok(prefix("/"));
     }
-    let text = |field: &str| method[field].as_str().filter(|text| !text.is_empty());
+    let grpc = GrpcMethod::of(method);
+    let [kind, service, method] =
+        [grpc.type_(), grpc.service(), grpc.method()].map(|text| text.filter(|it| !it.is_empty()));
     let name = |name: &str| {
         let is_valid = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.'));
         if is_valid {
@@ -92,7 +96,7 @@ fn grpc_path(method: &Value) -> Result<(PathRank, PathMatch), String> {
             Err(format!("{} is not a gRPC name", quoted(name)))
         }
     };
-    match (text("type").unwrap_or("Exact"), text("service"), text("method")) {
+    match (kind.unwrap_or("Exact"), service, method) {
         (_, None, None) => Err("a method match needs a service or a method".to_owned()),
         ("Exact", Some(service), Some(method)) => {
             Ok((PathRank::Exact, PathMatch::Exact(format!("/{}/{}", name(service)?, name(method)?))))

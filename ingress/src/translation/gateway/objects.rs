@@ -5,9 +5,11 @@
 use std::collections::BTreeMap;
 
 use apimachinery::selector::{LabelSelector, Operator, Requirement};
+use apimachinery::view::View as _;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::views::{ParentStatus, RouteStatus};
 use super::{CONTROLLER_NAME, GROUP};
 use crate::translation::{Cluster, Metadata, Reference};
 
@@ -415,8 +417,9 @@ impl Route {
             rule.backend_refs.iter().chain(mirrors.map(|mirror| &mirror.backend_ref))
         });
         let services = backends.map(|backend| backend.to("Service", &self.metadata));
-        let reported = self.parent_statuses().iter().filter(|entry| entry["controllerName"] == CONTROLLER_NAME);
-        let parents = self.spec.parent_refs.iter().chain(reported.map(|entry| &entry["parentRef"]));
+        let statuses = self.parent_statuses().iter().map(ParentStatus::of);
+        let reported = statuses.filter(|entry| entry.controller_name() == CONTROLLER_NAME);
+        let parents = self.spec.parent_refs.iter().chain(reported.filter_map(|entry| entry.parent_ref().as_json()));
         services.chain(parents.filter_map(|written| Some(self.parent(written)?.0))).collect()
     }
 
@@ -430,7 +433,8 @@ impl Route {
     }
 
     pub(super) fn parent_statuses(&self) -> &[Value] {
-        self.status["parents"].as_array().map(Vec::as_slice).unwrap_or_default()
+        let parents = RouteStatus::of(&self.status).parents();
+        parents.as_json().and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// The Gateway or ListenerSet that a parent reference names.

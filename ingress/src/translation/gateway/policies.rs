@@ -4,11 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use apimachinery::view::View as _;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::conditions::{self, Condition, Fault};
 use super::objects::ObjectRef;
+use super::views::{AncestorStatus, Conditions, PolicyStatus};
 use super::{CONTROLLER_NAME, GROUP, contained};
 use crate::route_table::BackendTls;
 use crate::translation::checks::{self, quoted};
@@ -165,18 +167,20 @@ impl BackendTlsPolicy {
     }
 
     fn entries(&self) -> &[Value] {
-        self.status["ancestors"].as_array().map(Vec::as_slice).unwrap_or_default()
+        let ancestors = PolicyStatus::of(&self.status).ancestors();
+        ancestors.as_json().and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
     }
 
     fn ancestor(&self, entry: &Value) -> Option<Reference> {
-        let written = ObjectRef::deserialize(&entry["ancestorRef"]).ok();
-        written.filter(|_| entry["controllerName"] == CONTROLLER_NAME).map(|it| it.to("Gateway", &self.metadata))
+        let entry = AncestorStatus::of(entry);
+        let written = ObjectRef::deserialize(entry.ancestor_ref().as_json()?).ok();
+        written.filter(|_| entry.controller_name() == CONTROLLER_NAME).map(|it| it.to("Gateway", &self.metadata))
     }
 
     fn with_entry(&self, namespace: &str, name: &str, own: Option<[Condition; 2]>, now: &str) -> Option<Vec<Value>> {
         let (old, gateway) = (self.entries(), Reference::new("Gateway", namespace, name));
         let index = old.iter().position(|entry| self.ancestor(entry).as_ref() == Some(&gateway));
-        let entry = |own: &[Condition], known: &Value| {
+        let entry = |own: &[Condition], known: Conditions<'_>| {
             json!({
                 "ancestorRef": {"group": GROUP, "kind": "Gateway", "namespace": namespace, "name": name},
                 "controllerName": CONTROLLER_NAME,
@@ -185,9 +189,9 @@ impl BackendTlsPolicy {
         };
         let mut new = old.to_vec();
         match (index, own) {
-            (Some(index), Some(own)) => new[index] = entry(&own, &old[index]["conditions"]),
+            (Some(index), Some(own)) => new[index] = entry(&own, AncestorStatus::of(&old[index]).conditions()),
             (Some(index), None) => drop(new.remove(index)),
-            (None, Some(own)) if old.len() < ANCESTORS_MAX => new.push(entry(&own, &Value::Null)),
+            (None, Some(own)) if old.len() < ANCESTORS_MAX => new.push(entry(&own, Conditions::default())),
             (None, _) => {}
         }
         (new != old).then_some(new)

@@ -2,10 +2,12 @@
 
 use std::net::IpAddr;
 
+use apimachinery::view::View as _;
 use serde_json::{Value, json};
 
 use super::conditions::{self, Condition, Fault};
 use super::listeners::Listener;
+use super::views::GatewayStatus;
 use super::{Builder, GROUP, Input};
 use crate::translation::Metadata;
 use crate::translation::checks::quoted;
@@ -48,8 +50,8 @@ impl<'a> Builder<'a> {
 
     pub(super) fn listener_statuses(&self, owner: &Metadata, old: &Value, pending: Option<&Fault>) -> Vec<Value> {
         let status = |listener: &Listener<'a>| {
-            let known = old["listeners"].as_array().into_iter().flatten().find(|old| old["name"] == listener.spec.name);
-            let old = known.map_or(&Value::Null, |old| &old["conditions"]);
+            let known = GatewayStatus::of(old).listeners().iter().find(|old| old.name() == listener.spec.name);
+            let old = known.unwrap_or_default().conditions();
             let kinds: Vec<Value> = listener.kinds.iter().map(|kind| json!({"group": GROUP, "kind": kind})).collect();
             let new = listener.conditions(pending, &self.listeners);
             json!({
@@ -81,16 +83,18 @@ impl<'a> Builder<'a> {
             let message = "clients without a valid certificate are served";
             own.push(Condition::new("InsecureFrontendValidationMode", true, "ConfigurationChanged", message));
         }
+        let old = GatewayStatus::of(&gateway.status).conditions();
         let mut status = json!({
             "addresses": addresses.collect::<Vec<Value>>(),
-            "conditions": conditions::merged(&gateway.status["conditions"], &own, gateway.metadata.generation, now),
+            "conditions": conditions::merged(old, &own, gateway.metadata.generation, now),
             "listeners": self.listener_statuses(&gateway.metadata, &gateway.status, pending.as_ref()),
         });
         let (of_sets, attached): (_, Vec<bool>) =
             self.sets.iter().map(|set| self.set_status(set, pending.as_ref())).unzip();
         // Older CRDs lack the field.
         if attached.contains(&true) {
-            status["attachedListenerSets"] = attached.iter().filter(|is_attached| **is_attached).count().into();
+            let count = attached.iter().filter(|is_attached| **is_attached).count();
+            GatewayStatus::edit(&mut status).attached_listener_sets().set_json(count);
         }
         (status, of_sets)
     }
