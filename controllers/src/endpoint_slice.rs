@@ -7,6 +7,7 @@
 //! A large Service's changes are written in batches, unless one takes traffic away from a pod.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::collect::CollectMap as _;
@@ -23,6 +24,7 @@ use crate::framework::plan::merge_diff::{json as to_json, merge_diff, with_list}
 use crate::framework::plan::{Act, Action, Burst, Pace, Plan, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta::{self, Names, Strings};
+use crate::pod_digest::backend::Backend;
 use crate::shared::batching::pause_left;
 
 mod hints;
@@ -76,12 +78,23 @@ pub struct View<'a> {
     pub seed: u64,
 }
 
-/// Decides.
-pub fn reconcile(view: &View<'_>) -> Plan {
-    reconcile_with(view, &hints::Capacity::new())
+/// A [`View`] with only what is read of each pod.
+struct Facts<'a> {
+    service: &'a Service,
+    pods: &'a [Arc<Backend>],
+    zones: &'a BTreeMap<String, String>,
+    slices: &'a [EndpointSlice],
+    seed: u64,
 }
 
-fn reconcile_with(view: &View<'_>, capacity: &hints::Capacity) -> Plan {
+/// Decides as the controller does, for a caller that has whole pods.
+pub fn reconcile(view: &View<'_>) -> Plan {
+    let pods = Vec::from_iter(view.pods.iter().map(Backend::of_typed).map(Arc::new));
+    let View { service, zones, slices, seed, .. } = *view;
+    decide(&Facts { service, pods: &pods, zones, slices, seed }, &hints::Capacity::new())
+}
+
+fn decide(view: &Facts<'_>, capacity: &hints::Capacity) -> Plan {
     let mut plan = Plan::default();
     let service = view.service;
     if pods::selector(service).is_none() || service.metadata.deletion_timestamp.is_some() {
@@ -190,18 +203,18 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     if wake_after.is_some() && !pods::is_urgent(ready_uids(&slices), &pods) {
         return Some(Plan { wake_after, ..Plan::default() });
     }
-    let pods = pods::decoded(&pods, &service);
+    let pods = caches.backends(&pods);
     if planted::leaves_alone(context.surroundings, &slices, &pods) {
         return None;
     }
     let view =
-        View { service: &service, pods: &pods, zones: &zones(caches, &pods), slices: &slices, seed: context.seed };
+        Facts { service: &service, pods: &pods, zones: &zones(caches, &pods), slices: &slices, seed: context.seed };
     if !hints::is_auto(&service) {
-        return Some(reconcile(&view));
+        return Some(decide(&view, &hints::Capacity::new()));
     }
     let nodes = caches.of(&NODES).list();
     let capacity = hints::capacity(nodes.iter().filter_map(|node| decode(&NODES, node)));
-    let mut plan = reconcile_with(&view, &capacity.unwrap_or_default());
+    let mut plan = decide(&view, &capacity.unwrap_or_default());
     plan.wake(CAPACITY_CHECK);
     Some(plan)
 }
@@ -221,9 +234,9 @@ fn zone(node: &Cached) -> Option<&str> {
 }
 
 /// The zones of the nodes of these pods.
-fn zones(caches: &Caches, pods: &[Pod]) -> BTreeMap<String, String> {
+fn zones(caches: &Caches, pods: &[Arc<Backend>]) -> BTreeMap<String, String> {
     let zone_of = |name: &str| Some((name.to_owned(), zone(&caches.get(&NODES, &Key::new("", name))?)?.to_owned()));
-    pods.iter().filter_map(|pod| pod.spec.as_ref()?.node_name.as_deref()).filter_map(zone_of).collect_map()
+    pods.iter().filter_map(|pod| zone_of(&pod.node_name()?)).collect_map()
 }
 
 /// A slice that someone changed or deleted wakes its Service.

@@ -4,6 +4,7 @@
 //! someone else created it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use client::Key;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service};
@@ -20,6 +21,7 @@ use crate::framework::plan::merge_diff::{json as to_json, merge_diff, with_list}
 use crate::framework::plan::{Action, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta::{self, Strings};
+use crate::pod_digest::backend::Backend;
 use crate::shared::batching::pause_left;
 
 const MANAGER: &str = "endpoint-controller";
@@ -53,12 +55,17 @@ pub struct View<'a> {
     pub endpoints: Option<&'a Endpoints>,
 }
 
-/// Decides.
+/// Decides as the controller does, for a caller that has whole pods.
 pub fn reconcile(view: &View<'_>) -> Plan {
+    let pods = Vec::from_iter(view.pods.iter().map(Backend::of_typed).map(Arc::new));
+    decide(view.service, &pods, view.endpoints)
+}
+
+fn decide(service: Option<&Service>, pods: &[Arc<Backend>], endpoints: Option<&Endpoints>) -> Plan {
     let mut plan = Plan::default();
-    match (view.service, view.endpoints) {
+    match (service, endpoints) {
         (Some(service), _) if pods::selector(service).is_some() && service.metadata.deletion_timestamp.is_none() => {
-            write(&mut plan, service, view);
+            write(&mut plan, service, pods, endpoints);
         }
         (None, Some(endpoints)) if is_ours(endpoints.metadata.labels.as_ref()) => {
             let uid = endpoints.metadata.uid.clone().unwrap_or_default();
@@ -70,9 +77,9 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     plan
 }
 
-fn write(plan: &mut Plan, service: &Service, view: &View<'_>) {
-    let (subsets, truncated) = subsets(service, view.pods);
-    let before = view.endpoints.map(|endpoints| &endpoints.metadata);
+fn write(plan: &mut Plan, service: &Service, pods: &[Arc<Backend>], present: Option<&Endpoints>) {
+    let (subsets, truncated) = subsets(service, pods);
+    let before = present.map(|endpoints| &endpoints.metadata);
     let mut annotations = before.and_then(|before| before.annotations.clone()).unwrap_or_default();
     annotations.remove(OVER_CAPACITY);
     if truncated {
@@ -88,7 +95,7 @@ fn write(plan: &mut Plan, service: &Service, view: &View<'_>) {
         },
         subsets: Some(subsets),
     };
-    let Some(present) = view.endpoints else {
+    let Some(present) = present else {
         plan.act(Action::Create { resource: ENDPOINTS, body: to_json(&wanted) });
         return;
     };
@@ -114,19 +121,19 @@ fn labels(service: &Service) -> Strings {
 }
 
 /// The addresses by the ports they serve at, and whether some had to be left out.
-fn subsets(service: &Service, all: &[Pod]) -> (Vec<EndpointSubset>, bool) {
+fn subsets(service: &Service, all: &[Arc<Backend>]) -> (Vec<EndpointSubset>, bool) {
     let families = pods::families(service);
     let family = families.first().copied().unwrap_or_default();
     let tolerates = pods::publishes_not_ready(service);
     let (ports, mut places) = (Ports::of(service), BTreeMap::new());
-    let told = |pod: &&Pod| pods::has_place(pod) && (tolerates || pod.metadata.deletion_timestamp.is_none());
+    let told = |pod: &&Arc<Backend>| !pod.is_finished && (tolerates || !pod.is_terminating);
     let mut subsets: Vec<EndpointSubset> = Vec::new();
     let (mut count, mut truncated) = (0, false);
-    let mut chosen: Vec<&Pod> = all.iter().filter(told).collect();
+    let mut chosen: Vec<_> = all.iter().filter(told).collect();
     // Where there is no room for all, it is for those that answer.
-    chosen.sort_by_key(|pod| !pods::is_ready(pod));
+    chosen.sort_by_key(|pod| !pod.is_ready);
     for pod in chosen {
-        let Some(ip) = pods::address(pod, family) else { continue };
+        let Some(ip) = pod.address(family) else { continue };
         let named = ports.named(pod);
         if count == ADDRESSES_MAX || (!places.contains_key(&named) && (subsets.len() + 1) * ports.count() > PORTS_MAX) {
             truncated = true;
@@ -144,13 +151,12 @@ fn subsets(service: &Service, all: &[Pod]) -> (Vec<EndpointSubset>, bool) {
         count += 1;
         let address = EndpointAddress {
             ip: ip.to_owned(),
-            hostname: pods::hostname(service, pod),
-            node_name: pods::node_name(pod),
-            target_ref: Some(pods::target(pod)),
+            hostname: pod.hostname(service.metadata.name.as_deref()),
+            node_name: pod.node_name(),
+            target_ref: Some(pod.target()),
         };
         let subset = &mut subsets[at];
-        let list =
-            if tolerates || pods::is_ready(pod) { &mut subset.addresses } else { &mut subset.not_ready_addresses };
+        let list = if tolerates || pod.is_ready { &mut subset.addresses } else { &mut subset.not_ready_addresses };
         list.get_or_insert_default().push(address);
     }
     sort(&mut subsets);
@@ -204,8 +210,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     if wake_after.is_some() && !pods::is_urgent(endpoints.iter().flat_map(ready_uids), &pods) {
         return Some(Plan { wake_after, ..Plan::default() });
     }
-    let pods = service.as_ref().map(|service| pods::decoded(&pods, service)).unwrap_or_default();
-    Some(reconcile(&View { service: service.as_ref(), pods: &pods, endpoints: endpoints.as_ref() }))
+    Some(decide(service.as_ref(), &caches.backends(&pods), endpoints.as_ref()))
 }
 
 fn ready_uids(endpoints: &Endpoints) -> impl Iterator<Item = Option<&str>> {

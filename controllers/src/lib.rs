@@ -88,7 +88,6 @@ pub mod node_lifecycle;
 pub mod persistent_volume;
 pub mod pod_digest;
 pub mod pod_gc;
-mod pod_parts;
 pub mod proxy_daemon_set;
 pub mod pv_protection;
 pub mod pvc_protection;

@@ -1,10 +1,20 @@
 //! A digest of the pod fields that controllers read: about 150 bytes instead of a decoded 47 KB.
 
+use apimachinery::codec::json::Scanner;
 use apimachinery::stored::{Part, StoredObject};
+use apimachinery::view::{View as _, core::v1 as core};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use serde_json::json;
 
-use crate::pod_parts;
+use crate::meta::Strings;
+
+pub(crate) mod backend;
+
+const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
+/// Go's zero time, which a [repair](client::readable) gives for a time that does not parse.
+const ZERO_TIME: Timestamp = Timestamp::constant(-62_135_596_800, 0);
 
 /// `status.phase`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,47 +52,56 @@ pub struct PodDigest {
 }
 
 impl PodDigest {
+    /// A pod that needs a [repair](client::readable) is decoded whole.
     pub(crate) fn of(object: &StoredObject) -> Self {
-        match pod_parts::decode(object) {
-            Ok(mut pod) => {
-                pod.metadata.annotations =
-                    pod_parts::part(object, Part::Annotations).unwrap_or(pod.metadata.annotations);
-                Self::new(&pod)
-            }
+        Self::of_parts(object).unwrap_or_else(|| match client::decoders::pod(object) {
+            Ok(pod) => Self::new(&pod),
             Err(error) => {
                 tracing::error!(name = %object.header().name, %error, "a pod could not be read");
                 Self::default()
             }
-        }
+        })
+    }
+
+    fn of_parts(object: &StoredObject) -> Option<Self> {
+        let time = |part| serde_json::from_slice::<Option<Time>>(object.part(part)).ok();
+        let times = [time(Part::CreationTimestamp)?, time(Part::DeletionTimestamp)?];
+        let status = object.decode_part(Part::Status, core::PodStatus::TYPE).ok()?;
+        Some(Self::build(times, annotations(object).as_ref(), node_name(object)?, core::PodStatus::of(&status)))
     }
 
     /// The digest of a pod.
     pub fn new(pod: &Pod) -> Self {
-        let status = pod.status.as_ref();
-        let ready = status.and_then(|status| condition(status, "Ready")).filter(|ready| ready.status == "True");
-        let cost =
-            pod.metadata.annotations.as_ref().and_then(|all| all.get("controller.kubernetes.io/pod-deletion-cost"));
-        let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
+        let times = [pod.metadata.creation_timestamp.clone(), pod.metadata.deletion_timestamp.clone()];
+        let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default();
+        Self::build(times, pod.metadata.annotations.as_ref(), node.into(), core::PodStatus::of(&json!(pod.status)))
+    }
+
+    fn build(
+        times: [Option<Time>; 2],
+        annotations: Option<&Strings>,
+        node: Box<str>,
+        status: core::PodStatus<'_>,
+    ) -> Self {
+        let [created, deletion] = times.map(|time| time.map(|time| time.0));
+        let restarts = status.container_statuses().iter().map(|container| container.restart_count()).max();
         Self {
-            phase: match status.and_then(|status| status.phase.as_deref()) {
-                Some("Running") => Phase::Running,
-                Some("Succeeded") => Phase::Succeeded,
-                Some("Failed") => Phase::Failed,
-                Some("Unknown") => Phase::Unknown,
+            phase: match status.phase() {
+                "Running" => Phase::Running,
+                "Succeeded" => Phase::Succeeded,
+                "Failed" => Phase::Failed,
+                "Unknown" => Phase::Unknown,
                 _ => Phase::Pending,
             },
-            ready_since: ready.map(|ready| {
-                let since = ready.last_transition_time.as_ref().map(|time| time.0);
-                since.or(created).unwrap_or(Timestamp::UNIX_EPOCH)
+            ready_since: ready_condition(status).map(|ready| match ready.last_transition_time() {
+                since if since.is_set() => since.as_time().unwrap_or(ZERO_TIME),
+                _ => created.unwrap_or(Timestamp::UNIX_EPOCH),
             }),
             created,
-            deletion: pod.metadata.deletion_timestamp.as_ref().map(|time| time.0),
-            node: pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default().into(),
-            restarts: status
-                .and_then(|status| status.container_statuses.as_ref())
-                .and_then(|all| all.iter().map(|container| container.restart_count).max())
-                .unwrap_or_default(),
-            deletion_cost: cost.and_then(|cost| cost.parse().ok()).unwrap_or_default(),
+            deletion,
+            node,
+            restarts: restarts.and_then(|count| i32::try_from(count).ok()).unwrap_or_default(),
+            deletion_cost: annotations.and_then(|all| all.get(DELETION_COST)?.parse().ok()).unwrap_or_default(),
         }
     }
 
@@ -97,6 +116,29 @@ impl PodDigest {
     }
 }
 
+/// Every master digests every version of every pod, and needs only this of its spec, so the spec is scanned and not decoded.
+fn node_name(pod: &StoredObject) -> Option<Box<str>> {
+    let mut spec = Scanner::new(std::str::from_utf8(pod.part(Part::Spec)).ok()?);
+    let mut more = spec.peek().ok()? == b'{' && spec.open(b'}').ok()?;
+    while more {
+        if spec.key().ok()? == "nodeName" && spec.peek().ok()? == b'"' {
+            return spec.string().ok().map(Box::from);
+        }
+        spec.pass().ok()?;
+        more = spec.more(b'}').ok()?;
+    }
+    Some(Box::default())
+}
+
+pub(crate) fn annotations(pod: &StoredObject) -> Option<Strings> {
+    serde_json::from_slice(pod.part(Part::Annotations)).ok()?
+}
+
+/// The condition Ready, if it is true.
+fn ready_condition(status: core::PodStatus<'_>) -> Option<core::PodCondition<'_>> {
+    status.conditions().iter().find(|condition| condition.type_() == "Ready").filter(|ready| ready.status() == "True")
+}
+
 /// A condition of a pod by its type.
 pub(crate) fn condition<'a>(status: &'a PodStatus, kind: &str) -> Option<&'a PodCondition> {
     status.conditions.as_ref()?.iter().find(|condition| condition.type_ == kind)
@@ -105,8 +147,8 @@ pub(crate) fn condition<'a>(status: &'a PodStatus, kind: &str) -> Option<&'a Pod
 #[cfg(test)]
 mod tests {
     use client::source::wire::stored_object;
-    use serde_json::json;
 
+    use super::backend::Backend;
     use super::*;
 
     #[test]
@@ -116,17 +158,20 @@ mod tests {
             "name": "a", "resourceVersion": "1", "creationTimestamp": time(1), "deletionTimestamp": time(2),
             "annotations": {"controller.kubernetes.io/pod-deletion-cost": "-5"},
         });
+        let spec = json!({"containers": [{"ports": [{"name": "nodeName", "containerPort": 80}]}], "nodeName": "n1"});
         for since in [time(3), "a time that needs a repair".to_owned()] {
             let status = json!({
                 "phase": "Running", "conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": since}],
                 "containerStatuses": [{"restartCount": 4}, {}],
             });
             let pod = json!({
-                "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"nodeName": "n1"}, "status": status,
+                "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec, "status": status,
             });
             let object = stored_object(&pod.to_string()).unwrap();
             let digest = PodDigest::of(&object);
             assert_eq!(digest, PodDigest::new(&client::decoders::pod(&object).unwrap()));
+            assert_eq!(PodDigest::of_parts(&object).is_some(), since == time(3));
+            assert_eq!(Backend::of(&object), Some(Backend::of_typed(&client::decoders::pod(&object).unwrap())));
             assert_eq!((digest.restarts, digest.deletion_cost, &*digest.node), (4, -5, "n1"));
         }
     }

@@ -1,11 +1,11 @@
 //! The DaemonSet controller's view of a pod.
 
-use k8s_openapi::api::core::v1::Affinity;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde::Deserialize;
+use apimachinery::stored::Part;
+use apimachinery::view::View as _;
+use apimachinery::view::core::v1::PodSpec;
 
 use crate::framework::caches::Cached;
-use crate::pod_digest::Phase;
+use crate::pod_digest::{Phase, annotations};
 use crate::shared::pod_control::{PodView, views};
 
 /// Label of a pod: of which template it is.
@@ -23,19 +23,6 @@ pub struct DaemonPod<'a> {
     pub failures: u32,
 }
 
-/// The parts of a pod that the digest does not keep.
-#[derive(Deserialize)]
-struct Parts {
-    metadata: ObjectMeta,
-    #[serde(default)]
-    spec: SpecParts,
-}
-
-#[derive(Default, Deserialize)]
-struct SpecParts {
-    affinity: Option<Affinity>,
-}
-
 /// The pods of cached entries.
 pub(super) fn decode(entries: &[Cached]) -> Vec<DaemonPod<'_>> {
     views(entries).into_iter().map(DaemonPod::new).collect()
@@ -49,15 +36,12 @@ impl<'a> DaemonPod<'a> {
         if !pod.node.is_empty() && digest.phase != Phase::Failed {
             return pod;
         }
-        match client::cache::decode::<Parts>(view.object) {
-            Ok(Parts { metadata, spec }) => {
-                let failures = metadata.annotations.as_ref().and_then(|all| all.get(FAILURES)?.parse().ok());
-                pod.failures = failures.unwrap_or(0);
-                if pod.node.is_empty() {
-                    pod.node = meant_for(spec.affinity.as_ref()).unwrap_or_default();
-                }
+        pod.failures = annotations(view.object).and_then(|all| all.get(FAILURES)?.parse().ok()).unwrap_or(0);
+        if pod.node.is_empty() {
+            match view.object.decode_part(Part::Spec, PodSpec::TYPE) {
+                Ok(spec) => pod.node = meant_for(PodSpec::of(&spec)).unwrap_or_default(),
+                Err(error) => tracing::error!(name = %view.object.header().name, %error, "a pod could not be read"),
             }
-            Err(error) => tracing::error!(name = %view.object.header().name, %error, "a pod could not be read"),
         }
         pod
     }
@@ -73,9 +57,9 @@ impl<'a> DaemonPod<'a> {
 }
 
 /// The node that an affinity by name leads to.
-fn meant_for(affinity: Option<&Affinity>) -> Option<String> {
-    let required = affinity?.node_affinity.as_ref()?.required_during_scheduling_ignored_during_execution.as_ref()?;
-    let fields = required.node_selector_terms.iter().flat_map(|term| term.match_fields.iter().flatten());
-    let named = fields.into_iter().find(|field| field.key == "metadata.name" && field.operator == "In")?;
-    named.values.as_ref()?.first().cloned()
+fn meant_for(spec: PodSpec<'_>) -> Option<String> {
+    let required = spec.affinity().node_affinity().required_during_scheduling_ignored_during_execution();
+    let mut fields = required.node_selector_terms().iter().flat_map(|term| term.match_fields());
+    let named = fields.find(|field| field.key() == "metadata.name" && field.operator() == "In")?;
+    named.values().first().map(str::to_owned)
 }

@@ -1,13 +1,12 @@
 //! Selects a Service's pods, and resolves their ports and readiness.
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use apimachinery::stored::Part;
 use client::Key;
-use k8s_openapi::api::core::v1::{ObjectReference, Pod, PodSpec, PodStatus, Service};
+use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use memchr::memmem::Finder;
 
 use super::packing::{ENDPOINTS_MAX, Group};
@@ -16,8 +15,7 @@ use crate::framework::caches::resources::SERVICES;
 use crate::framework::caches::{Cached, Caches, Digest};
 use crate::framework::{Item, Occurrence};
 use crate::meta::Strings;
-use crate::pod_digest::condition;
-use crate::pod_parts;
+use crate::pod_digest::backend::Backend;
 use crate::shared::pod_control::{PodView, views};
 
 static ADDRESS_FIELD: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new("\"podIP"));
@@ -78,25 +76,6 @@ pub(crate) fn is_urgent<'a>(ready: impl Iterator<Item = Option<&'a str>>, pods: 
     ready.peek().is_none() || ready.any(|uid| uid.is_none_or(|uid| !serving.contains(uid)))
 }
 
-/// The typed form of [`selected`] pods. One that cannot be read is reported and skipped.
-pub(crate) fn decoded(pods: &[Cached], service: &Service) -> Vec<Pod> {
-    let ports = Ports::of(service);
-    pods.iter().filter_map(|pod| Some(essence(pod_parts::decode(&pod.object).ok()?, &ports))).collect()
-}
-
-/// What endpoints are made of. The rest of a pod can be a thousand times as large.
-fn essence(pod: Pod, ports: &Ports<'_>) -> Pod {
-    let containers = ports.container(&pod).into_iter().collect();
-    let ObjectMeta { name, namespace, uid, deletion_timestamp, .. } = pod.metadata;
-    let PodSpec { hostname, subdomain, node_name, .. } = pod.spec.unwrap_or_default();
-    let PodStatus { phase, conditions, pod_ip, pod_ips, .. } = pod.status.unwrap_or_default();
-    Pod {
-        metadata: ObjectMeta { name, namespace, uid, deletion_timestamp, ..ObjectMeta::default() },
-        spec: Some(PodSpec { containers, hostname, subdomain, node_name, ..PodSpec::default() }),
-        status: Some(PodStatus { phase, conditions, pod_ip, pod_ips, ..PodStatus::default() }),
-    }
-}
-
 fn selects(selector: &Strings, pod: &Cached) -> bool {
     selector.iter().all(|(key, value)| pod.object.header().label(key) == Some(value))
 }
@@ -118,14 +97,14 @@ pub(crate) fn services_of(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item
 /// Also returns how many pods are left out because of [`PORTS_MAX`].
 pub(super) fn groups(
     service: &Service,
-    pods: &[Pod],
+    pods: &[Arc<Backend>],
     zones: &BTreeMap<String, String>,
     family: &str,
 ) -> (Vec<Group>, usize) {
     let (mut groups, mut places, ports) = (Vec::<Group>::new(), BTreeMap::<_, usize>::new(), Ports::of(service));
     let (mut slices, mut left_out) = (0, 0);
-    for pod in pods.iter().filter(|pod| has_place(pod)) {
-        let Some(address) = address(pod, family) else { continue };
+    for pod in pods.iter().filter(|pod| !pod.is_finished) {
+        let Some(address) = pod.address(family) else { continue };
         let named = ports.named(pod);
         if places.get(&named).is_none_or(|at| groups[*at].endpoints.len().is_multiple_of(ENDPOINTS_MAX)) {
             if (slices + 1) * ports.count() > PORTS_MAX {
@@ -143,51 +122,10 @@ pub(super) fn groups(
     (groups, left_out)
 }
 
-/// Whether the pod may still answer anybody.
-pub(crate) fn has_place(pod: &Pod) -> bool {
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    !matches!(phase, Some("Succeeded" | "Failed"))
-}
-
-/// The pod's address of a family.
-pub(crate) fn address<'a>(pod: &'a Pod, family: &str) -> Option<&'a str> {
-    let status = pod.status.as_ref()?;
-    let all = status.pod_ips.iter().flatten().map(|ip| ip.ip.as_str()).chain(status.pod_ip.as_deref());
-    let is_of_family = |ip: &&str| !ip.is_empty() && ip.contains(':') == (family == "IPv6");
-    all.into_iter().find(is_of_family)
-}
-
-pub(crate) fn is_ready(pod: &Pod) -> bool {
-    let ready = pod.status.as_ref().and_then(|status| condition(status, "Ready"));
-    ready.is_some_and(|ready| ready.status == "True")
-}
-
-/// What refers to the pod.
-pub(crate) fn target(pod: &Pod) -> ObjectReference {
-    ObjectReference {
-        kind: Some("Pod".to_owned()),
-        namespace: pod.metadata.namespace.clone(),
-        name: pod.metadata.name.clone(),
-        uid: pod.metadata.uid.clone(),
-        ..ObjectReference::default()
-    }
-}
-
-/// The name under which the pod is found below the Service's, if it asked for one.
-pub(crate) fn hostname(service: &Service, pod: &Pod) -> Option<String> {
-    let spec = pod.spec.as_ref()?;
-    let below = spec.subdomain.is_some() && spec.subdomain == service.metadata.name;
-    spec.hostname.clone().filter(|hostname| below && !hostname.is_empty())
-}
-
-pub(crate) fn node_name(pod: &Pod) -> Option<String> {
-    pod.spec.as_ref()?.node_name.clone().filter(|node| !node.is_empty())
-}
-
-fn endpoint(service: &Service, pod: &Pod, address: &str, zones: &BTreeMap<String, String>) -> Endpoint {
-    let serving = is_ready(pod);
-    let terminating = pod.metadata.deletion_timestamp.is_some();
-    let node_name = node_name(pod);
+fn endpoint(service: &Service, pod: &Backend, address: &str, zones: &BTreeMap<String, String>) -> Endpoint {
+    let serving = pod.is_ready;
+    let terminating = pod.is_terminating;
+    let node_name = pod.node_name();
     Endpoint {
         addresses: vec![address.to_owned()],
         conditions: Some(EndpointConditions {
@@ -195,10 +133,10 @@ fn endpoint(service: &Service, pod: &Pod, address: &str, zones: &BTreeMap<String
             serving: Some(serving),
             terminating: Some(terminating),
         }),
-        hostname: hostname(service, pod),
+        hostname: pod.hostname(service.metadata.name.as_deref()),
         zone: node_name.as_ref().and_then(|node| zones.get(node)).cloned(),
         node_name,
-        target_ref: Some(target(pod)),
+        target_ref: Some(pod.target()),
         ..Endpoint::default()
     }
 }

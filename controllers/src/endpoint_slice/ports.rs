@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::core::v1::{Container, ContainerPort, Pod, Service, ServicePort};
+use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointPort;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use crate::pod_digest::backend::Backend;
 
 /// The numbers that a pod has for a Service's named target ports, by name and protocol.
 pub(crate) type Named<'a> = BTreeMap<(&'a str, &'a str), i32>;
@@ -28,28 +30,15 @@ impl<'a> Ports<'a> {
         self.all.len()
     }
 
-    pub(crate) fn named<'p>(&self, pod: &'p Pod) -> Named<'p> {
-        let (Some(spec), mut named) = (&pod.spec, Named::new()) else { return Named::new() };
-        let is_sidecar = |container: &&Container| container.restart_policy.as_deref() == Some("Always");
-        let sidecars = spec.init_containers.iter().flatten().filter(is_sidecar);
-        for port in spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten()) {
-            let key = port.name.as_deref().map(|name| (name, protocol(port.protocol.as_deref())));
-            if let Some(key) = key.filter(|key| self.names.contains(key)) {
-                named.entry(key).or_insert(port.container_port);
+    pub(crate) fn named<'p>(&self, pod: &'p Backend) -> Named<'p> {
+        let mut named = Named::new();
+        for port in &pod.ports {
+            let key = (&*port.name, protocol(Some(&port.protocol)));
+            if self.names.contains(&key) {
+                named.entry(key).or_insert(port.number);
             }
         }
         named
-    }
-
-    /// A container that has nothing but the pod's [named](Self::named) ports, if there are any.
-    pub(super) fn container(&self, pod: &Pod) -> Option<Container> {
-        let ports = self.named(pod).into_iter().map(|((name, protocol), container_port)| ContainerPort {
-            name: Some(name.to_owned()),
-            protocol: Some(protocol.to_owned()),
-            container_port,
-            ..ContainerPort::default()
-        });
-        (ports.len() > 0).then(|| Container { ports: Some(ports.collect()), ..Container::default() })
     }
 
     /// A port that the pod does not name is left out.

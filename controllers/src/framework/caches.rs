@@ -22,6 +22,7 @@ use super::options::Options;
 use crate::meta::Strings;
 use crate::pod_digest::PodDigest;
 
+mod backends;
 pub(crate) mod devices;
 mod digests;
 mod discovery;
@@ -200,6 +201,7 @@ struct Inner {
     grown: watch::Sender<u64>,
     first_quorum: std::sync::OnceLock<tokio::time::Instant>,
     reprieves: std::sync::OnceLock<renewals::Reprieves>,
+    backends: std::sync::OnceLock<backends::Backends>,
     has_kontiki_api: AtomicBool,
 }
 
@@ -253,6 +255,7 @@ impl Caches {
             grown: watch::channel(0).0,
             first_quorum: std::sync::OnceLock::new(),
             reprieves: std::sync::OnceLock::new(),
+            backends: std::sync::OnceLock::new(),
             has_kontiki_api: AtomicBool::new(false),
         };
         let caches = Self { inner: Arc::new(inner), options: Arc::default() };

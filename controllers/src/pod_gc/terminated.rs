@@ -5,8 +5,10 @@
 use std::time::Duration;
 
 use apimachinery::env::Defect;
+use apimachinery::stored::Part;
+use apimachinery::view::View as _;
+use apimachinery::view::core::v1::PodStatus;
 use client::Key;
-use serde::Deserialize;
 
 use crate::framework::caches::resources::{NAMESPACES, PODS};
 use crate::framework::plan::{Act, Action, Pace, Plan};
@@ -68,16 +70,8 @@ fn collect(context: &Context<'_>) -> Plan {
 }
 
 fn is_evicted(pod: &PodView<'_>) -> bool {
-    #[derive(Deserialize)]
-    struct Pod {
-        status: Status,
-    }
-    #[derive(Deserialize)]
-    struct Status {
-        reason: String,
-    }
-    pod.digest.phase == Phase::Failed
-        && serde_json::from_slice::<Pod>(pod.object.json()).is_ok_and(|pod| pod.status.reason == "Evicted")
+    let status = || pod.object.decode_part(Part::Status, PodStatus::TYPE);
+    pod.digest.phase == Phase::Failed && status().is_ok_and(|status| PodStatus::of(&status).reason() == "Evicted")
 }
 
 fn delete(pod: &PodView<'_>) -> Act {
