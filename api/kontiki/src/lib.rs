@@ -15,6 +15,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::CustomResourceExt as _;
 
 pub mod acme_certificate;
+pub mod activity;
 pub mod backup_rehearsal;
 pub mod cluster_status;
 pub mod condition;

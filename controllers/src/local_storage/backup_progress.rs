@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use client::Key;
 use jiff::Timestamp;
+use kontiki_api::activity::Activity;
 use kontiki_api::build;
 use kontiki_api::condition::Time;
 use kontiki_api::volume_backup::{BackupProgress, VolumeBackupPolicy, annotation::EVERY};
@@ -45,7 +46,7 @@ pub(super) fn describe(progress: &BackupProgress) -> String {
 
 /// Whether the node waits for something other than its own work, such as the repository or a lock.
 fn is_blocked(activity: &str) -> bool {
-    activity.contains(" is waiting ") && !activity.contains(" turn")
+    matches!(Activity::from_backup_status(activity), Some(Activity::Blocked(_)))
 }
 
 /// The interval of a claim's backups, and when the last one ended.
@@ -104,7 +105,7 @@ impl NodePlan<'_> {
             "" => "at work on it, or on others",
             activity => activity,
         };
-        let activity = format!("node {} is {activity:.ACTIVITY_CHARS_MAX$}", self.name);
+        let activity = Activity::from_report(&format!("{activity:.ACTIVITY_CHARS_MAX$}")).to_backup_status(self.name);
         let (now, transferred_bytes) =
             (Time::in_seconds(self.now), reported.transferred_bytes / STEP_BYTES * STEP_BYTES);
         let mut last_movement_time = now;

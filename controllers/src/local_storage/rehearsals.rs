@@ -11,6 +11,7 @@ use apimachinery::view::{self, View as _};
 use client::Key;
 use client::cache::Entry;
 use jiff::Timestamp;
+use kontiki_api::activity::Activity;
 use kontiki_api::backup_rehearsal::{BackupRehearsal, BackupRehearsalStatus, LISTED_MAX, Run, Trial};
 use kontiki_api::build;
 use kontiki_api::condition::{self, Condition, Status, Time};
@@ -131,7 +132,8 @@ impl Pass<'_> {
             let progress = report.progress.remove(&key).unwrap_or_default();
             let Some(mut outcome) = report.outcomes.remove(&key) else {
                 let activity = if progress.activity.is_empty() { "about to begin" } else { &progress.activity };
-                self.activities.push(format!("for {}, node {} is {activity:.CHARS_MAX$}", trial.claim, trial.node));
+                let activity = format!("{activity:.CHARS_MAX$}");
+                self.activities.push(Activity::from_report(&activity).to_rehearsal_status(&trial.claim, &trial.node));
                 self.keep_running(trial);
                 continue;
             };
@@ -232,7 +234,8 @@ impl Pass<'_> {
             Some((_, _, false, ..)) => return false,
             Some((.., node)) => {
                 trial.node = node;
-                self.activities.push(format!("for {}, node {} is about to begin", trial.claim, trial.node));
+                self.activities
+                    .push(Activity::Working("about to begin").to_rehearsal_status(&trial.claim, &trial.node));
                 self.keep_running(trial);
             }
             None => {

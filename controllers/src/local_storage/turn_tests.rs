@@ -185,6 +185,20 @@ fn a_request_shows_what_its_node_does_and_fails_only_when_that_is_blocked() {
 }
 
 #[test]
+fn a_name_with_the_word_turn_does_not_hide_that_a_backup_is_blocked() {
+    let caches = backed_up();
+    with_node_storage(&caches, "n1");
+    update(&caches, own("VolumeBackup", "now", &json!({"claimName": "data"})));
+    settle(&caches);
+    report(&caches, "progress", &json!({"activity": "waiting for its turn after other tasks"}));
+    pass(&caches, "2025-12-31T20:00:00Z");
+    assert!(ready(&caches, &VOLUME_BACKUPS, "now").starts_with("Unknown"));
+    report(&caches, "progress", &json!({"activity": "waiting for the repository's lock, which is held by turn-1"}));
+    pass(&caches, "2025-12-31T20:00:00Z");
+    assert!(ready(&caches, &VOLUME_BACKUPS, "now").starts_with("False the backup is late"));
+}
+
+#[test]
 fn damage_is_loud_for_a_day_or_until_it_is_acknowledged() {
     let caches = backed_up();
     with_node_storage(&caches, "n1");

@@ -8,6 +8,7 @@ use apimachinery::view::core::v1::{PersistentVolume, PersistentVolumeClaim as Cl
 use apimachinery::view::{Unstructured, View as _};
 use client::Key;
 use client::storage::CANDIDATE_NODES;
+use kontiki_api::activity::Activity;
 use kontiki_api::build;
 use kontiki_api::condition;
 use kontiki_api::local_storage::{DRIVER, POOL};
@@ -73,7 +74,7 @@ impl Restore<'_> {
                 request.status.as_ref().and_then(|status| condition::find(&status.conditions, condition::READY));
             busy.extend(
                 ready
-                    .filter(|it| it.message.starts_with("node "))
+                    .filter(|it| Activity::from_backup_status(&it.message).is_some())
                     .map(|it| format!("; {}", self.about(record, &it.message))),
             );
             let listed = State::parse(annotation(volume, STATE)).backups;
