@@ -8,6 +8,7 @@ use std::{collections::BTreeSet, path::PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use kontiki_api::{
+    activity::Activity,
     backup_rehearsal::{BackupRehearsal, BackupRehearsalSpec, BackupRehearsalStatus, Run, Trial},
     build,
     condition::{self, Condition, READY, Status},
@@ -159,8 +160,8 @@ async fn follow(
                 return Ok((spec, run, ready.clone()));
             }
             let started = run.running.iter().map(|trial| format!("Restoring {} on node {}", trial.claim, trial.node));
-            let waits =
-                ready.message.split("; ").filter(|it| ready.status == Status::Unknown && it.contains(" waiting "));
+            let is_waiting = |text: &str| Activity::from_rehearsal_status(text).is_some_and(Activity::is_waiting);
+            let waits = ready.message.split("; ").filter(|it| ready.status == Status::Unknown && is_waiting(it));
             for line in started.chain(waits.map(str::to_owned)).filter(|line| told.insert(line.clone())) {
                 say(&printable(&line));
             }

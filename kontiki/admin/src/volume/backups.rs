@@ -6,6 +6,7 @@
 use anyhow::{Context as _, Result, bail};
 use api::view::{Any, metadata};
 use jiff::Timestamp;
+use kontiki_api::activity::Activity;
 use kontiki_api::repository::{Backup, Repository, STATE, State};
 use kontiki_api::volume_backup::{VolumeBackup, VolumeBackupPolicy, VolumeBackupSpec, annotation::REQUEST};
 use kontiki_api::{build, condition};
@@ -65,7 +66,9 @@ pub(super) async fn make(cluster: &Cluster, name: &Repository, verify: bool) -> 
             cluster.delete(&path, &json).await?;
             bail!("cannot back {name} up: {}", printable(&ready.message));
         }
-        if let Some(ready) = ready.filter(|it| it.message != shown && it.message.starts_with("node ")) {
+        if let Some(ready) =
+            ready.filter(|it| it.message != shown && Activity::from_backup_status(&it.message).is_some())
+        {
             shown.clone_from(&ready.message);
             eprintln!("{}", printable(&shown));
         }

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use kontiki_api::activity::Activity;
 use kontiki_api::node_storage::Progress;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -54,8 +55,8 @@ impl Report {
         activity.clone_into(&mut self.0.lock().progress.activity);
     }
 
-    pub(super) fn set_obstacle(&self, obstacle: Option<String>) {
-        self.0.lock().obstacle = obstacle;
+    pub(super) fn set_obstacle(&self, obstacle: Option<Activity<'_>>) {
+        self.0.lock().obstacle = obstacle.map(|obstacle| obstacle.to_string());
     }
 
     /// This outlasts the attempt, since a later one finds the repository repaired.
@@ -124,7 +125,7 @@ impl Attempt {
     /// Waits for a turn, unless it has one.
     pub(super) fn take_turn(&self) -> Result<(), VolumeError> {
         if self.turn.borrow().is_none() {
-            self.report.set_obstacle(Some("waiting for its turn after other namespaces".to_owned()));
+            self.report.set_obstacle(Some(Activity::Queued("other namespaces")));
             self.turn.replace(self.block_on(self.turns.first.clone().acquire_owned())?.ok());
             self.since.set(Some(Instant::now()));
             self.report.set_obstacle(None);

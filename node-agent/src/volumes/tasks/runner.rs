@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::collect::CollectMap as _;
+use kontiki_api::activity::Activity;
 use kontiki_api::node_storage::{NodeStorageStatus, Outcome, Progress, Task};
 use node_agent_host::{files::remove_all, mount_point};
 use tokio::runtime::Handle;
@@ -124,7 +125,7 @@ impl Runner {
         due.sort_by_key(|(_, entry)| entry.due);
         for (key, entry) in due {
             if !may_begin(&entry.task, self.running.values()) {
-                entry.report.set_activity("waiting for its turn after other tasks");
+                entry.report.set_activity(&Activity::Queued("other tasks").to_string());
                 continue;
             }
             entry.due = None;

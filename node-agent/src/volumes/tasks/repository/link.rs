@@ -8,6 +8,7 @@ use bytes::Bytes;
 use client::balancer::Bulk;
 use http::{Method, StatusCode, header};
 use http_body_util::BodyExt as _;
+use kontiki_api::activity::Activity;
 use kontiki_api::repository::{ROUTE, Repository};
 use serde::Deserialize;
 use tokio::time::{sleep, timeout};
@@ -85,7 +86,8 @@ impl Outage {
         if is_unknown_route || self.since.get_or_insert_with(Instant::now).elapsed() >= patience {
             return Err(failure);
         }
-        link.report.set_obstacle(Some(format!("waiting for the backups' location: {:.300}", failure.message)));
+        let obstacle = format!("the backups' location: {:.300}", failure.message);
+        link.report.set_obstacle(Some(Activity::Blocked(&obstacle)));
         sleep(self.pause).await;
         self.pause = (self.pause * 2).min(PAUSE.1);
         Ok(())

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::{Method, StatusCode};
+use kontiki_api::activity::Activity;
 use kontiki_api::repository::{ACCESS, Repository, SESSION, Session};
 use kontiki_api::snapshot::Snapshot;
 
@@ -227,9 +228,8 @@ impl<'a> Restic<'a> {
             let holder =
                 run.output.split_once(" by ").and_then(|(_, rest)| rest.lines().next()).unwrap_or("another restic");
             self.attempt.give_way();
-            self.attempt
-                .report
-                .set_obstacle(Some(format!("waiting for the repository's lock, which is held by {holder:.200}")));
+            let obstacle = format!("the repository's lock, which is held by {holder:.200}");
+            self.attempt.report.set_obstacle(Some(Activity::Blocked(&obstacle)));
             self.attempt.block_on(async { tokio::time::sleep(pause).await })?;
             pause = (pause * 2).min(LOCK_PAUSE.1);
             own()?;
