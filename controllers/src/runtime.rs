@@ -47,7 +47,9 @@ const CATCH_UP: Duration = Duration::from_secs(5);
 /// After a worker broke: not in a tight loop.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
-/// Everything [`run`] needs.
+/// What connects the controllers to their master: the source of objects, the clients and the leadership.
+///
+/// What an operator chooses is in [`Settings`] and [`Options`].
 #[derive(Clone)]
 pub struct Config {
     /// Feeds the caches.
@@ -60,9 +62,9 @@ pub struct Config {
     pub leadership: watch::Receiver<Option<u64>>,
     /// The name of this master, as the source of Events.
     pub host: String,
-    /// What an operator may choose.
+    /// The settings that each reconcile gets. That struct cannot gain fields, so later settings are in [`Options`].
     pub settings: Settings,
-    /// The time of day and chance.
+    /// The wall clock and the random numbers. A simulation replaces them, and can plant bugs here.
     pub surroundings: Surroundings,
 }
 
