@@ -10,8 +10,13 @@ const LINE_CHARACTERS_MAX: usize = 800;
 
 /// `REASON: MESSAGE`, on one line although the message may quote a user or the CA.
 pub(crate) fn line(reason: &str, message: &str) -> String {
+    format!("{reason}: {}", one_line(message))
+}
+
+/// The message as its [`line()`] has it.
+pub(crate) fn one_line(message: &str) -> String {
     let letters = message.chars().map(|letter| if letter.is_control() { ' ' } else { letter });
-    format!("{reason}: {}", letters.take(LINE_CHARACTERS_MAX).collect::<String>())
+    letters.take(LINE_CHARACTERS_MAX).collect()
 }
 
 /// Whether the object has this line already.

@@ -199,8 +199,11 @@ async fn report(acting: &Acting, recorder: &EventRecorder, requester: &Requester
         return;
     }
     let about = requester.reference();
-    for ((reason, _), line) in notices.0.iter().zip(&lines).filter(|(_, line)| !acme_status::has_line(metadata, line)) {
-        let Some((name, message)) = line.split_once(": ") else { continue };
+    for ((reason, message), _) in
+        notices.0.iter().zip(&lines).filter(|(_, line)| !acme_status::has_line(metadata, line))
+    {
+        let name = reason.as_str();
+        let message = acme_status::one_line(message);
         recorder.record(if reason.is_failure() {
             warning(&about, name, message)
         } else {
