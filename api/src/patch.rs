@@ -42,11 +42,19 @@ pub enum Error {
 
 /// Applies a JSON patch.
 pub fn json_patch(object: &Object, patch: &[u8]) -> Result<Decoded, Error> {
+    let failed = |path| Error::Inapplicable(format!("testing value {path} failed: test failed"));
+    conditional_json_patch(object, patch)?.map_err(failed)
+}
+
+/// Applies a JSON patch whose tests are conditions. The inner error is the path of the one that failed.
+pub fn conditional_json_patch(object: &Object, patch: &[u8]) -> Result<Result<Decoded, String>, Error> {
     let mut problems = vec![];
     let operations = json_patch::parse(document::parse(patch, &mut problems)?)?;
     let mut document = tree(&json::encode(object))?;
-    json_patch::apply(&mut document, operations)?;
-    result(object, &document.to_string(), problems)
+    match json_patch::apply(&mut document, operations)? {
+        Some(path) => Ok(Err(path)),
+        None => result(object, &document.to_string(), problems).map(Ok),
+    }
 }
 
 /// Applies a JSON merge patch.

@@ -53,7 +53,8 @@ fn operation(mut operation: Value) -> Result<Operation, Error> {
     }
 }
 
-pub(super) fn apply(document: &mut Value, operations: Vec<Operation>) -> Result<(), Error> {
+/// Stops at a test that fails, and returns its path.
+pub(super) fn apply(document: &mut Value, operations: Vec<Operation>) -> Result<Option<String>, Error> {
     let (mut copied, mut placed, mut shifted) = (Size::default(), 0, 0);
     // Whatever reads, copies or frees a tree goes down it on the stack.
     let mut checked = |path: &str, value: Value| match fits(&value, path.matches('/').count(), &mut placed) {
@@ -84,12 +85,12 @@ pub(super) fn apply(document: &mut Value, operations: Vec<Operation>) -> Result<
             Operation::Test { path, value } => {
                 // An absent value passes for null.
                 if find(document, &path).unwrap_or(&mut Value::Null) != &value {
-                    return Err(Error::Inapplicable(format!("testing value {path} failed: test failed")));
+                    return Ok(Some(path));
                 }
             }
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 impl Operation {

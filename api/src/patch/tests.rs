@@ -159,6 +159,13 @@ fn json_patches_apply_in_order() {
 }
 
 #[test]
+fn a_failed_test_differs_from_an_error_that_reads_like_one() {
+    let patched = |patch: &str| conditional_json_patch(&pod("{}"), patch.as_bytes());
+    assert_eq!(patched(r#"[{"op":"test","path":"/a","value":1}]"#), Ok(Err("/a".to_owned())));
+    assert!(patched(r#"[{"op":"remove","path":"/test failed"}]"#).is_err());
+}
+
+#[test]
 fn json_patches_that_do_not_fit_are_refused() {
     let table = [
         (r#"[{"op":"test","path":"/spec/nodeName","value":"n"}]"#, "testing value /spec/nodeName failed: test failed"),

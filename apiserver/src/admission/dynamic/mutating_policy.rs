@@ -243,9 +243,9 @@ fn apply_configuration(object: &Object, configuration: &[u8]) -> Result<Object, 
 
 /// The inner error is subject to the failure policy. As in Kubernetes, a result that does not fit the kind is not.
 fn json_patch(object: &Object, operations: &[u8], kind: &Kind) -> Result<Result<Object, String>> {
-    let decoded = match patch::json_patch(object, operations) {
-        Ok(decoded) => decoded,
-        Err(patch::Error::Inapplicable(error)) if error.ends_with("test failed") => return Ok(Ok(object.clone())),
+    let decoded = match patch::conditional_json_patch(object, operations) {
+        Ok(Ok(decoded)) => decoded,
+        Ok(Err(_)) => return Ok(Ok(object.clone())),
         Err(patch::Error::Result(error)) => return Err(Status::internal(error).into()),
         Err(error) => return Ok(Err(format!("JSON Patch: {error}"))),
     };
