@@ -4,7 +4,10 @@ use api::{
     Object,
     view::{
         View as _,
-        resource::v1::{DeviceTaintRule, ResourceSlice},
+        resource::{
+            v1::{DeviceTaintRule, ResourceSlice},
+            v1beta1,
+        },
     },
 };
 
@@ -33,6 +36,9 @@ fn of_devices(slice: &mut Object, now: &str) {
         for mut taint in device.taints().iter_mut() {
             taint.time_added().set_default(now);
         }
+        for mut taint in v1beta1::Device::edit(&mut *device).basic().taints().iter_mut() {
+            taint.time_added().set_default(now);
+        }
     }
 }
 
@@ -43,6 +49,15 @@ mod tests {
     fn decoded(kind: &str, body: &str) -> Object {
         let ty = api::schema::object_type(GROUP, "v1", kind).unwrap();
         api::json::decode(ty, body.as_bytes(), api::json::Options::CHECKED).unwrap().object
+    }
+
+    #[test]
+    fn a_taint_of_v1beta1_gets_a_time() {
+        let text = br#"{"spec": {"devices": [{"basic": {"taints": [{"key": "a"}]}}]}}"#;
+        let mut slice =
+            api::json::decode(v1beta1::ResourceSlice::TYPE, text, api::json::Options::CHECKED).unwrap().object;
+        of_devices(&mut slice, "2026-01-02T03:04:05Z");
+        assert_eq!(slice.str_at("spec.devices.0.basic.taints.0.timeAdded"), "2026-01-02T03:04:05Z");
     }
 
     #[test]
