@@ -147,11 +147,6 @@ impl Change<'_> {
     }
 }
 
-/// An object as JSON, the form in which the local replica gives others.
-pub(crate) fn json_of(object: &Object) -> Result<serde_json::Value> {
-    Ok(api::json::to_value(&api::json::encode(object)).map_err(api::status::Status::internal)?)
-}
-
 /// Plugins that may change the object. They run again if a policy or webhook changes it.
 pub(crate) async fn mutate(change: &Change<'_>, object: &mut Object) -> Result<()> {
     namespace_lifecycle::admit(change).await?;

@@ -323,17 +323,6 @@ impl Storage {
         self.get_in(&self.view(), &resource, namespace, name)
     }
 
-    /// The same as JSON.
-    pub(crate) fn lookup_json(
-        &self,
-        group: &str,
-        plural: &str,
-        namespace: &str,
-        name: &str,
-    ) -> Result<Option<serde_json::Value>> {
-        self.lookup(group, plural, namespace, name)?.as_ref().map(value_of).transpose()
-    }
-
     /// The same for the objects of a namespace, or of all if it is empty.
     pub(crate) fn lookup_all(&self, group: &str, plural: &str, namespace: &str) -> Result<Vec<StoredObject>> {
         self.lookup_containing(group, plural, namespace, "")
@@ -403,7 +392,7 @@ impl Storage {
         namespace: &str,
         name: &str,
     ) -> Option<serde_json::Value> {
-        self.lookup_json(group, plural, namespace, name).ok()?
+        api::json::to_value(self.lookup(group, plural, namespace, name).ok()??.json()).ok()
     }
 
     /// Shows the objects of a namespace as the local replica has them, until `visit` says false.
@@ -456,11 +445,6 @@ fn undecodable(stored: &StoredObject, ty: Type, error: &api::stored::Error) -> E
     // The cause says which value is wrong.
     let cause = std::error::Error::source(error).unwrap_or(error);
     cannot_read(&format!("{} {}{slash}{}", ty.name, header.namespace, header.name), &cause)
-}
-
-/// A stored object as JSON.
-pub(crate) fn value_of(object: &StoredObject) -> Result<serde_json::Value> {
-    api::json::to_value(object.json()).map_err(|error| cannot_read(&object.header().name, &error))
 }
 
 fn unreadable(row: &KeyValue, error: &api::stored::Error) -> Error {
