@@ -9,7 +9,7 @@ use std::sync::Arc;
 use api::{Object, kind::Kind, stored::StoredObject};
 
 use crate::{
-    authentication::service_account::TokenKeys, config::Config, error::Result, registry::storage::Storage,
+    access::authentication::service_account::TokenKeys, config::Config, error::Result, registry::storage::Storage,
     request::user::UserInfo, response::warnings::Warnings,
 };
 
@@ -41,6 +41,7 @@ pub(crate) mod pod_topology_labels;
 mod policy_params;
 pub(crate) mod priority;
 mod proxy_class;
+pub(crate) mod quota;
 mod resource_claim_status;
 pub(crate) mod resource_quota;
 pub(crate) mod role_escalation;
@@ -88,7 +89,7 @@ pub(crate) struct Change<'a> {
     /// The optional plugins, and the addresses that only the master knows.
     pub options: &'a options::AdmissionOptions,
     /// Who may do what.
-    pub authorizer: &'a crate::authorization::Authorizer,
+    pub authorizer: &'a crate::access::authorization::Authorizer,
     /// Signs tokens.
     pub keys: &'a TokenKeys,
     /// Calls admission webhooks.
@@ -96,7 +97,7 @@ pub(crate) struct Change<'a> {
     /// Counts failed validations.
     pub policy_metrics: &'a dynamic::policy_metrics::PolicyMetrics,
     /// Calls conversion webhooks.
-    pub conversions: &'a crate::conversion::Conversions,
+    pub conversions: &'a crate::remote::conversion::Conversions,
     /// Who asks.
     pub user: &'a Arc<UserInfo>,
     /// The resource.

@@ -10,6 +10,7 @@ pub(crate) mod openapi;
 pub(crate) mod priority;
 pub(crate) mod remote;
 pub(crate) mod resource_metrics;
+pub(crate) mod version;
 
 use std::collections::BTreeMap;
 

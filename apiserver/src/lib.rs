@@ -8,59 +8,47 @@
 //! that behind TLS. In-process callers identify themselves with the request extension `Arc<UserInfo>`, and may fence
 //! their writes with the extension [`Fence`]. Network clients cannot set either.
 
+mod access;
 mod admission;
-mod aggregation;
-mod api_server;
-mod audit;
-mod authentication;
-mod authorization;
 mod compat;
 mod config;
 mod controllers;
-mod conversion;
 mod discovery;
 mod error;
-mod flow_control;
 mod handlers;
-mod memory;
-mod metrics;
-mod node_usage;
 mod pipeline;
-mod quota;
 mod registry;
+mod remote;
 mod request;
 mod response;
 mod rest;
-mod serve;
 mod server;
-mod service_dialer;
-mod swept_map;
-mod version;
+mod start;
 mod watch;
 
+pub use access::audit::{AuditMode, AuditOptions, webhook::AuditWebhookOptions};
+pub use access::authentication::jwt::{AuthenticationOptions, OidcOptions};
+pub use access::authorization::webhook::WebhookOrder;
 pub use admission::node_restriction::is_own_label as node_may_set_label;
 pub use admission::options::AdmissionOptions;
-pub use aggregation::front_proxy::{FRONT_PROXY_CLIENT, FrontProxyError};
-pub use api_server::{ApiServer, Permission, StartError, router, router_with_admission};
 pub use apimachinery::cidr::{BadCidr, Cidr};
-pub use audit::{AuditMode, AuditOptions, webhook::AuditWebhookOptions};
-pub use authentication::jwt::{AuthenticationOptions, OidcOptions};
-pub use authorization::webhook::WebhookOrder;
 pub use config::file::ConfigError;
 pub use config::{
     Config, MAX_BODY,
     dialer::{Connection, DirectDialer, NodeDialer},
     runtime_config::{BadSwitch, RuntimeConfig},
 };
-pub use memory::report::MemoryReport;
+pub use registry::memory::report::MemoryReport;
 pub use registry::storage::{
     encryption::{EncryptionError, KEYS_PREFIX as DATA_KEYS, Reencryption, opens_data_key},
     revocation,
 };
-pub use request::user::{AUTHENTICATED, Fence, MASTERS, NODE_PREFIX, NODES, UserInfo};
-pub use serve::{Port, serve, serve_tcp};
-pub use service_dialer::{
+pub use remote::aggregation::front_proxy::{FRONT_PROXY_CLIENT, FrontProxyError};
+pub use remote::service_dialer::{
     kubeconfig::read_webhook_config,
     reviewer::{ReviewVersion, ReviewWebhookOptions},
 };
+pub use request::user::{AUTHENTICATED, Fence, MASTERS, NODE_PREFIX, NODES, UserInfo};
+pub use start::api_server::{ApiServer, Permission, StartError, router, router_with_admission};
+pub use start::serve::{Port, serve, serve_tcp};
 pub use watch::source::{SourceEvent, SourceItem};

@@ -1,5 +1,5 @@
 //! The request pipeline: authentication, classification, authorization, routing, reading the body, waiting for seats
-//! ([`crate::flow_control`]), the verb's handler and the response headers. A write continues in [`crate::rest::write`].
+//! ([`crate::request::flow_control`]), the verb's handler and the response headers. A write continues in [`crate::rest::write`].
 //! No verb names a kind.
 
 use std::{
@@ -18,13 +18,13 @@ use http::{Request, request::Parts};
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    audit::{self, Record},
-    authentication::{self, impersonation, peers::Peer},
-    authorization::{Attributes, Verdict, node::view},
+    access::audit::{self, Record},
+    access::authentication::{self, impersonation, peers::Peer},
+    access::authorization::{Attributes, Verdict, node::view},
     error::{Error, Result},
-    flow_control::{Cost, Ticket},
     handlers::{aggregated, cost, resource_metrics, verbs},
     registry::resource::Resources,
+    request::flow_control::{Cost, Ticket},
     request::{
         annotations::Annotations,
         info::RequestInfo,

@@ -2,6 +2,7 @@
 
 pub(crate) mod annotations;
 pub(crate) mod body;
+pub(crate) mod flow_control;
 pub(crate) mod info;
 pub(crate) mod negotiation;
 pub(crate) mod options;

@@ -1,5 +1,7 @@
 //! The state that all requests and background tasks of one server share.
 
+pub(crate) mod metrics;
+
 use std::sync::{
     Arc, LazyLock, OnceLock,
     atomic::{AtomicBool, Ordering},
@@ -11,23 +13,18 @@ use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
+    access::audit::Auditor,
+    access::authentication::{Authenticator, service_account::TokenKeys},
+    access::authorization::Authorizer,
+    admission::quota::Turns,
     admission::{
         dynamic::{Dynamic, policy_metrics::PolicyMetrics},
         options::AdmissionOptions,
     },
-    aggregation::Aggregation,
-    audit::Auditor,
-    authentication::{Authenticator, service_account::TokenKeys},
-    authorization::Authorizer,
     config::Config,
-    conversion::Conversions,
     discovery::custom_resources::CustomResources,
     error::Result,
-    flow_control::FlowControl,
-    memory::Memory,
-    metrics::Metrics,
-    node_usage::NodeUsage,
-    quota::Turns,
+    registry::memory::Memory,
     registry::{
         resource::Resource,
         storage::{
@@ -36,8 +33,13 @@ use crate::{
         },
         timeline::Timeline,
     },
+    remote::aggregation::Aggregation,
+    remote::conversion::Conversions,
+    remote::node_usage::NodeUsage,
+    remote::service_dialer::ServiceDialer,
+    request::flow_control::FlowControl,
     request::options::ListOptions,
-    service_dialer::ServiceDialer,
+    server::metrics::Metrics,
     watch::{hubs::Hubs, quorum::Lifetime},
 };
 

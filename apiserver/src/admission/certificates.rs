@@ -16,7 +16,7 @@ use x509_parser::{
 };
 
 use super::{Change, Operation};
-use crate::{authorization::Attributes, error::Result, request::user::MASTERS};
+use crate::{access::authorization::Attributes, error::Result, request::user::MASTERS};
 
 mod pod_certificate;
 

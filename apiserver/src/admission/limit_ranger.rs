@@ -13,8 +13,8 @@ use api::{
 
 use super::{Change, Operation};
 use crate::{
+    admission::quota::resource_list::{Amounts, Side, amounts, of_pod},
     error::Result,
-    quota::resource_list::{Amounts, Side, amounts, of_pod},
     registry::storage::part_of,
 };
 

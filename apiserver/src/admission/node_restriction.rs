@@ -15,7 +15,7 @@ use api::{
 
 use super::{Change, Operation};
 use crate::{
-    authorization::node::LEASE_NAMESPACE,
+    access::authorization::node::LEASE_NAMESPACE,
     error::{Error, Result},
 };
 

@@ -13,8 +13,8 @@ use api::{
 
 use super::Change;
 use crate::{
+    admission::quota::resource_list::{self, Side},
     error::Result,
-    quota::resource_list::{self, Side},
     registry::storage::part_of,
 };
 

@@ -18,7 +18,7 @@ use api::{
 use apimachinery::stored::Part;
 
 use super::{Change, Operation};
-use crate::{authorization::node::references::containers, error::Result};
+use crate::{access::authorization::node::references::containers, error::Result};
 
 mod checks;
 

@@ -15,7 +15,7 @@ use api::{
 };
 
 use super::{Change, dynamic::hooks::GROUP};
-use crate::{authorization::Attributes, error::Result, registry::storage::part_of, request::user::MASTERS};
+use crate::{access::authorization::Attributes, error::Result, registry::storage::part_of, request::user::MASTERS};
 
 pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     if change.kind.group != GROUP || !change.subresource.is_empty() || change.user.in_group(MASTERS) {

@@ -11,7 +11,7 @@ use api::{
 };
 
 use super::Change;
-use crate::{authorization::Attributes, error::Result, request::user::SERVICE_ACCOUNT_PREFIX};
+use crate::{access::authorization::Attributes, error::Result, request::user::SERVICE_ACCOUNT_PREFIX};
 
 const GROUP: &str = "resource.k8s.io";
 const CLAIMS: &str = "resourceclaims";

@@ -1,4 +1,4 @@
-//! ResourceQuota: rejects writes that would exceed a namespace's quota. See [`crate::quota`].
+//! ResourceQuota: rejects writes that would exceed a namespace's quota. See [`crate::admission::quota`].
 
 use api::{
     Object,
@@ -8,12 +8,12 @@ use apimachinery::collect::CollectMap as _;
 
 use super::{Change, Operation};
 use crate::{
-    error::{Error, Result},
-    quota::{
+    admission::quota::{
         self, Quota, Turn, Turns, object_bytes,
         resource_list::{self, Amounts},
         scope, usage,
     },
+    error::{Error, Result},
     registry::storage::Also,
 };
 

@@ -12,7 +12,7 @@ use api::{
 
 use super::{Change, Operation};
 use crate::{
-    authorization::{
+    access::authorization::{
         Attributes,
         rbac::{Missing, PolicyRule},
     },

@@ -12,8 +12,8 @@ use api::{
 
 use super::{Change, Operation};
 use crate::{
+    admission::quota::resource_list,
     error::{Error, Result},
-    quota::resource_list,
     registry::storage::object_of,
 };
 

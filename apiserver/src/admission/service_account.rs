@@ -12,7 +12,7 @@ use api::{
 
 use super::{Change, Operation};
 use crate::{
-    authorization::node::references::{self, MIRROR},
+    access::authorization::node::references::{self, MIRROR},
     error::{Error, Result},
     registry::storage::object_of,
 };

@@ -11,7 +11,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 
 use super::Change;
 use crate::{
-    authentication::service_account::{Reference, StoredClaims},
+    access::authentication::service_account::{Reference, StoredClaims},
     error::Result,
 };
 

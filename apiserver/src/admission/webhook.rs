@@ -15,7 +15,7 @@ use super::dynamic::request::Request;
 use crate::{
     error::{Error, Result},
     registry::random,
-    service_dialer::{ServiceDialer, webhook::WebhookClient},
+    remote::service_dialer::{ServiceDialer, webhook::WebhookClient},
 };
 
 mod review;

@@ -20,10 +20,10 @@ use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{
-    aggregation::{Backend, LOCAL, Spec, State, condition},
     discovery::remote::Remote,
+    remote::aggregation::{Backend, LOCAL, Spec, State, condition},
+    remote::service_dialer::{Target, Tls},
     server::Server,
-    service_dialer::{Target, Tls},
     watch::source::SourceEvent,
 };
 

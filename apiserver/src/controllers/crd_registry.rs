@@ -13,7 +13,7 @@ use api::view::{View as _, apiextensions::v1::CustomResourceDefinition};
 use api::{Object, json, stored::StoredObject};
 use futures_util::StreamExt;
 
-use crate::{conversion::Converter, discovery::catalog::Custom, server::Server, watch::source::SourceEvent};
+use crate::{discovery::catalog::Custom, remote::conversion::Converter, server::Server, watch::source::SourceEvent};
 
 /// The definitions with what was made of them. Only the task that follows the store has it.
 #[derive(Default)]

@@ -6,7 +6,7 @@ use api::stored::StoredObject;
 use futures_util::StreamExt;
 
 use crate::{
-    flow_control::{ObjectKind, Objects, defaults::GROUP},
+    request::flow_control::{ObjectKind, Objects, defaults::GROUP},
     server::Server,
     watch::source::SourceEvent,
 };

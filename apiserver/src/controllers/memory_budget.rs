@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::bootstrap::writer::Writer;
 use crate::{
-    memory::{Notice, record},
+    registry::memory::{Notice, record},
     request::user::Fence,
     server::Server,
 };

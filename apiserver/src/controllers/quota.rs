@@ -7,7 +7,7 @@ use bytes::Bytes;
 use store::{WatchBatch, WatchItem, WatchRange, WatchStream, watch::Step};
 use tokio::time::sleep;
 
-use crate::quota::{all, count};
+use crate::admission::quota::{all, count};
 use crate::{
     error::Result,
     registry::{

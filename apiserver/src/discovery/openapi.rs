@@ -98,7 +98,7 @@ fn v2_documents(catalog: &Catalog) -> V2 {
 }
 
 fn information() -> Value {
-    json!({ "title": "Kubernetes", "version": crate::version::git_version() })
+    json!({ "title": "Kubernetes", "version": crate::discovery::version::git_version() })
 }
 
 fn of_shapes(catalog: &Catalog) -> &KindsOfShapes {

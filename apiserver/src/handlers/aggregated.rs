@@ -12,12 +12,12 @@ use http::{HeaderMap, HeaderValue, Method, Request, Uri, header, request::Parts}
 use hyper::body::Incoming;
 
 use crate::{
-    aggregation::{Backend, Verdict, front_proxy},
     error::{Error, Result},
     handlers::subresources::relay,
+    remote::aggregation::{Backend, Verdict, front_proxy},
+    remote::service_dialer::DialError,
     request::{info::RequestInfo, upgrade, user::UserInfo},
     server::Server,
-    service_dialer::DialError,
 };
 
 /// The client's credentials, and what concerns only its connection to this server.

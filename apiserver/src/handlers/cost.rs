@@ -1,9 +1,9 @@
 //! Estimates what a request will cost before it runs, for flow control.
 
 use crate::{
-    flow_control::{Cost, Load},
     handlers::verbs::history,
     registry::storage::read::Selection,
+    request::flow_control::{Cost, Load},
     request::{
         info::RequestInfo,
         negotiation::{self, MediaType},

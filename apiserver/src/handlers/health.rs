@@ -13,10 +13,10 @@ use axum::{
 use http::{HeaderValue, StatusCode, header, request::Parts};
 
 use crate::{
-    memory::report::MemoryReport,
-    metrics,
+    registry::memory::report::MemoryReport,
     request::info::{RequestInfo, query_pairs},
     server::Server,
+    server::metrics,
 };
 
 /// How far the local replica may be behind what it knows to be committed.
@@ -54,7 +54,7 @@ pub(crate) fn path(server: &Arc<Server>, info: &RequestInfo, parts: &Parts) -> O
         }
         _ if path.starts_with("/debug/") => {
             let (query, now) = (parts.uri.query().unwrap_or_default(), server.config.surroundings.now());
-            let table = crate::flow_control::debug::dump(&server.flow_control, path, query, now)?;
+            let table = crate::request::flow_control::debug::dump(&server.flow_control, path, query, now)?;
             return Some(plain(StatusCode::OK, table));
         }
         _ => {}

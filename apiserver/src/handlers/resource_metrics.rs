@@ -19,9 +19,9 @@ use tokio::time::{Instant, timeout_at};
 use crate::{
     discovery::resource_metrics::{GROUP, VERSIONS},
     error::Result,
-    flow_control::{Cost, Load},
-    node_usage::Report,
     registry::{resource::Resource, storage::read::Selection},
+    remote::node_usage::Report,
+    request::flow_control::{Cost, Load},
     request::{
         info::RequestInfo,
         negotiation::{Encoding, Forms, MediaType},

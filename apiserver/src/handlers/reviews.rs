@@ -18,7 +18,7 @@ use axum::{body::Body, response::Response};
 use http::StatusCode;
 
 use crate::{
-    authorization::Attributes,
+    access::authorization::Attributes,
     error::Result,
     handlers::verbs,
     request::{options::WriteOptions, user::UserInfo},

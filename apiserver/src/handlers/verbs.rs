@@ -13,7 +13,8 @@ use axum::{
 use http::{HeaderValue, Method, StatusCode, header, request::Parts};
 
 use crate::{
-    authorization::node::view,
+    access::authorization::node::view,
+    discovery::version,
     discovery::{self, openapi},
     error::Result,
     handlers::{component_statuses, health, reviews, subresources},
@@ -25,7 +26,6 @@ use crate::{
     },
     rest::{call::Call, heartbeat},
     server::Server,
-    version,
 };
 
 mod create;

@@ -86,7 +86,7 @@ pub(crate) fn whole(code: StatusCode, encoding: Encoding, body: Vec<u8>, request
 
 /// Tells flow control the size of a body that is made while it is sent.
 pub(crate) fn sized(mut response: Response, bytes: usize) -> Response {
-    response.extensions_mut().insert(crate::flow_control::ResponseSize(bytes));
+    response.extensions_mut().insert(crate::request::flow_control::ResponseSize(bytes));
     response
 }
 

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use http::{StatusCode, request::Parts};
 
 use crate::{
+    access::authorization::Attributes,
     admission::{Change, Operation, dynamic::hooks::Hooks},
-    authorization::Attributes,
     error::{Error, Result},
     registry::resource::Resource,
     request::{
@@ -54,9 +54,16 @@ impl Call {
     }
 
     /// A write of this request, as the memory budget sees it.
-    pub(crate) fn write_of<'a>(&'a self, namespace: &'a str, name: &'a str) -> crate::memory::Write<'a> {
+    pub(crate) fn write_of<'a>(&'a self, namespace: &'a str, name: &'a str) -> crate::registry::memory::Write<'a> {
         let (user, resource, subresource) = (&*self.user, &*self.resource, self.info.subresource.as_str());
-        crate::memory::Write { user, is_control_plane: self.fence().is_some(), resource, subresource, namespace, name }
+        crate::registry::memory::Write {
+            user,
+            is_control_plane: self.fence().is_some(),
+            resource,
+            subresource,
+            namespace,
+            name,
+        }
     }
 
     /// Tells the client something beside the answer.

@@ -11,12 +11,12 @@ use http::request::Parts;
 
 use super::call::Call;
 use crate::{
-    conversion::{self, Converter},
     error::Result,
     registry::{
         resource::Resource,
         storage::read::{Page, Selection},
     },
+    remote::conversion::{self, Converter},
     request::{info::RequestInfo, negotiation::Target, options::ListOptions, user::Fence},
     response::encode,
     server::Server,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::{
     admission::{self, Change, Operation, resource_quota},
     error::{Error, Result},
-    memory::{Pending, Write},
+    registry::memory::{Pending, Write},
     registry::{
         allocator,
         storage::{Commit, Committed, Expected, Within},

@@ -2,9 +2,9 @@
 //!
 //! Only a signed token gets far. So an input has the header and the claims as lines of JSON, and is signed here.
 
-#[path = "../../../apiserver/src/authentication/service_account.rs"]
+#[path = "../../../apiserver/src/access/authentication/service_account.rs"]
 mod service_account;
-#[path = "../../../apiserver/src/authentication/jwt/token.rs"]
+#[path = "../../../apiserver/src/access/authentication/jwt/token.rs"]
 mod token;
 
 mod jwt {

@@ -8,7 +8,6 @@ use crate::{complain, sources};
 const GUARDS: &[&str] = &[
     "apiserver/src/admission",
     "apiserver/src/handlers/subresources/eviction",
-    "apiserver/src/quota",
     "node-agent/src/pod/admission",
 ];
 
@@ -23,7 +22,7 @@ const MAY_SKIP: &[&str] = &[
 ];
 
 /// Code that reads built-in objects only as trees. In a `serde_json::Value`, a field of the wrong type reads as absent.
-const TREE_READERS: &[&str] = &["apiserver/src/admission/", "apiserver/src/authorization", "apiserver/src/quota"];
+const TREE_READERS: &[&str] = &["apiserver/src/admission/", "apiserver/src/access/authorization", "apiserver/src/admission/quota"];
 
 /// Files that parse an object into a struct without free-form JSON. serde_json skips the other fields at any depth.
 const NARROW_READERS: &[&str] = &[

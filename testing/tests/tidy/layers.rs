@@ -24,8 +24,8 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     (
         "apiserver",
-        "serve api_server controllers pipeline handlers rest server memory aggregation node_usage metrics audit discovery version admission compat quota \
-         authentication authorization conversion watch response service_dialer registry flow_control request error config swept_map",
+        "start controllers pipeline handlers rest server admission compat access remote discovery watch response \
+         registry request error config",
     ),
 ];
 

@@ -29,7 +29,7 @@ use tokio::{
 
 use super::request::Request;
 use crate::{
-    authorization::Attributes,
+    access::authorization::Attributes,
     request::user::{AUTHENTICATED, UserInfo},
 };
 

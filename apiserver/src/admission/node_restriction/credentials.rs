@@ -16,7 +16,7 @@ use x509_parser::{certification_request::X509CertificationRequest, prelude::From
 
 use super::{Change, Operation, require};
 use crate::{
-    authorization::{
+    access::authorization::{
         Attributes,
         node::references::{claim_of, is_mirror, projections},
     },

@@ -7,7 +7,7 @@ use api::{
 
 use super::{Change, Operation, PROXY_LABEL, require};
 use crate::{
-    authorization::node::references::{self, MIRROR, projections},
+    access::authorization::node::references::{self, MIRROR, projections},
     error::Result,
 };
 

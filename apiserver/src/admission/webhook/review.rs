@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, value::RawValue};
 
 use super::Invocation;
-use crate::service_dialer::webhook::Envelope;
+use crate::remote::service_dialer::webhook::Envelope;
 
 /// A denial's message is cut to this many bytes.
 const MESSAGE_MAX: usize = 256 * 1024;

@@ -13,11 +13,11 @@ use tokio::{
 
 use super::publish;
 use crate::{
-    aggregation::{Backend, Spec, Verdict, front_proxy},
     discovery::{openapi, version_path},
+    remote::aggregation::{Backend, Spec, Verdict, front_proxy},
+    remote::service_dialer::DialError,
     request::user::{MASTERS, UserInfo},
     server::Server,
-    service_dialer::DialError,
 };
 
 /// How often the Service and its endpoints are looked up in the local replica.

@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::{
-    aggregation::{AVAILABLE, LOCAL, Spec, Verdict, condition},
     controllers::bootstrap::writer::Writer,
     discovery::version_path,
+    remote::aggregation::{AVAILABLE, LOCAL, Spec, Verdict, condition},
     server::Server,
 };
 

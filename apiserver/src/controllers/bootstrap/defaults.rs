@@ -27,7 +27,7 @@ pub(super) fn objects(server: &Server) -> Vec<Value> {
     let mut objects = priority_classes();
     objects.push(service_cidr(&server.config.service_cidrs));
     objects.extend(api_services(server.custom.catalog().groups()));
-    objects.extend(crate::flow_control::defaults::objects());
+    objects.extend(crate::request::flow_control::defaults::objects());
     objects
 }
 

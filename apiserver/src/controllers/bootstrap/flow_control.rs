@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::writer::Writer;
 use crate::{
-    flow_control::{
+    request::flow_control::{
         ObjectKind,
         defaults::{self, GROUP},
         level_of, name,

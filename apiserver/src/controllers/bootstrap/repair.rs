@@ -9,7 +9,7 @@ use api::view::{
 };
 use serde_json::{Value, json};
 
-use crate::flow_control::{defaults, name};
+use crate::request::flow_control::{defaults, name};
 
 /// `"false"` on a role or a binding leaves it to its administrator.
 const RBAC_AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::{
     discovery::resource_metrics::GROUP,
-    node_usage::Usage,
+    remote::node_usage::Usage,
     request::negotiation::Target,
     response::encode::{Include, Show},
 };

@@ -17,8 +17,8 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::expected;
 use crate::{
+    access::authentication::service_account::{Claims, Private, Reference},
     admission::{Operation, node_restriction::credentials},
-    authentication::service_account::{Claims, Private, Reference},
     error::Result,
     handlers::verbs,
     registry::random,

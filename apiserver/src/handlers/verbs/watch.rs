@@ -11,16 +11,15 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep_unti
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    authorization::node::view,
-    conversion::{self, Converter},
+    access::authorization::node::view,
     error::Result,
-    flow_control::{Backlog, Cost, Owner, Reader, connections::Connection},
     handlers::{cost, websocket},
-    metrics::Open,
     registry::{
         resource::Resource,
         storage::{continue_token::ContinueToken, read::Selection},
     },
+    remote::conversion::{self, Converter},
+    request::flow_control::{Backlog, Cost, Owner, Reader, connections::Connection},
     request::{
         negotiation::{Encoding, MediaType, Target},
         options::ListOptions,
@@ -29,6 +28,7 @@ use crate::{
     response::encode::Show,
     rest::{call::Call, heartbeat::Watched},
     server::Server,
+    server::metrics::Open,
     watch::{
         frame::{self, Meaning},
         hub::{Batch, Cursor},

@@ -7,7 +7,7 @@ use api::stored::StoredObject;
 use parking_lot::Mutex;
 
 use super::Storage;
-use crate::{error::Result, swept_map::SweptMap};
+use crate::{error::Result, registry::swept_map::SweptMap};
 
 /// With so many namespaces in use, the cache starts again empty.
 const REMEMBERED_MAX: usize = 1024;

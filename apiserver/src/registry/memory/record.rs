@@ -1,0 +1,113 @@
+//! The shares of a budget, and the row in which each master tells the others about its own.
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use store::{Proposal, Store, View, etcdserverpb::PutRequest};
+
+/// A row's key is this and the member's ID. Releases that do not know the rows ignore them.
+const ROWS: &str = "/kontiki/memory/";
+const FORMAT: u32 = 13;
+/// What a master needs whatever it stores: threads, schemas, and the buffers of the log and the checkpoint.
+const BASE: u64 = 64 << 20;
+
+/// What the store may hold, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Limits {
+    pub(crate) budget: u64,
+    /// The budget's share for objects, or more if there were too many when the budget was set.
+    pub(crate) objects: u64,
+}
+
+impl Limits {
+    /// The limits for a budget, while objects take `used`. A cluster that is too large for a new budget must go on working, so it
+    /// gets room by its size. That room does not grow with a restart, and ends when the objects fit.
+    pub(super) fn of(budget: u64, used: u64, published: Option<Self>) -> Self {
+        let share = Self { budget, objects: 0 }.object_share();
+        let needed = used + used / 2;
+        let granted = published.filter(|published| published.budget == budget).map(|published| published.objects);
+        // So much more has not come through the API of this release, but for instance after a rollback.
+        let granted = granted.filter(|granted| used <= granted + granted / 10);
+        Self { budget, objects: if needed <= share { share } else { granted.unwrap_or(needed) } }
+    }
+
+    /// Caches hold about as much again, decrypted or decoded.
+    pub(crate) fn object_share(self) -> u64 {
+        self.budget.saturating_sub(BASE) / 4
+    }
+
+    /// What history has even if objects take all of their share.
+    pub(super) fn history(self) -> u64 {
+        self.object_share() / 2
+    }
+}
+
+fn key(member: u64) -> String {
+    format!("{ROWS}{member:016x}")
+}
+
+fn encode(limits: Limits) -> String {
+    json!({ "budget": limits.budget, "format": FORMAT, "objects": limits.objects }).to_string()
+}
+
+fn read(view: &View, member: u64) -> Option<Limits> {
+    serde_json::from_slice(&view.get(key(member).as_bytes())?.value).ok()
+}
+
+/// What this master has published.
+pub(super) fn own(store: &Store) -> Option<Limits> {
+    read(&store.view(), store.header().member_id)
+}
+
+/// The lowest limits among the voters. One that is down counts too, since it has to hold the store when it returns.
+pub(super) fn smallest(own: Limits, store: &Store) -> Limits {
+    let (view, own_id) = (store.view(), store.header().member_id);
+    let voters = store.members().into_iter().filter(|member| !member.learner);
+    let all = voters.filter_map(|voter| if voter.id == own_id { Some(own) } else { read(&view, voter.id) });
+    all.reduce(|a, b| Limits { budget: a.budget.min(b.budget), objects: a.objects.min(b.objects) }).unwrap_or(own)
+}
+
+/// Writes this master's row if it differs.
+pub(crate) async fn publish(limits: Limits, store: &Store) -> Result<(), store::Error> {
+    if own(store) != Some(limits) {
+        let (key, value) = (key(store.header().member_id).into(), encode(limits).into());
+        store.put(PutRequest { key, value, ..PutRequest::default() }, Proposal::default()).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use testing::fixtures::{Release, assert_kept};
+
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn objects_that_predate_a_budget_get_room_once() {
+        let empty = Limits::of(256 * MIB, 0, None);
+        assert_eq!(empty.objects, 48 * MIB);
+        assert_eq!(Limits::of(256 * MIB, 47 * MIB, Some(empty)), empty);
+        let upgraded = Limits::of(256 * MIB, 100 * MIB, None);
+        assert_eq!(upgraded.objects, 150 * MIB);
+        assert_eq!(Limits::of(256 * MIB, 100 * MIB, Some(empty)), upgraded);
+        assert_eq!(Limits::of(256 * MIB, 140 * MIB, Some(upgraded)), upgraded);
+        assert_eq!(Limits::of(256 * MIB, 30 * MIB, Some(upgraded)), empty);
+        assert_eq!(Limits::of(1024 * MIB, 140 * MIB, Some(upgraded)).objects, 240 * MIB);
+    }
+
+    #[test]
+    fn a_released_row_is_read_whole() {
+        for release in Release::WITH_FORMATS_TO_20 {
+            let row = release.json("memory-budget.json");
+            assert_kept(&row, &serde_json::from_str(&encode(Limits::deserialize(&row).unwrap())).unwrap());
+        }
+    }
+
+    #[test]
+    fn the_row_of_format_13_is_read_and_written() {
+        let row = include_str!("../../../../testing/fixtures/memory-budget-13.json").trim();
+        let limits: Limits = serde_json::from_str(row).unwrap();
+        assert_eq!((limits, encode(limits).as_str()), (Limits::of(256 * MIB, 0, None), row));
+    }
+}
