@@ -257,9 +257,8 @@ fn pods_on(context: &Context<'_>, node: &str) -> Vec<Pod> {
     context.caches.pods_on(node).iter().filter_map(|entry| decode(&PODS, entry)).map(essence).collect()
 }
 
-/// Without containers, volumes and managed fields, which are most of a pod. A template with `nodeName` puts any number on one node.
+/// Without containers and volumes, which are most of a pod. A template with `nodeName` puts any number on one node.
 fn essence(mut pod: Pod) -> Pod {
-    pod.metadata.managed_fields = None;
     pod.spec = pod.spec.map(|PodSpec { node_name, tolerations, termination_grace_period_seconds, .. }| PodSpec {
         node_name,
         tolerations,

@@ -244,12 +244,12 @@ pub(crate) fn next(state: &mut State, caches: &Caches, seed: impl Fn() -> u64, n
         let queued = state.queue.pop(now)?;
         let entry = caches.pods.get(&queued.key).filter(|entry| entry.object.header().uid == queued.uid);
         if let Some(entry) = entry
-            && let (Some(info), Ok(mut pod)) = (entry.projection.clone(), entry.decode::<Box<Pod>>())
+            && let Some(info) = entry.projection.clone()
+            && let Ok(mut pod) = client::readable::decode::<Box<Pod>>(&entry.object.json_without_managed_fields())
             && let Some(spec) = pod.spec.take()
             && let Some(Some(verdict)) =
                 panics::guard(COMPONENT, &entry.object, || state.attempt(&queued.uid, &info, &spec, seed(), now))
         {
-            pod.metadata.managed_fields = None;
             return Some((Job { queued, pod, info, began: now }, verdict));
         }
         state.queue.remove(&queued.uid);

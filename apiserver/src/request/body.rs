@@ -155,18 +155,18 @@ fn decode_text(
     expected: &Expected<'_>,
     validation: FieldValidation,
 ) -> Result<(Object, Vec<String>)> {
-    let meta = json::peek_type_meta(bytes).map_err(|error| {
-        let text: String = String::from_utf8_lossy(bytes).chars().take(512).collect();
-        Status::bad_request(format!(
-            "the object provided is unrecognized (must be of type {}): couldn't get version/kind; json parse error: {error} ({text})",
-            expected.kind
-        ))
-    })?;
-    check_kind(&meta.api_version, &meta.kind, expected)?;
-    check_size(bytes)?;
     let options = json::Options { check: validation != FieldValidation::Ignore, keep_zeros: false };
-    let mut decoded =
-        json::decode(expected.ty, bytes, options).map_err(|error| unreadable(expected, &error.to_string()))?;
+    let decoded = check_size(bytes).and_then(|()| {
+        json::decode(expected.ty, bytes, options).map_err(|error| unreadable(expected, &error.to_string()))
+    });
+    // A wrong kind is reported before any other error. Only an unusual body is read twice for that.
+    match &decoded {
+        Ok(json::Decoded { object, .. }) if !object.kind.is_empty() && !object.api_version.is_empty() => {
+            check_kind(&object.api_version, &object.kind, expected)?
+        }
+        _ => check_kind_of_text(bytes, expected)?,
+    }
+    let mut decoded = decoded?;
     decoded.forgive(expected.retired);
     let mut problems = yaml.map(|yaml| duplicate_keys(yaml, &decoded.problems)).unwrap_or_default();
     if !problems.is_empty() {
@@ -180,6 +180,17 @@ fn decode_text(
         return Err(unreadable(expected, &format!("strict decoding error: {}", problems.join(", "))));
     }
     Ok((named(decoded.object, expected), problems))
+}
+
+fn check_kind_of_text(bytes: &[u8], expected: &Expected<'_>) -> Result<()> {
+    let meta = json::peek_type_meta(bytes).map_err(|error| {
+        let text: String = String::from_utf8_lossy(bytes).chars().take(512).collect();
+        Status::bad_request(format!(
+            "the object provided is unrecognized (must be of type {}): couldn't get version/kind; json parse error: {error} ({text})",
+            expected.kind
+        ))
+    })?;
+    check_kind(&meta.api_version, &meta.kind, expected)
 }
 
 fn decode_protobuf(bytes: &[u8], expected: &Expected<'_>) -> Result<Object> {

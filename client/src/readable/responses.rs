@@ -14,6 +14,11 @@ use super::repair::repair;
 
 type Repaired = Response<UnsyncBoxBody<Bytes, BoxError>>;
 
+/// The extension of a request whose response is not decoded whole, and so needs no repair.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Unrepaired;
+
 /// Wraps the transport of a client. Watches pass through: their events are decoded one by one.
 pub(crate) struct Repairing<S>(pub(crate) S);
 
@@ -35,11 +40,12 @@ where
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let is_watch = request.uri().query().unwrap_or_default().split('&').any(|pair| pair.starts_with("watch="));
+        let passes = is_watch || request.extensions().get::<Unrepaired>().is_some();
         let response = self.0.call(request);
         Box::pin(async move {
             let response = response.await.map_err(Into::<BoxError>::into)?;
             let response = response.map(boxed);
-            if is_watch { Ok(response) } else { repaired(response).await }
+            if passes { Ok(response) } else { repaired(response).await }
         })
     }
 }

@@ -499,9 +499,11 @@ impl Caches {
 }
 
 /// The typed form of a cached object. One that cannot be read is reported and skipped.
+/// It has no managed fields; [`Entry::decode`] reads those too.
 pub(crate) fn decode<T: DeserializeOwned>(resource: &Resource, entry: &Entry<Digest>) -> Option<T> {
     let name = &entry.object.header().name;
-    entry.decode().inspect_err(|error| tracing::debug!(%resource, %name, %error, "skipping an object")).ok()
+    let decoded = client::readable::decode(&entry.object.json_without_managed_fields());
+    decoded.inspect_err(|error| tracing::debug!(%resource, %name, %error, "skipping an object")).ok()
 }
 
 /// The finalizers of an object, which its header does not hold.

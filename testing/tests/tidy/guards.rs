@@ -5,11 +5,8 @@ use std::path::Path;
 use crate::{complain, sources};
 
 /// Code that allows a request unless it finds a reason against it. Authorizers need a reason to allow one.
-const GUARDS: &[&str] = &[
-    "apiserver/src/admission",
-    "apiserver/src/handlers/subresources/eviction",
-    "node-agent/src/pod/admission",
-];
+const GUARDS: &[&str] =
+    &["apiserver/src/admission", "apiserver/src/handlers/subresources/eviction", "node-agent/src/pod/admission"];
 
 /// Files among these in which a skipped object allows nothing.
 const MAY_SKIP: &[&str] = &[
@@ -22,12 +19,12 @@ const MAY_SKIP: &[&str] = &[
 ];
 
 /// Code that reads built-in objects only as trees. In a `serde_json::Value`, a field of the wrong type reads as absent.
-const TREE_READERS: &[&str] = &["apiserver/src/admission/", "apiserver/src/access/authorization", "apiserver/src/admission/quota"];
+const TREE_READERS: &[&str] =
+    &["apiserver/src/admission/", "apiserver/src/access/authorization", "apiserver/src/admission/quota"];
 
 /// Files that parse an object into a struct without free-form JSON. serde_json skips the other fields at any depth.
 const NARROW_READERS: &[&str] = &[
     "controllers/src/framework/caches.rs",
-    "controllers/src/pod_gc/terminated.rs",
     "controllers/src/service_account_token.rs",
     "kontiki/master/src/compat/acme_status.rs",
     "kontiki/master/src/failure_metrics/not_ready.rs",

@@ -200,8 +200,8 @@ impl Index {
 /// The value of a member, at whatever depth: empty if there is none, and `None` if it takes a parser to tell.
 /// If that is not the member that was meant, such as a label of its name, the object becomes a needless candidate.
 fn only_string<'a>(json: &'a [u8], member: &str) -> Option<&'a str> {
-    let json = std::str::from_utf8(json).ok()?;
-    let Some((_, rest)) = json.split_once(member) else { return Some("") };
+    let Some(at) = memchr::memmem::find(json, member.as_bytes()) else { return Some("") };
+    let rest = std::str::from_utf8(&json[at + member.len()..]).ok()?;
     let (value, rest) = rest.strip_prefix(":\"")?.split_once('"')?;
     (!value.contains('\\') && !rest.contains(member)).then_some(value)
 }
