@@ -71,6 +71,11 @@ impl Metadata {
     }
 }
 
+/// How a warning about a missing object ends. `kontiki why` recognises such a warning by it.
+pub fn does_not_exist(kind: &str, namespace: &str, name: &str) -> String {
+    format!("{kind} {namespace}/{name} does not exist")
+}
+
 /// An object that another one refers to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reference {

@@ -37,10 +37,12 @@ pub use base::options::{
     EvictionOptions, EvictionOptions as ProtectionOptions, ImageOptions, LocalMaster, NetworkOptions, Options,
     PodValidator, SecurityOptions, ServiceOptions,
 };
+pub use devices::DEVICES_UNAVAILABLE;
 pub use node::status::plugins::NETWORK_PLUGIN_NOT_READY;
 pub use node_agent_network::cni::remove_names as remove_cni_names;
 pub use node_agent_network::dns::process::run as serve_dns;
 pub use node_agent_network::network::{self, PodRouting};
+pub use node_agent_network::reachability::NODE_UNREACHABLE;
 pub use node_agent_network::service_proxy::{Destinations, observe_services};
 pub use node_agent_runtime::self_test::test_runtime;
 pub use node_agent_runtime::{cgroup, image, runtime};

@@ -14,7 +14,7 @@ use serde::Deserialize;
 pub(super) use self::services::CONSENT;
 use self::services::{NamedPort, Service, Slice};
 use super::budget::{BYTE_STEPS, Cost, ITEM_STEPS};
-use super::{Cluster, Configuration, checks};
+use super::{Cluster, Configuration, checks, does_not_exist};
 use crate::passwords::{self, Hash};
 use crate::route_table::{Action, Certificate, Guard, Listener, Protocol};
 
@@ -107,8 +107,7 @@ impl<'a> Resolver<'a> {
     }
 
     pub(super) fn service(&mut self, namespace: &str, name: &str, port: Port<'_>) -> Result<Target, String> {
-        let service =
-            self.parsed(namespace, name).ok_or_else(|| format!("Service {namespace}/{name} does not exist"))?;
+        let service = self.parsed(namespace, name).ok_or_else(|| does_not_exist("Service", namespace, name))?;
         if service.is_external_name {
             return Err(format!(
                 "Service {namespace}/{name} is of type ExternalName, which is not supported as a backend: \
@@ -190,7 +189,7 @@ impl<'a> Resolver<'a> {
 
     fn text_files(&mut self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, String> {
         let secret = self.data(self.cluster.secret(namespace, name));
-        let data = secret.ok_or_else(|| format!("Secret {namespace}/{name} does not exist"))?.data.unwrap_or_default();
+        let data = secret.ok_or_else(|| does_not_exist("Secret", namespace, name))?.data.unwrap_or_default();
         let text = |encoded: Option<String>| String::from_utf8(STANDARD.decode(encoded?).ok()?).ok();
         Ok(data.into_iter().filter_map(|(file, encoded)| Some((file, text(encoded)?))).collect_map())
     }
@@ -239,7 +238,7 @@ impl<'a> Resolver<'a> {
         let key = format!("{namespace}/{name}");
         let read = |resolver: &mut Self| {
             let map = resolver.data(resolver.cluster.config_map(namespace, name));
-            let map = map.ok_or_else(|| format!("ConfigMap {namespace}/{name} does not exist"))?;
+            let map = map.ok_or_else(|| does_not_exist("ConfigMap", namespace, name))?;
             let chain = map.data.and_then(|mut data| data.remove("ca.crt")).flatten().unwrap_or_default();
             checks::authorities(&chain).map_err(|why| format!("ConfigMap {namespace}/{name} {why}"))?;
             let bytes = chain.len();

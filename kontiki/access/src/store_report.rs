@@ -19,6 +19,8 @@ use crate::{
 
 /// Members are asked at slightly different moments, so under load each seems a little behind.
 const LAG_MAX: u64 = 1000;
+/// In one of [`StoreReport::warnings`], what follows the last of these says what to do.
+pub const BEFORE_FIX: &str = ". ";
 
 /// All members.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -230,7 +232,7 @@ impl StoreReport {
         let others: Vec<&str> = others.map(|member| member.name.as_str()).collect();
         if !others.is_empty() {
             self.warnings.push(format!(
-                "The address {expected} is down whenever one of these masters leads: {}. Start them with --api-vip {expected}.",
+                "The address {expected} is down whenever one of these masters leads: {}{BEFORE_FIX}Start them with --api-vip {expected}.",
                 others.join(", ")
             ));
         }

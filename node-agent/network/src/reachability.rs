@@ -22,6 +22,8 @@ use crate::network::{NetworkError, PodNetwork};
 use detector::{Action, Detector, REPORTED_TO_MAX, TICK};
 use sockets::Sockets;
 
+/// What an agent logs when it begins to avoid a node. `kontiki chaos` looks for it.
+pub const NODE_UNREACHABLE: &str = "a node is unreachable";
 /// How often a failed start is repeated, and the probe namespace's link is checked while a node is unreachable.
 const RETRY: Duration = Duration::from_secs(2);
 /// How long a booted node waits for reports. None comes from a node whose agent is stopped, or is that of 0.2.0.
@@ -155,7 +157,7 @@ fn act(network: &PodNetwork, sockets: &Sockets, action: Action) {
         }
         Action::Pods(node, pods) => network.set_pod_health(&node, pods),
         Action::Unreachable(node) => {
-            tracing::warn!(node, "a node is unreachable");
+            tracing::warn!(node, "{NODE_UNREACHABLE}");
             network.silent_nodes.send_if_modified(|silent| silent.insert(node));
         }
         Action::Reachable(node) => {

@@ -31,10 +31,10 @@ const EDGES: &str = "
     kontiki-allocator:;
     kontiki-api: apimachinery;
     kontiki-backup: kontiki-host kontiki-pki;
-    kontiki-chaos: api client kontiki-access kontiki-admin kontiki-host kontiki-local-cluster kontiki-proxy node-agent-host proto;
+    kontiki-chaos: api client node-agent kontiki-access kontiki-admin kontiki-host kontiki-local-cluster kontiki-proxy node-agent-host proto;
     kontiki-config: kontiki-agent kontiki-host kontiki-master;
     kontiki-host: apimachinery;
-    kontiki-inspect: api client ingress kontiki-access kontiki-admin kontiki-api kontiki-host scheduler store;
+    kontiki-inspect: api client node-agent ingress kontiki-access kontiki-admin kontiki-api kontiki-host scheduler store;
     kontiki-local-cluster: api apiserver client controllers kontiki-access kontiki-admin kontiki-agent kontiki-config
         kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-proxy node-agent node-agent-host;
     kontiki-master: api apiserver client controllers ingress kontiki-access kontiki-host kontiki-pki node-agent proto

@@ -16,7 +16,7 @@ use jiff::{SignedDuration, Timestamp};
 use kontiki_access::{
     api_access::ApiAccess,
     routes::SETTINGS_PATH,
-    store_report::{MemberReport, Role, StoreReport},
+    store_report::{BEFORE_FIX, MemberReport, Role, StoreReport},
 };
 use kontiki_preflight::Finding;
 use serde_json::{Value, json};
@@ -78,8 +78,8 @@ pub(super) fn judge(store: &StoreReport) -> (bool, Vec<Finding>) {
     let members = store.members.iter().filter(|member| up >= needed || member.role != Role::NoLeader);
     let mut problems: Vec<Finding> = members.filter_map(member).collect();
     // The check of certificates reports the CA's expiry.
-    for warning in store.warnings.iter().filter(|warning| !warning.contains("renew-authorities")) {
-        let (message, fix) = warning.rsplit_once(". ").unwrap_or((warning.as_str(), "see `kontiki status`"));
+    for warning in store.warnings.iter().filter(|warning| !warning.contains(kontiki_pki::RENEW_COMMAND)) {
+        let (message, fix) = warning.rsplit_once(BEFORE_FIX).unwrap_or((warning.as_str(), "see `kontiki status`"));
         problems.push(Finding::warning("masters", message, fix));
     }
     if up >= needed {

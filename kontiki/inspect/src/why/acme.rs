@@ -4,6 +4,7 @@
 //! overview shows it once. The annotation on the Ingress or Gateway adds only what no readable AcmeCertificate reports.
 
 use ::ingress::acme::{ANNOTATION, FAILED, PENDING, REFUSED, RETRY};
+use ::ingress::translation::does_not_exist;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kontiki_api::acme_certificate::{AcmeCertificateStatus, RequesterReference};
 use kontiki_api::condition::{self, READY, Status};
@@ -76,7 +77,7 @@ pub(super) fn explain(world: &World, it: &Subject, metadata: &ObjectMeta, causes
         }
     }
     for secret in found.iter().filter_map(|(secret, _)| secret.as_ref()) {
-        let missing = format!("Secret {}/{secret} does not exist", it.namespace);
+        let missing = does_not_exist("Secret", &it.namespace, secret);
         causes.retain(|known| !known.details.iter().any(|detail| detail.ends_with(&missing)));
     }
     causes.extend(found.into_iter().map(|(_, finding)| finding));

@@ -6,6 +6,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
     kube_aggregator::pkg::apis::apiregistration::v1::APIService,
 };
+use node_agent::network::monitor::MissedPeers;
 use serde_json::Value;
 
 use super::{
@@ -16,7 +17,6 @@ use super::{
     object::{GenericStatus, SERVICES, subject},
 };
 use crate::any_kind::Subject;
-use crate::compat::messages::MissedPeers;
 
 /// A controller removes its finalizer well within this time.
 const FINALIZER_SECONDS: i64 = 10;

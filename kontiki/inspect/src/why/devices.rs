@@ -12,7 +12,7 @@ const DEVICES_MAX: usize = 3;
 
 /// Whether a container's start has failed with this message because of a device.
 pub(super) fn is_at_fault(message: &str) -> bool {
-    message.starts_with("cannot get the devices") || message.starts_with("CDI hook")
+    message.starts_with(node_agent::DEVICES_UNAVAILABLE) || message.starts_with("CDI hook")
 }
 
 /// A pod whose containers have all stopped does not end until its claims are unprepared.

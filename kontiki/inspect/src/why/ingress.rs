@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ::ingress::translate::ingress::{RECORD, RECORD_KEY};
 use ::ingress::translation::{
-    Cluster, Reference,
+    Cluster, Reference, does_not_exist,
     ingress::{Claims, Ingress as Routes, translate},
 };
 use bytes::Bytes;
@@ -44,7 +44,7 @@ impl Referenced<'_> {
         self.0.iter().any(|(Reference { kind, namespace, name }, found)| {
             (*kind == "Service" && namespace == own
                 || matches!(found, Found::Unknown | Found::Object(Object::Undecodable(..))))
-                && message.ends_with(&format!("{kind} {namespace}/{name} does not exist"))
+                && message.ends_with(&does_not_exist(kind, namespace, name))
         })
     }
 }

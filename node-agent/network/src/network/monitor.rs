@@ -27,6 +27,23 @@ const PEERS_MAX: usize = 32;
 /// A message names so many nodes for one problem, and so many problems with peers.
 const NAMES_MAX: usize = 5;
 const PROBLEMS_MAX: usize = 3;
+/// Begins a problem with peers. Other releases write and read it too.
+const CANNOT_REACH: &str = "cannot reach the pods of";
+
+/// The nodes whose pods an agent cannot reach. It publishes them only in the message of its [`CONDITION`].
+pub struct MissedPeers<'a>(&'a str);
+
+impl<'a> MissedPeers<'a> {
+    /// `None` if the node has faults of its own, which come first in the message.
+    pub fn of(message: &'a str) -> Option<Self> {
+        message.strip_prefix(CANNOT_REACH).map(Self)
+    }
+
+    /// Whether the message names this node.
+    pub fn contains(&self, node: &str) -> bool {
+        self.0.contains(&format!(" {node} ("))
+    }
+}
 
 /// What the monitor needs.
 pub struct Inputs {
@@ -210,7 +227,7 @@ impl Failures {
                 0 => String::new(),
                 count => format!(" and {count} more"),
             };
-            parts.push(format!("cannot reach the pods of {}{more}: {problem}", names.join(", ")));
+            parts.push(format!("{CANNOT_REACH} {}{more}: {problem}", names.join(", ")));
         }
         (!parts.is_empty()).then(|| Health::Degraded(parts.join("; ")))
     }
@@ -257,6 +274,7 @@ mod tests {
         assert_eq!(round(&mut failures, &peers, |_| false), Some(Health::Healthy));
         assert_eq!(round(&mut failures, &peers, fails), None);
         let message = "cannot reach the pods of n001 (VXLAN to 10.0.0.1): no response".to_owned();
+        assert!(MissedPeers::of(&message).is_some_and(|missed| missed.contains("n001") && !missed.contains("n00")));
         assert_eq!(round(&mut failures, &peers, fails), Some(Health::Degraded(message)));
         assert_eq!(round(&mut failures, &peers[..1], fails), Some(Health::Healthy));
     }

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{Desired, Worker};
-use crate::devices::{Additions, may_have_devices};
+use crate::devices::{Additions, DEVICES_UNAVAILABLE, may_have_devices};
 use crate::pod::{ConfigError, status};
 
 const RETRY: SignedDuration = SignedDuration::from_secs(2);
@@ -72,7 +72,7 @@ impl Worker {
         let devices = self.context.devices.clone();
         let additions = self.unless_stopping(Box::pin(devices.for_container(pod, &container.name))).await;
         let additions = additions.ok_or_else(|| ConfigError("the pod is stopping".to_owned()))?;
-        additions.map_err(|problem| ConfigError(format!("cannot get the devices: {problem}")))
+        additions.map_err(|problem| ConfigError(format!("{DEVICES_UNAVAILABLE}: {problem}")))
     }
 
     /// A pod that has ended keeps the health that its devices had then.

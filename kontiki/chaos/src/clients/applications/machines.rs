@@ -46,8 +46,6 @@ use crate::{
 
 /// Between two requests of one client.
 const PERIOD: Duration = Duration::from_millis(50);
-/// What an agent logs when it begins to avoid a node.
-const UNREACHABLE: &str = "a node is unreachable";
 /// The clients need some seconds beyond an outage to show that it has ended.
 const STEADY_MARGIN: Duration = Duration::from_secs(10);
 
@@ -260,7 +258,7 @@ fn avoided_since(log: impl std::io::Read, since: Timestamp) -> Result<BTreeSet<S
     for line in BufReader::new(log).split(b'\n') {
         // A power cut may have torn a line.
         let Ok(LogEntry { timestamp, fields }) = serde_json::from_slice(&line?) else { continue };
-        if fields.message == UNREACHABLE && timestamp >= since {
+        if fields.message == node_agent::NODE_UNREACHABLE && timestamp >= since {
             nodes.insert(fields.node.unwrap_or_else(|| "a node".to_owned()));
         }
     }
