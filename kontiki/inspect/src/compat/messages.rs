@@ -4,3 +4,8 @@
 pub(crate) fn lost_node(message: &str) -> Option<&str> {
     message.strip_prefix("node ")?.split(' ').next()
 }
+
+/// Whether `VolumeNodeGone` is about a node that was deleted. One that was reinstalled has the same reason.
+pub(crate) fn is_deleted_node(message: &str) -> bool {
+    message.contains(" no longer exists")
+}

@@ -214,9 +214,13 @@ fn loss_by_event<'a>(world: &'a World, claim: &Claim) -> Option<&'a str> {
 /// The fix gives up data, so it rests on the claim's condition, which goes when the loss has ended.
 fn lost_node(world: &World, claim: &Claim) -> Option<Finding> {
     let condition = claim.condition(NODE_LOST);
+    let own = nodes_of(world, claim);
+    let has_left = |node: &str| !own.is_empty() && !own.contains(&node);
+    let is_reinstalled = condition.reason == NODE_GONE && !messages::is_deleted_node(condition.message);
     let message = match condition.is_true() {
+        true if messages::lost_node(condition.message).is_some_and(has_left) => return None,
         // The node has just returned. One that has been reinstalled is ready too, but lacks the data.
-        true if has_ready_node(world, claim) && condition.reason != NODE_GONE => return None,
+        true if has_ready_node(world, claim) && !is_reinstalled => return None,
         true => condition.message,
         false => loss_by_event(world, claim)?,
     };
