@@ -7,6 +7,9 @@
 
 #![allow(dead_code, unreachable_pub, reason = "the included files have more than their parsers")]
 
+// The included files use only what `api` exports of `apimachinery`.
+extern crate apimachinery as api;
+
 mod accounts;
 mod codecs;
 mod input;
