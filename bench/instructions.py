@@ -211,10 +211,11 @@ def measure(master: Master, profiles: Path) -> dict[str, float]:
     by_title = loads(master)
     for load in by_title.values():
         load([f"warm-{number}" for number in range(WARM_UP)])
-    # Neither a handshake nor the controllers' remaining work is to be counted.
-    master.connection.connect()
+    # The controllers' remaining work is not to be counted.
     time.sleep(REST_SECONDS / 2)
     at_rest, rested = master.count(lambda: time.sleep(REST_SECONDS), profiles / "rest")
+    # Nor is the handshake of a new connection, which would not have lasted through the rest.
+    master.ask("GET", NAMESPACE)
 
     def cost(title: str) -> float:
         names = [f"bench-{number}" for number in range(REQUESTS)]
