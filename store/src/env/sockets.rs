@@ -8,6 +8,9 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
+/// The kernel would queue megabytes, and so hide for many seconds whether a slow link makes progress.
+const UNSENT_BYTES_MAX: u32 = 32 << 10;
+
 /// One end of a connection.
 pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -37,7 +40,11 @@ impl Sockets for RealSockets {
     }
 
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Socket>>> {
-        async move { at_once(TcpStream::connect(address).await?) }.boxed()
+        Box::pin(async move {
+            let stream = TcpStream::connect(address).await?;
+            socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
+            at_once(stream)
+        })
     }
 }
 

@@ -19,7 +19,7 @@ use openraft::{LogIdOptionExt as _, raft::AppendEntriesRequest};
 use tokio::time::{Instant, timeout};
 
 use super::type_config::{LogId, Types};
-use crate::raft::{latency::Latency, peers::Peers};
+use crate::raft::peers::Peers;
 
 /// A notice that comes so soon after the last one waits, and so long at most.
 const CLOSE: Duration = Duration::from_millis(2);
@@ -41,10 +41,6 @@ impl Follower {
     /// To be told before openraft is: then those whose answers make a commit are never taken for spare.
     pub(super) fn acknowledges(&self, matched: Option<LogId>) {
         self.next_index.store(matched.next_index(), Ordering::Relaxed);
-    }
-
-    pub(super) fn latency(&self) -> &Latency {
-        &self.peers.latency
     }
 
     fn is_spare_at(&self, committed: Option<LogId>) -> bool {

@@ -44,11 +44,9 @@ use crate::{
     },
 };
 
-/// A stream on which no answer comes for this long while requests are outstanding is given up.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same for the stream of heartbeats. Like all timeouts here, it grows with the measured latency.
+/// For a heartbeat. Like all timeouts here, it grows with the measured latency.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(500);
-/// For a vote or a leadership transfer.
+/// For a vote, a leadership transfer or the opening of a stream. Entries and snapshots have no limit: a connection that stalls ends.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between attempts to reach a member that is not there.
 const BACKOFF_MS: [u64; 5] = [10, 20, 50, 100, 200];
@@ -77,7 +75,7 @@ pub(crate) enum CallKind {
     Defer = 11,
     /// Has the leader write the deferred put of the key in the frame; all of them if there is no key.
     FlushDeferred = 12,
-    /// Measures the round trip. The response has the member's recent flush times.
+    /// Measures the round trip. The response has the member's flush times and health report, or else repeats the frame's body.
     Probe = 20,
 }
 
@@ -258,7 +256,7 @@ impl Peer {
     async fn pieces_received(&self, header: &SnapshotHeader) -> Option<u64> {
         let question = Frame { kind: CallKind::SnapshotProgress as u32, body: serde_json::to_vec(header).ok()?.into() };
         for pause in pauses() {
-            match tokio::time::timeout(IDLE_TIMEOUT, self.client().ok()?.call(question.clone())).await {
+            match tokio::time::timeout(CALL_TIMEOUT, self.client().ok()?.call(question.clone())).await {
                 Ok(Ok(answer)) => return serde_json::from_slice(&answer.into_inner().body).ok(),
                 Ok(Err(status)) if status.code() == Code::Unimplemented => break,
                 Ok(Err(_)) | Err(_) => tokio::time::sleep(pause).await,
@@ -321,16 +319,8 @@ fn answers(
 ) -> impl Stream<Item = Result<StreamAppendResult<Types>, RPCError<Types>>> {
     stream::unfold(Some((stream, outstanding, follower)), async |state| {
         let (mut stream, outstanding, follower) = state?;
-        let answer = loop {
-            match tokio::time::timeout(follower.latency().at_least(IDLE_TIMEOUT), stream.message()).await {
-                Ok(Ok(None)) => return None,
-                Ok(Ok(Some(frame))) => break codec::decode_answer(frame.body).map_err(|error| broken(&error)),
-                Ok(Err(status)) => break Err(unreachable(&status)),
-                Err(elapsed) if !outstanding.requests.lock().is_empty() => break Err(broken(&elapsed)),
-                // Nothing was asked, so nothing is missing.
-                Err(_) => {}
-            }
-        };
+        let frame = stream.message().await.transpose()?.map_err(|status| unreachable(&status));
+        let answer = frame.and_then(|frame| codec::decode_answer(frame.body).map_err(|error| broken(&error)));
         let Ok(Ok(matched)) = answer else { return Some((answer, None)) };
         outstanding.accept_oldest();
         follower.acknowledges(matched);
@@ -391,7 +381,7 @@ impl RaftNetworkV2<Types> for Peer {
             let (mut client, frames) = (self.client()?, marked.map(|()| frames));
             let call = self.peers.open_calls.open(id);
             let opened =
-                call.run(tokio::time::timeout(self.peers.latency.at_least(IDLE_TIMEOUT), client.append(frames))).await;
+                call.run(tokio::time::timeout(self.peers.latency.at_least(CALL_TIMEOUT), client.append(frames))).await;
             let opened = opened.map_err(|reverted| broken(&reverted))?;
             let stream = opened.map_err(|elapsed| unreachable(&elapsed))?.map_err(|status| unreachable(&status))?;
             let responses = call.responses(answers(stream.into_inner(), outstanding, follower));

@@ -23,6 +23,7 @@ use crate::{
     transport::{
         coalescing::Gathering,
         listener::{Clients, Listener},
+        stall::Watched,
         tls::Credentials,
         traffic::BETWEEN_MEMBERS,
     },
@@ -34,8 +35,8 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 const DIAL_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// For the TCP and TLS handshakes together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// A peer that answers no ping this long is taken for gone, so that its streams end.
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A ping may wait behind a slow transfer. A peer that is gone is noticed much sooner: see [`Watched`].
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(60);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The ports of one member, and its certificates.
@@ -141,11 +142,11 @@ async fn connect(
     sockets: &dyn Sockets,
     connector: &TlsConnector,
     address: &str,
-) -> std::io::Result<Gathering<TlsStream<Box<dyn Socket>>>> {
+) -> std::io::Result<Gathering<TlsStream<Watched<Box<dyn Socket>>>>> {
     let stream = tokio::time::timeout(DIAL_TIMEOUT, dial(address, || sockets.connect(address))).await??;
     // The name only fills the handshake's field: the verifier checks who answers, not where.
     let name = ServerName::try_from("member").map_err(std::io::Error::other)?;
-    Ok(Gathering::new(connector.connect(name, stream).await?).counted(&BETWEEN_MEMBERS))
+    Ok(Gathering::new(connector.connect(name, Watched::new(stream)).await?).counted(&BETWEEN_MEMBERS))
 }
 
 /// Starts handshakes until one of them ends, and returns its outcome.
