@@ -4,6 +4,7 @@ pub(crate) mod deferred;
 pub(crate) mod divergence;
 pub(crate) mod election;
 pub(crate) mod feature_level;
+pub(crate) mod health;
 pub(crate) mod latency_probe;
 pub(crate) mod leadership;
 pub(crate) mod lessor;

@@ -15,7 +15,7 @@
 //! maintenance     background work: lease expiry, alarms, hash checks, compaction
 //! restore         offline restore and recovery
 //! membership      adding, promoting and removing members
-//! consensus       a running replica: proposals, linearizable reads, elections
+//! consensus       a running replica: proposals, linearizable reads, elections, health
 //! raft            the openraft adapter: log storage, state machine, network
 //! storage         write-ahead log, checkpoints, snapshots, data directory
 //! state_machine   apply: transactions, leases, deduplication, watches
@@ -47,7 +47,12 @@ mod storage;
 mod transport;
 
 pub use config::{Config, Limits, Owner, Start, Timing, Tls};
-pub use consensus::{divergence::WritesInDoubt, leadership::Leadership, proposals::Proposal};
+pub use consensus::{
+    divergence::WritesInDoubt,
+    health::verdict::{Impairment, Symptom},
+    leadership::Leadership,
+    proposals::Proposal,
+};
 pub use error::{
     Error,
     start::{StartError, TlsError},

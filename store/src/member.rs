@@ -1,6 +1,7 @@
 //! A whole member: the [`store::Store`] handle, the service for its peers, and shutdown.
 
 pub(crate) mod deferred;
+mod health;
 pub(crate) mod peer_service;
 pub(crate) mod quorum_status;
 pub(crate) mod read_service;

@@ -20,7 +20,9 @@ use crate::{
     consensus::{
         deferred,
         divergence::Disputes,
-        election, latency_probe,
+        election,
+        health::{self, Health},
+        latency_probe,
         leadership::{self, Leadership},
         peer_probe,
         proposals::Proposals,
@@ -203,6 +205,7 @@ async fn assemble(
         applied,
         leadership: led,
         election: Arc::default(),
+        health: Health::default(),
         proposals: Proposals::new(world.identifier()),
         leader_changes: Arc::default(),
         batcher,
@@ -248,6 +251,8 @@ fn spawn_tasks(
     replica.spawn(disk_space::run(Arc::downgrade(cluster)));
     replica.spawn(peer_probe::run(Arc::downgrade(replica)));
     replica.spawn(latency_probe::run(Arc::downgrade(replica)));
+    replica.spawn(health::keep_reading(Arc::downgrade(replica)));
+    replica.spawn(health::takeover::run(Arc::downgrade(replica)));
     replica.spawn(log_compaction::check_snapshot_file(Arc::downgrade(compactor)));
     replica.spawn(log_compaction::tend_log(Arc::downgrade(compactor)));
     replica.spawn(log_compaction::run(Arc::downgrade(compactor)));

@@ -176,6 +176,7 @@ pub(crate) async fn run(replica: Weak<Replica>) {
         let Some(replica) = replica.upgrade() else { return };
         let elapsed = std::mem::replace(&mut looked, Instant::now()).elapsed();
         replica.election.awake(elapsed);
+        replica.health.awake(elapsed);
         let timing = replica.timing();
         quorum.tick(&replica.raft, &replica.wal, &replica.peers.quorum, timing, elapsed);
         let vote = replica.raft.server_metrics().borrow_watched().vote;

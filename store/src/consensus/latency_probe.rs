@@ -1,33 +1,55 @@
-//! Measures round trips to the other members and exchanges flush times with them, whether or not there is a leader.
+//! Measures round trips to the other members and exchanges flush times and health reports with them, whether or not there is a leader.
+//!
+//! Both connections are probed. That also keeps them open, so that votes and entries need not wait for handshakes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Weak},
+    sync::Weak,
     time::Duration,
 };
 
 use bytes::Bytes;
 use proto::raftpb::Frame;
+use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Code;
 
-use super::replica::Replica;
+use super::{
+    health::{link::Link, verdict::Report},
+    replica::Replica,
+};
 use crate::{env::Traffic, raft::network::CallKind, storage::wal::Flushes};
 
 /// Between two probes of a member that responds.
 pub(crate) const PROBE_EVERY: Duration = Duration::from_millis(500);
+/// The same while a link is in doubt. The connection for entries is probed half as often.
+const IN_DOUBT_EVERY: Duration = Duration::from_millis(100);
 /// Between two probes of one that does not, and between two looks at the membership.
 const RETRY: Duration = Duration::from_millis(250);
 /// A disk that was slow is tried again when the log has been idle for so long.
 const RETIME_AFTER: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// What a probe carries each way on the connection for entries: more than one full packet.
+static LOAD: [u8; 2000] = [0; 2000];
+
+/// The response to a probe without a load, as JSON.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct ProbeResponse {
+    #[serde(flatten)]
+    flushes: Option<Flushes>,
+    /// Empty from releases up to 0.3.0.
+    #[serde(default)]
+    report: Report,
+}
+
 /// The result of one probe.
 pub(crate) struct Probed {
     pub(crate) round_trip: Duration,
     /// `None` from a member of an earlier version.
     pub(crate) flushes: Option<Flushes>,
+    pub(crate) report: Report,
 }
 
 impl Replica {
@@ -36,12 +58,20 @@ impl Replica {
         let mut client = self.peers.client(id, Traffic::Control).ok()?;
         let sent = Instant::now();
         let probe = Frame { kind: CallKind::Probe as u32, body: Bytes::new() };
-        let flushes = match timeout(limit, client.call(probe)).await.ok()? {
-            Ok(response) => serde_json::from_slice(&response.into_inner().body).ok(),
-            Err(status) if status.code() == Code::Unimplemented => None,
+        let ProbeResponse { flushes, report } = match timeout(limit, client.call(probe)).await.ok()? {
+            Ok(response) => serde_json::from_slice(&response.into_inner().body).unwrap_or_default(),
+            Err(status) if status.code() == Code::Unimplemented => ProbeResponse::default(),
             Err(_) => return None,
         };
-        Some(Probed { round_trip: sent.elapsed(), flushes })
+        Some(Probed { round_trip: sent.elapsed(), flushes, report })
+    }
+
+    pub(crate) fn probe_response(&self) -> ProbeResponse {
+        ProbeResponse { flushes: Some(self.flushes()), report: self.health_report() }
+    }
+
+    fn probe_interval(&self) -> Duration {
+        if self.health.is_in_doubt() { IN_DOUBT_EVERY } else { PROBE_EVERY }
     }
 
     /// This member's recent flushes. Until the log has been flushed once, the flush that was timed at start stands in.
@@ -68,8 +98,10 @@ impl Replica {
         }
     }
 
-    fn update_timeouts(&self) {
-        let voters = self.raft.voter_ids().collect();
+    /// Draws the conclusions from the probes so far. No election waits for an impaired member.
+    fn evaluate_probes(&self) {
+        self.judge_health();
+        let voters = self.raft.voter_ids().filter(|id| self.health.verdict_on(*id).is_none()).collect();
         self.peers.latency.update(&voters, self.flushes().typical, self.config.timing);
     }
 }
@@ -82,18 +114,21 @@ pub(crate) async fn run(weak: Weak<Replica>) {
         let Some(replica) = weak.upgrade() else { return };
         let others: BTreeSet<u64> = replica.nodes().into_keys().filter(|id| *id != replica.id()).collect();
         replica.peers.latency.track(&others);
+        replica.health.track(&others);
         tasks.retain(|id, _| others.contains(id));
         for id in others {
             tasks.entry(id).or_insert_with(|| {
                 let removed = CancellationToken::new();
-                let probing = removed.clone().run_until_cancelled_owned(probe_member(Arc::downgrade(&replica), id));
+                let both =
+                    futures_util::future::join(probe_member(weak.clone(), id), probe_with_load(weak.clone(), id));
+                let probing = removed.clone().run_until_cancelled_owned(both);
                 replica.spawn(async move {
                     probing.await;
                 });
                 removed.drop_guard()
             });
         }
-        replica.update_timeouts();
+        replica.evaluate_probes();
         let election_timeout = replica.timing().election_max;
         let before = *logged.get_or_insert(replica.config.timing.election_max);
         if election_timeout >= before * 2 || election_timeout * 2 <= before {
@@ -112,20 +147,54 @@ async fn probe_member(weak: Weak<Replica>, id: u64) {
     loop {
         let Some(replica) = weak.upgrade() else { return };
         let sent = Instant::now();
+        replica.health.with_link(id, |link| link.sent(Traffic::Control));
         let probed = replica.probe(id, replica.peers.latency.at_least(PROBE_TIMEOUT)).await;
         let was_connected = std::mem::replace(&mut is_connected, probed.is_some());
         let pause = match probed {
             // It may have waited for the TCP and TLS handshakes.
             Some(_) if !was_connected => continue,
-            Some(Probed { round_trip, flushes }) => {
+            Some(Probed { round_trip, flushes, report }) => {
+                replica.health.with_link(id, |link| link.reported(report, round_trip));
                 let flush = flushes.map_or(Duration::ZERO, |flushes| flushes.typical);
                 replica.peers.latency.record(id, round_trip, flush);
-                replica.update_timeouts();
-                PROBE_EVERY
+                replica.evaluate_probes();
+                replica.probe_interval()
             }
             None => RETRY,
         };
         drop(replica);
         sleep_until(sent + pause).await;
+    }
+}
+
+/// This probe shares the fate of entries and proposals: it queues behind them, and fails when their connection stalls.
+async fn probe_with_load(weak: Weak<Replica>, id: u64) {
+    while let Some(replica) = weak.upgrade() {
+        let (sent, mut pause) = (Instant::now(), RETRY);
+        replica.health.with_link(id, |link| link.sent(Traffic::Bulk));
+        let probe = Frame { kind: CallKind::Probe as u32, body: Bytes::from_static(&LOAD) };
+        if let Ok(mut client) = replica.peers.client(id, Traffic::Bulk)
+            && client.call(probe).await.err().is_none_or(|status| status.code() == Code::Unimplemented)
+        {
+            replica.health.with_link(id, Link::echoed);
+            pause = replica.probe_interval() * 2;
+        }
+        drop(replica);
+        sleep_until(sent + pause).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_with_and_without_reports_read_each_others_flush_times() {
+        let time = Duration::from_millis(3);
+        let flushes = Flushes { typical: time, worst: time, pending: time, since_last: None };
+        let new = serde_json::to_vec(&ProbeResponse { flushes: Some(flushes), report: Report::default() }).unwrap();
+        assert_eq!(serde_json::from_slice::<Flushes>(&new).unwrap(), flushes);
+        let old = serde_json::to_vec(&flushes).unwrap();
+        assert_eq!(serde_json::from_slice::<ProbeResponse>(&old).unwrap().flushes, Some(flushes));
     }
 }

@@ -1,8 +1,7 @@
-//! Keeps the connections to all peers open, and announces this member's address.
+//! Announces this member's address.
 //!
-//! Two followers have nothing to say to each other until their leader is gone; then votes, entries and proposals must not wait
-//! for handshakes. So every member greets every other one now and then. It says where it is, too: members that have moved are
-//! found even when nobody leads, and a new one that was added at a wrong address is found at all.
+//! Every member greets every other one now and then, and says where it is. So members that have moved are found even when nobody
+//! leads, and a new one that was added at a wrong address is found at all.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +15,7 @@ use tokio::time::{Instant, MissedTickBehavior, timeout};
 
 use crate::{consensus::replica::Replica, env::Traffic, raft::network::CallKind};
 
-/// How often members greet each other: a connection that was lost is back after this long.
+/// How often members greet each other.
 const GREET_EVERY: Duration = Duration::from_secs(1);
 
 /// Greets all members until the store ends.
@@ -32,9 +31,8 @@ pub(crate) async fn run(replica: Weak<Replica>) {
         }
         others.remove(&replica.id());
         let here = bytes::Bytes::from(replica.config.peer_url.clone());
-        let connections = others.into_iter().flat_map(|id| [(id, Traffic::Control), (id, Traffic::Bulk)]);
-        let greetings = connections.map(|(id, traffic)| {
-            let client = replica.client(id, traffic);
+        let greetings = others.into_iter().map(|id| {
+            let client = replica.client(id, Traffic::Control);
             let hello = Frame { kind: CallKind::Hello as u32, body: here.clone() };
             let limit = replica.peers.latency.at_least(GREET_EVERY);
             let greetings = &replica.peers.greetings;
@@ -43,10 +41,7 @@ pub(crate) async fn run(replica: Weak<Replica>) {
                 let begun = Instant::now();
                 // Who does not answer now is greeted again; who needs an answer asks by itself.
                 let answered = matches!(timeout(limit, client.call(hello)).await, Ok(Ok(_)));
-                // The other connection may be busy with a megabyte.
-                if traffic == Traffic::Control {
-                    greetings.note(id, answered.then(|| begun.elapsed()));
-                }
+                greetings.note(id, answered.then(|| begun.elapsed()));
             }
         });
         futures_util::future::join_all(greetings).await;

@@ -45,7 +45,7 @@ const UNDER_WAY_MAX: usize = ANSWERS_PER_SESSION_MAX / 2;
 
 /// The requests under way.
 pub(crate) struct Proposals {
-    session: u64,
+    pub(super) session: u64,
     slots: Semaphore,
     state: Mutex<State>,
     failures: AtomicU64,

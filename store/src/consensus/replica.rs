@@ -29,6 +29,7 @@ use crate::{
         deferred::Deferred,
         divergence::Disputes,
         election::Election,
+        health::Health,
         leadership::Leadership,
         proposals::{Proposal, Proposals},
         read_index::{Confirmations, ReadIndexQueue, Witness},
@@ -69,6 +70,7 @@ pub(crate) struct Replica {
     pub(crate) applied: Arc<Progress>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) election: Arc<Election>,
+    pub(crate) health: Health,
     pub(crate) proposals: Proposals,
     /// How often another member, or the same one again, was seen to lead.
     pub(crate) leader_changes: Arc<AtomicU64>,

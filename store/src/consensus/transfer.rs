@@ -50,7 +50,7 @@ impl Replica {
         Ok(())
     }
 
-    /// The voter, other than this member, that has most of the log.
+    /// The voter, other than this member, that has most of the log. An impaired one comes last.
     pub(crate) fn best_successor(&self) -> Option<u64> {
         self.best_successor_but(&BTreeSet::new())
     }
@@ -62,6 +62,6 @@ impl Replica {
         let metrics = self.raft.data_metrics();
         let data = metrics.borrow_watched();
         let candidates = data.replication.iter().flatten().filter(|(id, _)| voters.contains(id));
-        candidates.max_by_key(|(_, at)| at.map(|at| at.index)).map(|(id, _)| *id)
+        candidates.max_by_key(|(id, at)| (self.health.is_fit(**id), at.map(|at| at.index))).map(|(id, _)| *id)
     }
 }

@@ -34,7 +34,7 @@ impl DiskHandover {
         let stall = if is_held { HOLD_STALL } else { Duration::ZERO }.max(replica.config.timing.election_max);
         let (pending, low) = (replica.wal.fsync_pending(), cluster.space.is_low());
         let reports = cluster.space.reports();
-        let fit = if pending >= stall {
+        let mut fit = if pending >= stall {
             let mut fit = with_faster_disks(cluster).await;
             // One that is low on space would hand leadership back.
             fit.retain(|id| low || pending >= LONG_STALL || reports.get(id) != Some(&true));
@@ -44,6 +44,8 @@ impl DiskHandover {
         } else {
             return;
         };
+        // An impaired member would lose leadership again.
+        fit.retain(|id| pending >= LONG_STALL || replica.health.is_fit(*id));
         let unfit = replica.raft.voter_ids().filter(|id| !(fit.contains(id) && replica.is_alive(*id))).collect();
         let Some(successor) = replica.best_successor_but(&unfit) else { return };
         self.not_before = Some(Instant::now() + replica.peers.latency.at_least(RETRY));
@@ -98,7 +100,11 @@ mod tests {
             (None, 1, 2000, true, "but is better than a disk that hangs"),
         ];
         for (flushes, round_trip, pending, expected, what) in cases {
-            assert_eq!(is_better_off(&Probed { round_trip: ms(round_trip), flushes }, ms(pending)), expected, "{what}");
+            assert_eq!(
+                is_better_off(&Probed { round_trip: ms(round_trip), flushes, report: Default::default() }, ms(pending)),
+                expected,
+                "{what}"
+            );
         }
     }
 }

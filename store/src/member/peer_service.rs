@@ -148,6 +148,9 @@ impl raft_server::Raft for Server {
             Some(CallKind::PreVote) => {
                 let question: VoteRequest<Types> = decode(&body)?;
                 check_speaker(&question.vote, sender)?;
+                if self.store.replica.shuns(sender) {
+                    return Err(unavailable("the candidate is impaired"));
+                }
                 encode(&raft.pre_vote(question).await.map_err(unavailable)?)?
             }
             Some(CallKind::TransferLeader) => {
@@ -174,7 +177,8 @@ impl raft_server::Raft for Server {
                 raft.trigger().reset_backoff([sender]).await.map_err(unavailable)?;
                 Bytes::new()
             }
-            Some(CallKind::Probe) => encode(&self.store.replica.flushes())?,
+            Some(CallKind::Probe) if body.is_empty() => encode(&self.store.replica.probe_response())?,
+            Some(CallKind::Probe) => body,
             Some(CallKind::HashCheck) => {
                 let question = HashCheck::decode(body).map_err(invalid)?;
                 self.store.replica.state.noted_at(question.index).encode_to_vec().into()

@@ -36,7 +36,6 @@ use crate::{
         View,
         watch::{WatchRange, WatchStream},
     },
-    storage::wal::SLOW_FLUSH,
 };
 
 /// A running member. Clones are the same member.
@@ -268,8 +267,7 @@ impl Store {
 
     /// Whether this member's disk holds up its requests, while another member's is at least four times as fast.
     pub fn lags_on_its_disk(&self) -> bool {
-        let replica = &self.inner.replica;
-        replica.wal.is_stalled() && replica.peers.latency.fastest_flush().is_some_and(|flush| flush * 4 <= SLOW_FLUSH)
+        self.inner.replica.lags_on_its_disk()
     }
 
     /// What this member says about itself.

@@ -1,0 +1,102 @@
+//! A healthy follower takes leadership from an impaired leader.
+//!
+//! It stands as if the leader had named it its successor, so the voters do not wait for the leader's lease. That needs no message
+//! from the leader, whose link may be the trouble. It is an ordinary election otherwise, and no read relies on the lease. If the
+//! follower's log is too short to win, its higher term still ends the leader's, and the impaired member gets no pre-vote.
+
+use std::{sync::Weak, time::Duration};
+
+use openraft::{raft::TransferLeaderRequest, rt::watch::WatchReceiver as _};
+use tokio::time::{Instant, sleep};
+
+use super::{link::Link, verdict::Symptom};
+use crate::{
+    consensus::{proposals::TIMEOUT, replica::Replica},
+    raft::type_config::Vote,
+};
+
+const TICK: Duration = Duration::from_millis(200);
+/// The next in order waits this long for the one before.
+const HEAD_START: Duration = Duration::from_millis(600);
+/// A bad link may yet turn out to be a bad follower, for which the leader need not change.
+const LINK_WAIT: Duration = Duration::from_millis(1200);
+/// A leader that is impaired this soon after a takeover suffers from the load, as every leader would. It is tolerated until it has
+/// been well for as long.
+const TRIAL: Duration = Duration::from_secs(20);
+/// After so long without a leader, an impaired one is better than none.
+const LEADERLESS: Duration = Duration::from_secs(2);
+
+impl Replica {
+    /// Whether this member refuses the candidate its pre-vote.
+    pub(crate) fn shuns(&self, candidate: u64) -> bool {
+        self.health.verdict_on(candidate).is_some() && self.election.silence() < self.peers.latency.at_least(LEADERLESS)
+    }
+}
+
+/// What a member remembers between two looks.
+#[derive(Default)]
+struct Takeover {
+    /// The leader that is impaired, and since when.
+    impaired: Option<(Vote, Instant)>,
+    /// The applied index, and since when.
+    applied: Option<(u64, Instant)>,
+    /// The term whose leader this member tried to replace, and when.
+    attempt: Option<(u64, Instant)>,
+    tolerated: Option<Instant>,
+}
+
+/// For how long `seen` has held this value.
+fn unchanged<T: PartialEq>(seen: &mut Option<(T, Instant)>, value: T) -> Duration {
+    seen.take_if(|(before, _)| *before != value);
+    seen.get_or_insert_with(|| (value, Instant::now())).1.elapsed()
+}
+
+impl Takeover {
+    fn is_due(&mut self, replica: &Replica, vote: Vote) -> bool {
+        let (health, leader) = (&replica.health, vote.leader_id.voted_for);
+        let stands_still = unchanged(&mut self.applied, replica.applied.last().index) > TIMEOUT;
+        if !vote.committed || health.is_fit(leader) {
+            self.impaired = None;
+            return false;
+        }
+        let (impaired_for, verdict) = (unchanged(&mut self.impaired, vote), health.verdict_on(leader));
+        let must_go = verdict.is_some_and(|symptom| stands_still || matches!(symptom, Symptom::Clock { .. }));
+        if self.tolerates(replica, vote.leader_id.term) && !must_go {
+            return false;
+        }
+        let mut fit = (0..).zip(replica.raft.voter_ids().filter(|id| health.is_fit(*id)));
+        let Some((rank, _)) = fit.find(|(_, id)| *id == replica.id()) else { return false };
+        let wait = if verdict.is_some() { Duration::ZERO } else { LINK_WAIT };
+        let is_able = !replica.election.is_retired() && !replica.lags_on_its_disk();
+        is_able && impaired_for >= wait + HEAD_START.max(replica.timing().election_max) * rank
+    }
+
+    fn tolerates(&mut self, replica: &Replica, term: u64) -> bool {
+        let state = replica.health.state.lock();
+        let mut reports = state.links.values().filter_map(Link::report).chain([&state.own]);
+        let follows_takeover = reports.any(|report| report.deposed.is_some_and(|deposed| deposed < term));
+        self.tolerated = (follows_takeover || self.tolerated.is_some_and(|at| at.elapsed() < TRIAL)).then(Instant::now);
+        self.tolerated.is_some()
+    }
+}
+
+/// Runs until the store ends.
+pub(crate) async fn run(replica: Weak<Replica>) {
+    let mut takeover = Takeover::default();
+    loop {
+        sleep(TICK).await;
+        let Some(replica) = replica.upgrade() else { return };
+        let vote = replica.raft.server_metrics().borrow_watched().vote;
+        takeover.attempt.take_if(|(_, at)| at.elapsed() > TRIAL);
+        replica.health.state.lock().own.deposed = takeover.attempt.map(|(term, _)| term);
+        if !takeover.is_due(&replica, vote) {
+            continue;
+        }
+        tracing::warn!(leader = format!("{:016x}", vote.leader_id.voted_for), "the leader is impaired; taking over");
+        takeover.attempt = Some((vote.leader_id.term, Instant::now()));
+        let standing = replica.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, replica.id(), None));
+        if replica.peers.latency.clock.clone().scope(standing).await.is_err() {
+            return;
+        }
+    }
+}
