@@ -68,7 +68,18 @@ fn a_cluster_outlives_its_certificates() {
     });
 }
 
-/// The steps of docs/how-to/masters.md.
+/// Sets the clock of m1 to 1970, then far ahead, then right. The master signs its certificates again at both wrong times.
+fn renew_by_wrong_clocks(cluster: &Cluster) {
+    let read = || fs::read(cluster.host_dir("m1", "server").join("pki/etcd-client.crt")).expect("a certificate");
+    let first = read();
+    move_clock(cluster, "m1", SignedDuration::from_secs(30) - Timestamp::now().as_duration());
+    eventually_blocking(TIMEOUT, || if read() == first { Err("m1 has not renewed it") } else { Ok(()) });
+    move_clock(cluster, "m1", days(400));
+    until_renewed(cluster, "m1", "server", "etcd-client", "store-ca.crt");
+    move_clock(cluster, "m1", SignedDuration::ZERO);
+}
+
+/// The steps of docs/how-to/masters.md, on a master whose clock has been wrong.
 #[test]
 fn tokens_of_an_old_key_are_good_until_it_is_taken_away() {
     let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "1"]);
@@ -96,6 +107,7 @@ fn tokens_of_an_old_key_are_good_until_it_is_taken_away() {
     let (old_key, old) = (fs::read_to_string(&file).expect("the first key"), token());
     let new_key = rcgen::KeyPair::generate().expect("a key").serialize_pem();
 
+    renew_by_wrong_clocks(&cluster);
     restart_with(&format!("{new_key}{old_key}"));
     let new = token();
     assert!(is_good(&old) && is_good(&new));

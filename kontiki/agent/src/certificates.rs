@@ -108,7 +108,8 @@ impl Certificates {
 
     /// An error where no master would take them.
     pub(crate) fn check(&self) -> Result<()> {
-        let until = self.validity(&self.trust)?.until;
+        let valid @ Validity { from, until } = self.validity(&self.trust)?;
+        ensure!(!valid.begins_before_1970(), "a master whose clock was not set has dated them {from}");
         ensure!(clock::now() < until, "they expired at {until}, and this machine's clock says {:.0}", clock::now());
         Ok(())
     }

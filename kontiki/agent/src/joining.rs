@@ -97,11 +97,16 @@ impl Via {
 pub async fn own_node(args: &AgentArgs) -> Result<Node> {
     let via = Via::of(args)?;
     let former = Node::load(&args.dir)?.map(|node| moved(args, via.as_ref(), node)).transpose()?;
-    let valid = Certificates::load(&args.dir).and_then(|certificates| certificates.check().map(|()| certificates));
-    match (former, valid, &via) {
+    let load_valid =
+        || Certificates::load(&args.dir).and_then(|certificates| certificates.check().map(|()| certificates));
+    match (former, load_valid(), &via) {
         (Some(node), Ok(certificates), Some(via)) => join_if_refused(args, via, node, &certificates).await,
         (Some(node), Ok(_), None) => Ok(node),
-        (former, _, Some(via)) => join(args, via, former.as_ref(), Keys::Present).await,
+        (former, _, Some(via)) => {
+            let joined = join(args, via, former.as_ref(), Keys::Present).await;
+            // They may only have seemed expired, by a clock that has been set since.
+            joined.or_else(|error| former.filter(|_| load_valid().is_ok()).ok_or(error))
+        }
         (Some(node), Err(error), None) => {
             let error = format!("{error:#}");
             tracing::warn!(error, "this node's certificates are not valid: start it once with --join and --token");

@@ -10,6 +10,7 @@ use apiserver::{
     revocation::{self, Certificate},
 };
 use client::tls::ServerCertificate;
+use jiff::Timestamp;
 use kontiki_pki::{
     Authority, Leaf, Pair, Validity,
     identity::Master,
@@ -21,7 +22,7 @@ use kontiki_pki::{
 use store::{Proposal, Store, WatchRange};
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, timeout},
+    time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -56,7 +57,8 @@ pub(crate) struct CredentialManager {
 struct Progress {
     /// When all certificates are valid.
     valid: Validity,
-    renew_after: Instant,
+    /// When a renewal last left them due. This is the time of day, so that setting the clock ends the pause.
+    failed_at: Option<Timestamp>,
     /// The revision of the last [`keys::ROW`] that was read.
     row_revision: i64,
     /// The epoch of the keys in use; `None` when the files are ahead of them.
@@ -88,9 +90,8 @@ impl CredentialManager {
         let (key, range_end) = (records::CREDENTIALS.into(), records::prefix_end(records::CREDENTIALS));
         let range = WatchRange { key, range_end, ..WatchRange::default() };
         let mut changes = self.store().watch(range.clone());
-        let renew_after = Instant::now();
         let mut progress =
-            Progress { valid, renew_after, row_revision: 0, epoch: None, clients: Vec::new(), filtered: None };
+            Progress { valid, failed_at: None, row_revision: 0, epoch: None, clients: Vec::new(), filtered: None };
         let (mut last_error, mut has_caught_up) = (None, false);
         let exported = lifetimes::register(&self.service, valid);
         loop {
@@ -131,13 +132,14 @@ impl CredentialManager {
 
     async fn update(&self, progress: &mut Progress) -> Result<()> {
         let has_new_ca = self.adopt(progress)?;
-        let is_due = progress.valid.is_due(clock::now()) && Instant::now() >= progress.renew_after;
-        if is_due || progress.epoch.is_none() {
+        let now = clock::now();
+        let may_retry = progress.failed_at.is_none_or(|at| now.duration_since(at).unsigned_abs() >= RETRY_RENEWAL);
+        if (progress.valid.is_due(now) && may_retry) || progress.epoch.is_none() {
             let keys = self.service.keys();
-            progress.renew_after = Instant::now() + RETRY_RENEWAL;
+            progress.failed_at = Some(now);
             progress.valid = certificates::renew(&self.master, &keys, &self.pki())?;
             if !progress.valid.is_due(clock::now()) {
-                progress.renew_after = Instant::now();
+                progress.failed_at = None;
             }
             self.install(&keys, progress)?;
         }
@@ -179,8 +181,9 @@ impl CredentialManager {
         self.certificate.replace(chain.as_bytes(), serving.key.as_bytes())?;
         self.verifier.trust(&bundle)?;
         api.set_client_authorities(&bundle);
-        // Reissued whenever the other certificates are loaded, so it never expires before them and needs no file.
-        let leaf = Leaf { common_name: FRONT_PROXY_CLIENT.to_owned(), client: true, ..Leaf::default() };
+        // Reissued whenever the other certificates are loaded, and valid whenever they are, so it needs no file.
+        let former = Some(progress.valid);
+        let leaf = Leaf { common_name: FRONT_PROXY_CLIENT.to_owned(), client: true, former, ..Leaf::default() };
         let front_proxy = Authority::from_pair(keys.for_masters().front_proxy.clone())?.issue(&leaf)?;
         api.set_front_proxy(&keys.front_proxy_bundle(), &front_proxy.cert, &front_proxy.key)?;
         api.set_token_keys(&keys.token_keys()?)?;
@@ -213,6 +216,7 @@ impl CredentialManager {
             pair.save(&self.pki(), stem)?;
             tracing::info!(certificate = stem, "replaced a revoked certificate");
             self.install(&keys, progress)?;
+            progress.valid = progress.valid.and(pair.validity(&(keys.cluster_bundle() + &keys.store_bundle()))?);
         }
         Ok(())
     }

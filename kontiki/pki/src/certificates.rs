@@ -15,6 +15,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use apiserver::revocation::{self, Certificate};
+use jiff::Timestamp;
 use kontiki_host::files;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -36,6 +37,9 @@ const LEAF_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Certificates are valid from this long before they were made: the clock of the one that signs may be ahead by an hour, and that
 /// of the one that checks behind by as much.
 const CLOCK_SKEW: Duration = Duration::from_secs(2 * 3600);
+/// 2025-01-01. A clock that says less has not been set, and no certificate begins earlier. Those of CAs and nodes all begin here,
+/// because nothing could replace them if they began in the future.
+pub(crate) const EARLIEST: Timestamp = Timestamp::constant(1_735_689_600, 0);
 
 /// A certificate and its key, PEM.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
@@ -111,24 +115,22 @@ pub struct Authority {
 impl Authority {
     /// A new authority.
     pub fn generate(common_name: &str) -> Result<Self> {
-        Self::certify(common_name, KeyPair::generate()?, None)
+        Self::certify(common_name, KeyPair::generate()?)
     }
 
     /// The same authority for another ten years: whoever knows either certificate trusts what was signed under the other.
     pub fn renewed(&self) -> Result<Self> {
-        let Signed { common_name, validity, .. } = Signed::read(self.cert(), self.cert())?;
-        Self::certify(&common_name, KeyPair::from_pem(&self.pair.key)?, Some(validity))
+        let Signed { common_name, .. } = Signed::read(self.cert(), self.cert())?;
+        Self::certify(&common_name, KeyPair::from_pem(&self.pair.key)?)
     }
 
-    fn certify(common_name: &str, key: KeyPair, former: Option<Validity>) -> Result<Self> {
+    fn certify(common_name: &str, key: KeyPair) -> Result<Self> {
         let mut params = params(Vec::new(), AUTHORITY_LIFETIME)?;
         params.distinguished_name.push(DnType::CommonName, common_name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages =
             vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
-        if let Some(former) = former {
-            params.not_before = params.not_before.min(SystemTime::from(former.from).into());
-        }
+        params.not_before = SystemTime::from(EARLIEST).into();
         let cert = params.self_signed(&key)?.pem();
         Self::from_pair(Pair { cert, key: key.serialize_pem() })
     }
@@ -191,7 +193,7 @@ impl Authority {
         }
         params.use_authority_key_identifier_extension = true;
         if let Some(former) = leaf.former {
-            params.not_before = params.not_before.min(SystemTime::from(former.from).into());
+            params.not_before = params.not_before.min(SystemTime::from(former.from.max(EARLIEST)).into());
             params.not_after = params.not_after.max(SystemTime::from(former.until).into());
         }
         Ok(params.signed_by(key, &self.issuer)?.pem())
@@ -203,10 +205,14 @@ fn params(dns_names: Vec<String>, lifetime: Duration) -> Result<CertificateParam
     let mut params = CertificateParams::new(dns_names)?;
     // Otherwise it follows from the key, which stays when a certificate is renewed; browsers refuse a second one with its number.
     params.serial_number = Some(random_id()?.into());
-    let now = api::clock::system_time();
-    params.not_before = (now - CLOCK_SKEW).into();
-    params.not_after = (now + lifetime).into();
+    let (from, until) = period(api::clock::system_time(), lifetime);
+    (params.not_before, params.not_after) = (from.into(), until.into());
     Ok(params)
+}
+
+fn period(now: SystemTime, lifetime: Duration) -> (SystemTime, SystemTime) {
+    let now = now.max(SystemTime::from(EARLIEST) + CLOCK_SKEW);
+    (now - CLOCK_SKEW, now + lifetime)
 }
 
 /// A new key and a signing request for it, both PEM: what a joining node sends.
@@ -374,12 +380,23 @@ mod tests {
     fn certificates_are_good_where_a_clock_is_behind() {
         let authority = Authority::generate("test").unwrap();
         let leaf = authority.issue(&Leaf::default()).unwrap();
-        for pem in [authority.cert(), leaf.cert.as_str()] {
-            let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).unwrap();
-            let begins = pem.parse_x509().unwrap().validity().not_before.timestamp();
-            let age = api::clock::now().as_second() - begins;
-            assert!((2 * 3600..3 * 3600).contains(&age), "{age}");
-        }
+        let age = api::clock::now().duration_since(leaf.validity(authority.cert()).unwrap().from);
+        assert_eq!(age.as_hours(), 2);
+        assert_eq!(authority.pair().validity(authority.cert()).unwrap().from, EARLIEST);
+    }
+
+    #[test]
+    fn a_certificate_from_1969_is_neither_issued_nor_kept() {
+        assert_eq!(period(SystemTime::UNIX_EPOCH, LEAF_LIFETIME).0, SystemTime::from(EARLIEST));
+
+        // As 0.3.0 has renewed it after a boot in 1970.
+        let (authority, key) = (Authority::generate("test").unwrap(), KeyPair::generate().unwrap());
+        let mut params = params(Vec::new(), LEAF_LIFETIME).unwrap();
+        params.not_before = (SystemTime::UNIX_EPOCH - CLOCK_SKEW).into();
+        let damaged = Pair { cert: params.signed_by(&key, &authority.issuer).unwrap().pem(), key: key.serialize_pem() };
+        let is_due = |pair: &Pair| pair.validity(authority.cert()).unwrap().is_due(api::clock::now());
+        assert!(is_due(&damaged));
+        assert!(!is_due(&authority.renew(&Leaf::default(), &damaged).unwrap()));
     }
 
     #[test]

@@ -62,9 +62,14 @@ impl Validity {
         })
     }
 
-    /// Whether to sign it again: it ends before long, or begins only later, because a clock was ahead when it was signed.
+    /// Whether to sign it again: it ends before long, or a wrong clock has made it begin in the future or before 1970.
     pub fn is_due(self, now: Timestamp) -> bool {
-        now < self.from || self.until.duration_since(now) <= RESERVE
+        now < self.from || self.begins_before_1970() || self.until.duration_since(now) <= RESERVE
+    }
+
+    /// Our TLS library refuses such a certificate at any time. Release 0.3.0 has issued them while a clock was not set.
+    pub fn begins_before_1970(self) -> bool {
+        self.from < Timestamp::UNIX_EPOCH && self != Self::ALWAYS
     }
 }
 

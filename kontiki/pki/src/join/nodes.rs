@@ -24,7 +24,7 @@ use super::{
     token::{Role, Token},
 };
 use crate::{
-    certificates::{self, Authority, Leaf, Signed, Validity},
+    certificates::{self, Authority, EARLIEST, Leaf, Signed, Validity},
     keys::Keys,
     records::{self, MOVED_NODES, NODE_OBJECTS},
 };
@@ -250,6 +250,7 @@ fn check_renewal<'a>(keys: &Keys, caller: &'a Certificate, request: &RenewalRequ
 
 /// What a node shows to the API server, and what it serves with. Masters verify the latter by its common name.
 fn node_certificates(name: &str, former: Option<Validity>) -> [Leaf; 2] {
+    let former = Some(Validity { from: EARLIEST, until: former.map_or(EARLIEST, |former| former.until) });
     let client = Leaf {
         common_name: format!("{NODE_PREFIX}{name}"),
         organizations: vec![NODES.into()],
@@ -312,5 +313,14 @@ mod tests {
         assert!(!check(&client, &client, &forged, &forged), "another CA");
         assert!(!check(&client, &w2, &serving, &serving), "another client key");
         assert!(!check(&client, &client, &w2, &serving), "another serving key");
+    }
+
+    #[test]
+    fn the_beginning_of_a_nodes_certificates_does_not_depend_on_the_masters_clock() {
+        let authority = Authority::generate("test").unwrap();
+        for leaf in node_certificates("w1", None) {
+            let validity = authority.issue(&leaf).unwrap().validity(authority.cert()).unwrap();
+            assert_eq!((validity.from, validity.is_due(api::clock::now())), (EARLIEST, false));
+        }
     }
 }
