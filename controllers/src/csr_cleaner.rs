@@ -10,6 +10,7 @@ use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use crate::framework::caches::resources::CERTIFICATE_SIGNING_REQUESTS;
 use crate::framework::plan::{Action, Plan};
 use crate::framework::{Context, Controller, Item, Watch, itself};
+use crate::shared::wall_clock;
 
 const AFTER_OUTCOME: SignedDuration = SignedDuration::from_hours(1);
 const WITHOUT_OUTCOME: SignedDuration = SignedDuration::from_hours(24);
@@ -28,7 +29,8 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let is_hasty = context.surroundings.has_defect(Defect::CleanPendingRequests);
     let end = expiry(&request).filter(|_| request.metadata.deletion_timestamp.is_none())?;
     let mut plan = Plan::default();
-    match Duration::try_from(end.duration_since(context.now)) {
+    let skew = wall_clock::skew(context, item, request.metadata.creation_timestamp.as_ref()?.0);
+    match Duration::try_from(end.duration_since(context.now) - skew) {
         Ok(left) if !left.is_zero() && !is_hasty => plan.wake(left),
         _ => plan.act(Action::Delete {
             resource: CERTIFICATE_SIGNING_REQUESTS,

@@ -19,6 +19,7 @@ use crate::framework::caches::{Cached, decode};
 use crate::framework::plan::{Act, Pace, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
 use crate::shared::pod_control::{Claim, Owner, patch_metadata, wake_adopters};
+use crate::shared::wall_clock;
 
 mod backoff;
 mod facts;
@@ -150,7 +151,7 @@ fn untrack(pod: &JobPod<'_>) -> Act {
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
-    let job: Job = caches.typed(&JOBS, &item.key)?;
+    let mut job: Job = caches.typed(&JOBS, &item.key)?;
     let uid = job.metadata.uid.as_deref()?;
     let mut entries = caches.of(&PODS).owned_by(uid);
     // Who did not choose its selector itself knows its pods by its own identity.
@@ -158,6 +159,12 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let may_fit = |pod: &Cached| chosen || pod.object.header().label(labels::CONTROLLER_UID) == Some(uid);
     entries.extend(caches.orphan_pods(&item.key.namespace).into_iter().filter(may_fit));
     let pods = pods::decode(&entries);
+    // The API lets nobody correct a start time, so the deadline makes up for one in the future.
+    if let Some(start) = job.status.as_ref().and_then(|status| status.start_time.as_ref())
+        && let Some(seconds) = job.spec.as_mut().and_then(|spec| spec.active_deadline_seconds.as_mut())
+    {
+        *seconds = seconds.saturating_sub(wall_clock::skew(context, item, start.0).as_secs());
+    }
     Some(reconcile(&View { job: &job, pods: &pods, now: context.now, seed: context.seed }))
 }
 

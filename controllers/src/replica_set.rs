@@ -22,6 +22,7 @@ use crate::meta::{self, Names};
 use crate::pod_digest::PodDigest;
 use crate::shared::batching::pause_left;
 use crate::shared::pod_control::{Claim, Owner, views, wake_adopters};
+use crate::shared::wall_clock;
 
 pub(crate) mod ranking;
 mod status;
@@ -156,7 +157,7 @@ fn create(owner: Owner<'_>, replica_set: &ReplicaSet, names: &mut Names) -> Act 
 pub(crate) fn available_in(digest: &PodDigest, min_ready_seconds: i32, now: Timestamp) -> Option<Option<Duration>> {
     let since = digest.ready_since?;
     let min_ready = SignedDuration::from_secs(i64::from(min_ready_seconds));
-    let left = min_ready - now.duration_since(since);
+    let left = min_ready - wall_clock::age(since, now);
     Some(Duration::try_from(left).ok().filter(|left| min_ready_seconds > 0 && !left.is_zero()))
 }
 

@@ -20,6 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
+use self::steady_clock::SteadyClock;
 use crate::framework::IDENTITY;
 use crate::framework::caches::Caches;
 use crate::registry::ALL;
@@ -30,6 +31,7 @@ mod autoscaler;
 mod expectations;
 mod metrics;
 mod routes;
+mod steady_clock;
 mod worker;
 
 pub use crate::framework::options::{FeatureLevel, Options};
@@ -73,6 +75,7 @@ struct Acting {
     caches: Caches,
     settings: Settings,
     surroundings: Surroundings,
+    clock: SteadyClock,
     client: kube::Client,
     watching_since: Mutex<Instant>,
     /// The source's revision when the term began, if it tells.
@@ -128,7 +131,7 @@ async fn note_first_quorum(caches: Caches, mut quorum: watch::Receiver<bool>, sh
     }
 }
 
-/// Acts under `term`. It returns only when a worker has broken or the feature level has risen, and is then called again.
+/// Acts under `term`. It returns only when a worker has broken, the feature level has risen or the clock was set, and is then called again.
 async fn act(config: &Config, caches: &Caches, term: u64) {
     let mut began_at = None;
     if !config.surroundings.has(Planted::ActByOldCaches) {
@@ -143,8 +146,16 @@ async fn act(config: &Config, caches: &Caches, term: u64) {
     let watching_since = Mutex::new(Instant::now());
     let settings = config.settings.clone();
     let surroundings = config.surroundings.clone();
-    let acting =
-        Acting { caches: caches.clone(), settings, surroundings, client: client.clone(), watching_since, began_at };
+    let clock = SteadyClock::new(surroundings.clone());
+    let acting = Acting {
+        caches: caches.clone(),
+        settings,
+        surroundings,
+        clock,
+        client: client.clone(),
+        watching_since,
+        began_at,
+    };
     let acting = Arc::new(acting);
     let mut tasks = JoinSet::new();
     tasks.spawn(watch_the_clock(acting.clone(), caches.options().quorum.clone()).boxed());
@@ -210,9 +221,10 @@ async fn catch_up(caches: &Caches, revision: Option<i64>) {
 }
 
 /// A process that stood still or had no quorum has heard no lease being renewed, and must not conclude that nobody tried.
+/// Ends when the wall clock was set.
 async fn watch_the_clock(acting: Arc<Acting>, mut quorum: Option<watch::Receiver<bool>>) {
     let mut last = Instant::now();
-    loop {
+    while !acting.clock.was_set() {
         tokio::time::sleep(TICK).await;
         let now = Instant::now();
         if now.duration_since(last) > STOOD_STILL {
@@ -228,6 +240,7 @@ async fn watch_the_clock(acting: Arc<Acting>, mut quorum: Option<watch::Receiver
         }
         last = now;
     }
+    tracing::warn!("this master's clock was set; restarting the controllers");
 }
 
 /// The path of an object or of one of its subresources.

@@ -16,6 +16,7 @@ use crate::framework::caches::resources::{SERVICE_CIDRS, SERVICES};
 use crate::framework::plan::{Action, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta::at_revision;
+use crate::shared::wall_clock;
 
 const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
 /// Every master has seen a deletion after this time, and so gives out no further addresses.
@@ -60,7 +61,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
         Some(_) if !is_kept => None,
         Some(deleted) => {
             let user = first_user(context, &object);
-            match Duration::try_from(GRACE - context.now.duration_since(deleted.0)) {
+            match Duration::try_from(GRACE - wall_clock::age(deleted.0, context.now)) {
                 _ if user.is_some() => {}
                 Ok(left) if !left.is_zero() => plan.wake(left),
                 _ => {

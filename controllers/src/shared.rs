@@ -7,3 +7,4 @@ pub(crate) mod pod_control;
 pub(crate) mod protection;
 pub(crate) mod storage_objects;
 pub(crate) mod storage_tasks;
+pub(crate) mod wall_clock;

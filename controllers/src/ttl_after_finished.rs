@@ -9,6 +9,7 @@ use crate::framework::caches::resources::JOBS;
 use crate::framework::plan::{Action, Plan};
 use crate::framework::{Context, Controller, Item, Watch, itself};
 use crate::job::finished;
+use crate::shared::wall_clock;
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -48,13 +49,17 @@ pub fn reconcile(view: &View<'_>, item: &Item) -> Plan {
 /// When the Job is to go; `None`: not, or not yet known.
 fn end(job: &Job) -> Option<Timestamp> {
     let seconds = job.spec.as_ref()?.ttl_seconds_after_finished?;
-    let ended = finished(job.status.as_ref()?)?.last_transition_time.as_ref()?.0;
-    ended.checked_add(SignedDuration::from_secs(i64::from(seconds))).ok()
+    finished_at(job)?.checked_add(SignedDuration::from_secs(i64::from(seconds))).ok()
+}
+
+fn finished_at(job: &Job) -> Option<Timestamp> {
+    Some(finished(job.status.as_ref()?)?.last_transition_time.as_ref()?.0)
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let job: Job = context.caches.typed(&JOBS, &item.key)?;
-    Some(reconcile(&View { job: &job, now: context.now }, item))
+    let now = context.now.checked_add(wall_clock::skew(context, item, finished_at(&job)?)).ok()?;
+    Some(reconcile(&View { job: &job, now }, item))
 }
 
 #[cfg(test)]

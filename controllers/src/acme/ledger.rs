@@ -25,6 +25,7 @@ use crate::compat::acme_ledger;
 use crate::framework::caches::Caches;
 use crate::framework::caches::resources::ACME_CERTIFICATES;
 use crate::ingress::manifests::MANAGED_BY_LABEL;
+use crate::shared::wall_clock;
 
 pub(crate) const HOUR: i64 = 3600;
 const WEEK: i64 = 7 * 24 * HOUR;
@@ -96,6 +97,10 @@ impl Ledger {
                 directory.clone_into(&mut status.directory);
             }
             let period = |order: &Order| if order.counts_weekly { WEEK } else { ORDERS_PERIOD };
+            // Neither the back-off nor the limits wait for an order that a wrong clock has dated.
+            for order in status.orders.iter_mut().filter(|order| wall_clock::is_ahead(order.time.0, time(now).0)) {
+                (order.time, status.attempt) = (time(now), None);
+            }
             status.orders.retain(|order| second(order.time) + period(order) > now);
         }
     }

@@ -436,3 +436,11 @@ fn the_limit_on_hosts_applies_before_each_certificate_copies_them() {
     assert!(all[..2].iter().all(|it| it.notices.0[0].1.contains("can ask for 500 hosts")));
     assert_eq!(cluster.tasks(NOW), ["New b/web-acme b.test"]);
 }
+
+#[test]
+fn an_order_that_failed_under_a_clock_that_was_ahead_is_repeated() {
+    let cluster = Cluster::new("a.test a");
+    cluster.ingress("a/web", &["a.test"], json!({}));
+    cluster.fail(NOW + 400 * DAY, 0);
+    assert_eq!(cluster.tasks(NOW), ["New a/web-acme a.test"]);
+}

@@ -11,6 +11,7 @@ use crate::framework::plan::merge_diff::between;
 use crate::framework::plan::{Plan, normal, warning};
 use crate::job::finished;
 use crate::meta;
+use crate::shared::wall_clock;
 
 pub(super) struct Children<'a> {
     /// Those that run, as far as the schedule began them.
@@ -57,13 +58,13 @@ impl<'a> Children<'a> {
         let stays = |one: &ObjectReference| active.iter().any(|job| job.metadata.uid == one.uid);
         let refs: Vec<ObjectReference> = listed.iter().filter(|one| stays(one)).cloned().chain(new).collect();
         let told = |time: &Option<Time>| time.as_ref().map(|time| time.0);
-        let begun = view.jobs.iter().filter_map(|job| scheduled(view, job)).max();
-        let last_schedule = begun.max(told(&before.last_schedule_time));
-        let succeeded = view.jobs.iter().filter_map(completed).max();
+        let begun = view.jobs.iter().filter_map(|job| scheduled(view, job));
+        let last_schedule = latest(begun.chain(told(&before.last_schedule_time)), view.now);
+        let succeeded = view.jobs.iter().filter_map(completed);
         let after = CronJobStatus {
             active: (!refs.is_empty()).then_some(refs),
             last_schedule_time: last_schedule.map(Time),
-            last_successful_time: succeeded.max(told(&before.last_successful_time)).map(Time),
+            last_successful_time: latest(succeeded.chain(told(&before.last_successful_time)), view.now).map(Time),
         };
         Self { active, last_schedule, after }
     }
@@ -72,6 +73,11 @@ impl<'a> Children<'a> {
     pub(super) fn news(&self, view: &View<'_>) -> Option<Value> {
         between(&view.cron_job.status.clone().unwrap_or_default(), &self.after)
     }
+}
+
+/// A time in the future counts only if there is no other.
+fn latest(times: impl Iterator<Item = Timestamp>, now: Timestamp) -> Option<Timestamp> {
+    times.max_by_key(|time| (!wall_clock::is_ahead(*time, now), *time))
 }
 
 /// The time of the schedule that began a Job; `None` if something else did.

@@ -5,6 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::timetable::Timetable;
 use super::{View, owner};
 use crate::framework::plan::{Plan, warning};
+use crate::shared::wall_clock;
 
 /// From so many times missed on, a clock must be wrong, or nobody has acted for long.
 const MANY: i64 = 100;
@@ -29,6 +30,14 @@ pub(super) fn due(plan: &mut Plan, view: &View<'_>, last: Option<Timestamp>, tim
     let created = view.cron_job.metadata.creation_timestamp.as_ref().map(|time| time.0);
     let since = last.or(created).unwrap_or(view.now);
     let deadline = view.cron_job.spec.starting_deadline_seconds.map(SignedDuration::from_secs);
+    if wall_clock::is_ahead(since, view.now)
+        && let Some(all) = recent(timetable, Timestamp::UNIX_EPOCH, view.now)
+    {
+        // Nobody knows which times were missed, so none is made up for.
+        let window = deadline.unwrap_or(SignedDuration::MAX).min(wall_clock::TOLERANCE);
+        let time = all.time.filter(|time| view.now.duration_since(*time) <= window);
+        return Due { time, next: timetable.next(all.time.unwrap_or(all.earliest)) };
+    }
     let closed = deadline.and_then(|deadline| view.now.checked_sub(deadline).ok());
     let found = recent(timetable, closed.map_or(since, |closed| closed.max(since)), view.now);
     let (Some(found), Some(all)) = (found, recent(timetable, since, view.now)) else {

@@ -7,6 +7,7 @@ use super::{View, owner};
 use crate::framework::caches::resources::JOBS;
 use crate::framework::plan::{Act, Action, Pace, Plan, normal, warning};
 use crate::job::finished;
+use crate::shared::wall_clock;
 
 /// Deletes the oldest Jobs beyond the limits.
 pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>) {
@@ -20,7 +21,8 @@ pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>) {
         let mut ended: Vec<&Job> = ended.collect();
         ended.sort_by_key(|job| {
             let start = job.status.as_ref().and_then(|status| status.start_time.as_ref()).map(|time| time.0);
-            (start.is_none(), start, job.metadata.name.clone())
+            let is_ahead = start.is_some_and(|start| wall_clock::is_ahead(start, view.now));
+            (start.is_none(), !is_ahead, start, job.metadata.name.clone())
         });
         let surplus = ended.len().saturating_sub(limit);
         plan.step(Pace::Together, ended.into_iter().take(surplus).map(|job| delete(view, job)).collect());

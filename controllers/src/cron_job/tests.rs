@@ -295,3 +295,19 @@ fn what_cannot_be_read_is_said() {
     "#]],
     );
 }
+
+#[test]
+fn times_in_the_future_do_not_stop_the_schedule() {
+    let plan = |given: &str| testing::plan_soon_after(std::time::Duration::ZERO, &CONTROLLER, "cronjobs a/tick", given);
+    let created_ahead = cron_job(EVERY_FIVE, "").replace("2026-01-01T00:00:30Z", "2027-01-01T00:00:30Z");
+    for given in [cron_job(EVERY_FIVE, &last(55)), cron_job("schedule: '@every 5m'", &last(55)), created_ahead] {
+        assert!(plan(&given).starts_with("create jobs.batch a/tick-29453770"), "{given}");
+    }
+    // It may be this clock that is behind, so the status stays and no earlier time runs again.
+    assert_eq!(plan(&cron_job("schedule: '5 * * * *'", &last(55))).trim(), "wake after 3300s");
+
+    let status = format!("{}, lastSuccessfulTime: '2026-01-01T00:05:40Z'", last(5));
+    let keeps_one = cron_job("schedule: '5,55 * * * *', successfulJobsHistoryLimit: 1", &status);
+    let planned = plan(&(keeps_one + &complete(5) + &complete(55)));
+    assert!(planned.contains("Deleted job tick-29453815") && !planned.contains("patch"), "{planned}");
+}

@@ -11,6 +11,7 @@ use super::pods::DaemonPod;
 use super::{Create, Moves, owner};
 use crate::framework::plan::{Plan, normal, warning};
 use crate::pod_digest::Phase;
+use crate::shared::wall_clock;
 
 /// After the second failure in a row; doubled with each.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
@@ -78,7 +79,7 @@ fn tidy<'a>(plan: &mut Plan, facts: &Facts<'a>, (node, fit): (&str, Fit), moves:
 /// must not keep controller and node busy. Whoever ran for long starts from nothing.
 fn wait(pod: &DaemonPod<'_>, now: Timestamp) -> Result<u32, Duration> {
     let created = pod.view.digest.created.unwrap_or(now);
-    let age = Duration::try_from(now.duration_since(created)).unwrap_or_default();
+    let age = Duration::try_from(wall_clock::age(created, now)).unwrap_or_default();
     if age > LONGEST_WAIT * 2 {
         return Ok(1);
     }

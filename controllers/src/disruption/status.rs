@@ -17,6 +17,7 @@ use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
 use crate::framework::plan::{Action, Plan, normal, warning};
 use crate::meta;
 use crate::shared::pod_control::PodView;
+use crate::shared::wall_clock;
 
 const CONDITION: &str = "DisruptionAllowed";
 /// An evicted pod is on its way out at once. One that is not after this time stays.
@@ -74,7 +75,7 @@ fn evicted(plan: &mut Plan, view: &View<'_>) -> BTreeMap<String, Time> {
             // The evicted one is gone, and this is the next of its name.
             continue;
         }
-        match Duration::try_from(EVICTION_TIMEOUT - view.now.duration_since(at.0)) {
+        match Duration::try_from(EVICTION_TIMEOUT - wall_clock::age(at.0, view.now)) {
             Ok(left) if !left.is_zero() => {
                 plan.wake(left);
                 waiting.insert(name.to_owned(), at.clone());

@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use serde_json::Value;
 
 use crate::pod_digest::{Phase, PodDigest, condition};
+use crate::shared::wall_clock;
 
 /// For this long after a pod's start, its CPU usage counts only from when it is ready.
 const CPU_INITIALIZATION_PERIOD: SignedDuration = SignedDuration::from_secs(300);
@@ -126,7 +127,7 @@ impl PodFacts {
     /// Whether its CPU usage may still be that of starting up.
     pub(super) fn is_starting(&self, metrics: &PodMetrics, now: Timestamp) -> bool {
         let (Some(started), Some((is_unready, changed))) = (self.started, self.readiness) else { return true };
-        if now.duration_since(started) < CPU_INITIALIZATION_PERIOD {
+        if wall_clock::age(started, now) < CPU_INITIALIZATION_PERIOD {
             is_unready || metrics.since < changed
         } else {
             is_unready && changed.duration_since(started) < INITIAL_READINESS_DELAY

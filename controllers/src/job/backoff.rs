@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
 
 use super::pods::JobPod;
+use crate::shared::wall_clock;
 
 const FIRST: Duration = Duration::from_secs(10);
 const MOST: Duration = Duration::from_secs(600);
@@ -32,7 +33,7 @@ pub(super) fn of_index(last: &JobPod<'_>, now: Timestamp) -> Option<Duration> {
 fn left(failures: usize, last: Timestamp, now: Timestamp) -> Option<Duration> {
     let doublings = u32::try_from(failures.checked_sub(1)?).unwrap_or(u32::MAX).min(16);
     let wait = FIRST.saturating_mul(1 << doublings).min(MOST);
-    let passed = Duration::try_from(now.duration_since(last)).unwrap_or_default();
+    let passed = Duration::try_from(wall_clock::age(last, now)).unwrap_or_default();
     wait.checked_sub(passed).filter(|left| !left.is_zero())
 }
 
@@ -48,6 +49,8 @@ mod tests {
             (1, 0, Some(10)),
             (1, 4, Some(6)),
             (1, 10, None),
+            (1, -30, Some(10)),
+            (7, -7200, None),
             (2, 0, Some(20)),
             (3, 5, Some(35)),
             (6, 0, Some(320)),

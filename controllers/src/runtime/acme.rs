@@ -146,7 +146,7 @@ pub(super) async fn run(acting: Arc<Acting>, options: Option<Options>, recorder:
         for (resource, _) in caches.all().into_iter().filter(|(resource, _)| can_request(resource)) {
             watches.watch(caches, resource, concerns_requester);
         }
-        let (began, now) = (Instant::now(), acting.surroundings.now().as_second());
+        let (began, now) = (Instant::now(), acting.clock.now().as_second());
         errors.retain(|_, (until, _)| *until > now);
         let options = issuer.as_ref().map(|issuer| &issuer.options);
         let Survey { requesters, tasks, writes, next } = panics::catch(|| survey(caches, options, &errors, now))
@@ -175,7 +175,7 @@ pub(super) async fn run(acting: Arc<Acting>, options: Option<Options>, recorder:
                 };
                 running.hosts.remove(&secret);
                 if let Err(why) = written {
-                    let retry_at = acting.surroundings.now().as_second() + RETRY_SECONDS;
+                    let retry_at = acting.clock.now().as_second() + RETRY_SECONDS;
                     errors.insert(secret.namespace.to_string(), (retry_at, why));
                 }
             }

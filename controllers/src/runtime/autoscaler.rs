@@ -152,7 +152,7 @@ impl Autoscalers {
             Ok((path, scale)) => self.decide(key, autoscaler, &path, scale, memory).await,
             Err(error) => {
                 self.selectors.lock().remove(key);
-                Outcome::without_scale(autoscaler, &error, self.acting.surroundings.now())
+                Outcome::without_scale(autoscaler, &error, self.acting.clock.now())
             }
         };
         let Outcome { status, notes, rescale, .. } = outcome;
@@ -201,7 +201,7 @@ impl Autoscalers {
             requests.push(adapters::get(&self.acting, &key.namespace, &selector, metric));
         }
         let samples = stream::iter(requests).buffered(CONCURRENT_METRICS).collect().await;
-        let (now, instant) = (self.acting.surroundings.now(), Instant::now());
+        let (now, instant) = (self.acting.clock.now(), Instant::now());
         if self.acting.surroundings.has_defect(Defect::ForgetRecommendations) {
             memory.history.get_or_insert_default();
         }

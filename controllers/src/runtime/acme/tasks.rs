@@ -58,7 +58,7 @@ impl Issuer {
     }
 
     fn now(&self) -> i64 {
-        self.acting.surroundings.now().as_second()
+        self.acting.clock.now().as_second()
     }
 
     /// Fails only if the ledger cannot be written. All other failures are entered there.
