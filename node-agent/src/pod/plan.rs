@@ -144,7 +144,9 @@ pub(crate) fn is_finished(view: &View) -> bool {
 fn run(view: &View) -> Plan {
     let mut plan = Plan::default();
     if let Some(deadline) = active_deadline(view.pod, view.previous) {
-        if view.now >= deadline {
+        // The worker's clock stays behind if the agent started before the machine's clock was set.
+        let is_behind = view.previous.start_time.as_ref().is_some_and(|start| view.now < start.0);
+        if view.now >= deadline || (is_behind && view.time_of_day >= deadline) {
             let message = "Pod was active on the node longer than the specified deadline".to_owned();
             plan.fail = Some(("DeadlineExceeded".to_owned(), message));
             return plan;

@@ -31,7 +31,8 @@ const OPENSSL_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Credential {
     pub(super) key: String,
     pub(super) chain: String,
-    refresh_at: Timestamp,
+    /// From its arrival until its renewal. After the clock is set back, it may not be valid yet.
+    fresh: std::ops::Range<Timestamp>,
     expires: Timestamp,
 }
 
@@ -75,7 +76,7 @@ impl Certificates {
     ) -> Result<Credential, VolumeError> {
         let key = (uid(pod).to_owned(), volume.to_owned(), position);
         let mut state = self.known.lock().get(&key).cloned().unwrap_or_default();
-        if let Some(current) = state.current.as_ref().filter(|current| clock::now() < current.refresh_at) {
+        if let Some(current) = state.current.as_ref().filter(|current| current.fresh.contains(&clock::now())) {
             return Ok(current.clone());
         }
         let result = self.renew(pod, source, &mut state.pending).await;
@@ -115,7 +116,7 @@ impl Certificates {
             if let (Some(chain), Some(refresh_at), Some(expires)) =
                 (status.certificate_chain, status.begin_refresh_at, status.not_after)
             {
-                return Ok(Credential { key, chain, refresh_at: refresh_at.0, expires: expires.0 });
+                return Ok(Credential { key, chain, fresh: clock::now()..refresh_at.0, expires: expires.0 });
             }
             if let Some(refusal) = status.conditions.iter().flatten().find(|condition| condition.type_ != "Issued") {
                 if created.elapsed() >= RETRY {

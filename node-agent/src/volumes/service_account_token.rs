@@ -15,6 +15,9 @@ use super::VolumeError;
 
 const DEFAULT_SECONDS: i64 = 3600;
 const LONGEST_USE: Duration = Duration::from_hours(24);
+/// A token whose date is further from this node's clock is replaced, every [`DATE_CHECK`] until the clocks agree.
+const SKEW_MAX: Duration = Duration::from_mins(5);
+const DATE_CHECK: Duration = Duration::from_secs(10);
 
 /// The tokens in use on this node.
 pub(super) struct Tokens {
@@ -30,6 +33,17 @@ pub(super) struct Token {
     pub(super) text: String,
     pub(super) expires: jiff::Timestamp,
     renew_at: Instant,
+    received: Instant,
+    lifetime: SignedDuration,
+}
+
+impl Token {
+    /// Whether the master that issued it had another time than this node has now. Masters with the right time may refuse it.
+    fn is_misdated(&self) -> bool {
+        let age_by_date = self.lifetime.saturating_sub(self.expires.duration_since(clock::now()));
+        let age = SignedDuration::try_from(self.received.elapsed()).unwrap_or_default();
+        age_by_date.saturating_sub(age).unsigned_abs() > SKEW_MAX
+    }
 }
 
 impl Tokens {
@@ -47,7 +61,7 @@ impl Tokens {
         let key = (crate::pod::uid(pod).to_owned(), volume.to_owned(), source.path.clone());
         let now = Instant::now();
         let known = self.known.lock().get(&key).cloned();
-        if let Some(token) = known.as_ref().filter(|token| token.renew_at > now) {
+        if let Some(token) = known.as_ref().filter(|token| token.renew_at > now && !token.is_misdated()) {
             return Ok(token.text.clone());
         }
         match (request(&self.client, pod, source.audience.as_deref(), source.expiration_seconds).await, known) {
@@ -59,6 +73,15 @@ impl Tokens {
             // While the API is away the old one may still be good.
             (Err(_), Some(token)) => Ok(token.text),
             (Err(error), None) => Err(error),
+        }
+    }
+
+    pub(super) async fn misdated(&self, uid: &str) {
+        loop {
+            tokio::time::sleep(DATE_CHECK).await;
+            if self.known.lock().iter().any(|((of, _, _), token)| of == uid && token.is_misdated()) {
+                return;
+            }
         }
     }
 
@@ -101,7 +124,8 @@ pub(super) async fn request(
     match (status.token, status.expiration_timestamp) {
         (Some(text), Some(expires)) => {
             let left = expires.0.duration_since(clock::now());
-            Ok(Token { text, expires: expires.0, renew_at: Instant::now() + renew_after(granted, left) })
+            let (received, lifetime) = (Instant::now(), SignedDuration::from_secs(granted));
+            Ok(Token { text, expires: expires.0, renew_at: received + renew_after(granted, left), received, lifetime })
         }
         _ => Err(VolumeError::Unmet(format!("the API gave no {}", what()))),
     }
@@ -126,5 +150,24 @@ mod tests {
         // This node is behind by an hour, or ahead by one.
         assert_eq!(after(3600, 7200), 2880);
         assert_eq!(after(3600, 0), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_token_of_a_master_with_a_wrong_clock_is_replaced() {
+        let mut hours_ahead = [2, -2, 0].into_iter();
+        let master = tower::service_fn(move |_: http::Request<kube::client::Body>| {
+            let ahead = hours_ahead.next().unwrap();
+            let expires = clock::now() + SignedDuration::from_hours(ahead + 1);
+            let body = serde_json::json!({"status": {"token": ahead.to_string(), "expirationTimestamp": expires}});
+            let response = http::Response::new(kube::client::Body::from(body.to_string().into_bytes()));
+            std::future::ready(Ok::<_, std::convert::Infallible>(response))
+        });
+        let tokens = Tokens::new(kube::Client::new(master, "a"));
+        let pod: Pod = serde_json::from_value(serde_json::json!({"metadata": {"namespace": "a", "uid": "u"}})).unwrap();
+        for expected in ["2", "-2", "0", "0"] {
+            assert_eq!(tokens.token(&pod, "v", &ServiceAccountTokenProjection::default()).await.unwrap(), expected);
+            let is_noticed = tokio::time::timeout(2 * DATE_CHECK, tokens.misdated("u")).await.is_ok();
+            assert_eq!(is_noticed, expected != "0");
+        }
     }
 }

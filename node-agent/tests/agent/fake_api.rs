@@ -166,7 +166,8 @@ impl FakeApi {
             Method::GET if is_collection(path) => Some(self.list(path)),
             Method::GET => self.get(path),
             Method::POST if path.ends_with("/token") => Some(json!({
-                "spec": {}, "status": { "token": "a-token", "expirationTimestamp": "2100-01-01T00:00:00Z" }
+                "spec": { "expirationSeconds": 3600 },
+                "status": { "token": "a-token", "expirationTimestamp": jiff::Timestamp::now() + jiff::SignedDuration::from_hours(1) }
             })),
             Method::POST => Some(self.create(path, body)),
             Method::PATCH => self.patch(path.trim_end_matches("/status"), &body),

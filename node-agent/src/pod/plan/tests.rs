@@ -248,6 +248,10 @@ fn the_deadline_fails_the_pod() {
     let mut world = World::new(pod(spec), Some(sandbox(vec![running("a", 0)])));
     world.previous.start_time = Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(at(0)));
     assert_eq!(plan(&world.view()).wake, Some(at(20)));
+    for (now, time_of_day, fails) in [(10, 7200, false), (-7200, 19, false), (-7200, 20, true)] {
+        let view = View { now: at(now), time_of_day: at(time_of_day), ..world.view() };
+        assert_eq!(plan(&view).fail.is_some(), fails, "{now} {time_of_day}");
+    }
     world.now = at(20);
     assert_eq!(plan(&world.view()).fail.unwrap().0, "DeadlineExceeded");
     world.memory.failed = Some(("DeadlineExceeded".to_owned(), String::new()));
