@@ -57,9 +57,8 @@ pub(crate) async fn run(store: Store, schedule: Schedule, stop: CancellationToke
 
 /// How long the newest backup is still new enough. Where the directory cannot be read, the first turn says so.
 fn due_in(schedule: &Schedule, now: Timestamp) -> Duration {
-    let backups = newest_first(&schedule.dir, now).unwrap_or_default();
-    let newest = backups.first().filter(|newest| newest.made <= now);
-    let age = newest.map(|newest| now.duration_since(newest.made).unsigned_abs());
+    let [past, _] = newest_first(&schedule.dir, now).unwrap_or_default();
+    let age = past.first().map(|newest| now.duration_since(newest.made).unsigned_abs());
     age.map_or(Duration::ZERO, |age| schedule.every.saturating_sub(age))
 }
 
@@ -77,18 +76,19 @@ fn rotate(schedule: &Schedule, now: Timestamp, mut write: impl FnMut(&Path) -> i
     let file = dir.join(now.strftime(NAME).to_string());
     let mut written = write(&file);
     if written.as_ref().is_err_and(is_full)
-        && let Some(spare) = take_least_needed(&mut newest_first(dir, now)?, *every)
+        && let Some(spare) = newest_first(dir, now)?.iter_mut().find_map(|group| take_least_needed(group, *every))
     {
         tracing::warn!(file = %spare.display(), "no disk space for a backup: removing an old one");
         remove(&spare)?;
         written = write(&file);
     }
     written.with_context(|| format!("cannot write {}", file.display()))?;
-    let mut backups = newest_first(dir, now)?;
-    while backups.len() > *keep
-        && let Some(spare) = take_least_needed(&mut backups, *every)
-    {
-        remove(&spare)?;
+    for mut backups in newest_first(dir, now)? {
+        while backups.len() > *keep
+            && let Some(spare) = take_least_needed(&mut backups, *every)
+        {
+            remove(&spare)?;
+        }
     }
     Ok(file)
 }
@@ -102,17 +102,17 @@ struct Backup {
     made: Timestamp,
 }
 
-/// The backups in the order in which they are worth keeping. One of a later time than now comes from a clock that was wrong, and
-/// was made before all the same.
-fn newest_first(dir: &Path, now: Timestamp) -> Result<Vec<Backup>> {
+/// The backups up to `now`, and those after it. They are counted apart: if it is `now` that is wrong, the later ones are the newest.
+fn newest_first(dir: &Path, now: Timestamp) -> Result<[Vec<Backup>; 2]> {
     let made = |file: &Path| {
         let time = DateTime::strptime(NAME, file.file_name()?.to_str()?).ok()?;
         Some(time.to_zoned(TimeZone::UTC).ok()?.timestamp())
     };
     let files = files_ending(dir, ".snapshot")?.into_iter();
     let mut backups: Vec<_> = files.filter_map(|file| Some(Backup { made: made(&file)?, file })).collect();
-    backups.sort_by_key(|backup| (backup.made > now, std::cmp::Reverse(backup.made)));
-    Ok(backups)
+    backups.sort_by_key(|backup| std::cmp::Reverse(backup.made));
+    let (past, future) = backups.into_iter().partition(|backup| backup.made <= now);
+    Ok([past, future])
 }
 
 /// The one that is missed least: one that was made much sooner after another than the schedule has it now, or else the oldest.
@@ -171,7 +171,7 @@ mod tests {
         for name in others.iter().chain(&["1970-01-06T00-00-00Z.unfinished"]) {
             fs::write(dir.path().join(name), "").unwrap();
         }
-        let there = |now| newest_first(dir.path(), now).unwrap();
+        let there = |now| Vec::from_iter(newest_first(dir.path(), now).unwrap().into_iter().flatten());
         for now in hours.iter().copied().map(hour) {
             let write = |file: &Path| match there(now).len() {
                 there if there < room => fs::write(file, ""),
@@ -196,11 +196,10 @@ mod tests {
     }
 
     #[test]
-    fn the_last_one_is_kept_whatever_the_clock_said() {
-        assert_eq!(after(&[300, 310, 20], 2, ROOMY), [20, 310]);
-        assert_eq!(after(&[300, 310, 20, 30], 2, ROOMY), [20, 30]);
-        // And one that was behind.
-        assert_eq!(after(&[100, 110, 10], 2, ROOMY), [10, 110]);
+    fn a_clock_that_is_set_back_expires_none_of_the_newest() {
+        assert_eq!(after(&[300, 310, 10, 20, 30], 2, ROOMY), [20, 30, 300, 310]);
+        assert_eq!(after(&[300, 310, 10, 20, 320], 2, ROOMY), [310, 320]);
+        assert_eq!(after(&[290, 300, 310, 10, 20, 30], 8, 3), [20, 30, 310]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use kontiki_pki::{Pair, identity::Master, join::service::JoinService, records};
 use kontiki_upgrade::{
     follower::{self, Link},
     launcher::Restart,
-    plan::{self, Facts, Plan, Status, Step},
+    plan::{self, Facts, Phase, Plan, Status, Step},
     programs::Programs,
     protocol::{Order, Report, Request, Service},
 };
@@ -40,6 +40,8 @@ pub(crate) struct Upgrades {
 struct Waiting {
     what: (i64, usize),
     since: Instant,
+    /// The time of day at `since`.
+    began: jiff::Timestamp,
 }
 
 fn report_row(service: &Service) -> String {
@@ -134,6 +136,10 @@ impl Upgrades {
         let mut facts = self.services(plan.id)?;
         let same_plan = waiting.as_ref().filter(|waiting| waiting.what.0 == row.mod_revision);
         facts.waited = same_plan.map(|waiting| waiting.since.elapsed()).unwrap_or_default();
+        // A commit cannot be undone, so a clock that jumps ahead must not end the trial.
+        if let Some(waiting) = same_plan.filter(|_| plan.phase == Phase::Trial) {
+            facts.now = facts.now.min(waiting.began.checked_add(facts.waited)?);
+        }
         let mut step = plan.step(&facts);
         // The masters' health can only hold a step back, so they are asked only before one.
         if !matches!(step, Step::Wait(_)) {
@@ -144,7 +150,7 @@ impl Upgrades {
             Step::Wait(services) => {
                 let what = (row.mod_revision, services);
                 if waiting.as_ref().is_none_or(|waiting| waiting.what != what) {
-                    *waiting = Some(Waiting { what, since: Instant::now() });
+                    *waiting = Some(Waiting { what, since: Instant::now(), began: facts.now });
                 }
                 return Ok(plan.is_moving());
             }

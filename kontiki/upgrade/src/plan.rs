@@ -346,8 +346,10 @@ impl Plan {
         if let Some((master, _)) = services.iter().find(has_left) {
             return Step::Store(self.stop(format!("{master} does not run the new binary")));
         }
+        // A wrong clock may have put `commit_at` too late.
+        let has_lasted = self.settings.trial_seconds.is_some_and(|seconds| facts.waited.as_secs() >= seconds.into());
         // A new leader first waits for the reports that replace those from before it led.
-        let is_over = self.commit_at.is_some_and(|at| at <= facts.now) && facts.waited >= REPORT_DELAY;
+        let is_over = self.commit_at.is_some_and(|at| at <= facts.now || has_lasted) && facts.waited >= REPORT_DELAY;
         if is_over && facts.problems.is_empty() { Step::Store(self.enter(Phase::Committing)) } else { Step::Wait(0) }
     }
 

@@ -144,11 +144,14 @@ fn space(dir: &Path) -> Result<(u64, u64)> {
     Ok((stat.f_bavail.saturating_mul(stat.f_frsize), stat.f_blocks.saturating_mul(stat.f_frsize)))
 }
 
-/// Deletes the oldest backups until `needed` bytes are free, if that is enough. The newest stays.
+/// Deletes the oldest backups until `needed` bytes are free, if that is enough. The newest stays, and so does the newest of those in
+/// the future, because this clock may be behind.
 fn make_room(dir: &Path, needed: u64, mut free: u64) -> Result<()> {
-    let mut entries = directory::list(dir)?;
-    newest_first(&mut entries, api::clock::now());
-    let spare: u64 = entries.iter().skip(1).map(|entry| entry.bytes).sum();
+    let (mut entries, now) = (directory::list(dir)?, api::clock::now());
+    newest_first(&mut entries, now);
+    let groups = entries.chunk_by(|one, next| (one.name.time > now) == (next.name.time > now));
+    let mut entries: Vec<&Entry> = groups.rev().flat_map(|group| &group[1..]).collect();
+    let spare: u64 = entries.iter().map(|entry| entry.bytes).sum();
     ensure!(
         free.saturating_add(spare) >= needed,
         "a backup needs {} MiB in {}, and {} MiB are free; free space on that disk",
@@ -185,5 +188,11 @@ mod tests {
         assert_eq!(left(), 1 + 2 + 3 + 4);
         make_room(dir.path(), 20, 5).unwrap();
         assert_eq!(left(), 3 + 4);
+
+        let future = api::clock::now() + Duration::from_hours(2);
+        fs::write(dir.path().join(Name::new(future, 1, "m1").to_string()), [0; 10]).unwrap();
+        make_room(dir.path(), 15, 5).unwrap();
+        assert_eq!(left(), 4 + future.as_second());
+        assert!(make_room(dir.path(), 15, 5).is_err());
     }
 }

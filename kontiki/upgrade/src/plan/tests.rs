@@ -284,3 +284,14 @@ fn a_state_is_written_and_read_by_its_released_name() {
     }
     assert_eq!(super::ServiceState::named("paused"), None);
 }
+
+#[test]
+fn a_trial_that_began_under_a_clock_that_was_ahead_ends_in_time() {
+    let mut cluster = Cluster::new();
+    cluster.run_after(Request::Start(settings("a")));
+    cluster.facts.now -= SignedDuration::from_hours(400 * 24);
+    for (seconds, waits) in [(3599, true), (3600, false)] {
+        cluster.facts.waited = Duration::from_secs(seconds);
+        assert_eq!(matches!(cluster.plan.as_ref().unwrap().step(&cluster.facts), Step::Wait(_)), waits);
+    }
+}
