@@ -61,6 +61,9 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Fills the buffer, or fails.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
+    /// Drops the first `length` bytes from the page cache, where possible, so that the next read comes from the disk.
+    fn evict(&self, _length: u64) {}
+
     /// Writes all bytes.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 

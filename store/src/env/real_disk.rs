@@ -105,6 +105,12 @@ impl DiskFile for File {
         self.read_exact_at(buffer, offset)
     }
 
+    fn evict(&self, length: u64) {
+        if let Err(error) = rustix::fs::fadvise(self, 0, length.try_into().ok(), rustix::fs::Advice::DontNeed) {
+            tracing::debug!(%error, "a file stays in the page cache");
+        }
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.write_all_at(bytes, offset)
     }
