@@ -7,3 +7,4 @@ pub(crate) mod hash_check;
 pub(crate) mod leader_tasks;
 pub(crate) mod log_compaction;
 pub(crate) mod physical_compaction;
+pub(crate) mod scrub;

@@ -4,6 +4,7 @@
 
 use std::{
     fmt,
+    path::PathBuf,
     sync::{
         Arc, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -32,6 +33,12 @@ impl Store {
     /// Adds this member's metrics, under etcd's names.
     pub fn register_metrics(&self, registry: &mut Registry) {
         register(&self.inner, registry);
+    }
+
+    /// The files that this member has found damaged, each with whether it is repaired. Those that are stay for ten minutes.
+    pub fn damaged_files(&self) -> Vec<(PathBuf, bool)> {
+        let findings = self.inner.persistence.findings.lock();
+        findings.files.iter().map(|(path, repaired)| (path.clone(), repaired.is_some())).collect()
     }
 }
 
@@ -118,7 +125,7 @@ fn gauges(store: &Inner) -> [Value<i64>; 16] {
     ]
 }
 
-fn counters(store: &Inner) -> [Value<u64>; 17] {
+fn counters(store: &Inner) -> [Value<u64>; 18] {
     let status = store.status();
     let count = |counter: &AtomicU64| counter.load(Relaxed);
     let Operations { ranges, puts, deletes, txns, events } = store.replica.state.operations();
@@ -140,5 +147,6 @@ fn counters(store: &Inner) -> [Value<u64>; 17] {
         ("etcd_network_client_grpc_sent_bytes", "Bytes to clients", count(&WITH_CLIENTS.sent)),
         ("etcd_network_peer_received_bytes", "Bytes from members", count(&BETWEEN_MEMBERS.received)),
         ("etcd_network_peer_sent_bytes", "Bytes to members", count(&BETWEEN_MEMBERS.sent)),
+        ("kontiki_store_damaged_files", "Files found damaged on the disk", store.persistence.findings.lock().total),
     ]
 }

@@ -5,4 +5,5 @@ pub(crate) mod data_dir;
 pub(crate) mod persistence;
 pub(crate) mod rows;
 pub mod snapshot;
+pub(crate) mod verify;
 pub(crate) mod wal;

@@ -1,17 +1,16 @@
 //! Checkpoints, snapshots and log compaction, on every member.
 
 use std::{
-    io,
     sync::{Arc, Weak},
     time::Duration,
 };
 
 use tokio::time::Instant;
 
+pub(crate) use super::scrub::run as check_snapshot_file;
 use crate::{
     consensus::replica::Replica,
     env::throttle::REST_FACTOR,
-    error::storage::LoadError,
     membership::Cluster,
     state_machine::Position,
     storage::{checkpoint::Outline, persistence::Persistence},
@@ -27,10 +26,6 @@ const CHECKPOINT_EVERY: Duration = Duration::from_secs(5);
 const LITTLE_BYTES: u64 = 256 * 1024;
 /// Between two checkpoints of little.
 const LITTLE_EVERY: Duration = Duration::from_secs(60);
-
-/// After a start the disk has other things to do than to be checked.
-const CHECK_AFTER: Duration = Duration::from_secs(60);
-const CHECK_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// What the tasks of this module work on.
 pub(crate) struct Compactor {
@@ -125,30 +120,8 @@ impl Checkpoints {
     }
 }
 
-/// Nobody reads the snapshot file as long as the checkpoint is in order, and the log before it is gone: damage must be found while
-/// the state is there to write it again.
-pub(crate) async fn check_snapshot_file(compactor: Weak<Compactor>) {
-    let mut pause = CHECK_AFTER;
-    loop {
-        tokio::time::sleep(pause).await;
-        pause = CHECK_EVERY;
-        let Some(compactor) = compactor.upgrade() else { return };
-        let Err(error) = compactor.persistence.check_file().await else { continue };
-        let missing = matches!(&error, LoadError::Io(error) if error.kind() == io::ErrorKind::NotFound);
-        if missing && compactor.replica.wal.purged().is_none() {
-            continue;
-        }
-        tracing::error!(%error, "the snapshot file is damaged; rewriting it");
-        if !has_room_for_snapshot(&compactor) {
-            tracing::warn!("there is no disk space for a snapshot file");
-        } else if let Err(error) = compactor.replica.raft.trigger().snapshot().await {
-            tracing::debug!(%error, "cannot write a snapshot file");
-        }
-    }
-}
-
 /// The file is smaller than the state, which is compressed in it.
-fn has_room_for_snapshot(compactor: &Compactor) -> bool {
+pub(super) fn has_room_for_snapshot(compactor: &Compactor) -> bool {
     let bytes = compactor.replica.state.view().bytes();
     compactor.replica.world.disk.free_bytes(&compactor.replica.config.dir).is_none_or(|free| free >= bytes)
 }

@@ -118,6 +118,28 @@ impl Checkpoint {
         Ok(Self { engine: reopen()?, owner, written, packs })
     }
 
+    /// Checks that a restart would find the same rows. Only reopening shows that: sled has a cache, and silently drops whatever
+    /// follows damage in its log. After an error the checkpoint must be given up.
+    pub(crate) fn verify(&mut self, pace: &mut Pace<'_>, disk: &dyn Disk, dir: &Path) -> Result<(), CheckpointError> {
+        let mut checksum = |engine: &dyn Engine| {
+            let mut hasher = crc32fast::Hasher::new();
+            let scanned = engine.scan(&mut |key, value| {
+                hasher.update(key);
+                hasher.update(value);
+                pace.step();
+                true
+            });
+            scanned.map(|()| hasher.finalize())
+        };
+        self.engine.sync()?;
+        let expected = checksum(&*self.engine)?;
+        // This closes the files. Opening reports those that cannot be read.
+        self.engine = Box::new(Memory::default());
+        disk.list(dir).iter().flatten().for_each(|file| drop(super::verify::evict(disk, file)));
+        self.engine = disk.rows(dir)?;
+        if checksum(&*self.engine)? == expected { Ok(()) } else { Err(Damage::new("rows have changed").into()) }
+    }
+
     /// Bytes that the rows take on the disk.
     pub(crate) fn size_on_disk(&self) -> u64 {
         self.engine.size_on_disk()

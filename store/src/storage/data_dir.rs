@@ -17,7 +17,7 @@ use crate::{
     error::storage::DirError,
 };
 
-const STAMP: &str = "member.json";
+pub(crate) const STAMP: &str = "member.json";
 const MAGIC: &str = "kontiki store";
 
 /// What every format of the stamp has.
@@ -73,6 +73,15 @@ pub(crate) struct DataDir {
 pub(crate) fn stamp(disk: &dyn Disk, path: &Path, cluster_id: u64, member_id: u64) -> io::Result<()> {
     let stamp = Stamp::new(cluster_id, member_id, false);
     write_durably(disk, path, STAMP, &serde_json::to_vec_pretty(&stamp)?)
+}
+
+/// Reads the stamp of a running member from the disk, and writes it again if it is damaged. Fails in that case.
+pub(crate) fn verify_stamp(disk: &dyn Disk, config: &Config) -> io::Result<()> {
+    let (path, expected) = (config.dir.join(STAMP), Stamp::new(config.cluster_id, config.member_id, false));
+    // The check reports a file that cannot be opened.
+    drop(super::verify::evict(disk, &path));
+    let Err(error) = check(disk, &config.dir, &path, &expected) else { return Ok(()) };
+    stamp(disk, &config.dir, config.cluster_id, config.member_id).and(Err(io::Error::other(error)))
 }
 
 impl DataDir {

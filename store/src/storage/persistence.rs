@@ -37,6 +37,7 @@ use crate::{
     storage::{
         checkpoint::{self, Checkpoint, Outline},
         snapshot::{self, Check},
+        verify::{Findings, READ_PAUSE},
         wal::Wal,
     },
 };
@@ -52,18 +53,16 @@ const ROOM_TO_REST: u64 = 2 << 30;
 /// sled needs about 1.2 times what its rows hold; with so many times more than the state, and a good deal besides, it is
 /// written again.
 const SPARSE_FACTOR: u64 = 3;
-/// Between two pieces of a snapshot file that is checked: at most 50 MB/s, so that the log's flushes do not wait for it.
-const CHECK_PAUSE: Duration = Duration::from_millis(5);
 
 const SNAPSHOT_FILE: &str = "state.snapshot";
 
 /// The state of one member on disk.
 pub(crate) struct Persistence {
     world: World,
-    snapshot: PathBuf,
+    pub(crate) snapshot: PathBuf,
     owner: Owner,
     /// The directory of the checkpoint.
-    rows: PathBuf,
+    pub(crate) rows: PathBuf,
     checkpoint: PacedLock<Rows>,
     /// Bytes that the checkpoint takes.
     size_on_disk: AtomicU64,
@@ -72,6 +71,7 @@ pub(crate) struct Persistence {
     /// Held by whoever puts another snapshot file in place.
     naming: PacedLock<()>,
     incoming: incoming::Slot,
+    pub(crate) findings: Mutex<Findings>,
 }
 
 /// The checkpoint, as far as there is one.
@@ -126,15 +126,17 @@ impl Persistence {
         }
         let size_on_disk = AtomicU64::new(if let Rows::Open(rows) = &checkpoint { rows.size_on_disk() } else { 0 });
         let (checkpoint, saved) = (PacedLock::new(checkpoint), Mutex::new(saved));
-        let (naming, incoming) = Default::default();
+        let (naming, incoming, findings) = Default::default();
+        let rows = state_dir;
         Ok((
             machine,
-            Self { world, snapshot, owner, rows: state_dir, checkpoint, size_on_disk, saved, naming, incoming },
+            Self { world, snapshot, owner, rows, checkpoint, size_on_disk, saved, naming, incoming, findings },
         ))
     }
 
     /// Checks that the log goes on where the state ends. It does not when the snapshot file that the log was shortened for is
-    /// damaged, and the checkpoint older; nor when its files are gone. Only a restored state, of term 0, begins without a log.
+    /// damaged, and the checkpoint older; nor when its files are gone, or damaged beyond the state.
+    /// Only a restored state, of term 0, begins without a log.
     pub(crate) fn check_log(&self, view: &View, wal: &Wal) -> Result<(), StateError> {
         let Position { term, index: state } = view.position().unwrap_or_default();
         if term > 0 && wal.is_new() {
@@ -217,7 +219,16 @@ impl Persistence {
         self.size_on_disk() > most.saturating_add(slack) && self.has_room(most)
     }
 
-    /// One that fails is given up: what became of its files is unknown then.
+    /// Reads the checkpoint back from the disk. If it is damaged, the next one begins anew.
+    pub(crate) async fn verify_checkpoint(self: &Arc<Self>) -> Result<(), CheckpointError> {
+        let this = self.clone();
+        let verify = move || {
+            let mut pace = this.pace(&this.checkpoint, 0);
+            this.use_rows(&mut this.checkpoint.lock(), |rows| rows.verify(&mut pace, &*this.world.disk, &this.rows))
+        };
+        self.run(verify).await
+    }
+
     fn write_rows(&self, outline: &Outline, pace: &mut Pace<'_>) -> Result<(), CheckpointError> {
         let mut rows = self.checkpoint.lock();
         if let Rows::Lost { closing } = &*rows {
@@ -227,10 +238,19 @@ impl Persistence {
             self.world.disk.remove_folder(&self.rows).map_err(EngineError::from)?;
             *rows = Rows::Open(Box::new(checkpoint::open(&*self.world.disk, &self.rows, self.owner)?.1));
         }
+        self.use_rows(&mut rows, |checkpoint| checkpoint.write_at(pace, outline))
+    }
+
+    /// A checkpoint that fails is given up: what became of its files is unknown then.
+    fn use_rows(
+        &self,
+        rows: &mut Rows,
+        work: impl FnOnce(&mut Checkpoint) -> Result<(), CheckpointError>,
+    ) -> Result<(), CheckpointError> {
         let Rows::Open(checkpoint) = &mut *rows else { return Ok(()) };
         // sled may open and read the files that a power cut has torn, and panic only when it writes to them.
-        let written = catch_unwind(AssertUnwindSafe(|| checkpoint.write_at(pace, outline)))
-            .unwrap_or_else(|_| Err(EngineError::new("sled cannot write to its own files").into()));
+        let written = catch_unwind(AssertUnwindSafe(|| work(checkpoint)))
+            .unwrap_or_else(|_| Err(EngineError::new("sled cannot use its own files").into()));
         self.size_on_disk.store(checkpoint.size_on_disk(), Ordering::Relaxed);
         if written.is_err()
             && let Rows::Open(failed) = std::mem::replace(&mut *rows, Rows::Lost { closing: None })
@@ -312,7 +332,7 @@ impl Persistence {
         let mut check = self.world.threads.run(move || Check::new(&*disk, &path, cluster_id)).await??;
         while let Some(rest) = self.world.threads.run(move || check.step()).await?? {
             check = rest;
-            tokio::time::sleep(CHECK_PAUSE).await;
+            tokio::time::sleep(READ_PAUSE).await;
         }
         Ok(())
     }

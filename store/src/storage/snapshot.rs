@@ -437,6 +437,7 @@ impl Check {
     pub(crate) fn new(disk: &dyn Disk, path: &Path, cluster_id: u64) -> Result<Self, LoadError> {
         let mut sink = SnapshotSink::new(cluster_id);
         sink.collector.only_counts = true;
+        super::verify::evict(disk, path)?;
         Ok(Self { file: DiskReader::open(disk, path)?, sink, buffer: vec![0; BLOCK_BYTES] })
     }
 

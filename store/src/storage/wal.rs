@@ -2,8 +2,8 @@
 //!
 //! Promises: an append is reported complete only after its bytes are on the disk, in the order of submission; one thread
 //! writes, so everything that arrives during a flush shares the next one; a torn tail is cut at start, since nothing in it
-//! was ever acknowledged; a bad record that was acknowledged is refused, never skipped. A failed write or flush ends the
-//! process: what the kernel did with the data is unknown then, and no retry can tell.
+//! was ever acknowledged; a bad record that was acknowledged is refused, unless nothing depends on it. A failed write or flush
+//! ends the process: what the kernel did with the data is unknown then, and no retry can tell.
 //!
 //! Deliberately absent: knowledge of Raft beyond votes and positions, and of what an entry means.
 //!
@@ -29,6 +29,7 @@ pub(crate) use record::{Entry, EntryKind, Mark, Position, Vote, fingerprint};
 pub(crate) use recovery::salvage::{Part, salvage};
 
 use std::{
+    collections::BTreeMap,
     io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -114,6 +115,10 @@ impl Wal {
         let (jobs, queue) = mpsc::channel(QUEUE_JOBS_MAX);
         let reserve = Arc::new(Reserve::open(&world.disk, dir, options.segment_bytes_first));
         let writer = Writer::new(world, dir, identity, options, recovered.tail, shared.clone(), reserve.clone())?;
+        // The writer is not told: it must remove no segment before a snapshot file holds its entries.
+        if let Some(lost) = recovered.lost {
+            shared.index.lock().purge(lost);
+        }
         let running = match world.threads {
             Threads::System => {
                 let thread = std::thread::Builder::new().name("wal".into()).spawn(move || writer.run(queue));
@@ -159,6 +164,34 @@ impl Wal {
     /// Flushes a record that says nothing new, to find out how long that takes.
     pub(crate) async fn probe(&self) -> io::Result<()> {
         self.submit(Job::Probe).await
+    }
+
+    /// Reads every segment back from the disk.
+    pub(crate) async fn verify(&self, world: &World) {
+        // Weak, so that a purge can free or reuse them meanwhile.
+        let segments: Vec<_> = self.shared.index.lock().segments.values().map(Arc::downgrade).collect();
+        for (at, segment) in segments.iter().enumerate() {
+            if let Some(segment) = segment.upgrade()
+                && let Err(error) = segment.verify(world, at + 1 == segments.len()).await
+            {
+                segment.damage.get_or_init(|| error.to_string());
+            }
+        }
+    }
+
+    /// The segments known to be damaged, and how. One that was purged while it was verified is not among them.
+    pub(crate) fn damaged(&self) -> BTreeMap<PathBuf, String> {
+        let index = self.shared.index.lock();
+        index.segments.values().filter_map(|file| Some((file.path.clone(), file.damage.get()?.clone()))).collect()
+    }
+
+    /// Goes on in a new segment if the active one is damaged.
+    pub(crate) async fn leave_damaged(&self, world: &World) -> io::Result<()> {
+        // Without its directory the writer would end the process, and with it the state in memory.
+        let (disk, dir) = (world.disk.clone(), self.dir.clone());
+        self.threads.run(move || disk.list(&dir)).await??;
+        let active = self.shared.index.lock().segments.values().next_back().cloned();
+        if active.is_some_and(|active| active.damage.get().is_some()) { self.submit(Job::Roll).await } else { Ok(()) }
     }
 
     /// Whether nothing was ever written to it.

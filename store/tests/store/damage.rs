@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
 };
 
@@ -109,10 +110,71 @@ fn newest_segment(dir: &Path) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_flipped_bit_in_the_log_is_refused() {
+async fn a_flipped_bit_in_the_log_is_refused_unless_the_checkpoint_covers_it() {
+    let mut cluster = Cluster::new();
+    cluster.init().await;
+    for n in 0..20 {
+        put(cluster.store(1), &format!("key-{n:02}"), "v").await.unwrap();
+    }
+    let (dir, hash) = (cluster.nodes[&1].config.dir.clone(), cluster.store(1).view().hash());
+    cluster.store(1).shutdown().await;
+    cluster.kill(1).await;
+    let segment = newest_segment(&dir);
+    let at = fs::read(&segment).unwrap().windows(6).position(|key| key == b"key-05").unwrap();
+    flip_in_place(&segment, at as u64);
+
+    fs::rename(dir.join("state"), dir.join("kept")).unwrap();
+    let error = cluster.try_restart(1).await.unwrap_err();
+    assert!(error.is_damage(), "{error}");
+
+    fs::remove_dir_all(dir.join("state")).unwrap();
+    fs::rename(dir.join("kept"), dir.join("state")).unwrap();
+    cluster.restart(1).await;
+    until(async || !segment.exists()).await;
+    assert_eq!(cluster.store(1).damaged_files()[0].0, segment);
+
+    cluster.kill(1).await;
+    fs::remove_dir_all(dir.join("state")).unwrap();
+    cluster.restart(1).await;
+    assert_eq!(cluster.store(1).view().hash(), hash);
+}
+
+fn flip_in_place(path: &Path, at: u64) {
+    let file = fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, at).unwrap();
+    file.write_all_at(&[byte[0] ^ 1], at).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_members_repair_their_files_when_all_are_damaged_at_once() {
     let mut cluster = group().await;
-    let outcomes = flip(&mut cluster, newest_segment).await;
-    assert_eq!(outcomes, Outcomes { went_on: 0, refused: PLACES });
+    let mut damaged = Vec::new();
+    for id in 1..=3 {
+        let dir = &cluster.nodes[&id].config.dir;
+        until(async || cluster.store(id).status().log_bytes < cluster.limits.log_bytes_max).await;
+        for path in [dir.join("member.json"), dir.join("state.snapshot"), newest_segment(dir)] {
+            // In a segment's header, which no start passes over.
+            flip_in_place(&path, 20);
+            damaged.push((id, (path, true)));
+        }
+    }
+    for (id, repaired) in &damaged {
+        // A snapshot file may be replaced before anybody has read it. The restart below needs it.
+        if !repaired.0.ends_with("state.snapshot") {
+            until(async || cluster.store(*id).damaged_files().iter().any(|(path, _)| *path == repaired.0)).await;
+            until(async || cluster.store(*id).damaged_files().contains(repaired)).await;
+        }
+    }
+    let hash = cluster.store(1).view().hash();
+    for id in 1..=3 {
+        cluster.kill(id).await;
+        fs::remove_dir_all(cluster.nodes[&id].config.dir.join("state")).unwrap();
+    }
+    for id in 1..=3 {
+        cluster.restart(id).await;
+        assert_eq!(cluster.store(id).view().hash(), hash);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -60,7 +60,7 @@ async fn a_checkpoint_whose_engine_panics_is_given_up_too() {
     testing::eventually(DEADLINE, async || persistence.checkpoint(view.clone()).await).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_file_that_has_changed_is_noticed_and_keeps_the_log_until_it_is_written_anew() {
     let dir = tempfile::tempdir().unwrap();
     let (machine, persistence) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
@@ -214,4 +214,50 @@ async fn a_snapshot_that_nobody_goes_on_with_is_forgotten() {
         member.persistence.forget_abandoned().await.unwrap();
         assert_eq!((member.has(7).await, member.persistence.received_path().exists()), (kept, kept > 0));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_value_on_a_slow_link_is_no_stall() {
+    use futures_util::StreamExt as _;
+    const BYTES_PER_SECOND: u64 = 125_000;
+    let (member, machine) = (Receiver::new(), StateMachine::new());
+    for index in 1..=4 {
+        let mut value = vec![0_u8; 1 << 20];
+        rand::fill(&mut value[..]);
+        let put = PutRequest { key: "k".into(), value: value.into(), ..PutRequest::default() };
+        machine.apply(1, index, &Command { body: Some(Body::Put(put)), ..Command::default() }).unwrap();
+    }
+    let (persistence, begun) = (&member.persistence, tokio::time::Instant::now());
+    let pieces = futures_util::stream::iter(persistence.source(machine.view())).then(|piece| async move {
+        let takes = Duration::from_millis(piece.as_ref().unwrap().len() as u64 * 1000 / BYTES_PER_SECOND);
+        assert!(takes < KEPT_FOR / 10);
+        tokio::time::advance(takes).await;
+        persistence.forget_abandoned().await.unwrap();
+        piece
+    });
+    persistence.receive(Transfer::default(), 0, pieces, View::default()).await.unwrap();
+    assert!(begun.elapsed() > KEPT_FOR);
+}
+
+#[tokio::test]
+async fn a_checkpoint_that_has_changed_on_the_disk_is_noticed_and_written_anew() {
+    let dir = tempfile::tempdir().unwrap();
+    let (machine, persistence) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
+    let persistence = Arc::new(persistence);
+    for index in 1..=3 {
+        persistence.checkpoint(put(&machine, index)).await.unwrap();
+        persistence.verify_checkpoint().await.unwrap();
+    }
+    let view = put(&machine, 123_456_789);
+    persistence.checkpoint(view.clone()).await.unwrap();
+    let path = dir.path().join("state/db");
+    let (bytes, file) = (std::fs::read(&path).unwrap(), persistence.world.disk.open(&path).unwrap());
+    for (at, _) in bytes.windows(9).enumerate().filter(|(_, key)| key == b"123456789") {
+        file.write_at(b"0", at as u64).unwrap();
+    }
+    persistence.verify_checkpoint().await.unwrap_err();
+    testing::eventually(DEADLINE, async || persistence.checkpoint(view.clone()).await).await;
+    persistence.close().await;
+    let (machine, _) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
+    assert_eq!(machine.view().hash(), view.hash());
 }

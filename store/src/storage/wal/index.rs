@@ -70,7 +70,7 @@ pub(super) struct Index {
     recent_bytes: usize,
     retained_bytes: u64,
     cache_bytes: usize,
-    segments: BTreeMap<u64, Arc<Segment>>,
+    pub(super) segments: BTreeMap<u64, Arc<Segment>>,
 }
 
 impl Index {
@@ -85,8 +85,8 @@ impl Index {
         }
     }
 
-    pub(super) fn first(&self) -> Option<u64> {
-        (!self.slots.is_empty()).then_some(self.first)
+    pub(super) fn first(&self) -> Option<Position> {
+        (!self.slots.is_empty()).then(|| self.position(0))
     }
 
     pub(super) fn retained_bytes(&self) -> u64 {
@@ -187,7 +187,7 @@ impl Index {
         }
     }
 
-    fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.slots.clear();
         self.recent.clear();
         self.recent_bytes = 0;

@@ -1,16 +1,23 @@
 //! Reading the log back at start.
 //!
-//! Every segment but the last must be whole: its last record is named by the header of the next. In the last one the records
+//! The last record of each segment is named by the header of the next. In the last one the records
 //! end where nothing readable follows. What stands behind that point decides: a record of a batch that can only have been
 //! written after the unreadable one was acknowledged means damage; anything else is a torn write and is cut. Such a record follows
 //! within half a second of the last acknowledgement (`Wal::seal`).
+//!
+//! Damaged records may have been votes, truncations or entries, so the vote and all entries before them are forgotten. The log is
+//! refused unless the records after them make up for that:
+//!
+//! - A vote follows. Each vote record replaces all earlier ones.
+//! - An entry follows. It was appended to the log's end, so the records from there on decide everything from its index on.
+//! - The first entry that remains is committed. It then counts as purged, and `Persistence::check_log` demands a state that holds it.
 
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, path::Path, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
 
 use super::{
-    Identity, Options, WalError,
+    Identity, Options, Position, WalError,
     index::{Index, Location},
     record::{HEADER, Header, Place, Record, aligned},
     segment::{SEGMENT_HEADER, SUFFIX, Segment, SegmentHeader, path_of},
@@ -37,6 +44,8 @@ pub(super) struct Recovered {
     pub(super) index: Index,
     /// `None` when the log is new.
     pub(super) tail: Option<Tail>,
+    /// The entries up to this one are lost to damage.
+    pub(super) lost: Option<Position>,
 }
 
 pub(super) fn recover(
@@ -49,20 +58,36 @@ pub(super) fn recover(
     let sequences = sequences(disk, dir)?;
     let mut index = Index::new(options.cache_bytes);
     let mut tail: Option<Tail> = None;
+    let (mut damage, mut lost) = (None, None);
     // One for all segments: memory that is new to the process takes longer to get than to fill.
     let mut buffer = BytesMut::new();
     for (at, sequence) in sequences.iter().enumerate() {
         let read = Content::open(disk, dir, *sequence, identity, buffer)?;
         if let Some(tail) = &tail {
-            follows(tail, *sequence, &read)?;
+            if *sequence != tail.sequence + 1 {
+                let what = format!("the segment before it, {:016x}, is missing", sequence - 1);
+                return Err(WalError::corrupt(&read.segment.path, 0, what));
+            }
+            if read.header.previous != tail.crc || read.header.batch != tail.batch + 1 {
+                damage = Some(pass_over(&tail.segment, tail.offset, "records are missing at its end", &mut index));
+            }
         }
         let before = tail.take();
-        let is_last = at + 1 == sequences.len();
-        tail = Some(read.replay(*sequence, is_last, before, &mut index)?);
+        let (mut replayed, last_batch) = read.replay(before, &mut index, &mut damage)?;
+        if at + 1 == sequences.len() {
+            // Before anything is written: a log that is refused stays as it is.
+            if let Some(damage) = damage.take() {
+                lost = lost_to(damage, &index)?;
+                // Any segment may hold lost entries, and stays until their purge is recorded.
+                replayed.highest.values_mut().for_each(|highest| *highest = lost.map(|at| at.index).max(*highest));
+            }
+            read.make_durable(last_batch.start, last_batch.end)?;
+        }
+        tail = Some(replayed);
         buffer = read.bytes.try_into_mut().unwrap_or_default();
     }
     let begins_late = sequences.first().is_some_and(|first| *first != 1) && index.purged.is_none();
-    if let (Some(tail), Some(first)) = (&tail, index.first())
+    if let (Some(tail), Some(Position { index: first, .. }), None) = (&tail, index.first(), lost)
         && (begins_late || index.purged.is_some_and(|purged| purged.index + 1 != first))
     {
         let what = format!("entries are missing between {:?} and {first}", index.purged);
@@ -70,7 +95,7 @@ pub(super) fn recover(
     }
     // The same for names.
     disk.flush_folder(dir).map_err(|source| WalError::io(dir, source))?;
-    Ok(Recovered { index, tail })
+    Ok(Recovered { index, tail, lost })
 }
 
 /// The segments in order; leftovers of an interrupted preparation are removed.
@@ -91,15 +116,22 @@ fn sequences(disk: &dyn Disk, dir: &Path) -> Result<Vec<u64>, WalError> {
     Ok(sequences)
 }
 
-fn follows(tail: &Tail, sequence: u64, next: &Content) -> Result<(), WalError> {
-    let path = &next.segment.path;
-    if sequence != tail.sequence + 1 {
-        return Err(WalError::corrupt(path, 0, format!("the segment before it, {:016x}, is missing", sequence - 1)));
+/// Forgets what damaged records may have changed. Returns the error for the case that nothing makes up for it.
+fn pass_over(segment: &Segment, offset: u64, what: &str, index: &mut Index) -> WalError {
+    tracing::warn!(path = %segment.path.display(), offset, what, "the log is damaged");
+    segment.damage.get_or_init(|| what.to_owned());
+    index.clear();
+    index.vote = None;
+    WalError::corrupt(&segment.path, offset, what)
+}
+
+/// The entry that the state must hold for a damaged log to be usable; `None` if all that is lost was purged anyway.
+fn lost_to(damage: WalError, index: &Index) -> Result<Option<Position>, WalError> {
+    match index.vote.and(index.first()) {
+        Some(first) if index.purged.is_some_and(|purged| purged.index + 1 == first.index) => Ok(None),
+        Some(first) if index.committed.is_some_and(|committed| committed.index >= first.index) => Ok(Some(first)),
+        _ => Err(damage),
     }
-    if next.header.previous != tail.crc || next.header.batch != tail.batch + 1 {
-        return Err(WalError::corrupt(&tail.segment.path, tail.offset, "records are missing at its end"));
-    }
-    Ok(())
 }
 
 /// A segment in memory.
@@ -126,20 +158,32 @@ impl Content {
         if header.sequence != sequence {
             return Err(WalError::corrupt(&path, 32, "its name and its header disagree"));
         }
-        let segment = Arc::new(Segment { path, file, salt: header.salt });
+        let segment = Segment::new(path, file, header.salt);
         Ok(Self { segment, header, bytes: bytes.freeze() })
     }
 
-    fn replay(&self, sequence: u64, is_last: bool, before: Option<Tail>, index: &mut Index) -> Result<Tail, WalError> {
-        let path = &self.segment.path;
+    /// Also returns where the last batch stands.
+    fn replay(
+        &self,
+        before: Option<Tail>,
+        index: &mut Index,
+        damage: &mut Option<WalError>,
+    ) -> Result<(Tail, Range<usize>), WalError> {
+        let (path, sequence) = (&self.segment.path, self.header.sequence);
         let mut at = SEGMENT_HEADER;
         let (mut batch, mut crc, mut complete) = (self.header.batch.wrapping_sub(1), self.header.previous, true);
         let (mut highest, mut last_batch) = (None::<u64>, at);
         index.add_segment(sequence, self.segment.clone());
-        while let Some((header, payload)) = self.record(at) {
-            if header.previous != crc {
-                break;
-            }
+        loop {
+            let Some((header, payload)) = self.record(at).filter(|(header, _)| header.previous == crc) else {
+                // The record at `at` belongs to the batch under way, or to the next when the last one is complete.
+                let torn = if complete { batch + 1 } else { batch };
+                let Some((next, header)) = self.later_batch(at, torn) else { break };
+                let what = format!("an unreadable record before the readable one at byte {next}");
+                *damage = Some(pass_over(&self.segment, at as u64, &what, index));
+                (at, crc) = (next, header.previous);
+                continue;
+            };
             let Some(record) = Record::decode(header.kind, &payload) else {
                 return Err(WalError::corrupt(path, at as u64, "a record of unknown shape"));
             };
@@ -154,16 +198,13 @@ impl Content {
             (batch, crc, complete) = (header.batch, header.crc, header.last);
             at += header.stride();
         }
-        if is_last {
-            // The record at `at` belongs to the batch under way, or to the next when the last one is complete.
-            let torn = if complete { batch + 1 } else { batch };
-            self.check_nothing_acknowledged_after(at, torn)?;
-            self.make_durable(last_batch, at)?;
-        }
+        self.segment.note_flushed(&self.bytes[..at.min(self.bytes.len())]);
         let mut all = before.map(|before| before.highest).unwrap_or_default();
         all.insert(sequence, highest);
         let length = self.bytes.len() as u64;
-        Ok(Tail { sequence, segment: self.segment.clone(), offset: at as u64, length, batch, crc, highest: all })
+        let tail =
+            Tail { sequence, segment: self.segment.clone(), offset: at as u64, length, batch, crc, highest: all };
+        Ok((tail, last_batch..at))
     }
 
     /// The whole record at `at`.
@@ -192,18 +233,10 @@ impl Content {
         Ok(())
     }
 
-    fn check_nothing_acknowledged_after(&self, end: usize, torn: u64) -> Result<(), WalError> {
-        let mut at = end;
-        while at + HEADER <= self.bytes.len() {
-            if let Some((header, _)) = self.record(at)
-                && header.batch > torn
-            {
-                let what = format!("an unreadable record before the readable one at byte {at}");
-                return Err(WalError::corrupt(&self.segment.path, end as u64, what));
-            }
-            at += aligned(1);
-        }
-        Ok(())
+    /// The first record from `from` on that was written after batch `torn` had been acknowledged.
+    fn later_batch(&self, from: usize, torn: u64) -> Option<(usize, Header)> {
+        let offsets = (from..self.bytes.len()).step_by(aligned(1));
+        offsets.filter_map(|at| Some((at, self.record(at)?.0))).find(|(_, header)| header.batch > torn)
     }
 
     /// Nothing of a torn write may ever be read as part of a later one. And what was read may stand in the page cache

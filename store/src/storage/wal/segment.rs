@@ -8,21 +8,27 @@
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use bytes::Bytes;
+use crc32fast::Hasher;
+use parking_lot::Mutex;
 
 use super::{
     Identity, WalError,
     record::{Entry, HEADER, Header, Place, Record},
 };
-use crate::env::DiskFile;
+use crate::{
+    env::{DiskFile, World},
+    storage::verify::READ_PAUSE,
+};
 
 pub(super) const SEGMENT_HEADER: usize = 64;
 const MAGIC: [u8; 8] = *b"KTKWAL\r\n";
 pub(super) const FORMAT: u32 = 1;
 pub(super) const SUFFIX: &str = "wal";
+const VERIFIED_AT_ONCE: usize = 256 << 10;
 
 /// What a segment says about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +92,48 @@ pub(super) struct Segment {
     pub(super) path: PathBuf,
     pub(super) file: Arc<dyn DiskFile>,
     pub(super) salt: u64,
+    /// The length and checksum of what is flushed. Those bytes never change, not even in a truncation.
+    flushed: Mutex<(u64, Hasher)>,
+    /// What is wrong with the file, once that is known.
+    pub(super) damage: OnceLock<String>,
+}
+
+impl Segment {
+    pub(super) fn new(path: PathBuf, file: Arc<dyn DiskFile>, salt: u64) -> Arc<Self> {
+        Arc::new(Self { path, file, salt, flushed: Mutex::default(), damage: OnceLock::new() })
+    }
+
+    /// Notes the next bytes that are durable.
+    pub(super) fn note_flushed(&self, bytes: &[u8]) {
+        let (length, checksum) = &mut *self.flushed.lock();
+        *length += bytes.len() as u64;
+        checksum.update(bytes);
+    }
+
+    /// Compares what a restart would read under this name with what was flushed.
+    pub(super) async fn verify(&self, world: &World, is_active: bool) -> io::Result<()> {
+        let (length, expected) = self.flushed.lock().clone();
+        let (disk, path) = (world.disk.clone(), self.path.clone());
+        let open = move || {
+            let file = disk.open(&path)?;
+            // The pages ahead of the writer stay, or it would have to read each before it writes to it.
+            file.evict(if is_active { length } else { file.length()? });
+            io::Result::Ok(file)
+        };
+        let (file, mut found) = (world.threads.run(open).await??, Hasher::new());
+        for offset in (0..length).step_by(VERIFIED_AT_ONCE) {
+            let file = file.clone();
+            let read = move || {
+                let mut piece = vec![0; usize::try_from(length - offset).unwrap_or(usize::MAX).min(VERIFIED_AT_ONCE)];
+                file.read_at(&mut piece, offset)?;
+                found.update(&piece);
+                io::Result::Ok(found)
+            };
+            found = world.threads.run(read).await??;
+            tokio::time::sleep(READ_PAUSE).await;
+        }
+        if found.finalize() == expected.finalize() { Ok(()) } else { Err(io::Error::other("its checksum has changed")) }
+    }
 }
 
 /// Consecutive records of one segment.

@@ -386,3 +386,148 @@ async fn a_torn_batch_that_purges_what_it_appends_is_no_damage() {
     let wal = open(&dir).unwrap();
     assert_eq!((wal.purged(), wal.last()), (None, Some(position(2, 59))));
 }
+
+fn flip(path: &Path, at: u64) {
+    let file = fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, at).unwrap();
+    file.write_all_at(&[byte[0] ^ 1], at).unwrap();
+}
+
+fn vote(term: u64) -> Vote {
+    Vote { term, node_id: term, committed: false }
+}
+
+#[tokio::test]
+async fn a_start_passes_over_damage_only_with_the_last_vote_and_every_uncommitted_entry() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = Options { segment_bytes_first: 4096, segment_bytes_max: 4096, ..SMALL };
+    let open = || Wal::open(&World { threads: Threads::None, ..world() }, dir.path(), IDENTITY, options);
+    let wal = open().unwrap();
+    // Each leader replaces the last two entries of the one before.
+    for term in 1..=6 {
+        let first = (term - 1) * 3;
+        wal.save_vote(vote(term)).await.unwrap();
+        wal.truncate_after(first.checked_sub(1).map(|index| position(term - 1, index))).await.unwrap();
+        append(&wal, (first..first + 3).map(|index| entry(term, index)).collect()).await;
+        wal.save_committed(Some(position(term, first)));
+        append(&wal, (first + 3..first + 5).map(|index| entry(term, index)).collect()).await;
+    }
+    wal.save_vote(vote(7)).await.unwrap();
+    let written = all(&wal).await;
+    wal.close().await;
+    let files: Vec<_> = segments(&dir).into_iter().map(|path| (fs::read(&path).unwrap(), path)).collect();
+    assert_eq!(files.len(), 2);
+    let (mut passed, mut refused) = (0, 0);
+    for (bytes, path) in &files {
+        // No record is shorter than a step.
+        for at in (SEGMENT_HEADER..bytes.iter().rposition(|byte| *byte != 0).unwrap()).step_by(23) {
+            flip(path, at as u64);
+            if let Ok(wal) = open() {
+                let kept = all(&wal).await;
+                assert_eq!(wal.vote(), Some(vote(7)), "{path:?} at {at}");
+                assert!(written.ends_with(&kept) && kept.len() >= 4, "{path:?} at {at}");
+                assert_eq!(wal.purged(), written.iter().rev().nth(kept.len()).map(Entry::position));
+                assert_eq!(wal.damaged().contains_key(path), wal.purged().is_some());
+                passed += wal.damaged().len();
+                wal.close().await;
+                assert_eq!(segments(&dir).len(), 2, "nothing is removed without a snapshot file");
+            } else {
+                refused += 1;
+            }
+            for (bytes, path) in &files {
+                fs::write(path, bytes).unwrap();
+            }
+        }
+    }
+    assert!(passed > refused && refused > 0, "{passed} passed, {refused} refused");
+}
+
+#[tokio::test]
+async fn damage_is_refused_unless_a_vote_follows_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let wal = open(&dir).unwrap();
+    wal.save_vote(vote(1)).await.unwrap();
+    wal.purge(position(1, 4)).await.unwrap();
+    wal.save_vote(vote(0x7777)).await.unwrap();
+    append(&wal, vec![entry(1, 5)]).await;
+    let path = segments(&dir).remove(0);
+    let mut crashed = fs::read(&path).unwrap();
+    wal.close().await;
+    let at = crashed.windows(8).position(|bytes| bytes == 0x7777_u64.to_le_bytes()).unwrap();
+    crashed[at] ^= 1;
+    fs::write(&path, crashed).unwrap();
+    assert!(matches!(open(&dir), Err(WalError::Corrupt { .. })));
+}
+
+#[tokio::test]
+async fn a_segment_that_is_changed_cut_or_deleted_is_found_and_purged() {
+    let faults: [fn(&Path); 4] = [
+        |path| flip(path, 40),
+        |path| flip(path, 150),
+        |path| fs::write(path, []).unwrap(),
+        |path| fs::remove_file(path).unwrap(),
+    ];
+    for fault in faults {
+        let dir = tempfile::tempdir().unwrap();
+        let wal = open(&dir).unwrap();
+        wal.save_vote(vote(1)).await.unwrap();
+        append(&wal, vec![entry(1, 0)]).await;
+        let files = segments(&dir);
+        fault(&files[0]);
+        wal.verify(&world()).await;
+        assert_eq!(Vec::from_iter(wal.damaged().into_keys()), files);
+        wal.leave_damaged(&world()).await.unwrap();
+        append(&wal, vec![entry(1, 1)]).await;
+        wal.purge(position(1, 0)).await.unwrap();
+        wal.close().await;
+        assert!(!files[0].exists() && !files[0].with_extension("spare").exists());
+        let wal = open(&dir).unwrap();
+        wal.verify(&world()).await;
+        assert_eq!((wal.damaged().len(), wal.vote(), all(&wal).await), (0, Some(vote(1)), vec![entry(1, 1)]));
+    }
+}
+
+#[tokio::test]
+async fn writes_truncations_and_purges_during_a_check_are_no_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let wal = open(&dir).unwrap();
+    let write = async {
+        for first in (0_u64..).step_by(20) {
+            append(&wal, (first..first + 25).map(|index| entry(1, index)).collect()).await;
+            wal.truncate_after(Some(position(1, first + 19))).await.unwrap();
+            wal.purge(position(1, first.saturating_sub(200))).await.unwrap();
+        }
+    };
+    let verify = async {
+        while wal.purged() < Some(position(1, 3000)) {
+            wal.verify(&world()).await;
+            assert_eq!(wal.damaged(), BTreeMap::new());
+        }
+    };
+    tokio::select! {
+        () = write => {}
+        () = verify => {}
+    }
+    wal.close().await;
+}
+
+#[tokio::test]
+async fn a_purge_keeps_the_vote_after_the_first_batch_of_a_segment_was_torn() {
+    let dir = tempfile::tempdir().unwrap();
+    let wal = open(&dir).unwrap();
+    wal.save_vote(vote(1)).await.unwrap();
+    append(&wal, (0..100).map(|index| entry(1, index)).collect()).await;
+    wal.close().await;
+    let second = segments(&dir).remove(1);
+    let mut torn = fs::read(&second).unwrap();
+    torn[SEGMENT_HEADER..].fill(0);
+    fs::write(&second, torn).unwrap();
+    let wal = open(&dir).unwrap();
+    wal.purge(position(1, 200)).await.unwrap();
+    append(&wal, vec![entry(1, 201)]).await;
+    let crashed = fs::read(&second).unwrap();
+    wal.close().await;
+    fs::write(&second, crashed).unwrap();
+    assert_eq!((segments(&dir).len(), open(&dir).unwrap().vote()), (1, Some(vote(1))));
+}

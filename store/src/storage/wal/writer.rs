@@ -59,6 +59,8 @@ pub(super) enum Job {
     Seal,
     /// A flush for the sake of its time.
     Probe,
+    /// Leaves the active segment, so that a purge can remove it.
+    Roll,
     Stop,
 }
 
@@ -282,6 +284,8 @@ impl Writer {
             Job::Purge(upto) => {
                 self.must_flush = true;
                 (self.purged, self.last) = (self.purged.max(Some(upto)), self.last.max(Some(upto)));
+                // The older segments may go, and a crash may have torn the copy with which this one began.
+                self.records.extend(self.vote.map(Record::Vote));
                 self.records.push(Record::Purge(upto));
             }
             Job::Seal if self.is_busy => self.is_busy = false,
@@ -289,6 +293,11 @@ impl Writer {
             Job::Probe => {
                 self.is_sealed = false;
                 self.seal();
+            }
+            Job::Roll => {
+                // The next batch finds the segment full, and waits for a new one, which is therefore short.
+                (self.active.length, self.next_length) = (self.active.offset, self.options.segment_bytes_first);
+                self.gather(Job::Probe);
             }
             Job::Stop => {
                 self.seal();
@@ -344,10 +353,12 @@ impl Writer {
         }
         self.active.segment.file.flush()?;
         self.shared.latency.end();
+        // The first batch of a segment may soon hold the only copy of the vote.
+        self.is_sealed = self.completions.is_empty() && self.active.offset > SEGMENT_HEADER as u64;
         self.active.offset += self.buffer.len() as u64;
+        self.active.segment.note_flushed(&self.buffer);
         self.begun = (self.vote, self.committed, self.purged);
         self.shared.index.lock().written(&self.places);
-        self.is_sealed = self.completions.is_empty();
         self.is_busy |= !self.is_sealed;
         for completion in self.completions.drain(..) {
             completion.succeed();
@@ -363,6 +374,8 @@ impl Writer {
         let committed = self.shared.index.lock().committed.min(self.last);
         if committed > self.committed {
             self.committed = committed;
+            // A start can pass over damage only if a copy of the vote follows it.
+            self.records.extend(self.vote.map(Record::Vote));
             self.records.extend(committed.map(Record::Committed));
         }
     }
@@ -424,10 +437,13 @@ impl Writer {
         {
             self.highest.remove(&sequence);
             let segment = self.shared.index.lock().remove_segment(sequence);
-            // A reader that still holds the file goes on reading it: then it is removed, not reused.
-            match segment.and_then(Arc::into_inner) {
+            // A reader that still holds the file goes on reading it: then it is removed, not reused. So is a damaged one.
+            match segment.and_then(Arc::into_inner).filter(|segment| segment.damage.get().is_none()) {
                 Some(segment) => self.recycle(segment)?,
-                None => self.world.disk.remove(&path_of(&self.dir, sequence))?,
+                None => match self.world.disk.remove(&path_of(&self.dir, sequence)) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    removed => removed?,
+                },
             }
             // One at a time and oldest first, so that a gap between segments always means damage.
             self.world.disk.flush_folder(&self.dir)?;
@@ -450,6 +466,7 @@ fn install(disk: &dyn Disk, dir: &Path, spare: Spare, header: SegmentHeader) -> 
     let path = path_of(dir, header.sequence);
     disk.rename(&spare.path, &path)?;
     disk.flush_folder(dir)?;
-    let segment = Arc::new(Segment { path, file: spare.file, salt: header.salt });
+    let segment = Segment::new(path, spare.file, header.salt);
+    segment.note_flushed(&header.encode());
     Ok(Active { sequence: header.sequence, segment, offset: SEGMENT_HEADER as u64, length: spare.length })
 }
