@@ -15,6 +15,7 @@ mod components;
 mod crashes;
 mod creation;
 mod credentials;
+pub mod damaged_files;
 pub mod diverged;
 mod failure_metrics;
 mod first_tokens;

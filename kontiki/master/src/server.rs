@@ -44,7 +44,7 @@ use crate::{
     crashes::Crashes,
     creation::{self, check_unchanged},
     credentials::CredentialManager,
-    diverged,
+    damaged_files, diverged,
     first_tokens::first_tokens,
     image_sharing, leaving, manifests, recovery,
     rejoin::{self, Loss},
@@ -210,6 +210,7 @@ async fn serve(
     tasks.spawn(master_key::check(store.clone(), dir.clone(), master_key, parts.clone()).boxed());
     tasks.spawn(rejoin::remember_peers(dir.to_path_buf(), join_service.clone(), parts.clone()).boxed());
     tasks.spawn(diverged::report(dir.clone(), master.name.clone(), api.clone(), parts.clone()).boxed());
+    tasks.spawn(damaged_files::report(store.clone(), master.name.clone(), api.clone(), parts.clone()).boxed());
     tasks.spawn(systemd::report_master(api.clone(), stop.clone(), parts.clone()).boxed());
     tasks.spawn(cluster_status::run(upgrades.clone(), parts.clone()).boxed());
     tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()).boxed());

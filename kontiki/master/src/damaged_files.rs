@@ -1,0 +1,50 @@
+//! Reports the files that a master's store has found damaged.
+
+use std::{path::PathBuf, time::Duration};
+
+use anyhow::Result;
+use apiserver::{ApiServer, MASTERS, UserInfo};
+use store::Store;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use crate::{components, notice::Notice};
+
+/// What an administrator can do about damaged files.
+pub const ADVICE: &str = "keep the master running until the repair is done, and replace its disk if this recurs; see \
+    docs/how-to/masters.md#damaged-files";
+
+const NOTICE: Notice = Notice { label: "kontiki.io/damaged-files", component: "kontiki-damaged-files" };
+const USER: &str = "system:kontiki:damaged-files";
+const POLL: Duration = Duration::from_secs(2);
+
+/// The names of the masters that have found damage lately, each with its explanation.
+pub async fn masters(client: &kube::Client) -> Result<Vec<(String, String)>> {
+    NOTICE.list(client).await
+}
+
+/// Keeps the notice posted for as long as the store lists a file. Runs until told to end.
+pub(crate) async fn report(store: Store, name: String, api: ApiServer, stop: CancellationToken) -> Result<()> {
+    let client = components::in_process_as(&api, UserInfo::new(USER, [MASTERS]), NOTICE.component, None);
+    let mut reported = None;
+    while stop.run_until_cancelled(sleep(POLL)).await.is_some() {
+        let files = store.damaged_files();
+        if !api.is_ready() || reported.as_ref() == Some(&files) {
+            continue;
+        }
+        match stop.run_until_cancelled(update_notice(&files, &name, &client)).await {
+            Some(Err(error)) => tracing::warn!(%error, "cannot report whether this master has damaged files"),
+            _ => reported = Some(files),
+        }
+    }
+    Ok(())
+}
+
+async fn update_notice(files: &[(PathBuf, bool)], name: &str, client: &kube::Client) -> Result<()> {
+    if files.is_empty() {
+        return NOTICE.withdraw(client, name).await.map(drop);
+    }
+    let state = |is_repaired| if is_repaired { "repaired" } else { "not repaired yet" };
+    let files: Vec<_> = files.iter().map(|(path, done)| format!("{} ({})", path.display(), state(*done))).collect();
+    NOTICE.post(client, name, &format!("master {name} found damaged files on its disk: {}", files.join(", "))).await
+}
