@@ -14,6 +14,7 @@ mod firewall;
 mod foreign;
 pub mod gateway;
 pub mod host_ports;
+pub mod impairment;
 pub(crate) mod iptables;
 pub mod monitor;
 pub(crate) mod netfilter;
