@@ -225,7 +225,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     let routes = routes.merge(image_sharing::router(context.images.clone()));
     let routes = routes.merge(server::successor::router(context.options.service.masters.clone()));
     let server = server.with_tunnels(context.options.service.masters.clone());
-    let routes = routes.merge(crate::server::diagnosis::router(config, &context.options));
+    let routes = routes.merge(crate::server::diagnosis::router(config, &context.options, context.network.clone()));
     tasks.spawn("server", server.run(api, routes, stop.clone()));
     tasks.spawn("pods", run_pods_to_the_end(context.clone(), readiness, shutdown.clone(), stop));
 

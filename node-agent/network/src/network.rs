@@ -182,6 +182,9 @@ pub struct PodNetwork {
     pub(crate) routes_in_doubt: Notify,
     /// The names of nodes that have stopped responding. The service proxy avoids their endpoints.
     pub(crate) silent_nodes: watch::Sender<BTreeSet<String>>,
+    /// The nodes that lose packets, and whether this one does.
+    impaired_peers: watch::Sender<Vec<impairment::ImpairedPeer>>,
+    pub(crate) is_impaired: AtomicBool,
     /// Whether the kernel had no pod network when this agent started, in a cluster with other nodes. The probes reset it.
     pub(crate) has_booted: AtomicBool,
     /// Locked until the probes can start. After a boot, the routes to other nodes wait for that.
@@ -249,6 +252,8 @@ impl PodNetwork {
             tunnelled: Mutex::new(targets::tunnelled(&settings.run_dir)),
             routes_in_doubt: Notify::new(),
             silent_nodes: watch::Sender::new(BTreeSet::new()),
+            impaired_peers: watch::Sender::default(),
+            is_impaired: AtomicBool::new(false),
             has_booted: AtomicBool::new(false),
             probes_starting: tokio::sync::Mutex::default(),
             unheard_nodes: watch::Sender::default(),

@@ -1,9 +1,10 @@
-//! Finds out which other nodes this one can reach, and which of their pods have failed, without a master.
+//! Finds out which other nodes this one can reach, which lose packets, and which of their pods have failed, without a master.
 //!
 //! Echo requests go from the probe namespace to that of the other node, so they take the pods' own path, and a kernel replies to
 //! them however busy its machine is. The `detector` decides; this module connects it to sockets and to the service proxy.
 
 mod detector;
+mod loss;
 mod message;
 mod sockets;
 
@@ -45,7 +46,9 @@ pub(crate) async fn keep_watching(network: &PodNetwork, node_name: &str, is_unwa
         let result = tokio::select! {
             result = watch(network, own, sockets, node_name, is_unwatched) => result,
             result = repair(network, own) => result,
+            () = network.advise_ingress_proxies() => Ok(()),
         };
+        network.set_impaired(Vec::new(), false);
         network.silent_nodes.send_modify(|silent| silent.clear());
         network.unheard_nodes.send_modify(|unheard| unheard.clear());
         network.pod_health.send_modify(|known| known.retain(|node, _| node == node_name));
@@ -143,13 +146,15 @@ async fn watch(
                 }
             }
         }
+        network.set_impaired(detector.impaired_peers(), detector.is_own_link_impaired());
         detector.take_actions().into_iter().for_each(|action| act(network, &sockets, action));
     }
 }
 
 fn act(network: &PodNetwork, sockets: &Sockets, action: Action) {
     match action {
-        Action::Echo(to, token) => sockets.echo(to, &token),
+        Action::Echo(to, token) => sockets.echo(to, &token, 0),
+        Action::Sample(to, token, size) => sockets.echo(to, &token, size),
         Action::Send(to, message) => sockets.send(to, &message),
         Action::SendThroughTunnel(target, message) => sockets.send_through_tunnel(&target, &message),
         Action::Heard(node) => {

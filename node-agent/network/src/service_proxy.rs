@@ -13,10 +13,12 @@ mod kernel;
 mod limits;
 mod loopback;
 mod observed;
+mod reset;
 mod ruleset;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,7 +38,7 @@ use crate::dns::Zone;
 use crate::load_balancer::Balancers;
 use crate::network::PodNetwork;
 use crate::pod_health;
-use crate::services::Services;
+use crate::services::{Services, cluster_ips};
 use claims::{Claims, Update};
 use external_ips::Protected;
 use frontends::{Place, Proxied};
@@ -163,6 +165,8 @@ fn place(inputs: &Inputs) -> Place {
     let pod_cidrs = inputs.node.borrow().as_ref().and_then(|node| node.spec.as_ref()?.pod_cidrs.clone());
     let peers = inputs.network.peer_cidrs.borrow().clone();
     let others = peers.iter().filter_map(|(cidr, _)| Cidr::new(cidr.network(), cidr.prefix()));
+    let mut doubted_nodes = inputs.network.unheard_nodes.borrow().clone();
+    doubted_nodes.extend(inputs.network.impaired_peers().borrow().iter().map(|peer| peer.node.clone()));
     Place {
         pod_cidrs: pod_cidrs.iter().flatten().filter_map(|text| text.parse().ok()).chain(others).collect(),
         peers: peers.iter().map(|(_, address)| *address).collect(),
@@ -170,7 +174,7 @@ fn place(inputs: &Inputs) -> Place {
         addresses: inputs.network.node_addresses(),
         zone,
         silent_nodes: inputs.network.silent_nodes.borrow().clone(),
-        unheard_nodes: inputs.network.unheard_nodes.borrow().clone(),
+        doubted_nodes,
         pod_health: inputs.network.pod_health.borrow().clone(),
         kubelet_port: inputs.kubelet_port,
         dns_port: Some(inputs.dns_port).filter(|port| *port != 0),
@@ -182,6 +186,7 @@ async fn follow_place(inputs: &Inputs, sender: watch::Sender<Place>) {
     let (mut node, mut pods) = (inputs.node.clone(), inputs.network.pod_health.subscribe());
     let (mut addresses, mut silent) = (inputs.network.node_ips.subscribe(), inputs.network.silent_nodes.subscribe());
     let (mut peers, mut unheard) = (inputs.network.peer_cidrs.subscribe(), inputs.network.unheard_nodes.subscribe());
+    let mut impaired = inputs.network.impaired_peers();
     loop {
         let now = place(inputs);
         sender.send_if_modified(|place| std::mem::replace(place, now) != *place);
@@ -190,6 +195,7 @@ async fn follow_place(inputs: &Inputs, sender: watch::Sender<Place>) {
             _ = addresses.changed() => {}
             _ = silent.changed() => {}
             _ = unheard.changed() => {}
+            _ = impaired.changed() => {}
             _ = peers.changed() => {}
             _ = pods.changed() => {}
         }
@@ -269,6 +275,15 @@ async fn follow(
 pub async fn clean_up(agent: &str) -> io::Result<()> {
     let table = table(agent);
     tokio::task::spawn_blocking(move || kernel::remove(&table)).await.map_err(io::Error::other)?
+}
+
+/// Resets the connections that the Service `kubernetes` has led from this node and its pods to `master`.
+pub async fn reset_api_connections(network: &PodNetwork, services: &Services, master: SocketAddr) -> io::Result<()> {
+    let (table, addresses) = (table(network.agent()), cluster_ips(services.get(&api_service()).as_deref()));
+    let reset = move || {
+        addresses.into_iter().try_for_each(|service| reset::reset(&table, service, (master.ip(), master.port())))
+    };
+    tokio::task::spawn_blocking(reset).await.map_err(io::Error::other)?
 }
 
 /// The name of this agent's table: several agents may stand in one network namespace.
@@ -381,8 +396,8 @@ impl Known {
         let (old, new) = (&before.pod_health, &self.place.pod_health);
         let corrected = old.keys().chain(new.keys()).filter(|node| old.get(*node) != new.get(*node));
         let silenced = before.silent_nodes.symmetric_difference(&self.place.silent_nodes);
-        let heard = before.unheard_nodes.symmetric_difference(&self.place.unheard_nodes);
-        let nodes: BTreeSet<&String> = silenced.chain(heard).chain(corrected).collect();
+        let doubted = before.doubted_nodes.symmetric_difference(&self.place.doubted_nodes);
+        let nodes: BTreeSet<&String> = silenced.chain(doubted).chain(corrected).collect();
         self.has_health_changed |= !nodes.is_empty();
         let is_affected = |slice: &&EndpointSlice| {
             let endpoints = slice.endpoints.iter().flatten();

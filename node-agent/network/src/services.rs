@@ -146,7 +146,7 @@ fn owned((namespace, name): (&str, &str)) -> (String, String) {
     (namespace.to_owned(), name.to_owned())
 }
 
-fn cluster_ips(service: Option<&Service>) -> Vec<IpAddr> {
+pub(crate) fn cluster_ips(service: Option<&Service>) -> Vec<IpAddr> {
     let addresses = service.and_then(|service| service.spec.as_ref()?.cluster_ips.as_ref());
     addresses.into_iter().flatten().filter_map(|address| address.parse().ok()).collect()
 }

@@ -1,18 +1,41 @@
 //! The Service `kubernetes` leads to the masters that the agent itself finds healthy, at the addresses at which it reaches them.
+//!
+//! Connections to the other masters are reset. Their clients would wait for longer than a controller's Lease lasts.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
 
 use apimachinery::collect::CollectMap as _;
 use client::Masters;
+use client::built_in::Component;
 use client::changes::Change;
 use client::masters::{Health, Sighting};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use node_agent_network::network::PodNetwork;
+use node_agent_network::service_proxy::reset_api_connections;
+use node_agent_network::services::Services;
+use tokio::net::TcpStream;
 use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::CHANGES_MAX;
 use super::tasks::Tasks;
 use crate::pod_workers::Context;
+
+/// A master keeps its connections for so many pauses. They are counted, so that a stall of this agent is not held against it.
+const PAUSES: u32 = 8;
+const PAUSE: Duration = Duration::from_millis(250);
+/// How long an API server goes on with its requests after it has closed its port.
+const DRAIN: Duration = Duration::from_secs(10);
+/// A reset is repeated, because the kernel rations the acknowledgements that it relies on.
+const RESETS: u32 = 3;
+const RESET_INTERVAL: Duration = Duration::from_secs(1);
+/// The best rank of a master that is not ready.
+const NOT_READY: u8 = 2;
 
 type Slices = mpsc::Receiver<Change<EndpointSlice>>;
 /// The address to use, by a master's own.
@@ -23,56 +46,87 @@ type Detours = BTreeMap<String, String>;
 struct View {
     detours: Detours,
     health: Vec<(SocketAddr, Health)>,
+    /// The addresses of the nodes that lose packets.
+    impaired: Vec<IpAddr>,
 }
 
 impl View {
-    fn of(masters: &Masters) -> Self {
-        Self { detours: detours_in(&masters.sightings()), health: masters.list() }
+    fn of(masters: &Masters, network: &PodNetwork) -> Self {
+        let detours = detours_in(&masters.sightings());
+        let reached_at = |own: IpAddr| detours.get(&own.to_string()).and_then(|via| via.parse().ok()).unwrap_or(own);
+        let impaired = network.impaired_ranges().into_iter().map(|(_, address)| reached_at(address)).collect();
+        Self { detours, health: masters.list(), impaired }
     }
 
     /// Of the ready endpoints, only the healthiest stay ready. Returns the slice as it was.
     fn apply(&self, slice: &mut EndpointSlice) -> EndpointSlice {
         let listed = rewrite(slice, &self.detours);
-        let is_ready = |it: &&Endpoint| it.conditions.as_ref().is_none_or(|it| it.ready != Some(false));
-        let best = slice.endpoints.iter().flatten().filter(is_ready).map(|it| self.rank(it)).min();
+        let best = self.best(slice);
         for endpoint in slice.endpoints.iter_mut().flatten() {
-            if best.is_some_and(|best| self.rank(endpoint) > best) {
+            if best.is_some_and(|best| self.rank(address(endpoint)) > best) {
                 endpoint.conditions.get_or_insert_default().ready = Some(false);
             }
         }
         listed
     }
 
-    /// Lower is healthier.
-    fn rank(&self, endpoint: &Endpoint) -> u8 {
-        let address = endpoint.addresses.first().and_then(|address| address.parse().ok());
-        let rank = |(_, health): &(SocketAddr, Health)| match health {
-            Health::Ready => 0,
-            Health::Unknown | Health::Unready | Health::Leaderless => 1,
-            Health::Suspect => 2,
-            Health::Dead => 3,
-        };
-        self.health.iter().filter(|(master, _)| Some(master.ip()) == address).map(rank).min().unwrap_or(1)
+    fn best(&self, slice: &EndpointSlice) -> Option<u8> {
+        let is_ready = |it: &&Endpoint| it.conditions.as_ref().is_none_or(|it| it.ready != Some(false));
+        slice.endpoints.iter().flatten().filter(is_ready).map(|it| self.rank(address(it))).min()
     }
+
+    /// The masters that are worse than a ready one of the slice. They may have left it themselves.
+    fn abandoned(&self, mut listed: EndpointSlice) -> Vec<SocketAddr> {
+        rewrite(&mut listed, &self.detours);
+        let Some(best) = self.best(&listed).filter(|best| *best < NOT_READY) else { return Vec::new() };
+        self.health.iter().map(|(master, _)| *master).filter(|master| self.rank(Some(master.ip())) > best).collect()
+    }
+
+    /// Lower is healthier.
+    fn rank(&self, address: Option<IpAddr>) -> u8 {
+        let rank = |(master, health): &(SocketAddr, Health)| match health {
+            Health::Ready => u8::from(self.impaired.contains(&master.ip())),
+            Health::Unknown | Health::Unready | Health::Leaderless => NOT_READY,
+            Health::Suspect => NOT_READY + 1,
+            Health::Dead => NOT_READY + 2,
+        };
+        self.health.iter().filter(|(master, _)| Some(master.ip()) == address).map(rank).min().unwrap_or(NOT_READY)
+    }
+}
+
+fn address(endpoint: &Endpoint) -> Option<IpAddr> {
+    endpoint.addresses.first()?.parse().ok()
 }
 
 /// The same changes, with the agent's view of the masters applied.
 pub(super) fn translate(tasks: &mut Tasks, context: &Context, listed: Slices) -> Slices {
     let Some(masters) = context.options.service.masters.clone() else { return listed };
     let (sender, translated) = mpsc::channel(CHANGES_MAX);
-    tasks.spawn_until_stop("API endpoints", pass_on(masters, listed, sender));
+    let services = (!context.options.disabled.contains(Component::ServiceProxy)).then(|| context.services.clone());
+    tasks.spawn_until_stop("API endpoints", pass_on(masters, context.network.clone(), services, listed, sender));
     translated
 }
 
-async fn pass_on(masters: Masters, mut listed: Slices, translated: mpsc::Sender<Change<EndpointSlice>>) {
-    let mut changes = masters.changes();
-    let mut view = View::of(&masters);
+/// Without `services`, another proxy chooses the masters, and nothing is reset.
+async fn pass_on(
+    masters: Masters,
+    network: Arc<PodNetwork>,
+    services: Option<Services>,
+    mut listed: Slices,
+    translated: mpsc::Sender<Change<EndpointSlice>>,
+) {
+    let (mut changes, mut impaired) = (masters.changes(), network.impaired_peers());
+    let mut view = View::of(&masters, &network);
     let mut api: Option<EndpointSlice> = None;
+    let mut resets = BTreeMap::new();
     loop {
+        let news = async {
+            tokio::select! { it = changes.changed() => it, it = impaired.changed() => it }
+        };
         let next = tokio::select! {
             change = listed.recv() => change,
-            Ok(()) = changes.changed() => {
-                let former = std::mem::replace(&mut view, View::of(&masters));
+            Ok(()) = news => {
+                let former = std::mem::replace(&mut view, View::of(&masters, &network));
                 match &api {
                     Some(slice) if former != view => Some(Change::Applied(slice.clone())),
                     _ => continue,
@@ -89,6 +143,35 @@ async fn pass_on(masters: Masters, mut listed: Slices, translated: mpsc::Sender<
         if translated.send(change).await.is_err() {
             return;
         }
+        let Some(services) = &services else { continue };
+        let abandoned = api.clone().map(|slice| view.abandoned(slice)).unwrap_or_default();
+        resets.retain(|master, _| abandoned.contains(master));
+        for master in abandoned {
+            let start = || AbortOnDropHandle::new(tokio::spawn(reset(master, network.clone(), services.clone())));
+            resets.entry(master).or_insert_with(start);
+        }
+    }
+}
+
+/// It is dropped if the master recovers, or if no better one is left.
+async fn reset(master: SocketAddr, network: Arc<PodNetwork>, services: Services) {
+    wait_out_grace(TcpStream::connect(master)).await;
+    tracing::info!(%master, "resetting the connections to a master through the Service kubernetes");
+    for _ in 0..RESETS {
+        if let Err(error) = reset_api_connections(&network, &services, master).await {
+            tracing::warn!(%master, %error, "cannot reset the connections, so their clients have to time out");
+        }
+        sleep(RESET_INTERVAL).await;
+    }
+}
+
+/// A master that refuses to `connect` is draining, or else its kernel has closed its connections.
+async fn wait_out_grace<T>(connect: impl Future<Output = io::Result<T>>) {
+    for _ in 0..PAUSES {
+        sleep(PAUSE).await;
+    }
+    if matches!(timeout(PAUSE, connect).await, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused) {
+        sleep(DRAIN).await;
     }
 }
 
@@ -121,19 +204,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pods_get_the_healthiest_masters_and_never_none() {
-        use Health::{Dead, Leaderless, Ready, Suspect};
-        for (health, expected) in [
-            ([Ready, Suspect, Ready], [true, false, true]),
-            ([Leaderless, Ready, Dead], [false, true, false]),
-            ([Leaderless, Dead, Dead], [true, false, false]),
-            ([Dead; 3], [true; 3]),
+    fn pods_get_the_healthiest_masters_and_leave_the_others_only_for_a_ready_one() {
+        use Health::{Dead, Leaderless, Ready, Suspect, Unready};
+        let master = |host: u8| SocketAddr::from(([10, 0, 0, host], 6443));
+        for (health, impaired, expected, abandoned) in [
+            ([Ready, Suspect, Ready], None, [true, false, true], vec![2]),
+            ([Leaderless, Ready, Dead], None, [false, true, false], vec![1, 3]),
+            ([Leaderless, Dead, Dead], None, [true, false, false], vec![]),
+            ([Dead; 3], None, [true; 3], vec![]),
+            ([Ready; 3], Some(1), [false, true, true], vec![1]),
+            ([Ready, Unready, Dead], Some(1), [true, false, false], vec![2, 3]),
         ] {
-            let masters = [1, 2, 3].map(|host| SocketAddr::from(([10, 0, 0, host], 6443)));
+            let masters = [1, 2, 3].map(master);
             let endpoints = masters.map(|master| json!({ "addresses": [master.ip()] }));
             let mut slice = serde_json::from_value(json!({ "addressType": "IPv4", "endpoints": endpoints })).unwrap();
-            View { detours: Detours::new(), health: masters.into_iter().zip(health).collect() }.apply(&mut slice);
+            let impaired = Vec::from_iter(impaired.map(|host| master(host).ip()));
+            let view = View { detours: Detours::new(), health: masters.into_iter().zip(health).collect(), impaired };
+            let listed = view.apply(&mut slice);
             assert!(slice.endpoints.iter().flatten().map(|it| it.conditions.is_none()).eq(expected), "{health:?}");
+            assert_eq!(view.abandoned(listed), Vec::from_iter(abandoned.into_iter().map(master)), "{health:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_master_that_has_closed_its_port_gets_time_to_drain() {
+        for (error, seconds) in [(io::ErrorKind::HostUnreachable, 2), (io::ErrorKind::ConnectionRefused, 12)] {
+            let began = tokio::time::Instant::now();
+            wait_out_grace::<()>(async { Err(error.into()) }).await;
+            assert_eq!(began.elapsed().as_secs(), seconds);
         }
     }
 

@@ -1,17 +1,22 @@
-//! What `kontiki doctor` needs besides the pod network's probes: a node's clock, certificate and security settings.
+//! What `kontiki doctor` needs besides the pod network's probes: a node's clock, certificate, security settings and lossy peers.
 
 use std::sync::Arc;
 
 use axum::extract::State;
 use axum::routing::get;
 use axum::{Json, Router};
+use node_agent_network::network::PodNetwork;
 use serde_json::{Value, json};
 
 use crate::base::config::Config;
 use crate::base::options::Options;
 
 /// `GET /diagnosis` of the kubelet API.
-pub(crate) fn router<S: Clone + Send + Sync + 'static>(config: Arc<Config>, options: &Options) -> Router<S> {
+pub(crate) fn router<S: Clone + Send + Sync + 'static>(
+    config: Arc<Config>,
+    options: &Options,
+    network: Arc<PodNetwork>,
+) -> Router<S> {
     let settings = json!({
         "allowed-unsafe-sysctls": options.allowed_unsafe_sysctls,
         "disable-image-sharing": options.images.disable_image_sharing,
@@ -20,13 +25,14 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(config: Arc<Config>, opti
         "seccomp-default": options.security.seccomp_default,
         "seccomp-refuse-socketcall": options.security.seccomp_refuse_socketcall,
     });
-    Router::new().route("/diagnosis", get(serve)).with_state((config, settings))
+    Router::new().route("/diagnosis", get(serve)).with_state((config, settings, network))
 }
 
-async fn serve(State((config, settings)): State<(Arc<Config>, Value)>) -> Json<Value> {
+async fn serve(State((config, settings, network)): State<(Arc<Config>, Value, Arc<PodNetwork>)>) -> Json<Value> {
     let expires = config.tls.certificate.leaf().and_then(|der| {
         let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
         jiff::Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()
     });
-    Json(json!({ "time": apimachinery::clock::now(), "certificateExpires": expires, "settings": settings }))
+    let (now, impaired) = (apimachinery::clock::now(), network.impaired_peers().borrow().clone());
+    Json(json!({ "time": now, "certificateExpires": expires, "settings": settings, "impairedPeers": impaired }))
 }

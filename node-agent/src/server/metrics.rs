@@ -38,6 +38,7 @@ pub(super) async fn kubelet(State(api): State<Api>) -> String {
         api.volumes.metrics(),
         client::readable::metrics_text(),
         node_agent_network::network_policy::metrics_text(),
+        node_agent_network::network::impairment::metrics_text(),
         node_agent_network::dns::metrics_text(),
     ]
     .concat()

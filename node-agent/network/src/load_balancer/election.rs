@@ -42,7 +42,7 @@ pub(super) enum Preference {
     Never,
     /// The traffic policy is Local and no node has an endpoint: it can only refuse connections.
     NoEndpoint,
-    /// It has lost the masters or its pod network.
+    /// It has lost the masters or its pod network, or its link loses packets.
     Degraded,
     Full,
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use client::EventRecorder;
@@ -157,9 +158,10 @@ impl Supervisor {
             self.contact = (is_in_contact, Instant::now());
         }
         let is_settled = self.contact.1.elapsed() >= SETTLED;
+        let is_impaired = self.inputs.network.is_impaired.load(Ordering::Relaxed);
         let of_node = if is_excluded || self.inputs.state.is_shutting_down() {
             Preference::Never
-        } else if (!is_in_contact && is_settled) || !self.inputs.state.is_network_ready() {
+        } else if (!is_in_contact && is_settled) || is_impaired || !self.inputs.state.is_network_ready() {
             Preference::Degraded
         } else {
             Preference::Full

@@ -191,7 +191,7 @@ pub(crate) fn icmpv6_frame(from: ([u8; 6], Ipv6Addr), to: ([u8; 6], Ipv6Addr), m
 }
 
 /// The Internet checksum (RFC 1071) of an even number of bytes.
-pub(super) fn checksum(bytes: &[u8]) -> u16 {
+pub(crate) fn checksum(bytes: &[u8]) -> u16 {
     let words = bytes.as_chunks::<2>().0.iter().map(|word| u16::from_be_bytes(*word));
     !words.fold(0_u16, |sum, word| {
         let (sum, carry) = sum.overflowing_add(word);

@@ -73,7 +73,7 @@ impl PodNetwork {
         let prober = Prober::prepare(&mut slot, self, own).await?;
         let routed = peers.iter().filter(|peer| peer.refused.is_none());
         let pod_mtu = self.pod_mtu();
-        let mtu = |peer: &Peer| peer.way.as_ref().map_or(pod_mtu, |way| way.mtu.min(pod_mtu));
+        let mtu = |peer: &Peer| self.mtu_towards(peer);
         let mut nodes: BTreeMap<Cidr, _> = routed.map(|peer| (peer.cidr, (peer.address, mtu(peer)))).collect_map();
         // This node has its namespaces, so its own "host unreachable" is no success.
         nodes.insert(own, (Ipv4Addr::UNSPECIFIED.into(), pod_mtu));

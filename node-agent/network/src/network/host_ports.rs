@@ -127,7 +127,7 @@ mod tests {
             (IpAddr::from([192, 0, 2, 1]), IpAddr::from([10, 244, 0, 2]), IpAddr::from([192, 0, 2, 9]));
         let targets = [(Listener { address: unspecified(node), protocol: UDP, port: 53 }, (pod, 5353))].into();
         let stale = |to, answered_by| {
-            is_stale(&Flow { protocol: UDP, to, answered_by, seen_as: node }, &[53], &[node], &targets)
+            is_stale(&Flow { protocol: UDP, to, answered_by, seen_as: node, seen_port: 1024 }, &[53], &[node], &targets)
         };
         assert!(stale((node, 53), (node, 53)));
         assert!(!stale((node, 53), (pod, 5353)));

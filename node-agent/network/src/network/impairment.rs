@@ -1,6 +1,26 @@
 //! The verdicts of [`crate::reachability`] on nodes that respond, but lose packets.
 
+use std::io;
+use std::net::IpAddr;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use client::exposition::Exposition;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::{Cidr, PodNetwork, netns};
+
+/// The abstract socket of `ingress/src/proxy/advice.rs`.
+const ADVICE_SOCKET: &str = "kontiki/impaired-ranges";
+const ADVICE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// For the agent's `/metrics`.
+static PUBLISHED: Mutex<Vec<ImpairedPeer>> = Mutex::new(Vec::new());
 
 /// What is wrong with the path to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -24,4 +44,69 @@ pub struct ImpairedPeer {
     pub symptom: Symptom,
     /// The share of recent probes without a reply. With [`Symptom::LargePackets`], that of the large probes.
     pub loss_percent: u8,
+}
+
+impl PodNetwork {
+    /// The nodes that this one avoids although they respond.
+    pub fn impaired_peers(&self) -> watch::Receiver<Vec<ImpairedPeer>> {
+        self.impaired_peers.subscribe()
+    }
+
+    /// The pod CIDRs of those nodes, each with its node's address.
+    pub fn impaired_ranges(&self) -> Vec<(Cidr, IpAddr)> {
+        let (impaired, peers) = (self.impaired_peers.borrow().clone(), self.peers.lock());
+        let peers = peers.iter().flatten().filter(|peer| impaired.iter().any(|it| it.node == peer.node));
+        peers.map(|peer| (peer.cidr, peer.address)).collect()
+    }
+
+    pub(crate) fn set_impaired(&self, peers: Vec<ImpairedPeer>, is_own_link_impaired: bool) {
+        self.is_impaired.store(is_own_link_impaired, Ordering::Relaxed);
+        if *self.impaired_peers.borrow() == peers {
+            return;
+        }
+        PUBLISHED.lock().clone_from(&peers);
+        let before = self.impaired_peers.send_replace(peers.clone());
+        if !before.iter().map(|it| &it.node).eq(peers.iter().map(|it| &it.node)) {
+            tracing::warn!(?peers, "the nodes that are avoided for losing packets have changed");
+        }
+    }
+
+    /// Ingress proxies connect to pods without the service proxy, so they are told which ranges to avoid. Runs until it is dropped.
+    pub(crate) async fn advise_ingress_proxies(&self) {
+        let mut peers = self.impaired_peers();
+        while peers.wait_for(|peers| !peers.is_empty()).await.is_ok() {
+            let ranges = Vec::from_iter(self.impaired_ranges().iter().map(|(cidr, _)| cidr.to_string())).join(" ");
+            let namespaces = self.settings.run_dir.join("netns");
+            let advise_all = move || {
+                for pod in std::fs::read_dir(namespaces).into_iter().flatten().flatten() {
+                    // In most pods, nothing listens.
+                    advise(&pod.path(), &ranges).ok();
+                }
+            };
+            tokio::task::spawn_blocking(advise_all).await.ok();
+            tokio::time::sleep(ADVICE_INTERVAL).await;
+        }
+    }
+}
+
+fn advise(namespace: &Path, ranges: &str) -> io::Result<usize> {
+    let socket = netns::within(namespace, UnixDatagram::unbound)?;
+    socket.set_nonblocking(true)?;
+    socket.send_to_addr(ranges.as_bytes(), &SocketAddr::from_abstract_name(ADVICE_SOCKET)?)
+}
+
+/// In Prometheus' text format.
+pub fn metrics_text() -> String {
+    let mut out = Exposition::default();
+    for ImpairedPeer { node, symptom, loss_percent } in PUBLISHED.lock().iter() {
+        let symptom = match symptom {
+            Symptom::Loss => "loss",
+            Symptom::LargePackets => "large-packets",
+        };
+        let help = "1 while this node avoids a peer that loses packets.";
+        out.add("kontiki_node_peer_impaired", help, &[("peer", node), ("symptom", symptom)], 1);
+        let help = "The share of probes that such a peer has lost.";
+        out.add("kontiki_node_peer_loss_ratio", help, &[("peer", node)], f64::from(*loss_percent) / 100.0);
+    }
+    out.finish()
 }

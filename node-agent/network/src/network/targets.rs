@@ -31,6 +31,8 @@ pub(crate) struct Target {
     pub(crate) kernel: IpAddr,
     pub(crate) has_route: bool,
     pub(crate) is_direct: bool,
+    /// The largest packet that pods send there.
+    pub(crate) mtu: u32,
     /// Its end of the VXLAN tunnel and its own address, if VXLAN may be used.
     pub(crate) tunnel: Option<(Ipv4Addr, Ipv4Addr)>,
 }
@@ -51,6 +53,10 @@ pub(super) fn forget_tunnels(run_dir: &FilePath) -> io::Result<()> {
 }
 
 impl PodNetwork {
+    pub(super) fn mtu_towards(&self, peer: &Peer) -> u32 {
+        peer.way.as_ref().map_or(u32::MAX, |way| way.mtu).min(self.pod_mtu())
+    }
+
     pub(super) fn set_targets(&self, own: &[Cidr], peers: &[Peer]) {
         let own = source_range(own);
         let target = |peer: &Peer| {
@@ -64,6 +70,7 @@ impl PodNetwork {
                 kernel: if is_direct && !has_vxlan { peer.address } else { end },
                 has_route,
                 is_direct,
+                mtu: self.mtu_towards(peer),
                 tunnel: ipv4(end).zip(ipv4(peer.address)).filter(|_| has_vxlan && has_route && peer.way.is_none()),
             })
         };

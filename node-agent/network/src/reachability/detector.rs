@@ -1,4 +1,4 @@
-//! Decides whom to probe, and who is unreachable. Pure: replies and ticks go in, [`Action`]s come out.
+//! Decides whom to probe, and who is unreachable or lossy. Pure: replies and ticks go in, [`Action`]s come out.
 //!
 //! The nodes form a ring by their addresses. Each watches the next few closely, and the rest in turns. When a closely watched one
 //! fails or returns, all others get a hint and probe it too. So the cost of a node is the same in a cluster of any size, and no
@@ -9,7 +9,9 @@ use std::net::IpAddr;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
+use super::loss::{self, Losses};
 use super::message::{Message, Token, Tokens};
+use crate::network::impairment::ImpairedPeer;
 use crate::network::targets::Target;
 use crate::pod_health::Corrections;
 
@@ -38,10 +40,14 @@ const HINTS_MAX: usize = 256;
 const SUBJECTS_MAX: usize = 16;
 /// The tunnel replaces a direct route after it has worked in both directions for so many probes that the route has lost.
 const TUNNEL_TESTS: u32 = 10;
+/// A token has the probe's [`loss::Slot`] in the highest byte of its tick.
+const SLOT: u64 = 1 << 56;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Action {
     Echo(IpAddr, Token),
+    /// An echo request of at least this size, which only measures loss.
+    Sample(IpAddr, Token, u32),
     Send(IpAddr, Message),
     SendThroughTunnel(Target, Message),
     Unreachable(String),
@@ -97,6 +103,7 @@ pub(super) struct Detector {
     reporting: Ring,
     /// The subjects of hints, and the last node that has got each.
     hints: VecDeque<(IpAddr, Option<IpAddr>)>,
+    losses: Losses,
     actions: Vec<Action>,
 }
 
@@ -134,6 +141,7 @@ impl Detector {
             doubted: ring(),
             reporting: ring(),
             hints: VecDeque::new(),
+            losses: Losses::default(),
             actions: Vec::new(),
         }
     }
@@ -142,12 +150,28 @@ impl Detector {
         std::mem::take(&mut self.actions)
     }
 
+    pub(super) fn impaired_peers(&self) -> Vec<ImpairedPeer> {
+        let verdicts = self.losses.verdicts.iter().filter(|(address, _)| self.reachable.members.contains(address));
+        let peers = verdicts.filter_map(|(address, verdict)| {
+            let (node, loss_percent) = (self.peers.get(address)?.0.node.clone(), verdict.per_mille / 10);
+            Some(ImpairedPeer { node, symptom: verdict.symptom, loss_percent: loss_percent.try_into().ok()? })
+        });
+        peers.collect()
+    }
+
+    pub(super) fn is_own_link_impaired(&self) -> bool {
+        self.losses.is_own_link_impaired()
+    }
+
     /// A new node counts as reachable, and is probed soon.
     pub(super) fn set_peers(&mut self, targets: &[Target]) {
         let names: BTreeMap<_, _> = targets.iter().map(|target| (target.address, &target.node)).collect();
         self.peers.retain(|address, (target, _)| {
             let stays = names.get(address) == Some(&&target.node);
-            self.actions.extend((!stays).then(|| Action::Forget(target.node.clone())));
+            if !stays {
+                self.actions.push(Action::Forget(target.node.clone()));
+                self.losses.forget(*address);
+            }
             stays
         });
         for ring in [&mut self.reachable, &mut self.unreachable, &mut self.doubted, &mut self.reporting] {
@@ -180,14 +204,24 @@ impl Detector {
 
     /// When the request with this token was sent to `from`, if it was a moment ago.
     fn sent(&self, from: IpAddr, token: &Token) -> Option<u64> {
-        self.tokens.check(from, token).filter(|sent| self.now - sent <= TOKEN_VALID)
+        self.tokens.check(from, token).filter(|sent| *sent < SLOT && self.now - sent <= TOKEN_VALID)
     }
 
-    /// Takes in an echo reply, which is read just before the next tick, or the token of a report.
+    /// Takes in an echo reply, which is read just before the next tick.
     pub(super) fn hear_echo(&mut self, from: IpAddr, token: &Token) {
+        let Some(number) = self.tokens.check(from, token) else { return };
+        let (sent, [slot, ..]) = (number % SLOT, number.to_be_bytes());
+        self.losses.hear(from, (sent, slot), self.now);
+        if slot == loss::ORDINARY && self.now - sent <= TOKEN_VALID {
+            self.hear_reply(from, sent);
+        }
+    }
+
+    /// Takes in the sign of life that an ordinary probe or the request for a report has brought.
+    fn hear_reply(&mut self, from: IpAddr, sent: u64) {
         let is_kernel = !self.peers.contains_key(&from);
         let address = self.by_kernel.get(&from).copied().filter(|_| is_kernel).unwrap_or(from);
-        let (Some(sent), Some((target, state))) = (self.sent(from, token), self.peers.get_mut(&address)) else {
+        let Some((target, state)) = self.peers.get_mut(&address) else {
             return;
         };
         let kind = usize::from(is_kernel);
@@ -208,6 +242,9 @@ impl Detector {
             self.unreachable.members.remove(&address);
             self.reachable.members.insert(address);
             self.actions.push(Action::Reachable(target.node.clone()));
+            if state.round_trip.is_some() {
+                self.losses.returned(address, self.now);
+            }
             return self.hint_if_close(address);
         }
         let round_trip = (self.now + 1 - sent).min(ROUND_TRIP_MAX);
@@ -227,17 +264,22 @@ impl Detector {
                 self.doubted.members.insert(from);
                 self.request_report(from);
             }
-            Message::Hint(subject) => self.doubted.members.extend(self.peers.contains_key(&subject).then_some(subject)),
+            Message::Hint(subject) => {
+                if self.peers.contains_key(&subject) {
+                    self.doubted.members.insert(subject);
+                    self.losses.suspect(subject);
+                }
+            }
             Message::Request(token) => {
                 self.actions.push(Action::Send(from, Message::Report(token, self.own_pods.clone())));
             }
-            Message::Report(token, pods) => {
+            Message::Report(_, pods) => {
                 if let Some(sent) = sent.filter(|sent| *sent > state.reported) {
                     let heard = (state.reported == 0).then(|| Action::Heard(target.node.clone()));
                     state.reported = sent;
                     self.believe(from, pods);
                     self.actions.extend(heard);
-                    self.hear_echo(from, &token);
+                    self.hear_reply(from, sent);
                 }
             }
             Message::TunnelTest(is_mutual) => self.hear_tunnel_test(from, is_mutual),
@@ -287,7 +329,20 @@ impl Detector {
             self.probe(address);
             self.request_report(address);
         }
+        self.measure_losses();
         self.send_hints();
+    }
+
+    fn measure_losses(&mut self) {
+        self.losses.tick(self.now, self.reachable.after(self.own));
+        for (to, slot) in self.losses.probes.drain(..) {
+            let Some((target, _)) = self.peers.get(&to).filter(|(target, _)| target.has_route) else { continue };
+            let token = self.tokens.make(to, u64::from(slot) * SLOT + self.now);
+            self.actions.push(Action::Sample(to, token, if slot >= loss::LARGE { target.mtu } else { 0 }));
+        }
+        while let Some(address) = self.losses.accused.pop() {
+            self.hint_if_close(address);
+        }
     }
 
     fn judge(&mut self, address: IpAddr) {
@@ -297,6 +352,7 @@ impl Detector {
             state.replies = [0; 2];
             if self.unreachable.members.insert(address) {
                 self.actions.push(Action::Unreachable(target.node.clone()));
+                self.losses.failed(address, self.now);
                 self.hint_if_close(address);
                 self.reachable.members.remove(&address);
             }
@@ -317,6 +373,9 @@ impl Detector {
         if is_unreachable && state.misses > MISSES && target.tunnel.is_some() {
             let is_mutual = state.tunnel_test.is_some_and(|at| self.now - at <= TOKEN_VALID);
             self.actions.push(Action::SendThroughTunnel(target.clone(), Message::TunnelTest(is_mutual)));
+        }
+        if !is_unreachable {
+            self.losses.sent(address, self.now);
         }
         state.misses += 1;
         match is_unreachable {

@@ -50,12 +50,15 @@ impl Sockets {
         Ok(Self { address, echoes, messages: tokio::net::UdpSocket::from_std(messages)?, node })
     }
 
-    pub(super) fn echo(&self, to: IpAddr, token: &Token) {
-        let header = [if to.is_ipv4() { ECHO_REQUEST } else { ECHO_REQUEST_V6 }, 0, 0, 0, 0, 0, 0, 0];
-        self.echoes.send_to(&[header.as_slice(), token].concat(), (to, 0)).ok();
+    /// The IP packet has at least `size` bytes.
+    pub(super) fn echo(&self, to: IpAddr, token: &Token, size: u32) {
+        let (kind, ip_header) = if to.is_ipv4() { (ECHO_REQUEST, 20) } else { (ECHO_REQUEST_V6, 40) };
+        let mut request = [[kind, 0, 0, 0, 0, 0, 0, 0].as_slice(), token].concat();
+        request.resize(request.len().max(size.saturating_sub(ip_header) as usize), 0);
+        self.echoes.send_to(&request, (to, 0)).ok();
     }
 
-    /// Those that have come since the last call.
+    /// Those that have come since the last call, without their padding.
     pub(super) fn replies(&self) -> impl Iterator<Item = (IpAddr, Token)> {
         let next = || {
             let mut reply = [0; 32];

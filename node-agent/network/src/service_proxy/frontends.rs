@@ -35,8 +35,8 @@ pub(crate) struct Place {
     pub(crate) zone: Option<String>,
     /// Nodes whose endpoints are used only if there are no others.
     pub(crate) silent_nodes: BTreeSet<String>,
-    /// Nodes whose endpoints are used only if all others are on silent nodes.
-    pub(crate) unheard_nodes: BTreeSet<String>,
+    /// Nodes that lose packets or have not reported yet. Their endpoints are used only if all others are on silent nodes.
+    pub(crate) doubted_nodes: BTreeSet<String>,
     /// Overrides the readiness of endpoints.
     pub(crate) pod_health: crate::pod_health::ByNode,
     /// Where the agent listens itself.
@@ -134,7 +134,7 @@ struct Candidate {
     lingers: bool,
     is_here: bool,
     is_silent: bool,
-    is_unheard: bool,
+    is_doubted: bool,
     /// If it has hints for nodes, whether they name this one.
     for_node: Option<bool>,
     /// If it has hints for zones, whether they name this node's.
@@ -323,6 +323,7 @@ impl<'a> Targets<'a> {
                     !(it.ready || it.lingers),
                     it.is_silent,
                     !it.ready,
+                    it.is_doubted,
                     !it.is_here,
                     hasher.hash_one((&place.node, address)),
                 )
@@ -354,7 +355,7 @@ fn candidate(endpoint: &Endpoint, place: &Place) -> Candidate {
         lingers: conditions.serving.unwrap_or(ready) && conditions.terminating.unwrap_or(false),
         is_here: endpoint.node_name.as_ref() == Some(&place.node),
         is_silent: endpoint.node_name.as_ref().is_some_and(|node| place.silent_nodes.contains(node)),
-        is_unheard: endpoint.node_name.as_ref().is_some_and(|node| place.unheard_nodes.contains(node)),
+        is_doubted: endpoint.node_name.as_ref().is_some_and(|node| place.doubted_nodes.contains(node)),
         for_node: nodes.map(|nodes| nodes.iter().any(|node| node.name == place.node)),
         for_zone: zones.map(|zones| zones.iter().any(|zone| Some(&zone.name) == place.zone.as_ref())),
     }
@@ -366,7 +367,7 @@ fn usable(candidates: &Candidates, local: bool) -> Endpoints {
         let chosen = candidates.iter().filter(|(_, candidate)| (candidate.is_here || !local) && is_chosen(candidate));
         Some(chosen.map(|(endpoint, _)| *endpoint).collect::<Endpoints>()).filter(|chosen| !chosen.is_empty())
     };
-    let is_certain = |candidate: &Candidate| candidate.ready && !candidate.is_silent && !candidate.is_unheard;
+    let is_certain = |candidate: &Candidate| candidate.ready && !candidate.is_silent && !candidate.is_doubted;
     // Hints count only while every ready endpoint has them.
     let hinted = |hint: fn(&Candidate) -> Option<bool>| {
         let is_complete = !local && candidates.values().all(|candidate| !candidate.ready || hint(candidate).is_some());
@@ -413,7 +414,7 @@ mod tests {
             pod_cidrs: Vec::new(),
             zone: Some("z1".to_owned()),
             silent_nodes: ["silent".to_owned()].into(),
-            unheard_nodes: ["unheard".to_owned()].into(),
+            doubted_nodes: ["doubted".to_owned()].into(),
             pod_health: BTreeMap::new(),
             kubelet_port: 10250,
             dns_port: Some(1053),
@@ -633,8 +634,8 @@ mod tests {
             (vec![("n2", both("z1", "n2")), ("n3", both("z2", "n3"))], "0"),
             (vec![("silent", zone("z1")), ("n3", zone("z2"))], "1"),
             (vec![("silent", Value::Null), ("silent", Value::Null)], "0 1"),
-            (vec![("unheard", zone("z1")), ("n3", zone("z2"))], "1"),
-            (vec![("unheard", Value::Null), ("silent", Value::Null)], "0"),
+            (vec![("doubted", zone("z1")), ("n3", zone("z2"))], "1"),
+            (vec![("doubted", Value::Null), ("silent", Value::Null)], "0"),
         ] {
             let endpoint = |(at, (node, hints)): (usize, &(&str, Value))| json!({ "addresses": [format!("10.244.0.{at}")], "nodeName": node, "hints": hints });
             let listed: Vec<Value> = endpoints.iter().enumerate().map(endpoint).collect();

@@ -71,7 +71,7 @@ impl Kernel {
 /// Removes the tables of this name. Blocks.
 pub(super) fn remove(name: &str) -> io::Result<()> {
     let mut socket = Socket::open()?;
-    families().try_for_each(|family| discard_both(&mut socket, family, name).map(drop))
+    families().try_for_each(|family| discard_all(&mut socket, family, name).map(drop))
 }
 
 /// The name of the copy that serves while a table is replaced.
@@ -79,13 +79,23 @@ fn stand_in(name: &str) -> String {
     format!("{name}-next")
 }
 
-/// Removes a table, and the copy that a crash may have left. Returns the number of transactions.
-fn discard_both(socket: &mut Socket, family: Family, name: &str) -> io::Result<u32> {
-    Ok(u32::from(discard(socket, family, &stand_in(name))?) + u32::from(discard(socket, family, name)?))
+/// The name of the table that exists while connections are reset.
+pub(super) fn resetting(name: &str) -> String {
+    format!("{name}-reset")
+}
+
+/// Removes the temporary tables that a crash may have left. Returns the number of transactions.
+fn discard_temporary(socket: &mut Socket, family: Family, name: &str) -> io::Result<u32> {
+    [stand_in(name), resetting(name)].iter().map(|name| discard(socket, family, name).map(u32::from)).sum()
+}
+
+/// Removes those and the table itself.
+fn discard_all(socket: &mut Socket, family: Family, name: &str) -> io::Result<u32> {
+    Ok(discard_temporary(socket, family, name)? + u32::from(discard(socket, family, name)?))
 }
 
 /// Returns whether there was such a table.
-fn discard(socket: &mut Socket, family: Family, name: &str) -> io::Result<bool> {
+pub(super) fn discard(socket: &mut Socket, family: Family, name: &str) -> io::Result<bool> {
     if !socket.has_table_in(family, name)? {
         return Ok(false);
     }
@@ -191,7 +201,7 @@ impl Table {
                 self.stale.extend(self.wanted.frontends().keys());
                 self.replace(socket)?
             }
-            None => discard_both(socket, self.family, &self.name)?,
+            None => discard_all(socket, self.family, &self.name)?,
         };
         self.is_programmed = true;
         Ok(committed)
@@ -205,7 +215,7 @@ impl Table {
             socket.commit(self.wanted.whole(&copy, &self.link_prefix))?;
         }
         socket.commit(self.wanted.whole(&self.name, &self.link_prefix))?;
-        Ok(1 + u32::from(is_in_use) + u32::from(discard(socket, self.family, &copy)?))
+        Ok(1 + u32::from(is_in_use) + discard_temporary(socket, self.family, &self.name)?)
     }
 
     fn check(&mut self, socket: &mut Socket) -> io::Result<()> {

@@ -33,6 +33,7 @@ pub(crate) struct Flow {
     pub(crate) answered_by: (IpAddr, u16),
     /// The source that the other end sees.
     pub(crate) seen_as: IpAddr,
+    pub(crate) seen_port: u16,
 }
 
 impl Socket {
@@ -46,8 +47,18 @@ impl Socket {
         self.delete(family, true, &is_stale)
     }
 
-    fn delete(&mut self, family: Family, only_unanswered: bool, is_stale: &dyn Fn(&Flow) -> bool) -> io::Result<usize> {
-        let family = if family == Family::V4 { IPV4 } else { IPV6 };
+    /// The flows that are wanted.
+    pub(crate) fn flows(&mut self, family: Family, is_wanted: impl Fn(&Flow) -> bool) -> io::Result<Vec<Flow>> {
+        Ok(self.search(family, false, &is_wanted)?.into_iter().map(|(flow, _)| flow).collect())
+    }
+
+    /// Each flow comes with its original tuple.
+    fn search(
+        &mut self,
+        family: Family,
+        only_unanswered: bool,
+        is_stale: &dyn Fn(&Flow) -> bool,
+    ) -> io::Result<Vec<(Flow, Vec<u8>)>> {
         let stale = |answer: &Received| {
             // An older kernel ignores the filter below.
             if only_unanswered && value(answer, STATUS)?.last()? & SEEN_REPLY != 0 {
@@ -55,11 +66,11 @@ impl Socket {
             }
             let original = value(answer, ORIGINAL)?;
             let flow = flow(original, value(answer, REPLY)?)?;
-            is_stale(&flow).then(|| original.to_vec())
+            is_stale(&flow).then(|| (flow, original.to_vec()))
         };
         // There may be very many flows, and few are stale: the others are not kept.
         let (mut tuples, mut refused) = (Vec::new(), 0);
-        let mut dump = Message::new(CONNTRACK << SUBSYSTEM | GET, flags::DUMP, family, 0);
+        let mut dump = Message::new(CONNTRACK << SUBSYSTEM | GET, flags::DUMP, number(family), 0);
         if only_unanswered {
             dump.number(STATUS, 0);
             dump.number(STATUS_MASK, SEEN_REPLY.into());
@@ -72,9 +83,14 @@ impl Socket {
         if refused != 0 {
             return Err(io::Error::from_raw_os_error(refused));
         }
+        Ok(tuples)
+    }
+
+    fn delete(&mut self, family: Family, only_unanswered: bool, is_stale: &dyn Fn(&Flow) -> bool) -> io::Result<usize> {
+        let (tuples, mut refused) = (self.search(family, only_unanswered, is_stale)?, 0);
         for some in tuples.chunks(DELETIONS_MAX) {
-            let deletions = some.iter().map(|tuple| {
-                let mut message = Message::new(CONNTRACK << SUBSYSTEM | DELETE, flags::ACK, family, 0);
+            let deletions = some.iter().map(|(_, tuple)| {
+                let mut message = Message::new(CONNTRACK << SUBSYSTEM | DELETE, flags::ACK, number(family), 0);
                 message.nested(ORIGINAL, |message| message.append(tuple));
                 message
             });
@@ -93,6 +109,10 @@ impl Socket {
     }
 }
 
+fn number(family: Family) -> u8 {
+    if family == Family::V4 { IPV4 } else { IPV6 }
+}
+
 fn value(answer: &Received, kind: u16) -> Option<&[u8]> {
     answer.attributes().find(|(found, _)| *found == kind).map(|(_, value)| value)
 }
@@ -105,6 +125,7 @@ fn flow(original: &[u8], reply: &[u8]) -> Option<Flow> {
         to: (address(find(ip, 2).or_else(|| find(ip, 4))?)?, port(find(protocol, 3)?)?),
         answered_by: (address(find(back_ip, 1).or_else(|| find(back_ip, 3))?)?, port(find(back_protocol, 2)?)?),
         seen_as: address(find(back_ip, 2).or_else(|| find(back_ip, 4))?)?,
+        seen_port: port(find(back_protocol, 3)?)?,
     })
 }
 

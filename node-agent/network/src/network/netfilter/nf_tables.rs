@@ -131,6 +131,8 @@ pub(crate) enum Hook {
     Input,
     /// Every packet that is forwarded, before the filter table of iptables.
     Forward,
+    /// Every packet that this host sends, after its destination is translated.
+    FilterOutput,
     /// As [`Self::Prerouting`], for connections that it did not translate.
     LatePrerouting,
     /// As [`Self::Output`], for connections that it did not translate.
@@ -152,6 +154,7 @@ impl Hook {
             Self::RawOutput => (3, -300, "filter"),
             Self::Input => (1, -1, "filter"),
             Self::Forward => (2, -1, "filter"),
+            Self::FilterOutput => (3, -1, "filter"),
             Self::LatePrerouting => (0, -99, "nat"),
             Self::LateOutput => (3, -99, "nat"),
             Self::EarlyPostrouting => (4, 99, "nat"),

@@ -1,6 +1,7 @@
 //! Detectors of simulated nodes, in simulated time. A second has 20 ticks.
 
 use super::*;
+use crate::network::impairment::Symptom;
 use crate::pod_health::{ByNode, PodId};
 
 struct Node {
@@ -18,7 +19,11 @@ struct Cluster {
     drops_echoes: bool,
     /// In per cent, in each direction.
     loss: u64,
-    random: u64,
+    /// The further loss of node 1, and the nodes with which it exchanges no large packets.
+    loss_of_one: u64,
+    narrow: Vec<u8>,
+    /// One generator for samples and one for the rest, so that neither changes the other's luck.
+    random: [u64; 2],
     /// The ticks that a reply takes, and the replies under way.
     delay: usize,
     replies: VecDeque<Vec<(u8, IpAddr, Token)>>,
@@ -37,6 +42,7 @@ fn target(node: u8) -> Target {
         kernel: [10, 244, node, 0].into(),
         has_route: true,
         is_direct: true,
+        mtu: 1450,
         tunnel: Some(([10, 244, node, 0].into(), [10, 0, 0, node].into())),
     }
 }
@@ -63,10 +69,16 @@ impl Cluster {
     }
 
     fn passes(&mut self, from: u8, to: u8) -> bool {
+        self.passes_by(0, from, to)
+    }
+
+    fn passes_by(&mut self, generator: usize, from: u8, to: u8) -> bool {
         self.packets += 1;
-        self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        let random = self.random[generator].wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        self.random[generator] = random;
+        let loss = self.loss + if from == 1 || to == 1 { self.loss_of_one } else { 0 };
         let is_allowed = !self.filtered.contains(&from) || self.tunnels.contains(&(from, to));
-        is_allowed && self.node(to).is_on && (self.random >> 33) % 100 >= self.loss
+        is_allowed && self.node(to).is_on && (random >> 33) % 100 >= loss
     }
 
     fn run(&mut self, ticks: usize) {
@@ -102,6 +114,14 @@ impl Cluster {
                         self.replies[self.delay].push((from, address, token));
                     }
                 }
+                Action::Sample(address, token, size) => {
+                    let to = number(address);
+                    let is_narrow = self.narrow.iter().any(|end| [(1, *end), (*end, 1)].contains(&(from, to)));
+                    let can_pass = self.node(to).has_agent && !self.drops_echoes && (size <= 1400 || !is_narrow);
+                    if can_pass && self.passes_by(1, from, to) && self.passes_by(1, to, from) {
+                        self.replies[self.delay].push((from, address, token));
+                    }
+                }
                 Action::Send(to, message) if self.passes(from, number(to)) => self.deliver(from, number(to), &message),
                 Action::SendThroughTunnel(to, message) if !self.without_vxlan.contains(&from) => {
                     self.deliver(from, number(to.address), &message);
@@ -112,6 +132,23 @@ impl Cluster {
                 Action::Tunnel(to) => self.tunnels.extend([(from, number(to.address))]),
                 Action::Send(..) | Action::SendThroughTunnel(..) | Action::CheckRoutes | Action::Heard(_) => {}
             }
+        }
+    }
+
+    /// Who finds whom impaired, which may be the node itself.
+    fn impaired(&self) -> String {
+        let mut found = Vec::new();
+        for (own, Node { detector, .. }) in self.nodes.iter().enumerate() {
+            found.extend(detector.impaired_peers().iter().map(|peer| format!("{own}:{}", peer.node)));
+            found.extend(detector.is_own_link_impaired().then(|| format!("{own}:n{own}")));
+        }
+        found.join(" ")
+    }
+
+    fn assert_impaired_for(&mut self, ticks: usize, expected: &str) {
+        for tick in 0..ticks {
+            self.run(1);
+            assert_eq!(self.impaired(), expected, "at tick {tick}");
         }
     }
 
@@ -249,4 +286,75 @@ fn the_tunnel_replaces_only_failing_routes_and_only_if_it_works_in_both_directio
     assert_eq!(cluster.tunnels, [(0, 1), (1, 0)].into());
     assert_eq!(Vec::from_iter(&cluster.node(0).avoids), ["n2", "n3"]);
     assert_eq!(Vec::from_iter(&cluster.node(2).avoids), ["n0", "n1"]);
+}
+
+/// All three nodes blame node 1.
+const ONE: &str = "0:n1 1:n1 2:n1";
+
+#[test]
+fn a_lossy_node_is_found_within_five_seconds_and_accuses_nobody() {
+    for loss in [10, 30] {
+        let (mut cluster, mut in_time) = (Cluster::new(3), 0);
+        for _ in 0..20 {
+            cluster.loss_of_one = loss;
+            cluster.run(100);
+            in_time += usize::from(cluster.impaired() == ONE);
+            cluster.run(100);
+            cluster.assert_impaired_for(90, ONE);
+            cluster.loss_of_one = 0;
+            cluster.assert_impaired_for(100, ONE);
+            cluster.run(300);
+            assert_eq!(cluster.impaired(), "");
+        }
+        assert!(in_time >= 16, "{in_time} of 20 with {loss}%");
+    }
+}
+
+#[test]
+fn the_loss_of_large_packets_is_found_on_all_paths_or_on_one() {
+    for (narrow, expected) in [(vec![0, 2], ONE), (vec![0], "0:n1 1:n0")] {
+        let mut cluster = Cluster { narrow, ..Cluster::new(3) };
+        cluster.run(80);
+        cluster.assert_impaired_for(400, expected);
+        assert_eq!(cluster.node(0).detector.impaired_peers()[0].symptom, Symptom::LargePackets);
+    }
+}
+
+#[test]
+fn hints_spread_a_suspicion_and_surveys_end_with_their_cause() {
+    let mut cluster = Cluster { narrow: (0..90).collect(), ..Cluster::new(90) };
+    cluster.run(120);
+    assert_eq!(cluster.impaired(), Vec::from_iter((0..90).map(|node| format!("{node}:n1"))).join(" "));
+    cluster.narrow.clear();
+    cluster.run(400);
+    cluster.packets = 0;
+    cluster.run(60);
+    assert_eq!(cluster.impaired(), "");
+    // In a second, 100 small probes and about 25 large ones, with their replies.
+    assert!(cluster.packets / 90 / 3 <= 300, "{}", cluster.packets);
+}
+
+#[test]
+fn a_second_outage_is_flapping() {
+    let mut cluster = Cluster::new(3);
+    for expected in ["", ONE, ONE] {
+        cluster.loss_of_one = 100;
+        cluster.run(40);
+        cluster.loss_of_one = 0;
+        cluster.run(30);
+        cluster.assert_impaired_for(50, expected);
+    }
+    cluster.run(300);
+    assert_eq!(cluster.impaired(), "");
+}
+
+#[test]
+fn neither_equal_loss_nor_restarts_of_an_agent_impair_a_node() {
+    let mut cluster = Cluster { loss: 2, ..Cluster::new(3) };
+    for away in 0..60 {
+        cluster.assert_impaired_for(200, "");
+        cluster.node(1).has_agent = false;
+        cluster.assert_impaired_for(away, "");
+        cluster.node(1).has_agent = true;
+    }
 }

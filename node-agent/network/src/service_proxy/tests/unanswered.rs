@@ -1,6 +1,7 @@
 //! Tests of connections that wait for an endpoint which has been removed, or for their Service.
 
 use std::cell::Cell;
+use std::net::IpAddr;
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
@@ -104,6 +105,41 @@ fn removals_in_quick_succession_share_a_search_unless_something_has_failed() {
         tokio::time::sleep(SEARCH_INTERVAL * 2 / 5).await;
         assert!(!is_awaited(&c), "the search follows without another update");
         tokio::time::resume();
+        network.clean_up().await.unwrap();
+    });
+}
+
+#[test]
+fn only_the_idle_connections_through_the_service_to_one_endpoint_are_reset() {
+    on_a_host(|settings| async move {
+        let (network, [a, b, c]) = pods(settings).await;
+        sh("echo 1 >/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal");
+        let mut proxy = Proxy::start().await;
+        let connect = |to: IpAddr, port: u16| {
+            let connect = move || TcpStream::connect_timeout(&(to, port).into(), TIMEOUT);
+            [connect().unwrap(), netns::within(&a.namespace, connect).unwrap()]
+        };
+        for pair in [["10.96.0.7", &c.address], ["fd43::7", &c.ipv6]] {
+            let [service, endpoint] = pair.map(|address| address.parse().unwrap());
+            proxy.serve(json!({}), &[&c]).await;
+            let (doomed, direct) = (connect(service, 80), connect(endpoint, 8080));
+            proxy.serve(json!({}), &[&b]).await;
+            let others = connect(service, 80);
+            silence(&c);
+            for connection in doomed {
+                let error = testing::eventually_blocking(TIMEOUT, || {
+                    reset::reset(TABLE, service, (endpoint, 8080)).unwrap();
+                    connection.take_error().unwrap().ok_or("still open")
+                });
+                assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
+            }
+            netns::within(&c.namespace, || Ok(sh("nft delete table ip t"))).unwrap();
+            assert!(direct.into_iter().chain(others).all(|connection| converse(connection).is_ok()));
+        }
+        assert!(!listed().contains("-reset"));
+        sh(&format!("nft add table ip {TABLE}-reset"));
+        Proxy::start().await;
+        assert!(!listed().contains("-reset"), "a new agent removes what a crash has left");
         network.clean_up().await.unwrap();
     });
 }

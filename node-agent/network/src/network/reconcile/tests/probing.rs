@@ -1,5 +1,8 @@
 //! The nodes watch each other.
 
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net as unix;
+
 use testing::eventually_blocking;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -54,6 +57,27 @@ fn a_cut_node_is_avoided_and_one_without_an_agent_is_not() {
     await_avoided(a, &[]);
     let timeouts = a.host.sh("cd /proc/sys/net/netfilter; cat *tcp_timeout_close_wait *tcp_timeout_established");
     assert_eq!(timeouts, "3600\n86400\n");
+}
+
+#[test]
+fn a_node_that_drops_large_packets_is_named_in_the_metrics_and_to_ingress_proxies() {
+    let cluster = cluster([PodRouting::Auto; 3]);
+    let [a, b, c] = &cluster.nodes;
+    let (pod, name) = (a.pod(), unix::SocketAddr::from_abstract_name("kontiki/impaired-ranges").unwrap());
+    let proxy = inside(&pod.namespace, move || unix::UnixDatagram::bind_addr(&name).unwrap());
+    for node in [b, c] {
+        assert_eq!(node.diagnose(&["a"])["peers"][0]["ok"], true);
+    }
+    b.host
+        .sh("nft 'table ip narrow { chain in { type filter hook prerouting priority 0; meta length > 1400 drop; }; }'");
+    let _running = watch(a);
+    proxy.set_read_timeout(Some(TIMEOUT * 4)).unwrap();
+    let mut advice = [0; 64];
+    let length = proxy.recv(&mut advice).unwrap();
+    assert_eq!(String::from_utf8_lossy(&advice[..length]), b.topology.own[0].to_string());
+    let metrics = crate::network::impairment::metrics_text();
+    assert!(metrics.contains("kontiki_node_peer_impaired{peer=\"b\",symptom=\"large-packets\"} 1\n"), "{metrics}");
+    assert!(metrics.contains("kontiki_node_peer_loss_ratio{peer=\"b\"} 1\n"), "{metrics}");
 }
 
 #[test]
