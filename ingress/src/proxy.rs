@@ -7,6 +7,7 @@
 
 mod access_log;
 mod admin;
+mod advice;
 mod alarm;
 mod authentication;
 mod basic;
@@ -218,7 +219,14 @@ impl Proxy {
 
     /// Runs until `stop`, and then shuts down without failing a request that ends in time.
     pub async fn run(&self, stop: impl Future<Output = ()>) {
-        let mut stop = pin!(stop);
+        let advice = async {
+            let result = advice::follow(advice::SOCKET, |ranges| self.state.lock().compiler.impair(ranges)).await;
+            tracing::info!(?result, "cannot learn from the node's agent which nodes lose packets");
+            std::future::pending().await
+        };
+        let mut stop = pin!(async {
+            tokio::select! { () = stop => {}, () = advice => {} }
+        });
         while tokio::time::timeout(SWEEP_INTERVAL, &mut stop).await.is_err() {
             self.state.lock().compiler.close_idle_connections();
         }

@@ -89,6 +89,10 @@ impl Compiler {
         routes
     }
 
+    pub(super) fn impair(&self, ranges: &[ipnet::IpNet]) {
+        self.endpoints.values().for_each(|endpoint| endpoint.impair_if_in(ranges));
+    }
+
     pub(super) fn close_idle_connections(&self) {
         for endpoint in self.endpoints.values() {
             endpoint.close_idle_connections();

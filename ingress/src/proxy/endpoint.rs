@@ -39,6 +39,8 @@ use crate::route_table::Protocol;
 /// How long a connection may take while there is another endpoint to try.
 pub(super) const QUICK_CONNECT: Duration = Duration::from_millis(150);
 const AVOIDED_FOR: Duration = Duration::from_secs(5);
+/// The node's agent repeats its advice every second.
+const IMPAIRED_FOR: Duration = Duration::from_secs(3);
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// A request that cannot be repeated takes no connection that has been idle for longer: the backend may be closing it.
 const IDLE_MAX_WITHOUT_RETRY: Duration = Duration::from_secs(1);
@@ -72,13 +74,15 @@ impl Service {
         self.endpoints.load().iter().any(|endpoint| endpoint.address == address)
     }
 
-    /// The next in turn, except those that have `failed`. An avoided one only if there is no other.
+    /// The next in turn, except those that have `failed`. One on a lossy node, and then an avoided one, only if there is no other.
     pub(super) fn choose(&self, failed: &[SocketAddr]) -> Option<Arc<Endpoint>> {
         let endpoints = self.endpoints.load();
         let first = self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(endpoints.len())?;
         let in_turn = endpoints[first..].iter().chain(&endpoints[..first]);
         let mut left = in_turn.enumerate().filter(|(_, endpoint)| !failed.contains(&endpoint.address));
-        let (skipped, chosen) = left.clone().find(|(_, endpoint)| !endpoint.is_avoided()).or_else(|| left.next())?;
+        let mut alive = left.clone().filter(|(_, endpoint)| !endpoint.is_avoided());
+        let healthy = alive.clone().find(|(_, endpoint)| !endpoint.is_impaired());
+        let (skipped, chosen) = healthy.or_else(|| alive.next()).or_else(|| left.next())?;
         if skipped > 0 {
             // Or the one after an avoided endpoint would get the share of both.
             self.turn.fetch_add(skipped, Ordering::Relaxed);
@@ -100,6 +104,7 @@ pub(super) struct Endpoint {
 
 struct State {
     avoided_until: Option<Instant>,
+    impaired_until: Option<Instant>,
     /// Idle HTTP/1 connections, the most recently used last, and all HTTP/2 connections.
     pool: Vec<Pooled>,
 }
@@ -143,12 +148,23 @@ impl Sender {
 
 impl Endpoint {
     pub(super) fn new(address: SocketAddr) -> Self {
-        let state = State { avoided_until: None, pool: Vec::new() };
+        let state = State { avoided_until: None, impaired_until: None, pool: Vec::new() };
         Self { address, state: Mutex::new(state) }
     }
 
     pub(super) fn is_avoided(&self) -> bool {
         self.state.lock().avoided_until.is_some_and(|until| Instant::now() < until)
+    }
+
+    fn is_impaired(&self) -> bool {
+        self.state.lock().impaired_until.is_some_and(|until| Instant::now() < until)
+    }
+
+    /// `ranges` are those of the nodes that lose packets.
+    pub(super) fn impair_if_in(&self, ranges: &[ipnet::IpNet]) {
+        if ranges.iter().any(|range| range.contains(&self.address.ip())) {
+            self.state.lock().impaired_until = Some(Instant::now() + IMPAIRED_FOR);
+        }
     }
 
     pub(super) fn avoid(&self) {
