@@ -88,7 +88,7 @@ pub(crate) struct PowerOffArgs {
 /// Flags of `kontiki chaos run`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RunArgs {
-    /// Which faults, by name (`kontiki chaos list`), `machines` for the loss of whole machines, `cuts` for all cuts between clients, nodes and masters, `traffic` for those under load from outside, `applications` for those without masters, `overload` for a tenant's excesses, or `all` for the others that this cluster can take
+    /// Which faults, by name (`kontiki chaos list`), `machines` for the loss of whole machines, `sick-machines` for machines that work badly, `cuts` for all cuts between clients, nodes and masters, `traffic` for those under load from outside, `applications` for those without masters, `overload` for a tenant's excesses, or `all` for the others that this cluster can take
     #[arg(long, value_delimiter = ',', default_value = faults::DEFAULT)]
     pub(crate) faults: Vec<String>,
     /// The duration of the run; overloads or machines-busy share it equally
@@ -124,7 +124,7 @@ pub(crate) struct RunArgs {
     /// The longest time that a probe may fail or stall
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) max_outage: Duration,
-    /// The longest outage of the run's Services, its Ingress and cluster DNS when a host fails, and when it returns
+    /// The longest outage of the run's Services, its Ingress and cluster DNS when a host fails, and when it returns; a sick machine gets 4s more
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = duration)]
     pub(crate) max_app_outage: Duration,
     /// For `applications`: how soon after its agent's start a rebooted worker must serve

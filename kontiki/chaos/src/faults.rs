@@ -19,6 +19,7 @@ pub(crate) mod clock;
 pub(crate) mod cuts;
 mod datagrams;
 pub(crate) mod descriptors;
+pub(crate) mod disasters;
 pub(crate) mod filter;
 pub(crate) mod flushes;
 pub(crate) mod guard;
@@ -32,6 +33,7 @@ pub(crate) mod power;
 pub(crate) mod process;
 pub(crate) mod record;
 pub(crate) mod schedule;
+pub(crate) mod sick;
 mod steering;
 pub(crate) mod traffic;
 pub(crate) mod upgrade;
@@ -50,7 +52,7 @@ pub(crate) struct Fault {
     pub(crate) action: Action,
     /// How long it is left to work at most.
     pub(crate) lasts: Duration,
-    /// Another master has to lead before it is healed.
+    /// Another master has to lead before it is healed, if it hits the leader.
     pub(crate) unseats: bool,
 }
 
@@ -110,8 +112,10 @@ pub(crate) enum Action {
     LimitDescriptors,
     /// It gets no more memory, so that the kernel ends it; started again when healed.
     LimitMemory,
-    /// Its disk carries a few writes a second.
-    SlowDisk,
+    /// It gets this share of a core, in percent.
+    LimitCpu(u32),
+    /// Its disk carries so many writes a second.
+    SlowDisk(u32),
     /// It is ended in order and started with another file.
     Upgrade,
     /// The clock of its processes is moved.
@@ -124,6 +128,8 @@ pub(crate) enum Action {
     NoQuorum(no_quorum::Second),
     /// A tenant asks for too much; its namespace is deleted when healed.
     Overload(overload::Load),
+    /// Power cuts, with a change to the clocks or the disks.
+    Disaster(disasters::Disaster),
 }
 
 /// Which packets a host loses.
@@ -137,6 +143,10 @@ pub(crate) enum Lost {
     WithOneMaster,
     /// Each one with this probability, in percent, both ways.
     Some(u8),
+    /// The large ones, both ways, with every other host.
+    Large,
+    /// The large ones between the two victims.
+    LargeOnPath,
 }
 
 impl Fault {
@@ -179,7 +189,8 @@ impl Fault {
             Action::Filter(_) | Action::Cut(_) | Action::Isolate | Action::Busy => Some(("nft", "nftables")),
             Action::Slow => Some(("tc", "iproute2")),
             Action::Kill | Action::Stop | Action::PowerOff | Action::Pause | Action::Flap | Action::Transfer => None,
-            Action::LimitDescriptors | Action::LimitMemory | Action::SlowDisk | Action::NoQuorum(_) => None,
+            Action::LimitDescriptors | Action::LimitMemory | Action::SlowDisk(_) | Action::NoQuorum(_) => None,
+            Action::LimitCpu(_) | Action::Disaster(_) => None,
             Action::Upgrade | Action::Clock(_) | Action::RollBackend | Action::ChangeRoutes | Action::Overload(_) => {
                 None
             }
@@ -188,14 +199,15 @@ impl Fault {
 
     /// What the machine lacks for it, where the cluster is.
     pub(crate) fn machine_lacks(&self, cluster: &Cluster) -> Option<String> {
-        match self.action {
+        let for_action = match self.action {
             Action::LimitMemory => cgroup::lacks(cluster, Short::Memory),
-            Action::SlowDisk => cgroup::lacks(cluster, Short::Disk),
+            Action::LimitCpu(_) => cgroup::lacks(cluster, Short::Cpu),
+            Action::SlowDisk(_) => cgroup::lacks(cluster, Short::Disk),
             Action::NoQuorum(_) => no_quorum::lacks(cluster),
-            _ if self.is_of_machines() => machines::lacks(cluster),
             _ if self.is_of_traffic() => self.lacks_for_traffic(cluster),
             _ => None,
-        }
+        };
+        for_action.or_else(|| machines::lacks(cluster).filter(|_| self.is_of_machines()))
     }
 
     /// The role of the process that is hit.
@@ -215,7 +227,7 @@ const fn fault(
     Fault { name, about, target, action, lasts: Duration::from_millis(lasts_ms), unseats }
 }
 
-/// The faults of `--faults all`, by name. The [`cuts`] and those of [`machines`], [`traffic`], [`no_quorum`] and [`overload`] are asked for separately.
+/// The faults of `--faults all`, by name. The others of [`named`] are asked for separately.
 #[rustfmt::skip]
 pub(crate) const ALL: &[Fault] = &[
     fault("agent-kill", "kill -9 the agent of a worker; its pods must keep running", Target::Worker, Action::Kill, 2500, false),
@@ -241,7 +253,7 @@ pub(crate) const ALL: &[Fault] = &[
     fault("pause-leader", "pause the leader for longer than its lease (SIGSTOP)", Target::Leader, Action::Pause, 3000, true),
     fault("reboot-worker", "cut the power of a worker; it restarts, and its pods run again", Target::Worker, Action::PowerOff, 2500, false),
     fault("rolling-upgrade", "restart every process with another binary, one at a time, the leader after the other masters", Target::Each, Action::Upgrade, 5000, true),
-    fault("slow-disk", "limit the leader's disk to four writes a second", Target::Leader, Action::SlowDisk, 5000, false),
+    fault("slow-disk", "limit the leader's disk to four writes a second", Target::Leader, Action::SlowDisk(4), 5000, false),
     fault("slow-link", "limit the link of a master to 1 Mbit/s, with up to 300 ms of queue", Target::Master, Action::Slow, 4000, false),
     fault("stop-leader", "shut the leader down gracefully (SIGTERM); it transfers leadership first", Target::Leader, Action::Stop, 2500, true),
     fault("transfer-leader", "ask the leader to transfer leadership to another master", Target::Leader, Action::Transfer, 1000, true),
@@ -255,6 +267,8 @@ pub(crate) fn named() -> impl Iterator<Item = &'static Fault> {
     ALL.iter()
         .chain(machines::ALL)
         .chain([machines::BUSY])
+        .chain(sick::ALL)
+        .chain(disasters::ALL)
         .chain(cuts::ALL)
         .chain(traffic::ALL)
         .chain(no_quorum::ALL)

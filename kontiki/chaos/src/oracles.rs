@@ -44,11 +44,11 @@ type Check = fn(&Evidence) -> Result<String, String>;
 /// All oracles, in the order in which they are reported.
 const ALL: &[(&str, Check)] = &[
     ("no acknowledged write is lost", acknowledged_writes::check),
-    ("watches miss no event, see none twice, and keep the order", watches::check),
-    ("revisions rise across all masters", monotonic_revisions::check),
-    ("reads and swaps are linearizable", linearizable_registers::check),
+    ("watches miss no event, see none twice, and keep the order", |seen| of_one_history(seen, watches::check)),
+    ("revisions rise across all masters", |seen| of_one_history(seen, monotonic_revisions::check)),
+    ("reads and swaps are linearizable", |seen| of_one_history(seen, linearizable_registers::check)),
     ("all members hold the same state", equal_state::check),
-    ("no term has two leaders", one_leader::check),
+    ("no term has two leaders", |seen| of_one_history(seen, one_leader::check)),
     ("only the loss of a node restarts its containers", pods_untouched::check),
     ("every node stays Ready", nodes_stay_ready::check),
     ("no pod is evicted", no_evictions::check),
@@ -77,6 +77,11 @@ const ALL: &[(&str, Check)] = &[
 /// Asks all of them.
 pub(crate) fn judge(evidence: &Evidence) -> Vec<Finding> {
     ALL.iter().map(|(promise, check)| Finding { promise, outcome: check(evidence) }).collect()
+}
+
+/// A rollback makes the cluster use revisions and terms a second time.
+fn of_one_history(evidence: &Evidence, check: Check) -> Result<String, String> {
+    if evidence.rollback().is_some() { Ok("not promised across a rollback".into()) } else { check(evidence) }
 }
 
 /// Some of many, for a message that stays short.

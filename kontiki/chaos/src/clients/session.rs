@@ -179,6 +179,19 @@ impl Session {
         Ok(nodes.into_iter().map(|node| (node.name, node.ready.then_some(node.since))).collect())
     }
 
+    /// Whether every master passes `/readyz`. One that was sick stays unready for a while after it is healed.
+    pub(crate) async fn masters_are_ready(&self) -> bool {
+        let Ok(tls) = api::certificate(&self.kubeconfig) else { return false };
+        for address in &self.addresses {
+            let mut api = Api::new(*address, tls.clone());
+            if !matches!(timeout(ATTEMPT_TIMEOUT, api.stream("/readyz")).await, Ok(Ok(_))) {
+                sleep(PAUSE).await;
+                return false;
+            }
+        }
+        true
+    }
+
     /// Each member's hash of all keys at this revision.
     pub(crate) async fn hashes(&self, revision: i64) -> Vec<(String, Result<u32, String>)> {
         let all = self.names.iter().zip(&self.urls).map(|(name, url)| async move {

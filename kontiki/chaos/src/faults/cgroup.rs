@@ -1,4 +1,4 @@
-//! Cgroup faults: moves a process into a cgroup with almost no memory, or with throttled disk writes.
+//! Cgroup faults: moves a process into a cgroup with almost no memory, or with throttled CPU time or disk writes.
 //!
 //! The cgroup is `<hierarchy>/<the cluster's root>/chaos/<host>`, on cgroup v1 or v2, so that `kontiki down` finds it
 //! too.
@@ -19,9 +19,7 @@ use node_agent_host::mountinfo::{self, Mount};
 use serde::{Deserialize, Serialize};
 
 /// A few pages: whatever a process needs next, it does not get.
-const MEMORY_BYTES: &str = "65536";
-/// Writes a second that a slow disk carries. A flush of the log is a few.
-const WRITES: u32 = 4;
+pub(super) const MEMORY_BYTES: u32 = 65536;
 /// The directory of all groups of one cluster.
 const FOLDER: &str = "chaos";
 
@@ -29,10 +27,12 @@ const FOLDER: &str = "chaos";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Short {
-    /// Memory.
+    /// Memory, in bytes.
     Memory,
-    /// Writes to the disk that the host's data is on.
+    /// Writes a second to the disk that the host's data is on.
     Disk,
+    /// CPU time, in percent of a core.
+    Cpu,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +52,7 @@ impl Short {
     fn controller(self, version: Version) -> &'static str {
         match (self, version) {
             (Self::Memory, _) => "memory",
+            (Self::Cpu, _) => "cpu",
             (Self::Disk, Version::V1) => "blkio",
             (Self::Disk, Version::V2) => "io",
         }
@@ -62,6 +63,7 @@ impl Short {
         match self {
             Self::Memory => "memory",
             Self::Disk => "writes",
+            Self::Cpu => "CPU cycles",
         }
     }
 
@@ -73,18 +75,21 @@ impl Short {
     }
 
     /// The files of a group that limit it, in the order to be written; those with false are not on every kernel.
-    fn settings(self, version: Version, disk: &str) -> Vec<(&'static str, String, bool)> {
+    fn settings(self, version: Version, disk: &str, limit: u32) -> Vec<(&'static str, String, bool)> {
         match (self, version) {
             // What does not fit must not go to swap either.
             (Self::Memory, Version::V1) => vec![
-                ("memory.limit_in_bytes", MEMORY_BYTES.to_owned(), true),
-                ("memory.memsw.limit_in_bytes", MEMORY_BYTES.to_owned(), false),
+                ("memory.limit_in_bytes", limit.to_string(), true),
+                ("memory.memsw.limit_in_bytes", limit.to_string(), false),
             ],
             (Self::Memory, Version::V2) => {
-                vec![("memory.swap.max", "0".to_owned(), false), ("memory.max", MEMORY_BYTES.to_owned(), true)]
+                vec![("memory.swap.max", "0".to_owned(), false), ("memory.max", limit.to_string(), true)]
             }
-            (Self::Disk, Version::V1) => vec![("blkio.throttle.write_iops_device", format!("{disk} {WRITES}"), true)],
-            (Self::Disk, Version::V2) => vec![("io.max", format!("{disk} wiops={WRITES}"), true)],
+            (Self::Disk, Version::V1) => vec![("blkio.throttle.write_iops_device", format!("{disk} {limit}"), true)],
+            (Self::Disk, Version::V2) => vec![("io.max", format!("{disk} wiops={limit}"), true)],
+            // Microseconds in each period, which is 100 ms in a new group.
+            (Self::Cpu, Version::V1) => vec![("cpu.cfs_quota_us", (limit * 1000).to_string(), true)],
+            (Self::Cpu, Version::V2) => vec![("cpu.max", (limit * 1000).to_string(), true)],
         }
     }
 }
@@ -115,7 +120,7 @@ pub(crate) fn lacks(cluster: &Cluster, short: Short) -> Option<String> {
 }
 
 /// Makes the group of a host, with its limit and nobody in it.
-pub(crate) fn make(cluster: &Cluster, host: &str, short: Short) -> Result<()> {
+pub(crate) fn make(cluster: &Cluster, host: &str, short: Short, limit: u32) -> Result<()> {
     let Hierarchy { mount, version } = short.hierarchy()?;
     let group = group(&mount, cluster, host);
     fs::create_dir_all(&group).with_context(|| format!("cannot create the cgroup {}", group.display()))?;
@@ -127,7 +132,7 @@ pub(crate) fn make(cluster: &Cluster, host: &str, short: Short) -> Result<()> {
         }
     }
     let disk = if short == Short::Disk { disk_of(&data(cluster, host))? } else { String::new() };
-    for (file, value, everywhere) in short.settings(version, &disk) {
+    for (file, value, everywhere) in short.settings(version, &disk, limit) {
         let file = group.join(file);
         if everywhere || file.exists() {
             write(&file, &value)?;
@@ -199,10 +204,18 @@ pub(crate) fn kills(cluster: &Cluster, host: &str) -> Result<u64> {
         Version::V1 => "memory.oom_control",
         Version::V2 => "memory.events",
     };
-    let path = group(&mount, cluster, host).join(file);
-    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
-    let count = text.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok());
-    count.with_context(|| format!("{} counts no kills", path.display()))
+    counter(&group(&mount, cluster, host).join(file), "oom_kill")
+}
+
+/// In how many periods a host's group has run out of CPU time.
+pub(crate) fn throttled(cluster: &Cluster, host: &str) -> Result<u64> {
+    counter(&group(&Short::Cpu.hierarchy()?.mount, cluster, host).join("cpu.stat"), "nr_throttled")
+}
+
+fn counter(path: &Path, name: &str) -> Result<u64> {
+    let text = fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let count = text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
+    count.with_context(|| format!("{} has no {name}", path.display()))
 }
 
 fn group(mount: &Path, cluster: &Cluster, host: &str) -> PathBuf {

@@ -1,7 +1,7 @@
 //! Clock faults: offsets the wall-clock time of a host's processes through [`kontiki_host::clock_offset`].
 //!
 //! The effect is verified through the process itself: by the timestamp that a master puts in a new object, or an agent
-//! in its node's lease.
+//! in its node's lease. A master whose clock is far off refuses every certificate, so its log has to do.
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
@@ -15,6 +15,7 @@ use kontiki_access::{
     objects,
 };
 use kontiki_host::files;
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -29,6 +30,8 @@ pub(crate) enum Moved {
     Strobes,
     /// Each host's by another distance, to either side.
     Apart,
+    /// Ahead by so many hours.
+    HoursAhead(i64),
 }
 
 /// A clock that differs by less was not moved: objects bear whole seconds, and a lease may be some old.
@@ -38,9 +41,10 @@ const FARTHEST_MINS: u64 = 60;
 const NEAREST_MINS: u64 = 10;
 /// How long a process may take to say what time it is.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// What a master is asked to make, and to forget.
-const OBJECT: &str = "/api/v1/namespaces/default/configmaps?dryRun=All";
-const BODY: &str = r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"kontiki-chaos-clock"}}"#;
+/// What a master is asked to make, and to forget. With a wrong clock, it refuses all writes but those of the nodes' Leases.
+const OBJECT: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases?dryRun=All";
+const BODY: &str =
+    r#"{"apiVersion":"coordination.k8s.io/v1","kind":"Lease","metadata":{"name":"kontiki-chaos-clock"}}"#;
 
 /// How far ahead each host was seen to be since a moment: the least and the most.
 pub(crate) struct Seen {
@@ -53,6 +57,7 @@ pub(crate) fn ahead(moved: Moved, number: usize, turn: u64, pick: u64) -> Signed
     let number = u64::try_from(number).unwrap_or(0);
     let (range, is_ahead) = match moved {
         Moved::Jumps | Moved::Strobes => (NEAREST_MINS * 3..FARTHEST_MINS + 1, turn.is_multiple_of(2)),
+        Moved::HoursAhead(hours) => return SignedDuration::from_hours(hours),
         // Any two differ by an hour at most.
         Moved::Apart => (NEAREST_MINS..FARTHEST_MINS / 2 + 1, (pick + number).is_multiple_of(2)),
     };
@@ -76,6 +81,26 @@ pub(crate) fn reset(cluster: &Cluster, host: &str) -> Result<()> {
         }
         _ => Ok(()),
     }
+}
+
+/// What shows that these masters have taken a wrong time: the last offset that each has logged.
+pub(crate) fn logged(cluster: &Cluster, hosts: &[String]) -> Result<String> {
+    #[derive(Deserialize)]
+    struct Entry {
+        fields: Fields,
+    }
+    #[derive(Deserialize)]
+    struct Fields {
+        ahead: SignedDuration,
+    }
+    let told = hosts.iter().map(|host| {
+        let log = fs::read(cluster.host_dir(host).join("server.log"))?;
+        let last = log.rsplit(|byte| *byte == b'\n').find_map(|line| serde_json::from_slice::<Entry>(line).ok());
+        let ahead = last.map(|entry| entry.fields.ahead).unwrap_or_default();
+        ensure!(ahead.abs() >= MOVED_MIN, "the clock of {host} did not move");
+        Ok(format!("the clock of {host} showed {:.0}", Timestamp::now().checked_add(ahead)?))
+    });
+    Ok(told.collect::<Result<Vec<_>>>()?.join("; "))
 }
 
 impl Seen {
@@ -150,6 +175,21 @@ mod tests {
             assert!(*most - *least <= hour && *most > *least, "{pick}: {apart:?}");
             assert!(apart.iter().all(|by| by.abs() >= MOVED_MIN), "{pick}: {apart:?}");
         }
+    }
+
+    #[test]
+    fn only_the_last_offset_in_a_log_counts() {
+        let dir = tempfile::tempdir().unwrap();
+        let cluster = Cluster::plan(dir.path().into(), 7, 40_000, 1, 0, false);
+        fs::create_dir_all(cluster.host_dir("m1")).unwrap();
+        let proof = |offsets: [SignedDuration; 2]| {
+            let lines = offsets.map(|ahead| format!("{{\"fields\":{{\"ahead\":\"{ahead}\"}}}}\n{{\"fields\":{{}}}}\n"));
+            fs::write(cluster.host_dir("m1").join("server.log"), lines.concat()).unwrap();
+            logged(&cluster, &["m1".into()]).unwrap_or_else(|error| error.to_string())
+        };
+        let back = Timestamp::UNIX_EPOCH.duration_since(Timestamp::now());
+        assert!(proof([SignedDuration::ZERO, back]).starts_with("the clock of m1 showed 1970-01-01T"));
+        assert_eq!(proof([back, SignedDuration::ZERO]), "the clock of m1 did not move");
     }
 
     #[test]

@@ -16,7 +16,7 @@ use nix::sched::{CloneFlags, setns};
 use super::{
     POD_VARIABLE,
     cuts::{Direction, End},
-    filter::{Filter, Packets},
+    filter::{Filter, Packets, SMALL_MTU},
 };
 
 /// How long all datagrams together may take. Between namespaces one takes microseconds.
@@ -29,6 +29,8 @@ pub(crate) struct Flows {
     flows: Vec<Flow>,
     /// How many datagrams a flow must not deliver in full.
     burst: u32,
+    /// How many bytes a datagram needs after its text for the filter to hit it.
+    padding: usize,
 }
 
 /// One direction of a link.
@@ -73,30 +75,36 @@ impl Flows {
                 }
             }
         }
-        let worked = deliver(&flows, b"before", 1)?;
+        let padding = if matches!(filter.packets, Packets::Large) { SMALL_MTU } else { 0 };
+        let worked = deliver(&flows, b"before", padding, 1)?;
         flows.iter_mut().zip(worked).for_each(|(flow, worked)| flow.worked = worked);
         let burst = match filter.packets {
             Packets::Some(percent) => EXPECTED_LOSSES * 100 / u32::from(percent),
-            Packets::All | Packets::Traffic | Packets::ApiRequests => 1,
+            Packets::All | Packets::Large | Packets::Traffic | Packets::ApiRequests => 1,
         };
-        Ok(Self { flows, burst })
+        Ok(Self { flows, burst, padding })
     }
 
     /// Every direction that is cut loses datagrams. If `is_exact`, the others lose none. Blocks for up to [`TIMEOUT`].
     pub(crate) fn proof(&self, is_exact: bool) -> Result<String> {
         ensure!(self.flows.iter().any(|flow| flow.worked), "no link delivered a datagram before the fault");
-        for (flow, works) in self.flows.iter().zip(deliver(&self.flows, b"during", self.burst)?) {
+        for (flow, works) in self.flows.iter().zip(deliver(&self.flows, b"during", self.padding, self.burst)?) {
             let (from, to) = (&flow.from.name, &flow.to.name);
             ensure!(!(flow.is_cut && works), "packets from {from} still reach {to}");
             ensure!(flow.is_cut || works || !flow.worked || !is_exact, "packets from {from} to {to} are lost too");
         }
+        ensure!(
+            self.padding == 0 || deliver(&self.flows, b"little", 0, 1)?.contains(&true),
+            "small packets are lost too"
+        );
         let of_pods = self.flows.iter().any(|flow| flow.is_of_pods && flow.is_cut && flow.worked);
         Ok(format!("test datagrams were lost between hosts{}", if of_pods { " and between pods" } else { "" }))
     }
 }
 
 /// For each flow, whether all of so many datagrams arrive. The text tells them from late ones of an earlier call.
-fn deliver(flows: &[Flow], text: &[u8; 6], burst: u32) -> Result<Vec<bool>> {
+fn deliver(flows: &[Flow], text: &[u8; 6], padding: usize, burst: u32) -> Result<Vec<bool>> {
+    let datagram = [text.to_vec(), vec![0; padding]].concat();
     let receive = |flow: &Flow| {
         let mut buffer = [0; 6];
         flow.to.udp.recv(&mut buffer).ok().map(|_| u32::from(buffer == *text))
@@ -106,7 +114,7 @@ fn deliver(flows: &[Flow], text: &[u8; 6], burst: u32) -> Result<Vec<bool>> {
         flow.to.udp.set_nonblocking(true)?;
         for _ in 0..burst {
             // They are read as they come, or a full buffer would look like a lossy link.
-            if flow.from.udp.send_to(text, flow.to.udp.local_addr()?).is_ok() {
+            if flow.from.udp.send_to(&datagram, flow.to.udp.local_addr()?).is_ok() {
                 *count += std::iter::from_fn(|| receive(flow)).sum::<u32>();
             }
         }
@@ -170,7 +178,7 @@ mod tests {
     }
 
     fn outcome(flows: Vec<Flow>, burst: u32) -> String {
-        Flows { flows, burst }.proof(true).unwrap_or_else(|error| error.to_string())
+        Flows { flows, burst, padding: 0 }.proof(true).unwrap_or_else(|error| error.to_string())
     }
 
     #[test]
@@ -179,6 +187,14 @@ mod tests {
         assert_eq!(outcome(vec![flow(true, false), flow(true, true)], 1), "packets from a still reach b");
         assert_eq!(outcome(vec![flow(false, false)], 1), "packets from a to b are lost too");
         assert_eq!(outcome(vec![flow(true, true)], 1000), "packets from a still reach b");
+    }
+
+    #[test]
+    fn neither_a_sound_link_nor_a_dead_one_passes_for_a_wrong_mtu() {
+        let refusal =
+            |works| Flows { flows: vec![flow(true, works)], burst: 1, padding: SMALL_MTU }.proof(false).unwrap_err();
+        assert_eq!(refusal(true).to_string(), "packets from a still reach b");
+        assert_eq!(refusal(false).to_string(), "small packets are lost too");
     }
 
     #[test]

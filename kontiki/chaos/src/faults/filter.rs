@@ -25,6 +25,8 @@ use super::{
 const TABLE: &str = "kontiki_chaos";
 /// Where masters serve the Kubernetes API.
 pub(crate) const API_PORT: u16 = 6443;
+/// A link with a wrong MTU drops IP packets that are longer than this.
+pub(super) const SMALL_MTU: usize = 1400;
 /// How much longer than planned the kernel keeps a filter.
 pub(crate) const EXPIRY_MARGIN: Duration = Duration::from_secs(30);
 
@@ -34,6 +36,8 @@ pub(crate) enum Packets {
     All,
     /// Each one with this probability, in percent.
     Some(u8),
+    /// Those over [`SMALL_MTU`].
+    Large,
     /// All but ARP and neighbour discovery, without which a one-way cut would soon work both ways.
     Traffic,
     /// Those to the API port.
@@ -87,6 +91,12 @@ impl Filter {
                 filter.links = Vec::from_iter(filter.links.get(picked).cloned());
                 filter
             }
+            Action::Filter(Lost::Large) => new(HOSTS, Direction::Both, Packets::Large),
+            Action::Filter(Lost::LargeOnPath) => {
+                let mut filter = new(HOSTS, Direction::Both, Packets::Large);
+                filter.links.retain(|(_, other)| victims.iter().any(|victim| victim == other.name()));
+                filter
+            }
             Action::Cut(cut) => new(&[cut.from], cut.direction, Packets::Traffic),
             Action::Isolate => new(HOSTS, Direction::Both, Packets::All),
             // Every host is a victim, so this covers each direction once.
@@ -111,6 +121,7 @@ impl Filter {
         let only = match self.packets {
             Packets::All => String::new(),
             Packets::Some(percent) => format!("numgen random mod 100 < {percent}"),
+            Packets::Large => format!("meta length > {SMALL_MTU}"),
             Packets::Traffic => {
                 "ether type arp accept; icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept;".to_owned()
             }
@@ -196,6 +207,17 @@ mod tests {
         assert!(rules(Lost::WithOneMaster, 4, &[]).contains("{ p-m1 . p-m2, p-m2 . p-m1 }"));
         assert!(rules(Lost::WithOneMaster, 5, &[]).contains("{ p-m3 . p-m2, p-m2 . p-m3 }"));
         assert!(rules(Lost::WithOneMaster, 4, &[Undo::Unfilter("m1".into())]).contains("{ p-m3 . p-m2, p-m2 . p-m3 }"));
+    }
+
+    #[test]
+    fn a_wrong_mtu_spares_the_clients_and_on_a_path_also_the_other_hosts() {
+        let large = rules(Lost::Large, 0, &[]);
+        assert!(large.contains("meta length > 1400 iifname") && large.contains("p-w1") && !large.contains("root"));
+        let cluster = Cluster::plan("/tmp/a".into(), 7, 40_000, 3, 1, false);
+        let path =
+            Filter::of(&cluster, Action::Filter(Lost::LargeOnPath), &["m3".into(), "m1".into()], 0, &[]).unwrap();
+        let links = Vec::from_iter(path.links.iter().map(|(one, other)| (one.name(), other.name())));
+        assert_eq!(links, [("m1", "m3"), ("m3", "m1")]);
     }
 
     #[test]

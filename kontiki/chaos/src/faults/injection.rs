@@ -22,6 +22,7 @@ use super::{
     clock::{self, Moved, Seen},
     datagrams::Flows,
     descriptors::{self, Crowd},
+    disasters::{Disaster, Flip},
     filter::{self, Filter},
     flushes, link, machines, power, process,
     record::{self, Undo},
@@ -64,6 +65,8 @@ struct Before {
     filter: Option<(Filter, Flows)>,
     /// A client that could not be made to prefer the victim of a cut.
     elsewhere: Option<String>,
+    /// The bits that will be flipped.
+    flips: Vec<Flip>,
 }
 
 impl Injection {
@@ -99,6 +102,7 @@ impl Injection {
 
     async fn look(&self, cluster: &Cluster) -> Result<Before> {
         let mut before = Before::default();
+        let groups = |short| self.processes.iter().map(|process| cgroup::own(short, process)).collect::<Result<_>>();
         let unhealed = record::load(cluster)?;
         if let Some(filter) = Filter::of(cluster, self.fault.action, &self.hosts, self.pick, &unhealed) {
             let flows = block_in_place(|| Flows::open(cluster, &filter, !unhealed.is_empty()))?;
@@ -114,11 +118,14 @@ impl Injection {
             Action::LimitDescriptors => {
                 before.descriptors = self.processes.iter().map(descriptors::limit).collect::<Result<_>>()?;
             }
-            Action::LimitMemory => {
-                before.groups = self.processes.iter().map(|p| cgroup::own(Short::Memory, p)).collect::<Result<_>>()?;
+            Action::Disaster(Disaster::BitFlip) => {
+                let flips = self.hosts.iter().zip(0..).map(|(host, number)| Flip::choose(cluster, host, number));
+                before.flips = flips.collect::<Result<_>>()?;
             }
-            Action::SlowDisk => {
-                before.groups = self.processes.iter().map(|p| cgroup::own(Short::Disk, p)).collect::<Result<_>>()?;
+            Action::LimitMemory => before.groups = groups(Short::Memory)?,
+            Action::LimitCpu(_) => before.groups = groups(Short::Cpu)?,
+            Action::SlowDisk(_) => {
+                before.groups = groups(Short::Disk)?;
                 before.long_flushes = self.long_flushes(cluster).await?;
             }
             _ => {}
@@ -130,11 +137,17 @@ impl Injection {
     fn how_to_undo(&self, cluster: &Cluster) -> Vec<Undo> {
         let role = || self.fault.role().to_owned();
         let hosts = |undo: fn(String) -> Undo| self.hosts.iter().cloned().map(undo).collect();
+        let boots = self.hosts.iter().flat_map(|host| power::boot(cluster, host));
         match self.fault.action {
             Action::Kill | Action::NoQuorum(_) => {
                 self.hosts.iter().map(|host| Undo::Start(host.clone(), role())).collect()
             }
-            Action::PowerOff => self.hosts.iter().flat_map(|host| power::boot(cluster, host)).collect(),
+            Action::PowerOff => boots.collect(),
+            Action::Disaster(Disaster::BitFlip) => {
+                self.flips().iter().cloned().map(Undo::FlipBack).chain(boots).collect()
+            }
+            Action::Disaster(Disaster::BootIn1970) => [hosts(Undo::SetClock), Vec::from_iter(boots)].concat(),
+            Action::Disaster(Disaster::OldSnapshot) => [hosts(Undo::RemoveSnapshot), Vec::from_iter(boots)].concat(),
             Action::Stop => {
                 let ending = self.hosts.iter().zip(&self.processes);
                 ending.map(|(host, process)| Undo::Restart(host.clone(), role(), *process)).collect()
@@ -155,8 +168,13 @@ impl Injection {
                 let starts = self.hosts.iter().map(|host| Undo::Start(host.clone(), role()));
                 self.releases(Short::Memory).chain(starts).collect()
             }
-            Action::SlowDisk => self.releases(Short::Disk).collect(),
+            Action::LimitCpu(_) => self.releases(Short::Cpu).collect(),
+            Action::SlowDisk(_) => self.releases(Short::Disk).collect(),
         }
+    }
+
+    pub(crate) fn flips(&self) -> &[Flip] {
+        &self.before.flips
     }
 
     fn releases(&self, short: Short) -> impl Iterator<Item = Undo> {
@@ -184,10 +202,12 @@ impl Injection {
                 descriptors::set(process, u64::try_from(open)?)
             }),
             Action::LimitMemory => {
-                self.confine(cluster, Short::Memory)?;
+                self.confine(cluster, Short::Memory, cgroup::MEMORY_BYTES)?;
                 self.all_end().await
             }
-            Action::SlowDisk => self.confine(cluster, Short::Disk),
+            Action::LimitCpu(percent) => self.confine(cluster, Short::Cpu, percent),
+            Action::SlowDisk(writes) => self.confine(cluster, Short::Disk, writes),
+            Action::Disaster(_) => self.flips().iter().try_for_each(Flip::make),
             Action::Clock(moved) => self.move_clocks(cluster, moved, 0),
             Action::Upgrade | Action::RollBackend | Action::ChangeRoutes | Action::Overload(_) => Ok(()),
         }
@@ -203,9 +223,9 @@ impl Injection {
         hosts.try_for_each(|(at, host)| clock::set(cluster, host, clock::ahead(moved, at, turn, self.pick)))
     }
 
-    fn confine(&self, cluster: &Cluster, short: Short) -> Result<()> {
+    fn confine(&self, cluster: &Cluster, short: Short, limit: u32) -> Result<()> {
         for (host, process) in self.hosts.iter().zip(&self.processes) {
-            cgroup::make(cluster, host, short)?;
+            cgroup::make(cluster, host, short, limit)?;
             cgroup::enter(cluster, host, short, process)?;
         }
         Ok(())
@@ -266,7 +286,7 @@ impl Injection {
                     let next = match moved {
                         Moved::Jumps => u64::from(Instant::now() >= middle),
                         Moved::Strobes => turn + 1,
-                        Moved::Apart => 0,
+                        Moved::Apart | Moved::HoursAhead(_) => 0,
                     };
                     if next != turn {
                         self.move_clocks(cluster, moved, next)?;
@@ -274,7 +294,7 @@ impl Injection {
                     }
                 }
                 // A master whose disk stalls may have no time for this.
-                Action::SlowDisk => {
+                Action::SlowDisk(_) => {
                     if let Ok(long) = self.long_flushes(cluster).await {
                         self.long_flushes = long.saturating_sub(self.before.long_flushes);
                     }
@@ -331,9 +351,13 @@ impl Injection {
                 Ok(format!("{} was ended by the kernel for want of memory", listed(&self.processes)))
             }
             Action::Upgrade => bail!("nothing was upgraded"),
-            Action::RollBackend | Action::ChangeRoutes | Action::Overload(_) => bail!("it did not come to its end"),
+            Action::RollBackend | Action::ChangeRoutes | Action::Overload(_) | Action::Disaster(_) => {
+                bail!("it did not come to its end")
+            }
+            Action::LimitCpu(_) => count("periods were throttled", self.sum(|host| cgroup::throttled(cluster, host))?),
+            Action::Clock(Moved::HoursAhead(_)) => clock::logged(cluster, &self.hosts),
             Action::Clock(_) => self.clocks.proof(&self.hosts),
-            Action::SlowDisk => {
+            Action::SlowDisk(_) => {
                 ensure!(self.processes.iter().all(Process::is_alive), "a process did not survive it");
                 count("flushes of the log took long", self.long_flushes)
             }

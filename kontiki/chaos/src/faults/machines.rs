@@ -31,12 +31,12 @@ pub(crate) const BUSY: &Fault =
 impl Fault {
     /// Whether it is judged by the clients at each machine.
     pub(crate) fn is_of_machines(&self) -> bool {
-        ALL.contains(self) || self == BUSY
+        ALL.contains(self) || self == BUSY || self.is_sickness() || self.is_disaster()
     }
 
-    /// Whether it is one of these, and the other machines cannot reach its victims.
+    /// Whether it is one of these, and the other machines have to do without its victims.
     pub(crate) fn loses_machines(&self) -> bool {
-        self.is_of_machines() && matches!(self.action, Action::PowerOff | Action::Isolate)
+        self.is_of_machines() && !matches!(self.action, Action::Upgrade | Action::Busy)
     }
 }
 

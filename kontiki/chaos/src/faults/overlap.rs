@@ -49,6 +49,7 @@ pub(crate) fn masters_taken(fault: &Fault, size: Size) -> usize {
         (Target::Worker | Target::Holder(_), Action::PowerOff | Action::Filter(_)) if size.masters_run_pods => 1,
         (_, Action::Transfer | Action::Clock(_)) | (Target::Worker | Target::Nodes | Target::Every, _) => 0,
         (Target::Holder(_), _) => 0,
+        _ if fault.is_of_path() => 0,
         (_, Action::Cut(cut)) if cut.from == Group::Nodes => 0,
         (Target::Leader | Target::Follower | Target::Master | Target::EachMaster | Target::Each, _) => 1,
         (Target::Majority, _) => size.masters / 2 + 1,
@@ -62,7 +63,7 @@ fn hits_master(fault: &Fault, size: Size) -> bool {
 }
 
 fn needs_majority(fault: &Fault) -> bool {
-    matches!(fault.action, Action::Transfer | Action::SlowDisk | Action::Clock(_))
+    matches!(fault.action, Action::Transfer | Action::SlowDisk(_) | Action::Clock(_))
 }
 
 /// The pair of two faults in the order in which they may overlap, if there is one.

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     cgroup::{self, Short},
-    clock, descriptors, filter, link, overload, process,
+    clock, descriptors, disasters, filter, link, overload, process,
 };
 
 /// How long a killed process may take to be gone.
@@ -59,6 +59,10 @@ pub(crate) enum Undo {
     Restart(String, String, Process),
     /// Delete the namespace of an overload.
     DeleteNamespace(String),
+    /// Undo the damage to a log.
+    FlipBack(disasters::Flip),
+    /// Remove the copy of this master's directory.
+    RemoveSnapshot(String),
 }
 
 impl Undo {
@@ -73,6 +77,8 @@ impl Undo {
             Self::Descriptors(process, limit) => descriptors::restore(process, *limit)?,
             Self::Release(host, short, back) => cgroup::remove(cluster, host, *short, back)?,
             Self::DeleteNamespace(name) => overload::delete_namespace(cluster, name)?,
+            Self::FlipBack(flip) => flip.undo()?,
+            Self::RemoveSnapshot(host) => disasters::remove_snapshot(&cluster.host_dir(host))?,
             Self::Start(host, role) => return start_if_ended(cluster, host, role),
             Self::Restart(host, role, ending) => {
                 kill(ending)?;
@@ -94,6 +100,8 @@ impl Undo {
             Self::Descriptors(process, limit) => format!("process {} may open {limit} files", process.pid()),
             Self::Release(host, short, _) => format!("the {} of {host} are its own again", short.of()),
             Self::DeleteNamespace(name) => format!("the namespace {name} is deleted"),
+            Self::FlipBack(flip) => format!("{} has no flipped bit", flip.file.display()),
+            Self::RemoveSnapshot(host) => format!("{host} has no snapshot of its disk"),
             Self::Start(host, role) | Self::Restart(host, role, _) => format!("{role} on {host} runs"),
         }
     }
@@ -236,7 +244,10 @@ pub(super) fn child_lock(cluster: &Cluster) -> Result<File> {
 fn wait_for_children(cluster: &Cluster) -> Result<()> {
     let (file, deadline) = (open_lock(cluster, "children.lock")?, Instant::now() + KILL_TIMEOUT);
     while file.try_lock().is_err() {
-        ensure!(Instant::now() < deadline, "an `ip`, `tc` or `nft` of an earlier run hangs: end it, then heal again");
+        ensure!(
+            Instant::now() < deadline,
+            "an `ip`, `cp`, `tc` or `nft` of an earlier run hangs: end it, then heal again"
+        );
         pause();
     }
     file.unlock().context("cannot unlock children.lock")

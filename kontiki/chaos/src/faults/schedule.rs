@@ -3,7 +3,7 @@
 //! Faults run singly or in pairs, each after a pause. Every fault is drawn once before any is repeated. The victim is
 //! chosen at injection time, when the leader is known, using a number drawn here.
 //!
-//! A run with overloads has each fault only once, and the overloads share the time that is left.
+//! A run with overloads has each fault only once, and the overloads share the time that is left. A disaster comes once too.
 
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ pub(crate) fn draw(
     let mut planned: Vec<Planned> = Vec::new();
     let mut at = Duration::ZERO;
     loop {
-        if deck.is_empty() && overloads == 0 {
+        if deck.is_empty() && overloads == 0 && !faults.iter().any(|fault| fault.is_disaster()) {
             deck = deal(faults, &pair, &mut random);
         }
         let Some(round) = deck.pop() else { break };

@@ -17,10 +17,11 @@ use crate::{
         user::Experience,
         watchers::Heard,
         workload::Ended,
-        writer::History,
+        writer::{Acknowledged, History},
     },
     faults::{
         Action, Target,
+        disasters::Disaster,
         no_quorum::Second,
         overlap::{Size, masters_taken},
         schedule::Planned,
@@ -163,7 +164,7 @@ impl Injected {
             }
             None => {
                 let cut = PowerCut { hosts: &self.hosts, from: self.began, to: self.healed };
-                (self.planned.fault.action == Action::PowerOff).then_some(cut)
+                matches!(self.planned.fault.action, Action::PowerOff | Action::Disaster(_)).then_some(cut)
             }
         }
     }
@@ -183,6 +184,11 @@ impl Evidence {
     /// The overloads, each with what was seen.
     pub(crate) fn overloads(&self) -> impl Iterator<Item = (&Injected, &Overloaded)> {
         self.injected.iter().filter_map(|one| Some((one, one.overloaded.as_ref()?)))
+    }
+
+    /// The fault that made the cluster forget a part of its history, if there was one.
+    pub(crate) fn rollback(&self) -> Option<&Injected> {
+        self.injected.iter().find(|one| one.planned.fault.action == Action::Disaster(Disaster::OldSnapshot))
     }
 
     /// Seconds from the beginning of the run.
@@ -272,10 +278,9 @@ pub(crate) fn rebooted(injected: &[Injected]) -> BTreeSet<&str> {
 }
 
 impl Written {
-    /// The names of acknowledged writes that are not there.
-    pub(crate) fn lost(&self) -> impl Iterator<Item = &str> {
-        let names = self.history.acknowledged.iter().map(|write| write.name.as_str());
-        names.filter(|name| !self.found.contains_key(*name))
+    /// The acknowledged writes that are not there.
+    pub(crate) fn lost(&self) -> impl Iterator<Item = &Acknowledged> {
+        self.history.acknowledged.iter().filter(|write| !self.found.contains_key(&write.name))
     }
 }
 
@@ -285,7 +290,7 @@ pub(crate) mod sample {
 
     use super::*;
     use crate::{
-        clients::{probes::Sample, watchers::Event, writer::Acknowledged},
+        clients::{probes::Sample, watchers::Event},
         faults::find,
         linearizability::Effect,
     };

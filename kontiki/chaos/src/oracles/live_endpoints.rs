@@ -49,7 +49,7 @@ pub(super) fn tolerated(evidence: &Evidence, host: Option<&String>, samples: &[S
     let is_on = |hosts: &[String]| host.is_some_and(|host| hosts.contains(host));
     for one in &evidence.injected {
         let Some((hosts, from, to)) = absence(evidence, one) else { continue };
-        // A link that still carries packets cannot be told from a busy one, so it stays in use.
+        // A link that still carries packets is avoided only after some seconds, as long as these faults last.
         let is_partial =
             matches!(one.planned.fault.action, Action::Filter(Lost::Some(_)) | Action::Flap | Action::Slow);
         let has_no_agent = evidence.beside(one).any(|other| other.planned.fault.needs_worker() && is_on(&other.hosts));

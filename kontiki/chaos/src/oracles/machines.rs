@@ -1,6 +1,7 @@
 //! When a machine fails, and again when it returns, no client is out for longer than `--max-app-outage` in all.
 //!
 //! Only what no cluster could serve is left out: a machine without power, and the API where no quorum is in reach.
+//! A sick machine's own clients are left out too. The others get [`DETECTION`] more, and then under 1% of their requests may fail.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,7 @@ use crate::{
         applications::{NO_RESPONSE, Requests, Way},
         probes::{Outage, Sample},
     },
-    faults::Action,
+    faults::{Action, sick::DETECTION},
 };
 
 /// A part of the run that has a limit of its own. Every request belongs to one.
@@ -18,6 +19,7 @@ pub(crate) struct Phase {
     pub(crate) title: String,
     from: Instant,
     to: Instant,
+    limit: Duration,
 }
 
 pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
@@ -27,13 +29,15 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
         for way in Way::AT_MACHINES {
             let Some((client, Outage { from, lasted, reason })) = phase.worst(evidence, way) else { continue };
             longest = longest.max(lasted);
-            if lasted > evidence.limits.application {
+            if lasted > phase.limit {
                 let (title, lasted, from) = (&phase.title, lasted.as_secs_f64(), evidence.seconds(from));
                 broken
                     .push(format!("{title}: {} failed for {lasted:.2} s from {from:.1} s on ({reason})", name(client)));
             }
         }
     }
+    let sick = evidence.injected.iter().filter(|one| one.planned.fault.is_sickness());
+    broken.extend(sick.filter_map(|one| lasting_harm(evidence, &seen.requests, one)));
     let (mut requests, mut failed) = (0, 0);
     for client in &seen.requests {
         let sent = || client.samples.iter().filter(|sample| sample.began >= evidence.epoch);
@@ -69,16 +73,35 @@ fn failure_under_load(evidence: &Evidence, client: &Requests, busy: &Injected) -
     None
 }
 
+/// How a sick machine disturbed the writers, or the clients at the healthy machines, for longer than the limit.
+fn lasting_harm(evidence: &Evidence, clients: &[Requests], sick: &Injected) -> Option<String> {
+    let (title, limit) = (sick.title(), evidence.limits.application + DETECTION);
+    for writer in &evidence.writers {
+        let (_, gap) = writer.history.longest_gap(sick.began, sick.healed);
+        if gap > limit {
+            return Some(format!("{title}: no write through the {} for {:.2} s", writer.name, gap.as_secs_f64()));
+        }
+    }
+    let healthy = clients.iter().filter(|client| left_out(evidence, client, sick).is_none());
+    let later = sick.began + limit..sick.healed;
+    let samples = healthy.flat_map(|client| &client.samples).filter(|sample| later.contains(&sample.began));
+    let (sent, failed) = (samples.clone().count(), samples.filter(|sample| sample.failure.is_some()).count());
+    (failed * 100 >= sent.max(1))
+        .then(|| format!("{title}: {failed} of {sent} requests failed after the first {limit:?}"))
+}
+
 /// Each fault from the recovery before it, and then the return of its victims.
 pub(crate) fn phases(evidence: &Evidence) -> Vec<Phase> {
     let (mut phases, mut from) = (Vec::new(), evidence.epoch);
     for (at, one) in evidence.injected.iter().enumerate() {
         let to = one.recovered.filter(|_| at + 1 < evidence.injected.len()).unwrap_or_else(|| evidence.end());
+        let limit =
+            evidence.limits.application + if one.planned.fault.is_sickness() { DETECTION } else { Duration::ZERO };
         if one.planned.fault.loses_machines() {
-            phases.push(Phase { title: one.title(), from, to: one.healed });
-            phases.push(Phase { title: format!("return of {}", one.hosts.join(", ")), from: one.healed, to });
+            phases.push(Phase { title: one.title(), from, to: one.healed, limit });
+            phases.push(Phase { title: format!("return of {}", one.hosts.join(", ")), from: one.healed, to, limit });
         } else {
-            phases.push(Phase { title: one.title(), from, to });
+            phases.push(Phase { title: one.title(), from, to, limit });
         }
         from = to;
     }
@@ -111,6 +134,8 @@ fn left_out(evidence: &Evidence, client: &Requests, one: &Injected) -> Option<(I
         }
         Action::Isolate if is_victim && client.way == Way::Api => None,
         Action::Busy => None,
+        Action::Disaster(_) => one.recovered,
+        _ if is_victim && fault.is_sickness() => Sample::first_success(&client.samples, one.healed),
         _ => return None,
     };
     Some((one.began, until.unwrap_or(one.healed)))
@@ -157,6 +182,8 @@ mod tests {
             ("machine-cut", Way::Api, "m1", 30..50, true),
             ("machine-cut", Way::Api, "m2", 30..50, false),
             ("machine-cut", Way::Ingress, "m1", 30..50, false),
+            ("machines-boot-in-1970", Way::Api, "m1", 30..60, true),
+            ("machines-boot-in-1970", Way::Api, "m1", 30..80, false),
             ("machine-upgrade", Way::Dns, "m1", 44..56, false),
             ("machine-majority-off", Way::Api, "m3", 30..65, true),
             ("machine-majority-off", Way::Api, "m3", 30..75, false),
@@ -165,6 +192,25 @@ mod tests {
             let outcome = check(&run(fault, way, host, failed.clone(), "reset"));
             assert_eq!(outcome.is_ok(), passes, "{fault}, {way:?} at {host}, {failed:?}: {outcome:?}");
         }
+    }
+
+    #[test]
+    fn healthy_machines_recover_from_a_sick_one_within_five_seconds() {
+        let sick = |host, failed: std::ops::Range<usize>| {
+            let mut evidence = run("sick-mtu", Way::Api, host, failed, "reset");
+            (evidence.injected[0].began, evidence.injected[0].healed) = (evidence.epoch, at(evidence.epoch, 9000));
+            evidence
+        };
+        check(&sick("m2", 0..45)).unwrap();
+        check(&sick("m1", 0..90)).unwrap();
+        assert!(check(&sick("m2", 0..55)).unwrap_err().contains("the API at m2 failed for 5.50 s"));
+        assert_eq!(
+            check(&sick("m2", 70..71)).unwrap_err(),
+            "sick-mtu of m1: 1 of 40 requests failed after the first 5s"
+        );
+        let mut stuck = sick("m2", 0..0);
+        stuck.writers[0].history.acknowledged.drain(1..60);
+        assert_eq!(check(&stuck).unwrap_err(), "sick-mtu of m1: no write through the etcd port for 6.00 s");
     }
 
     #[test]

@@ -10,7 +10,8 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
     let was_given_up =
         |node: &String| evidence.pairs().any(|(_, pair)| pair.second == Second::Replaced && pair.worker == *node);
     let was_lost = |node: &String| {
-        evidence.injected.iter().any(|one| one.planned.fault.loses_machines() && one.hosts.contains(node))
+        let mut own = evidence.injected.iter().filter(|one| one.hosts.contains(node));
+        own.any(|one| one.planned.fault.loses_machines() && !one.planned.fault.is_of_path())
     };
     let mut wrong = Vec::new();
     for (node, ready) in before {

@@ -1,4 +1,4 @@
-//! After each fault is healed, all masters follow one leader again.
+//! After each fault is healed, all masters follow one leader and are ready again.
 
 use super::{Evidence, some};
 

@@ -30,6 +30,7 @@ use crate::{
     oracles::evidence::{Injected, Limits},
 };
 
+mod disasters;
 mod no_quorum;
 mod overload;
 
@@ -131,7 +132,8 @@ impl Driver<'_> {
             return injected.map(Some).with_context(|| format!("{} failed", fault.name));
         }
         let mut injection = Injection::prepare(self.cluster, fault, hosts.clone(), lasts, pick).await?;
-        let role = if fault.target == Target::EachMaster && hosts.contains(&leader) { ", the leader" } else { "" };
+        let role =
+            if fault.target == Target::EachMaster && hosts.last() == Some(&leader) { ", the leader" } else { "" };
         let line =
             format!("{:>6.1} s  {} of {}{role}", self.epoch.elapsed().as_secs_f64(), fault.name, hosts.join(", "));
         say.borrow_mut()(&line);
@@ -189,7 +191,7 @@ impl Driver<'_> {
         let (leader, term) = self.observer.leader().unzip();
         let mut done = self.done.lock();
         let of = |target, taken: &BTreeSet<String>| victims(self.cluster, target, leader.as_deref(), pick, taken);
-        let hosts = match (fault.target, self.victim) {
+        let mut hosts = match (fault.target, self.victim) {
             (Target::EachMaster, Some("leader")) => of(Target::Leader, &done.taken)?,
             (Target::EachMaster, Some("follower")) => of(Target::Follower, &done.taken)?,
             (Target::EachMaster, Some(master)) => vec![master.to_owned()],
@@ -208,6 +210,10 @@ impl Driver<'_> {
             }
             (target, _) => of(target, &done.taken)?,
         };
+        if fault.is_of_path() {
+            let other_end = if hosts.first() == leader.as_ref() { Target::Follower } else { Target::Leader };
+            hosts.extend(of(other_end, &done.taken)?);
+        }
         if fault.target != Target::Every {
             done.taken.extend(hosts.iter().cloned());
         }
@@ -226,13 +232,14 @@ impl Driver<'_> {
         let work = async {
             match (injection.fault.action, self.traffic) {
                 (Action::Upgrade, _) => self.upgrade(&injection.hosts).await.map(Some),
+                (Action::Disaster(disaster), _) => self.strike(disaster, injection, lasts).await.map(Some),
                 (Action::RollBackend, Some(traffic)) => traffic.roll(self.session).await.map(Some),
                 (Action::ChangeRoutes, Some(traffic)) => traffic.change_routes(self.session).await.map(Some),
                 _ => injection.work(self.cluster, &self.session.kube, until).await.map(|()| None),
             }
         };
         let told = tokio::select! { told = work => told?, () = self.stop.cancelled() => None };
-        let unseated = self.unseated(injection.fault, began, leader, term).await?;
+        let unseated = self.unseated(injection, began, leader, term).await?;
         let mut proof = told.map_or_else(|| injection.proof(self.cluster), Ok)?;
         if let Some(machines) = self.machines {
             let avoided = machines.outlast(injection.fault, &injection.hosts, began, self.limits.application);
@@ -262,12 +269,12 @@ impl Driver<'_> {
     /// Waits until another master leads, where the fault has to bring that about; says which, and how soon.
     async fn unseated(
         &self,
-        fault: &Fault,
+        injection: &Injection,
         began: Instant,
         leader: &str,
         term: u64,
     ) -> Result<Option<(String, Duration)>> {
-        if !fault.unseats {
+        if !injection.fault.unseats || injection.hosts.iter().all(|host| host != leader) {
             return Ok(None);
         }
         let another = async {
@@ -314,12 +321,15 @@ impl Driver<'_> {
         false
     }
 
-    /// When all masters follow one leader and all processes run; none when that takes too long.
+    /// When all masters follow one leader and are ready, and all processes run; none when that takes too long.
     async fn recovered(&self) -> Option<Instant> {
         let masters: Vec<String> = self.cluster.masters().map(|host| host.name.clone()).collect();
         let all: usize = self.cluster.hosts.iter().map(|h| usize::from(h.master) + usize::from(h.worker)).sum();
         let whole = async {
-            while self.observer.problem(&masters).is_some() || self.cluster.running().len() < all {
+            while self.observer.problem(&masters).is_some()
+                || self.cluster.running().len() < all
+                || !self.session.masters_are_ready().await
+            {
                 sleep(PAUSE).await;
             }
         };

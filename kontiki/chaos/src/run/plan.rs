@@ -13,7 +13,7 @@ use crate::{
         overlap::{self, Size},
         overload,
         schedule::{self, Planned},
-        traffic,
+        sick, traffic,
     },
     oracles::evidence::Limits,
     usage::{Usage, quoted},
@@ -125,6 +125,7 @@ impl Plan {
 fn chosen(names: &[String], lacks: impl Fn(&Fault) -> Option<String>) -> Result<Vec<&'static Fault>, Usage> {
     let under_load = [
         (machines::GROUP, machines::ALL),
+        (sick::GROUP, sick::ALL),
         (traffic::GROUP, traffic::ALL),
         (no_quorum::GROUP, no_quorum::ALL),
         (overload::GROUP, overload::ALL),
@@ -158,6 +159,9 @@ fn chosen(names: &[String], lacks: impl Fn(&Fault) -> Option<String>) -> Result<
 
 /// The faults of machines have a run to themselves, and `--measure-at` names nodes.
 fn check_machines(faults: &[&'static Fault], measure_at: &[String], cluster: Option<&Cluster>) -> Result<(), Usage> {
+    if let Some(disaster) = faults.iter().find(|fault| fault.is_disaster() && faults.len() > 1) {
+        return Err(Usage(format!("{} needs a run to itself: leave the other faults out", disaster.name)));
+    }
     let find = |wanted: bool| faults.iter().find(|fault| fault.is_of_machines() == wanted).map(|fault| fault.name);
     if let Some((one, other)) = find(true).zip(find(false)) {
         return Err(Usage(format!("{one} and {other} need different clients: make a run for each")));
@@ -380,6 +384,25 @@ mod tests {
         assert!(refusal(&at_w1("pause"), &machines).contains("is for --faults machines"));
         let busy = Plan::read(&args(&["machines-busy"]), Some(&machines), able, || 0).unwrap().schedule;
         assert_eq!(Vec::from_iter(busy.iter().map(|one| one.lasts.as_millis())), [58_500]);
+    }
+
+    #[test]
+    fn a_sickness_has_its_full_length_and_a_disaster_comes_once_alone_and_by_name() {
+        let mut machines = cluster(3, 0);
+        for name in ["sick-machines", "machines-bit-flip"] {
+            assert!(refusal(&args(&[name]), &machines).contains("`kontiki up --machines 3`"));
+        }
+        machines.hosts.iter_mut().for_each(|host| host.worker = true);
+        let schedule = |names: &[&str]| {
+            let args = RunArgs { length: Duration::from_secs(900), ..args(names) };
+            Plan::read(&args, Some(&machines), able, || 0).unwrap().schedule
+        };
+        assert!(schedule(&["sick-machines"]).iter().all(|one| one.lasts.as_secs() == 12 && one.fault.is_sickness()));
+        for group in ["all", "machines"] {
+            assert!(schedule(&[group]).iter().all(|one| !one.fault.is_sickness() && !one.fault.is_disaster()));
+        }
+        assert_eq!(schedule(&["machines-old-snapshot"]).len(), 1);
+        assert!(refusal(&args(&["machines-old-snapshot", "sick-mtu"]), &machines).contains("a run to itself"));
     }
 
     /// A machine that lacks nothing.

@@ -129,7 +129,7 @@ impl Machines {
         while let Err(why) = remove_steady(&mut waiting, since) {
             if since.elapsed() > limit + STEADY_MARGIN {
                 let (name, victims) = (fault.name, victims.join(", "));
-                self.complaints.lock().push(format!("{name} of {victims}: until it was healed, {why:#}"));
+                self.complain(format!("{name} of {victims}: until it was healed, {why:#}"));
                 break;
             }
             sleep(PERIOD).await;
@@ -145,6 +145,11 @@ impl Machines {
             self.complaints.lock().extend(avoided.iter().map(|what| format!("{}: {what}", fault.name)));
         }
         Ok(if avoided.is_empty() { "no node was avoided".into() } else { avoided.join(", ") })
+    }
+
+    /// Fails the run.
+    pub(crate) fn complain(&self, complaint: String) {
+        self.complaints.lock().push(complaint);
     }
 
     /// Waits until every machine uses every web server again, all pods are ready, and all clients are served steadily.
@@ -250,6 +255,9 @@ struct LogEntry {
 struct LogFields {
     message: String,
     node: Option<String>,
+    /// Whether the node is avoided for losing packets.
+    #[serde(default)]
+    lossy: bool,
 }
 
 /// The nodes that an agent has begun to avoid since then, by its log.
@@ -258,7 +266,7 @@ fn avoided_since(log: impl std::io::Read, since: Timestamp) -> Result<BTreeSet<S
     for line in BufReader::new(log).split(b'\n') {
         // A power cut may have torn a line.
         let Ok(LogEntry { timestamp, fields }) = serde_json::from_slice(&line?) else { continue };
-        if fields.message == node_agent::NODE_UNREACHABLE && timestamp >= since {
+        if (fields.lossy || fields.message == node_agent::NODE_UNREACHABLE) && timestamp >= since {
             nodes.insert(fields.node.unwrap_or_else(|| "a node".to_owned()));
         }
     }
@@ -274,8 +282,9 @@ mod tests {
         let log = r#"{"timestamp":"2026-01-01T00:00:01Z","fields":{"message":"a node is unreachable","node":"m1"}}
             {"timestamp":"2026-01-01T00:00:03Z","fields":{"message":"a node is reachable again","node":"m1"}}
             {"timestamp":"2026-01-01T00:00:03Z","fie
+            {"timestamp":"2026-01-01T00:00:04Z","fields":{"message":"a node loses packets","node":"m3","lossy":true}}
             {"timestamp":"2026-01-01T00:00:04Z","fields":{"message":"a node is unreachable","node":"m2"}}"#;
         let nodes = avoided_since(log.as_bytes(), "2026-01-01T00:00:02Z".parse().unwrap()).unwrap();
-        assert_eq!(Vec::from_iter(nodes), ["m2"]);
+        assert_eq!(Vec::from_iter(nodes), ["m2", "m3"]);
     }
 }
