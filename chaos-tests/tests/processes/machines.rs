@@ -72,9 +72,12 @@ fn three_small_machines_run_as_installed_ones_do_and_survive_faults() {
 
     // The machines stay off until the last one serves in every way. The limit is wide, so that no speed is asserted.
     cluster.use_cloud_network();
-    let faults = ["run", "--seed", "1", "--for", "4s", "--interval", "1s", "--faults", "machine-majority-off"];
-    let said = run(cluster.chaos(&faults).args(["--max-app-outage", "5m", "--max-gap", "5m"]));
+    let flags = ["run", "--seed", "1", "--for", "16s", "--interval", "500ms", "--victim", "leader"];
+    let faults = ["--faults", "machine-majority-off,sick-mtu"];
+    let said = run(cluster.chaos(&flags).args(faults).args(["--max-app-outage", "5m", "--max-gap", "5m"]));
     assert!(said.success && said.out.contains(" avoided m") && said.out.contains("\nreturn of m"), "{}", said.all());
+    // The leader that drops large packets has to hand over.
+    assert!(said.out.contains("sick-mtu of m") && said.out.contains(" leads after "), "{}", said.all());
     is_whole(&cluster);
     for (host, _) in cluster.masters() {
         for role in ["server", "agent"] {

@@ -1,6 +1,6 @@
 //! Clock jumps, skew and strobing do not affect the cluster.
 
-use std::{path::PathBuf, process::Stdio};
+use std::{fs, path::PathBuf, process::Stdio};
 
 use chaos_tests::{
     Cluster,
@@ -44,8 +44,14 @@ fn clocks_that_are_wrong_lose_nothing_and_begin_no_job_twice() {
     eprintln!("{}", said.out);
     assert!(said.success, "{}", said.all());
     assert!(said.out.contains(" min ahead, then ") && said.out.contains(" min behind"), "{}", said.all());
-    let jobs = kubectl.ok("get jobs -o jsonpath={.items[*].metadata.name}");
-    assert_eq!(jobs.split_whitespace().count(), 1, "{jobs}");
+    // Controllers ignore a short jump, and a leader whose clock alone is ahead hands over. Clocks that agree must start the Job.
+    clock_files(&cluster).iter().for_each(|file| fs::write(file, "1800000").expect("half an hour ahead"));
+    eventually_blocking(TIMEOUT, || {
+        kubectl.poll(&format!("annotate --overwrite cronjob tick looked={}", Timestamp::now().as_millisecond()));
+        let jobs = kubectl.poll("get jobs -o jsonpath={.items[*].metadata.name}").out;
+        if jobs.split_whitespace().count() == 1 { Ok(()) } else { Err(jobs) }
+    });
+    clock_files(&cluster).iter().for_each(|file| fs::remove_file(file).expect("the right time"));
     clocks_are_right(&cluster);
 
     // Somebody else sets right what a run could not: its guard, or the next command.
@@ -90,7 +96,7 @@ fn clocks_are_right(cluster: &Cluster) {
     };
     for (master, _) in cluster.masters() {
         let made = "create configmap clock --dry-run=server -o jsonpath={.metadata.creationTimestamp}";
-        eventually_blocking(TIMEOUT, || right(&kubectl.against(&master).ok(made)));
+        eventually_blocking(TIMEOUT, || right(&kubectl.against(&master).poll(made).out));
     }
     let renewed = "get lease -n kube-node-lease w1 -o jsonpath={.spec.renewTime}";
     eventually_blocking(TIMEOUT, || right(&kubectl.ok(renewed)));

@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// A run of this build, with the default limits.
-fn passes(cluster: &Cluster, flags: &str, upgrade_to: Option<&Path>) -> String {
+pub(crate) fn passes(cluster: &Cluster, flags: &str, upgrade_to: Option<&Path>) -> String {
     let mut chaos = Command::new(program());
     chaos.args(["chaos", "run", "--seed", "1", "--interval", "1s", "--dir"]).arg(cluster.dir());
     if let Some(file) = upgrade_to {
@@ -23,7 +23,7 @@ fn passes(cluster: &Cluster, flags: &str, upgrade_to: Option<&Path>) -> String {
     said.out
 }
 
-fn in_a_cloud() -> Cluster {
+pub(crate) fn in_a_cloud() -> Cluster {
     let cluster = Cluster::up(program(), &["--machines", "3"]);
     cluster.use_cloud_network();
     cluster

@@ -31,6 +31,7 @@ mod released;
 mod restore_namespace;
 mod rolling_upgrade;
 mod rotation;
+mod sick_machines;
 mod slow_links;
 mod stack;
 mod upgrade;
