@@ -31,6 +31,7 @@ use crate::{
         negotiation::{self, Encoding, Forms},
         route, timeout,
         user::{Fence, UserInfo},
+        withdrawal,
     },
     response::{headers, warnings::Warnings},
     rest::call::{Call, forbidden},
@@ -100,6 +101,7 @@ async fn caller(
     if let Some(auditor) = server.auditor.get() {
         Box::pin(auditor.open(record, user.as_deref().ok(), info, parts)).await?;
     }
+    withdrawal::check(server.storage.store(), info, parts, user.is_ok())?;
     let user = user?;
     let acting = impersonation::impersonate(&server.authorizer, user.clone(), &parts.headers).await?;
     if let Some(record) = record

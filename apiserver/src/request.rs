@@ -10,3 +10,4 @@ pub(crate) mod route;
 pub(crate) mod timeout;
 pub(crate) mod upgrade;
 pub(crate) mod user;
+pub(crate) mod withdrawal;

@@ -15,12 +15,11 @@ use http::{HeaderValue, StatusCode, header, request::Parts};
 use crate::{
     registry::memory::report::MemoryReport,
     request::info::{RequestInfo, query_pairs},
+    request::withdrawal::{impairment, reason},
     server::Server,
     server::metrics,
 };
 
-/// How far the local replica may be behind what it knows to be committed.
-const MAX_LAG: u64 = 10_000;
 /// A flush takes a millisecond or ten. Who writes through a master whose disk stalls waits for as long as it does, since the answer
 /// comes once the write is applied there: it is better off with another master.
 const STALLED: Duration = Duration::from_secs(1);
@@ -112,15 +111,17 @@ impl Server {
         let pass = |passed: bool, why: &'static str| if passed { Ok(()) } else { Err(why) };
         let quorum = pass(self.storage.store().has_quorum(), "this master cannot reach a majority of the masters");
         let sound = pass(self.storage.store().check_sound().is_ok(), "the local replica differs from the leader's");
-        checks.push(("etcd", quorum.and(sound)));
+        // Our clients close their connections at once when this check fails.
+        let unimpaired = impairment(self.storage.store()).map(reason).map_or(Ok(()), Err);
+        checks.push(("etcd", quorum.and(sound).and(unimpaired)));
         if endpoint == "readyz" {
             let status = self.storage.store().status();
-            let near = status.committed_index.saturating_sub(status.applied_index) <= MAX_LAG;
+            let serves = self.storage.store().withdrawal().map(reason).map_or(Ok(()), Err);
             let flushed =
                 pass(status.fsync_pending < STALLED, "the local disk stalls: an fsync of the log has not completed");
             let keeps_up = !self.storage.store().lags_on_its_disk();
             let flushed = flushed.and(pass(keeps_up, "the local disk is much slower than another master's"));
-            let replica = flushed.and(quorum).and(pass(near, "the local replica is far behind"));
+            let replica = flushed.and(quorum).and(serves);
             let opens = pass(self.storage.opens_secrets(), "master.key does not open the cluster's Secrets");
             let keys_pending = self.readiness.keys_pending.load(Ordering::Acquire);
             let replica = replica.and(opens).and(pass(!keys_pending, "keys and revocations may be out of date"));

@@ -102,6 +102,8 @@ fn start(store: Store, config: Config, admission: Option<AdmissionOptions>) -> R
     let resources = Arc::new(Resources::new(&config.runtime_config));
     let (mut registry, mut indicators) = (Registry::default(), Registry::default());
     store.register_metrics(&mut registry);
+    let surroundings = config.surroundings.clone();
+    store.compare_clocks(move || surroundings.now().into());
     let storage = Storage::new(store, Keyring::new(&config.master_key), resources);
     let metrics = Metrics::register(&mut registry, &mut indicators);
     let roles = Arc::new(RwLock::new(RoleIndex::default()));

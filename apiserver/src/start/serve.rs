@@ -225,7 +225,7 @@ async fn requests(
         biased;
         ended = &mut connection => ended,
         () = handle.closed() => Err("closed to keep within a limit".into()),
-        () = shutdown.cancelled() => {
+        _ = shutdown.run_until_cancelled(handle.drain.cancelled()) => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }
@@ -338,5 +338,19 @@ mod tests {
         sender.send_request(Request::get("https://kubernetes/").body(Body::empty()).unwrap()).await.unwrap();
         let lasted = server.await.unwrap();
         assert!((105..=135).contains(&lasted), "{lasted}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_that_is_drained_ends_after_its_response() {
+        let (client, server) = tokio::io::duplex(4096);
+        let socket = Arc::new(Connections::default()).admit(server, None);
+        let drain = async |connection: axum::Extension<Arc<Connection>>| connection.drain.cancel();
+        let (handle, router) = (socket.connection.clone(), Router::new().fallback(drain));
+        let server = tokio::spawn(requests(socket, None, handle, router, CancellationToken::new()));
+        let (mut sender, wire) =
+            hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(client)).await.unwrap();
+        tokio::spawn(wire);
+        sender.send_request(Request::get("https://kubernetes/").body(Body::empty()).unwrap()).await.unwrap();
+        timeout(HEADER, server).await.unwrap().unwrap();
     }
 }

@@ -89,27 +89,26 @@ pub(crate) struct Fixture {
     pub(crate) port: u16,
 }
 
-async fn start_store(dir: PathBuf) -> Store {
-    let authority = Authority::new("store");
-    let uri = format!("kontiki://{CLUSTER:016x}/member/{MEMBER:016x}");
+/// The first member creates the cluster.
+fn store_config(dir: PathBuf, authority: &Authority, member_id: u64) -> store::Config {
+    let uri = format!("kontiki://{CLUSTER:016x}/member/{member_id:016x}");
     let (cert_pem, key_pem) = authority.issue("member", &[], &[uri]);
     let (peer_listen, client_listen) = (free_address(), free_address());
-    let config = store::Config {
+    store::Config {
         dir,
         cluster_id: CLUSTER,
-        member_id: MEMBER,
-        name: "one".into(),
+        member_id,
+        name: if member_id == MEMBER { "one".into() } else { format!("m{member_id}") },
         peer_listen,
         client_listen,
         peer_url: format!("https://{peer_listen}"),
         client_url: format!("https://{client_listen}"),
         tls: Tls { ca_pem: authority.pem.clone(), cert_pem, key_pem, clock: std::time::SystemTime::now },
-        start: Start::Init,
+        start: if member_id == MEMBER { Start::Init } else { Start::Join },
         introduced: BTreeMap::new(),
         timing: Timing::default(),
         limits: Limits::default(),
-    };
-    Store::start(config).await.unwrap()
+    }
 }
 
 impl Fixture {
@@ -123,8 +122,24 @@ impl Fixture {
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         drop(tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init());
         let dir = tempfile::tempdir().unwrap();
-        let store = start_store(dir.path().join("store")).await;
+        let store =
+            Store::start(store_config(dir.path().join("store"), &Authority::new("store"), MEMBER)).await.unwrap();
         Self::over(store, dir, RuntimeConfig::parse(switches).unwrap(), None).await
+    }
+
+    /// The masters of a cluster of three. The last has these surroundings.
+    pub(crate) async fn three(last: Surroundings) -> Vec<Self> {
+        let (authority, mut masters) = (Authority::new("store"), Vec::<Self>::new());
+        for (id, surroundings) in (MEMBER..).zip([Surroundings::real(), Surroundings::real(), last]) {
+            let dir = tempfile::tempdir().unwrap();
+            let config = store_config(dir.path().join("store"), &authority, id);
+            let store = Store::start(config.clone()).await.unwrap();
+            if let Some(first) = masters.first() {
+                first.store.member_add(id, config.name, vec![config.peer_url], vec![config.client_url]).await.unwrap();
+            }
+            masters.push(Self::within(surroundings, store, dir, RuntimeConfig::default(), None).await);
+        }
+        masters
     }
 
     /// Another server, which learns from the store alone what this one does.
@@ -144,9 +159,19 @@ impl Fixture {
         runtime_config: RuntimeConfig,
         options: Option<apiserver::AdmissionOptions>,
     ) -> Self {
+        Self::within(Surroundings::real(), store, dir, runtime_config, options).await
+    }
+
+    async fn within(
+        surroundings: Surroundings,
+        store: Store,
+        dir: TempDir,
+        runtime_config: RuntimeConfig,
+        options: Option<apiserver::AdmissionOptions>,
+    ) -> Self {
         let port = free_address().port();
         let config = Config {
-            member_id: MEMBER,
+            member_id: store.status().member_id,
             name: "one".into(),
             advertise_address: [127, 0, 0, 1].into(),
             port,
@@ -160,7 +185,7 @@ impl Fixture {
             unreachable_toleration_seconds: Config::UNREACHABLE_TOLERATION_SECONDS,
             retention: Config::RETENTION,
             runtime_config,
-            surroundings: Surroundings::real(),
+            surroundings,
             dialer: Arc::new(Echo),
         };
         let server = match options {

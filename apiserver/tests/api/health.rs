@@ -1,8 +1,16 @@
 //! The health and metrics endpoints.
 
-use http::Method;
+use std::sync::{
+    Arc,
+    atomic::{AtomicI64, Ordering},
+};
+
+use api::surroundings::Surroundings;
+use axum::body::Body as HttpBody;
+use http::{Method, Request, header};
+use jiff::SignedDuration;
 use proto::raftpb::{HashCheck, command::Body};
-use serde_json::Value;
+use serde_json::{Value, json};
 use store::Proposal;
 use testing::eventually;
 
@@ -124,4 +132,47 @@ async fn a_replica_that_differs_from_the_leaders_is_shown_to_nobody() {
     })
     .await;
     eventually(SOON, async || answers([200; 3]).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_master_with_a_wrong_clock_sends_clients_elsewhere_until_it_is_set() {
+    let (hours, clock, chance) = (Arc::new(AtomicI64::new(0)), Surroundings::real(), Surroundings::real());
+    let ahead = hours.clone();
+    let now = move || clock.now() + SignedDuration::from_hours(ahead.load(Ordering::SeqCst));
+    let masters = Fixture::three(Surroundings::new(now, move || chance.random())).await;
+    let (healthy, sick) = (&masters[0], &masters[2]);
+    let becomes = async |is_in_service: bool| {
+        eventually(SOON, async || {
+            let slices = healthy.get("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices").await.text();
+            let seen = [sick.server.is_ready(), slices.contains(&format!("\"port\":{}", sick.port))];
+            if seen == [is_in_service; 2] { Ok(()) } else { Err(format!("ready, listed: {seen:?}")) }
+        })
+        .await;
+    };
+    becomes(true).await;
+    let (accounts, watch) = ("/api/v1/namespaces/default/serviceaccounts", format!("{CONFIG_MAPS}?watch=true"));
+    sick.post(accounts, &json!({ "metadata": { "name": "bot" } })).await.expect(201);
+    let issue = async || sick.post(&format!("{accounts}/bot/token"), &json!({ "spec": {} })).await;
+    let bearer = format!("Bearer {}", issue().await.expect(201)["status"]["token"].as_str().unwrap());
+    let as_bot = || Request::get("/version").header(header::AUTHORIZATION, &bearer).body(HttpBody::empty()).unwrap();
+    let mut events = sick.watch(&watch).await;
+
+    hours.store(2, Ordering::SeqCst);
+    becomes(false).await;
+    assert_eq!(events.next().await, None);
+    for refused in [issue().await, sick.call(as_bot()).await, sick.get(&watch).await] {
+        assert!(refused.refusal(429).contains("clock differs"));
+        assert_eq!(refused.header("retry-after"), "1");
+    }
+    assert!(sick.get("/readyz/etcd").await.text().contains("clock differs"));
+    for path in ["/livez", "/metrics", CONFIG_MAPS] {
+        assert_eq!(sick.get(path).await.code, 200, "{path}");
+    }
+
+    hours.store(0, Ordering::SeqCst);
+    becomes(true).await;
+    sick.call(as_bot()).await.expect(200);
+    let mut events = sick.watch(&watch).await;
+    sick.post(CONFIG_MAPS, &config_map("x", "1")).await.expect(201);
+    assert_eq!(events.summary().await, "ADDED x 1");
 }

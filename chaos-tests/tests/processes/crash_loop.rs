@@ -49,9 +49,13 @@ fn masters_that_keep_crashing_serve_only_the_api_for_a_while() {
     assert!(servers.iter().all(|server| !server.log().contains("started on this leader")));
 
     let follower = if cluster.leader() == "m3" { "m2" } else { "m3" };
-    fs::write(cluster.dir().join("hosts").join(follower).join("clock"), "121000").expect("the host has a directory");
+    let clock = cluster.dir().join("hosts").join(follower).join("clock");
+    fs::write(&clock, "121000").expect("the host has a directory");
+    logs(&servers[if follower == "m3" { 2 } else { 1 }], "starting the controllers and the scheduler again");
+    // A master whose clock is wrong does not lead.
+    fs::write(&clock, "0").expect("the host has a directory");
     prints("-n later get serviceaccounts", "default");
-    assert_eq!(cluster.leader(), follower);
+    eventually_blocking(TIMEOUT, || if cluster.leader() == follower { Ok(()) } else { Err("another master leads") });
     let holders = "-n kube-system get leases -l kontiki.io/api-only -o jsonpath=<{..holderIdentity}>";
     prints(holders, if follower == "m3" { "<m1 m2>" } else { "<m1 m3>" });
 }

@@ -7,19 +7,20 @@ use api::view::{self, View as _, discovery::v1::EndpointSlice};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use store::{
-    Proposal, WatchRange,
+    Proposal, Symptom, WatchRange,
     etcdserverpb::{LeaseGrantRequest, PutRequest},
 };
 use tokio::time::sleep;
 
 use super::{changes::Changes, writer::Writer};
-use crate::server::Server;
+use crate::{request::withdrawal, server::Server};
 
 const PREFIX: &str = "/kontiki/masters/";
 const PREFIX_END: &str = "/kontiki/masters0";
 /// A master that is silent for so long is no endpoint any more.
 const LIFETIME_SECONDS: i64 = 10;
 const RENEW: Duration = Duration::from_secs(3);
+const IMPAIRMENT_POLL: Duration = Duration::from_millis(500);
 /// On the slices: the masters' virtual address, which the nodes keep from external IPs.
 const VIRTUAL_ADDRESS: &str = "kontiki.io/api-vip";
 /// On the slices: `OWN=EXTERNAL,...` for the masters that have an external address, by which clients outside find them.
@@ -39,10 +40,12 @@ struct Master {
 
 /// Says where this master is, from when it is ready until it shuts down.
 pub(super) async fn publish(server: &Server) {
-    let mut lease = None;
+    let (store, mut lease) = (server.storage.store(), None);
     let stay = async {
         loop {
-            if server.failing_checks().is_empty() {
+            // All masters may be slow, so one that is behind stays for as long as its reads succeed at all.
+            let is_behind = lease.is_some() && store.withdrawal() == Some(Symptom::Behind);
+            if server.failing_checks().is_empty() || is_behind && store.read_index().await.is_ok() {
                 match renew(server, lease).await {
                     Ok(id) => lease = Some(id),
                     Err(error) => tracing::warn!(%error, "cannot publish this master's address"),
@@ -58,10 +61,14 @@ pub(super) async fn publish(server: &Server) {
         () = stay => {}
     }
     if let Some(lease) = lease
-        && let Err(error) = server.storage.store().lease_revoke(lease).await
+        && let Err(error) = store.lease_revoke(lease).await
     {
         tracing::debug!(%error, "cannot withdraw this master's address");
     }
+}
+
+fn key(member: u64) -> String {
+    format!("{PREFIX}{member:016x}")
 }
 
 async fn renew(server: &Server, lease: Option<i64>) -> Result<i64, store::Error> {
@@ -81,7 +88,7 @@ async fn renew(server: &Server, lease: Option<i64>) -> Result<i64, store::Error>
         external_address: server.admission_options().external_address,
     };
     let put = PutRequest {
-        key: format!("{PREFIX}{:016x}", config.member_id).into(),
+        key: key(config.member_id).into(),
         value: json!(master).to_string().into(),
         lease: id,
         ..PutRequest::default()
@@ -105,6 +112,11 @@ pub(super) async fn keep_endpoints(writer: &Writer, server: &Server) {
             sleep(super::RETRY).await;
             continue;
         }
+        let verdicts = async {
+            while published(server) == by_port {
+                sleep(IMPAIRMENT_POLL).await;
+            }
+        };
         tokio::select! {
             biased;
             changed = changes.next() => match changed {
@@ -112,17 +124,19 @@ pub(super) async fn keep_endpoints(writer: &Writer, server: &Server) {
                 Err(_) => return,
             },
             () = edits.settled() => {}
+            () = verdicts => {}
         }
     }
 }
 
-/// The masters that have published their address, by port.
+/// The masters that have published their address, by port. One that is impaired may be unable to take it back, and is left out.
 fn published(server: &Server) -> BTreeMap<u16, Vec<Master>> {
     let page = server.storage.view().prefix(PREFIX.as_bytes(), b"", usize::MAX, 0);
     let mut by_port: BTreeMap<u16, Vec<Master>> = BTreeMap::new();
-    for master in
-        page.iter().flat_map(|page| &page.kvs).filter_map(|row| serde_json::from_slice::<Master>(&row.value).ok())
-    {
+    let mut impaired = server.storage.store().impairments();
+    impaired.retain(|it| it.peer.is_none() && withdrawal::is_impairment(it.symptom));
+    let rows = page.iter().flat_map(|page| &page.kvs).filter(|row| impaired.iter().all(|it| row.key != key(it.member)));
+    for master in rows.filter_map(|row| serde_json::from_slice::<Master>(&row.value).ok()) {
         by_port.entry(master.port).or_default().push(master);
     }
     by_port.values_mut().for_each(|masters| masters.sort());

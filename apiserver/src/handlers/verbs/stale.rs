@@ -2,7 +2,7 @@
 
 use axum::response::Response;
 
-use crate::{error::Result, registry::storage::no_quorum, request::negotiation::Target, rest::call::Call};
+use crate::{error::Result, request::negotiation::Target, rest::call::Call, watch::quorum::why_stale};
 
 /// How new a read has to be.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,7 +26,7 @@ where
         () = call.server.watches.quorum_lost() => {}
         response = read(Freshness::AsAsked) => return response,
     }
-    call.warn(format!("this may be out of date: {}", no_quorum(call.server.storage.store())));
+    call.warn(format!("this may be out of date: {}", why_stale(call.server.storage.store())));
     read(Freshness::Local).await
 }
 

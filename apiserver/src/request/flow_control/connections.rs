@@ -48,6 +48,8 @@ pub(crate) struct Connection {
     group: AtomicU64,
     is_closed: AtomicBool,
     closed: CancellationToken,
+    /// Closes it once the requests in flight have their responses.
+    pub(crate) drain: CancellationToken,
     /// Of the tasks that read and write: after an upgrade they are not the connection's own.
     wakers: [AtomicWaker; 2],
     /// What the request that upgraded the connection is counted as.
@@ -78,6 +80,7 @@ impl Connections {
             group: AtomicU64::new(hash(peer)),
             is_closed: AtomicBool::new(false),
             closed: CancellationToken::new(),
+            drain: CancellationToken::new(),
             wakers: Default::default(),
             upgrade: Mutex::default(),
             record: Mutex::default(),
