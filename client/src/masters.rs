@@ -9,6 +9,8 @@
 //! EndpointSlice `default/kubernetes`. The initial addresses are kept forever, so that a cluster that shrank and grew
 //! again is still found. Others are kept for an hour after they have left the slice.
 //!
+//! While another master is ready, some probes and beats are padded, so a path that drops large packets counts as dead.
+//!
 //! A master behind 1:1 NAT has an external address too, which is probed like a further master and chosen only if no other is as good.
 //!
 //! A dead master may only be slow. Whoever cannot repeat its requests waits for [`Masters::lost`] before it closes a connection.
@@ -38,6 +40,7 @@ use crate::tls;
 
 mod beats;
 mod edition;
+mod lateness;
 mod learn;
 mod loss;
 mod sighting;
@@ -46,6 +49,7 @@ mod timeouts;
 
 pub use beats::Beats;
 pub use edition::EDITION;
+use lateness::Lateness;
 pub use sighting::Sighting;
 use timeouts::Timeouts;
 
@@ -55,12 +59,12 @@ pub const SERVER_NAME: &str = "kubernetes";
 pub const DISCOVERY_PATH: &str = "/kontiki/v1/masters";
 const PROBE_PERIOD: Duration = Duration::from_millis(200);
 const FAILURES_UNTIL_DEAD: u32 = 2;
-/// After this long without readiness, and with another master ready, a master is cut off although it answers.
+/// After this long without readiness, and with another master ready throughout, a master is cut off although it answers.
 const UNREADY_UNTIL_CUT: Duration = Duration::from_secs(2);
 /// A master leaves the EndpointSlice ten seconds into an outage. When it is back it may be the only one that can be reached, and then no
 /// other can tell of its return.
 const UNLISTED_UNTIL_FORGOTTEN: Duration = Duration::from_secs(60 * 60);
-/// What `/readyz` says without a quorum.
+/// What `/readyz` says without a quorum, or on a master that the others find impaired.
 const LEADERLESS: &[u8] = b"[-]etcd failed";
 
 /// What is known of a master.
@@ -70,9 +74,9 @@ pub enum Health {
     Unknown,
     /// Answers, and is ready.
     Ready,
-    /// Answers, and is not ready.
+    /// Answers, and is not ready, or is late far more often than another.
     Unready,
-    /// Answers, and has no quorum: a partition may have cut it off from the other masters, and not from here.
+    /// Answers, and has no quorum or is impaired: a fault may have cut it off from the other masters, and not from here.
     Leaderless,
     /// A connection broke or a probe failed once: nothing new goes there until the next probe.
     Suspect,
@@ -136,6 +140,7 @@ struct Table {
 struct Master {
     health: Health,
     failures: u32,
+    lateness: Lateness,
     /// When it last became ready.
     ready_since: Instant,
     unready_since: Option<Instant>,
@@ -222,7 +227,7 @@ impl Masters {
 
     /// All masters known, with their health.
     pub fn list(&self) -> Vec<(SocketAddr, Health)> {
-        self.shared.table.lock().masters.iter().map(|(address, master)| (*address, master.health)).collect()
+        self.shared.table.lock().masters.iter().map(|(address, master)| (*address, master.standing())).collect()
     }
 
     /// Uses another certificate from now on, for new connections.
@@ -280,29 +285,35 @@ impl Masters {
     }
 
     async fn probe(&self, address: SocketAddr, probe_now: Arc<Notify>) {
-        let (mut connection, mut timeouts) = (None, Timeouts::default());
-        loop {
+        let (mut connection, mut timeouts, mut was_ready) = (None, Timeouts::default(), false);
+        for is_turn in beats::turns_to_pad() {
             let is_first = connection.is_none();
             let reply = match connection.take() {
-                Some(open) => self.ask(open, Instant::now() + timeouts.request(), timeouts.is_near()).await,
+                Some(open) => {
+                    let wants_beats = was_ready && timeouts.is_near();
+                    let pads = was_ready && (is_turn || wants_beats) && self.has_alternative(address);
+                    self.ask(open, Instant::now() + timeouts.request(), wants_beats, pads).await
+                }
                 None if self.list().contains(&(address, Health::Dead)) => self.ask_dead(address, &timeouts).await,
                 None => self.connect_and_ask(address, &timeouts, false).await,
             };
             let reply = reply.inspect_err(|error| tracing::trace!(%address, %error, "probe failed")).ok();
-            let mut beats = None;
+            let (mut beats, mut is_late) = (None, false);
             let health = reply.map(|reply| {
+                is_late = !is_first && timeouts.is_late(reply.response_time);
                 timeouts.record(reply.response_time, is_first);
                 self.record_sighting(address, reply.sighting);
                 self.record_edition(address, reply.edition);
                 (connection, beats) = (Some(reply.connection), reply.beats);
                 reply.health
             });
-            let again_at_once = self.record(address, health);
+            was_ready = health == Some(Health::Ready);
+            let again_at_once = self.record(address, health, is_late);
             if let Some(beats) = beats {
                 if let Err(error) = self.listen(address, beats, &mut timeouts).await {
                     tracing::trace!(%address, %error, "beat missed");
                     connection = None;
-                    self.record(address, None);
+                    self.record(address, None, true);
                 }
             } else if !again_at_once {
                 tokio::select! { () = sleep(PROBE_PERIOD) => {}, () = probe_now.notified() => {} }
@@ -340,10 +351,21 @@ impl Masters {
             master.is_reachable = dialed.is_ok();
         }
         let socket = dialed?;
-        let deadline = Instant::now() + timeouts.first_request(begun.elapsed(), is_dead);
+        let patience = timeouts.first_request(begun.elapsed(), is_dead);
+        let deadline = Instant::now() + patience;
         let open = Connection::over(socket, self.server_name(), tls::speaking(&self.tls(), b"http/1.1"));
         let connection = timeout_at(deadline, open).await.map_err(io::Error::from)??;
-        self.ask(connection, deadline, false).await
+        // The small probe comes first, so that a master can still say that it is impaired.
+        let reply = self.ask(connection, deadline, false, false).await?;
+        if reply.health != Health::Ready || !self.has_alternative(address) {
+            return Ok(reply);
+        }
+        self.ask(reply.connection, Instant::now() + patience, false, true).await
+    }
+
+    /// Without one, a master that only small requests reach is better than none.
+    fn has_alternative(&self, address: SocketAddr) -> bool {
+        self.shared.table.lock().ready_besides(address).next().is_some()
     }
 
     async fn ask(
@@ -351,10 +373,14 @@ impl Masters {
         mut connection: Connection,
         deadline: Instant,
         wants_beats: bool,
+        pads: bool,
     ) -> Result<Reply, connection::Error> {
         let (sent, mut request) = (Instant::now(), http::Request::get("/readyz"));
         if self.shared.offers_tunnels.load(Ordering::Relaxed) {
             request = request.header(Sighting::OFFER, "offered");
+        }
+        if pads {
+            request = request.header(Beats::PADDING, Beats::padding());
         }
         if wants_beats {
             request = request.header(Beats::HEADER, "wanted");
@@ -377,14 +403,14 @@ impl Masters {
     }
 
     /// Notes the outcome of a probe; `None` is no answer. True: ask again at once, to know soon.
-    fn record(&self, address: SocketAddr, health: Option<Health>) -> bool {
+    fn record(&self, address: SocketAddr, health: Option<Health>, is_late: bool) -> bool {
         let mut table = self.shared.table.lock();
-        let another_ready =
-            table.masters.iter().any(|(other, master)| *other != address && master.health == Health::Ready);
+        let best = table.ready_besides(address).map(|other| other.lateness.count).reduce(f32::min);
         let Some(master) = table.masters.get_mut(&address) else { return false };
-        let before = master.health;
-        let again_at_once = master.record(health, another_ready, Instant::now());
-        let after = master.health;
+        let before = master.standing();
+        master.lateness.record(is_late, best);
+        let again_at_once = master.record(health, best.is_some(), Instant::now());
+        let after = master.standing();
         if before != after {
             table.news_at = Some(Instant::now());
             drop(table);
@@ -416,6 +442,10 @@ struct Reply {
 }
 
 impl Table {
+    fn ready_besides(&self, address: SocketAddr) -> impl Iterator<Item = &Master> {
+        self.masters.iter().filter(move |(at, it)| **at != address && it.health == Health::Ready).map(|(_, it)| it)
+    }
+
     /// The preferred one while it is ready; else another ready one; else one that answers at least, when none is ready:
     /// a master without a leader holds a request until there is one.
     fn choose(&mut self) -> Option<Choice> {
@@ -423,7 +453,7 @@ impl Table {
             let mut found: Vec<SocketAddr> = table
                 .masters
                 .iter()
-                .filter(|(_, master)| master.health == wanted)
+                .filter(|(_, master)| master.standing() == wanted)
                 .map(|(address, _)| *address)
                 .collect();
             if found.iter().any(|address| !table.external.contains(address)) {
@@ -453,6 +483,7 @@ impl Master {
         Self {
             health: Health::Unknown,
             failures: 0,
+            lateness: Lateness::default(),
             ready_since: Instant::now(),
             unready_since: None,
             unlisted_since: None,
@@ -478,14 +509,15 @@ impl Master {
                 }
                 return self.failures < FAILURES_UNTIL_DEAD;
             }
-            Some(Health::Ready) if self.health == Health::Ready => {}
+            Some(Health::Ready) if self.standing() == Health::Ready => {}
             Some(Health::Ready) => (self.ready_since, self.unready_since) = (now, None),
+            Some(_) if !another_ready => self.unready_since = None,
             Some(health) => {
                 let since = *self.unready_since.get_or_insert(now);
                 // Without a quorum it finishes none of its requests. It has waited out an election before it says so, so one more
                 // probe, made at once, is enough.
                 let is_confirmed = health == Health::Leaderless && was_leaderless;
-                if another_ready && (is_confirmed || now.duration_since(since) >= UNREADY_UNTIL_CUT) {
+                if is_confirmed || now.duration_since(since) >= UNREADY_UNTIL_CUT {
                     self.unready_since = Some(now);
                     self.cut();
                 }
@@ -597,5 +629,14 @@ mod tests {
         assert_eq!(table.choose().unwrap().address, first);
         table.masters.get_mut(&address(1)).unwrap().health = Health::Unknown;
         assert!(table.choose().is_none(), "one not asked yet may be ready");
+    }
+
+    #[tokio::test]
+    async fn of_equally_slow_masters_the_first_to_recover_cuts_no_other() {
+        let (mut master, start) = (Master::new(), Instant::now());
+        let life = master.life.clone();
+        master.record(Some(Health::Unready), false, start);
+        master.record(Some(Health::Unready), true, start + UNREADY_UNTIL_CUT * 5);
+        assert!(!life.is_cancelled());
     }
 }

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{Stream, stream};
-use http::{Request, Version};
+use futures_util::{Stream, StreamExt as _, stream};
+use http::{HeaderValue, Request, Version};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -27,6 +27,13 @@ const GROUP: usize = 128;
 const STAGGER: Duration = Duration::from_millis(10);
 /// A beat that is this late starts the timeout of a probe.
 const OVERDUE: Duration = Duration::from_millis(50);
+/// With its headers, this fills an Ethernet frame.
+const PADDING_BYTES: usize = 1500;
+
+/// Every tenth probe or beat is padded: one in two seconds.
+pub(super) fn turns_to_pad() -> impl Iterator<Item = bool> {
+    (1..=10).map(|turn| turn == 10).cycle()
+}
 
 /// The beats of one master.
 pub struct Beats {
@@ -44,6 +51,19 @@ impl Default for Beats {
 impl Beats {
     /// In a probe, it asks for beats. In the response, it says that the body consists of them.
     pub const HEADER: &str = "kontiki-beats";
+    /// The header that makes a probe large. The response then has it too, and its beats are [`Self::padded`].
+    pub const PADDING: &str = "kontiki-padding";
+
+    /// The value of [`Self::PADDING`].
+    pub fn padding() -> HeaderValue {
+        HeaderValue::from_bytes(&[b'0'; PADDING_BYTES]).expect("digits are valid in a header")
+    }
+
+    /// Follows some of the beats with zeros, which add no time.
+    pub fn padded<E>(beats: impl Stream<Item = Result<Bytes, E>>) -> impl Stream<Item = Result<Bytes, E>> {
+        let pad = |beat: Bytes| [&beat[..], &[0; PADDING_BYTES]].concat().into();
+        beats.zip(stream::iter(turns_to_pad())).map(move |(beat, is_turn)| if is_turn { beat.map(pad) } else { beat })
+    }
 
     /// Only HTTP/1.1 gets them, so that a connection has one stream of beats at most.
     pub fn are_requested<B>(request: &Request<B>) -> bool {
@@ -87,8 +107,8 @@ impl Masters {
             let Some(frame) = frame else { return Ok(()) };
             let pauses = frame?.into_data().unwrap_or_default();
             due += Duration::from_millis(pauses.iter().copied().map(u64::from).sum());
+            self.record(address, Some(Health::Ready), timeouts.is_late(due.elapsed()));
             timeouts.record(due.elapsed().min(timeouts.request()), false);
-            self.record(address, Some(Health::Ready));
         }
     }
 }
@@ -96,8 +116,6 @@ impl Masters {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-
-    use futures_util::StreamExt as _;
 
     use super::*;
 

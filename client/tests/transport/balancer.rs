@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use client::masters::Health;
@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use http::{Method, Request};
 use http_body_util::BodyExt;
 use kube::client::Body;
-use tokio::io::{copy_bidirectional, duplex};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy, copy_bidirectional, duplex, split};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -219,4 +219,62 @@ async fn a_server_of_another_authority_is_never_asked() {
         )
     );
     stop.cancel();
+}
+
+/// A connection that stalls at the first large TLS record from the master, once `drops` says so.
+async fn narrow(address: SocketAddr, drops: impl Fn() -> bool + Send + 'static) -> std::io::Result<Box<dyn Socket>> {
+    let (tcp, (near, far)) = (TcpStream::connect(address).await?, duplex(1 << 16));
+    let ((mut from_master, mut to_master), (mut from_client, mut to_client)) = (tcp.into_split(), split(far));
+    tokio::spawn(async move { copy(&mut from_client, &mut to_master).await });
+    tokio::spawn(async move {
+        loop {
+            let mut record = vec![0; 5];
+            from_master.read_exact(&mut record).await?;
+            record.resize(5 + usize::from(u16::from_be_bytes([record[3], record[4]])), 0);
+            from_master.read_exact(&mut record[5..]).await?;
+            if record.len() > 1400 && drops() {
+                return copy(&mut from_master, &mut tokio::io::sink()).await;
+            }
+            to_client.write_all(&record).await?;
+        }
+    });
+    Ok(Box::new(near))
+}
+
+#[tokio::test]
+async fn a_master_whose_large_packets_are_dropped_is_left_unless_it_is_the_last() {
+    let authority = Authority::new();
+    let (sick, mut other) = (Master::start(&authority).await, Master::start(&authority).await);
+    let (has_begun, stop, victim) = (Arc::new(AtomicBool::new(false)), CancellationToken::new(), sick.address);
+    let fault = has_begun.clone();
+    let dial = move |address| {
+        let fault = fault.clone();
+        narrow(address, move || address == victim && fault.load(Ordering::SeqCst)).boxed()
+    };
+    let masters = Masters::start_over(Arc::new(dial), vec![other.address], authority.client(), stop.clone());
+    let cluster = Cluster { balancer: Balancer::new(masters.clone()), masters: Vec::new(), _stop: stop.drop_guard() };
+    cluster.all_ready().await;
+    masters.introduce(victim);
+    eventually(|| sick.readiness.sent.load(Ordering::SeqCst) >= 2).await;
+    has_begun.store(true, Ordering::SeqCst);
+    eventually(|| masters.list().contains(&(victim, Health::Dead))).await;
+    sick.readiness.fails.store(true, Ordering::SeqCst);
+    eventually(|| masters.list().contains(&(victim, Health::Unready))).await;
+    other.kill();
+    eventually(|| masters.list().contains(&(other.address, Health::Dead))).await;
+    sick.readiness.fails.store(false, Ordering::SeqCst);
+    eventually(|| masters.list().contains(&(victim, Health::Ready))).await;
+    assert_eq!(cluster.name().await, victim);
+}
+
+#[tokio::test]
+async fn a_heartbeat_that_stalls_at_a_ready_master_sends_the_next_request_elsewhere() {
+    let cluster = cluster(2).await;
+    cluster.all_ready().await;
+    let first = cluster.name().await;
+    let request = Request::patch(format!("/hang?{}", apimachinery::heartbeat::QUERY)).body(Body::empty()).unwrap();
+    let heartbeat = tokio::spawn(cluster.balancer.clone().oneshot(request));
+    eventually(|| cluster.balancer.masters().list().contains(&(first, Health::Unready))).await;
+    assert_ne!(cluster.name().await, first);
+    assert!(!heartbeat.is_finished(), "its connection stays open");
 }

@@ -83,8 +83,9 @@ impl Readiness {
         if self.fails.load(Ordering::SeqCst) {
             return StatusCode::INTERNAL_SERVER_ERROR.into_response();
         }
+        let padding = request.headers().get(Beats::PADDING).map(|it| [(Beats::PADDING, it.clone())]);
         if !Beats::are_requested(request) {
-            return "ok".into_response();
+            return (padding, "ok").into_response();
         }
         let readiness = self.clone();
         let beats = self.beats.stream(move || {
@@ -98,7 +99,8 @@ impl Readiness {
                 beat
             }
         };
-        ([(Beats::HEADER, "follow")], Body::from_stream(beats.then(unless_frozen))).into_response()
+        let beats = if padding.is_some() { Beats::padded(beats).boxed() } else { beats.boxed() };
+        (padding, [(Beats::HEADER, "follow")], Body::from_stream(beats.then(unless_frozen))).into_response()
     }
 }
 

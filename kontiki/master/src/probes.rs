@@ -60,10 +60,14 @@ impl Probes {
     pub(crate) fn complete(
         self: &Arc<Self>,
         response: &mut Response,
+        is_padded: bool,
         goes_on: Option<impl Fn() -> bool + Send + 'static>,
     ) {
         let (probes, edition) = (self.clone(), self.edition());
         response.headers_mut().insert(EDITION, edition.into());
+        if is_padded {
+            response.headers_mut().insert(Beats::PADDING, Beats::padding());
+        }
         let Some(goes_on) = goes_on.filter(|_| response.status() == StatusCode::OK) else { return };
         let is_unchanged = move || {
             let is_ready = probes.is_ready.get(READINESS_LIFE, || probes.service.api.is_ready());
@@ -71,6 +75,8 @@ impl Probes {
         };
         response.headers_mut().remove(header::CONTENT_LENGTH);
         response.headers_mut().insert(Beats::HEADER, HeaderValue::from_static("follow"));
-        *response.body_mut() = Body::from_stream(self.beats.stream(is_unchanged));
+        let beats = self.beats.stream(is_unchanged);
+        *response.body_mut() =
+            if is_padded { Body::from_stream(Beats::padded(beats)) } else { Body::from_stream(beats) };
     }
 }

@@ -51,11 +51,12 @@ async fn probe(State(routes): State<Arc<Routes>>, request: Request) -> Response 
         node.as_ref().is_none_or(|(user, it)| !tunnels.note_offer(user.node_name().unwrap_or_default(), it.seen))
     };
     let goes_on = (is_settled && Beats::are_requested(&request)).then_some(needs_no_tunnel);
+    let is_padded = request.headers().contains_key(Beats::PADDING);
     let mut response = routes.api.clone().oneshot(request).await.into_response();
     if let Some(sighting) = sighting.and_then(|sighting| HeaderValue::try_from(sighting.to_string()).ok()) {
         response.headers_mut().insert(Sighting::HEADER, sighting);
     }
-    routes.probes.complete(&mut response, goes_on);
+    routes.probes.complete(&mut response, is_padded, goes_on);
     response
 }
 
