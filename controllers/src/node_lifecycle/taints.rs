@@ -1,6 +1,6 @@
 //! Derives a node's taints from its conditions.
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -9,6 +9,8 @@ use crate::node_health::{
 };
 
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
+/// A taint that is dated further ahead comes from a wrong clock, and would put off evictions. It is added anew.
+const SKEW_MAX: SignedDuration = SignedDuration::from_secs(60);
 /// Condition and taint, when the condition is true.
 const OF_CONDITIONS: [(&str, &str); 5] = [
     ("MemoryPressure", "node.kubernetes.io/memory-pressure"),
@@ -30,7 +32,8 @@ pub(super) fn wanted(node: &Node, now: Timestamp) -> Option<Vec<Taint>> {
             || OF_CONDITIONS.iter().any(|(_, key)| *key == taint.key);
         is_evicting(taint) || (is_known && taint.effect == NO_SCHEDULE)
     };
-    let stays = |taint: &Taint| !managed(taint) || ours.iter().any(|own| is(taint, own));
+    let is_ahead = |taint: &Taint| taint.time_added.as_ref().is_some_and(|at| at.0.duration_since(now) > SKEW_MAX);
+    let stays = |taint: &Taint| !managed(taint) || ours.iter().any(|own| is(taint, own)) && !is_ahead(taint);
     let mut taints: Vec<Taint> = present.iter().filter(|taint| stays(taint)).cloned().collect();
     for own in &ours {
         if !taints.iter().any(|taint| is(taint, own)) {

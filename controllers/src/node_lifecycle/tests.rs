@@ -335,3 +335,16 @@ fn a_node_that_cannot_start_pods_gets_one_taint_that_evicts_nothing() {
         assert_eq!(crate::node_health::is_disrupted(&node), evicts);
     }
 }
+
+#[test]
+fn taints_from_a_clock_that_was_ahead_are_dated_anew() {
+    check_after(
+        10,
+        &CONTROLLER,
+        "nodes n1",
+        &node("Unknown", &unreachable("02:10:00")),
+        expect![[r#"
+        patch nodes n1 {"metadata":{"resourceVersion":"10"},"spec":{"taints":[{"effect":"NoSchedule","key":"node.kubernetes.io/unreachable","timeAdded":"2026-01-01T00:10:00Z"},{"effect":"NoExecute","key":"node.kubernetes.io/unreachable","timeAdded":"2026-01-01T00:10:00Z"}]}}
+    "#]],
+    );
+}

@@ -120,7 +120,7 @@ pub(crate) fn controllers_and_scheduler(
     let mut options = controllers::Options::default();
     let available = watch::Sender::new(false);
     options.quorum = Some(available.subscribe());
-    let availability = threads::tell_availability(Handle::current(), store.quorum(), available);
+    let availability = threads::tell_availability(Handle::current(), store.quorum(), progress(store), available);
     let server = api.clone();
     options.renewals = Some(controllers::caches::Renewals::new(move |node, stored| server.last_renewal(node, stored)));
     options.terminated_pod_gc_threshold = Some(args.terminated_pod_gc_threshold);
@@ -158,6 +158,16 @@ pub(crate) fn controllers_and_scheduler(
         }
         Ok(())
     }))
+}
+
+/// Says at each call whether the store serves reads, and has applied an entry since the last call if one was waiting then.
+fn progress(store: &Store) -> impl FnMut() -> bool + use<> {
+    let (store, mut waiting_at) = (store.clone(), None);
+    move || {
+        let store::Status { applied_index, last_index, .. } = store.status();
+        let before = std::mem::replace(&mut waiting_at, (applied_index < last_index).then_some(applied_index));
+        before != Some(applied_index) && store.withdrawal().is_none()
+    }
 }
 
 fn helm(args: &ServerArgs) -> controllers::helm::Options {

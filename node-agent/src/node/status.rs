@@ -471,7 +471,7 @@ fn condition(old: &[NodeCondition], verdict: Verdict, now: Timestamp) -> NodeCon
     let same = known.filter(|known| known.status == status);
     let since = same.and_then(|known| known.last_transition_time.clone()).unwrap_or(Time(now));
     let unchanged = same.filter(|known| known.message.as_deref() == Some(verdict.message.as_str()));
-    let beat = unchanged.and_then(beat_of).filter(|beat| now.duration_since(*beat).as_secs() < REPORT);
+    let beat = unchanged.and_then(beat_of).filter(|beat| now.duration_since(*beat).as_secs().abs() < REPORT);
     NodeCondition {
         last_heartbeat_time: Some(Time(beat.unwrap_or(now))),
         last_transition_time: Some(since),
@@ -583,5 +583,13 @@ mod tests {
         let changed = conditions(&first, &full, &ready(), start + SignedDuration::from_secs(60));
         assert_ne!(first[2].last_transition_time, changed[2].last_transition_time);
         assert_eq!(changed[2].status, "True");
+    }
+
+    #[test]
+    fn a_heartbeat_from_a_clock_that_was_ahead_is_replaced() {
+        let verdict = || Verdict { kind: "Ready", holds: true, reason: "KubeletReady", message: String::new() };
+        let now = Timestamp::UNIX_EPOCH;
+        let ahead = condition(&[], verdict(), now + SignedDuration::from_hours(2));
+        assert_eq!(condition(&[ahead], verdict(), now).last_heartbeat_time, Some(Time(now)));
     }
 }

@@ -7,14 +7,14 @@ use futures_util::FutureExt as _;
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     sync::watch,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 /// One slow reconcile must not stop all others, even on one core.
 const THREADS_MIN: usize = 2;
 const THREADS_MAX: usize = 8;
 const PROBE_PERIOD: Duration = Duration::from_secs(1);
-/// The request threads count as stalled if they run no new task for this long.
+/// The request threads and the store count as stalled if they make no progress for this long.
 const STALLED: Duration = Duration::from_secs(2);
 
 /// A runtime that may be dropped inside another one.
@@ -38,15 +38,20 @@ pub(super) async fn run_apart(work: impl Future<Output = Result<()>> + Send + 's
     task.await?
 }
 
-/// Tells whether nodes can renew their leases: that takes a quorum, and request threads that respond.
+/// Tells whether nodes can renew their leases: that takes a quorum, a store that makes progress, and request threads that respond.
 pub(super) async fn tell_availability(
     requests: Handle,
     mut quorum: watch::Receiver<bool>,
+    mut progresses: impl FnMut() -> bool,
     available: watch::Sender<bool>,
 ) {
+    let mut progressed = Instant::now();
     loop {
         let responds = timeout(STALLED, requests.spawn(async {}.boxed())).await.is_ok();
-        let now = responds && *quorum.borrow();
+        if progresses() {
+            progressed = Instant::now();
+        }
+        let now = responds && *quorum.borrow() && progressed.elapsed() < STALLED;
         available.send_if_modified(|known| std::mem::replace(known, now) != now);
         tokio::select! {
             // A loss that is over already counts too.
@@ -77,8 +82,18 @@ mod tests {
         let stalled = Threads(Builder::new_current_thread().build().ok());
         for (requests, expected) in [(Handle::current(), true), (stalled.0.as_ref().unwrap().handle().clone(), false)] {
             let (sender, mut available) = watch::channel(!expected);
-            tokio::spawn(tell_availability(requests, watch::channel(true).1, sender));
+            tokio::spawn(tell_availability(requests, watch::channel(true).1, || true, sender));
             timeout(STALLED * 2, available.wait_for(|now| *now == expected)).await.unwrap().unwrap();
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_store_without_progress_counts_as_a_lost_quorum_and_a_slow_one_does_not() {
+        for (steps, is_lost) in [([true, false], false), ([false, false], true)] {
+            let ((sender, mut available), mut steps) = (watch::channel(true), steps.into_iter().cycle());
+            let progresses = move || steps.next().unwrap();
+            tokio::spawn(tell_availability(Handle::current(), watch::channel(true).1, progresses, sender));
+            assert_eq!(timeout(STALLED * 5, available.changed()).await.is_ok(), is_lost);
         }
     }
 }
