@@ -9,7 +9,8 @@ use proto::etcdserverpb::{
     Member, MemberListRequest, MemberRemoveRequest, StatusRequest, StatusResponse, cluster_client::ClusterClient,
     kv_client::KvClient, maintenance_client::MaintenanceClient,
 };
-use store::{Gathering, state_machine::Position};
+use serde_json::Value;
+use store::{Gathering, Impairment, state_machine::Position};
 use tokio::net::TcpStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tower::ServiceExt as _;
@@ -19,6 +20,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A change of the membership may need another leader first.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A master's status, its version, the 99th percentile of its fsync latency in microseconds, and whom it finds impaired.
+pub(crate) type Reply = (StatusResponse, String, Option<f64>, Vec<Impairment>);
 
 /// What a client of the etcd port shows and trusts.
 #[derive(Clone)]
@@ -93,13 +97,17 @@ impl Access {
         Ok(MaintenanceClient::new(self.channel(url)?).status(StatusRequest {}).await?.into_inner())
     }
 
-    /// The same, with the version of the software and the 99th percentile of its disk's flushes in microseconds.
-    pub(crate) async fn status_in_full(&self, url: &str) -> Result<(StatusResponse, String, Option<f64>)> {
+    /// The same, with what Kontiki adds to it.
+    pub(crate) async fn status_in_full(&self, url: &str) -> Result<Reply> {
         let response = MaintenanceClient::new(self.channel(url)?).status(StatusRequest {}).await?;
         let said = |name| response.metadata().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
         let (version, flush) = (said(store::VERSION), said(store::FSYNC_P99_MICROS));
         let flush = flush.and_then(|micros| micros.parse().ok());
-        Ok((response.into_inner(), version.unwrap_or_else(|| "-".to_owned()), flush))
+        let impaired: Vec<Value> =
+            said("kontiki-impairments").map_or(Ok(Vec::new()), |it| serde_json::from_str(&it))?;
+        // A later release may know more symptoms.
+        let impaired = impaired.into_iter().filter_map(|it| serde_json::from_value(it).ok()).collect();
+        Ok((response.into_inner(), version.unwrap_or_else(|| "-".to_owned()), flush, impaired))
     }
 
     /// The last entry of a master's log, committed or not. A build that does not tell it has what it knows to be committed at least.

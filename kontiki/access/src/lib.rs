@@ -5,6 +5,7 @@ pub mod api_access;
 pub mod backup_record;
 pub mod backup_report;
 pub mod cluster;
+pub mod culprits;
 pub mod etcd;
 pub mod external_address;
 pub mod k3s_switches;

@@ -1,6 +1,6 @@
 //! The paths of a master's routes for operator commands.
 
-/// The state of all members of the store, as a `StoreReport`.
+/// The state of all members of the store, as a `GroupReport`.
 pub const STATUS_PATH: &str = "/kontiki/v1/store/status";
 /// A snapshot; the header `store::SNAPSHOT_UP_TO_DATE` says whether a quorum confirmed it.
 pub const SNAPSHOT_PATH: &str = "/kontiki/v1/store/snapshot";

@@ -5,14 +5,15 @@ use std::net::IpAddr;
 use anyhow::{Result, bail};
 use futures_util::future::join_all;
 use kontiki_pki::{authority_ends, records};
-use proto::etcdserverpb::{Member, StatusResponse};
+use proto::etcdserverpb::Member;
 use serde::{Deserialize, Serialize};
-use store::mvccpb::KeyValue;
+use store::{Impairment, mvccpb::KeyValue};
 
 use crate::{
     api_access::host_and_port,
     backup_record,
     backup_report::{BackupReport, Reporter},
+    etcd::Reply,
     target::Target,
     vip_record,
 };
@@ -102,9 +103,6 @@ pub struct MemberState {
     pub alarms: Vec<String>,
 }
 
-/// A status, the version, and the fsync latency.
-type Reply = (StatusResponse, String, Option<f64>);
-
 impl Role {
     /// The role as tables show it.
     pub fn text(self) -> &'static str {
@@ -128,7 +126,7 @@ impl MemberReport {
             Some(status) if status.is_learner => Role::Learner,
             Some(_) => Role::Follower,
         };
-        let state = reply.map(|(status, _, fsync)| MemberState {
+        let state = reply.map(|(status, _, fsync, _)| MemberState {
             term: status.raft_term,
             index: status.raft_index,
             applied: status.raft_applied_index,
@@ -144,7 +142,7 @@ impl MemberReport {
             address: member.client_urls.first().map(|url| host(url)).unwrap_or_default(),
             voter: !member.is_learner,
             role,
-            version: reply.map(|(_, version, _)| version.clone()),
+            version: reply.map(|(_, version, ..)| version.clone()),
             state,
         }
     }
@@ -175,6 +173,11 @@ pub fn host(url: &str) -> String {
 impl StoreReport {
     /// Asks every member. This needs no quorum.
     pub async fn gather(target: &Target) -> Result<Self> {
+        Ok(Self::with_impairments(target).await?.0)
+    }
+
+    /// The same, and each impairment with the ID of the member that reports it.
+    pub(crate) async fn with_impairments(target: &Target) -> Result<(Self, Vec<(u64, Impairment)>)> {
         let access = &target.access;
         let asked = join_all(target.masters.iter().map(|(_, url)| async move {
             tokio::try_join!(access.status_in_full(url), access.members(url, false)).map(|both| (url, both))
@@ -207,7 +210,9 @@ impl StoreReport {
         report.warnings.extend(authority_ends(&access.authority, api::clock::now()));
         report.note_virtual_addresses(&addresses.unwrap_or_default());
         report.note_backups(&backups.unwrap_or_default());
-        Ok(report)
+        let told =
+            replies.iter().flat_map(|(status, .., all)| all.iter().map(|it| Some((status.header?.member_id, *it))));
+        Ok((report, told.flatten().collect()))
     }
 
     fn note_backups(&mut self, rows: &[KeyValue]) {
@@ -260,11 +265,13 @@ async fn virtual_addresses(target: &Target, url: &str) -> Result<Vec<(String, Ip
 
 #[cfg(test)]
 mod tests {
+    use proto::etcdserverpb::StatusResponse;
+
     use super::*;
 
     fn member(id: u64, status: Option<StatusResponse>) -> MemberReport {
         let member = Member { id, name: format!("m{id}"), ..Member::default() };
-        MemberReport::new(&member, status.map(|status| (status, "0.1.0".to_owned(), None)).as_ref(), 5000)
+        MemberReport::new(&member, status.map(|status| (status, "0.1.0".to_owned(), None, Vec::new())).as_ref(), 5000)
     }
 
     #[test]

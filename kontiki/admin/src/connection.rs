@@ -3,16 +3,18 @@
 use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use futures_util::future::join_all;
+use futures_util::{Stream, StreamExt as _, future::join_all, stream::FuturesUnordered};
 use http::StatusCode;
 use k8s_openapi::apimachinery::pkg::version::Info;
 use kontiki_access::{
     api_access::{ApiAccess, Refusal},
     cluster::Cluster,
+    culprits::GroupReport,
     etcd,
     kubeconfig::{self, Merged},
     routes::STATUS_PATH,
@@ -28,6 +30,8 @@ use crate::master_dir;
 const NOT_KONTIKI: &str = "the context is not for a Kontiki cluster: choose another with --context or --kubeconfig, or \
                            start a cluster with `kontiki up`";
 const LOCAL_DIR: &str = ".kontiki";
+/// How long a machine that may be sick is waited for, once the others have responded.
+const GRACE: Duration = Duration::from_secs(1);
 
 /// Which cluster a command talks to.
 #[derive(Args, Clone, Debug, Default)]
@@ -148,22 +152,24 @@ impl Connection {
     }
 
     /// The state of every member. This needs no quorum.
-    pub(crate) async fn store_report(&self) -> Result<StoreReport> {
+    pub(crate) async fn store_report(&self) -> Result<GroupReport> {
         let access = match self {
-            Self::Local(_, target) => return StoreReport::gather(target).await,
+            Self::Local(_, target) => return GroupReport::gather(target).await,
             Self::Master(dir, _, own) => {
                 // This master may be the one that is down.
                 let others = Peers::load(dir).stores.into_iter().map(|url| ("another master".to_owned(), url));
                 let masters = own.masters.iter().cloned().chain(others).collect();
-                return StoreReport::gather(&Target { access: own.access.clone(), masters }).await;
+                return GroupReport::gather(&Target { access: own.access.clone(), masters }).await;
             }
             Self::Remote(access) => access,
         };
         let replies = ask_masters(access).await?;
         // A master that is cut off from the others sees the least.
-        let responding = |report: &&StoreReport| report.members.iter().filter(|member| member.state.is_some()).count();
-        if let Some(best) = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok()).max_by_key(responding) {
-            return Ok(StoreReport { reporter_applied: None, ..best.clone() });
+        if let Some(best) = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok()).max_by_key(|it| in_contact(it))
+        {
+            let mut best = best.clone();
+            best.store.reporter_applied = None;
+            return Ok(best);
         }
         let mut failures: Vec<_> =
             replies.into_iter().filter_map(|(address, reply)| Some((address, reply.err()?))).collect();
@@ -174,7 +180,7 @@ impl Connection {
             let each: Vec<_> = failures.iter().map(|(address, error)| format!("{address}: {error:#}")).collect();
             bail!("no master responds: {}", each.join("; "));
         }
-        Ok(versions_only(access, failures.iter().map(|(address, _)| *address).collect()).await)
+        Ok(versions_only(access, failures.iter().map(|(address, _)| *address).collect()).await.into())
     }
 }
 
@@ -185,10 +191,34 @@ fn not_found(dirs: &str) -> String {
     )
 }
 
-/// The report of each master.
-pub(crate) async fn ask_masters(access: &ApiAccess) -> Result<Vec<(SocketAddr, Result<StoreReport>)>> {
-    let ask = |address| async move { (address, access.get_json::<StoreReport>(address, STATUS_PATH).await) };
-    Ok(join_all(access.addresses().await?.into_iter().map(ask)).await)
+/// How many members respond, and how many voters have a leader.
+fn in_contact(report: &GroupReport) -> (usize, usize) {
+    let members = || report.store.members.iter().filter(|member| member.state.is_some());
+    (members().count(), members().filter(|member| matches!(member.role, Role::Leader | Role::Follower)).count())
+}
+
+/// The report of each master. One that hangs is left out once another has reported a quorum.
+pub(crate) async fn ask_masters(access: &ApiAccess) -> Result<Vec<(SocketAddr, Result<GroupReport>)>> {
+    let ask = |address| async move { (address, access.get_json::<GroupReport>(address, STATUS_PATH).await) };
+    let requests = FuturesUnordered::from_iter(access.addresses().await?.into_iter().map(ask));
+    let has_quorum = |report: &GroupReport| in_contact(report).1 > report.store.voters() / 2;
+    Ok(without_stragglers(requests, |(_, reply)| reply.as_ref().is_ok_and(has_quorum)).await)
+}
+
+/// Collects replies until `GRACE` after the first that is enough, and sorts them by who was asked.
+pub(crate) async fn without_stragglers<K: Ord + Copy, T>(
+    mut replies: impl Stream<Item = (K, T)> + Unpin,
+    mut is_enough: impl FnMut(&(K, T)) -> bool,
+) -> Vec<(K, T)> {
+    let mut all = Vec::new();
+    while !all.last().is_some_and(&mut is_enough)
+        && let Some(reply) = replies.next().await
+    {
+        all.push(reply);
+    }
+    all.extend(replies.take_until(tokio::time::sleep(GRACE)).collect::<Vec<_>>().await);
+    all.sort_by_key(|(asked, _)| *asked);
+    all
 }
 
 /// Whether the master lacks the route.
@@ -231,4 +261,17 @@ async fn versions_only(access: &ApiAccess, addresses: Vec<SocketAddr>) -> StoreR
 /// `0.1.0` of `v1.37.0+kontiki.0.1.0`; any other version as it is.
 pub(crate) fn kontiki_version(version: &str) -> &str {
     version.split_once("+kontiki.").map_or(version, |(_, own)| own)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::stream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_machine_that_hangs_is_not_waited_for_once_enough_is_known() {
+        let replies = stream::iter([(3, false), (2, true), (1, false)]).chain(stream::pending());
+        assert_eq!(without_stragglers(replies, |(_, is_enough)| *is_enough).await, [(1, false), (2, true), (3, false)]);
+    }
 }

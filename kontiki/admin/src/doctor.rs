@@ -118,13 +118,13 @@ async fn check_cluster(connection: &Connection, args: &DoctorArgs, report: &mut 
     let objects = args.problems.map(|find| find(access.clone()));
     let survey = Survey::of(connection, &store, objects, TIMEOUTS).await?;
     (report.cluster.0, report.unchecked) = (survey.findings(), survey.problems().unchecked);
-    let (Ok(store), Some(agents)) = (store, survey.agents) else { return Ok(()) };
+    let (Ok(group), Some(agents)) = (store, survey.agents) else { return Ok(()) };
     let stop = CancellationToken::new();
     let _stop_probing = stop.clone().drop_guard();
     let kube = access.client("kontiki-doctor", stop).await?;
     report.hardening.0 = hardening::check(&kube, &survey.masters, &agents.hosts).await;
     probe_traffic(&kube, agents, &args.nodes, report).await?;
-    match node_loss::analyse(&kube, &store.members, &args.nodes).await {
+    match node_loss::analyse(&kube, &group.store.members, &args.nodes).await {
         Ok(losses) => report.node_loss = losses,
         Err(error) => {
             let message = format!("cannot list nodes, pods and volumes: {}", nodes::refusal(&error.into()).1);

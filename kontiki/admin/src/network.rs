@@ -155,7 +155,7 @@ fn ensure_capable(nodes: &[Node]) -> Result<()> {
 
 /// A master of 0.1 shows its agents neither the setting nor the keys of others. Not every user may ask for the versions.
 async fn ensure_new_masters(connection: &Connection) -> Result<()> {
-    let members = connection.store_report().await.map(|report| report.members).unwrap_or_default();
+    let members = connection.store_report().await.map(|report| report.store.members).unwrap_or_default();
     let old = members.iter().filter(|member| member.version.as_ref().is_some_and(|it| it.starts_with("0.1.")));
     let old = first(old.map(|member| printable(&member.name)), ", ");
     ensure!(

@@ -6,7 +6,7 @@
 mod backups;
 mod encryption;
 pub(crate) mod hosts;
-mod masters;
+pub(crate) mod masters;
 pub(crate) mod nodes;
 mod notices;
 mod survey;
@@ -77,6 +77,9 @@ pub struct Problem {
     pub message: String,
     /// The remedy.
     pub fix: String,
+    /// The pairs of nodes between which it shows, or one node twice. It is left out if culprits explain them all.
+    #[serde(skip)]
+    pub paths: Vec<(String, String)>,
 }
 
 /// The result of an analysis. Nothing is broken only if both `items` and `unchecked` are empty.
@@ -101,7 +104,7 @@ pub async fn find(access: ApiAccess, objects: impl Future<Output = Result<Proble
 impl Problems {
     /// Adds a problem. Its message names the object.
     pub fn add(&mut self, topic: Topic, message: String, fix: String) {
-        self.items.push(Problem { topic, check: topic.check(), message, fix });
+        self.items.push(Problem { topic, check: topic.check(), message, fix, paths: Vec::new() });
     }
 
     /// Adds the checks that have failed or were skipped. A warning is advice about something that works.
@@ -109,7 +112,9 @@ impl Problems {
         for Finding { check, status, message, fix } in checks.iter().cloned() {
             let fix = fix.unwrap_or_default();
             match status {
-                Level::Failed => self.items.push(Problem { topic: Topic::Cluster, check, message, fix }),
+                Level::Failed => {
+                    self.items.push(Problem { topic: Topic::Cluster, check, message, fix, paths: Vec::new() })
+                }
                 Level::Skipped => self.unchecked.push(format!("{check}: {message}")),
                 Level::Ok | Level::Warning => {}
             }

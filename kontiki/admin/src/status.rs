@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use kontiki_access::{
     backup_report::BackupReport,
+    culprits::GroupReport,
     objects,
     store_report::{self, MemberReport, Role, StoreReport},
     target::Target,
@@ -24,7 +25,7 @@ use crate::{
     connection::{Connection, TargetArgs, is_denied, kontiki_version},
     output::Output,
     pod_traffic::PodTraffic,
-    problems::{Finder, Problems, Survey, Timeouts},
+    problems::{Finder, Problems, Survey, Timeouts, masters::wrong_clocks},
 };
 
 mod restart;
@@ -111,9 +112,12 @@ pub async fn show(args: &StatusArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let connection = Connection::find(&args.target)?;
     let store = wait_until_settled(&connection, args.wait).await;
     let report = match (&connection, &store) {
-        (Connection::Local(_, target), _) => with_local_hosts(target, store.as_ref().ok()),
-        (_, Ok(report)) => report.clone(),
-        (_, Err(_)) => return store.map(drop),
+        (Connection::Local(_, target), _) => with_local_hosts(target, store.as_ref().ok().map(|it| &it.store)),
+        (_, Ok(report)) => report.store.clone(),
+        (_, Err(_)) => match wrong_clocks(&connection, &store).await.first() {
+            Some(culprit) => return store.map(drop).context(format!("{}; {}", culprit.message, culprit.fix)),
+            None => return store.map(drop),
+        },
     };
     let (access, mut workload) = (connection.api()?, Workload::default());
     let (survey, rehearsal, mut outcome) = tokio::join!(
@@ -124,13 +128,16 @@ pub async fn show(args: &StatusArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let survey = survey?;
     let (problems, crashing) = (survey.problems(), survey.crashing.as_deref());
     let summary = problems.summary();
+    let mut group = GroupReport::from(report);
+    group.culprits = survey.sick_masters;
+    let report = &group.store;
     let row = |member: &MemberReport| MasterRow {
         member: member.clone(),
-        may_restart: restart::may_restart(&report, crashing, member),
+        may_restart: restart::may_restart(&group, crashing, member),
     };
     let mut status = Status {
         masters: report.members.iter().map(row).collect(),
-        restart: Restart::of(&report, VERSION).unless_crashing(crashing),
+        restart: Restart::of(&group, VERSION).unless_crashing(crashing),
         api_vip: report.api_vip,
         backup: report.backup.clone(),
         memory: survey.memory,
@@ -165,7 +172,7 @@ async fn last_rehearsal(connection: &Connection, report: &StoreReport) -> Option
 }
 
 /// The first report in which every member is healthy, or the last one within the time.
-async fn wait_until_settled(connection: &Connection, wait: Option<Duration>) -> Result<StoreReport> {
+async fn wait_until_settled(connection: &Connection, wait: Option<Duration>) -> Result<GroupReport> {
     let deadline = Instant::now() + wait.unwrap_or_default();
     loop {
         let report = connection.store_report().await;

@@ -33,7 +33,7 @@ pub(crate) enum StoreCommand {
 /// The report, as text.
 pub async fn run(args: StoreArgs) -> Result<String> {
     let StoreCommand::Status { target, output } = args.command;
-    let report = Connection::find(&target)?.store_report().await?;
+    let report = Connection::find(&target)?.store_report().await?.store;
     if output == Output::Json {
         return Ok(serde_json::to_string_pretty(&report)?);
     }

@@ -15,6 +15,7 @@ use axum::{
 };
 use futures_util::{FutureExt, Stream, StreamExt as _, TryStreamExt as _, stream};
 use kontiki_access::{
+    culprits::GroupReport,
     routes::{BACKUP_PATH, OWN_QUERY, SETTINGS_PATH, SNAPSHOT_PATH, STATUS_PATH},
     store_report::{self, MemberReport, MemberState, Role, StoreReport},
     target::Target,
@@ -155,8 +156,8 @@ impl Routes {
 
     async fn status(&self) -> Result<Response> {
         let _turn = self.reports.try_acquire().ok().context("too many status requests are in progress: try again")?;
-        let mut report = StoreReport::gather(&Target::of_master(&self.dir, &self.master)?).await?;
-        report.reporter_applied = Some(self.service.store.status().applied_index);
+        let mut report = GroupReport::gather(&Target::of_master(&self.dir, &self.master)?).await?;
+        report.store.reporter_applied = Some(self.service.store.status().applied_index);
         Ok(Json(report).into_response())
     }
 

@@ -91,7 +91,7 @@ impl<'a> Reporter<'a> {
     }
 
     async fn report(&self) -> Result<()> {
-        let report = self.upgrades.store_report().await?;
+        let report = self.upgrades.store_report().await?.store;
         let (plan, level) = (self.upgrades.plan()?, self.upgrades.service.store.feature_level());
         let upgrade = Summary::of(plan.as_ref(), level, &report.members);
         let conditions = conditions(report.backup.as_ref(), &upgrade, api::clock::now());

@@ -6,7 +6,7 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use kontiki_access::{api_access::ApiAccess, store_report::StoreReport, target::Target};
+use kontiki_access::{api_access::ApiAccess, culprits::GroupReport, target::Target};
 use kontiki_pki::{Pair, identity::Master, join::service::JoinService, records};
 use kontiki_upgrade::{
     follower::{self, Link},
@@ -104,13 +104,14 @@ impl Upgrades {
     }
 
     /// Asks every master how it is.
-    pub(crate) async fn store_report(&self) -> Result<StoreReport> {
-        StoreReport::gather(&Target::of_master(&self.dir, &self.master)?).await
+    pub(crate) async fn store_report(&self) -> Result<GroupReport> {
+        GroupReport::gather(&Target::of_master(&self.dir, &self.master)?).await
     }
 
     async fn problems(&self) -> Result<Vec<(Service, String)>> {
         let report = self.store_report().await?;
-        Ok(report.members.iter().filter_map(|it| Some((Service::Master(it.name.clone()), it.problem()?))).collect())
+        let members = report.store.members.iter();
+        Ok(members.filter_map(|it| Some((Service::Master(it.name.clone()), report.problem(it)?))).collect())
     }
 
     async fn lead(&self) {

@@ -9,7 +9,7 @@ use super::listed;
 
 const OFFSET_ADVISED: SignedDuration = SignedDuration::from_secs(5);
 /// Half the shortest lifetime of a service account token.
-const OFFSET_MAX: SignedDuration = SignedDuration::from_mins(5);
+pub(super) const OFFSET_MAX: SignedDuration = SignedDuration::from_mins(5);
 /// Masters and nodes renew their certificates four months before they expire.
 const RENEWAL_OVERDUE: SignedDuration = SignedDuration::from_hours(90 * 24);
 const EXPIRY_ADVISED: SignedDuration = SignedDuration::from_hours(30 * 24);

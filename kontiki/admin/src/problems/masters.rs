@@ -15,18 +15,27 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use jiff::{SignedDuration, Timestamp};
 use kontiki_access::{
     api_access::ApiAccess,
+    culprits::{Culprit, GroupReport},
     routes::SETTINGS_PATH,
     store_report::{BEFORE_FIX, MemberReport, Role, StoreReport},
 };
+use kontiki_host::flags::API_PORT;
 use kontiki_preflight::Finding;
+use rustls::{
+    AlertDescription,
+    CertificateError::{ExpiredContext, NotValidYetContext},
+};
 use serde_json::{Value, json};
-use tokio::{net::TcpStream, time::timeout};
+use store::Symptom;
+use tokio::{io::AsyncReadExt as _, net::TcpStream, time::timeout};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::hosts::{self, Host};
-use crate::connection::is_denied;
+use crate::connection::{Connection, is_denied};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// For a master that has failed another check, and may be dead.
+const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 const FSYNC_P99_ADVISED_MICROS: f64 = 100_000.0;
 const START: &str = "`systemctl start kontiki-server`, or `kontiki up`";
@@ -41,8 +50,8 @@ pub(super) fn unreachable(error: &anyhow::Error) -> Finding {
     Finding::failed("masters", format!("{error:#}"), fix)
 }
 
-/// Whether a quorum may be there, and the findings.
-pub(super) fn judge(store: &StoreReport) -> (bool, Vec<Finding>) {
+/// Whether a quorum may be there, and the findings that no culprit explains.
+pub(super) fn judge(store: &StoreReport, culprits: &[Culprit]) -> (bool, Vec<Finding>) {
     if store.members.iter().any(|member| member.role == Role::Unknown) {
         return (true, vec![Finding::skipped("quorum", "these masters are too old to report it: run this on one")]);
     }
@@ -52,6 +61,10 @@ pub(super) fn judge(store: &StoreReport) -> (bool, Vec<Finding>) {
     let needed = voters / 2 + 1;
     let state = format!("{up} of {voters} voting masters are up");
     let quorum = match up.checked_sub(needed) {
+        None if !culprits.is_empty() => Finding::failed("quorum", state, "repair the masters that are named"),
+        Some(_) if !culprits.is_empty() => {
+            Finding::warning("quorum", format!("{state}, and not all are healthy"), "restart no healthy one")
+        }
         None if responding >= needed => Finding::failed(
             "quorum",
             format!("{responding} of {voters} voting masters respond, but only {up} have a leader"),
@@ -76,16 +89,22 @@ pub(super) fn judge(store: &StoreReport) -> (bool, Vec<Finding>) {
     };
     // Without a quorum, having no leader is no fault of a member's own.
     let members = store.members.iter().filter(|member| up >= needed || member.role != Role::NoLeader);
+    let has_alarm = |it: &MemberReport| it.role != Role::NoLeader && it.state.iter().any(|it| !it.alarms.is_empty());
+    let members = members.filter(|member| has_alarm(member) || !is_sick(member, culprits));
     let mut problems: Vec<Finding> = members.filter_map(member).collect();
     // The check of certificates reports the CA's expiry.
     for warning in store.warnings.iter().filter(|warning| !warning.contains(kontiki_pki::RENEW_COMMAND)) {
         let (message, fix) = warning.rsplit_once(BEFORE_FIX).unwrap_or((warning.as_str(), "see `kontiki status`"));
         problems.push(Finding::warning("masters", message, fix));
     }
-    if up >= needed {
+    if up >= needed && culprits.is_empty() {
         problems = hosts::or_ok(problems, "masters", "all respond, have caught up and have no alarm".to_owned());
     }
     (up >= needed, [vec![quorum], problems].concat())
+}
+
+pub(super) fn is_sick(member: &MemberReport, culprits: &[Culprit]) -> bool {
+    culprits.iter().any(|it| it.involves(&member.name))
 }
 
 fn member(member: &MemberReport) -> Option<Finding> {
@@ -93,7 +112,9 @@ fn member(member: &MemberReport) -> Option<Finding> {
     if let Some(problem) = member.problem() {
         let fix = match &member.state {
             None => format!("start it ({START}) and open its ports; if it is gone, use `etcdctl member remove`"),
-            Some(_) if member.role == Role::NoLeader => "let the masters reach each other's Raft port".to_owned(),
+            Some(_) if member.role == Role::NoLeader => {
+                "check its disk, and its Raft port in both directions".to_owned()
+            }
             Some(state) if !state.alarms.is_empty() => {
                 format!("for NOSPACE, free disk space or raise --quota-backend-bytes; otherwise read the log of {name}")
             }
@@ -110,16 +131,57 @@ fn member(member: &MemberReport) -> Option<Finding> {
     Some(Finding::warning("masters", message, "put its directory on an SSD that nothing else keeps busy"))
 }
 
-/// Reads the certificate, the clock and the settings of each master that is up, at its API port.
-pub(super) async fn ask(access: &ApiAccess, store: &StoreReport) -> Result<(Vec<Host>, Vec<Finding>)> {
+/// A master's API port. That of one which the kubeconfig lacks is taken to be like the others'.
+fn api_address(known: &[SocketAddr], member: &MemberReport) -> Option<SocketAddr> {
+    let ip = member.address.parse::<IpAddr>().ok()?;
+    known.iter().copied().find(|it| it.ip() == ip).or_else(|| Some(SocketAddr::new(ip, known.first()?.port())))
+}
+
+/// The masters whose clocks are so wrong that they can talk neither to the others nor to this command.
+pub(crate) async fn wrong_clocks(connection: &Connection, group: &Result<GroupReport>) -> Vec<Culprit> {
+    // The other checks report what is wrong with the credentials.
+    let Ok(access) = connection.api().and_then(|it| it.check_expiry().map(|()| it)) else { return Vec::new() };
+    let known = access.addresses().await.unwrap_or_default();
+    let suspects: Vec<(String, SocketAddr)> = match (group, connection) {
+        (Ok(GroupReport { store, culprits, .. }), _) => {
+            let lost = store
+                .members
+                .iter()
+                .filter(|it| matches!(it.role, Role::Silent | Role::NoLeader) && !is_sick(it, culprits));
+            lost.filter_map(|it| Some((it.name.clone(), api_address(&known, it)?))).collect()
+        }
+        (_, Connection::Local(cluster, _)) => {
+            cluster.masters().map(|it| (it.name.clone(), (it.address, API_PORT).into())).collect()
+        }
+        _ => known.iter().map(|address| (address.ip().to_string(), *address)).collect(),
+    };
+    let requests = Vec::from_iter(
+        suspects.iter().map(|(name, address)| timeout(CLOCK_TIMEOUT, wrong_clock(&access, name, *address))),
+    );
+    join_all(requests).await.into_iter().flatten().flatten().collect()
+}
+
+async fn wrong_clock(access: &ApiAccess, name: &str, address: SocketAddr) -> Option<Culprit> {
+    let differs = match async { clock_offset(access, connect(access, address).await?).await }.await {
+        Ok(offset) => offset.abs() > hosts::OFFSET_MAX,
+        Err(_) => {
+            // A server refuses a certificate after the handshake, and with the same alert if it is not valid yet.
+            let error = async { anyhow::Ok(connect(access, address).await?.read_u8().await?) }.await.err()?;
+            matches!(
+                error.downcast_ref::<std::io::Error>()?.get_ref()?.downcast_ref()?,
+                rustls::Error::AlertReceived(AlertDescription::CertificateExpired)
+                    | rustls::Error::InvalidCertificate(ExpiredContext { .. } | NotValidYetContext { .. })
+            )
+        }
+    };
+    let evidence = format!("has a wrong clock, if this machine's {} is right", api::clock::now().strftime("%F %R UTC"));
+    differs.then(|| Culprit::new(name, None, Symptom::Clock { ahead_seconds: 0 }, Some(evidence)))
+}
+
+/// Reads the certificate, the clock and the settings of each of these masters, at its API port.
+pub(super) async fn ask(access: &ApiAccess, members: &[&MemberReport]) -> Result<(Vec<Host>, Vec<Finding>)> {
     let known = access.addresses().await?;
-    let port = known.first().context("no master's address is known")?.port();
-    let mut requests = Vec::new();
-    for member in store.members.iter().filter(|member| member.role != Role::Silent) {
-        let Ok(ip) = member.address.parse::<IpAddr>() else { continue };
-        let address = known.iter().copied().find(|it| it.ip() == ip).unwrap_or(SocketAddr::new(ip, port));
-        requests.push(ask_one(access, member, address));
-    }
+    let requests = Vec::from_iter(members.iter().filter_map(|it| Some(ask_one(access, it, api_address(&known, it)?))));
     let (hosts, findings): (Vec<Host>, Vec<Option<Finding>>) = join_all(requests).await.into_iter().unzip();
     Ok((hosts, findings.into_iter().flatten().collect()))
 }
@@ -175,9 +237,15 @@ async fn clock_offset(access: &ApiAccess, stream: TlsStream<TcpStream>) -> Resul
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
     use kontiki_access::store_report::MemberState;
+    use kontiki_pki::{Authority, Leaf};
     use kontiki_preflight::Level;
+    use rustls::{pki_types::UnixTime, time_provider::TimeProvider};
+    use tokio::net::TcpListener;
+    use tokio_rustls::TlsAcceptor;
 
     fn store(up: usize, down: usize) -> StoreReport {
         let member = |number: usize| MemberReport {
@@ -192,7 +260,7 @@ mod tests {
 
     #[test]
     fn the_margin_is_how_many_more_masters_may_fail() {
-        let of = |up, down| judge(&store(up, down));
+        let of = |up, down| judge(&store(up, down), &[]);
         of(5, 0).1[0].assert(Level::Ok, &["2 more may fail"]);
         of(4, 1).1[0].assert(Level::Ok, &["4 of 5", "1 more may fail"]);
         of(4, 0).1[0].assert(Level::Warning, &["odd"]);
@@ -208,7 +276,7 @@ mod tests {
         let of = |up, down| {
             let mut store = store(up, down);
             store.members.iter_mut().take(up).for_each(|member| member.role = Role::NoLeader);
-            judge(&store).1
+            judge(&store, &[]).1
         };
         of(3, 0)[0].assert(Level::Failed, &["3 of 3 voting masters respond", "Raft port"]);
         of(1, 2)[0].assert(Level::Failed, &["1 of 3 voting masters respond", "start the others"]);
@@ -216,11 +284,62 @@ mod tests {
     }
 
     #[test]
+    fn a_culprit_gets_no_second_remedy_but_hides_no_alarm() {
+        let mut store = store(3, 0);
+        let of = |store: &StoreReport, symptom| judge(store, &[Culprit::new("m1", None, symptom, None)]).1;
+        store.members[0].state = Some(MemberState { alarms: vec!["alarm:NOSPACE".into()], ..MemberState::default() });
+        of(&store, Symptom::Late)[1].assert(Level::Failed, &["m1 has an alarm"]);
+        store.members[0].state = Some(MemberState { fsync_p99_micros: Some(3e5), ..MemberState::default() });
+        for (role, symptom) in [(Role::Follower, Symptom::Starved), (Role::NoLeader, Symptom::SlowDisk)] {
+            store.members[0].role = role;
+            let [quorum] = &of(&store, symptom)[..] else { panic!("{symptom:?} is blamed on something else") };
+            quorum.assert(Level::Warning, &["not all are healthy"]);
+        }
+    }
+
+    #[derive(Debug)]
+    struct Clock(Duration);
+
+    impl TimeProvider for Clock {
+        fn current_time(&self) -> Option<UnixTime> {
+            Some(UnixTime::since_unix_epoch(self.0))
+        }
+    }
+
+    #[tokio::test]
+    async fn a_clock_is_named_although_it_breaks_tls() {
+        let authority = Authority::generate("ca").unwrap();
+        let leaf = Leaf {
+            common_name: "admin".into(),
+            dns_names: vec![SERVER_NAME.into()],
+            server: true,
+            client: true,
+            ..Leaf::default()
+        };
+        let (pair, authority) = (authority.issue(&leaf).unwrap(), authority.cert().to_owned());
+        let mut config = (*kontiki_pki::tls::server_config(&authority, &pair).unwrap().0).clone();
+        let access = ApiAccess { servers: Vec::new(), authority, identity: Some(pair), token: None };
+        let now = api::clock::since_epoch();
+        for time in [Duration::ZERO, now, now + Duration::from_secs(400 * 86_400)] {
+            config.time_provider = Arc::new(Clock(time));
+            let acceptor = TlsAcceptor::from(Arc::new(config.clone()));
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap();
+            tokio::spawn(async move {
+                while let Ok((stream, _)) = listener.accept().await {
+                    drop(acceptor.accept(stream).await);
+                }
+            });
+            assert_eq!(wrong_clock(&access, "m1", address).await.is_some(), time != now, "{time:?}");
+        }
+    }
+
+    #[test]
     fn a_member_in_trouble_is_named() {
         let with = |state: MemberState| {
             let mut store = store(3, 0);
             store.members[1].state = Some(state);
-            judge(&store).1.remove(1)
+            judge(&store, &[]).1.remove(1)
         };
         let well = MemberState::default;
         with(well()).assert(Level::Ok, &[]);

@@ -1,11 +1,16 @@
 //! Checks of nodes: how many are Ready, and what their agents tell through the API server's node proxy.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result};
-use futures_util::{StreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use jiff::Timestamp;
+use kontiki_access::culprits::{Culprit, causes};
 use kontiki_preflight::Finding;
+use node_agent::network::impairment::{ImpairedPeer, Symptom};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 
@@ -14,7 +19,7 @@ use super::{
     hosts::{self, Host},
     listed,
 };
-use crate::cluster::into_items;
+use crate::{cluster::into_items, connection::without_stragglers};
 
 /// An agent's own tests take about 6 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -37,7 +42,12 @@ struct Identity {
     certificate_expires: Option<Timestamp>,
     #[serde(default)]
     settings: Value,
+    #[serde(default)]
+    impaired_peers: Vec<ImpairedPeer>,
 }
+
+/// What an agent tells of itself, and the peers that it avoids.
+type Reply = (Host, Vec<ImpairedPeer>);
 
 pub(crate) async fn get<T: DeserializeOwned>(kube: &kube::Client, path: String) -> Result<T> {
     let request = http::Request::get(path).body(Vec::new())?;
@@ -94,19 +104,53 @@ pub(crate) struct Agents {
     pub(crate) hosts: Vec<Host>,
     /// The names of those that can test traffic.
     pub(crate) responding: Vec<String>,
+    /// Also those that are sick.
     pub(crate) unreachable: Vec<String>,
     pub(crate) findings: Vec<Finding>,
+    pub(super) culprits: Vec<Culprit>,
 }
 
-pub(super) async fn ask_agents(kube: &kube::Client, objects: &[Value], limit: Duration) -> Agents {
+/// `views` has the peers that each agent avoids. A node is sick if most of the others avoid it, and otherwise the link is.
+fn culprits(views: &[(&str, &[ImpairedPeer])]) -> Vec<Culprit> {
+    let all = Vec::from_iter(views.iter().flat_map(|(node, peers)| peers.iter().map(move |peer| (*node, peer))));
+    let culprit = |(node, peer): &(&str, &ImpairedPeer)| {
+        let accusers = all.iter().filter(|(_, it)| it.node == peer.node).count();
+        let others = views.iter().filter(|(name, _)| *name != peer.node).count();
+        let (symptom, evidence) = match peer.symptom {
+            Symptom::LargePackets => (store::Symptom::Stuck, None),
+            _ => (store::Symptom::Late, Some(format!("loses packets in {}% of round trips", peer.loss_percent))),
+        };
+        match accusers > (others / 2).max(1) {
+            true => Culprit::new(&peer.node, None, symptom, evidence),
+            false => Culprit::new(node, Some(&peer.node), symptom, evidence),
+        }
+    };
+    causes(all.iter().map(culprit).collect())
+}
+
+pub(super) async fn ask_agents(kube: &kube::Client, objects: &[Value], known: &[Culprit], limit: Duration) -> Agents {
     let nodes = Vec::from_iter(objects.iter().map(read));
     let ready: Vec<&Node> = nodes.iter().filter(|node| node.ready).collect();
-    let requests: Vec<_> = ready.iter().map(|node| identify(kube, node, limit)).collect();
-    let results: Vec<Result<Host>> = stream::iter(requests).buffered(PARALLEL_REQUESTS).collect().await;
+    let requests = ready.iter().enumerate().map(|(at, node)| identify(kube, node, limit).map(move |reply| (at, reply)));
+    let requests = stream::iter(Vec::from_iter(requests)).buffer_unordered(PARALLEL_REQUESTS);
+    let mut awaited = BTreeSet::from_iter(ready.iter().map(|node| &node.name));
+    awaited.retain(|name| !known.iter().any(|it| it.involves(name)));
+    let only_sick_remain = |(at, reply): &(usize, Result<Reply>)| {
+        let avoided = reply.iter().flat_map(|(_, peers)| peers).map(|peer| &peer.node);
+        for name in avoided.chain([&ready[*at].name]) {
+            awaited.remove(name);
+        }
+        awaited.is_empty()
+    };
+    let mut replies = BTreeMap::from_iter(without_stragglers(requests, only_sick_remain).await);
+    let views = replies.iter().filter_map(|(at, reply)| Some((&*ready[*at].name, &*reply.as_ref().ok()?.1)));
+    let culprits = causes([known, &culprits(&Vec::from_iter(views))].concat());
     let (mut agents, mut old, mut forbidden) = (Agents::default(), Vec::new(), false);
-    for (node, result) in ready.into_iter().zip(results) {
-        let error = match result {
-            Ok(host) => {
+    for (at, node) in ready.into_iter().enumerate() {
+        // The clock and the probes of a sick machine would only name it again.
+        let is_sick = culprits.iter().any(|it| it.explains(&node.name, &node.name));
+        let error = match replies.remove(&at).filter(|_| !is_sick).context("timed out").flatten() {
+            Ok((host, _)) => {
                 agents.hosts.push(host);
                 agents.responding.push(node.name.clone());
                 continue;
@@ -117,6 +161,7 @@ pub(super) async fn ask_agents(kube: &kube::Client, objects: &[Value], limit: Du
         match refusal(&error) {
             (Some(404), _) => old.push(node.name.as_str()),
             (Some(403), _) => forbidden = true,
+            _ if culprits.iter().any(|it| it.involves(&node.name)) => agents.unreachable.push(node.name.clone()),
             (_, why) => {
                 agents.unreachable.push(node.name.clone());
                 agents.findings.push(Finding::failed(
@@ -139,19 +184,20 @@ pub(super) async fn ask_agents(kube: &kube::Client, objects: &[Value], limit: Du
         let fix = "use an admin's kubeconfig, or get the permission to get nodes/proxy";
         agents.findings.push(Finding::skipped("agents", format!("you may not test nodes; {fix}")));
     }
-    Agents { nodes, ..agents }
+    Agents { nodes, culprits, ..agents }
 }
 
 fn host(node: &Node) -> Host {
     Host { name: format!("node {}", node.name), version: node.version.clone(), ..Host::default() }
 }
 
-async fn identify(kube: &kube::Client, node: &Node, limit: Duration) -> Result<Host> {
+async fn identify(kube: &kube::Client, node: &Node, limit: Duration) -> Result<Reply> {
     let sent = api::clock::now();
     let request = get(kube, format!("/api/v1/nodes/{}/proxy/diagnosis", node.name));
     let identity: Identity = tokio::time::timeout(limit, request).await.context("timed out")??;
     let offset = Some(hosts::offset(identity.time, sent, api::clock::now()));
-    Ok(Host { offset, certificate_expires: identity.certificate_expires, settings: identity.settings, ..host(node) })
+    let Identity { certificate_expires, settings, impaired_peers, .. } = identity;
+    Ok((Host { offset, certificate_expires, settings, ..host(node) }, impaired_peers))
 }
 
 #[cfg(test)]
@@ -160,6 +206,19 @@ mod tests {
 
     use super::*;
     use kontiki_preflight::Level;
+
+    #[test]
+    fn most_nodes_name_a_machine_and_a_pair_names_its_link() {
+        let of = |symptom: &str, avoided: [&[&str]; 3]| {
+            let peer =
+                |node| serde_json::from_value(json!({"node": node, "symptom": symptom, "lossPercent": 19})).unwrap();
+            let [a, b, c] = avoided.map(|names| Vec::from_iter(names.iter().map(|name| peer((*name).to_owned()))));
+            Vec::from_iter(culprits(&[("a", &a), ("b", &b), ("c", &c)]).into_iter().map(|it| it.message))
+        };
+        assert_eq!(of("loss", [&["c"], &["c"], &["a"]]), ["machine c loses packets in 19% of round trips"]);
+        let link = "the link between a and c passes small packets but not large ones";
+        assert_eq!(of("large-packets", [&["c"], &[], &["a"]]), [link]);
+    }
 
     #[test]
     fn a_node_that_is_not_ready_is_reported_once_even_without_the_analysis() {

@@ -4,8 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use apiserver::MemoryReport;
-use kontiki_access::{api_access::ApiAccess, store_report::StoreReport};
-use kontiki_preflight::Finding;
+use kontiki_access::{
+    api_access::ApiAccess,
+    culprits::{Culprit, GroupReport},
+    store_report::{self, Role, StoreReport},
+};
+use kontiki_preflight::{Finding, Level};
 use kontiki_upgrade::summary::Summary;
 use tokio_util::sync::CancellationToken;
 
@@ -26,6 +30,8 @@ pub(crate) struct Survey {
     pub(crate) upgrade: Option<Summary>,
     /// The masters that keep crashing; `None` if they are not known.
     pub(crate) crashing: Option<Vec<String>>,
+    /// The culprits among the masters and their links, without what the agents add.
+    pub(crate) sick_masters: Vec<Culprit>,
     pub(crate) masters: Vec<hosts::Host>,
     /// `None` if the nodes are not known.
     pub(crate) agents: Option<nodes::Agents>,
@@ -48,19 +54,24 @@ impl Survey {
     /// Checks the cluster whose masters gave the report `store`. `objects` analyses its objects, if there is a quorum.
     pub(crate) async fn of(
         connection: &Connection,
-        store: &Result<StoreReport>,
+        store: &Result<GroupReport>,
         objects: Option<impl Future<Output = Result<Problems>>>,
         timeouts: Timeouts,
     ) -> Result<Self> {
+        let mut sick_masters = masters::wrong_clocks(connection, store).await;
+        sick_masters.extend(store.iter().flat_map(|group| group.culprits.clone()));
         let (has_quorum, checks) = match store {
-            Ok(store) => masters::judge(store),
+            Ok(group) => masters::judge(&group.store, &sick_masters),
+            Err(error) if !sick_masters.is_empty() && !is_denied(error) => {
+                (false, vec![Finding::skipped("masters", format!("{error:#}"))])
+            }
             // A user who may not see the masters may still see the objects.
             Err(error) => (is_denied(error), vec![masters::unreachable(error)]),
         };
-        let mut survey = Self { checks, ..Self::default() };
+        let mut survey = Self { checks, sick_masters, ..Self::default() };
         let objects = async { Some(within(timeouts.total, objects.filter(|_| has_quorum)?).await) };
         let hosts = async {
-            let Ok(store) = store else { return Ok(()) };
+            let Ok(GroupReport { store, .. }) = store else { return Ok(()) };
             Box::pin(survey.check_hosts(connection, store, has_quorum, timeouts)).await
         };
         let (objects, hosts) = tokio::join!(objects, hosts);
@@ -72,7 +83,20 @@ impl Survey {
         if let Some(agents) = &survey.agents {
             survey.checks.extend(nodes::count(&agents.nodes, survey.objects.as_ref()));
         }
+        survey.name_culprits();
         Ok(survey)
+    }
+
+    /// Puts the sick machines and links first, and drops the nodes' problems that follow from them.
+    fn name_culprits(&mut self) {
+        let culprits = self.agents.as_ref().map_or(&self.sick_masters, |agents| &agents.culprits);
+        let check = |it: &Culprit| if it.symptom == "clock" { "clocks" } else { "machines" };
+        self.checks.retain(|done| done.status != Level::Ok || culprits.iter().all(|it| check(it) != done.check));
+        self.checks.splice(..0, culprits.iter().map(|it| Finding::failed(check(it), &it.message, &it.fix)));
+        if let Some(objects) = &mut self.objects {
+            let is_explained = |(from, to): &(String, String)| culprits.iter().any(|it| it.explains(from, to));
+            objects.items.retain(|problem| problem.paths.is_empty() || !problem.paths.iter().all(is_explained));
+        }
     }
 
     fn skip(&mut self, check: &'static str, what: &str, error: &anyhow::Error) {
@@ -89,15 +113,21 @@ impl Survey {
         let access = connection.api()?;
         let current = access.current().await?;
         self.checks.extend(backups::judge(store.backup.as_ref(), matches!(connection, Connection::Local(..))));
+        // Requests to single masters avoid those that may hang.
+        let (lost, well): (Vec<_>, Vec<_>) =
+            store.members.iter().partition(|it| it.role == Role::Silent || masters::is_sick(it, &self.sick_masters));
+        let mut direct = access.clone();
+        direct.servers.retain(|url| lost.iter().all(|member| member.address != store_report::host(url)));
+        let direct = if direct.servers.is_empty() { &access } else { &direct };
         let through_api = async {
             if has_quorum {
-                return self.check_through_api(&access, store, timeouts).await;
+                return self.check_through_api(&access, direct, store, timeouts).await;
             }
             self.checks.push(Finding::skipped("nodes", "without a quorum, nodes and workloads cannot be checked"));
             Ok(())
         };
         let (asked, memory, through_api) =
-            tokio::join!(masters::ask(&current, store), memory_budget::ask(&access, timeouts.request), through_api);
+            tokio::join!(masters::ask(&current, &well), memory_budget::ask(direct, timeouts.request), through_api);
         let (masters, of_ports) = through_api.and(asked)?;
         self.checks.extend(of_ports);
         self.checks.extend(memory_budget::findings(memory.as_ref()));
@@ -112,17 +142,24 @@ impl Survey {
     }
 
     /// The checks that need a quorum.
-    async fn check_through_api(&mut self, access: &ApiAccess, store: &StoreReport, timeouts: Timeouts) -> Result<()> {
+    async fn check_through_api(
+        &mut self,
+        access: &ApiAccess,
+        direct: &ApiAccess,
+        store: &StoreReport,
+        timeouts: Timeouts,
+    ) -> Result<()> {
         let stop = CancellationToken::new();
         let _stop_probing = stop.clone().drop_guard();
         let kube = access.client("kontiki-doctor", stop).await?;
         let of_nodes = async {
             let objects = nodes::list(&kube).await?;
-            Ok(tokio::join!(encryption::check(&kube, &objects), nodes::ask_agents(&kube, &objects, timeouts.request)))
+            let agents = nodes::ask_agents(&kube, &objects, &self.sick_masters, timeouts.request);
+            Ok(tokio::join!(encryption::check(&kube, &objects), agents))
         };
         let ((crashing, of_notices), (upgrade, of_upgrade), of_nodes) = tokio::join!(
             notices::check(&kube, store),
-            upgrade::check(access.clone(), store),
+            upgrade::check(direct.clone(), store),
             within(timeouts.total, of_nodes)
         );
         (self.crashing, self.upgrade) = (crashing, upgrade);
@@ -157,7 +194,7 @@ mod tests {
     use anyhow::anyhow;
     use http::StatusCode;
     use kontiki_access::api_access::Refusal;
-    use kontiki_preflight::Level;
+    use store::Symptom;
 
     use super::*;
 
@@ -178,6 +215,21 @@ mod tests {
             assert!(unchecked[0].starts_with("masters: forbidden") && unchecked[1].contains(reason), "{unchecked:?}");
             assert!(survey.findings().iter().all(|finding| finding.status == Level::Skipped));
         }
+    }
+
+    #[test]
+    fn a_culprit_comes_first_and_replaces_only_what_it_explains() {
+        let mut objects = Problems::default();
+        for (node, missed) in [("m1", &["m3"][..]), ("m2", &["m3", "w1"]), ("m3", &["m3"]), ("w1", &[])] {
+            objects.add(crate::problems::Topic::Network, node.to_owned(), String::new());
+            objects.items.last_mut().unwrap().paths = missed.iter().map(|to| (node.into(), (*to).into())).collect();
+        }
+        let checks = vec![Finding::failed("backups", "overdue", "make one")];
+        let sick_masters = vec![Culprit::new("m3", None, Symptom::Late, None)];
+        let mut survey = Survey { checks, sick_masters, objects: Some(objects), ..Survey::default() };
+        survey.name_culprits();
+        let messages = Vec::from_iter(survey.problems().items.into_iter().map(|it| it.message));
+        assert_eq!(messages, ["machine m3 loses or delays packets", "overdue", "m2", "w1"]);
     }
 
     #[tokio::test]

@@ -37,7 +37,7 @@ pub(super) async fn all(connection: &Connection) -> Result<Vec<(String, Source<'
         }
         Connection::Remote(access) => {
             for (address, report) in ask_masters(access).await? {
-                let applied = report.ok().and_then(|report| report.reporter_applied);
+                let applied = report.ok().and_then(|report| report.store.reporter_applied);
                 sources.push((applied, address.to_string(), Source::Api(access, address)));
             }
         }

@@ -1,6 +1,11 @@
 //! Whether a master can be restarted now without interrupting the API.
 
-use kontiki_access::store_report::{MemberReport, Role, StoreReport};
+use std::collections::BTreeSet;
+
+use kontiki_access::{
+    culprits::GroupReport,
+    store_report::{MemberReport, Role},
+};
 use serde::Serialize;
 
 /// The verdict for the cluster.
@@ -17,14 +22,16 @@ pub(super) struct Restart {
 
 impl Restart {
     /// `own_version` is that of this program.
-    pub(super) fn of(report: &StoreReport, own_version: &str) -> Self {
+    pub(super) fn of(group: &GroupReport, own_version: &str) -> Self {
+        let report = &group.store;
         let members = || report.members.iter().filter(|member| !member.id.is_empty() || member.voter);
-        let mut problems: Vec<String> = members().filter_map(MemberReport::problem).collect();
+        let mut problems = BTreeSet::from_iter(members().filter_map(|member| group.problem(member)));
         if problems.is_empty() && members().filter(|member| member.role == Role::Leader).count() != 1 {
-            problems.push("an election is in progress".to_owned());
+            problems.insert("an election is in progress".to_owned());
         }
         if !problems.is_empty() {
-            return Self { safe: false, settled: false, next: None, message: format!("wait; {}", problems.join(", ")) };
+            let message = format!("wait; {}", Vec::from_iter(problems).join(", "));
+            return Self { safe: false, settled: false, next: None, message };
         }
         let version = |member: &MemberReport| order(member.version.as_deref().unwrap_or_default());
         let newest = members().map(version).fold(order(own_version), Ord::max);
@@ -55,10 +62,11 @@ impl Restart {
 }
 
 /// Whether every other member is healthy, and they have a quorum without this one.
-pub(super) fn may_restart(report: &StoreReport, crashing: Option<&[String]>, member: &MemberReport) -> bool {
-    let others = || report.members.iter().filter(|other| other.voter && !std::ptr::eq(*other, member));
+pub(super) fn may_restart(group: &GroupReport, crashing: Option<&[String]>, member: &MemberReport) -> bool {
+    let others = || group.store.members.iter().filter(|other| other.voter && !std::ptr::eq(*other, member));
     let is_stable = |other: &MemberReport| crashing.is_some_and(|names| !names.contains(&other.name));
-    others().all(|other| other.problem().is_none() && is_stable(other)) && others().count() > report.voters() / 2
+    others().all(|other| group.problem(other).is_none() && is_stable(other))
+        && others().count() > group.store.voters() / 2
 }
 
 /// The numbers of a version, and whether it is a release: `0.2.0-rc1` comes before `0.2.0`.
@@ -71,9 +79,13 @@ fn order(version: &str) -> (Vec<u64>, bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kontiki_access::store_report::MemberState;
+    use kontiki_access::{
+        culprits::Culprit,
+        store_report::{MemberState, StoreReport},
+    };
+    use store::Symptom;
 
-    fn report(members: &[(Role, &str)]) -> StoreReport {
+    fn report(members: &[(Role, &str)]) -> GroupReport {
         let member = |(at, (role, version)): (usize, &(Role, &str))| MemberReport {
             id: at.to_string(),
             name: format!("m{}", at + 1),
@@ -83,14 +95,14 @@ mod tests {
             state: (*role != Role::Silent).then(MemberState::default),
             ..MemberReport::default()
         };
-        StoreReport { members: members.iter().enumerate().map(member).collect(), ..StoreReport::default() }
+        StoreReport { members: members.iter().enumerate().map(member).collect(), ..StoreReport::default() }.into()
     }
 
     fn check(members: &[(Role, &str)], message: &str, allowed: &[bool]) {
         let report = report(members);
         assert_eq!(Restart::of(&report, "0.9.0").message, message);
         assert_eq!(
-            report.members.iter().map(|member| may_restart(&report, Some(&[]), member)).collect::<Vec<_>>(),
+            report.store.members.iter().map(|member| may_restart(&report, Some(&[]), member)).collect::<Vec<_>>(),
             allowed
         );
     }
@@ -110,12 +122,26 @@ mod tests {
     fn a_restart_is_safe_only_if_it_is_known_that_no_other_master_keeps_crashing() {
         let report = report(&[Role::Leader, Role::Follower, Role::Follower].map(|role| (role, "0.9.0")));
         let of = |crashing: Option<&[String]>| {
-            let allowed = [0, 1, 2].map(|at| may_restart(&report, crashing, &report.members[at]));
+            let allowed = [0, 1, 2].map(|at| may_restart(&report, crashing, &report.store.members[at]));
             (Restart::of(&report, "0.9.0").unless_crashing(crashing).safe, allowed)
         };
         assert_eq!(of(Some(&[])), (true, [true; 3]));
         assert_eq!(of(Some(&["m2".to_owned()])), (false, [false, true, false]));
         assert_eq!(of(None), (false, [false; 3]));
+    }
+
+    #[test]
+    fn a_restart_waits_for_a_sick_master_or_link() {
+        let mut report = report(&[Role::Leader, Role::Follower, Role::Follower].map(|role| (role, "0.9.0")));
+        for (peer, symptom, message, allowed) in [
+            (None, Symptom::Behind, "wait; machine m1 cannot serve reads in time", [true, false, false]),
+            (Some("m3"), Symptom::Late, "wait; the link between m1 and m3 loses or delays packets", [false; 3]),
+        ] {
+            report.culprits = vec![Culprit::new("m1", peer, symptom, None)];
+            let restart = Restart::of(&report, "0.9.0");
+            assert_eq!((restart.safe, restart.settled, &*restart.message), (false, false, message));
+            assert_eq!([0, 1, 2].map(|at| may_restart(&report, Some(&[]), &report.store.members[at])), allowed);
+        }
     }
 
     #[test]

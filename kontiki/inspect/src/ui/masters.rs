@@ -19,6 +19,7 @@ use http_body_util::Empty;
 use hyper::client::conn::http1::SendRequest;
 use kontiki_access::{
     backup_report::BackupReport,
+    culprits::GroupReport,
     routes::{OWN_QUERY, STATUS_PATH},
     store_report::{MemberReport, Role, StoreReport},
 };
@@ -62,7 +63,7 @@ struct Known {
     /// The IDs of those that have responded to this machine.
     reached: BTreeSet<String>,
     denied: bool,
-    full: StoreReport,
+    full: GroupReport,
     full_asked: Option<Instant>,
 }
 
@@ -135,7 +136,7 @@ impl Known {
         }
         self.reached.extend(fresh().map(|member| member.id.clone()));
         let describe = |member: &MemberReport| {
-            let relayed = self.full.members.iter().find(|it| it.id == member.id);
+            let relayed = self.full.store.members.iter().find(|it| it.id == member.id);
             let direct = fresh().filter(|it| it.id == member.id).max_by_key(|it| position(it));
             let found = direct.or(relayed.filter(|_| !replies.is_empty() && !self.reached.contains(&member.id)));
             let mut member =
@@ -161,15 +162,15 @@ impl Known {
             }
         }
         let voters = || members.iter().filter(|member| member.voter);
-        let healthy = voters().filter(|member| member.problem().is_none()).count();
+        let healthy = voters().filter(|member| self.full.problem(member).is_none()).count();
         let leader = members.iter().find(|member| member.role == Role::Leader).map(|member| member.name.clone());
         Report {
             quorum: leader.is_some() || health.iter().any(|it| !matches!(it, Health::Leaderless | Health::Dead)),
             leader,
             term,
             may_fail: healthy.saturating_sub(voters().count() / 2 + 1),
-            warnings: self.full.warnings.clone(),
-            backup: self.full.backup.clone(),
+            warnings: self.full.store.warnings.clone(),
+            backup: self.full.store.backup.clone(),
             denied: self.denied,
             reachable: replies.len(),
             members,
@@ -202,7 +203,7 @@ mod tests {
     #[test]
     fn the_group_is_put_together_from_what_each_master_says() {
         let (mut known, ready) = (Known::default(), [Health::Ready]);
-        known.full = own(3, Role::Follower, 1).unwrap();
+        known.full.store = own(3, Role::Follower, 1).unwrap();
         let first = known.merge(&[own(1, Role::Leader, 1), own(2, Role::Follower, 1)], &ready);
         assert_eq!(summary(&first), "true Some(\"m1\") 1 leader,follower,follower", "m3 is reached through another");
         let cut = known.merge(&[own(1, Role::Leader, 1), own(2, Role::Follower, 2), own(3, Role::Leader, 2)], &ready);

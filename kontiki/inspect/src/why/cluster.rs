@@ -76,15 +76,21 @@ pub(super) fn node_with_network(world: &World, own: &Node) -> Finding {
     }
     let detail = format!("PodNetworkDegraded: {}", degraded.message);
     // A node that is down is the problem, and not each of those that miss it.
-    let misses_only_lost_nodes = MissedPeers::of(degraded.message).is_some_and(|missed| {
-        let is_up_but_missed = |it: &Node| it.condition("Ready").is_true() && missed.contains(name(&it.metadata));
-        world.list::<Node>("").is_some_and(|all| !all.into_iter().any(is_up_but_missed))
-    });
-    if misses_only_lost_nodes || world.age(&degraded.since) < DEGRADED_SECONDS {
+    if missed(world, own).is_empty() || world.age(&degraded.since) < DEGRADED_SECONDS {
         return finding.detail(detail);
     }
     let finding = Finding::new(&finding.object, Cause::NodeNetwork, "has a degraded pod network").detail(detail);
     finding.fix("follow that advice; `kontiki doctor` probes all pairs of nodes")
+}
+
+/// The Ready nodes that this one's probes miss, or else the node itself.
+pub(super) fn missed(world: &World, own: &Node) -> Vec<String> {
+    let missed = MissedPeers::of(own.condition("PodNetworkDegraded").message).filter(|_| node(own).is_healthy());
+    let Some((missed, all)) = missed.and_then(|it| Some((it, world.list::<Node>("")?))) else {
+        return vec![subject(own).name];
+    };
+    let ready = all.into_iter().filter(|it| it.condition("Ready").is_true()).map(|it| name(&it.metadata));
+    ready.filter(|name| missed.contains(name)).map(str::to_owned).collect()
 }
 
 /// An object whose deletion has begun.

@@ -60,8 +60,10 @@ impl Problems {
             Finding::new(&Subject::new(r#type, "", name), cause, problem.message).fix(problem.fix)
         };
         let total = all.items.len();
-        let of_cluster = all.items.into_iter().filter(|problem| problem.topic == Topic::Cluster).map(finding);
-        let problems = of_cluster.chain(self.problems).take(SHOWN_MAX).collect();
+        let is_listed = |line: &summary::Problem| all.items.iter().any(|it| it.message == line.message);
+        let objects = self.problems.into_iter().zip(&self.summary.items).filter(|(_, line)| is_listed(line));
+        let of_cluster = all.items.iter().filter(|problem| problem.topic == Topic::Cluster).cloned().map(finding);
+        let problems = of_cluster.chain(objects.map(|(finding, _)| finding)).take(SHOWN_MAX).collect();
         Self { problems, total, unchecked: all.unchecked, ..self }
     }
 
@@ -136,6 +138,12 @@ fn summarise(world: &World, finding: &Finding, all: &mut summary::Problems) {
     let parts = [Some(finding.object.describe()), culprit, Some(leaf.message.clone()), leaf.details.first().cloned()];
     let fix = leaf.fix.clone().unwrap_or_else(|| format!("see `kontiki why {}`", finding.object.arguments()));
     all.add(topic(leaf), Vec::from_iter(parts.into_iter().flatten()).join(": "), fix);
+    if is_machine
+        && matches!(leaf.cause, Cause::NodeNotReady | Cause::NodeNetwork)
+        && let (Some(node), Some(added)) = (world.get(&finding.object).typed(), all.items.last_mut())
+    {
+        added.paths = cluster::missed(world, node).into_iter().map(|to| (finding.object.name.clone(), to)).collect();
+    }
 }
 
 fn visit_problems(

@@ -255,6 +255,15 @@ fn nodes_restores_and_damage_are_not_mere_workloads() {
 }
 
 #[test]
+fn a_node_that_misses_a_sick_one_can_be_left_out() {
+    let case = cases().into_iter().find(|case| case.title == "node-network: a closed port").unwrap();
+    let found = || overview(&case.objects, "");
+    assert_eq!(found().summary.items[0].paths, [("w1".to_owned(), "w2".to_owned())]);
+    assert_eq!(found().within_cluster(found().summary).problems.len(), 1);
+    assert!(found().within_cluster(Problems::default()).problems.is_empty());
+}
+
+#[test]
 fn a_failed_or_skipped_check_of_the_cluster_counts_although_no_object_is_broken() {
     let (mut failed, mut skipped) = (Problems::default(), Problems::default());
     failed.add(Topic::Cluster, "master m2 does not respond".to_owned(), "start it".to_owned());

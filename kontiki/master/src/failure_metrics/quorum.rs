@@ -16,6 +16,7 @@ use super::{Gauge, encode_gauge};
 
 const HAS_QUORUM: Gauge = ("kontiki_master_has_quorum", "1 while this master is part of a quorum");
 const REACHABLE: Gauge = ("kontiki_master_reachable", "1 for each voting master that responds to this one, else 0");
+const IMPAIRED: Gauge = ("kontiki_master_impaired", "1 for each sick master, or its link to the peer");
 
 struct Gauges(Store);
 
@@ -28,10 +29,17 @@ impl fmt::Debug for Gauges {
 impl Collector for Gauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let unreachable = self.0.quorum_status().unreachable;
-        let voters = self.0.members().into_iter().filter(|member| !member.learner).map(|voter| {
+        let members = self.0.members();
+        // The encoder does not escape a label.
+        let name = |id| members.iter().find(|it| it.id == id).map(|it| it.name.replace(['"', '\\', '\n'], "?"));
+        let impaired = self.0.impairments().into_iter().filter_map(|it| {
+            let peer = it.peer.map_or(Some(String::new()), name)?;
+            Some((vec![("master", name(it.member)?), ("peer", peer), ("symptom", it.symptom.name().to_owned())], 1))
+        });
+        encode_gauge(&mut encoder, IMPAIRED, impaired)?;
+        let voters = members.iter().filter(|member| !member.learner).map(|voter| {
             let responds = unreachable.iter().all(|silent| silent.member.id != voter.id);
-            // The encoder does not escape a label.
-            (vec![("master", voter.name.replace(['"', '\\', '\n'], "?"))], responds.into())
+            (vec![("master", name(voter.id).unwrap_or_default())], responds.into())
         });
         encode_gauge(&mut encoder, REACHABLE, voters)?;
         let metric = encoder.encode_descriptor(HAS_QUORUM.0, HAS_QUORUM.1, None, MetricType::Gauge)?;
