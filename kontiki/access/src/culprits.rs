@@ -95,10 +95,13 @@ impl GroupReport {
         let member = |id: u64| store.members.iter().find(|member| member.id == format!("{id:016x}"));
         let accusations = |id| told.iter().filter(|(_, it)| it.member == id && it.peer.is_none()).count();
         let believed = told.iter().filter(|(reporter, it)| accusations(*reporter) <= accusations(it.member));
+        let leads = |id| member(id).is_some_and(|it| it.role == Role::Leader);
+        let is_leader_sick = believed.clone().any(|(_, it)| it.peer.is_none() && leads(it.member));
         let culprits = believed.filter_map(|(_, it)| {
             let (own, peer) = (member(it.member)?, it.peer.map(member));
-            // Nobody can read without a leader, which is reported by itself.
-            if it.symptom == Symptom::Behind && own.role == Role::NoLeader || matches!(peer, Some(None)) {
+            // Nobody can read without a healthy leader.
+            let lacks_leader = own.role == Role::NoLeader || is_leader_sick && own.role != Role::Leader;
+            if it.symptom == Symptom::Behind && lacks_leader || matches!(peer, Some(None)) {
                 return None;
             }
             Some(Culprit::new(&own.name, peer.flatten().map(|peer| &*peer.name), it.symptom, None))
@@ -137,8 +140,9 @@ mod tests {
     fn report(role: Role, told: &[(u64, u64, Option<u64>, Symptom)]) -> GroupReport {
         let state = Some(MemberState { fsync_p99_micros: Some(0.5), ..MemberState::default() });
         let member = MemberReport { role, state, ..MemberReport::default() };
-        let members =
+        let mut members =
             [1, 2, 3].map(|id| MemberReport { id: format!("{id:016x}"), name: format!("m{id}"), ..member.clone() });
+        members[0].role = Role::Leader;
         let told = told.iter().map(|(reporter, member, peer, symptom)| {
             (*reporter, serde_json::from_value(json!({"member": member, "peer": peer, "symptom": symptom})).unwrap())
         });
@@ -162,6 +166,7 @@ mod tests {
         let told = [(3, 3, None, Symptom::Behind), (1, 1, Some(3), Symptom::Stuck), (2, 3, Some(1), Symptom::Stuck)];
         assert_eq!(named(&told), ["the link between m1 and m3 passes small packets but not large ones"]);
         assert_eq!(named(&told[..1]), ["machine m3 cannot serve reads in time"]);
+        assert_eq!(named(&[told[0], (2, 1, None, Symptom::Starved)]), ["machine m1 is short of CPU time"]);
         assert!(report(Role::NoLeader, &told[..1]).culprits.is_empty());
     }
 
