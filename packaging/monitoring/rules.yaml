@@ -17,6 +17,35 @@ groups:
     annotations:
       summary: A master does not respond to the others.
       description: Start or replace the master {{ $labels.master }} before another one fails. `kontiki status` shows the quorum.
+- name: kontiki-machines
+  rules:
+  - alert: KontikiMasterImpaired
+    # Without the symptom, which may change while the fault lasts.
+    expr: max by (master, peer) (kontiki_master_impaired) == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: A master responds, but has a bad link, CPU, disk or clock.
+      description: >-
+        Repair {{ with $labels.peer }}the link between {{ . }} and {{ end }}{{ $labels.master }} before you restart another master.
+        `kontiki why` names the symptom and the fix.
+  - alert: KontikiNodeLosesPackets
+    # A node whose link flaps has no series while it is down.
+    expr: count by (peer, symptom) (max_over_time(kontiki_node_peer_impaired[1m]))
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: Packets to a node are lost, so that others avoid its pods.
+      description: >-
+        {{ $value }} of the nodes report {{ $labels.symptom }} on the path to {{ $labels.peer }}.
+        `kontiki why` names the machine or the link, and the fix.
+  - alert: KontikiMasterFilesDamaged
+    # Damage that is found at a start is counted before the first scrape.
+    expr: kontiki_store_damaged_files_total > 0 unless kontiki_store_damaged_files_total == kontiki_store_damaged_files_total offset 1h
+    labels: {severity: warning}
+    annotations:
+      summary: A master has found damaged files on its disk.
+      description: The log of {{ $labels.instance }} names them. It repairs them by itself; replace its disk if this recurs.
 - name: kontiki-memory
   rules:
   - alert: KontikiMemoryBudgetTight

@@ -80,6 +80,11 @@ pub(crate) fn finds_planted_faults(cluster: &Cluster) {
     cluster.signal("w2", "agent", Signal::SIGKILL);
     fails_with(cluster, &["agents: the masters cannot reach node w2"]);
 
+    let clock = cluster.dir().join("hosts/m1/clock");
+    fs::write(&clock, (-50 * 365 * 86_400_000_i64).to_string()).expect("the host has a directory");
+    fails_with(cluster, &["clocks: machine m1 has a wrong clock"]);
+    fs::remove_file(clock).expect("it was written");
+
     cluster.signal("m1", "server", Signal::SIGKILL);
     fails_with(cluster, &["masters: no master responds"]);
 }

@@ -19,8 +19,9 @@ pub(crate) fn every_metric_of_the_alert_rules_is_exported(cluster: &Cluster) {
         file["groups"].as_array().expect("a list").iter().flat_map(|group| group["rules"].as_array().expect("a list"));
     let is_separator = |it: char| !it.is_ascii_alphanumeric() && it != '_';
     let words = rules.flat_map(|rule| rule["expr"].as_str().expect("an expression").split(is_separator));
-    // The rules use no function and no label that has an underscore.
-    let metrics = BTreeSet::from_iter(words.filter(|word| word.contains('_')));
+    // These are a function, and a series that only a fault creates. No label in the rules has an underscore.
+    let others = ["max_over_time", "kontiki_node_peer_impaired"];
+    let metrics = BTreeSet::from_iter(words.filter(|word| word.contains('_') && !others.contains(word)));
     assert!(metrics.contains("container_oom_events_total"), "{metrics:?}");
 
     let kubectl = cluster.kubectl("kubectl");

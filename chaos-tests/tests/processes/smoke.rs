@@ -65,6 +65,14 @@ fn three_masters_run_a_deployment_and_survive_the_loss_of_their_leader_in_a_roll
         if left.is_empty() { Ok(()) } else { Err(format!("left on the workers: {left:?}")) }
     });
 
+    std::fs::write(dir.join("hosts/m3/clock"), "7200000").unwrap();
+    crate::problems::all_name(&cluster, "machine m3 has a clock ");
+    eventually_blocking(TIMEOUT, || {
+        let said = cluster.kontiki("status", &[]) + &kubectl.against("m1").ok("get --raw /metrics");
+        let parts = ["Restart: wait; machine m3", "Problems: 1.", r#"impaired{master="m3",peer="",symptom="clock"} 1"#];
+        if parts.iter().all(|part| said.contains(part)) { Ok(()) } else { Err(said) }
+    });
+
     cluster.kontiki("down", &[]);
     assert_eq!(traces(&tag, &dir), Vec::<String>::new());
 }

@@ -62,7 +62,7 @@ fn no_alert_fires_on_a_healthy_cluster_and_each_fires_under_its_fault() {
     let backups = safe.path().join("backups");
     fs::create_dir(&backups).unwrap();
     let backup_to = format!("--server-arg=--backup-to={}", backups.display());
-    let flags = ["--workers=1", "--server-arg=--memory-budget=128MiB", "--server-arg=--backup-every=10s", &backup_to];
+    let flags = ["--workers=3", "--server-arg=--memory-budget=128MiB", "--server-arg=--backup-every=10s", &backup_to];
     let cluster = Cluster::up(program(), &flags);
     add_image(&cluster, "busybox");
     let kubectl = cluster.kubectl("kubectl");
@@ -84,6 +84,7 @@ fn no_alert_fires_on_a_healthy_cluster_and_each_fires_under_its_fault() {
     prometheus.fires("KontikiACMECertificateFailing", "namespace='shop',name='web'");
     backups_fail(&cluster, &mut prometheus, &backups);
     memory_runs_out(&cluster, &mut prometheus);
+    machines_sicken(&cluster, &mut prometheus);
     masters_fail(&cluster, &mut prometheus);
     certificates_age(&cluster, &mut prometheus);
     assert_eq!(prometheus.untried, BTreeSet::new());
@@ -112,6 +113,25 @@ fn memory_runs_out(cluster: &Cluster, prometheus: &mut Prometheus) {
     prometheus.fires("KontikiMemoryBudgetRefusesWrites", "of='objects'");
 }
 
+fn machines_sicken(cluster: &Cluster, prometheus: &mut Prometheus) {
+    let netns = format!("kontiki-{}-w3", cluster.tag());
+    let nft = |script: &str| succeed(Command::new("ip").args(["netns", "exec", &netns, "nft", script]));
+    nft("table ip narrow { chain faults { type filter hook forward priority 0; meta length > 1000 drop; }; }");
+    let clock = cluster.dir().join("hosts/m3/clock");
+    fs::write(&clock, "7200000").expect("a file is written");
+    fs::write(cluster.host_dir("m1", "server").join("data/member.json"), "damaged").expect("a file is written");
+    prometheus.fires("KontikiNodeLosesPackets", "peer='w3',symptom='large-packets'");
+    prometheus.fires("KontikiMasterImpaired", "master='m3'");
+    prometheus.fires("KontikiMasterFilesDamaged", "");
+    eventually_blocking(TIMEOUT, || {
+        let said = cluster.kontiki_said("why", &[]).all();
+        let parts = ["machine w3 passes small packets", "machine m3 has a clock", "master m1 found damaged files"];
+        if parts.iter().all(|part| said.contains(part)) { Ok(()) } else { Err(said) }
+    });
+    nft("delete table ip narrow");
+    fs::remove_file(clock).expect("it was written");
+}
+
 fn masters_fail(cluster: &Cluster, prometheus: &mut Prometheus) {
     cluster.signal("m3", "server", Signal::SIGKILL);
     prometheus.fires("KontikiMasterDown", "master='m3'");
@@ -134,11 +154,16 @@ fn certificates_age(cluster: &Cluster, prometheus: &mut Prometheus) {
     for (host, role, file) in [(follower, "server", "pki/store.crt"), ("w1", "agent", "pki/client.crt")] {
         let path = cluster.host_dir(host, role).join(file);
         fs::remove_file(&path).and_then(|()| fs::create_dir(&path)).expect("the file is replaced");
+    }
+    // A master whose clock differs from the others' would leave Prometheus' targets.
+    for host in ["m1", "m2", "m3", "w1"] {
         age(host, 300);
     }
     prometheus.fires("KontikiMasterCertificateNotRenewed", "");
     prometheus.fires("KontikiNodeCertificateNotRenewed", "node='w1'");
-    age(follower, 3400);
+    for host in ["m1", "m2", "m3"] {
+        age(host, 3400);
+    }
     prometheus.fires("KontikiCAExpiring", "");
 }
 
@@ -178,7 +203,7 @@ impl Prometheus {
         let process = command.spawn().expect("Prometheus is missing: run `tools/install-programs prometheus`");
         let prometheus = Self { process, untried };
         // The shortened rules would fire before the first scrape.
-        prometheus.has(&format!("sum(up) == {}", 3 + nodes.len()));
+        prometheus.has(&format!("sum(up) == {}", 3 + 3 * nodes.len()));
         fs::write(dir.join("rules.json"), json!({"groups": groups}).to_string()).expect("a file is written");
         kill(Pid::from_raw(prometheus.process.id().cast_signed()), Signal::SIGHUP).expect("it runs");
         prometheus
