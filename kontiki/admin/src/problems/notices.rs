@@ -1,18 +1,20 @@
-//! Finds the masters that say that they keep crashing, or that they have writes which the cluster may have lost.
+//! Finds the masters that say that they keep crashing, or have damaged files or writes which the cluster may have lost.
 
 use kontiki_access::store_report::StoreReport;
-use kontiki_master::{api_only, diverged};
+use kontiki_master::{api_only, damaged_files, diverged};
 use kontiki_preflight::Finding;
 
 use super::{hosts::or_ok, nodes::refusal};
 
 const CRASHES: &str = "crashes";
 const HISTORY: &str = "history";
+const FILES: &str = "files";
 
 /// The names of those that keep crashing, if they are known, and the findings.
 pub(super) async fn check(kube: &kube::Client, store: &StoreReport) -> (Option<Vec<String>>, Vec<Finding>) {
-    let (limited, diverged) = match tokio::try_join!(api_only::masters(kube), diverged::masters(kube)) {
-        Ok(both) => both,
+    let notices = tokio::try_join!(api_only::masters(kube), diverged::masters(kube), damaged_files::masters(kube));
+    let (limited, diverged, damaged) = match notices {
+        Ok(all) => all,
         Err(error) => {
             return (None, vec![Finding::skipped(CRASHES, format!("cannot list Leases: {}", refusal(&error).1))]);
         }
@@ -24,5 +26,7 @@ pub(super) async fn check(kube: &kube::Client, store: &StoreReport) -> (Option<V
     let mut findings = or_ok(findings, CRASHES, "no master is limited to the API by repeated crashes".to_owned());
     let diverged = diverged.into_iter().filter(is_member);
     findings.extend(diverged.map(|(_, message)| Finding::failed(HISTORY, message, diverged::ADVICE)));
+    let damaged = damaged.into_iter().filter(is_member);
+    findings.extend(damaged.map(|(_, message)| Finding::failed(FILES, message, damaged_files::ADVICE)));
     (Some(names), findings)
 }
