@@ -2,8 +2,14 @@
 //! `cluster/members`.
 
 mod members;
+mod sickness;
 
-use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+    sync::Arc,
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use store::{
@@ -17,6 +23,8 @@ use crate::{
     network::{Net, Place, SILENCE_MAX},
     rng::Rng,
 };
+use sickness::Clocks;
+pub(crate) use sickness::Sickness;
 
 const CLUSTER: u64 = 0xC1;
 /// Small, so that a minute fills segments, writes snapshots and purges the log.
@@ -97,6 +105,8 @@ struct State {
     left: u64,
     /// How many are held up.
     held_up: u64,
+    starved: BTreeSet<Place>,
+    clocks: Clocks,
     /// How often a fault came upon another.
     overlaps: u64,
     /// A member that could not start again: nothing of a run may end like this.
@@ -218,6 +228,10 @@ impl Cluster {
         let end = alive.child_token();
         if let Some(tenant) = &self.settings.tenant {
             tenant(&self.net, Process { member, store: store.clone(), hold: hold.clone(), end: end.clone() });
+        } else {
+            // A tenant brings its own clock.
+            let clocks = self.state.lock().clocks.clone();
+            store.compare_clocks(move || clocks.now(member));
         }
         let running = Running { generation, store: store.clone(), alive: alive.clone(), end, hold };
         self.state.lock().machines.get_mut(&member).expect("the machine is there").running = Some(running);

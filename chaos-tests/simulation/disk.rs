@@ -146,6 +146,18 @@ impl Platter {
         }
     }
 
+    /// Flips a bit where the log holds these bytes, and returns whether it does.
+    pub(crate) fn rot_in_log(&self, bytes: &[u8]) -> bool {
+        let state = self.state.lock();
+        let mut segments = state.files.iter().filter(|(path, _)| path.extension().is_some_and(|is| is == "wal"));
+        segments.any(|(_, content)| {
+            let mut content = content.lock();
+            let Some(at) = content.bytes.windows(bytes.len()).position(|found| found == bytes) else { return false };
+            content.bytes[at + self.rng.below(bytes.len())] ^= 1 << self.rng.below(8);
+            true
+        })
+    }
+
     pub(crate) fn slow_down(&self, flush: Duration) {
         self.state.lock().flush = flush;
     }

@@ -62,8 +62,14 @@ impl Totals {
 
     /// Writes the tables of what happened.
     pub(crate) fn keep(&self, took: Duration) {
-        let Traversed { messages, held_by_a_cut, connections_broken, connections_refused, calls_repeated } =
-            self.traversed;
+        let Traversed {
+            messages,
+            held_by_a_cut,
+            retransmitted,
+            connections_broken,
+            connections_refused,
+            calls_repeated,
+        } = self.traversed;
         let Wear {
             flushes,
             failed_flushes,
@@ -92,7 +98,7 @@ impl Totals {
             row("faults; overlapping another", [self.injected.values().sum(), self.overlaps]),
             row("terms; restarts; watch streams opened", [self.terms, self.restarts, self.resumed]),
             row("members joined; left", [self.joined, self.left]),
-            row("messages; held by a partition", [messages, held_by_a_cut]),
+            row("messages; held by a partition; retransmitted", [messages, held_by_a_cut, retransmitted]),
             row(
                 "connections broken; refused; calls duplicated",
                 [connections_broken, connections_refused, calls_repeated],
@@ -107,7 +113,7 @@ impl Totals {
 
     /// A kind of fault, or a step of recovery, that no run has had yet.
     pub(crate) fn missing(&self) -> Option<String> {
-        for fault in faults::ALL {
+        for fault in faults::ALL.iter().chain(faults::PARTIAL) {
             if !self.injected.contains_key(fault) {
                 return Some(format!("{fault:?} was never injected"));
             }
@@ -118,6 +124,7 @@ impl Totals {
         } = self.wear;
         for (what, times) in [
             ("a message was held by a cut", held_by_a_cut),
+            ("a message was retransmitted", self.traversed.retransmitted),
             ("a connection broke", connections_broken),
             ("a connection was refused", connections_refused),
             ("an unflushed write was lost", writes_lost),

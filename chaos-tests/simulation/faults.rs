@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
-    cluster::{Cluster, Crash},
-    network::Place,
+    cluster::{Cluster, Crash, Sickness},
+    network::{Flaw, Place},
     rng::Rng,
 };
 
@@ -38,8 +38,15 @@ pub(crate) enum Fault {
     MemberLeaves,
     TransferLeader,
     Compact,
+    BlackHole,
+    LossyLink,
+    NarrowLink,
+    FlappingLink,
+    Starvation,
+    WrongClock,
 }
 
+/// The faults of every simulation.
 pub(crate) const ALL: &[Fault] = &[
     Fault::KillLeader,
     Fault::KillAny,
@@ -67,6 +74,10 @@ pub(crate) const ALL: &[Fault] = &[
     Fault::Compact,
 ];
 
+/// Faults that leave a member running badly. They last long enough for the others to react, so only some runs of the store have them.
+pub(crate) const PARTIAL: &[Fault] =
+    &[Fault::BlackHole, Fault::LossyLink, Fault::NarrowLink, Fault::FlappingLink, Fault::Starvation, Fault::WrongClock];
+
 /// A full disk has less room than this left.
 const ROOM_MAX: usize = 64 << 10;
 
@@ -88,9 +99,9 @@ pub(crate) type Schedule<F = Fault> = Vec<Step<F>>;
 /// How often each fault was injected.
 pub(crate) type Injected<F = Fault> = BTreeMap<F, u64>;
 
-/// Draws the faults for a time.
-pub(crate) fn draw(rng: &Rng, during: Duration) -> Schedule {
-    draw_from(rng, during, |rng| *rng.pick(ALL))
+/// Draws the faults for a time, with or without partial ones.
+pub(crate) fn draw(rng: &Rng, during: Duration, has_partial: bool) -> Schedule {
+    draw_from(rng, during, |rng| *rng.pick(if has_partial && rng.one_in(3) { PARTIAL } else { ALL }))
 }
 
 /// Draws for a time what `fault` draws for one moment.
@@ -143,6 +154,7 @@ pub(crate) async fn heal(cluster: &Cluster) {
     cluster.net.heal();
     cluster.wake_all();
     for member in cluster.places() {
+        cluster.cure(member);
         cluster.disk(member).repair();
         cluster.bring_back(member).await;
     }
@@ -204,7 +216,33 @@ pub(crate) async fn inject(cluster: &Cluster, rng: &Rng, fault: Fault) {
         Fault::MemberJoins | Fault::MemberLeaves | Fault::TransferLeader | Fault::Compact => {
             ask(cluster, rng, fault, any).await;
         }
+        Fault::BlackHole
+        | Fault::LossyLink
+        | Fault::NarrowLink
+        | Fault::FlappingLink
+        | Fault::Starvation
+        | Fault::WrongClock => sicken(cluster, rng, fault, *rng.pick(&[leader, any])),
     }
+}
+
+/// Makes a member, or one of its links, sick for a time.
+fn sicken(cluster: &Cluster, rng: &Rng, fault: Fault, member: Place) {
+    let peer = Some(*rng.pick(&cluster.places())).filter(|peer| *peer != member && rng.one_in(2));
+    let links = |flaw| peer.map_or(Sickness::Links(flaw), |peer| Sickness::LinkTo(peer, flaw));
+    let sickness = match fault {
+        Fault::BlackHole => links(Flaw::BlackHole),
+        Fault::LossyLink => links(Flaw::Lossy { percent: *rng.pick(&[2, 10, 30]) }),
+        Fault::NarrowLink => links(Flaw::Narrow { kbit_per_second: *rng.pick(&[100, 300, 1000]) }),
+        Fault::FlappingLink => links(Flaw::Flapping { down: rng.millis(100..2000), up: rng.millis(100..2000) }),
+        Fault::Starvation => Sickness::Starved,
+        _ => *rng.pick(&[Sickness::HOURS_AHEAD, Sickness::A_YEAR_AHEAD, Sickness::IN_1970]),
+    };
+    cluster.sicken(member, sickness);
+    let (cluster, time) = (cluster.clone(), rng.millis(2000..12_000));
+    tokio::spawn(async move {
+        tokio::time::sleep(time).await;
+        cluster.cure(member);
+    });
 }
 
 /// What a disk does to its member.

@@ -16,6 +16,7 @@ mod rng;
 mod rolled_back;
 mod run;
 mod seeds;
+mod sick_members;
 mod table;
 mod timing;
 mod truth;

@@ -4,6 +4,7 @@
 //! connection breaks after a long partition, or when its peer dies.
 
 mod call;
+mod flaws;
 mod pump;
 mod stream;
 
@@ -30,10 +31,15 @@ use tower::util::BoxCloneSyncService;
 
 use crate::rng::Rng;
 use call::Caller;
+pub(crate) use flaws::Flaw;
+use flaws::{Connection, Flawed};
 pub(crate) use stream::RETRANSMIT_FIRST;
 
 /// A member or a client on the network.
 pub(crate) type Place = u64;
+
+/// The caller, the callee, and what the connection is for.
+type ConnectionId = (Place, Place, Traffic);
 
 /// What a process is called by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,6 +71,7 @@ pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
 pub(crate) struct Traversed {
     pub(crate) messages: u64,
     pub(crate) held_by_a_cut: u64,
+    pub(crate) retransmitted: u64,
     pub(crate) connections_broken: u64,
     pub(crate) connections_refused: u64,
     pub(crate) calls_repeated: u64,
@@ -74,6 +81,7 @@ impl Traversed {
     pub(crate) fn add(&mut self, other: Self) {
         self.messages += other.messages;
         self.held_by_a_cut += other.held_by_a_cut;
+        self.retransmitted += other.retransmitted;
         self.connections_broken += other.connections_broken;
         self.connections_refused += other.connections_refused;
         self.calls_repeated += other.calls_repeated;
@@ -87,11 +95,12 @@ struct State {
     /// Places that reach nobody, whatever else heals.
     severed: BTreeSet<Place>,
     slow: BTreeMap<(Place, Place), Duration>,
+    flawed: BTreeMap<(Place, Place), Flawed>,
     /// Of every link, one way: a fixed time, and a random one up to the second.
     latency: (Duration, Duration),
     /// No stream of entries begins; votes and heartbeats pass.
     refuses_entries: bool,
-    connections: BTreeMap<(Place, Place, Traffic), CancellationToken>,
+    connections: BTreeMap<ConnectionId, Connection>,
     /// What holds up the process at a place.
     holds: BTreeMap<Place, Hold>,
     /// How often each link held a message back.
@@ -237,10 +246,10 @@ impl Net {
         self.changed.send_replace(());
     }
 
-    /// Whether something is cut or slow.
+    /// Whether something is cut, slow or flawed.
     pub(crate) fn is_disturbed(&self) -> bool {
         let state = self.state.lock();
-        !(state.cut.is_empty() && state.severed.is_empty() && state.slow.is_empty())
+        !(state.cut.is_empty() && state.severed.is_empty() && state.slow.is_empty() && state.flawed.is_empty())
     }
 
     /// All connections between two places break, as when a router between them forgets them.
@@ -297,11 +306,15 @@ impl Net {
     }
 
     fn break_where(&self, is_meant: impl Fn(Place, Place) -> bool) {
+        self.break_connections(|(from, to, _)| is_meant(from, to));
+    }
+
+    fn break_connections(&self, is_meant: impl Fn(ConnectionId) -> bool) {
         let mut broken = Vec::new();
         let mut told = Vec::new();
         {
             let mut state = self.state.lock();
-            let keys: Vec<_> = state.connections.keys().filter(|(from, to, _)| is_meant(*from, *to)).copied().collect();
+            let keys: Vec<_> = state.connections.keys().filter(|id| is_meant(**id)).copied().collect();
             for key @ (from, to, _) in keys {
                 broken.extend(state.connections.remove(&key));
                 state.traversed.connections_broken += 1;
@@ -310,7 +323,7 @@ impl Net {
             }
         }
         for connection in broken {
-            connection.cancel();
+            connection.broken.cancel();
         }
         for (closed, member) in told {
             // A full queue means that enough are being looked at.
@@ -354,8 +367,12 @@ impl Net {
         let slow = self.state.lock().slow.get(&(from, to)).copied().unwrap_or_default();
         let (fixed, jitter) = self.state.lock().latency;
         let jitter = (slow + jitter).mul_f64(self.rng.below(1000) as f64 / 1000.0);
+        let distance = match self.flaw((from, to)) {
+            Some(Flaw::Distant { round_trip }) => round_trip / 2,
+            _ => Duration::ZERO,
+        };
         // A millisecond now and then: half a millisecond on average.
-        self.rng.millis(0..2) + fixed + jitter
+        self.rng.millis(0..2) + fixed + distance + jitter
     }
 
     fn port(&self, place: Place, door: Door) -> Option<Port> {
@@ -363,19 +380,14 @@ impl Net {
     }
 
     /// The connection, made when there is none.
-    async fn connection(
-        &self,
-        from: Place,
-        to: Place,
-        traffic: Traffic,
-        door: Door,
-    ) -> Result<CancellationToken, Status> {
+    async fn connection(&self, from: Place, to: Place, traffic: Traffic, door: Door) -> Result<Connection, Status> {
         if let Some(connection) = self.state.lock().connections.get(&(from, to, traffic)) {
             return Ok(connection.clone());
         }
         let handshake = async {
             self.passable(from, to).await;
             self.passable(to, from).await;
+            self.dial(from, to).await;
             tokio::time::sleep(self.delay(from, to) + self.delay(to, from)).await;
         };
         let shaken = tokio::time::timeout(CONNECT_TIMEOUT, handshake).await;
@@ -383,7 +395,13 @@ impl Net {
             self.state.lock().traversed.connections_refused += 1;
             return Err(Status::unavailable("nobody answers there"));
         }
-        Ok(self.state.lock().connections.entry((from, to, traffic)).or_default().clone())
+        Ok(self
+            .state
+            .lock()
+            .connections
+            .entry((from, to, traffic))
+            .or_insert_with_key(|id| Connection::new(*id))
+            .clone())
     }
 }
 

@@ -62,9 +62,9 @@ pub(crate) struct Report {
     pub(crate) fingerprint: u64,
 }
 
-/// The faults that a seed stands for.
+/// The faults that a seed stands for. Every fourth seed has partial failures too.
 pub(crate) fn schedule_of(seed: u64) -> Schedule {
-    faults::draw(&Rng::new(!seed), TORMENT)
+    faults::draw(&Rng::new(!seed), TORMENT, seed.is_multiple_of(4))
 }
 
 /// Runs one seed with the faults given. An error names what was violated.

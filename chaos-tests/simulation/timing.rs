@@ -20,7 +20,7 @@ const SEEDS: u64 = 2;
 /// flushes. The first in order is refused if the leader's last heartbeat reached only the other follower.
 const LAN_FAILOVER: Duration = Duration::from_millis(270);
 
-fn ms(millis: u64) -> Duration {
+pub(crate) fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
@@ -70,19 +70,19 @@ fn scenario(what: impl std::fmt::Debug, run: impl AsyncFn(&Cluster, &Rng) -> Res
     }
 }
 
-fn member(cluster: &Cluster, member: Place) -> Store {
+pub(crate) fn member(cluster: &Cluster, member: Place) -> Store {
     cluster.member(member).expect("it runs")
 }
 
-fn running(cluster: &Cluster) -> Vec<Store> {
+pub(crate) fn running(cluster: &Cluster) -> Vec<Store> {
     cluster.places().into_iter().filter_map(|place| cluster.member(place)).collect()
 }
 
-fn leader(cluster: &Cluster) -> Result<Place, String> {
+pub(crate) fn leader(cluster: &Cluster) -> Result<Place, String> {
     cluster.leader().ok_or_else(|| "nobody leads".to_owned())
 }
 
-fn term(cluster: &Cluster) -> u64 {
+pub(crate) fn term(cluster: &Cluster) -> u64 {
     running(cluster).iter().map(|store| store.status().term).max().unwrap_or_default()
 }
 
@@ -98,7 +98,7 @@ async fn write_and_read(store: &Store) -> Result<(), String> {
 }
 
 /// Waits until every running member serves writes and reads.
-async fn serves(cluster: &Cluster, limit: Duration) -> Result<(), String> {
+pub(crate) async fn serves(cluster: &Cluster, limit: Duration) -> Result<(), String> {
     within(limit, ms(100), async || {
         for store in running(cluster) {
             write_and_read(&store).await?;
@@ -141,7 +141,7 @@ async fn failover(cluster: &Cluster, how: Crash) -> Result<Duration, String> {
     Ok(gap)
 }
 
-fn at_most(what: &str, took: Duration, limit: Duration) -> Result<(), String> {
+pub(crate) fn at_most(what: &str, took: Duration, limit: Duration) -> Result<(), String> {
     if took <= limit { Ok(()) } else { Err(format!("{what} took {took:?}, more than {limit:?}")) }
 }
 

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, body::Body};
 use tower::Service;
 
-use super::{Door, Net, Place, pump::pump};
+use super::{Connection, Door, Net, Place, pump::pump};
 
 /// Messages a side takes before it is asked to wait.
 const WINDOW: usize = 32;
@@ -73,7 +73,7 @@ impl Caller {
         let connection = self.net.connection(self.from, self.to, self.traffic, self.door).await?;
         let port = self.net.port(self.to, self.door).ok_or_else(lost)?;
         // The call is over when either side lets go of it.
-        let over = connection.child_token();
+        let over = connection.broken.child_token();
         let let_go = over.clone().drop_guard();
         let request = self.perhaps_twice(request, &port.routes).await;
         let (parts, body) = request.into_parts();
@@ -84,22 +84,22 @@ impl Caller {
         request.extensions_mut().insert(self.subject.clone());
         let (answered, answer) = oneshot::channel();
         let (net, route, routes, stopped) = (self.net.clone(), (self.to, self.from), port.routes, port.open);
-        let (at_callee, broken) = (over.clone(), connection.clone());
+        let (at_callee, accepted) = (over.clone(), connection.clone());
         let hold = net.hold(self.to);
         tokio::spawn(hold.clone().keep(async move {
             tokio::select! {
                 biased;
                 () = at_callee.cancelled() => {}
-                () = stopped.cancelled() => broken.cancel(),
+                () = stopped.cancelled() => accepted.broken.cancel(),
                 () = async {
                     let response = routes.call(request).await.map(|body| (body, hold));
-                    answer_with(net, route, response, answered, broken.clone(), at_callee.clone()).await;
+                    answer_with(net, route, response, answered, accepted.clone(), at_callee.clone()).await;
                 } => {}
             }
         }));
         let response = tokio::select! {
             biased;
-            () = connection.cancelled() => return Err(lost()),
+            () = connection.broken.cancelled() => return Err(lost()),
             response = answer => response.map_err(|_| lost())?,
         };
         // Whoever reads the answer holds the call open.
@@ -128,11 +128,12 @@ async fn answer_with(
     route: (Place, Place),
     response: Response<(Body, Hold)>,
     answered: oneshot::Sender<Response<Messages>>,
-    connection: CancellationToken,
+    connection: Connection,
     over: CancellationToken,
 ) {
     let (parts, body) = response.into_parts();
     net.passable(route.0, route.1).await;
+    net.pass_flaw(&connection, route, 0).await;
     tokio::time::sleep(net.delay(route.0, route.1)).await;
     let (sender, messages) = mpsc::channel(WINDOW);
     if answered.send(Response::from_parts(parts, messages)).is_ok() {

@@ -10,7 +10,7 @@ use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, body::Body};
 
-use super::{Net, Place, call::lost};
+use super::{Connection, Net, Place, call::lost, flaws::FRAME_BYTES};
 
 /// Messages on their way at once.
 const UNDER_WAY_MAX: usize = 64;
@@ -21,14 +21,14 @@ pub(super) async fn pump(
     (from, to): (Place, Place),
     (mut body, source): (Body, Hold),
     sender: mpsc::Sender<Result<Frame<Bytes>, Status>>,
-    connection: CancellationToken,
+    connection: Connection,
     over: CancellationToken,
 ) {
     let mut under_way: VecDeque<(Instant, Result<Frame<Bytes>, Status>)> = VecDeque::new();
     let mut last = Instant::now();
     let mut ended = false;
     // Made once, and not for each message.
-    let (mut broken, mut let_go) = (pin!(connection.cancelled()), pin!(over.cancelled()));
+    let (mut broken, mut let_go) = (pin!(connection.broken.cancelled()), pin!(over.cancelled()));
     let mut arrival = pin!(tokio::time::sleep_until(last));
     while !(ended && under_way.is_empty()) {
         tokio::select! {
@@ -45,7 +45,19 @@ pub(super) async fn pump(
                     () = &mut broken => continue,
                     () = net.passable(from, to) => {}
                 }
-                let Some((_, frame)) = under_way.pop_front() else { continue };
+                let Some((due, mut frame)) = under_way.pop_front() else { continue };
+                let mut bytes = 0;
+                if let Some(data) = frame.as_mut().ok().and_then(Frame::data_mut) {
+                    if data.len() > FRAME_BYTES && net.flaw((from, to)).is_some() {
+                        under_way.push_front((due, Ok(Frame::data(data.split_off(FRAME_BYTES)))));
+                    }
+                    bytes = data.len();
+                }
+                tokio::select! {
+                    biased;
+                    () = &mut broken => return drop(sender.try_send(Err(lost()))),
+                    () = net.pass_flaw(&connection, (from, to), bytes) => {}
+                }
                 net.state.lock().traversed.messages += 1;
                 tokio::select! {
                     biased;
