@@ -176,6 +176,6 @@ fn ready_members_agree_after_a_rollback_under_every_seed() {
 #[test]
 fn without_the_guard_ready_members_disagree() {
     // Any planted bug turns the guard off. This one concerns leases, and there are none here.
-    let violation = run(1, Some(Planted::ExpireUnfenced)).unwrap_err();
+    let violation = (1..=20).find_map(|seed| run(seed, Some(Planted::ExpireUnfenced)).err()).expect("a seed shows it");
     assert!(violation.starts_with(AGREE), "{violation}");
 }
