@@ -176,8 +176,9 @@ impl Schedule {
         let saves = self.local_timer.is_due();
         let sends = self.record.remote.is_some() && self.remote_timer.is_due() && !are_uploads_held(&self.local.dir());
         let publishes = self.publish_due.is_some_and(|due| due <= Instant::now());
-        // A master that is cut off would give an old state a new date.
-        if !(saves || sends || publishes) || store.read_index().await.is_err() {
+        // A master that is cut off would give an old state a new date, and one with a wrong clock any state a wrong one.
+        let misdates = matches!(store.withdrawal(), Some(store::Symptom::Clock { .. }));
+        if !(saves || sends || publishes) || misdates || store.read_index().await.is_err() {
             return;
         }
         if saves {
