@@ -66,8 +66,11 @@ impl PodNetwork {
         }
         PUBLISHED.lock().clone_from(&peers);
         let before = self.impaired_peers.send_replace(peers.clone());
-        if !before.iter().map(|it| &it.node).eq(peers.iter().map(|it| &it.node)) {
-            tracing::warn!(?peers, "the nodes that are avoided for losing packets have changed");
+        for (these, those, lossy) in [(&peers, &before, true), (&before, &peers, false)] {
+            for peer in these.iter().filter(|peer| those.iter().all(|it| it.node != peer.node)) {
+                // `kontiki chaos` reads these fields.
+                tracing::warn!(node = %peer.node, lossy, symptom = ?peer.symptom, "the verdict on a node has changed");
+            }
         }
     }
 
