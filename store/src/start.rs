@@ -31,7 +31,7 @@ use crate::{
     },
     env::{Audience, RealSockets, Routes, Serving, Subject, World},
     error::start::StartError,
-    maintenance::{disk_space, leader_tasks, log_compaction},
+    maintenance::{disk_space, leader_tasks, log_compaction, scrub},
     member::{Inner, peer_service::Server, read_service::ReadService, removal, store::Store},
     membership::{self, feature_level},
     raft::{
@@ -253,7 +253,7 @@ fn spawn_tasks(
     replica.spawn(latency_probe::run(Arc::downgrade(replica)));
     replica.spawn(health::keep_reading(Arc::downgrade(replica)));
     replica.spawn(health::takeover::run(Arc::downgrade(replica)));
-    replica.spawn(log_compaction::check_snapshot_file(Arc::downgrade(compactor)));
+    replica.spawn(scrub::run(Arc::downgrade(compactor)));
     replica.spawn(log_compaction::tend_log(Arc::downgrade(compactor)));
     replica.spawn(log_compaction::run(Arc::downgrade(compactor)));
     replica.spawn(watch_health(replica.raft.clone(), replica.shutdown.clone()));

@@ -149,12 +149,12 @@ fn a_master_that_leaves_stops_by_itself_and_does_not_come_back() {
     });
 }
 
-/// Doing it twice heals it.
+/// The bit is in the header, since damage that the checkpoint covers is tolerated. Doing it twice heals it.
 fn flip_a_bit_of_the_log(dir: &Path) {
     let segment = fs::read_dir(dir.join("data/wal")).expect("the log").flatten().map(|entry| entry.path());
     let segment = segment.filter(|path| path.extension().is_some_and(|e| e == "wal")).min().expect("a segment");
     let mut bytes = fs::read(&segment).expect("the segment");
-    bytes[200] ^= 4;
+    bytes[40] ^= 4;
     fs::write(&segment, bytes).expect("a flipped bit");
 }
 

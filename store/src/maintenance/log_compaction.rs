@@ -7,7 +7,6 @@ use std::{
 
 use tokio::time::Instant;
 
-pub(crate) use super::scrub::run as check_snapshot_file;
 use crate::{
     consensus::replica::Replica,
     env::throttle::REST_FACTOR,
