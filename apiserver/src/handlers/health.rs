@@ -119,8 +119,6 @@ impl Server {
             let serves = self.storage.store().withdrawal().map(reason).map_or(Ok(()), Err);
             let flushed =
                 pass(status.fsync_pending < STALLED, "the local disk stalls: an fsync of the log has not completed");
-            let keeps_up = !self.storage.store().lags_on_its_disk();
-            let flushed = flushed.and(pass(keeps_up, "the local disk is much slower than another master's"));
             let replica = flushed.and(quorum).and(serves);
             let opens = pass(self.storage.opens_secrets(), "master.key does not open the cluster's Secrets");
             let keys_pending = self.readiness.keys_pending.load(Ordering::Acquire);
