@@ -8,7 +8,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -36,8 +35,6 @@ const PING_AFTER: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
 /// On a slow link, a ping waits behind the data that is queued.
 const BULK_PING_TIMEOUT: Duration = Duration::from_secs(60);
-/// A node's heartbeat costs a master little. After one has waited this long, the next goes elsewhere, well before the Lease expires.
-const HEARTBEAT_STALLED: Duration = Duration::from_secs(2);
 /// Each attempt needs a master that looked ready; more failures in a row than this are not bad luck.
 const ATTEMPTS_MAX: usize = 8;
 
@@ -119,17 +116,7 @@ impl Balancer {
                 continue;
             };
             let repeat = if is_read(request.method()) { copy(&request) } else { None };
-            let is_heartbeat = request.uri().query() == Some(apimachinery::heartbeat::QUERY);
-            let mut sent = pin!(sender.try_send_request(request));
-            let response = tokio::select! {
-                biased;
-                response = &mut sent => response,
-                () = tokio::time::sleep(HEARTBEAT_STALLED), if is_heartbeat => {
-                    self.masters.avoid(choice.address);
-                    sent.await
-                }
-            };
-            let mut failure = match response {
+            let mut failure = match sender.try_send_request(request).await {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };

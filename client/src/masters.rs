@@ -40,7 +40,6 @@ use crate::tls;
 
 mod beats;
 mod edition;
-mod lateness;
 mod learn;
 mod loss;
 mod sighting;
@@ -49,7 +48,6 @@ mod timeouts;
 
 pub use beats::Beats;
 pub use edition::EDITION;
-use lateness::Lateness;
 pub use sighting::Sighting;
 use timeouts::Timeouts;
 
@@ -74,7 +72,7 @@ pub enum Health {
     Unknown,
     /// Answers, and is ready.
     Ready,
-    /// Answers, and is not ready, or is late far more often than another.
+    /// Answers, and is not ready.
     Unready,
     /// Answers, and has no quorum or is impaired: a fault may have cut it off from the other masters, and not from here.
     Leaderless,
@@ -140,7 +138,6 @@ struct Table {
 struct Master {
     health: Health,
     failures: u32,
-    lateness: Lateness,
     /// When it last became ready.
     ready_since: Instant,
     unready_since: Option<Instant>,
@@ -227,7 +224,7 @@ impl Masters {
 
     /// All masters known, with their health.
     pub fn list(&self) -> Vec<(SocketAddr, Health)> {
-        self.shared.table.lock().masters.iter().map(|(address, master)| (*address, master.standing())).collect()
+        self.shared.table.lock().masters.iter().map(|(address, master)| (*address, master.health)).collect()
     }
 
     /// Uses another certificate from now on, for new connections.
@@ -298,9 +295,8 @@ impl Masters {
                 None => self.connect_and_ask(address, &timeouts, false).await,
             };
             let reply = reply.inspect_err(|error| tracing::trace!(%address, %error, "probe failed")).ok();
-            let (mut beats, mut is_late) = (None, false);
+            let mut beats = None;
             let health = reply.map(|reply| {
-                is_late = !is_first && timeouts.is_late(reply.response_time);
                 timeouts.record(reply.response_time, is_first);
                 self.record_sighting(address, reply.sighting);
                 self.record_edition(address, reply.edition);
@@ -308,12 +304,12 @@ impl Masters {
                 reply.health
             });
             was_ready = health == Some(Health::Ready);
-            let again_at_once = self.record(address, health, is_late);
+            let again_at_once = self.record(address, health);
             if let Some(beats) = beats {
                 if let Err(error) = self.listen(address, beats, &mut timeouts).await {
                     tracing::trace!(%address, %error, "beat missed");
                     connection = None;
-                    self.record(address, None, true);
+                    self.record(address, None);
                 }
             } else if !again_at_once {
                 tokio::select! { () = sleep(PROBE_PERIOD) => {}, () = probe_now.notified() => {} }
@@ -365,7 +361,7 @@ impl Masters {
 
     /// Without one, a master that only small requests reach is better than none.
     fn has_alternative(&self, address: SocketAddr) -> bool {
-        self.shared.table.lock().ready_besides(address).next().is_some()
+        self.shared.table.lock().has_alternative(address)
     }
 
     async fn ask(
@@ -403,14 +399,13 @@ impl Masters {
     }
 
     /// Notes the outcome of a probe; `None` is no answer. True: ask again at once, to know soon.
-    fn record(&self, address: SocketAddr, health: Option<Health>, is_late: bool) -> bool {
+    fn record(&self, address: SocketAddr, health: Option<Health>) -> bool {
         let mut table = self.shared.table.lock();
-        let best = table.ready_besides(address).map(|other| other.lateness.count).reduce(f32::min);
+        let another_ready = table.has_alternative(address);
         let Some(master) = table.masters.get_mut(&address) else { return false };
-        let before = master.standing();
-        master.lateness.record(is_late, best);
-        let again_at_once = master.record(health, best.is_some(), Instant::now());
-        let after = master.standing();
+        let before = master.health;
+        let again_at_once = master.record(health, another_ready, Instant::now());
+        let after = master.health;
         if before != after {
             table.news_at = Some(Instant::now());
             drop(table);
@@ -442,8 +437,8 @@ struct Reply {
 }
 
 impl Table {
-    fn ready_besides(&self, address: SocketAddr) -> impl Iterator<Item = &Master> {
-        self.masters.iter().filter(move |(at, it)| **at != address && it.health == Health::Ready).map(|(_, it)| it)
+    fn has_alternative(&self, address: SocketAddr) -> bool {
+        self.masters.iter().any(|(other, master)| *other != address && master.health == Health::Ready)
     }
 
     /// The preferred one while it is ready; else another ready one; else one that answers at least, when none is ready:
@@ -453,7 +448,7 @@ impl Table {
             let mut found: Vec<SocketAddr> = table
                 .masters
                 .iter()
-                .filter(|(_, master)| master.standing() == wanted)
+                .filter(|(_, master)| master.health == wanted)
                 .map(|(address, _)| *address)
                 .collect();
             if found.iter().any(|address| !table.external.contains(address)) {
@@ -483,7 +478,6 @@ impl Master {
         Self {
             health: Health::Unknown,
             failures: 0,
-            lateness: Lateness::default(),
             ready_since: Instant::now(),
             unready_since: None,
             unlisted_since: None,
@@ -509,7 +503,7 @@ impl Master {
                 }
                 return self.failures < FAILURES_UNTIL_DEAD;
             }
-            Some(Health::Ready) if self.standing() == Health::Ready => {}
+            Some(Health::Ready) if self.health == Health::Ready => {}
             Some(Health::Ready) => (self.ready_since, self.unready_since) = (now, None),
             Some(_) if !another_ready => self.unready_since = None,
             Some(health) => {

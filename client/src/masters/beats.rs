@@ -107,7 +107,7 @@ impl Masters {
             let Some(frame) = frame else { return Ok(()) };
             let pauses = frame?.into_data().unwrap_or_default();
             due += Duration::from_millis(pauses.iter().copied().map(u64::from).sum());
-            self.record(address, Some(Health::Ready), timeouts.is_late(due.elapsed()));
+            self.record(address, Some(Health::Ready));
             timeouts.record(due.elapsed().min(timeouts.request()), false);
         }
     }

@@ -9,8 +9,6 @@ const MAX: Duration = Duration::from_secs(3);
 const DIAL_WHEN_DEAD: Duration = Duration::from_millis(700);
 /// A timeout is so many times the expected duration.
 const MARGIN: u32 = 4;
-/// Half of what TCP waits before it sends a lost packet again.
-const LATE: Duration = Duration::from_millis(100);
 
 /// The smoothed response time of one master.
 #[derive(Default)]
@@ -27,10 +25,6 @@ impl Timeouts {
     /// Whether the round trip is too short to lengthen a timeout. Beats do not show it, so only such a master is asked for them.
     pub(super) fn is_near(&self) -> bool {
         self.request() == MIN
-    }
-
-    pub(super) fn is_late(&self, response_time: Duration) -> bool {
-        response_time > self.response_time + LATE
     }
 
     /// For the TCP handshake.

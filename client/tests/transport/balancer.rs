@@ -266,15 +266,3 @@ async fn a_master_whose_large_packets_are_dropped_is_left_unless_it_is_the_last(
     eventually(|| masters.list().contains(&(victim, Health::Ready))).await;
     assert_eq!(cluster.name().await, victim);
 }
-
-#[tokio::test]
-async fn a_heartbeat_that_stalls_at_a_ready_master_sends_the_next_request_elsewhere() {
-    let cluster = cluster(2).await;
-    cluster.all_ready().await;
-    let first = cluster.name().await;
-    let request = Request::patch(format!("/hang?{}", apimachinery::heartbeat::QUERY)).body(Body::empty()).unwrap();
-    let heartbeat = tokio::spawn(cluster.balancer.clone().oneshot(request));
-    eventually(|| cluster.balancer.masters().list().contains(&(first, Health::Unready))).await;
-    assert_ne!(cluster.name().await, first);
-    assert!(!heartbeat.is_finished(), "its connection stays open");
-}
