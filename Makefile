@@ -28,7 +28,7 @@ SCRIPTS := $(addprefix tools/,bootstrap build-release check check-arm64 cluster 
 	image-archives.sh install-programs isolate-test keep-sudo link-static make-fixtures no-warnings package \
 	run-tests rustc-wrapper stack-images stock storage-test systemd-test test-images test-slow ui vm-accelerator vm-image vm-test wireguard-test) \
 	$(wildcard tools/fixtures/* chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) $(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
-PYTHON_SCRIPTS := bench/instructions.py tools/affected tools/gate-report tools/list-interface tools/record-api testing/fixtures/device-plugin
+PYTHON_SCRIPTS := bench/instructions.py $(wildcard bench/sick_machines/*.py) tools/affected tools/gate-report tools/list-interface tools/record-api testing/fixtures/device-plugin
 
 .PHONY: up down status check test test-slow list-slow lint lint-rust lint-format lint-ui lint-scripts lint-licences \
 	bench build dist profile chaos fuzz advisories soak evidence annotations descriptions grpc

@@ -72,7 +72,7 @@ pub use mvcc::{
     revision::{Event, Record},
 };
 pub use proto::{etcdserverpb, mvccpb};
-pub use service::{FSYNC_P99_MICROS, LOG_END, SNAPSHOT_UP_TO_DATE, VERSION};
+pub use service::{FSYNC_P99_MICROS, IMPAIRMENTS, LOG_END, SNAPSHOT_UP_TO_DATE, VERSION};
 pub use state_machine::{
     Page, View, lease,
     session::{ANSWERS_PER_SESSION_MAX, Stamp},

@@ -359,10 +359,11 @@ impl Cluster {
         true
     }
 
-    /// Whoever has just begun to lead has not heard of everybody yet.
+    /// Whoever has just begun to lead has not heard of everybody yet. An impaired member does not count.
     async fn wait_for_majority(&self, voters: &BTreeSet<u64>) -> Result<(), Failure> {
         let deadline = tokio::time::Instant::now() + ALIVE;
-        while voters.iter().filter(|voter| self.replica.is_alive(**voter)).count() < voters.len() / 2 + 1 {
+        let counts = |id: &&u64| self.replica.is_alive(**id) && self.replica.health.verdict_on(**id).is_none();
+        while voters.iter().filter(counts).count() < voters.len() / 2 + 1 {
             if tokio::time::Instant::now() > deadline {
                 return Err(Error::NotEnoughStartedMembers.into());
             }
@@ -388,7 +389,7 @@ impl Cluster {
                     .iter()
                     .copied()
                     .filter(|id| *id != self.replica.id())
-                    .min_by_key(|id| (self.replica.is_alive(*id), matched(id)));
+                    .min_by_key(|id| (self.replica.is_alive(*id), self.replica.health.is_fit(*id), matched(id)));
                 if let Some(last) = last {
                     others.remove(&last);
                 }

@@ -43,6 +43,8 @@ pub const VERSION: &str = "kontiki-version";
 pub const FSYNC_P99_MICROS: &str = "kontiki-fsync-p99-micros";
 /// The metadata of an answer to Status: term and index of the last entry of the log, committed or not, as `3/120`.
 pub const LOG_END: &str = "kontiki-log-end";
+/// The metadata of an answer to Status: [`Store::impairments`], as JSON.
+pub const IMPAIRMENTS: &str = "kontiki-impairments";
 /// The metadata of a snapshot stream: `true` when it holds every write acknowledged before, `false` when no quorum answered
 /// and it is only what this member has.
 pub const SNAPSHOT_UP_TO_DATE: &str = "kontiki-snapshot-up-to-date";

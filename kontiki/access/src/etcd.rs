@@ -103,8 +103,7 @@ impl Access {
         let said = |name| response.metadata().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
         let (version, flush) = (said(store::VERSION), said(store::FSYNC_P99_MICROS));
         let flush = flush.and_then(|micros| micros.parse().ok());
-        let impaired: Vec<Value> =
-            said("kontiki-impairments").map_or(Ok(Vec::new()), |it| serde_json::from_str(&it))?;
+        let impaired: Vec<Value> = said(store::IMPAIRMENTS).map_or(Ok(Vec::new()), |it| serde_json::from_str(&it))?;
         // A later release may know more symptoms.
         let impaired = impaired.into_iter().filter_map(|it| serde_json::from_value(it).ok()).collect();
         Ok((response.into_inner(), version.unwrap_or_else(|| "-".to_owned()), flush, impaired))

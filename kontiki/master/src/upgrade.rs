@@ -6,7 +6,7 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use kontiki_access::{api_access::ApiAccess, culprits::GroupReport, target::Target};
+use kontiki_access::{api_access::ApiAccess, culprits::GroupReport, store_report::MemberReport, target::Target};
 use kontiki_pki::{Pair, identity::Master, join::service::JoinService, records};
 use kontiki_upgrade::{
     follower::{self, Link},
@@ -108,10 +108,12 @@ impl Upgrades {
         GroupReport::gather(&Target::of_master(&self.dir, &self.master)?).await
     }
 
-    async fn problems(&self) -> Result<Vec<(Service, String)>> {
+    /// A rollback restarts the masters with a problem at once, and the quorum may need one that is only slow.
+    async fn problems(&self, rolls_back: bool) -> Result<Vec<(Service, String)>> {
         let report = self.store_report().await?;
+        let problem = |it: &MemberReport| if rolls_back { it.problem() } else { report.problem(it) };
         let members = report.store.members.iter();
-        Ok(members.filter_map(|it| Some((Service::Master(it.name.clone()), report.problem(it)?))).collect())
+        Ok(members.filter_map(|it| Some((Service::Master(it.name.clone()), problem(it)?))).collect())
     }
 
     async fn lead(&self) {
@@ -144,7 +146,7 @@ impl Upgrades {
         let mut step = plan.step(&facts);
         // The masters' health can only hold a step back, so they are asked only before one.
         if !matches!(step, Step::Wait(_)) {
-            facts.problems = self.problems().await?;
+            facts.problems = self.problems(plan.phase == Phase::RollingBack).await?;
             step = plan.step(&facts);
         }
         let next = match step {
@@ -201,7 +203,7 @@ impl Upgrades {
             let row = self.plan_row();
             let current = row.as_ref().map(decode).transpose()?;
             let mut facts = self.services(current.as_ref().map_or(0, |plan| plan.id))?;
-            facts.problems = self.problems().await?;
+            facts.problems = self.problems(false).await?;
             let plan = match plan::decide(request.clone(), current, &facts, self.store().view().revision()) {
                 Ok(plan) if !matches!(request, Request::Check(_)) => plan,
                 checked => return Ok(checked.map(drop)),

@@ -75,6 +75,7 @@ impl Maintenance for Service {
         super::tell(&mut response, FSYNC_P99_MICROS, &status.fsync_p99.as_micros());
         let (term, index) = self.store.inner.replica.wal.last().map_or((0, 0), |last| (last.term, last.index));
         super::tell(&mut response, LOG_END, &format!("{term}/{index}"));
+        super::tell(&mut response, super::IMPAIRMENTS, &serde_json::json!(self.store.impairments()));
         Ok(response)
     }
 

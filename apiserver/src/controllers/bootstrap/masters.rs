@@ -135,6 +135,8 @@ fn published(server: &Server) -> BTreeMap<u16, Vec<Master>> {
     let mut by_port: BTreeMap<u16, Vec<Master>> = BTreeMap::new();
     let mut impaired = server.storage.store().impairments();
     impaired.retain(|it| it.peer.is_none() && withdrawal::is_impairment(it.symptom));
+    // A slow leader goes on serving.
+    impaired.retain(|it| it.member != server.config.member_id);
     let rows = page.iter().flat_map(|page| &page.kvs).filter(|row| impaired.iter().all(|it| row.key != key(it.member)));
     for master in rows.filter_map(|row| serde_json::from_slice::<Master>(&row.value).ok()) {
         by_port.entry(master.port).or_default().push(master);
