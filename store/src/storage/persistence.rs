@@ -320,9 +320,14 @@ impl Persistence {
 
     /// Reads the snapshot file to its end. When it is not what was written, no log goes on its account any more.
     pub(crate) async fn check_file(&self) -> Result<(), LoadError> {
+        let before = self.saved();
         let checked = self.read_file().await;
+        if matches!(&checked, Err(LoadError::Io(error)) if super::verify::is_shortage(error)) {
+            return Ok(());
+        }
         if checked.is_err() {
-            *self.saved.lock() = None;
+            // A newer file may have taken its place meanwhile.
+            self.saved.lock().take_if(|saved| Some(*saved) == before);
         }
         checked
     }

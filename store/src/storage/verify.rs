@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use rustix::io::Errno;
 use tokio::time::Instant;
 
 use crate::env::Disk;
@@ -20,6 +21,11 @@ const REPORTED_FOR: Duration = Duration::from_secs(600);
 pub(super) fn evict(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     let file = disk.open(path)?;
     file.length().map(|length| file.evict(length))
+}
+
+/// Whether the process lacks memory or file descriptors, which says nothing about the file.
+pub(crate) fn is_shortage(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM))
 }
 
 /// The damaged files of a member.

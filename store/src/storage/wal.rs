@@ -173,6 +173,7 @@ impl Wal {
         for (at, segment) in segments.iter().enumerate() {
             if let Some(segment) = segment.upgrade()
                 && let Err(error) = segment.verify(world, at + 1 == segments.len()).await
+                && !super::verify::is_shortage(&error)
             {
                 segment.damage.get_or_init(|| error.to_string());
             }
