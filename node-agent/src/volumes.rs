@@ -235,11 +235,6 @@ impl Volumes {
         blocking(move || pod_view::create(&kubelet_dir, &uid, &volumes)).await
     }
 
-    /// Returns when the pod has a token that a wrong clock may have dated. [`Self::set_up`] replaces it.
-    pub(crate) async fn token_misdated(&self, uid: &str) {
-        self.tokens.misdated(uid).await;
-    }
-
     /// Removes the pod's volumes. What lies in `hostPath` volumes stays.
     pub(crate) async fn tear_down(&self, uid: &str, pod_dir: &Path) -> Result<(), VolumeError> {
         self.sizes.forget(uid);

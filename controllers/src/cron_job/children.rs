@@ -59,12 +59,12 @@ impl<'a> Children<'a> {
         let refs: Vec<ObjectReference> = listed.iter().filter(|one| stays(one)).cloned().chain(new).collect();
         let told = |time: &Option<Time>| time.as_ref().map(|time| time.0);
         let begun = view.jobs.iter().filter_map(|job| scheduled(view, job));
-        let last_schedule = latest(begun.chain(told(&before.last_schedule_time)), view.now);
+        let last_schedule = latest(begun, told(&before.last_schedule_time), view.now);
         let succeeded = view.jobs.iter().filter_map(completed);
         let after = CronJobStatus {
             active: (!refs.is_empty()).then_some(refs),
             last_schedule_time: last_schedule.map(Time),
-            last_successful_time: latest(succeeded.chain(told(&before.last_successful_time)), view.now).map(Time),
+            last_successful_time: latest(succeeded, told(&before.last_successful_time), view.now).map(Time),
         };
         Self { active, last_schedule, after }
     }
@@ -75,8 +75,12 @@ impl<'a> Children<'a> {
     }
 }
 
-/// A time in the future counts only if there is no other.
-fn latest(times: impl Iterator<Item = Timestamp>, now: Timestamp) -> Option<Timestamp> {
+/// A time in the future counts only if there is no other. It may be this clock that is behind, so if the status has such a time, only
+/// a Job of this moment replaces it.
+fn latest(of_jobs: impl Iterator<Item = Timestamp>, stored: Option<Timestamp>, now: Timestamp) -> Option<Timestamp> {
+    let is_ahead = stored.is_some_and(|stored| wall_clock::is_ahead(stored, now));
+    let times =
+        of_jobs.filter(|time| !is_ahead || now.duration_since(*time) <= wall_clock::TOLERANCE * 2).chain(stored);
     times.max_by_key(|time| (!wall_clock::is_ahead(*time, now), *time))
 }
 

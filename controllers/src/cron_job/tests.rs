@@ -305,6 +305,8 @@ fn times_in_the_future_do_not_stop_the_schedule() {
     }
     // It may be this clock that is behind, so the status stays and no earlier time runs again.
     assert_eq!(plan(&cron_job("schedule: '5 * * * *'", &last(55))).trim(), "wake after 3300s");
+    let planned = plan(&(cron_job("schedule: '5,7,55 * * * *'", &last(55)) + &complete(5)));
+    assert!(!planned.contains("create") && !planned.contains("lastScheduleTime"), "{planned}");
 
     let status = format!("{}, lastSuccessfulTime: '2026-01-01T00:05:40Z'", last(5));
     let keeps_one = cron_job("schedule: '5,55 * * * *', successfulJobsHistoryLimit: 1", &status);

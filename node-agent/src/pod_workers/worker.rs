@@ -107,7 +107,6 @@ pub(crate) async fn run(
             Some(()) = worker.devices.health_changed() => {}
             () = tokio::time::sleep(pause) => {}
             () = tokio::time::sleep_until(refresh) => worker.refresh().await,
-            () = worker.context.volumes.token_misdated(&worker.uid) => worker.refresh().await,
             () = contact.found(), if worker.record.is_outdated => worker.refresh_soon(),
             () = shutdown.cancelled() => return,
         }

@@ -15,9 +15,8 @@ use super::VolumeError;
 
 const DEFAULT_SECONDS: i64 = 3600;
 const LONGEST_USE: Duration = Duration::from_hours(24);
-/// A token whose date is further from this node's clock is replaced, every [`DATE_CHECK`] until the clocks agree.
+/// A token whose date is further from this node's clock is replaced at each refresh of its volume, until the clocks agree.
 const SKEW_MAX: Duration = Duration::from_mins(5);
-const DATE_CHECK: Duration = Duration::from_secs(10);
 
 /// The tokens in use on this node.
 pub(super) struct Tokens {
@@ -73,15 +72,6 @@ impl Tokens {
             // While the API is away the old one may still be good.
             (Err(_), Some(token)) => Ok(token.text),
             (Err(error), None) => Err(error),
-        }
-    }
-
-    pub(super) async fn misdated(&self, uid: &str) {
-        loop {
-            tokio::time::sleep(DATE_CHECK).await;
-            if self.known.lock().iter().any(|((of, _, _), token)| of == uid && token.is_misdated()) {
-                return;
-            }
         }
     }
 
@@ -166,8 +156,6 @@ mod tests {
         let pod: Pod = serde_json::from_value(serde_json::json!({"metadata": {"namespace": "a", "uid": "u"}})).unwrap();
         for expected in ["2", "-2", "0", "0"] {
             assert_eq!(tokens.token(&pod, "v", &ServiceAccountTokenProjection::default()).await.unwrap(), expected);
-            let is_noticed = tokio::time::timeout(2 * DATE_CHECK, tokens.misdated("u")).await.is_ok();
-            assert_eq!(is_noticed, expected != "0");
         }
     }
 }
