@@ -135,8 +135,12 @@ async fn program(
     slices: mpsc::Receiver<Change<EndpointSlice>>,
     shutdown: CancellationToken,
 ) {
-    let kernel = Kernel::new(&table(inputs.network.agent()), inputs.network.pod_link_prefix());
-    feed(Loopback::new(HealthChecks::new(kernel)), inputs, recorder, services, slices, shutdown).await;
+    let (table, network) = (table(inputs.network.agent()), inputs.network.clone());
+    let kernel = Kernel::new(&table, network.pod_link_prefix());
+    tokio::select! {
+        () = feed(Loopback::new(HealthChecks::new(kernel)), inputs, recorder, services, slices, shutdown) => {}
+        () = reset::from_lost_nodes(&table, &network) => {}
+    }
 }
 
 async fn feed(

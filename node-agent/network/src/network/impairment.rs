@@ -54,8 +54,13 @@ impl PodNetwork {
 
     /// The pod CIDRs of those nodes, each with its node's address.
     pub fn impaired_ranges(&self) -> Vec<(Cidr, IpAddr)> {
-        let (impaired, peers) = (self.impaired_peers.borrow().clone(), self.peers.lock());
-        let peers = peers.iter().flatten().filter(|peer| impaired.iter().any(|it| it.node == peer.node));
+        let impaired = self.impaired_peers.borrow().clone();
+        self.ranges_of(|node| impaired.iter().any(|it| it.node == node))
+    }
+
+    pub(crate) fn ranges_of(&self, is_meant: impl Fn(&str) -> bool) -> Vec<(Cidr, IpAddr)> {
+        let peers = self.peers.lock();
+        let peers = peers.iter().flatten().filter(|peer| is_meant(&peer.node));
         peers.map(|peer| (peer.cidr, peer.address)).collect()
     }
 

@@ -1,9 +1,10 @@
-//! Resets the TCP connections that a Service has led to one endpoint, without that endpoint's help.
+//! Resets the TCP connections to a master or to the pods of a lost node, without the help of their other end.
 //!
 //! A client accepts a reset only with the right sequence number. So for a moment a table answers its segments with resets, and an
 //! idle client is sent a segment outside its window, which it must acknowledge. Unlike `SOCK_DESTROY`, this needs no optional part of
 //! the kernel, and the client sees `ECONNRESET`, after which client-go resumes its watches.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -17,31 +18,64 @@ use crate::network::announce::checksum;
 use crate::network::netfilter::conntrack::Flow;
 use crate::network::netfilter::nf_tables::{Batch, Hook, Register, Step};
 use crate::network::netfilter::{Family, Socket, octets};
+use crate::network::{Cidr, PodNetwork};
 
 const TCP: u8 = Protocol::TCP.0;
 /// How long the table waits for the acknowledgements.
 const WAIT: Duration = Duration::from_millis(50);
+/// A node is lost when it has been unreachable for so many seconds: the earliest that the masters could find it not ready.
+/// The reset is repeated, because the kernel rations the acknowledgements that it relies on.
+const LOST_SECONDS: std::ops::Range<u32> = 6..9;
 /// All calls use the same table.
 static TABLE: Mutex<()> = Mutex::new(());
 
-/// `table` is the name of the proxy's own. Blocks.
-#[expect(clippy::disallowed_methods, reason = "a task could be dropped while it waits, and would leave the table")]
-pub(super) fn reset(table: &str, service: IpAddr, endpoint: (IpAddr, u16)) -> io::Result<()> {
-    let (family, table, mut socket) = (Family::of(service), resetting(table), Socket::open()?);
-    let flows =
-        socket.flows(family, |flow| (flow.protocol, flow.to.0, flow.answered_by) == (TCP, service, endpoint))?;
-    if flows.is_empty() {
-        return Ok(());
+/// Resets the connections to the pods of each node that is lost. Otherwise a database's clients and its operator would wait for
+/// minutes. Runs until it is dropped.
+pub(super) async fn from_lost_nodes(table: &str, network: &PodNetwork) {
+    let (mut silent, mut seconds) = (network.silent_nodes.subscribe(), BTreeMap::<String, u32>::new());
+    while silent.wait_for(|nodes| !nodes.is_empty()).await.is_ok() {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        seconds = silent.borrow().iter().map(|node| (node.clone(), seconds.get(node).unwrap_or(&0) + 1)).collect();
+        let lost = network.ranges_of(|node| seconds.get(node).is_some_and(|it| LOST_SECONDS.contains(it)));
+        for (range, _) in lost {
+            let table = table.to_owned();
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || reset_range(&table, range)).await {
+                tracing::warn!(%range, %error, "cannot reset the connections to a lost node, so they have to time out");
+            }
+        }
     }
-    let (domain, bits) = if family == Family::V4 { (AddressFamily::INET, 32) } else { (AddressFamily::INET6, 128) };
-    let raw = rustix::net::socket_with(domain, SocketType::RAW, SocketFlags::CLOEXEC, Some(ipproto::RAW))?;
-    let (mut batch, r0) = (Batch::of(family, &table), Register(0));
+}
+
+/// Resets the connections to a range, whether or not a Service has led them there. Blocks.
+pub(super) fn reset_range(table: &str, range: Cidr) -> io::Result<()> {
+    let to_range = [Step::Destination(Register(0)), Step::Within(Register(0), range.network(), range.prefix())];
+    reset_flows(table, Family::of(range.network()), &|flow| range.contains(flow.answered_by.0), &to_range)
+}
+
+/// Resets the connections that a Service has led to one endpoint. Blocks.
+pub(super) fn reset(table: &str, service: IpAddr, endpoint: (IpAddr, u16)) -> io::Result<()> {
+    let (r0, bits) = (Register(0), if service.is_ipv4() { 32 } else { 128 });
     let (address, [high, low]) = (endpoint.0, endpoint.1.to_be_bytes());
-    let to_service = [Step::IsProtocol(TCP), Step::OriginalDestination(r0), Step::Within(r0, service, bits)];
+    let to_service = [Step::OriginalDestination(r0), Step::Within(r0, service, bits)];
     let to_address = [Step::Destination(r0), Step::Within(r0, address, bits)];
     // If both ends are on this node, only the port tells the directions apart.
     let to_port = [Step::Port(r0), Step::Equal(r0, [high, low, 0, 0])];
-    let rule = [to_service.as_slice(), &to_address, &to_port, &[Step::Reset]].concat();
+    let is_meant = |flow: &Flow| (flow.to.0, flow.answered_by) == (service, endpoint);
+    reset_flows(table, Family::of(service), &is_meant, &[to_service, to_address, to_port].concat())
+}
+
+/// `table` is the name of the proxy's own. `segments` matches what the clients of the flows send.
+#[expect(clippy::disallowed_methods, reason = "a task could be dropped while it waits, and would leave the table")]
+fn reset_flows(table: &str, family: Family, is_meant: &dyn Fn(&Flow) -> bool, segments: &[Step]) -> io::Result<()> {
+    let (table, mut socket) = (resetting(table), Socket::open()?);
+    let flows = socket.flows(family, |flow| flow.protocol == TCP && is_meant(flow))?;
+    if flows.is_empty() {
+        return Ok(());
+    }
+    let domain = if family == Family::V4 { AddressFamily::INET } else { AddressFamily::INET6 };
+    let raw = rustix::net::socket_with(domain, SocketType::RAW, SocketFlags::CLOEXEC, Some(ipproto::RAW))?;
+    let mut batch = Batch::of(family, &table);
+    let rule = [[Step::IsProtocol(TCP)].as_slice(), segments, &[Step::Reset]].concat();
     batch.renew_table();
     for (chain, hook) in [("input", Hook::Input), ("forward", Hook::Forward), ("output", Hook::FilterOutput)] {
         batch.add_base_chain(chain, hook);
