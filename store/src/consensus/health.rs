@@ -55,12 +55,12 @@ impl State {
     fn complaints(&mut self, voters: &BTreeSet<u64>, time: Option<i64>) -> Vec<(u64, Symptom)> {
         let skew = |link: &Link| Some(link.time()?.saturating_sub(time?)).filter(|it| it.unsigned_abs() > SKEW_MAX);
         let responsive = || self.links.iter().filter(|(id, link)| voters.contains(id) && link.responds());
-        let needed = voters.len() / 2;
+        let needed = (voters.len() / 2).max(1);
         let is_on_time = responsive().filter(|(_, it)| it.time().is_some() && skew(it).is_none()).count() >= needed;
         let mut ranked: Vec<_> = responsive().map(|(id, link)| (link.lateness(), *id)).collect();
         ranked.sort_unstable();
         let complaints = self.links.iter_mut().filter_map(|(id, link)| {
-            let usual = ranked.iter().filter(|(_, other)| other != id).nth(needed.saturating_sub(1));
+            let usual = ranked.iter().filter(|(_, other)| other != id).nth(needed - 1);
             let slow = link.symptom(usual.map(|(lateness, _)| *lateness));
             let clock = skew(link).filter(|_| is_on_time).map(|ahead_seconds| Symptom::Clock { ahead_seconds });
             Some((*id, clock.or(slow)?))

@@ -23,13 +23,15 @@ const LINK_WAIT: Duration = Duration::from_millis(1200);
 /// A leader that is impaired this soon after a takeover suffers from the load, as every leader would. It is tolerated until it has
 /// been well for as long.
 const TRIAL: Duration = Duration::from_secs(20);
+/// Its machine may be the cause after all, so another member is tried after this time.
+const TRY_AGAIN: Duration = Duration::from_mins(10);
 /// After so long without a leader, an impaired one is better than none.
 const LEADERLESS: Duration = Duration::from_secs(2);
 
 impl Replica {
     /// Whether this member refuses the candidate its pre-vote.
     pub(crate) fn shuns(&self, candidate: u64) -> bool {
-        self.health.verdict_on(candidate).is_some() && self.election.silence() < self.peers.latency.at_least(LEADERLESS)
+        !self.health.is_fit(candidate) && self.election.silence() < self.peers.latency.at_least(LEADERLESS)
     }
 }
 
@@ -40,7 +42,7 @@ struct Takeover {
     impaired: Option<(Vote, Instant)>,
     /// The applied index, and since when.
     applied: Option<(u64, Instant)>,
-    /// The term whose leader this member tried to replace, and when.
+    /// The leader that this member tried to replace, and when.
     attempt: Option<(u64, Instant)>,
     tolerated: Option<Instant>,
 }
@@ -60,8 +62,12 @@ impl Takeover {
             return false;
         }
         let (impaired_for, verdict) = (unchanged(&mut self.impaired, vote), health.verdict_on(leader));
-        let must_go = verdict.is_some_and(|symptom| stands_still || matches!(symptom, Symptom::Clock { .. }));
-        if self.tolerates(replica, vote.leader_id.term) && !must_go {
+        let must_go = verdict.is_some_and(|symptom| match symptom {
+            Symptom::Clock { .. } => true,
+            Symptom::Stuck if stands_still => true,
+            _ => impaired_for > TRY_AGAIN,
+        });
+        if self.tolerates(replica, leader) && !must_go {
             return false;
         }
         let mut fit = (0..).zip(replica.raft.voter_ids().filter(|id| health.is_fit(*id)));
@@ -71,10 +77,10 @@ impl Takeover {
         is_able && impaired_for >= wait + HEAD_START.max(replica.timing().election_max) * rank
     }
 
-    fn tolerates(&mut self, replica: &Replica, term: u64) -> bool {
+    fn tolerates(&mut self, replica: &Replica, leader: u64) -> bool {
         let state = replica.health.state.lock();
         let mut reports = state.links.values().filter_map(Link::report).chain([&state.own]);
-        let follows_takeover = reports.any(|report| report.deposed.is_some_and(|deposed| deposed < term));
+        let follows_takeover = reports.any(|report| report.deposed.is_some_and(|deposed| deposed != leader));
         self.tolerated = (follows_takeover || self.tolerated.is_some_and(|at| at.elapsed() < TRIAL)).then(Instant::now);
         self.tolerated.is_some()
     }
@@ -88,12 +94,12 @@ pub(crate) async fn run(replica: Weak<Replica>) {
         let Some(replica) = replica.upgrade() else { return };
         let vote = replica.raft.server_metrics().borrow_watched().vote;
         takeover.attempt.take_if(|(_, at)| at.elapsed() > TRIAL);
-        replica.health.state.lock().own.deposed = takeover.attempt.map(|(term, _)| term);
+        replica.health.state.lock().own.deposed = takeover.attempt.map(|(leader, _)| leader);
         if !takeover.is_due(&replica, vote) {
             continue;
         }
         tracing::warn!(leader = format!("{:016x}", vote.leader_id.voted_for), "the leader is impaired; taking over");
-        takeover.attempt = Some((vote.leader_id.term, Instant::now()));
+        takeover.attempt = Some((vote.leader_id.voted_for, Instant::now()));
         let standing = replica.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, replica.id(), None));
         if replica.peers.latency.clock.clone().scope(standing).await.is_err() {
             return;

@@ -60,7 +60,8 @@ impl Impairment {
     }
 }
 
-/// What a member says in response to a probe, as JSON. It must stay well within one packet.
+/// What a member says in response to a probe, as JSON. It must stay well within one packet. A new symptom needs a new field,
+/// since a member discards a response that it cannot read.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Report {
@@ -72,7 +73,7 @@ pub(crate) struct Report {
     /// What it finds wrong with itself.
     pub(super) symptom: Option<Symptom>,
     pub(super) is_starved: bool,
-    /// The term whose leader it has lately tried to replace.
+    /// The leader that it has lately tried to replace.
     pub(super) deposed: Option<u64>,
 }
 
