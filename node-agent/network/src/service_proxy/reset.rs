@@ -18,7 +18,7 @@ use crate::network::announce::checksum;
 use crate::network::netfilter::conntrack::Flow;
 use crate::network::netfilter::nf_tables::{Batch, Hook, Register, Step};
 use crate::network::netfilter::{Family, Socket, octets};
-use crate::network::{Cidr, PodNetwork};
+use crate::network::{PodNetwork, cidr::Cidr};
 
 const TCP: u8 = Protocol::TCP.0;
 /// How long the table waits for the acknowledgements.

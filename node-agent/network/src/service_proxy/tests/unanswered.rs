@@ -134,7 +134,8 @@ fn only_the_idle_connections_to_one_endpoint_or_range_are_reset() {
                 assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
             }
             assert!(direct.iter().all(|connection| connection.take_error().unwrap().is_none()));
-            let range = crate::network::Cidr::around(endpoint, if endpoint.is_ipv4() { 32 } else { 128 }).unwrap();
+            let range =
+                crate::network::cidr::Cidr::around(endpoint, if endpoint.is_ipv4() { 32 } else { 128 }).unwrap();
             for connection in direct {
                 testing::eventually_blocking(TIMEOUT, || {
                     reset::reset_range(TABLE, range).unwrap();
