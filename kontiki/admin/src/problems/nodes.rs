@@ -118,7 +118,10 @@ fn culprits(views: &[(&str, &[ImpairedPeer])]) -> Vec<Culprit> {
         let others = views.iter().filter(|(name, _)| *name != peer.node).count();
         let (symptom, evidence) = match peer.symptom {
             Symptom::LargePackets => (store::Symptom::Stuck, None),
-            _ => (store::Symptom::Late, Some(format!("loses packets in {}% of round trips", peer.loss_percent))),
+            _ => (
+                store::Symptom::Late,
+                Some(format!("loses or delays packets in {}% of round trips", peer.loss_percent)),
+            ),
         };
         match accusers > (others / 2).max(1) {
             true => Culprit::new(&peer.node, None, symptom, evidence),
@@ -215,7 +218,7 @@ mod tests {
             let [a, b, c] = avoided.map(|names| Vec::from_iter(names.iter().map(|name| peer((*name).to_owned()))));
             Vec::from_iter(culprits(&[("a", &a), ("b", &b), ("c", &c)]).into_iter().map(|it| it.message))
         };
-        assert_eq!(of("loss", [&["c"], &["c"], &["a"]]), ["machine c loses packets in 19% of round trips"]);
+        assert_eq!(of("loss", [&["c"], &["c"], &["a"]]), ["machine c loses or delays packets in 19% of round trips"]);
         let link = "the link between a and c passes small packets but not large ones";
         assert_eq!(of("large-packets", [&["c"], &[], &["a"]]), [link]);
     }

@@ -33,6 +33,10 @@ const CLEAN_SURVEYS: u8 = 3;
 const FLAP_INTERVAL: u64 = 300;
 /// After so many ticks without any reply, this node's own link may be down.
 const SILENCE: u64 = 5;
+/// A reply counts as lost if it takes this many ticks more than the path's shortest round trip: it has waited in a full queue.
+const QUEUED: u64 = 4;
+/// The shortest round trip grows by a tick in so many, since a route may have changed.
+const AGEING: u64 = 6000;
 
 /// Tells apart the probes of one tick. Those of a burst count from 1.
 pub(super) type Slot = u8;
@@ -40,6 +44,8 @@ pub(super) const ORDINARY: Slot = 0;
 /// The slots from this one on are for large probes.
 pub(super) const LARGE: Slot = BURST + 1;
 const LARGE_ORDINARY: Slot = LARGE + 1;
+/// Stands for all replies to a burst that were queued.
+const TOO_LATE: Slot = LARGE + 2;
 
 pub(super) struct Verdict {
     pub(super) symptom: Symptom,
@@ -53,6 +59,8 @@ struct Path {
     unanswered: VecDeque<(u64, Slot)>,
     /// A bit for each of the last probes, set if it was lost.
     lost: u16,
+    /// The shortest round trip, and when it was seen.
+    shortest: Option<(u64, u64)>,
     last_large: u64,
     failed: u64,
     returned: Option<u64>,
@@ -109,12 +117,17 @@ impl Losses {
     /// An ordinary probe is lost when a later one has its reply, so neither distance nor silence raises a suspicion.
     pub(super) fn hear(&mut self, from: IpAddr, (sent, slot): (u64, Slot), now: u64) {
         self.last_reply = now;
-        if let (Some(replies), Ok(burst)) = (self.survey.get_mut(&from), self.bursts.binary_search(&sent)) {
-            replies[burst] |= 1 << slot;
-        }
         let Some(path) = self.paths.get_mut(&from) else { return };
+        let shortest = path.shortest.map_or(now - sent, |(ticks, at)| ticks + (now - at) / AGEING);
+        if now - sent <= shortest {
+            path.shortest = Some((now - sent, now));
+        }
+        let is_queued = now - sent >= shortest + QUEUED;
+        if let (Some(replies), Ok(burst)) = (self.survey.get_mut(&from), self.bursts.binary_search(&sent)) {
+            replies[burst] |= 1 << if is_queued { TOO_LATE } else { slot };
+        }
         let Some(skipped) = path.unanswered.iter().position(|probe| *probe == (sent, slot)) else { return };
-        let mut is_suspect = false;
+        let mut is_suspect = is_queued;
         for (_, slot) in path.unanswered.drain(..=skipped).take(skipped) {
             is_suspect |= path.lost != 0 || slot == LARGE_ORDINARY;
             path.lost = path.lost << 1 | 1;
@@ -223,7 +236,7 @@ impl Loss {
     /// One spell of silence is left out, because a restart of the node's agent causes that. `None` if too little remains.
     fn of(replies: &[u16; BURSTS]) -> Option<Self> {
         let lost = |burst: usize| (1..=BURST).filter(|slot| replies[burst] & (1 << slot) == 0).count();
-        let is_silent = |burst: &usize| lost(*burst) == usize::from(BURST);
+        let is_silent = |burst: &usize| lost(*burst) == usize::from(BURST) && replies[*burst] & (1 << TOO_LATE) == 0;
         let silence = Vec::from_iter((0..BURSTS).skip_while(|burst| !is_silent(burst)).take_while(is_silent));
         let bursts = Vec::from_iter((0..BURSTS).filter(|burst| !silence.contains(burst)));
         let large = Vec::from_iter(bursts.iter().filter(|burst| burst.is_multiple_of(LARGE_EVERY)));
@@ -235,5 +248,31 @@ impl Loss {
 
     fn is_of_large_packets(&self) -> bool {
         self.large == 1000 && self.small < OWN_LOSS
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_behind_a_full_queue_is_lossy_and_a_distant_one_is_not() {
+        let nodes @ [_, distant, congested] = [1, 2, 3].map(|host| IpAddr::from([10, 244, host, 1]));
+        let (mut losses, mut under_way) = (Losses::default(), Vec::new());
+        for now in 1..180 {
+            for node in nodes {
+                losses.sent(node, now);
+                losses.probes.push((node, ORDINARY));
+            }
+            losses.tick(now, nodes.into_iter());
+            for (to, slot) in losses.probes.drain(..) {
+                let delay = if to == distant || to == congested && now > 100 { 9 } else { 0 };
+                under_way.push((now + delay, to, (now, slot)));
+            }
+            for (_, from, probe) in under_way.extract_if(.., |(due, ..)| *due == now) {
+                losses.hear(from, probe, now);
+            }
+        }
+        assert_eq!(losses.accused, [congested]);
     }
 }
