@@ -62,7 +62,7 @@ impl Totals {
 
     /// Writes the tables of what happened.
     pub(crate) fn keep(&self, took: Duration) {
-        let Traversed { messages, held_by_a_cut, connections_broken, connections_refused, calls_repeated } =
+        let Traversed { messages, held_by_a_cut, connections_broken, connections_refused, calls_repeated, .. } =
             self.traversed;
         let rows: [Row; 9] = [
             table::extent(self.runs, self.simulated, took),
