@@ -146,7 +146,10 @@ async fn member_is_bypassed(
         ("nobody else withdraws", seen.since(GRACE).all(|now| now.withdrawn.keys().all(|it| *it == sick))),
     ])
     .map_err(|error| format!("member {sick} is sick; {error}"))?;
-    println!("{victim:?}, {sickness:?}: named at {named:?}, withdrawn at {withdrew:?}, {} elections", seen.elections());
+    eprintln!(
+        "{victim:?}, {sickness:?}: named at {named:?}, withdrawn at {withdrew:?}, {} elections",
+        seen.elections()
+    );
     recovers(cluster, sick).await
 }
 
@@ -212,7 +215,7 @@ async fn link_is_bypassed(cluster: &Cluster, rng: &Rng, (victim, flaw): (Victim,
         ("nobody stays withdrawn", seen.last().withdrawn.is_empty()),
     ])
     .map_err(|error| format!("the link {a}-{b} is sick; {error}"))?;
-    println!("{victim:?}, {sickness:?}: named at {named:?}, {} elections", seen.elections());
+    eprintln!("{victim:?}, {sickness:?}: named at {named:?}, {} elections", seen.elections());
     recovers(cluster, b).await
 }
 
