@@ -275,6 +275,34 @@ fn a_lossy_member_serves_again_when_a_healthy_one_dies() {
     });
 }
 
+#[test]
+fn a_restart_beside_a_stuck_follower_keeps_the_leader() {
+    scenarios(3, &[Crash::Process], async |cluster, rng, crash| {
+        let (stuck, before) = (Follower.of(cluster, rng)?, leader(cluster)?);
+        let healthy = all_but(cluster, stuck).into_iter().find(|place| *place != before).ok_or("no third member")?;
+        cluster.sicken(stuck, Sickness::Links(Flaw::BlackHole));
+        cluster.crash(healthy, crash);
+        sleep(CLEAR_WITHIN).await;
+        cluster.bring_back(healthy).await;
+        let seen = Timeline::record(cluster, &[], 0, GRACE * 2).await;
+        seen.check(&[("the leader stays", seen.elections() == 0)])
+    });
+}
+
+#[test]
+fn a_second_sick_leader_is_replaced_too() {
+    scenarios(3, &[[Flaw::BlackHole, Flaw::Distant { round_trip: ms(130) }]], async |cluster, _, flaws| {
+        for flaw in flaws {
+            let sick = leader(cluster)?;
+            cluster.sicken(sick, Sickness::Links(flaw));
+            let seen = Timeline::record(cluster, &all_but(cluster, sick), WRITE_BYTES, GRACE * 2).await;
+            seen.check(&[("another member leads", seen.last().leader.is_some_and(|leader| leader != sick))])?;
+            cluster.cure(sick);
+        }
+        Ok(())
+    });
+}
+
 /// Under load, nobody is ever blamed or withdrawn.
 async fn raises_no_alarm(cluster: &Cluster, bytes: usize, time: Duration, elections_max: u64) -> Result<(), String> {
     let seen = Timeline::record(cluster, &cluster.places(), bytes, time).await;

@@ -17,12 +17,12 @@ const VERY_LATE: Duration = Duration::from_millis(500);
 /// Delays that end so close together have one cause.
 const TOGETHER: Duration = Duration::from_millis(50);
 /// How long a delay or a report counts.
-const WINDOW: Duration = Duration::from_secs(10);
+pub(super) const WINDOW: Duration = Duration::from_secs(10);
 /// A link stands out with so many delays more than [`FACTOR`] times those of the usual link.
 pub(super) const LATE_MIN: usize = 6;
 const FACTOR: usize = 4;
 /// A link is stuck when only small messages have passed for this long.
-const STUCK: Duration = Duration::from_millis(1500);
+pub(super) const STUCK: Duration = Duration::from_millis(1500);
 /// A member that has not responded for this long is no yardstick for the others.
 const SILENT: Duration = Duration::from_millis(1500);
 /// When every response has been late for this long, the member is taken to be further away.
@@ -82,7 +82,8 @@ impl Link {
         let Some(contact) = self.contact.as_mut().filter(|contact| contact.report.run == report.run) else {
             // The time that a member was down says nothing about its link.
             let contact = Contact { report, distance: round_trip, heard: now, timely: now, interrupted: now };
-            *self = Self { contact: Some(contact), ..Self::default() };
+            let waiting = self.waiting.keys().map(|traffic| (*traffic, now)).collect();
+            *self = Self { contact: Some(contact), waiting, ..Self::default() };
             return;
         };
         if delay <= LATE {
@@ -136,7 +137,11 @@ impl Link {
     }
 
     pub(super) fn is_in_doubt(&self) -> bool {
-        self.lateness() > 0 || self.stuck_for() > Some(LATE)
+        self.lateness() > 0 || self.may_be_stuck()
+    }
+
+    pub(super) fn may_be_stuck(&self) -> bool {
+        self.stuck_for() > Some(LATE)
     }
 
     /// What is wrong with the link, given the lateness of the usual link, if there is one.
@@ -191,8 +196,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_link_is_stuck_only_while_small_messages_overtake_a_large_one() {
         let mut link = Link::default();
-        probe(&mut link, 1, &[1]).await;
+        // The large probe is already stuck when the first report arrives.
         link.sent(Traffic::Bulk);
+        probe(&mut link, 1, &[1]).await;
         probe(&mut link, 1, &[3000, 1, 1]).await;
         assert_eq!(link.symptom(Some(0)), None, "a partition has just healed");
         probe(&mut link, 1, &[1; 14]).await;

@@ -9,7 +9,10 @@ use std::{sync::Weak, time::Duration};
 use openraft::{raft::TransferLeaderRequest, rt::watch::WatchReceiver as _};
 use tokio::time::{Instant, sleep};
 
-use super::{link::Link, verdict::Symptom};
+use super::{
+    link::{Link, STUCK, WINDOW},
+    verdict::Symptom,
+};
 use crate::{
     consensus::{proposals::TIMEOUT, replica::Replica},
     raft::type_config::Vote,
@@ -70,6 +73,10 @@ impl Takeover {
         if self.tolerates(replica, leader) && !must_go {
             return false;
         }
+        if verdict.is_none() && health.state.lock().links.values().any(Link::may_be_stuck) {
+            // This member's own link to the other end may be no better.
+            return false;
+        }
         let mut fit = (0..).zip(replica.raft.voter_ids().filter(|id| health.is_fit(*id)));
         let Some((rank, _)) = fit.find(|(_, id)| *id == replica.id()) else { return false };
         let wait = if verdict.is_some() { Duration::ZERO } else { LINK_WAIT };
@@ -86,6 +93,15 @@ impl Takeover {
     }
 }
 
+/// A deposed leader that stays impaired without a leader's load was the cause itself, which ends the trial early.
+fn trial(deposed: Option<Symptom>) -> Duration {
+    match deposed {
+        Some(Symptom::Late | Symptom::Starved) => WINDOW + STUCK,
+        Some(_) => STUCK * 3,
+        None => TRIAL,
+    }
+}
+
 /// Runs until the store ends.
 pub(crate) async fn run(replica: Weak<Replica>) {
     let mut takeover = Takeover::default();
@@ -93,7 +109,7 @@ pub(crate) async fn run(replica: Weak<Replica>) {
         sleep(TICK).await;
         let Some(replica) = replica.upgrade() else { return };
         let vote = replica.raft.server_metrics().borrow_watched().vote;
-        takeover.attempt.take_if(|(_, at)| at.elapsed() > TRIAL);
+        takeover.attempt.take_if(|(deposed, at)| at.elapsed() > trial(replica.health.verdict_on(*deposed)));
         replica.health.state.lock().own.deposed = takeover.attempt.map(|(leader, _)| leader);
         if !takeover.is_due(&replica, vote) {
             continue;
