@@ -53,7 +53,8 @@ impl BackupReport {
             false => Some((&master.name, &master.record.local)),
         });
         let saved = places.filter_map(|(name, place)| Some((place.last_good.as_ref()?.time, name, &place.location)));
-        let newest = saved.max();
+        // A date from a clock that was ahead must not hide how old the other backups are.
+        let newest = saved.max_by_key(|saved| (saved.0 <= now.saturating_add_unsigned(SLACK_SECONDS), *saved));
         let age_seconds = newest.map(|(time, ..)| now.saturating_sub(time).try_into().unwrap_or(0));
         let mut summary = match newest.zip(age_seconds) {
             Some(((_, _, location), seconds)) if remote => format!("{} old, in {location}", age(seconds)),

@@ -36,11 +36,15 @@ pub(crate) async fn run(compactor: Weak<Compactor>) {
         if with_checkpoint {
             checkpoint_read = Instant::now();
         }
+        let found = || compactor.persistence.findings.lock().total;
+        let found_before = found();
         if let Err(error) = scrub(&compactor, had_snapshot, with_checkpoint).await {
             tracing::warn!(%error, "a damaged file cannot be replaced yet");
         }
         let snapshot_bytes = if had_snapshot { compactor.replica.state.view().bytes() } else { 0 };
         let bytes = compactor.replica.wal.retained_bytes() + snapshot_bytes;
+        // The next pass confirms a repair.
+        let bytes = if found() > found_before { 0 } else { bytes };
         rest = REST_MIN + Duration::from_secs(bytes.saturating_sub(SMALL_BYTES) / BYTES_PER_SECOND);
     }
 }

@@ -72,7 +72,10 @@ pub(super) async fn run(args: &RehearseArgs, say: &mut dyn FnMut(&str)) -> Resul
     say(&match &verified {
         Ok(Ok(description)) => format!("The cluster's newest backup is verified.\n{description}"),
         Ok(Err(why)) => format!("The cluster's own backup is NOT verified, because {why}."),
-        Err(error) => printable(&format!("The cluster's newest backup has FAILED: {error:#}")),
+        Err(error) => {
+            let failure = format!("The cluster's newest backup has FAILED: {error:#}");
+            Vec::from_iter(failure.lines().map(printable)).join("\n")
+        }
     });
     let (spec, run, ready) = follow(&cluster, &path, generation, say).await?;
     say(&table(&run));

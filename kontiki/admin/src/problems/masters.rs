@@ -61,7 +61,11 @@ pub(super) fn judge(store: &StoreReport, culprits: &[Culprit]) -> (bool, Vec<Fin
     let needed = voters / 2 + 1;
     let state = format!("{up} of {voters} voting masters are up");
     let quorum = match up.checked_sub(needed) {
-        None if !culprits.is_empty() => Finding::failed("quorum", state, "repair the masters that are named"),
+        None if !culprits.is_empty() => Finding::failed(
+            "quorum",
+            format!("{responding} of {voters} voting masters respond, and they have no quorum"),
+            "repair the masters that are named",
+        ),
         Some(_) if !culprits.is_empty() => {
             Finding::warning("quorum", format!("{state}, and not all are healthy"), "restart no healthy one")
         }
