@@ -162,6 +162,7 @@ mod tests {
         let fresh = judged(&[master("m1", 300, None), master("m2", 5, None)], false);
         assert_eq!(fresh, "5m old, on the disk of m2; --backup-to is not set");
         assert!(judged(&[master("m1", -5, None)], false).starts_with("0s old"));
+        assert_eq!(judged(&[master("m1", -9000, None), master("m2", 5, None)], false), fresh);
         let mut old = [master("m1", 131, None)];
         assert!(judged(&old, false).ends_with("FAILING the last good backup is 2h old, and one is due every 1h"));
         old[0].record.every_seconds = None;

@@ -20,7 +20,8 @@ pub async fn run(dir: &Path) -> Result<String> {
     let target = Target::of_master(dir, &master)?;
     let (_, url) = target.masters.first().context("a master has a URL")?;
     let members = target.access.members(url, true).await;
-    let members = members.with_context(|| format!("the master does not respond at {url}: is it running? If it is sick or cut off, run `etcdctl member remove {:x}` at another master", master.member_id))?;
+    let instead = format!("If it is sick or cut off, run `etcdctl member remove {:x}` at another", master.member_id);
+    let members = members.with_context(|| format!("the master does not respond at {url}: is it running? {instead}"))?;
     ensure!(
         members.len() > 1,
         "{} is the only master: to delete the cluster, stop it and remove its directory",
