@@ -169,15 +169,22 @@ async fn probe_member(weak: Weak<Replica>, id: u64) {
 
 /// This probe shares the fate of entries and proposals: it queues behind them, and fails when their connection stalls.
 async fn probe_with_load(weak: Weak<Replica>, id: u64) {
+    let mut load_due = Instant::now();
     while let Some(replica) = weak.upgrade() {
         let (sent, mut pause) = (Instant::now(), RETRY);
         replica.health.with_link(id, |link| link.sent(Traffic::Bulk));
-        let probe = Frame { kind: CallKind::Probe as u32, body: Bytes::from_static(&LOAD) };
+        // The further probes of a link in doubt are small, or they would congest a narrow one.
+        let is_loaded = sent >= load_due;
+        let load = if is_loaded { &LOAD[..] } else { &LOAD[..1] };
+        let probe = Frame { kind: CallKind::Probe as u32, body: Bytes::from_static(load) };
         if let Ok(mut client) = replica.peers.client(id, Traffic::Bulk)
             && client.call(probe).await.err().is_none_or(|status| status.code() == Code::Unimplemented)
         {
             replica.health.with_link(id, Link::echoed);
             pause = replica.probe_interval() * 2;
+            if is_loaded {
+                load_due = sent + PROBE_EVERY * 2;
+            }
         }
         drop(replica);
         sleep_until(sent + pause).await;
