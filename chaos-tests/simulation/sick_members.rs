@@ -134,8 +134,10 @@ async fn member_is_bypassed(
     let named =
         seen.first_time(|now| healthy.iter().all(|at| matches!(&now.impairments[at][..], [it] if is_culprit(it))));
     let withdrew = seen.first_time(|now| now.withdrawn.contains_key(&sick));
-    // One of its links may be blamed before the others are.
-    let is_fair = |now: &Opinions| now.blamed().all(|it| it.member == sick || it.peer == Some(sick));
+    // One of its links may be blamed before the others are. Its own view is out of date, since reports reach it late.
+    let is_fair = |now: &Opinions| {
+        healthy.iter().flat_map(|at| &now.impairments[at]).all(|it| it.member == sick || it.peer == Some(sick))
+    };
     seen.check(&[
         ("the healthy members serve", seen.is_served()),
         ("a healthy member leads", seen.last().leader.is_some_and(|leader| leader != sick)),
