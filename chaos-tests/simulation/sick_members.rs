@@ -33,6 +33,8 @@ const ROOMY: Limits = Limits {
 
 const NAMED_WITHIN: Duration = Duration::from_secs(30);
 const CLEAR_WITHIN: Duration = Duration::from_secs(15);
+/// A member that a sick leader has held up counts as behind until its own next read.
+const NEXT_READ: Duration = Duration::from_secs(1);
 const ELECTIONS_MAX: u64 = 3;
 const WRITE_BYTES: usize = 3000;
 /// Two clients with such writes ask twice as much as [`NARROW`] carries.
@@ -143,9 +145,9 @@ async fn member_is_bypassed(
         ("a healthy member leads", seen.last().leader.is_some_and(|leader| leader != sick)),
         ("leadership does not circle", seen.elections() <= ELECTIONS_MAX),
         ("every healthy member names the culprit", named.is_some()),
-        ("nobody else is blamed", seen.since(GRACE).all(is_fair)),
+        ("nobody else is blamed", seen.since(GRACE + NEXT_READ).all(is_fair)),
         ("the culprit withdraws", withdrew.is_some()),
-        ("nobody else withdraws", seen.since(GRACE).all(|now| now.withdrawn.keys().all(|it| *it == sick))),
+        ("nobody else withdraws", seen.since(GRACE + NEXT_READ).all(|now| now.withdrawn.keys().all(|it| *it == sick))),
     ])
     .map_err(|error| format!("member {sick} is sick; {error}"))?;
     eprintln!(
