@@ -9,7 +9,7 @@ use crate::node_health::{
 };
 
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
-/// A taint that is dated further ahead comes from a wrong clock, and would put off evictions. It is added anew.
+/// A taint that is dated further ahead comes from a wrong clock, and would put off evictions. It is added again.
 const SKEW_MAX: SignedDuration = SignedDuration::from_secs(60);
 /// Condition and taint, when the condition is true.
 const OF_CONDITIONS: [(&str, &str); 5] = [

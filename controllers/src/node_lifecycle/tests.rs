@@ -337,7 +337,7 @@ fn a_node_that_cannot_start_pods_gets_one_taint_that_evicts_nothing() {
 }
 
 #[test]
-fn taints_from_a_clock_that_was_ahead_are_dated_anew() {
+fn taints_from_a_clock_that_was_ahead_get_a_new_date() {
     check_after(
         10,
         &CONTROLLER,

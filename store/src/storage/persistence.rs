@@ -219,7 +219,7 @@ impl Persistence {
         self.size_on_disk() > most.saturating_add(slack) && self.has_room(most)
     }
 
-    /// Reads the checkpoint back from the disk. If it is damaged, the next one begins anew.
+    /// Reads the checkpoint back from the disk. If it is damaged, the next one is written in full.
     pub(crate) async fn verify_checkpoint(self: &Arc<Self>) -> Result<(), CheckpointError> {
         let this = self.clone();
         let verify = move || {

@@ -240,7 +240,7 @@ async fn a_large_value_on_a_slow_link_is_no_stall() {
 }
 
 #[tokio::test]
-async fn a_checkpoint_that_has_changed_on_the_disk_is_noticed_and_written_anew() {
+async fn a_checkpoint_that_has_changed_on_the_disk_is_noticed_and_written_again() {
     let dir = tempfile::tempdir().unwrap();
     let (machine, persistence) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
     let persistence = Arc::new(persistence);
