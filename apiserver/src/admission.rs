@@ -152,14 +152,20 @@ impl Change<'_> {
 pub(crate) async fn mutate(change: &Change<'_>, object: &mut Object) -> Result<()> {
     namespace_lifecycle::admit(change).await?;
     limit_ranger::mutate(change, object)?;
-    service_account::admit(change, object).await?;
+    if change.options.runs("ServiceAccount") {
+        service_account::admit(change, object).await?;
+    }
     node_restriction::admit(change, Some(object))?;
     node_network::pod_cidrs(change, object).await?;
-    taint_nodes_by_condition::admit(change, object);
+    if change.options.runs("TaintNodesByCondition") {
+        taint_nodes_by_condition::admit(change, object);
+    }
     priority::admit(change, object).await?;
     default_toleration_seconds::admit(change, object);
     default_storage_class::admit(change, object)?;
-    storage_object_in_use::admit(change, object);
+    if change.options.runs("StorageObjectInUseProtection") {
+        storage_object_in_use::admit(change, object);
+    }
     runtime_class::admit(change, object).await?;
     default_ingress_class::admit(change, object)?;
     pod_topology_labels::admit(change, object);
@@ -168,7 +174,9 @@ pub(crate) async fn mutate(change: &Change<'_>, object: &mut Object) -> Result<(
 
 /// What the server fills in after all mutating admission, so that no policy or webhook can forge or preempt it.
 pub(crate) async fn complete(change: &Change<'_>, object: &mut Object) -> Result<()> {
-    service_account_token::admit(change, object).await?;
+    if !change.options.is_standalone() {
+        service_account_token::admit(change, object).await?;
+    }
     certificates::mutate(change, object);
     device_taint::admit(change, object);
     service_address::admit(change, object)
@@ -177,7 +185,9 @@ pub(crate) async fn complete(change: &Change<'_>, object: &mut Object) -> Result
 /// Plugins that look at the object as it is about to be stored.
 pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
     limit_ranger::validate(change, object)?;
-    service_account::limit_secrets(change, object).await?;
+    if change.options.runs("ServiceAccount") {
+        service_account::limit_secrets(change, object).await?;
+    }
     pod_security::admit(change, object)?;
     shared_volumes::admit(change, object)?;
     priority::validate(change, object)?;
@@ -186,19 +196,21 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
     resource_claim_status::admit(change, object)?;
     certificates::validate(change, object)?;
     deny_service_external_ips::admit(change, object)?;
-    external_ips::admit(change, object).await?;
     service_address::ranges::admit(change, object)?;
     pod_resize::admit(change, object).await?;
     role_escalation::admit(change, object).await?;
     policy_params::admit(change, object).await?;
-    fence::admit(change, object)?;
-    node_network::admit(change, object).await?;
-    kontiki_kinds::admit(change, object).await?;
-    proxy_class::admit(change, object).await?;
-    no_effect::warn(change, object);
-    cluster_dns::warn(change, object);
-    ingress_hosts::warn(change, object);
-    kontiki_keys::warn(change, object);
+    if !change.options.is_standalone() {
+        external_ips::admit(change, object).await?;
+        fence::admit(change, object)?;
+        node_network::admit(change, object).await?;
+        kontiki_kinds::admit(change, object).await?;
+        proxy_class::admit(change, object).await?;
+        no_effect::warn(change, object);
+        cluster_dns::warn(change, object);
+        ingress_hosts::warn(change, object);
+        kontiki_keys::warn(change, object);
+    }
     // Comes last, for it books what is written.
     resource_quota::constraints(change, object)
 }

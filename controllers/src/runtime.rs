@@ -159,24 +159,25 @@ async fn act(config: &Config, caches: &Caches, term: u64) {
     let acting = Arc::new(acting);
     let mut tasks = JoinSet::new();
     tasks.spawn(watch_the_clock(acting.clone(), caches.options().quorum.clone()).boxed());
-    let (recorder, writer) = EventRecorder::new(IDENTITY.component, &config.host);
-    tasks
-        .spawn(writer.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()).boxed());
-    tasks.spawn(client::readable::record_events(recorder).boxed());
-    let _leading = metrics::lead();
-    let (recorder, writer) = EventRecorder::new(autoscaler::COMPONENT, &config.host);
-    tasks
-        .spawn(writer.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()).boxed());
-    tasks.spawn(autoscaler::run(acting.clone(), recorder).boxed());
-    let (recorder, writer) = EventRecorder::new(acme::COMPONENT, &config.host);
-    tasks
-        .spawn(writer.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()).boxed());
-    tasks.spawn(acme::run(acting.clone(), caches.options().acme.clone(), recorder).boxed());
-    let mut queues = Vec::new();
-    for controller in ALL {
-        let (recorder, writer) = EventRecorder::new(controller.component, &config.host);
+    let recorder_of = |component, tasks: &mut JoinSet<()>| {
+        let (recorder, writer) = EventRecorder::new(component, &config.host);
         let writer = writer.surrounded_by(config.surroundings.clone());
         tasks.spawn(writer.run(client.clone(), CancellationToken::new()).boxed());
+        recorder
+    };
+    let recorder = recorder_of(IDENTITY.component, &mut tasks);
+    tasks.spawn(client::readable::record_events(recorder).boxed());
+    let _leading = metrics::lead();
+    let only = caches.options().only;
+    if only.is_none() {
+        let recorder = recorder_of(autoscaler::COMPONENT, &mut tasks);
+        tasks.spawn(autoscaler::run(acting.clone(), recorder).boxed());
+        let recorder = recorder_of(acme::COMPONENT, &mut tasks);
+        tasks.spawn(acme::run(acting.clone(), caches.options().acme.clone(), recorder).boxed());
+    }
+    let mut queues = Vec::new();
+    for controller in ALL.iter().filter(|controller| only.is_none_or(|names| names.contains(&controller.name))) {
+        let recorder = recorder_of(controller.component, &mut tasks);
         let queue = worker::queue(controller);
         let runner = worker::Runner::new(controller, acting.clone(), queue.clone(), recorder);
         tasks.spawn(runner.run().boxed());

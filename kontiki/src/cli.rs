@@ -1,6 +1,10 @@
 //! The command line: flags and dispatch. This is the only module that prints.
 
-use std::{ffi::OsString, path::PathBuf, process::ExitCode};
+use std::{
+    ffi::OsString,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
 use anyhow::Result;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
@@ -29,7 +33,7 @@ use kontiki_inspect::{
     why,
 };
 use kontiki_local_cluster::up;
-use kontiki_master::ServerArgs;
+use kontiki_master::{ServerArgs, envtest};
 use kontiki_proxy::{
     credential, ingress_proxy,
     proxy::{self, CredentialArgs, ProxyArgs},
@@ -108,6 +112,17 @@ enum Command {
     Chaos(ChaosArgs),
     /// Add simulated nodes to any cluster, to try it at a large size, or remove them
     Simulate(kontiki_simulate::SimulateArgs),
+    /// Fill a directory for `KUBEBUILDER_ASSETS`, so that an operator's tests run on Kontiki, and print its path
+    Envtest {
+        /// The directory
+        dir: PathBuf,
+    },
+    /// Stand in for envtest's etcd
+    #[command(hide = true)]
+    Etcd(envtest::etcd::EtcdArgs),
+    /// Stand in for envtest's kube-apiserver
+    #[command(hide = true)]
+    KubeApiserver(Box<envtest::kube_apiserver::KubeApiserverArgs>),
     /// Remove this master from its cluster and stop it
     Leave {
         /// The master's directory
@@ -162,7 +177,11 @@ enum Command {
 /// Runs the command line; returns the process's exit code.
 pub fn main() -> ExitCode {
     node_agent::use_builtin_name_services();
-    let line: Vec<_> = std::env::args_os().collect();
+    let mut line: Vec<_> = std::env::args_os().collect();
+    let is_started_as = |name: &&str| line.first().is_some_and(|program| Path::new(program).ends_with(name));
+    if let Some(name) = envtest::PROGRAMS.into_iter().find(is_started_as) {
+        line.splice(..1, ["kontiki", name].map(OsString::from));
+    }
     if let Some(dir) = kontiki_config::service_dir(&line) {
         log_to_stderr();
         match launcher::launch(&dir) {
@@ -208,6 +227,9 @@ fn run(command: Command) -> Result<bool> {
         say(text);
         Ok(())
     };
+    if matches!(command, Command::NodeDns | Command::Proxy(_) | Command::IngressProxy(_) | Command::KubeApiserver(_)) {
+        log_to_stderr();
+    }
     let done = match command {
         Command::Chaos(args) => return kontiki_chaos::command(args, &mut say),
         Command::Doctor(mut args) => {
@@ -219,6 +241,9 @@ fn run(command: Command) -> Result<bool> {
         Command::Ui(args) => block_on(ui::run(&args, &mut say)),
         Command::Up(args) => up::run(args, kontiki_chaos::heal_leftovers, &mut say),
         Command::Simulate(args) => kontiki_simulate::run(args, &mut say),
+        Command::Envtest { dir } => print(&envtest::link_assets(&dir)?.to_string_lossy()),
+        Command::Etcd(args) => block_on(envtest::etcd::run(args)),
+        Command::KubeApiserver(args) => envtest::kube_apiserver::run(*args),
         Command::Down(args) => up::down(&args.dir, &mut say),
         Command::Status(mut args) => {
             args.problems = Some(why::find_problems);
@@ -234,10 +259,7 @@ fn run(command: Command) -> Result<bool> {
             kontiki_master::run(*args)
         }
         Command::Image(args) => image::run(&args, &mut say),
-        Command::NodeDns => {
-            log_to_stderr();
-            node_agent::serve_dns().map_err(Into::into)
-        }
+        Command::NodeDns => node_agent::serve_dns().map_err(Into::into),
         Command::NodeWireguard { device, socket } => {
             node_agent::network::wireguard::serve(&device, &socket).map_err(Into::into)
         }
@@ -260,14 +282,8 @@ fn run(command: Command) -> Result<bool> {
         Command::Recover(args) => block_on(recover::run(&args, &mut say)),
         Command::Leave { dir } => block_on(leave::run(&dir)).map(|text| say(&text)),
         Command::RenewAuthorities { dir } => kontiki_master::renew_authorities(&dir).map(|text| say(&text)),
-        Command::Proxy(args) => {
-            log_to_stderr();
-            proxy::run(args)
-        }
-        Command::IngressProxy(args) => {
-            log_to_stderr();
-            ingress_proxy::run(&args)
-        }
+        Command::Proxy(args) => proxy::run(args),
+        Command::IngressProxy(args) => ingress_proxy::run(&args),
         Command::Credential(args) => print(&credential::exec_credential(&args)?),
     };
     done.map(|()| true)

@@ -14,6 +14,8 @@ const ALWAYS_ENABLED: &str = "\
     NodeRestriction PersistentVolumeClaimResize PodResizeValidator PodSecurity PodTopologyLabels Priority \
     ResourceQuota RuntimeClass ServiceAccount StorageObjectInUseProtection TaintNodesByCondition \
     ValidatingAdmissionPolicy ValidatingAdmissionWebhook";
+/// Those of them that wait for a controller, and so can be turned off in a standalone server.
+const NEED_CONTROLLERS: [&str; 3] = ["ServiceAccount", "StorageObjectInUseProtection", "TaintNodesByCondition"];
 
 /// The settings of admission.
 #[derive(Clone, Debug, Default)]
@@ -35,6 +37,8 @@ pub struct AdmissionOptions {
     pub is_service_proxy_disabled: bool,
     /// All names of `--disable`, with commas between them. They are published, so that agents can compare their own.
     pub disabled: String,
+    /// For a standalone server, the plugins that are turned off.
+    standalone: Option<Vec<String>>,
 }
 
 impl AdmissionOptions {
@@ -55,5 +59,26 @@ impl AdmissionOptions {
             }
         }
         Ok(options)
+    }
+
+    /// For a server without a cluster, which does only what kube-apiserver does. `disabled` is `--disable-admission-plugins`.
+    ///
+    /// # Errors
+    /// If a plugin cannot be turned off.
+    pub fn standalone(self, disabled: &[String]) -> Result<Self, ConfigError> {
+        if let Some(name) = disabled.iter().find(|name| !name.is_empty() && !NEED_CONTROLLERS.contains(&name.as_str()))
+        {
+            let known = NEED_CONTROLLERS.join(", ");
+            return Err(ConfigError(format!("--disable-admission-plugins: remove {name:?}; it takes only {known}")));
+        }
+        Ok(Self { standalone: Some(disabled.to_vec()), is_dns_disabled: true, ..self })
+    }
+
+    pub(crate) fn is_standalone(&self) -> bool {
+        self.standalone.is_some()
+    }
+
+    pub(crate) fn runs(&self, plugin: &str) -> bool {
+        self.standalone.iter().flatten().all(|disabled| disabled != plugin)
     }
 }

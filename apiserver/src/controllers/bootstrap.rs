@@ -8,7 +8,7 @@ use std::{
 };
 
 use api::view::{View as _, core::v1::Service};
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join_all};
 use serde_json::{Value, json};
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -50,12 +50,13 @@ pub(crate) async fn run(server: Arc<Server>) {
 /// The leader's part, for one term.
 async fn act(server: Arc<Server>, fence: Fence) {
     let writer = Writer::new(server.clone(), fence);
+    let has_cluster = !server.admission_options().is_standalone();
     tokio::join!(
         keep_objects(&writer, &server),
         masters::keep_endpoints(&writer, &server),
-        dns::keep(&writer, &server),
+        OptionFuture::from(has_cluster.then(|| dns::keep(&writer, &server))),
         flow_control::keep_conditions(&writer, &server),
-        quota::run(&server, fence),
+        OptionFuture::from(has_cluster.then(|| quota::run(&server, fence))),
         api_services::status::keep(&writer, &server),
     );
 }
@@ -171,6 +172,8 @@ async fn note_ready(server: &Server) {
         // through a ready master.
         let were_there =
             storage.local_uid("scheduling.k8s.io", "priorityclasses", "", "system-node-critical").is_some();
+        // A test may use any built-in object in its first request.
+        let there = there && !server.admission_options().is_standalone();
         if (there || were_there) && server.aggregation.loaded.load(Ordering::Acquire) {
             server.readiness.system_objects.store(true, Ordering::Release);
             return;

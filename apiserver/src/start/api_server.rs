@@ -164,8 +164,10 @@ fn spawn_tasks(server: &ApiServer) {
         server.0.tasks.spawn(crate::controllers::flow_control::follow(server.0.clone(), kind).boxed());
     }
     server.0.tasks.spawn(crate::controllers::admission::follow(server.0.clone()).boxed());
-    server.0.tasks.spawn(crate::controllers::policy_status::run(server.0.clone()).boxed());
-    server.0.tasks.spawn(crate::controllers::revoked_nodes::run(server.0.clone()).boxed());
+    if !server.0.admission_options().is_standalone() {
+        server.0.tasks.spawn(crate::controllers::policy_status::run(server.0.clone()).boxed());
+        server.0.tasks.spawn(crate::controllers::revoked_nodes::run(server.0.clone()).boxed());
+    }
     server.0.tasks.spawn(bootstrap::run(server.0.clone()).boxed());
     server.0.tasks.spawn(crd_registry::follow(server.0.clone()).boxed());
     server.0.tasks.spawn(crd::run(server.0.clone()).boxed());

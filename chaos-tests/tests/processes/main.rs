@@ -25,6 +25,7 @@ mod drain;
 mod egress;
 mod encrypted_backups;
 mod encryption;
+mod envtest;
 mod expensive_bodies;
 mod extensions;
 mod external_addresses;

@@ -39,6 +39,8 @@ pub struct Options {
     pub acme: Option<acme::Options>,
     /// Reads the cluster's feature level. Without it, the controllers write no object of `kontiki.io/v1`.
     pub feature_level: Option<FeatureLevel>,
+    /// The names of the only controllers in [`crate::ALL`] that run. The autoscaler and the ACME client then do not run either.
+    pub only: Option<&'static [&'static str]>,
 }
 
 /// Reads the cluster's feature level from the local replica.

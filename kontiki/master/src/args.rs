@@ -15,9 +15,9 @@ use kontiki_host::{
     flags::{self, API_PORT, with_port},
 };
 
-use self::auth_and_audit::{AuditArgs, AuthenticationArgs};
+pub(crate) use self::auth_and_audit::{AuditArgs, AuthenticationArgs};
 pub use self::backups::{BackupArgs, BucketArgs, SavedFlags};
-use self::webhooks::ReviewWebhookArgs;
+pub(crate) use self::webhooks::ReviewWebhookArgs;
 use crate::{scheduler_config::SchedulerConfig, snapshot_schedule::Schedule};
 
 mod acme;

@@ -97,18 +97,10 @@ pub(crate) fn controllers_and_scheduler(
 ) -> Result<impl Future<Output = Result<()>> + use<>> {
     let (term, acting) = watch::channel(None);
     let terms = tell_the_acting_term(store.leadership(), term, stop.clone());
-    let source: Arc<dyn Source> = Arc::new(LocalSource(api.clone(), Handle::current()));
-    let mut config = controllers::Config {
-        source: source.clone(),
-        reader: client_apart(api, &Handle::current(), &controllers::IDENTITY, None),
-        client_for: client_factory(api, &controllers::IDENTITY),
-        leadership: acting.clone(),
-        host: master.name.clone(),
-        settings: controllers::Settings { cluster_cidrs: cluster_cidrs(&master.settings)?, ..Default::default() },
-        surroundings: Surroundings::real(),
-    };
+    let mut config = controllers_config(api, acting.clone(), &master.name);
+    config.settings.cluster_cidrs = cluster_cidrs(&master.settings)?;
     let scheduler = scheduler::Config {
-        source,
+        source: config.source.clone(),
         client_for: client_factory(api, &scheduler::IDENTITY),
         leadership: acting,
         host: master.name.clone(),
@@ -158,6 +150,32 @@ pub(crate) fn controllers_and_scheduler(
         }
         Ok(())
     }))
+}
+
+/// Runs only the controllers that finish deletions.
+pub(crate) async fn collect_garbage(
+    api: &ApiServer,
+    store: &Store,
+    host: &str,
+    stop: &CancellationToken,
+) -> Result<()> {
+    let (term, acting) = watch::channel(None);
+    let mut options = controllers::Options::default();
+    options.only = Some(&["garbage_collector", "namespace", "pv_protection", "pvc_protection", "vac_protection"]);
+    let controllers = controllers::run_with(controllers_config(api, acting, host), options, stop.clone());
+    tokio::join!(controllers, tell_the_acting_term(store.leadership(), term, stop.clone())).1
+}
+
+fn controllers_config(api: &ApiServer, acting: watch::Receiver<Option<u64>>, host: &str) -> controllers::Config {
+    controllers::Config {
+        source: Arc::new(LocalSource(api.clone(), Handle::current())),
+        reader: client_apart(api, &Handle::current(), &controllers::IDENTITY, None),
+        client_for: client_factory(api, &controllers::IDENTITY),
+        leadership: acting,
+        host: host.to_owned(),
+        settings: controllers::Settings::default(),
+        surroundings: Surroundings::real(),
+    }
 }
 
 /// Says at each call whether the store serves reads, and has applied an entry since the last call if one was waiting then.

@@ -17,6 +17,7 @@ mod creation;
 mod credentials;
 pub mod damaged_files;
 pub mod diverged;
+pub mod envtest;
 mod failure_metrics;
 mod first_tokens;
 mod image_sharing;

@@ -14,7 +14,7 @@ const GROUPS: [(&str, &str); 7] = [
     ("Machine commands", "install upgrade uninstall leave image network"),
     ("Access commands", "token kubeconfig revoke rotate renew-authorities"),
     ("Backup commands", "backup volume snapshot recover"),
-    ("Testing commands", "chaos simulate"),
+    ("Testing commands", "chaos simulate envtest"),
     ("Other commands", "server agent proxy credential completions"),
 ];
 

@@ -99,6 +99,13 @@ impl ReviewWebhookArgs {
         Ok(())
     }
 
+    /// Accepts a mode without Node, such as envtest's. That authorizer always runs.
+    pub(crate) fn imply_node_authorizer(&mut self) {
+        if !self.authorization_mode.is_empty() {
+            self.authorization_mode.push("Node".into());
+        }
+    }
+
     /// Gives the webhooks to a server.
     pub(crate) fn apply(&self, api: &ApiServer) -> Result<()> {
         let order = self.order()?;
@@ -131,6 +138,7 @@ impl ReviewWebhookArgs {
         let mut modes: Vec<&str> = self.authorization_mode.iter().map(String::as_str).collect();
         let is_first = modes.iter().take_while(|mode| **mode != "RBAC").any(|mode| *mode == "Webhook");
         modes.sort_unstable();
+        modes.dedup();
         match (modes.as_slice(), self.authorization_webhook_config_file.is_some()) {
             ([], _) | (["Node", "RBAC"], false) | (["Node", "RBAC", "Webhook"], true) => {}
             (["Node", "RBAC"], true) => bail!("--authorization-mode leaves out the webhook: add Webhook to it"),
