@@ -1,5 +1,7 @@
 //! The programs of `kontiki envtest`, started as controller-runtime starts them.
 
+#![allow(clippy::unwrap_used, reason = "what fails in a helper fails its test")]
+
 use std::{
     fs,
     net::{SocketAddr, TcpStream},
