@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use super::sample::{Rate, Sample, Usage};
 
-/// A rate over less time is mostly noise.
-const MIN_WINDOW: Duration = Duration::from_secs(4);
+/// The usual window of metrics-server. Over less time, a short burst would look like load to an autoscaler.
+const MIN_WINDOW: Duration = Duration::from_secs(15);
 /// The average since a container's start stands in for a rate only while the container is this young.
 const MAX_WINDOW_FROM_START: Duration = Duration::from_secs(30);
 

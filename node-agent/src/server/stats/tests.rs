@@ -41,13 +41,15 @@ fn a_rate_is_taken_from_the_latest_reading_that_is_old_enough() {
     let (origin, mut rates) = (Instant::now(), Rates::default());
     for (second, cpu_millis, expected) in [
         (0, 1000, None),
-        (2, 1000, None),
-        (5, 1500, Some((100, 5))),
-        (6, 2600, Some((400, 4))),
-        (16, 7600, Some((500, 10))),
+        // A burst is spread over a whole window, however often somebody asks.
+        (5, 1150, None),
+        (10, 1150, None),
+        (15, 1150, Some((10, 15))),
+        (21, 7550, Some((400, 16))),
+        (35, 11150, Some((500, 20))),
         // The counter begins again.
-        (21, 10, None),
-        (26, 5010, Some((1000, 5))),
+        (40, 10, None),
+        (55, 15010, Some((1000, 15))),
     ] {
         let mut sample = sample(origin, second, -500, cpu_millis);
         rates.fill_in(&mut sample);
@@ -59,9 +61,9 @@ fn a_rate_is_taken_from_the_latest_reading_that_is_old_enough() {
 
 #[test]
 fn a_young_container_has_the_average_since_its_start() {
-    let mut sample = sample(Instant::now(), 8, 0, 2000);
+    let mut sample = sample(Instant::now(), 16, 0, 4000);
     Rates::default().fill_in(&mut sample);
-    let expected = Rate { nano_cores: 250_000_000, window: Duration::from_secs(8) };
+    let expected = Rate { nano_cores: 250_000_000, window: Duration::from_secs(16) };
     assert_eq!((sample.node.rate, sample.pods[0].containers[0].usage.rate), (None, Some(expected)));
 }
 
@@ -74,7 +76,7 @@ fn the_agents_own_usage_is_read_whatever_its_name() {
 
 #[test]
 fn the_formats_have_the_kubelets_names() {
-    let mut sample = sample(Instant::now(), 8, 0, 2500);
+    let mut sample = sample(Instant::now(), 8, -8, 2500);
     Rates::default().fill_in(&mut sample);
     let amounts = capacity::amounts(&std::env::temp_dir());
     let containers = [("c".to_owned(), ContainerDiskUsage { written: 7, logs: 2 })].into();
@@ -87,7 +89,7 @@ fn the_formats_have_the_kubelets_names() {
         "# TYPE node_cpu_usage_seconds_total counter",
         "node_cpu_usage_seconds_total 2.5 1008000",
         r#"container_memory_working_set_bytes{container="c",namespace="shop",pod="web"} 4096 1008000"#,
-        r#"container_start_time_seconds{container="c",namespace="shop",pod="web"} 1000 1008000"#,
+        r#"container_start_time_seconds{container="c",namespace="shop",pod="web"} 992 1008000"#,
         &format!("container_cpu_usage_seconds_total{{{labels},cpu=\"total\"}} 2.5 1008000"),
         &format!("container_spec_cpu_quota{{{labels}}} 25000 1008000"),
         &format!("container_oom_events_total{{{labels}}} 2 1008000"),
@@ -99,7 +101,7 @@ fn the_formats_have_the_kubelets_names() {
     assert!(matches!(transmitted[..], [line] if line.ends_with("interface=\"eth0\"} 500 1008000")), "{text}");
 
     let pod = &summary::document("n1", &sample, &amounts, Some(&disks))["pods"][0];
-    assert_eq!(pod["containers"][0]["cpu"]["usageNanoCores"], 312_500_000);
+    assert_eq!(pod["containers"][0]["cpu"]["usageNanoCores"], 156_250_000);
     assert_eq!(pod["containers"][0]["logs"]["usedBytes"], 2);
     assert_eq!(pod["network"]["rxBytes"], 100);
     assert!(summary::document("n1", &sample, &amounts, None)["pods"][0]["network"].is_null());
