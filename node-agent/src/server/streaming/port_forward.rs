@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -32,7 +32,8 @@ const SPDY_PROTOCOLS: [&str; 1] = ["portforward.k8s.io"];
 const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
 const WEBSOCKET_PROTOCOLS: [&str; 3] = [TUNNEL, "v4.channel.k8s.io", "v4.base64.channel.k8s.io"];
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Once the pod has closed, the client gets this long to do so.
+/// Once one side has closed, the other gets this long to do so. kubectl may report a client that is gone as a mere half-close,
+/// and then discards what the pod sends.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Streams that wait for the other of their pair.
 const HALVES_MAX: usize = 64;
@@ -136,7 +137,7 @@ async fn channels(io: TokioIo<Upgraded>, text: bool, ports: &[u16], network: Arc
     }
 }
 
-/// One connection: until both sides have closed, or the pod has and the client does not.
+/// One connection: until both sides have closed, or one has and the other does not follow.
 async fn forward(network: Arc<Network>, port: u16, input: mpsc::Receiver<Bytes>, data: Output, error: Output) {
     let connected = match network.address {
         Some(address) => connect_from_node(SocketAddr::new(address, port)).await,
@@ -156,8 +157,8 @@ async fn forward(network: Arc<Network>, port: u16, input: mpsc::Receiver<Bytes>,
     }
 }
 
-async fn copy(connection: TcpStream, mut input: mpsc::Receiver<Bytes>, data: Output) {
-    let (mut read, mut write) = connection.into_split();
+async fn copy(connection: impl AsyncRead + AsyncWrite, mut input: mpsc::Receiver<Bytes>, data: Output) {
+    let (mut read, mut write) = tokio::io::split(connection);
     let inwards = async {
         while let Some(bytes) = input.recv().await {
             if write.write_all(&bytes).await.is_err() {
@@ -174,13 +175,19 @@ async fn copy(connection: TcpStream, mut input: mpsc::Receiver<Bytes>, data: Out
                 return;
             }
         }
-        data.finish().await;
     };
+    let mut outwards = Box::pin(outwards);
     tokio::pin!(inwards);
-    tokio::pin!(outwards);
     tokio::select! {
-        () = &mut inwards => outwards.await,
-        () = &mut outwards => drop(tokio::time::timeout(CLOSE_TIMEOUT, inwards).await),
+        () = &mut inwards => {
+            tokio::time::timeout(CLOSE_TIMEOUT, outwards).await.ok();
+            data.finish().await;
+        }
+        () = &mut outwards => {
+            drop(outwards);
+            data.finish().await;
+            tokio::time::timeout(CLOSE_TIMEOUT, inwards).await.ok();
+        }
     }
 }
 
@@ -212,6 +219,8 @@ async fn connect(namespace: Option<PathBuf>, port: u16) -> Result<TcpStream, Str
 
 #[cfg(test)]
 mod tests {
+    use super::super::spdy::frame;
+    use super::super::wire::{Framing, Wire};
     use super::*;
 
     #[test]
@@ -224,5 +233,18 @@ mod tests {
         for bad in ["port=0", "port=65536", "port=http"] {
             assert!(ports(&query(bad)).is_err(), "{bad}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pod_may_respond_to_a_client_that_has_closed_but_not_for_ever() {
+        let ((connection, mut pod), (wire, mut client)) = (tokio::io::duplex(PIECE), tokio::io::duplex(PIECE));
+        let (_, closed) = mpsc::channel(1);
+        tokio::spawn(copy(connection, closed, Output::new(Wire::new(wire), Framing::Spdy { stream: 1 })));
+        assert_eq!(pod.read(&mut [0]).await.unwrap(), 0);
+        pod.write_all(b"late").await.unwrap();
+        let mut received = Vec::new();
+        tokio::time::timeout(2 * CLOSE_TIMEOUT, client.read_to_end(&mut received)).await.unwrap().unwrap();
+        assert_eq!(received, [frame::data(1, false, b"late"), frame::data(1, true, b"")].concat());
+        assert!(pod.write_all(b"more").await.is_err());
     }
 }
