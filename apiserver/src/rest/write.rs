@@ -225,7 +225,8 @@ async fn attempt(
         Box::pin(dynamic.validate(&change, &object, fresh)).await?;
     }
     // As in Kubernetes this comes last: mutating admission may remove the version, and a denial takes precedence.
-    if is_copy {
+    // There it is the storage that refuses, which a dry run does not reach.
+    if is_copy && !options.dry_run {
         return Err(Status::bad_request("resourceVersion should not be set on objects to be created").into());
     }
     commit(call, &change, live.as_ref(), object, within, options, *fresh).await

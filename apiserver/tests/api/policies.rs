@@ -315,4 +315,6 @@ async fn a_policy_sees_a_new_object_before_its_resource_version_is_refused() {
     assert!(message(&settles_at(&api, CONFIG_MAPS, &copy("denied"), 422).await).ends_with("not this one"));
     let refusal = api.post(CONFIG_MAPS, &copy("allowed")).await.refusal(400);
     assert_eq!(refusal, "resourceVersion should not be set on objects to be created");
+    api.post(&format!("{CONFIG_MAPS}?dryRun=All"), &copy("allowed")).await.expect(201);
+    api.get(&format!("{CONFIG_MAPS}/allowed")).await.refusal(404);
 }
