@@ -19,7 +19,7 @@ use crate::{
 
 const MOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const VOLUME: &str = "kube-api-access-";
-const TOKEN_SECONDS: i64 = 3607;
+pub(crate) const TOKEN_SECONDS: i64 = 3607;
 /// On an account whose pods may use only the Secrets that it lists.
 const LIMIT: &str = "kubernetes.io/enforce-mountable-secrets";
 

@@ -1,6 +1,9 @@
 //! Service account tokens: subject, audience, expiry and binding.
 
-use base64::{Engine, engine::general_purpose::STANDARD};
+use base64::{
+    Engine,
+    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
+};
 use http::{Request, header};
 use serde_json::{Value, json};
 
@@ -172,4 +175,29 @@ async fn a_token_that_a_secret_holds_is_good_for_as_long_as_it_does() {
     assert_eq!(review(&api, json!({ "token": second })).await["authenticated"], true);
     api.delete(&path).await.expect(200);
     refused(&second).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_pods_default_token_is_extended_to_a_year() {
+    let api = Fixture::start().await;
+    account(&api, "bot").await;
+    let spec = json!({ "serviceAccountName": "bot", "containers": [{ "name": "c", "image": "i" }] });
+    api.post("/api/v1/namespaces/default/pods", &json!({ "metadata": { "name": "p" }, "spec": spec }))
+        .await
+        .expect(201);
+    let pod = json!({ "apiVersion": "v1", "kind": "Pod", "name": "p" });
+    for (spec, lifetime) in [
+        (json!({ "expirationSeconds": 3607, "boundObjectRef": pod }), 31_536_000),
+        (json!({ "expirationSeconds": 3600, "boundObjectRef": pod }), 3600),
+        (json!({ "expirationSeconds": 3607, "boundObjectRef": pod, "audiences": ["vault"] }), 3607),
+        (json!({ "expirationSeconds": 3607 }), 3607),
+    ] {
+        let status = &ask(&api, spec.clone()).await.expect(201)["status"];
+        let payload = status["token"].as_str().unwrap().split('.').nth(1).unwrap();
+        let claims: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload).unwrap()).unwrap();
+        let issued = claims["iat"].as_i64().unwrap();
+        assert_eq!(claims["exp"], issued + lifetime, "{spec}");
+        let announced: jiff::Timestamp = status["expirationTimestamp"].as_str().unwrap().parse().unwrap();
+        assert_eq!(spec["expirationSeconds"], announced.as_second() - issued, "nodes renew by this time");
+    }
 }

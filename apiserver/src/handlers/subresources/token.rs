@@ -18,7 +18,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::expected;
 use crate::{
     access::authentication::service_account::{Claims, Private, Reference},
-    admission::{Operation, node_restriction::credentials},
+    admission::{Operation, node_restriction::credentials, service_account::TOKEN_SECONDS},
     error::Result,
     handlers::verbs,
     registry::random,
@@ -33,6 +33,7 @@ use crate::{
 const SHORTEST: i64 = 600;
 const LONGEST: i64 = 1 << 32;
 const USUAL: i64 = 3600;
+const EXTENDED: i64 = 365 * 24 * 3600;
 
 pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     let options = WriteOptions::parse(call.query(), "CreateOptions")?;
@@ -54,9 +55,11 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     let (pod, secret, node) = bound(call, spec.bound_object_ref(), account.name()).await?;
     let now = call.surroundings().now();
     let expires = now.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX);
+    // As in Kubernetes, a pod's default token outlasts the expiry in the response, since some programs read it only once.
+    let is_extended = pod.is_some() && seconds == TOKEN_SECONDS && audiences.iter().all(|it| it == keys.issuer());
     let claims = Claims {
         aud: audiences.clone(),
-        exp: expires.as_second(),
+        exp: if is_extended { now.as_second() + EXTENDED } else { expires.as_second() },
         iat: now.as_second(),
         iss: keys.issuer().to_owned(),
         jti: random::uuid(call.surroundings()),
