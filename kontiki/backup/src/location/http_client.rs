@@ -1,15 +1,19 @@
-//! The HTTP client under `object_store`, on the TLS stack that the rest of Kontiki uses.
+//! The HTTP client under `object_store`, on the TLS stack that the rest of Kontiki uses. It also signs the requests, since the
+//! library cannot send `Content-MD5`, which the signature must cover.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
-use http::header::CONTENT_LENGTH;
+use http::{Method, header::CONTENT_LENGTH, request::Parts};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
+use md5::{Digest as _, Md5};
 use object_store::{
     ClientOptions,
+    aws::{AwsAuthorizer, AwsCredential},
     client::{
         HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
     },
@@ -20,7 +24,10 @@ use rustls::{
 };
 use url::{Host, Url};
 
-use super::link::{Bandwidth, Watchdog};
+use super::{
+    Access, credentials,
+    link::{Bandwidth, Watchdog},
+};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// For a response's headers, and for each piece of either body.
@@ -34,11 +41,15 @@ const BUFFERED_BYTES_MAX: u64 = 16 << 20;
 pub(super) struct Client {
     http: reqwest::Client,
     bandwidth: Bandwidth,
+    credential: Arc<AwsCredential>,
+    region: String,
 }
 
 impl Client {
-    pub(super) fn new(endpoint: &Url, ca_file: Option<&Path>, bandwidth: Bandwidth) -> Result<Self> {
-        let roots = if endpoint.scheme() == "https" { roots(ca_file)? } else { RootCertStore::empty() };
+    pub(super) fn new(endpoint: &Url, region: &str, access: &Access, bandwidth: Bandwidth) -> Result<Self> {
+        let credential = Arc::new(credentials::load(access.credentials.as_deref())?);
+        let roots =
+            if endpoint.scheme() == "https" { roots(access.ca_file.as_deref())? } else { RootCertStore::empty() };
         let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
         let builder = reqwest::Client::builder()
@@ -52,7 +63,18 @@ impl Client {
             Some(Host::Ipv6(address)) => address.is_loopback(),
             host => host == Some(Host::Domain("localhost")),
         };
-        Ok(Self { http: if is_loopback { builder.no_proxy() } else { builder }.build()?, bandwidth })
+        let http = if is_loopback { builder.no_proxy() } else { builder }.build()?;
+        Ok(Self { http, bandwidth, credential, region: region.to_owned() })
+    }
+
+    fn sign(&self, mut parts: Parts, content: &Bytes) -> Result<Parts, HttpError> {
+        // A bucket with Object Lock accepts no upload without a checksum, and Cloudflare R2 no part with a SHA checksum.
+        if parts.method == Method::PUT {
+            parts.headers.insert("content-md5", STANDARD.encode(Md5::digest(content)).try_into().map_err(invalid)?);
+        }
+        let mut request = HttpRequest::from_parts(parts, content.clone().into());
+        AwsAuthorizer::new(&self.credential, "s3", &self.region).try_authorize(&mut request, None).map_err(invalid)?;
+        Ok(request.into_parts().0)
     }
 }
 
@@ -77,8 +99,9 @@ impl HttpConnector for Client {
 #[async_trait::async_trait]
 impl HttpService for Client {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let ((mut parts, body), watchdog) = (request.into_parts(), Watchdog::new(STALL_TIMEOUT));
+        let ((parts, body), watchdog) = (request.into_parts(), Watchdog::new(STALL_TIMEOUT));
         let content = body.collect().await?.to_bytes();
+        let mut parts = self.sign(parts, &content)?;
         let body = if content.is_empty() {
             content.into()
         } else {
@@ -105,6 +128,10 @@ fn pieces(body: reqwest::Body) -> impl Stream<Item = Result<Bytes, HttpError>> {
         let next = tokio::time::timeout(STALL_TIMEOUT, rest.next()).await.map_err(stalled)?;
         Ok(next.transpose().map_err(failure)?.map(|piece| (piece, rest)))
     })
+}
+
+fn invalid(error: impl std::error::Error + Send + Sync + 'static) -> HttpError {
+    HttpError::new(HttpErrorKind::InvalidRequest, error)
 }
 
 fn stalled(_: tokio::time::error::Elapsed) -> HttpError {

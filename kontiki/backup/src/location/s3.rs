@@ -10,14 +10,14 @@ use kontiki_host::text::printable;
 use object_store::{
     GetOptions, GetRange, MultipartUpload, ObjectMeta, ObjectStore as _, ObjectStoreExt as _, RetryConfig,
     StaticCredentialProvider,
-    aws::{AmazonS3, AmazonS3Builder, Checksum},
+    aws::{AmazonS3, AmazonS3Builder, AwsCredential},
     client::HttpError,
     path::Path,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use url::Url;
 
-use super::{Access, Bandwidth, Lasting, Pieces, Stat, credentials, http_client::Client};
+use super::{Access, Bandwidth, Lasting, Pieces, Stat, http_client::Client};
 use crate::name::{Entry, Name};
 
 pub(super) const SYNTAX: &str = "s3://BUCKET/PREFIX?endpoint=https://HOST&region=NAME";
@@ -36,6 +36,8 @@ pub(super) struct Address {
     prefix: Path,
     endpoint: Option<String>,
     region: Option<String>,
+    /// The bucket's name is part of the host name, not of the path.
+    is_virtual_hosted: bool,
 }
 
 impl Address {
@@ -51,14 +53,19 @@ impl Address {
             url.host_str().filter(|bucket| is_plain(bucket) && url.port().is_none() && url.fragment().is_none());
         let bucket = bucket.ok_or_else(|| format!("write {SYNTAX}"))?.to_owned();
         let prefix = Path::from_url_path(url.path()).map_err(|_| format!("the prefix is malformed; write {SYNTAX}"))?;
-        let mut address = Self { bucket, prefix, endpoint: None, region: None };
+        let mut address = Self { bucket, prefix, endpoint: None, region: None, is_virtual_hosted: false };
         for (name, value) in url.query_pairs() {
             match &*name {
                 "endpoint" => address.endpoint = Some(endpoint(&value)?),
                 "region" if is_plain(&value) => address.region = Some(value.into_owned()),
                 "region" => return Err("write the region like eu-central-1".to_owned()),
+                "bucket-lookup" if matches!(&*value, "dns" | "path") => address.is_virtual_hosted = value == "dns",
+                "bucket-lookup" => return Err("write bucket-lookup=dns or bucket-lookup=path".to_owned()),
                 _ => return Err(format!("unknown parameter {name:?}; write {SYNTAX}")),
             }
+        }
+        if address.is_virtual_hosted && Url::parse(&address.endpoint()).is_err() {
+            return Err("bucket-lookup=dns needs an endpoint with a host name, not an IP address".to_owned());
         }
         Ok(address)
     }
@@ -79,7 +86,8 @@ impl Address {
     }
 
     fn endpoint(&self) -> String {
-        self.endpoint.clone().unwrap_or_else(|| format!("https://s3.{}.amazonaws.com", self.region()))
+        let server = self.endpoint.clone().unwrap_or_else(|| format!("https://s3.{}.amazonaws.com", self.region()));
+        if self.is_virtual_hosted { server.replacen("://", &format!("://{}.", self.bucket), 1) } else { server }
     }
 }
 
@@ -95,9 +103,10 @@ fn endpoint(text: &str) -> Result<String, String> {
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(format!("s3://{}/{}", self.bucket, self.prefix).trim_end_matches('/'))?;
-        let given = [("endpoint", &self.endpoint), ("region", &self.region)];
+        let lookup = self.is_virtual_hosted.then(|| "dns".to_owned());
+        let given = [("endpoint", &self.endpoint), ("region", &self.region), ("bucket-lookup", &lookup)];
         let given = given.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
-        given.zip(['?', '&']).try_for_each(|((name, value), mark)| write!(f, "{mark}{name}={value}"))
+        given.zip(['?', '&', '&']).try_for_each(|((name, value), mark)| write!(f, "{mark}{name}={value}"))
     }
 }
 
@@ -108,16 +117,15 @@ pub(super) struct Bucket {
 
 impl Bucket {
     pub(super) fn open(address: &Address, access: &Access, bandwidth: Bandwidth) -> Result<Self> {
-        // Always given: without credentials, the library would ask the cloud's metadata service.
-        let credentials = StaticCredentialProvider::new(credentials::load(access.credentials.as_deref())?);
+        // Never used, but without any the library would be set up to ask the cloud's metadata service.
+        let unused = AwsCredential { key_id: String::new(), secret_key: String::new(), token: None };
         let endpoint = address.endpoint();
         let builder = AmazonS3Builder::new()
-            .with_credentials(Arc::new(credentials))
-            .with_http_connector(Client::new(&endpoint.parse()?, access.ca_file.as_deref(), bandwidth)?)
+            .with_credentials(Arc::new(StaticCredentialProvider::new(unused)))
+            .with_skip_signature(true)
+            .with_http_connector(Client::new(&endpoint.parse()?, address.region(), access, bandwidth)?)
             .with_endpoint(endpoint)
-            .with_region(address.region())
-            // A bucket with Object Lock accepts no upload without a checksum.
-            .with_checksum_algorithm(Checksum::SHA256)
+            .with_virtual_hosted_style_request(address.is_virtual_hosted)
             .with_disable_bulk_delete(true)
             .with_bucket_name(&address.bucket)
             .with_retry(RetryConfig { max_retries: RETRIES, ..RetryConfig::default() });
@@ -292,6 +300,7 @@ fn explain(error: &anyhow::Error, address: &Address) -> String {
         "AccessDenied" => "let the access key of --backup-credentials list the bucket, and get, put and delete objects",
         "RequestTimeTooSkewed" => "set this machine's clock",
         "PermanentRedirect" | "AuthorizationHeaderMalformed" => "give the bucket's region in the URL, as region=NAME",
+        "SecondLevelDomainForbidden" | "PathStyleDomainForbidden" => "add bucket-lookup=dns to the URL",
         _ => "see the server's log, and check the bucket's settings and quota",
     };
     let entities = [("&quot;", "\""), ("&#34;", "\""), ("&apos;", "'"), ("&#39;", "'"), ("&amp;", "&")];
@@ -299,4 +308,18 @@ fn explain(error: &anyhow::Error, address: &Address) -> String {
         format!(" ({})", brief(&entities.iter().fold(message.to_owned(), |text, (from, to)| text.replace(from, to))))
     });
     format!("the server responds {}{}; {fix}", printable(code), said.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bucket_can_be_addressed_by_host_name() {
+        let text = "s3://b/p?endpoint=https://s3.test:9000&region=eu&bucket-lookup=dns";
+        let address = Address::parse(text).unwrap();
+        assert_eq!(address.endpoint(), "https://b.s3.test:9000");
+        assert_eq!(address.to_string(), text);
+        assert_eq!(Address::parse("s3://b?bucket-lookup=path"), Address::parse("s3://b"));
+    }
 }

@@ -49,6 +49,9 @@ fn a_malformed_location_is_refused_with_the_right_form() {
         ("s3://b?endpoint=http://id:secret@host", "https://"),
         ("s3://b?endpoint=http://host?region=eu", "https://"),
         ("s3://b?region=a/b", "the region"),
+        ("s3://b?bucket-lookup=auto", "bucket-lookup=dns"),
+        ("s3://b?bucket-lookup=dns&endpoint=http://127.0.0.1", "a host name"),
+        ("s3://b?bucket-lookup=dns&endpoint=http://[::1]", "a host name"),
         ("s3://b?endpont=http://host", "unknown parameter"),
     ] {
         assert!(text.parse::<Location>().unwrap_err().contains(advice), "{text}");
@@ -152,7 +155,11 @@ async fn a_failure_has_the_servers_message_and_says_whether_waiting_may_help() {
 #[tokio::test]
 async fn an_upload_has_the_checksum_for_object_lock_and_keeps_to_the_limit() {
     let accept = async |headers: HeaderMap, body: Bytes| {
-        let is_good = headers.contains_key("x-amz-checksum-sha256") && body.len() == 500_000;
+        assert_eq!(headers["content-md5"], "0stRDNS764Sc2pzwoFD5+Q==");
+        assert_eq!(headers["x-amz-content-sha256"], "78a54f7e664538063694be81e8b5bed56a504eecd4ebc8ccc45818d4abeda0e6");
+        let signature = headers[header::AUTHORIZATION].to_str().unwrap();
+        assert!(signature.contains("/us-east-1/s3/aws4_request, SignedHeaders=content-md5;"), "{signature}");
+        let is_good = !headers.contains_key("x-amz-checksum-sha256") && body.len() == 500_000;
         (if is_good { StatusCode::OK } else { StatusCode::BAD_REQUEST }, [(header::ETAG, "1")])
     };
     let started = Instant::now();
