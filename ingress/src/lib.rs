@@ -5,6 +5,7 @@
 
 mod acme_terms;
 mod compat;
+mod key_pair;
 mod passwords;
 pub mod proxy;
 pub mod route_table;

@@ -52,6 +52,25 @@ impl ServerCertVerifier for AnyCertificate {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
+        // Nothing is verified, so a server may also use a key that ring does not know.
+        let mut schemes = self.0.signature_verification_algorithms.supported_schemes();
+        schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);
+        schemes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_may_sign_with_a_p521_key() {
+        let config = Arc::new(unverified_client_config().unwrap());
+        let mut client = rustls::ClientConnection::new(config, "pod.test".try_into().unwrap()).unwrap();
+        let (mut hello, mut server) = (Vec::new(), rustls::server::Acceptor::default());
+        client.write_tls(&mut hello).unwrap();
+        server.read_tls(&mut hello.as_slice()).unwrap();
+        let accepted = server.accept().unwrap().unwrap();
+        assert!(accepted.client_hello().signature_schemes().contains(&SignatureScheme::ECDSA_NISTP521_SHA512));
     }
 }

@@ -13,7 +13,7 @@ use ring::digest::{Context, SHA256};
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
     crypto::{self, CryptoProvider},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject as _},
+    pki_types::{CertificateDer, ServerName, pem::PemObject as _},
     server::{ServerSessionMemoryCache, WebPkiClientVerifier, danger::ClientCertVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
 };
@@ -24,6 +24,7 @@ use super::{
     Stream,
     verification::{AnyClient, BackendVerifier},
 };
+use crate::key_pair;
 use crate::route_table::{BackendTls, Certificate, ClientValidation, Credentials, Protocol};
 
 type Failure = Box<dyn Error + Send + Sync>;
@@ -94,7 +95,7 @@ impl Tls {
             Ok::<_, Failure>(TlsConnector::from(Arc::new(config)))
         };
         let (http1, http2) = (connector(HTTP1)?, connector(H2)?);
-        let self_signed = load(&self_signed("ingress.invalid")?, &provider)?;
+        let self_signed = key_pair::load(&self_signed("ingress.invalid")?)?;
         let sessions = ServerSessionMemoryCache::new(SESSIONS_MAX);
         Ok(Self { provider, loaded: ArcSwap::default(), self_signed, sessions, http1, http2 })
     }
@@ -110,7 +111,7 @@ impl Tls {
         for (name, certificate) in &credentials.certificates {
             let key = match previous.certificates.get(name) {
                 Some((known, key)) if known == certificate => key.clone(),
-                _ => load(certificate, &self.provider)
+                _ => key_pair::load(certificate)
                     .inspect_err(|error| tracing::warn!(secret = name, %error, "a certificate is invalid"))
                     .ok(),
             };
@@ -228,10 +229,4 @@ pub(super) fn self_signed(name: &str) -> Result<Certificate, Failure> {
     let mut parameters = rcgen::CertificateParams::new([name.to_owned()])?;
     parameters.distinguished_name.push(rcgen::DnType::CommonName, "Kontiki ingress default certificate");
     Ok(Certificate { chain: parameters.self_signed(&key)?.pem(), key: key.serialize_pem() })
-}
-
-fn load(certificate: &Certificate, provider: &CryptoProvider) -> Result<Arc<CertifiedKey>, Failure> {
-    let chain = CertificateDer::pem_slice_iter(certificate.chain.as_bytes()).collect::<Result<_, _>>()?;
-    let key = PrivateKeyDer::from_pem_slice(certificate.key.as_bytes())?;
-    Ok(Arc::new(CertifiedKey::from_der(chain, key, provider)?))
 }

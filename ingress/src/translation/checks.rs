@@ -93,11 +93,7 @@ pub(super) fn regex(before: &str, pattern: &str, after: &str) -> Result<String, 
 
 pub(super) fn certificate(certificate: &Certificate) -> Verdict {
     remembered(&[&certificate.chain, &certificate.key], &|| {
-        let pair = client::tls::ServerCertificate::new(certificate.chain.as_bytes(), certificate.key.as_bytes());
-        pair.map(drop).map_err(|error| match error {
-            client::tls::Error::Tls(cause) => format!("tls.crt and tls.key are not a usable pair: {cause}"),
-            _ => "tls.crt or tls.key is not in PEM format, or the key is encrypted".to_owned(),
-        })
+        crate::key_pair::load(certificate).map(drop).map_err(str::to_owned)
     })
 }
 
