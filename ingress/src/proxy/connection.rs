@@ -32,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Shared, Stream,
     alarm::{Alarms, HeadTimer},
+    exchange,
     origin::{self, Origin},
     request,
     routes::Guard,
@@ -262,6 +263,9 @@ async fn serve_http1(stream: Stream, client: &Arc<Client>, closing: &Cancellatio
             (&mut connection).await
         }
     };
+    if let Some(error) = result.as_ref().err().filter(|error| error.is_parse()) {
+        exchange::log_malformed(client, error);
+    }
     // An upgraded connection belongs to its tunnel.
     let Some(parts) = connection.into_parts() else { return Ok(()) };
     let is_timeout = result.as_ref().is_err_and(hyper::Error::is_timeout);

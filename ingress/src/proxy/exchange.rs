@@ -105,6 +105,25 @@ fn describe(client: &Origin, request: &Parts) -> Result<String, fmt::Error> {
     Ok(line)
 }
 
+/// Logs an HTTP/1 request that the parser has refused, and of which nothing else is known.
+pub(super) fn log_malformed(client: &Client, error: &hyper::Error) {
+    let Some(log) = &client.shared.log else { return };
+    let (status, advice) = match error.is_parse_too_large() {
+        true => (431, ""),
+        false => (400, "; note that quotes and angle brackets in a URL must be percent-encoded"),
+    };
+    let line = format!(
+        r#"{{"time":"{:.3}","client":{},"scheme":"{}","status":{status},"error":{}}}"#,
+        jiff::Timestamp::now(),
+        Text(client.origin.address_text.as_bytes()),
+        client.origin.scheme(),
+        Text(format!("{error}{advice}").as_bytes()),
+    );
+    if !log.append(&(line + "\n")) {
+        client.shared.metrics.dropped_log_lines.inc();
+    }
+}
+
 impl Drop for Exchange {
     fn drop(&mut self) {
         let duration = self.began.elapsed();

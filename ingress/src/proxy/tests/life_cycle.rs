@@ -122,3 +122,15 @@ async fn requests_are_logged_as_text_and_counted_while_their_route_exists() {
     fixture.rules(Vec::new());
     assert!(!fixture.admin("/metrics").await.body.contains("Ingress/default/test"));
 }
+
+#[tokio::test]
+async fn a_request_that_does_not_parse_is_logged_without_its_query() {
+    let fixture = Fixture::new();
+    fixture.rules(vec![prefix("", Action::Respond(204))]);
+    assert_eq!(fixture.get("/?secret>30").await.status, 400);
+    let line: Value = eventually(TIMEOUT, async || serde_json::from_slice(&fixture.log.0.lock())).await;
+    let error = "invalid URI; note that quotes and angle brackets in a URL must be percent-encoded";
+    let expected =
+        json!({"time": line["time"], "client": "127.0.0.1", "scheme": "http", "status": 400, "error": error});
+    assert_eq!(line, expected);
+}
