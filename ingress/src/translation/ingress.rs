@@ -27,7 +27,7 @@ mod bounds;
 mod certificates;
 pub(crate) mod claims;
 mod fall_through;
-mod foreign;
+pub(super) mod foreign;
 mod guards;
 mod objects;
 mod wishes;
@@ -339,7 +339,10 @@ impl<'a> Builder<'a, '_> {
         // If the endpoints exceed the share, so does their route.
         self.budget.pay(&about.namespace, self.resolver.take_cost());
         let target = target.map_err(|why| self.warn(about, "InvalidBackend", why)).ok()?;
-        let protocol = options.protocol.unwrap_or(target.protocol);
+        if let Some(ignored) = target.ignored {
+            self.warn(about, "AnnotationIgnored", format!("Ignored: {ignored}"));
+        }
+        let protocol = options.protocol.or(target.scheme).unwrap_or(target.protocol);
         Some(Backend { weight: 1, service: Some(target.service), protocol, ..Backend::default() })
     }
 

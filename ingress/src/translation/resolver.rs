@@ -40,6 +40,9 @@ pub(super) struct Target {
     pub(super) service: String,
     /// By its `appProtocol`.
     pub(super) protocol: Protocol,
+    /// For an Ingress: the protocol by Traefik's annotation, and a warning about annotations that have no effect.
+    pub(super) scheme: Option<Protocol>,
+    pub(super) ignored: Option<String>,
     pub(super) port_name: String,
 }
 
@@ -132,7 +135,9 @@ impl<'a> Resolver<'a> {
             Some("kubernetes.io/wss" | "https") => Protocol::Http1Tls,
             _ => Protocol::Http1,
         };
-        Ok(Target { service: key, protocol, port_name: found.name().to_owned() })
+        let ignored = (!service.ignored.is_empty())
+            .then(|| format!("Service {name} has unsupported annotations or values: {}", service.ignored.join(", ")));
+        Ok(Target { service: key, protocol, scheme: service.scheme, ignored, port_name: found.name().to_owned() })
     }
 
     fn parsed(&mut self, namespace: &str, name: &str) -> Option<Rc<Service>> {

@@ -57,23 +57,29 @@ pub(super) fn meaning(key: &str, value: &str) -> Meaning {
         _ => {}
     }
     let Some((domain, name)) = key.split_once('/') else { return Meaning::None };
-    let is_under = |domains: &str| {
-        let mut rests = domains.split(' ').filter_map(|known| domain.strip_suffix(known));
-        rests.any(|rest| rest.is_empty() || rest.ends_with('.'))
-    };
     let has = |words: &str| words.split(' ').any(|word| name.contains(word));
-    let is_controllers = is_under(CONTROLLER_DOMAINS);
+    let is_controllers = is_of_controller(&key);
     let restricts = has(WORDS)
         || (is_controllers && has(CONTROLLER_WORDS))
         || KEYS.split(' ').any(|known| known == key)
         || PREFIXES.split(' ').any(|prefix| key.starts_with(prefix));
-    if is_under(PRIVATE_DOMAINS) || (restricts && !matches!(value, "" | "false" | "off" | "none")) {
+    if is_under(domain, PRIVATE_DOMAINS) || (restricts && !matches!(value, "" | "false" | "off" | "none")) {
         restriction()
     } else if is_controllers {
         Meaning::Unsupported
     } else {
         Meaning::None
     }
+}
+
+/// Whether an annotation is in the domain of an Ingress controller.
+pub(in crate::translation) fn is_of_controller(key: &str) -> bool {
+    key.split_once('/').is_some_and(|(domain, _)| is_under(domain, CONTROLLER_DOMAINS))
+}
+
+fn is_under(domain: &str, domains: &str) -> bool {
+    let mut rests = domains.split(' ').filter_map(|known| domain.strip_suffix(known));
+    rests.any(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
 fn restriction() -> Meaning {

@@ -325,3 +325,26 @@ fn endpoints_are_the_ready_ones_or_else_those_that_drain() {
     let endpoints = json!(translated(&objects).0.table.endpoints);
     assert_eq!(endpoints, json!({"a/old:80": ["10.0.0.5:8080"], "a/web:80": ["10.0.0.1:8080"]}));
 }
+
+#[test]
+fn a_services_annotations_choose_the_scheme_or_are_reported() {
+    use crate::route_table::Protocol;
+
+    const SCHEME: &str = "traefik.ingress.kubernetes.io/service.serversscheme";
+    for (key, value, protocol, is_reported) in [
+        (SCHEME, "https", Protocol::Http1Tls, false),
+        (SCHEME, "h2c", Protocol::Http2, false),
+        (SCHEME, "ftp", Protocol::Http1, true),
+        ("traefik.ingress.kubernetes.io/service.sticky.cookie", "true", Protocol::Http1, true),
+        ("konghq.com/protocol", "https", Protocol::Http1, true),
+        ("service.beta.kubernetes.io/load-balancer-source-ranges", "10.0.0.0/8", Protocol::Http1, false),
+    ] {
+        let metadata = json!({"name": "web", "annotations": {key: value}});
+        let service = json!({"kind": "Service", "metadata": metadata, "spec": {"ports": [{"port": 80}]}});
+        let (configuration, warnings) = translated(&[service, ingress("web", &[], &["a.test Prefix / web"])]);
+        let mut rules = configuration.table.listeners[0].hosts.iter().flat_map(|host| &host.rules);
+        let Action::Forward(forward) = &rules.next().unwrap().action else { panic!("{key} closes the route") };
+        assert_eq!(forward.backends[0].protocol, protocol, "{key}: {value}");
+        assert_eq!(warnings.contains("AnnotationIgnored") && warnings.contains(key), is_reported, "{key}: {warnings}");
+    }
+}

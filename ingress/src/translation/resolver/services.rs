@@ -6,9 +6,13 @@ use std::net::{IpAddr, SocketAddr};
 use serde::Deserialize;
 
 use super::Port;
+use crate::route_table::Protocol;
+use crate::translation::ingress::foreign;
 
 /// On a Service: the namespaces whose Ingresses may name it in `auth-url`.
 pub(in crate::translation) const CONSENT: &str = "kontiki.io/authenticate-for";
+const SCHEME: &str = "traefik.ingress.kubernetes.io/service.serversscheme";
+const IGNORED_REPORTED_MAX: usize = 8;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -77,6 +81,10 @@ pub(super) struct Service {
     pub(super) is_ipv6: bool,
     /// See [`CONSENT`].
     pub(super) invited: BTreeSet<String>,
+    /// By [`SCHEME`].
+    pub(super) scheme: Option<Protocol>,
+    /// The other annotations of Ingress controllers.
+    pub(super) ignored: Vec<String>,
     /// Sorted by number.
     ports: Vec<NamedPort>,
     /// Indices of the ports, sorted by name.
@@ -86,7 +94,15 @@ pub(super) struct Service {
 impl Service {
     pub(super) fn parse(json: &[u8]) -> Option<Self> {
         let WrittenService { metadata, spec } = serde_json::from_slice(json).ok()?;
-        let invited = metadata.annotations.and_then(|mut all| all.remove(CONSENT)).flatten();
+        let mut annotations = metadata.annotations.unwrap_or_default();
+        let invited = annotations.remove(CONSENT).flatten();
+        let scheme = match annotations.get(SCHEME).and_then(Option::as_deref) {
+            Some("http") => Some(Protocol::Http1),
+            Some("https") => Some(Protocol::Http1Tls),
+            Some("h2c") => Some(Protocol::Http2),
+            _ => None,
+        };
+        let is_ignored = |key: &String| foreign::is_of_controller(key) && (key != SCHEME || scheme.is_none());
         let mut ports = spec.ports.unwrap_or_default();
         ports.sort_by_key(|port| port.port);
         let mut by_name: Vec<usize> = (0..ports.len()).collect();
@@ -95,6 +111,8 @@ impl Service {
             is_external_name: spec.r#type == "ExternalName",
             is_ipv6: spec.ip_families.iter().flatten().next().is_some_and(|family| family == "IPv6"),
             invited: invited.iter().flat_map(|list| list.split(',')).map(|name| name.trim().to_owned()).collect(),
+            scheme,
+            ignored: annotations.into_keys().filter(is_ignored).take(IGNORED_REPORTED_MAX).collect(),
             ports,
             by_name,
         })
