@@ -11,7 +11,7 @@ use super::{
     finding::count,
     follow,
     object::{CONFIG_MAPS, NODES, SECRETS, subject},
-    scheduling,
+    scheduling, workload,
     world::WARNINGS,
 };
 use crate::any_kind::Subject;
@@ -94,7 +94,7 @@ pub(super) fn problems<'a>(world: &World, pods: impl IntoIterator<Item = &'a Pod
 }
 
 pub(super) fn diagnose(world: &World, pod: &Pod) -> Finding {
-    devices::with_unhealthy(main_finding(world, pod), pod)
+    workload::with_outdated(world, devices::with_unhealthy(main_finding(world, pod), pod), pod)
 }
 
 fn main_finding(world: &World, pod: &Pod) -> Finding {

@@ -55,8 +55,7 @@ fn object(line: &str) -> Value {
             object["involvedObject"] = json!({"uid": owner, "fieldPath": "spec.containers{app}"})
         }
         Some(it) => {
-            object["metadata"]["ownerReferences"] =
-                json!([{"uid": owner, "kind": it.kind, "apiVersion": it.api_version, "controller": true}]);
+            object["metadata"]["ownerReferences"] = json!([{"uid": owner, "name": owner.rsplit('/').next(), "kind": it.kind, "apiVersion": it.api_version, "controller": true}]);
         }
         None => {}
     }

@@ -11,9 +11,9 @@ use k8s_openapi::{
 
 use super::{
     Cause, Finding, World,
-    fields::{Condition, Conditions as _, OrEmpty as _, annotation, name},
+    fields::{Condition, Conditions as _, OrEmpty as _, annotation, is_deleted, label, name},
     finding::count,
-    object::{DAEMON_SETS, QUOTAS, subject},
+    object::{DAEMON_SETS, NODES, QUOTAS, STATEFUL_SETS, subject},
     pod,
     world::WARNINGS,
 };
@@ -177,6 +177,29 @@ pub(super) fn replicas(world: &World, it: &Subject, set: &Set<'_>) -> Finding {
         }
         true => unexplained(it, message, owned.is_some()),
     }
+}
+
+/// As in Kubernetes, a StatefulSet waits for a broken pod even after its template was corrected or rolled back.
+pub(super) fn with_outdated(world: &World, finding: Finding, pod: &Pod) -> Finding {
+    let is_own_fault = finding.needs_attention() && finding.leaves().iter().all(|it| it.object.r#type != NODES);
+    if !is_own_fault || is_deleted(&pod.metadata) || is_outdated(world, pod) != Some(true) {
+        return finding;
+    }
+    finding
+        .detail("it has an earlier revision of its StatefulSet's template, and a rollout waits for a broken pod")
+        .fix(format!("if the present template is right: kubectl delete {}", subject(pod).arguments()))
+}
+
+/// Whether a StatefulSet would create the pod from another revision now.
+fn is_outdated(world: &World, pod: &Pod) -> Option<bool> {
+    let revision = label(&pod.metadata, "controller-revision-hash")?;
+    let owner = pod.metadata.owner_references.iter().flatten().find(|owner| owner.kind == STATEFUL_SETS.kind)?;
+    let set: &StatefulSet = world.get(&Subject::new(&STATEFUL_SETS, &subject(pod).namespace, &owner.name)).typed()?;
+    let partition = set.spec.update_strategy.as_ref().and_then(|it| it.rolling_update.as_ref()?.partition);
+    let first = set.spec.ordinals.as_ref().and_then(|it| it.start).unwrap_or(0);
+    let ordinal: i32 = name(&pod.metadata).rsplit('-').next()?.parse().ok()?;
+    let (status, is_held_back) = (set.status.or_empty(), ordinal - first < partition.unwrap_or(0));
+    Some(if is_held_back { &status.current_revision } else { &status.update_revision }.as_ref()? != revision)
 }
 
 fn last_refusal<'a>(world: &'a World, owner: &ObjectMeta) -> Option<&'a str> {
