@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodStatus};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::pauses::Pauses;
 
@@ -18,6 +18,8 @@ pub(crate) struct PodTable {
     evicting: Arc<Notify>,
     changed: Arc<Notify>,
     pauses: Pauses,
+    /// Stops backups and rehearsals before a pod is evicted for disk space. Each has a receiver until it has ended.
+    pub(crate) room_wanted: watch::Sender<()>,
 }
 
 /// Why the node ends a pod, which then fails with the reason `Evicted`.

@@ -69,6 +69,11 @@ async fn reclaim(inputs: &Inputs, monitor: &mut Monitor) -> Option<Shortage> {
     crate::node::image_gc::reclaim(&inputs.images).await;
     observe(inputs, monitor).await?;
     retention::remove_of_finished_pods(&inputs.logs).await;
+    observe(inputs, monitor).await?;
+    // With no pod left to save, a backup may be what moves a volume off the full disk.
+    if !usage::evictable(&inputs.table).is_empty() && inputs.table.room_wanted.send(()).is_ok() {
+        tokio::time::timeout(CLEAN_UP, inputs.table.room_wanted.closed()).await.ok();
+    }
     observe(inputs, monitor).await
 }
 

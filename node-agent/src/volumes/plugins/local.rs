@@ -128,6 +128,7 @@ fn attach(volume: &Volume) -> Result<LoopDevice, VolumeError> {
 
 fn stage(volume: &Volume, spec: &VolumeSpec, staging: &Path) -> Result<(), VolumeError> {
     volume.create_if_new(attribute(spec, local_storage::POOL), capacity(spec))?;
+    let _turn = volume.take_room(capacity(spec)).map_err(VolumeError::io(&volume.path()))?;
     // Keeps a wrapper mounted from one step to the next.
     let image = volume.image()?;
     if volume.end_reading()? && volume.form == Form::FileSystem {

@@ -41,12 +41,7 @@ impl LoopDevice {
         if is_block { Self::attach_with(image, 512, 0) } else { Self::attach_with(image, 4096, sys::AUTOCLEAR) }
     }
 
-    /// As [`Self::attach`] for a file system. Its sectors are small, since a block volume in it has such.
-    pub(in crate::volumes) fn attach_wrapper(file: &Path) -> io::Result<Self> {
-        Self::attach_with(file, 512, sys::AUTOCLEAR)
-    }
-
-    fn attach_with(image: &Path, block_size: u32, flags: u32) -> io::Result<Self> {
+    pub(super) fn attach_with(image: &Path, block_size: u32, flags: u32) -> io::Result<Self> {
         if let Some(device) = Self::find(image)? {
             return Ok(device);
         }

@@ -83,8 +83,14 @@ impl Program {
 
     /// As [`Self::command`], for a program that is killed when the calling thread ends, and so with the agent.
     pub(in crate::volumes) fn tied_command(self) -> Result<Command, VolumeError> {
-        let (program, mut command) = (self.find()?, SETPRIV.command()?);
-        command.args(["--pdeathsig", "KILL", "--"]).arg(program);
+        self.tied_by(SETPRIV)
+    }
+
+    fn tied_by(self, setpriv: Self) -> Result<Command, VolumeError> {
+        let (tie, mut command) = (["--pdeathsig", "KILL", "--"], setpriv.command()?);
+        let probe = setpriv.run(setpriv.command()?.args(tie).arg("true"), Duration::from_secs(120))?;
+        probe.require(&[0]).map_err(|error| unmet(format!("install util-linux's setpriv, not BusyBox's: {error}")))?;
+        command.args(tie).arg(self.find()?);
         Ok(command)
     }
 
@@ -169,6 +175,13 @@ mod tests {
         let script = "echo out; echo err >&2; sleep 3 & exit 32";
         let outcome = SHELL.run(SHELL.command().unwrap().args(["-c", script]), Duration::from_secs(60)).unwrap();
         assert_eq!(outcome.require(&[0]).unwrap_err().to_string(), "sh failed (exit status: 32): out err");
+    }
+
+    #[test]
+    fn a_setpriv_that_cannot_tie_a_program_is_named() {
+        SHELL.tied_command().unwrap();
+        let error = SHELL.tied_by(Program { name: "false", package: "coreutils" }).unwrap_err();
+        assert!(error.to_string().starts_with("install util-linux's setpriv"), "{error}");
     }
 
     #[test]

@@ -32,8 +32,8 @@ const FILES_A_SECOND: u64 = 4000;
 const BYTES_A_SECOND: u64 = 100 << 20;
 /// A directory is copied if that would take at most this part of the longest pause.
 const PAUSE_DIVISOR: u64 = 3;
-/// A longer pause for the copy of an image is worth a warning.
-const PAUSE_HARMLESS: Duration = Duration::from_secs(2);
+/// A longer pause is worth a warning.
+const PAUSE_HARMLESS: Duration = Duration::from_secs(1);
 
 enum Way {
     Reflink(Box<Reflink>),
@@ -66,6 +66,11 @@ pub(super) fn for_backup(
         Form::Directory => captured.show_directory(&source)?,
         Form::FileSystem | Form::Block => captured.show_image(&source, directory)?,
     }
+    if work.paused.get() > PAUSE_HARMLESS {
+        let (time, advice) = (work.paused.get(), copy::advice(volume));
+        let cause = if matches!(captured.way, Way::Copy) { "a copy of its data" } else { "a reflink" };
+        captured.warning = Some(format!("the volume's pods were paused for {time:.1?}, for {cause}: {advice}"));
+    }
     Ok(captured)
 }
 
@@ -85,7 +90,7 @@ fn epoch(source: &Source<'_>, image: &Path) -> Option<String> {
 impl Captured {
     fn show_image(&mut self, source: &Source<'_>, directory: &Path) -> Result<(), VolumeError> {
         let (work, volume) = (source.work, source.volume);
-        if volume.is_wrapped() || work.pool.has_reflinks() {
+        if !volume.is_sparse() && (volume.is_wrapped() || work.pool.has_reflinks()) {
             match source.reflink(directory) {
                 Ok(reflink) => {
                     self.epoch = epoch(source, &reflink.path);
@@ -93,7 +98,8 @@ impl Captured {
                     self.way = Way::Reflink(Box::new(reflink));
                     return shown;
                 }
-                Err(error) if source.is_used => return Err(error),
+                Err(error) if source.is_used && volume.is_wrapped() => return Err(error),
+                // OpenZFS may refuse a reflink of blocks that have just been written.
                 Err(_) => {}
             }
         }
@@ -105,10 +111,6 @@ impl Captured {
         let copy = directory.join("image");
         source.copy_image(&copy)?;
         self.epoch = epoch(source, &copy);
-        self.warning = (work.paused.get() > PAUSE_HARMLESS).then(|| {
-            let seconds = work.paused.get().as_secs();
-            format!("the volume's pods were paused for {seconds} s: {}", copy::advice(work, volume))
-        });
         self.show(&Image::plain(&copy), &copy)
     }
 

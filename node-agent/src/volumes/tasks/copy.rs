@@ -14,15 +14,13 @@ use kontiki_api::node_storage::NewVolume;
 use kontiki_api::volume_backup::annotation::MAX_PAUSE;
 use node_agent_host::{disk_usage, mount_point};
 use node_agent_runtime::runtime::ContainerState;
-use rustix::fs::SeekFrom;
-use rustix::io::Errno;
 
 use self::reflink::Reflink;
 use super::Work;
 use super::pause::Pause;
 use crate::volumes::VolumeError;
 use crate::volumes::manager::Held;
-use crate::volumes::plugins::local::image::create_file;
+use crate::volumes::plugins::local::image::{create_file, extents};
 use crate::volumes::plugins::local::pool::Volume;
 use crate::volumes::plugins::local::wrapper;
 use crate::volumes::plugins::loop_device::LoopDevice;
@@ -36,6 +34,8 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 const PIECE_BYTES: u64 = 16 << 20;
 /// An image that holds more than this of deleted files is trimmed before it is copied.
 const DELETED_BYTES_MAX: u64 = 128 << 20;
+/// A reflink of so many extents takes about 0.2 s.
+const EXTENTS_MANY: usize = 10_000;
 /// Before a pause, the volume is flushed until that takes no longer than this, or so many times.
 const FLUSH_QUICK: Duration = Duration::from_millis(100);
 const FLUSHES_MAX: usize = 8;
@@ -102,12 +102,18 @@ pub(super) fn written_bytes(volume: &Volume) -> Result<u64, VolumeError> {
 }
 
 /// What would shorten the pause for a copy of this volume.
-pub(super) fn advice(work: &Work, volume: &Volume) -> String {
-    const CONVERT: &str = "convert the volume with `kontiki volume move CLAIM --to ITS_NODE`";
+pub(super) fn advice(volume: &Volume) -> String {
+    const CONVERT: &str = "schedule its backups and convert the volume with `kontiki volume move CLAIM --to ITS_NODE`";
+    let pieces = || node_agent_sys::extents::of(&File::open(&volume.image().ok()?.path).ok()?, 0..u64::MAX >> 1).ok();
     let is_small = fs::metadata(volume.path()).is_ok_and(|image| image.len() < wrapper::IMAGE_LEAST);
     match wrapper::unavailable() {
-        _ if volume.form == Form::Directory => "use the class `local`, whose volumes need no copy".to_owned(),
-        _ if volume.is_wrapped() || work.pool.has_reflinks() => "look for what slows the node's disk down".to_owned(),
+        _ if volume.form == Form::Directory => "use the class `local`, with a backup schedule".to_owned(),
+        _ if volume.is_wrapped() || volume.pool.has_reflinks() => match pieces().map_or(0, |pieces| pieces.len()) {
+            count @ EXTENTS_MANY.. => {
+                format!("scattered writes have split its image into {count} extents, so {CONVERT}")
+            }
+            _ => "look for what slows the node's disk down".to_owned(),
+        },
         _ if is_small => format!("request at least 1Gi, and then {CONVERT}"),
         Some(why) => format!("{why}, and then {CONVERT}"),
         None => CONVERT.to_owned(),
@@ -165,7 +171,7 @@ impl<'a> Source<'a> {
         }
         if !copy.exists() {
             require_room(self.work, written_bytes(self.volume)?)
-                .map_err(|error| unmet(format!("{error}, or {}", advice(self.work, self.volume))))?;
+                .map_err(|error| unmet(format!("{error}, or {}", advice(self.volume))))?;
         }
         let image = self.volume.image()?;
         self.paused(|check| copy_file(&image.path, copy, check))
@@ -230,7 +236,7 @@ impl<'a> Source<'a> {
             work.paused.set(began.elapsed());
             work.check()?;
             pause.check().map_err(|error| {
-                unmet(format!("{error}: {}, or raise the claim's annotation {MAX_PAUSE}", advice(work, self.volume)))
+                unmet(format!("{error}: {}, or raise the claim's annotation {MAX_PAUSE}", advice(self.volume)))
             })
         };
         let result = action(&check)?;
@@ -261,19 +267,6 @@ fn freezers(work: &Work, held: &Held) -> Result<Vec<PathBuf>, VolumeError> {
         }
     }
     Ok(files)
-}
-
-/// The parts of a file that have been written.
-fn extents(file: &File) -> io::Result<Vec<(u64, u64)>> {
-    let (mut extents, mut end) = (Vec::new(), 0);
-    loop {
-        let start = match rustix::fs::seek(file, SeekFrom::Data(end)) {
-            Err(Errno::NXIO) => return Ok(extents),
-            start => start?,
-        };
-        end = rustix::fs::seek(file, SeekFrom::Hole(start))?;
-        extents.push((start, end));
-    }
 }
 
 /// `to` is a new file, or an image of zeros. Returns whether it has become a reflink.

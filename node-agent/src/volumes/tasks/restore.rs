@@ -33,13 +33,14 @@ struct Restore<'a> {
 }
 
 pub(super) fn run(work: &Work, task: &RestoreTask, is_rehearsal: bool) -> Result<Outcome, VolumeError> {
-    let volume = work.volume(&task.to.handle, task.to.form)?;
+    let mut volume = work.volume(&task.to.handle, task.to.form)?;
     if volume.path().exists() && !is_rehearsal {
         return Ok(Outcome::default());
     }
+    volume.pool.credit = if is_rehearsal { u64::MAX } else { volume.room_of_formers(&task.to.claim) };
     let (directory, pool, kept) = (work.directory(&volume)?, work.pool.clone(), work.pool.file(&volume.handle, PARTS));
-    // Only a file system has taken its room before the first download.
-    let needed = if task.to.form == Form::FileSystem { 0 } else { task.to.capacity };
+    // Only a file system that is not sparse has taken its room before the first download.
+    let needed = if task.to.form == Form::FileSystem && volume.pool.credit == 0 { 0 } else { task.to.capacity };
     let has_room = Box::new(move |bytes: u64| pool.require_room(bytes.saturating_add(needed)).is_ok());
     let parts = Parts { directory: kept.clone(), has_room };
     let restic = Restic::open_to_read(work.surroundings(&directory), &task.repository, parts)?;
@@ -106,8 +107,8 @@ impl Restore<'_> {
 
     fn directly(&self) -> Result<Result<Target, Fault>, VolumeError> {
         let target = self.target()?;
-        // Nothing else limits a directory.
-        let check = || if self.volume.form == Form::Directory { self.work.pool.require_room(1 << 20) } else { Ok(()) };
+        let is_unreserved = self.volume.form == Form::Directory || self.volume.pool.credit > 0;
+        let check = || if is_unreserved { self.work.pool.require_room(1 << 20) } else { Ok(()) };
         let restored = repository::restore(&self.restic, &self.snapshot, &self.directory.join("target"), &check)?;
         Ok(restored.map(|()| target))
     }

@@ -14,6 +14,7 @@ use kontiki_api::activity::Activity;
 use kontiki_api::node_storage::{NodeStorageStatus, Outcome, Progress, Task};
 use node_agent_host::{files::remove_all, mount_point};
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +24,7 @@ use super::restore::PARTS;
 use super::{Node, Work, WorkDirectory, shared};
 use crate::volumes::VolumeError;
 use crate::volumes::plugins::local::pool::Pool;
-use crate::volumes::plugins::on_thread;
+use crate::volumes::plugins::{on_thread, unmet};
 
 /// Each attempt has a thread, also while it waits for its turn. This many of each kind have one.
 const BEGUN_MAX: usize = 32;
@@ -135,13 +136,17 @@ impl Runner {
             let work = Work {
                 pool: Pool::of(&self.node.config.dir).wrapping(entry.task.may_wrap()),
                 node: self.node.clone(),
-                attempt: Attempt::new(turns, entry.report.clone(), entry.withdrawn.clone()),
+                attempt: Attempt::new(turns, entry.report.clone(), entry.withdrawn.child_token()),
                 tokio: Handle::current(),
                 paused: Cell::default(),
             };
-            let (key, task) = (key.clone(), entry.task.clone());
+            let (key, task, stop) = (key.clone(), entry.task.clone(), work.attempt.withdrawn.clone());
+            let can_wait =
+                matches!(task, Task::Backup(_) | Task::Rehearse(_)) && !work.pool.has_own_disk().unwrap_or(false);
+            let wanted = can_wait.then(|| self.node.table.room_wanted.subscribe());
             self.attempts.spawn(async move {
-                let ended = on_thread(move || Ok((work.run(&task), work.paused.get()))).await;
+                let attempt = on_thread(move || Ok((work.run(&task), work.paused.get())));
+                let ended = giving_way(attempt, wanted, &stop).await;
                 let (outcome, paused) = ended.unwrap_or_else(|error| (Err(error), Duration::ZERO));
                 let failed = |error: VolumeError| Outcome { error: Some(error.to_string()), ..Outcome::default() };
                 (key, paused, outcome.unwrap_or_else(failed))
@@ -187,6 +192,20 @@ impl Runner {
     }
 }
 
+/// Stops an attempt when its room is wanted, and keeps the receiver until it has cleaned up.
+async fn giving_way<T>(
+    attempt: impl Future<Output = Result<T, VolumeError>>,
+    mut wanted: Option<watch::Receiver<()>>,
+    stop: &CancellationToken,
+) -> Result<T, VolumeError> {
+    tokio::pin!(attempt);
+    tokio::select! {
+        ended = &mut attempt => return ended,
+        Some(()) = async { wanted.as_mut()?.changed().await.ok() } => stop.cancel(),
+    }
+    attempt.await.and(Err(unmet("it was stopped so that no pod is evicted: free some disk space on the node")))
+}
+
 fn may_begin<'a>(task: &Task, running: impl Iterator<Item = &'a Task> + Clone) -> bool {
     let mut alike = running.clone().filter(|other| discriminant(*other) == discriminant(task));
     let is_shared = task.directory().is_some();
@@ -212,6 +231,20 @@ mod tests {
     use kontiki_api::repository::Repository;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_eviction_can_wait_until_a_backup_has_given_its_room_up() {
+        let (room_wanted, stop) = (watch::Sender::new(()), CancellationToken::new());
+        let backup = async {
+            stop.cancelled().await;
+            assert!(!room_wanted.is_closed());
+            Ok(())
+        };
+        let attempt = giving_way(backup, Some(room_wanted.subscribe()), &stop);
+        room_wanted.send(()).unwrap();
+        let error = tokio::time::timeout(RETRY_MAX, attempt).await.unwrap().unwrap_err();
+        assert!(error.to_string().contains("no pod is evicted") && room_wanted.is_closed());
+    }
 
     #[test]
     fn only_its_own_namespace_and_volume_keep_a_backup_from_beginning() {

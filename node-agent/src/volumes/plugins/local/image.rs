@@ -6,7 +6,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use node_agent_host::mount_point;
-use rustix::fs::IFlags;
+use rustix::fs::{IFlags, SeekFrom};
+use rustix::io::Errno;
 
 use super::wrapper::Wrapper;
 
@@ -45,4 +46,17 @@ pub(in crate::volumes) fn create_file(path: &Path, original: Option<&File>) -> i
         rustix::fs::ioctl_setflags(&file, flags).ok();
     }
     Ok(file)
+}
+
+/// The parts of a file that have been written.
+pub(in crate::volumes) fn extents(file: &File) -> io::Result<Vec<(u64, u64)>> {
+    let (mut extents, mut end) = (Vec::new(), 0);
+    loop {
+        let start = match rustix::fs::seek(file, SeekFrom::Data(end)) {
+            Err(Errno::NXIO) => return Ok(extents),
+            start => start?,
+        };
+        end = rustix::fs::seek(file, SeekFrom::Hole(start))?;
+        extents.push((start, end));
+    }
 }

@@ -11,6 +11,7 @@
 //! | `HANDLE.new` | a volume that is being created. It is the only file that is ever formatted |
 //! | `HANDLE.used` | says that pods may have written to the volume, so it is never created again. It holds the claim's name |
 //! | `HANDLE.grow` | says that the image may be larger than its device or file system |
+//! | `HANDLE.sparse` | says that the volume's room is not reserved, and must be before a pod gets it (docs/decisions/0142) |
 //! | `HANDLE.shares` | says that a snapshot shares blocks with its volume, which needs new ones to overwrite them |
 //! | `HANDLE.work` | the directory of a task that works on the volume |
 //! | `deleted` | the [`tombstones`] |
@@ -33,7 +34,7 @@ use rustix::fs::{Mode, OFlags};
 use super::super::loop_device::LoopDevice;
 use super::super::unmet;
 use super::image::{self, Image};
-use super::wrapper::{self, Wrapper, reserve};
+use super::wrapper::{self, Wrapper, punch, reserve};
 use super::{ROOT_MODE, ext4, tombstones};
 use crate::volumes::VolumeError;
 
@@ -48,8 +49,10 @@ const DELETION_WAIT: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone)]
 pub(in crate::volumes) struct Pool {
     directory: PathBuf,
-    /// Whether the class of a new volume allows a wrapper.
+    /// Whether a new volume is to have a wrapper where it needs one.
     wraps: bool,
+    /// The bytes of a new image that need not be free yet. With any, the image is sparse.
+    pub(in crate::volumes) credit: u64,
 }
 
 const FORMS: [Form; 3] = [Form::FileSystem, Form::Block, Form::Directory];
@@ -68,7 +71,7 @@ fn wrapped_extension(form: Form) -> String {
 
 impl Pool {
     pub(in crate::volumes) fn of(state_dir: &Path) -> Self {
-        Self { directory: state_dir.join("local-volumes"), wraps: true }
+        Self { directory: state_dir.join("local-volumes"), wraps: true, credit: 0 }
     }
 
     pub(in crate::volumes) fn wrapping(self, wraps: bool) -> Self {
@@ -175,12 +178,16 @@ impl Pool {
         self.free(kept_free, |_| 0)
     }
 
+    /// Whether it is on another disk than the agent's directory.
+    pub(in crate::volumes) fn has_own_disk(&self) -> io::Result<bool> {
+        // The subvolumes of one Btrfs differ in their device, and not in their size.
+        let size = |path: &Path| rustix::fs::statvfs(path).map(|disk| disk.f_blocks);
+        Ok(size(self.directory.parent().unwrap_or(&self.directory))? != size(&self.directory)?)
+    }
+
     fn free(&self, kept_free: u64, margin_of: fn(u64) -> u64) -> io::Result<u64> {
         let disk = rustix::fs::statvfs(&self.directory)?;
-        // The subvolumes of one Btrfs differ in their device, and not in their size.
-        let is_own_disk =
-            rustix::fs::statvfs(self.directory.parent().unwrap_or(&self.directory))?.f_blocks != disk.f_blocks;
-        let kept_free = if is_own_disk { 0 } else { kept_free };
+        let kept_free = if self.has_own_disk()? { 0 } else { kept_free };
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         let usable = bytes(disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail);
         Ok(bytes(disk.f_bavail).saturating_sub(margin_of(usable).max(kept_free)).saturating_sub(self.shared_bytes()))
@@ -198,7 +205,7 @@ impl Pool {
             if handle.starts_with(SNAPSHOT_PREFIX) {
                 continue;
             }
-            if image.blocks() * 512 < image.len() {
+            if image.blocks() * 512 < image.len() && !self.file(handle, "sparse").exists() {
                 let file = File::options().write(true).open(entry.path());
                 if let Err(error) = file.and_then(|file| reserve(&file, 0..image.len())) {
                     tracing::debug!(image = name, %error, "cannot reserve the space of a local volume");
@@ -211,11 +218,13 @@ impl Pool {
                 let volume = self.volume(&handle, form);
                 if volume.file("borrows").exists()
                     && !volume.file("work").exists()
+                    && !volume.is_sparse()
                     && let Ok(image) = volume.image()
                 {
                     volume.give_back(&image);
                 }
-                images.insert(handle, fs::metadata(path).map_or(0, |file| (file.blocks() * 512) >> 20 << 20));
+                let bytes = |file: fs::Metadata| if volume.is_sparse() { file.len() } else { file.blocks() * 512 };
+                images.insert(handle, fs::metadata(path).map_or(0, bytes) >> 20 << 20);
             }
         }
         Ok(images)
@@ -242,7 +251,8 @@ impl Pool {
             return Ok(false);
         }
         FORMS.into_iter().try_for_each(|form| remove_all(&self.file(handle, &wrapped_extension(form))))?;
-        for extension in FORMS.map(extension).into_iter().chain(["new", "grow", "shares", "borrows", "reading"]) {
+        let markers = ["new", "grow", "shares", "borrows", "reading", "sparse"];
+        for extension in FORMS.map(extension).into_iter().chain(markers) {
             remove_all(&self.file(handle, extension))?;
         }
         // After the data, since the disk may be full.
@@ -382,14 +392,14 @@ impl Volume {
     /// Makes `new` an image, or a wrapper with one.
     pub(in crate::volumes) fn create_image(&self, new: &Path, capacity: u64) -> Result<Image, VolumeError> {
         let size = image_size(capacity, self.form == Form::Block);
-        self.pool.require_room(size)?;
+        self.pool.require_room(size.saturating_sub(self.pool.credit))?;
         let create_plain = || image::create_file(new, None)?.set_len(size).map(|()| Image::plain(new));
         let image = self.create_wrapped(new, size).map_or_else(create_plain, Ok).map_err(VolumeError::io(new))?;
         if self.form == Form::FileSystem {
             ext4::format(&image.path, capacity)?;
         }
         let file = File::options().write(true).open(&image.path).map_err(VolumeError::io(new))?;
-        let unreserved = if image.wrapper.is_some() { 0 } else { size };
+        let unreserved = if image.wrapper.is_some() || self.pool.credit > 0 { 0 } else { size };
         reserve(&file, 0..unreserved).and_then(|()| file.sync_all()).map_err(VolumeError::io(new))?;
         Ok(image)
     }
@@ -402,13 +412,64 @@ impl Volume {
         }
         let created = match wrapper::unavailable() {
             Some(why) => Err(unmet(why)),
-            None => self.pool.require_room(wrapper::size_for(size)),
+            None => self.pool.require_room(wrapper::size_for(size).saturating_sub(self.pool.credit)),
         };
-        let created = created.and_then(|()| Wrapper::create(new, &self.image_name(), size)).inspect_err(|error| {
+        let create = |()| Wrapper::create(new, &self.image_name(), size, self.form, self.pool.credit > 0);
+        let created = created.and_then(create).inspect_err(|error| {
             tracing::warn!(volume = self.handle, %error, "a local volume gets no wrapper, so its backups will copy it");
             remove_all(new).ok();
         });
         created.ok().map(Image::inside)
+    }
+
+    pub(in crate::volumes) fn is_sparse(&self) -> bool {
+        self.file("sparse").exists()
+    }
+
+    /// The images that the claim has had before this one, and that still have their room.
+    fn formers(&self, claim: &str) -> impl Iterator<Item = Self> {
+        let all = self.pool.stored().into_iter().filter(move |(_, it)| it.claim == claim && it.form == self.form);
+        all.map(|(handle, _)| self.pool.volume(&handle, self.form))
+            .filter(|it| it.form != Form::Directory && !it.handle.starts_with(SNAPSHOT_PREFIX) && !it.is_sparse())
+    }
+
+    /// The bytes that the claim's former images have reserved and never written.
+    pub(in crate::volumes) fn room_of_formers(&self, claim: &str) -> u64 {
+        let unwritten = |former: Self| -> io::Result<u64> {
+            let file = File::open(former.path())?;
+            let written = image::extents(&file)?.iter().map(|(start, end)| end - start).sum();
+            Ok((file.metadata()?.blocks() * 512).saturating_sub(written))
+        };
+        self.formers(claim).flat_map(unwritten).sum()
+    }
+
+    /// Frees what has never been written, unless the volume is in use.
+    fn make_sparse(&self) -> io::Result<()> {
+        let (turn, file) = (File::open(self.file("used"))?, File::options().write(true).open(self.path())?);
+        if turn.try_lock().is_err() || self.file("work").exists() || LoopDevice::find(&self.path())?.is_some() {
+            return Ok(());
+        }
+        self.mark("sparse").map_err(io::Error::other)?;
+        let written = image::extents(&file)?.into_iter().map(|(start, end)| start..end);
+        wrapper::around(&file, written, punch).and_then(|()| file.sync_all())
+    }
+
+    /// Reserves a sparse volume, if need be with the room of its claim's former images. It keeps its room while the result is open.
+    pub(super) fn take_room(&self, capacity: u64) -> io::Result<Option<File>> {
+        let turn = self.was_used().then(|| File::open(self.file("used"))).transpose()?;
+        turn.iter().try_for_each(File::lock)?;
+        if self.is_sparse() {
+            let file = File::options().write(true).open(self.path())?;
+            let (length, taken) = file.metadata().map(|file| (file.len(), file.blocks() * 512))?;
+            let needed = length.max(image_size(capacity, self.form == Form::Block)).saturating_sub(taken);
+            if self.pool.require_room(needed).is_err() {
+                self.formers(&fs::read_to_string(self.file("used"))?).try_for_each(|former| former.make_sparse())?;
+            }
+            self.pool.require_room(needed).map_err(io::Error::other)?;
+            reserve(&file, 0..length).and_then(|()| file.sync_all())?;
+            fs::remove_file(self.file("sparse"))?;
+        }
+        Ok(turn)
     }
 
     /// Grows the image for this capacity. It never shrinks.
@@ -466,6 +527,9 @@ impl Volume {
         may_be_larger: bool,
     ) -> Result<(), VolumeError> {
         self.mark_used(claim)?;
+        if self.pool.credit > 0 {
+            self.mark("sparse")?;
+        }
         if may_be_larger {
             self.mark("grow")?;
         }

@@ -304,3 +304,48 @@ fn an_image_tells_each_mount_from_the_one_before() {
     node.stage(&spec).unwrap();
     assert_eq!(last_mount().1, first.1 + 1);
 }
+
+#[test]
+fn a_restored_volume_takes_over_the_room_of_the_former_one_which_keeps_its_data() {
+    for wraps in [false, true] {
+        let disk = Disk::new("mkfs.ext4 -m0", 2000);
+        disk.pool.allow_wrappers(wraps).unwrap();
+        let node = node_on(&disk);
+        let [old, new] = ["old", "new"].map(|handle| node.spec(handle, "image", "Filesystem", "1Gi"));
+        overwrite(&node.stage(&old).unwrap().join("table"), 8);
+        node.plugin.volume(&old).unwrap().mark_used("a/data").unwrap();
+
+        let (mut volume, file) = (node.plugin.volume(&new).unwrap(), disk.root().join("restored"));
+        assert!(volume.create_image(&file, 1024 * MIB).is_err());
+        assert_eq!(volume.room_of_formers("a/other"), 0);
+        volume.pool.credit = volume.room_of_formers("a/data");
+        assert_eq!(volume.create_image(&file, 1024 * MIB).unwrap().wrapper.is_some(), wraps);
+        volume.adopt(&file, wraps, "a/data", false).unwrap();
+        assert!(node.stage(&new).unwrap_err().contains("free some space"), "a volume in use keeps its room");
+
+        node.unstage(&old);
+        eventually_blocking(Duration::from_secs(60), || node.stage(&new).map(drop));
+        assert!(disk.pool.reserve_images().unwrap()["old"] > 1024 * MIB && disk.free() > 400 * MIB);
+        disk.fill(0);
+        overwrite(&node.dir.path().join("staging/new/table"), 40);
+        disk.empty();
+        assert!(node.stage(&old).unwrap_err().contains("free some space"), "no pod gets a sparse volume");
+        node.unstage(&new);
+        assert!(disk.pool.delete("new").unwrap());
+        eventually_blocking(Duration::from_secs(60), || node.stage(&old).map(drop));
+        assert!(fs::read(node.dir.path().join("staging/old/table")).unwrap() == vec![7; 8 << 20]);
+    }
+}
+
+#[test]
+fn the_wrapper_of_a_file_system_has_large_sectors_and_no_feature_of_later_kernels() {
+    let disk = Disk::new("mkfs.ext4 -m0", 2000);
+    let volume = disk.create("w", Form::FileSystem, 1024 * MIB);
+    let _mounted = volume.image().unwrap();
+    let mut device = File::open(LoopDevice::find(&volume.path()).unwrap().unwrap().path).unwrap();
+    assert_eq!(rustix::fs::ioctl_blksszget(&device).unwrap(), 4096);
+    let mut superblock = [0; 220];
+    device.read_exact(&mut superblock).unwrap();
+    // Linux 5.12 knows the lowest five bits of `sb_features_incompat`.
+    assert!(u32::from_be_bytes(superblock[216..].try_into().unwrap()) < 1 << 5);
+}

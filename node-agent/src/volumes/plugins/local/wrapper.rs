@@ -10,11 +10,12 @@ use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
 use std::os::fd::{AsRawFd as _, OwnedFd};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use kontiki_api::local_storage::Form;
 use node_agent_host::mount_point;
-use node_agent_sys::extents;
+use node_agent_sys::{extents, loop_device::AUTOCLEAR};
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 use rustix::mount::{self, FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags};
@@ -37,8 +38,11 @@ const SPARE: u64 = 16 * MIB;
 const FIXED_BYTES: u64 = 104 * MIB + SPARE;
 /// The layout is fixed, because [`size_for`] allows for it and every supported kernel must mount it. Without `cowextsize`, a
 /// small write to a shared block would take 128 KiB.
-const LAYOUT: &str =
-    "-b size=4096 -s size=512 -m reflink=1,finobt=0,rmapbt=0 -i maxpct=1 -d agcount=2,cowextsize=1 -l size=64m";
+const LAYOUT: &str = "-b size=4096 -m reflink=1,finobt=0,rmapbt=0 -i maxpct=1 -d agcount=2,cowextsize=1 -l size=64m";
+/// These turn off what newer versions of `mkfs.xfs` turn on. Older ones do not know them.
+const LATER_OPTIONS: [&str; 3] = ["-inrext64=0", "-iexchange=0", "-nparent=0"];
+/// The superblock's `sb_sectsize`.
+const SECTOR_SIZE_OFFSET: u64 = 102;
 const INODE_PERCENT: u32 = 1;
 /// The volume's writes wait for each of these steps, and freeing a GiB can take a second.
 const RESERVED_AT_ONCE: u64 = 512 * MIB;
@@ -76,19 +80,21 @@ fn allocate(file: &File, flags: FallocateFlags, mut part: Range<u64>, piece: u64
     Ok(())
 }
 
-/// Reserves all of a file but these parts, which are in order.
-fn reserve_around(file: &File, parts: impl Iterator<Item = Range<u64>>) -> io::Result<()> {
+type Change = fn(&File, Range<u64>) -> io::Result<()>;
+
+/// Reserves or frees all of a file but these parts, which are in order.
+pub(super) fn around(file: &File, parts: impl Iterator<Item = Range<u64>>, change: Change) -> io::Result<()> {
     let mut start = 0;
     for part in parts {
-        reserve(file, start..part.start)?;
+        change(file, start..part.start)?;
         start = part.end;
     }
-    reserve(file, start..file.metadata()?.len())
+    change(file, start..file.metadata()?.len())
 }
 
 /// Reserves the holes of a file in a wrapper. XFS wants free space also for the parts that are allocated already.
 fn reserve_holes(file: &File) -> io::Result<()> {
-    reserve_around(file, extents::of(file, 0..file.metadata()?.len())?.iter().map(extents::Extent::in_file))
+    around(file, extents::of(file, 0..file.metadata()?.len())?.iter().map(extents::Extent::in_file), reserve)
 }
 
 fn open_file(path: &Path) -> io::Result<File> {
@@ -117,12 +123,19 @@ pub(in crate::volumes) struct Wrapper {
 
 impl Wrapper {
     /// Makes the new file `path` a wrapper around an image of zeros.
-    pub(super) fn create(path: &Path, name: &str, size: u64) -> Result<Self, VolumeError> {
+    pub(super) fn create(path: &Path, name: &str, size: u64, form: Form, is_sparse: bool) -> Result<Self, VolumeError> {
         let file = open_file(path).map_err(VolumeError::io(path))?;
         file.set_len(size_for(size)).map_err(VolumeError::io(path))?;
         let mut command = MKFS.command()?;
+        for option in LATER_OPTIONS {
+            let dry_run = MKFS.run(MKFS.command()?.args(["-N", option]).arg(path), FORMAT_TIMEOUT)?;
+            command.args(dry_run.status.success().then_some(option));
+        }
+        // Direct I/O needs sectors that are no smaller than the disk's, and no larger than the image's.
+        command.args(["-s", if form == Form::Block { "size=512" } else { "size=4096" }]);
         MKFS.run(command.args(["-q", "-K"]).args(LAYOUT.split(' ')).arg(path), FORMAT_TIMEOUT)?.require(&[0])?;
-        reserve(&file, 0..size_for(size)).and_then(|()| file.sync_all()).map_err(VolumeError::io(path))?;
+        let reserved = if is_sparse { 0 } else { size_for(size) };
+        reserve(&file, 0..reserved).and_then(|()| file.sync_all()).map_err(VolumeError::io(path))?;
         let wrapper = Self::open(path, name)?;
         open_file(&wrapper.image()).and_then(|_| wrapper.grow_image(size)).map_err(VolumeError::io(path))?;
         Ok(wrapper)
@@ -130,9 +143,10 @@ impl Wrapper {
 
     pub(super) fn open(path: &Path, name: &str) -> Result<Self, VolumeError> {
         let open = || -> io::Result<Self> {
-            let turn = File::open(path)?;
+            let (turn, mut sector) = (File::open(path)?, [0; 2]);
             turn.lock()?;
-            let device = LoopDevice::attach_wrapper(path)?;
+            turn.read_exact_at(&mut sector, SECTOR_SIZE_OFFSET)?;
+            let device = LoopDevice::attach_with(path, u16::from_be_bytes(sector).into(), AUTOCLEAR)?;
             let context = mount::fsopen("xfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
             mount::fsconfig_set_string(&context, "source", &device.path)?;
             // A copy of the file may be mounted too.
@@ -249,6 +263,6 @@ impl Wrapper {
         unused.sort_by_key(|part| part.start);
         unused.iter().try_for_each(|part| punch(&file, part.clone()))?;
         // A copy of the file may be sparse.
-        reserve_around(&file, unused.into_iter()).map(|()| true)
+        around(&file, unused.into_iter(), reserve).map(|()| true)
     }
 }

@@ -101,10 +101,10 @@ impl Reflink {
         if room >= self.floor() / 2 * 3 { Ok(()) } else { Err(self.lack_of_room()) }
     }
 
-    /// The bytes that the volume can still overwrite.
+    /// The bytes that the volume can still overwrite. A loan does not count once the disk needs it back.
     fn room(&self) -> io::Result<u64> {
         let of_pool = self.volume.pool.lendable(self.kept_free)?;
-        let Some(wrapper) = &self.image.wrapper else { return Ok(of_pool) };
+        let Some(wrapper) = self.image.wrapper.as_ref().filter(|_| of_pool > 0) else { return Ok(of_pool) };
         let (free, wanted) = (wrapper.free()?, LOAN_MAX.min(self.length));
         let more = wanted.saturating_sub(free).min(of_pool.saturating_sub(FLOOR_MAX));
         if free >= wanted / 2 || more < LOAN_LEAST {
@@ -124,8 +124,8 @@ impl Reflink {
             return Ok(());
         }
         let check = || {
-            self.room().ok();
-            if self.is_whole() { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
+            let has_room = !matches!(self.room(), Ok(0));
+            if has_room && self.is_whole() { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
         };
         merge::back(&self.original, &self.file, self.image.wrapper.is_some(), &check)
     }

@@ -9,6 +9,7 @@ use testing::eventually_blocking;
 
 use super::*;
 use crate::volumes::plugins::local::test_disk::{Disk, MIB};
+use crate::volumes::plugins::local::wrapper::punch;
 use crate::volumes::plugins::loop_device::LoopDevice;
 
 const PAGE: u64 = 4096;
@@ -153,4 +154,27 @@ fn btrfs_makes_reflinks_of_the_images_of_this_release_and_of_earlier_ones() {
         reflink.take().and_then(|()| reflink.check()).unwrap();
         assert!(fs::read(&reflink.path).unwrap() == fs::read(volume.path()).unwrap());
     }
+}
+
+#[test]
+fn an_unused_loan_is_returned_when_the_disk_needs_it() {
+    let disk = Disk::new("mkfs.ext4 -m0", 3000);
+    let reflink = Table::new(&disk).reflink().unwrap();
+    reflink.check().unwrap();
+    // As a snapshot does, this lays claim to all that is free.
+    let free = disk.free();
+    fs::write(disk.pool.file("snapshot-a", "shares"), (free + 64 * MIB).to_string()).unwrap();
+    assert!(reflink.check().unwrap_err().to_string().contains("free some space there"));
+    drop(reflink);
+    assert!(disk.free() > free + 900 * MIB);
+}
+
+#[test]
+fn a_long_pause_is_put_down_to_extents_only_if_there_are_many() {
+    let disk = Disk::new("mkfs.xfs", 500);
+    let volume = disk.create("table", Form::Block, 128 * MIB);
+    assert!(super::super::advice(&volume).contains("slows the node's disk"));
+    let image = File::options().write(true).open(volume.path()).unwrap();
+    (0..11_000).for_each(|index| punch(&image, 2 * index * PAGE..(2 * index + 1) * PAGE).unwrap());
+    assert!(super::super::advice(&volume).contains("scattered writes"));
 }
