@@ -4,17 +4,28 @@ POOL=/var/lib/kontiki/agent/state/local-volumes
 BACKUP='dataSourceRef: {apiGroup: backup.kontiki.io, kind: VolumeBackup, name'
 DEVICE='volumeDevices: [{name: v, devicePath: /dev/v}]'
 
-data_of() { ls "$POOL/$(field "pvc/$1" .spec.volumeName)".{ext4,block}* 2>/dev/null || true; }
+data_of() { ls "$POOL/$(field "pv/$(field "pvc/$1" .spec.volumeName)" .spec.csi.volumeHandle)".{ext4,block}* 2>/dev/null || true; }
 is_wrapped() { [[ $(data_of "$1") = *-xfs ]]; }
 forget() { kubectl delete pod "$@" >/dev/null && kubectl delete pvc "$@" >/dev/null; }
 
 wrapped_volumes_are_backed_up_cloned_and_restored() {
 	# shellcheck disable=SC2034 # `claim` reads it
 	local SIZE=1Gi
+	wrapping_class
 	counter files local
+	[[ $(data_of files) = *.ext4 ]]
+	kontiki volume backup files
+	kubectl annotate pvc files backup.kontiki.io/every=1d
+	eventually told files 'kontiki volume move -n default files --to m1'
+	# There is no room for a second image.
+	fallocate -l $(($(df -B1 --output=avail "$POOL" | tail -n 1) - (1400 << 20))) "$POOL/filler"
+	kontiki backup rehearse -n default --allow-partial
+	kontiki volume move files --to m1
+	up files-0
+	rm "$POOL/filler"
 	is_wrapped files
 	kontiki volume backup files
-	claim clone local 'dataSource: {kind: PersistentVolumeClaim, name: files}'
+	claim clone wrapped 'dataSource: {kind: PersistentVolumeClaim, name: files}'
 	pod clone clone
 	up clone
 	inside files-0 'touch /v/calm'
@@ -22,9 +33,7 @@ wrapped_volumes_are_backed_up_cloned_and_restored() {
 	shows_one_moment clone
 	forget clone
 
-	create <<<"{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: quick}, provisioner: local.kontiki.io,
-	  parameters: {wrap: 'false'}, volumeBindingMode: WaitForFirstConsumer}"
-	claim plain quick "$BACKUP: files}"
+	claim plain local "$BACKUP: files}"
 	pod plain plain
 	up plain
 	[[ $(data_of plain) = *.ext4 ]]
@@ -39,12 +48,12 @@ a_block_volume_is_converted_and_cloned() {
 	up small
 	inside small 'echo kept >/dev/v'
 	kontiki volume backup small
-	SIZE=1Gi claim raw local "volumeMode: Block, $BACKUP: small}"
+	SIZE=1Gi claim raw wrapped "volumeMode: Block, $BACKUP: small}"
 	pod raw raw '' "$DEVICE"
 	up raw
 	is_wrapped raw
 	prints raw 'head -n 1 /dev/v; blockdev --getsize64 /dev/v' 'kept 1073741824'
-	SIZE=1Gi claim twin local 'volumeMode: Block, dataSource: {kind: PersistentVolumeClaim, name: raw}'
+	SIZE=1Gi claim twin wrapped 'volumeMode: Block, dataSource: {kind: PersistentVolumeClaim, name: raw}'
 	pod twin twin '' "$DEVICE"
 	eventually prints twin 'head -n 1 /dev/v' kept
 	forget small raw twin

@@ -86,7 +86,7 @@ database() {
 	table=/v/table saved=/data/table
 	case $1 in
 	image) claim db local ;;
-	wrapped) SIZE=1Gi claim db local ;;
+	wrapped) wrapping_class && SIZE=1Gi claim db wrapped ;;
 	directory) claim db local-path ;;
 	block)
 		SIZE=4Mi claim db local 'volumeMode: Block'

@@ -25,6 +25,7 @@ a_move_takes_all_claims_and_outlives_its_terminal() {
 	kubectl label node "$1" db=here
 	replicas 1
 	pod=$(field pod/db-0 .metadata.uid)
+	refused 'cannot shrink' kontiki volume move data-db-0 --size 10Mi
 	refused 'could not run after the move' kontiki volume move data-db-0
 	has pod/db-0 .metadata.uid "$pod"
 

@@ -49,6 +49,12 @@ claim() {
     spec: {storageClassName: $2, accessModes: [${MODE:-ReadWriteOnce}], resources: {requests: {storage: ${SIZE:-32Mi}}}, ${3:-}}}"
 }
 
+# The class `wrapped`, whose large volumes get a wrapper without a schedule.
+wrapping_class() {
+	create <<<"{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: wrapped}, provisioner: local.kontiki.io,
+	  parameters: {wrap: 'true'}, volumeBindingMode: WaitForFirstConsumer}"
+}
+
 # pod NAME CLAIM [FIELDS] [USE]: with the claim at /v.
 pod() {
 	local use='volumeMounts: [{name: v, mountPath: /v}]'

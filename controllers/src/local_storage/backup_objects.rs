@@ -23,12 +23,12 @@ use serde_json::json;
 use super::backup_damage::{SUSPECTED, SUSPICION, Suspicion};
 use super::backup_progress::{LATE, describe};
 use super::backup_settings::BackupSettings;
-use super::{about, backup_damage};
+use super::{about, backup_damage, json_of, volumes::is_large_and_plain};
 use crate::framework::Context;
 use crate::framework::caches::resources::{
     NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_BACKUP_POLICIES, VOLUME_BACKUPS,
 };
-use crate::framework::caches::{Caches, decode};
+use crate::framework::caches::{Caches, decode, local_volumes::node_of};
 use crate::framework::plan::{Act, Action, Pace, Plan, merge_diff, warning};
 use crate::meta::at_revision;
 
@@ -239,9 +239,25 @@ fn tend_policy(
     let mut ready = Condition::ready(status, reason, &message, context.now);
     ready.observed_generation = policy.metadata.generation;
     condition::set(&mut after.conditions, ready);
+    let note = settings.filter(|_| is_scheduled && after.every.as_deref() != every).and_then(|settings| {
+        Some(warning(&about(&json!(settings.claim)), "BackupsWillPause", expected_pause(context.caches, settings)?))
+    });
     (after.every, after.last_backup_time) =
         (every.map(str::to_owned), newest.map(|backup| Time::in_seconds(backup.time)));
-    patch_status(VOLUME_BACKUP_POLICIES, &policy, &policy.status, &Some(after))
+    let act = patch_status(VOLUME_BACKUP_POLICIES, &policy, &policy.status, &Some(after))?;
+    Some(Act { on_success: note, ..act })
+}
+
+/// What a schedule means for a volume that was created without one.
+fn expected_pause(caches: &Caches, settings: &BackupSettings) -> Option<String> {
+    let volume =
+        caches.get(&PERSISTENT_VOLUMES, &Key::new("", settings.claim.spec.as_ref()?.volume_name.as_deref()?))?;
+    let node = node_of(&volume).filter(|_| settings.wants_wrapper() && is_large_and_plain(&json_of(&volume)))?;
+    let Key { namespace, name } = settings.key();
+    Some(format!(
+        "unless node {node} has a disk with reflinks, each backup pauses writes for up to 10 s for each GiB of data. To shorten \
+         that to a moment, run `kontiki volume move -n {namespace} {name} --to {node}`, which stops the pods once"
+    ))
 }
 
 pub(super) fn set_ready(

@@ -6,6 +6,7 @@ use std::time::Duration;
 use client::Key;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim as Claim;
 use k8s_openapi::api::storage::v1::StorageClass;
+use kontiki_api::local_storage::WRAP;
 use kontiki_api::volume_backup::annotation::{EVERY, KEEP, KEEP_DAILY, MAX_PAUSE};
 use kontiki_api::volume_backup::{VolumeBackupPolicy, VolumeBackupPolicySpec, parse_every, parse_max_pause};
 use kube::ResourceExt as _;
@@ -50,6 +51,12 @@ impl BackupSettings {
     /// The interval as it was written.
     pub(super) fn every(&self) -> &str {
         self.policy.every.as_deref().or_else(|| self.annotation(EVERY)).unwrap_or("off")
+    }
+
+    /// Whether a new image gets a wrapper on a disk without reflinks: as its class says, or else if it has a schedule.
+    pub(super) fn wants_wrapper(&self) -> bool {
+        let of_class = self.class.parameters.as_ref().and_then(|parameters| parameters.get(WRAP));
+        of_class.map_or(self.every() != "off", |wrap| wrap == "true")
     }
 
     pub(super) fn interval(&self) -> Result<Option<Duration>, String> {

@@ -165,3 +165,16 @@ fn a_task_is_never_missing_while_it_moves_to_the_node_storage() {
     assert!(caches.of(&SECRETS).is_empty());
     assert_eq!(json_of(&caches.get(&NODES, &Key::new("", "n1")).unwrap())["metadata"]["annotations"], json!({}));
 }
+
+#[test]
+fn a_later_schedule_is_told_once_how_to_shorten_its_pause() {
+    let caches = backed_up();
+    caches.enable_kontiki_api();
+    let mut notes = Vec::new();
+    for _ in 0..4 {
+        let acts = plan_after(1, &caches, &CONTROLLER, CLAIM).steps.into_iter().flat_map(|step| step.acts);
+        notes.extend(acts.filter_map(|act| Some(act.on_success?.message)));
+        step(&caches, CLAIM);
+    }
+    assert!(notes.len() == 1 && notes[0].contains("`kontiki volume move -n a data --to n1`"), "{notes:?}");
+}

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use apimachinery::view::View as _;
 use apimachinery::view::core::v1::{PersistentVolume, PersistentVolumeClaim as Claim};
-use apimachinery::view::storage::v1::StorageClass;
 use client::Key;
 use client::storage::SELECTED_NODE;
 use kontiki_api::local_storage::{DIRECTORY, DRIVER, POOL, TYPE, WRAP, image_size, largest_volume};
@@ -12,6 +11,7 @@ use kontiki_api::node_storage::{Outcome, Task};
 use kontiki_api::volume_backup::annotation::RESTORED_FROM;
 use serde_json::{Value, json};
 
+use super::backup_settings::BackupSettings;
 use super::sources::{self, Fill, activity};
 use super::volumes::{FINALIZER, on_node};
 use super::{NodePlan, about, annotation, classes, is_block, json_of, patch, report_of, reporting_nodes, size};
@@ -125,7 +125,7 @@ impl NodePlan<'_> {
             // `explain` says why.
             Ok(_) | Err(_) => return self.plan.wake(SOURCE_WAIT),
         };
-        let is_unwrapped = StorageClass::of(&class).parameters().get(WRAP) == Some("false");
+        let is_unwrapped = kind != DIRECTORY && !BackupSettings::of_json(self.caches, claim).wants_wrapper();
         match fill.as_mut().map(|fill| &mut fill.task) {
             Some(Task::Copy(task)) => task.unwrapped = is_unwrapped,
             Some(Task::Restore(task)) => task.unwrapped = is_unwrapped,

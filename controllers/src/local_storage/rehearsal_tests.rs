@@ -139,3 +139,11 @@ fn the_status_stays_small_and_keeps_the_last_claim_that_fails() {
     );
     assert_eq!(run["results"][99]["claim"], "a/data");
 }
+
+#[test]
+fn a_trial_needs_no_room_for_the_whole_claim() {
+    let caches = cluster();
+    change(&caches, &NODE_STORAGES, "n1", &json!({"status": {"available": 500 << 20}}));
+    change(&caches, &NODE_STORAGES, "n2", &json!({"status": {"available": 1 << 20}}));
+    assert_eq!(advance(&caches)[0].0, "n1");
+}

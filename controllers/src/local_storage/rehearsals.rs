@@ -225,10 +225,10 @@ impl Pass<'_> {
             // A trial lets a node read the backups, so a node that is set apart gets only those of its own volumes.
             let spec = Node::of(&node).spec();
             let is_open = !spec.unschedulable() && spec.taints().iter().all(|it| it.effect() == "PreferNoSchedule");
-            let (is_free, has_room) = (!self.busy.contains(&name), report.available >= needed);
-            // A directory may hold much less than its claim requests, and a busy node may have room afterwards.
-            let is_able = is_directory || (report.unavailable.is_none() && (has_room || !is_free));
-            ((is_open || name == home) && is_able).then_some((has_room, name != home, is_free, report.available, name))
+            let (is_free, room) = (!self.busy.contains(&name), report.available.min(needed));
+            // Only the data takes room, which may be much less than the claim, and a busy node may have room afterwards.
+            let is_able = is_directory || (report.unavailable.is_none() && (room > 0 || !is_free));
+            ((is_open || name == home) && is_able).then_some((room, name != home, is_free, report.available, name))
         };
         match reporting_nodes(self.caches).into_iter().filter_map(rank).max() {
             Some((_, _, false, ..)) => return false,

@@ -30,7 +30,7 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{
     NAMESPACES, NODE_STORAGES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, STATEFUL_SETS,
-    VOLUME_BACKUPS, VOLUME_RESTORES,
+    STORAGE_CLASSES, VOLUME_BACKUP_POLICIES, VOLUME_BACKUPS, VOLUME_RESTORES,
 };
 use crate::framework::caches::{Caches, mentions};
 use crate::framework::plan::{Act, Pace, Plan, merge_diff};
@@ -54,6 +54,8 @@ pub static CONTROLLER: Controller = Controller {
         Watch { resource: Some(NAMESPACES), keys: |_, _| () },
         Watch { resource: Some(NODES), keys: |_, _| () },
         Watch { resource: Some(STATEFUL_SETS), keys: |_, _| () },
+        Watch { resource: Some(STORAGE_CLASSES), keys: |_, _| () },
+        Watch { resource: Some(VOLUME_BACKUP_POLICIES), keys: |_, _| () },
     ],
     reconcile,
 };

@@ -282,3 +282,22 @@ fn a_backup_is_made_when_it_is_due_or_requested() {
         assert_plans(&caches, "nodes n1", expected);
     }
 }
+
+#[test]
+fn a_volume_gets_a_wrapper_if_its_class_asks_or_else_if_it_has_a_schedule() {
+    for (parameters, every, attribute) in [
+        (json!({}), "off", Some("false")),
+        (json!({}), "1h", None),
+        (json!({"wrap": "true"}), "off", None),
+        (json!({"wrap": "false"}), "1h", Some("false")),
+    ] {
+        let (caches, mut claim) = (cluster(), claim("data", "1Gi"));
+        let mut class = object(&caches, &STORAGE_CLASSES, "local");
+        class["parameters"] = parameters;
+        claim["metadata"]["annotations"][kontiki_api::volume_backup::annotation::EVERY] = every.into();
+        [class, claim].into_iter().for_each(|object| update(&caches, object));
+        run(&caches, "nodes n1");
+        let volume = object(&caches, &PERSISTENT_VOLUMES, "pvc-data");
+        assert_eq!(volume["spec"]["csi"]["volumeAttributes"]["wrap"].as_str(), attribute, "{every}");
+    }
+}

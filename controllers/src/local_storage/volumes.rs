@@ -38,6 +38,13 @@ pub(super) fn is_image(volume: &Value) -> bool {
     is_provisioned(volume) && attribute(volume, TYPE) != Some(DIRECTORY)
 }
 
+/// Whether it has gone without a wrapper that its size allows. A disk without reflinks then takes long to copy it.
+pub(super) fn is_large_and_plain(volume: &Value) -> bool {
+    is_image(volume)
+        && attribute(volume, kontiki_api::local_storage::WRAP) == Some("false")
+        && capacity(volume) >= 1 << 30
+}
+
 /// The node affinity of a volume on this node.
 pub(super) fn on_node(node: &str) -> Value {
     let term = json!({"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [node]}]});

@@ -84,7 +84,9 @@ fn compare(program: &Path, cluster: &Cluster, location: &Path, mebibytes: usize)
 fn mount(cluster: &Cluster, claim: &str, mebibytes: usize) -> Result<PathBuf> {
     let kubectl = cluster.kubectl("kubectl");
     let objects = format!(
-        "{{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: {claim}}}, spec: {{storageClassName: local, \
+        "{{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {{name: {claim}}}, provisioner: local.kontiki.io, \
+         parameters: {{wrap: 'true'}}, volumeBindingMode: WaitForFirstConsumer}}\n---\n\
+         {{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: {claim}}}, spec: {{storageClassName: {claim}, \
          accessModes: [ReadWriteOnce], resources: {{requests: {{storage: {}Mi}}}}}}}}\n---\n\
          {{apiVersion: v1, kind: Pod, metadata: {{name: {claim}}}, spec: {{volumes: [{{name: v, persistentVolumeClaim: {{claimName: {claim}}}}}], \
          containers: [{{name: c, image: 'kontiki.io/demo:1', volumeMounts: [{{name: v, mountPath: /v}}]}}]}}}}",

@@ -11,7 +11,7 @@ use client::storage::CANDIDATE_NODES;
 use kontiki_api::activity::Activity;
 use kontiki_api::build;
 use kontiki_api::condition;
-use kontiki_api::local_storage::{DRIVER, POOL};
+use kontiki_api::local_storage::{DRIVER, POOL, WRAP};
 use kontiki_api::node_storage::{NewVolume, Outcome, RestoreTask, Task};
 use kontiki_api::repository::{Repository, STATE, State};
 use kontiki_api::volume_backup::{VolumeBackup, VolumeBackupSpec, annotation::RESTORED_FROM};
@@ -19,8 +19,9 @@ use kontiki_api::volume_restore::{RestoredVolume, Step};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
+use super::super::backup_settings::BackupSettings;
 use super::super::sources::activity;
-use super::super::volumes::{FINALIZER, RESTORING, form_of, on_node};
+use super::super::volumes::{FINALIZER, RESTORING, form_of, is_large_and_plain, on_node};
 use super::{Restore, Turn};
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_BACKUPS};
 use crate::framework::plan::Action;
@@ -68,6 +69,11 @@ impl Restore<'_> {
                 return Err(format!("somebody else has created the VolumeBackup {name}"));
             }
             if let Some(failure) = request.status.as_ref().and_then(|status| condition::failure(&status.conditions)) {
+                // It may be too large to copy while its pods run, and needs no copy once they have stopped.
+                if !is_last && is_large_and_plain(volume) {
+                    self.acts.clear();
+                    return Ok(Turn::Next(Step::Stopping));
+                }
                 return Err(format!("cannot back {namespace}/{} up: {}", record.claim, failure.message));
             }
             let ready =
@@ -102,6 +108,8 @@ impl Restore<'_> {
             new.capacity().set_json(storage_of_size(record.capacity));
             new.csi().volume_handle().set(record.other.as_str());
             new.csi().volume_attributes().insert(POOL, pool);
+            let settings = BackupSettings::of_json(self.caches, &self.claim(&record.claim).unwrap_or_default());
+            new.csi().volume_attributes().insert(WRAP, settings.wants_wrapper().to_string());
             new.persistent_volume_reclaim_policy().set("Retain");
             // No claim has this UID, so none is ever bound to it.
             let claim = format!("restore-{:.240}", record.claim);
@@ -124,7 +132,7 @@ impl Restore<'_> {
                 claim
             },
             version: record.backup.clone(),
-            unwrapped: attribute(volume, kontiki_api::local_storage::WRAP) == Some("false"),
+            unwrapped: attribute(volume, WRAP) == Some("false"),
         })
     }
 
@@ -132,12 +140,12 @@ impl Restore<'_> {
         self.create_others(volumes)?;
         let (node, mut restored, mut busy) = (self.node().to_owned(), Vec::new(), Vec::new());
         let report = report_of(self.caches, &node).unwrap_or_default();
-        for (record, volume) in self.status.volumes.iter().zip(volumes) {
+        for record in &self.status.volumes {
             let Some(other) = self.volume(&record.other) else { continue };
             if is_deleting(&other) || reclaim_policy(&other) != "Retain" {
                 return Err(format!("somebody has deleted the volume {} for the new data", record.other));
             }
-            let task = self.task(record, volume);
+            let task = self.task(record, &other);
             let (order, key) = (json!(task).to_string(), storage_tasks::key(LOCAL_OWNER, &Task::Restore(task)));
             if annotation(&other, RESTORING) != order {
                 self.acts.push(patch(
@@ -184,7 +192,9 @@ impl Restore<'_> {
                 let pool = other.as_ref().and_then(|it| attribute(it, POOL)).unwrap_or(&pool);
                 let from = Some(&record.restored_from).filter(|from| !from.is_empty());
                 let metadata = json!({"annotations": {CANDIDATE_NODES: null, RESTORED_FROM: from}});
-                let spec = data(self.node(), &record.other, pool, record.capacity);
+                let mut spec = data(self.node(), &record.other, pool, record.capacity);
+                let wrap = other.as_ref().and_then(|it| attribute(it, WRAP)).unwrap_or("true");
+                PersistentVolumeSpec::edit(&mut spec).csi().volume_attributes().insert(WRAP, wrap);
                 self.acts.push(patch(PERSISTENT_VOLUMES, &own, "", json!({"metadata": metadata, "spec": spec})));
             } else if let Some(other) = other {
                 let mut spec =

@@ -53,6 +53,8 @@ pub(super) struct Needs<'a> {
     caches: &'a Caches,
     /// The bytes of their images.
     bytes: u64,
+    /// The handles of their former images, whose room the new ones can take over. The node checks how much of it is unused.
+    formers: Vec<String>,
     /// Their pods, or else the workloads that would create some.
     pub(super) users: Vec<User>,
     ties: Vec<Tie>,
@@ -80,7 +82,7 @@ impl<'a> Needs<'a> {
             Some(Tie { claim: name.clone(), node: entry.map_or(selected, |entry| node_of(&entry)), volume })
         };
         let others = users.iter().flat_map(|user| &user.claims).filter(|name| !claims.contains(&name.as_str()));
-        Self { caches, bytes, ties: others.filter_map(tie).collect(), users, is_named }
+        Self { caches, bytes, formers: Vec::new(), ties: others.filter_map(tie).collect(), users, is_named }
     }
 
     /// The room of a node that can have the data, or else why it cannot.
@@ -89,6 +91,7 @@ impl<'a> Needs<'a> {
         let report = report.ok_or("does not exist, is not ready, or is too old for this")?;
         let volumes = self.caches.of(&PERSISTENT_VOLUMES).by_term(&[TERM, name].concat());
         let (room, images) = room_after_promises(&report, &Vec::from_iter(volumes.iter().map(json_of)));
+        let room = self.formers.iter().filter_map(|it| report.images.get(it).copied()).fold(room, u64::saturating_add);
         match report.unavailable {
             _ if self.bytes == 0 => Ok(room),
             Some(why) => Err(format!("cannot have the volume, as {why}")),
@@ -181,7 +184,8 @@ impl<'a> Restore<'a> {
         let images = self.status.volumes.iter().zip(volumes).filter(|(_, volume)| is_image(volume));
         let bytes =
             images.map(|(record, volume)| image_size(record.capacity, is_block(volume))).fold(0, u64::saturating_add);
-        Needs::new(self.caches, &self.spec.namespace, &claims, bytes, self.spec.node.is_some())
+        let formers = self.status.volumes.iter().map(|record| record.former_handle.clone()).collect();
+        Needs { formers, ..Needs::new(self.caches, &self.spec.namespace, &claims, bytes, self.spec.node.is_some()) }
     }
 
     /// A move leaves its node, unless it names that.

@@ -253,3 +253,29 @@ fn only_an_administrators_request_reaches_the_backups_of_another_namespace() {
     world.add("v1", "Namespace", json!({"metadata": {"name": "a", "uid": "later"}}));
     assert_eq!(source("data", "kontiki.io", "VolumeRestore"), None);
 }
+
+#[test]
+fn a_restore_counts_on_the_room_of_the_former_data_and_wraps_what_has_a_schedule() {
+    let mut world = World::new(&json!({}));
+    let status = json!({"available": 300 << 20, "images": {"data": 1100 << 20, "log": 1100 << 20}});
+    world.change(&NODE_STORAGES, &Key::new("", "n1"), &json!({"status": status}));
+    let scheduled = json!({"metadata": {"annotations": {"backup.kontiki.io/every": "1h"}}});
+    world.change(&PERSISTENT_VOLUME_CLAIMS, &Key::new("a", "data"), &scheduled);
+    assert_eq!(world.finish(), REPLACED);
+    let volumes = world.all(&PERSISTENT_VOLUMES);
+    assert_eq!([0, 1].map(|index| text(&volumes[index]["spec"]["csi"]["volumeAttributes"]["wrap"])), ["true", "false"]);
+}
+
+#[test]
+fn a_move_goes_on_if_a_plain_image_cannot_be_backed_up_while_its_pods_run() {
+    for (wrap, end) in [("false", MOVED), ("true", UNCHANGED)] {
+        let mut world = World::new(&json!({"mode": "Move"}));
+        let change = json!({"spec": {"csi": {"volumeAttributes": {"wrap": wrap}}}});
+        world.change(&PERSISTENT_VOLUMES, &Key::new("", "data"), &change);
+        let failed = Condition::ready(Status::False, "BackupFailed", "too long", EARLIER.parse().unwrap());
+        let metadata = json!({"name": "move-r-0-first", "namespace": "a"});
+        let request = json!({"metadata": metadata, "spec": {"claimName": "data"}, "status": {"conditions": [failed]}});
+        world.add("kontiki.io/v1", "VolumeBackup", request);
+        assert_eq!(world.finish(), end);
+    }
+}

@@ -146,6 +146,7 @@ pub(super) async fn relocate(
         return compat::relocate(cluster, name, wishes.to, say).await;
     }
     let (volume, volumes) = (cluster.local_claim(name).await?.1, cluster.local_volumes().await?);
+    size_to_keep(Volume::of(&volume), wishes)?;
     let own = node_of(Volume::of(&volume));
     let users = users(cluster, &name.namespace).await?;
     let is_left_behind = |other: &str| {
@@ -168,6 +169,8 @@ pub(super) async fn relocate(
         {
             bail!("{}\nThe data of {name} is unchanged.", printable(&why));
         }
+        // Without a place for backups, no pod should be stopped.
+        catalog::fetch(cluster, Some(&name.namespace), Some(&name.claim)).await?;
     }
     carry_out(cluster, vec![request], say).await
 }
@@ -195,6 +198,16 @@ fn together(users: &[Value], first: &str, counts: impl Fn(&str) -> bool) -> Vec<
     group
 }
 
+/// The volume's size. It fails if less is wished.
+fn size_to_keep(volume: Volume<'_>, wishes: Wishes<'_>) -> Result<i64> {
+    let present = capacity_of(volume).as_quantity().context("the volume has no capacity")?.value();
+    let asked = wishes.size.and_then(|size| size.parse::<api::quantity::Quantity>().ok());
+    if asked.is_some_and(|asked| asked.value() < present) {
+        bail!("a volume cannot shrink: give --size at least {}, with its unit", client::storage::size_text(present));
+    }
+    Ok(present)
+}
+
 /// Checks that the repository has the backup, and finds the size that it needs.
 async fn choose(cluster: &Cluster, name: &Repository, wishes: Wishes<'_>, asks: bool) -> Result<Choice> {
     let (claim, volume) = cluster.local_claim(name).await?;
@@ -220,11 +233,7 @@ async fn choose(cluster: &Cluster, name: &Repository, wishes: Wishes<'_>, asks: 
         Err(_) if listed.error.is_some() && listed.backups.is_empty() => None,
         Err(why) => bail!("the claim {name} {why}"),
     };
-    let present = capacity_of(Volume::of(&volume)).as_quantity().context("the volume has no capacity")?.value();
-    let asked = wishes.size.and_then(|size| size.parse::<api::quantity::Quantity>().ok());
-    if asked.is_some_and(|asked| asked.value() < present) {
-        bail!("a volume cannot shrink: give --size at least {}, with its unit", client::storage::size_text(present));
-    }
+    let present = size_to_keep(Volume::of(&volume), wishes)?;
     let size = wishes
         .size
         .map(str::to_owned)
