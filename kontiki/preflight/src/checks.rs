@@ -31,6 +31,7 @@ pub fn machine(plan: &Plan) -> Findings {
     for (index, dir) in plan.dirs.iter().enumerate() {
         findings.extend(disk::check(dir, plan.master && index == 0));
     }
+    findings.extend(plan.dirs.last().filter(|_| plan.pods).map(|dir| disk::volumes(dir)));
     findings.extend(firewalls::check(&host, plan));
     Findings(findings)
 }

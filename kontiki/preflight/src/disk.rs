@@ -9,6 +9,7 @@ use std::{
 };
 
 use nix::sys::statfs::{FsType, NFS_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC, statfs};
+use rustix::fs::{Mode, OFlags};
 
 use crate::findings::Finding;
 
@@ -54,6 +55,21 @@ pub(crate) fn check(dir: &Path, is_store: bool) -> Vec<Finding> {
         });
     }
     findings
+}
+
+/// Says what the disk of an agent's volumes means for their backups.
+pub(crate) fn volumes(agent_dir: &Path) -> Finding {
+    let (pool, flags) = (agent_dir.join("state/local-volumes"), OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC);
+    let existing = pool.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
+    let (file, pool) = (|| rustix::fs::open(existing, flags, Mode::empty()), pool.display());
+    let advice = "so backups need a long pause or a wrapper that slows fsync; for databases, mount an XFS disk there";
+    match file().and_then(|one| Ok(rustix::fs::ioctl_ficlone(one, file()?))) {
+        Ok(Ok(())) => {
+            Finding::ok("volumes", format!("{pool} has reflinks, so backups pause briefly without a wrapper"))
+        }
+        Ok(Err(_)) => Finding::ok("volumes", format!("{pool} has no reflinks, {advice}")),
+        Err(error) => Finding::skipped("volumes", format!("cannot create a file in {}: {error}", existing.display())),
+    }
 }
 
 fn free_space(dir: &Path, free: u64, size: u64, is_store: bool) -> Finding {
@@ -127,6 +143,13 @@ mod tests {
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
         fs::write(dir.path().join("file"), "").unwrap();
         check(&dir.path().join("file/below"), true)[0].assert(Level::Failed, &["is not a directory", "--dir"]);
+    }
+
+    #[test]
+    fn a_disk_without_reflinks_gets_advice() {
+        let dir = tempfile::tempdir_in("/dev/shm").unwrap();
+        volumes(dir.path()).assert(Level::Ok, &["local-volumes has no reflinks", "XFS"]);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
     #[test]
