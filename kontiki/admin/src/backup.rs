@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     connection::{Connection, TargetArgs},
-    master_dir::{self, AdminArgs, own_master, own_masters},
+    master_dir::{AdminArgs, own_master, own_masters},
     output::{self, OutputArgs},
     restore::{self, Backup},
     restore_namespace::{self, NamespaceArgs, Source},
@@ -169,7 +169,7 @@ async fn key(args: &AdminArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let responds = matches!(record, Ok(Ok(_)));
     let has_recipients = match record {
         Ok(Ok(Some(record))) => record.has_recipients,
-        _ => master_dir::setting("backup-recipient").is_some(),
+        _ => args.setting("backup-recipient").is_some(),
     };
     ensure!(
         !has_recipients,
@@ -229,10 +229,10 @@ pub async fn save(admin: &Admin, say: &mut dyn FnMut(&str)) -> Result<()> {
 }
 
 impl SourceArgs {
-    /// What is not given comes from the configuration of this machine's master.
+    /// What is not given comes from the masters' flags.
     async fn resolve(&self) -> Result<(Location, Access)> {
         let mut access = self.bucket.access();
-        let configured = |key| master_dir::setting(key).map(PathBuf::from);
+        let configured = |key| self.admin.setting(key).map(PathBuf::from);
         access.credentials = access.credentials.or_else(|| configured("backup-credentials"));
         access.ca_file = access.ca_file.or_else(|| configured("backup-ca-file"));
         if let Some(url) = &self.url {
@@ -242,7 +242,7 @@ impl SourceArgs {
         let record = timeout(WRITE_TIMEOUT, async { report(&self.admin.connect().await?).await }).await;
         let destination = match record {
             Ok(Ok(Some(record))) => record.remote.map(|place| place.location),
-            _ => master_dir::setting("backup-to").filter(|url| url != "off"),
+            _ => self.admin.setting("backup-to").filter(|url| url != "off"),
         };
         let location = match destination {
             Some(url) => url.parse().map_err(|error| anyhow!("--backup-to: {error}"))?,

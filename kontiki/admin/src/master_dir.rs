@@ -41,6 +41,18 @@ impl AdminArgs {
         self.dir.clone().map_or_else(|| vec![server_dir(), local()], |dir| vec![dir])
     }
 
+    /// A flag of these masters: a `--server-arg` of `kontiki up`, or else a value of this machine's configuration file.
+    pub(crate) fn setting(&self, key: &str) -> Option<String> {
+        #[derive(serde::Deserialize)]
+        struct Settings {
+            server_args: Vec<String>,
+        }
+        let local = own_master(self).ok().and_then(|own| Cluster::around(&own.dir));
+        let Some(cluster) = local else { return setting(key) };
+        let saved: Settings = serde_json::from_slice(&std::fs::read(cluster.dir.join("settings.json")).ok()?).ok()?;
+        saved.server_args.iter().find_map(|flag| flag.strip_prefix(&format!("--{key}="))).map(str::to_owned)
+    }
+
     /// Connects through the first of them that holds a master.
     pub(crate) async fn connect(&self) -> Result<Admin> {
         Admin::connect(&self.dirs().iter().map(PathBuf::as_path).collect::<Vec<_>>()).await
