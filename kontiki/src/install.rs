@@ -5,7 +5,8 @@
 
 use std::{ffi::OsString, fs, os::unix::fs::MetadataExt as _, path::Path};
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use kontiki_admin::volume::lost_site;
 use kontiki_agent::AgentArgs;
 use kontiki_config::Service;
 use kontiki_host::{files, shutdown};
@@ -47,6 +48,7 @@ const STAMP: &str = "installed";
 pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let _lock = lock()?;
     let manager = Manager::of_this_machine()?;
+    let replace_nodes = args.restore.as_ref().and_then(|restore| restore.replace_nodes);
     let (mut plan, restored_files) = restore::plan(args, say).await?;
     let former_proxies = Proxies::stored();
     let proxies = former_proxies.clone().with(|name| std::env::var(name).ok())?;
@@ -67,25 +69,26 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
         upload_hold: None,
     };
     let installed = tokio::select! {
-        installed = installation.run(say) => installed,
+        installed = installation.run(replace_nodes.is_some(), say) => installed,
         () = stop.cancelled() => Err(anyhow!("interrupted")),
         _ = hangup.recv() => Err(anyhow!("the terminal was closed")),
     };
-    match installed {
-        Ok(()) => {
-            restored_files.keep();
-            if let Some(server) = &plan.server {
-                files::remove_durably(&server.dir.join(restore::UNFINISHED))?;
-            }
-            output::finish(&plan, &manager, say).await
-        }
-        Err(error) => {
-            let outcome = installation.undo(error.is::<Exited>()).await;
-            let outcome =
-                outcome.unwrap_or_else(|why| format!("Undoing it failed ({why:#}): run `kontiki uninstall`."));
-            Err(anyhow!("{error:#}\n{outcome}"))
+    if let Err(error) = installed {
+        let outcome = installation.undo(error.is::<Exited>()).await;
+        let outcome = outcome.unwrap_or_else(|why| format!("Undoing it failed ({why:#}): run `kontiki uninstall`."));
+        bail!("{error:#}\n{outcome}");
+    }
+    restored_files.keep();
+    drop(installation.upload_hold);
+    output::finish(&plan, &manager, say).await?;
+    let Some(server) = &plan.server else { return Ok(()) };
+    if let Some(count) = replace_nodes {
+        tokio::select! {
+            restored = lost_site::restore_volumes(&server.dir, count, say) => restored?,
+            _ = hangup.recv() => bail!("the terminal was closed: repeat this command"),
         }
     }
+    files::remove_durably(&server.dir.join(restore::UNFINISHED))
 }
 
 /// Lets one `install` or `uninstall` run at a time.
@@ -146,7 +149,7 @@ struct Installation<'a> {
 }
 
 impl Installation<'_> {
-    async fn run(&mut self, say: &mut dyn FnMut(&str)) -> Result<()> {
+    async fn run(&mut self, replaces_nodes: bool, say: &mut dyn FnMut(&str)) -> Result<()> {
         let plan = self.plan;
         if let Some(args) = &plan.server {
             self.master(args, say).await?;
@@ -157,6 +160,9 @@ impl Installation<'_> {
         if let Some(args) = plan.disabled_agent.as_ref().filter(|args| args.dir.join(STAMP).exists()) {
             uninstall::remove_node(self.manager, args).await?;
             say("Removed this master's agent and its pods; `kubectl delete node` removes its Node");
+        }
+        if replaces_nodes {
+            lost_site::delete_nodes(plan.dir(Service::Server)?, say).await?;
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    os::unix::fs::PermissionsExt as _,
+    os::unix::{fs::PermissionsExt as _, process::CommandExt as _},
     path::{Path, PathBuf},
     process::Command,
 };
@@ -12,6 +12,8 @@ use chaos_tests::{
     cluster::TIMEOUT,
     command::{Said, run, succeed},
 };
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
 use testing::eventually_blocking;
 
 use crate::program;
@@ -41,6 +43,16 @@ fn revision(cluster: &Cluster) -> u64 {
     answer["header"]["revision"].as_u64().expect("a revision")
 }
 
+/// Kills `kontiki up`, and any `ip` that it runs, once it has written this file.
+fn kill_up_at(cluster: &Cluster, flags: &[&str], file: &str) {
+    let mut up = Command::new(program());
+    up.process_group(0);
+    let mut up = up.args(["up", "--offline", "--dir"]).arg(cluster.dir()).args(flags).spawn().expect("it starts");
+    eventually_blocking(TIMEOUT, || fs::metadata(cluster.dir().join(file)).map_err(|error| format!("{file}: {error}")));
+    killpg(Pid::from_raw(up.id().try_into().expect("a process ID")), Signal::SIGKILL).expect("it is killed");
+    up.wait().expect("it ends");
+}
+
 #[test]
 fn a_backup_brings_everything_back_when_the_whole_cluster_is_gone() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -63,7 +75,14 @@ fn a_backup_brings_everything_back_when_the_whole_cluster_is_gone() {
 
     let verified = kontiki(&["snapshot", "verify", text(&file)]);
     assert!(verified.success && verified.out.contains("m1, m2, m3"), "{}", verified.all());
-    let restored = Cluster::up(program(), &["--workers", "0", "--restore", text(&file), "--keys-from", text(&keys)]);
+    let flags = ["--workers", "0", "--restore", text(&file), "--keys-from", text(&keys)];
+    let restored = cluster;
+    kill_up_at(&restored, &flags, "settings.json");
+    kill_up_at(&restored, &flags, "hosts/m1/server.pid");
+    let is_refused = |flags: &[&str]| restored.kontiki_said("up", flags).err.contains("there is a cluster in");
+    assert!(is_refused(&[&flags[..], &["--take-over"]].concat()), "it is another restore");
+    restored.kontiki("up", &flags);
+    assert!(is_refused(&flags), "the restore has ended");
     let kubectl = restored.kubectl("kubectl");
     for (master, _) in restored.masters() {
         let kubectl = kubectl.against(&master);
@@ -84,7 +103,15 @@ fn a_backup_brings_everything_back_when_the_whole_cluster_is_gone() {
 #[test]
 fn the_key_of_a_local_cluster_is_saved_privately_and_opens_the_newest_backup_of_any_master() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (cluster, key) = (Cluster::up(program(), &["--workers", "0"]), folder.path().join("recovery.key"));
+    let (key, credentials) = (folder.path().join("recovery.key"), folder.path().join("s3"));
+    crate::s3::write_private(&credentials, "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n");
+    let flag = format!("--server-arg=--backup-credentials={}", text(&credentials));
+    let cluster = Cluster::up(program(), &["--workers", "0", "--server-arg=--backup-to=off", &flag]);
+    // The commands read the masters' file of credentials, so they miss it before they send anything.
+    fs::remove_file(&credentials).expect("it is removed");
+    let said = kontiki(&["backup", "list", "s3://backups?endpoint=http://127.0.0.1:1", "--dir", text(&cluster.dir())]);
+    assert!(!said.success && said.err.contains(text(&credentials)), "{}", said.all());
+
     let file = fs::File::create(&key).expect("a file");
     file.set_permissions(fs::Permissions::from_mode(0o644)).expect("the mode that a shell gives it");
     let status = Command::new(program()).args(["backup", "key", "--dir", text(&cluster.dir())]).stdout(file).status();

@@ -6,12 +6,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chaos_tests::{command::succeed, offline::close_network};
+use chaos_tests::{Cluster, command::succeed, offline::close_network};
 use testing::eventually_blocking;
 
 use crate::{
     hosts::Host,
+    program,
     s3::{ENDPOINT, S3, write_private},
+    volume_steps::{add_images, steps},
 };
 
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -41,7 +43,12 @@ fn a_lost_site_is_rebuilt_from_s3_and_the_recovery_key() {
     write_private(&safe.path().join("wrong"), "AWS_ACCESS_KEY_ID=test-key\nAWS_SECRET_ACCESS_KEY=wrong\n");
     let (url, safe) = (format!("'s3://backups/prod?endpoint={ENDPOINT}'"), safe.path().display().to_string());
     let m1 = &masters[0];
+    workers.iter().for_each(|worker| add_images(worker, &["busybox"]));
     build(&masters, &workers, &url, &safe);
+    steps(
+        m1,
+        "counter db local; inside db-0 'touch /v/calm'; kontiki volume backup db; inside db-0 'echo newer >/v/note'",
+    );
     let (objects, containers) = (m1.ok(OBJECTS), m1.ok(CONTAINERS));
     m1.ok(&format!("kontiki backup key > {safe}/key; kontiki backup save; kontiki backup save; kontiki backup save"));
     until(
@@ -60,7 +67,7 @@ fn a_lost_site_is_rebuilt_from_s3_and_the_recovery_key() {
         format!("kontiki install server --restore {url} --recovery-key {safe}/key --backup-credentials {safe}/s3");
     mistakes_change_nothing(&new, &restore, &safe);
     let started = Instant::now();
-    let printed = new.ok(&format!("{restore} --take-over"));
+    let printed = new.ok(&format!("{restore} --take-over --replace-nodes 3"));
     let served = started.elapsed();
     assert_eq!(new.ok(OBJECTS), objects);
     // A Node's status is the backup's at first. Only a worker that is back registers a new pod.
@@ -70,10 +77,12 @@ fn a_lost_site_is_rebuilt_from_s3_and_the_recovery_key() {
     }
     new.ok("kubectl wait --for=condition=Ready pod/on-w1 pod/on-w2 --timeout=2m");
     eprintln!(
-        "{printed}\n{bytes} bytes: served after {served:.1?}, new pods on old workers after {:.1?}",
+        "{printed}\n{bytes} bytes, with 45 s for --replace-nodes: served after {served:.1?}, new pods on old workers after {:.1?}",
         started.elapsed()
     );
     assert_eq!(new.ok(CONTAINERS), containers, "no pod was restarted");
+    assert_eq!(new.ok("kubectl get nodes,volumerestores -o name"), "node/new1\nnode/w1\nnode/w2\n");
+    steps(&new, "prints db-0 'cat /v/note' newer");
     new.ok("kubectl --tls-server-name api.example.com get --raw /readyz");
 
     // The new cluster grows, and backs up to the same place without deleting what it came from.
@@ -83,6 +92,46 @@ fn a_lost_site_is_rebuilt_from_s3_and_the_recovery_key() {
     second.ok("kontiki backup save; kontiki backup save; kontiki backup save");
     assert_eq!(second.ok("kontiki backup list").matches(".tar.age").count(), 4);
     assert!(second.ok(&format!("kontiki backup verify --recovery-key {safe}/key")).contains("written by new2"));
+
+    second.ok("kontiki volume backup db; kontiki backup save");
+    drop((new, second, workers));
+    every_machine_is_replaced(&format!("{restore} --take-over --replace-nodes 2"));
+}
+
+/// The first machine's command is killed while it waits for the second, which takes the name of a lost one.
+fn every_machine_is_replaced(restore: &str) {
+    let (first, second) = (Host::boot("new3", 0, 33), Host::boot("new4", 0, 34));
+    for host in [&first, &second] {
+        add_images(host, &["busybox"]);
+    }
+    let kill = "PATIENCE=300 eventually grep '1 of 2 nodes are Ready' printed; kill -KILL $!; wait; cat printed";
+    let printed = steps(&first, &format!("{restore} >printed 2>&1 &\n{kill}"));
+    assert_eq!(first.ok("kubectl get nodes,volumerestores -o name"), "node/new3\n");
+    let line = printed.lines().find(|line| line.contains("install agent --join")).expect("a join line");
+    second.ok(&format!("{line} --name w1"));
+    assert!(!first.run("kubectl exec db-0 -- true").success, "it runs without its data");
+    let printed = first.ok(restore);
+    assert!(!printed.contains("nodes that have survived"), "{printed}");
+    steps(&first, "eventually prints db-0 'cat /v/note' newer");
+}
+
+#[test]
+fn a_local_cluster_returns_with_its_volumes() {
+    close_network();
+    let (cluster, safe) = (Cluster::up(program(), &["--machines", "1"]), tempfile::tempdir().expect("a directory"));
+    let script = r#". tests/volumes/steps.sh
+        kontiki() { "$KONTIKI" "$@"; }
+        export KUBECONFIG=$KONTIKI_DIR/kubeconfig KONTIKI_SERVER_DIR=$KONTIKI_DIR KONTIKI_OFFLINE=true
+        add_image() { install -D ../target/tools/images/busybox.tar $KONTIKI_DIR/images/busybox.tar; }
+        add_image; kontiki up --server-arg=--backup-to=$SAFE
+        counter db local; inside db-0 'echo kept >/v/calm'
+        kontiki volume backup db; kontiki backup key >$SAFE/key; kontiki backup save; kontiki down
+        add_image; kontiki up --machines 1 --server-arg=--backup-to=$SAFE --replace-nodes \
+            --restore $(ls $SAFE/*.tar.age | tail -n 1) --keys-from $SAFE/key
+        eventually prints db-0 'cat /v/calm' kept"#;
+    let mut bash = Command::new("bash");
+    bash.current_dir(env!("CARGO_MANIFEST_DIR")).env("KONTIKI", program()).env("KONTIKI_DIR", cluster.dir());
+    succeed(bash.env("SAFE", safe.path()).args(["-c", script]));
 }
 
 /// Three masters, two workers with pods, a Secret, and 10 MB that do not compress.

@@ -12,10 +12,12 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
+use kontiki_access::admin::MasterDir;
 use kontiki_access::cluster::{Cluster, Host};
 use kontiki_admin::{
     local_credentials,
     snapshot::{self, RestoreArgs},
+    volume::lost_site,
 };
 use kontiki_host::{files, process::Process, runtime::block_on};
 use kontiki_master::MasterArgs;
@@ -39,6 +41,8 @@ pub use settings::Settings;
 
 /// Held while a free subnet is chosen and taken.
 const LOCK: &str = "/run/lock/kontiki-up.lock";
+/// A file in the cluster's directory until `--restore` has succeeded. It holds [`restore_stamp`].
+const RESTORING: &str = "restoring";
 
 /// Undoes the faults that a killed `kontiki chaos` left in a cluster.
 pub type Heal = fn(&Cluster, &mut dyn FnMut(&str)) -> Result<()>;
@@ -63,16 +67,14 @@ async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> R
     let former = Settings::load(&dir)?;
     let settings = former.with(&args)?;
     if let Some(cluster) = &known {
+        if args.restore.is_some() && fs::read_to_string(dir.join(RESTORING)).ok() != restore_stamp(&args) {
+            bail!("there is a cluster in {}: restore into another directory with --dir", dir.display());
+        }
         check_hosts(&args, cluster, &former, say)?;
         // What a killed `kontiki chaos` left would keep the cluster from coming up.
         heal(cluster, say)?;
         local_credentials::refresh(cluster)?;
         rejoin::forget(cluster)?;
-    }
-    if known.is_some() && args.restore.is_some() {
-        bail!("there is a cluster in {}: restore into another directory with --dir", dir.display());
-    }
-    if let Some(cluster) = &known {
         if settings.memory != former.memory {
             let lowered = settings.memory.filter(|limit| former.memory.is_none_or(|former| *limit < former));
             if let Some(limit) = lowered.filter(|_| settings.machines) {
@@ -84,7 +86,7 @@ async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> R
         stop_for_changes(cluster, &former, &settings, say)?;
         scheduler_config::change(cluster, args.scheduler_config.as_ref(), say)?;
         let expected: usize = cluster.hosts.iter().map(|h| usize::from(h.master) + usize::from(h.worker)).sum();
-        if cluster.running().len() == expected && !rejoin::is_needed(cluster).await? {
+        if args.restore.is_none() && cluster.running().len() == expected && !rejoin::is_needed(cluster).await? {
             connect(cluster, &settings, say)?;
             say(&format!("The cluster in {} is running already; `kontiki status` shows it.", dir.display()));
             return Ok(());
@@ -99,25 +101,31 @@ async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> R
                 cluster.runtime_config.clone_from(&args.runtime_config);
                 cluster.save()?;
             }
+            if !cluster.dir.join("hosts").exists() {
+                // The first run may have been killed while it built the network.
+                network::remove(&cluster)?;
+            }
             network::create(&cluster)?;
             cluster
         }
         None => plan(&args, dir, &settings, &prepared)?,
     };
-    let restore = args.restore.zip(args.keys_from).map(|(file, keys_from)| Restore {
-        file,
-        keys_from,
-        takes_over: args.take_over,
-    });
     let held_back = if fresh { Vec::new() } else { rejoin::without_identity(&cluster) };
     let mut up = Up { cluster, settings, children: BTreeMap::new(), held_back, start };
-    match up.bring_up(fresh, restore, say).await {
-        Ok(()) => Ok(()),
-        Err(error) => {
-            let error = up.explain(error);
-            Err(if fresh { abandon(&up.cluster, &prepared, error) } else { error })
-        }
+    if let Err(error) = up.bring_up(fresh, &args, say).await {
+        let error = up.explain(error);
+        return Err(if fresh { abandon(&up.cluster, &prepared, error) } else { error });
     }
+    if args.replace_nodes {
+        lost_site::delete_nodes(&up.cluster.dir, say).await?;
+        lost_site::restore_volumes(&up.cluster.dir, up.cluster.workers().count(), say).await?;
+    }
+    files::remove_durably(&up.cluster.dir.join(RESTORING))
+}
+
+/// What a repeated `--restore` is recognised by.
+fn restore_stamp(args: &UpArgs) -> Option<String> {
+    args.restore.as_ref().map(|file| format!("{} {}", file.display(), args.take_over))
 }
 
 /// Removes a new cluster that did not start, and adds to the error where its logs are.
@@ -254,6 +262,9 @@ fn plan(args: &UpArgs, dir: PathBuf, settings: &Settings, prepared: &[OsString])
     }
     cluster.runtime_config.clone_from(&args.runtime_config);
     cluster.save()?;
+    if let Some(stamp) = restore_stamp(args) {
+        files::write_durably(&cluster.dir.join(RESTORING), stamp.as_bytes(), 0o600)?;
+    }
     let built = settings
         .save(&cluster.dir)
         .and_then(|()| scheduler_config::save(&cluster.dir, args.scheduler_config.as_ref()))
@@ -269,10 +280,7 @@ fn plan(args: &UpArgs, dir: PathBuf, settings: &Settings, prepared: &[OsString])
 
 fn absolute(dir: &Path) -> Result<PathBuf> {
     let dir = std::path::absolute(dir)?;
-    match fs::canonicalize(&dir) {
-        Ok(real) => Ok(real),
-        Err(_) => Ok(dir),
-    }
+    Ok(fs::canonicalize(&dir).unwrap_or(dir))
 }
 
 /// A cluster being brought up.
@@ -287,22 +295,25 @@ struct Up {
 }
 
 impl Up {
-    async fn bring_up(&mut self, fresh: bool, restore: Option<Restore>, say: &mut dyn FnMut(&str)) -> Result<()> {
-        let has_history = !fresh || restore.is_some();
-        if restore.is_some() {
-            // The backup has Nodes of their names.
-            self.held_back = self.cluster.workers().map(|host| (host.name.clone(), "agent")).collect();
-        }
+    async fn bring_up(&mut self, mut fresh: bool, args: &UpArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+        let has_history = !fresh || args.restore.is_some();
         let first = &self.cluster.hosts.first().context("a cluster has at least one master")?.clone();
         files::private_folder(&self.cluster.dir.join("images"))?;
         connect(&self.cluster, &self.settings, say)?;
+        if let Some((file, keys_from)) = args.restore.clone().zip(args.keys_from.clone())
+            && MasterDir::all_of(&self.cluster).is_empty()
+        {
+            let (name, advertise_address) = (Some(first.name.clone()), Some(first.address.into()));
+            let master = MasterArgs { name, advertise_address, ..MasterArgs::default() };
+            let dir = self.cluster.host_dir(&first.name).join("server");
+            files::private_folder(&self.cluster.host_dir(&first.name))?;
+            let restore = RestoreArgs { file, dir, keys_from, skip_revisions: None, master };
+            snapshot::restore_as(&restore, args.take_over, say).await?;
+            // The backup has Nodes of their names.
+            self.held_back = self.cluster.workers().map(|host| (host.name.clone(), "agent")).collect();
+            fresh = true;
+        }
         if self.is_missing(first, "server") {
-            if fresh && let Some(restore) = restore {
-                let takes_over = restore.takes_over;
-                let args = restore.for_host(first, self.cluster.host_dir(&first.name).join("server"));
-                files::private_folder(&self.cluster.host_dir(&first.name))?;
-                snapshot::restore_as(&args, takes_over, say).await?;
-            }
             self.start(first, "server", fresh)?;
         }
         if fresh {
@@ -402,29 +413,6 @@ impl Up {
             text.push_str(&format!("\n{role} on {host} exited ({status}); its last output:\n  {}", tail.join("\n  ")));
         }
         anyhow::anyhow!(text)
-    }
-}
-
-/// What a new cluster begins with.
-struct Restore {
-    file: PathBuf,
-    keys_from: PathBuf,
-    takes_over: bool,
-}
-
-impl Restore {
-    fn for_host(self, host: &Host, dir: PathBuf) -> RestoreArgs {
-        RestoreArgs {
-            file: self.file,
-            dir,
-            keys_from: self.keys_from,
-            skip_revisions: None,
-            master: MasterArgs {
-                name: Some(host.name.clone()),
-                advertise_address: Some(host.address.into()),
-                ..MasterArgs::default()
-            },
-        }
     }
 }
 

@@ -35,6 +35,9 @@ pub(crate) struct RestoreArgs {
     /// The saved cluster is gone for good: let this one write and delete its backups [default: only read them]
     #[arg(long, requires = "url")]
     pub(super) take_over: bool,
+    /// Delete the Nodes that do not return, wait until the cluster has so many nodes, and restore the lost volumes
+    #[arg(long, value_name = "COUNT", requires = "url")]
+    pub(super) replace_nodes: Option<usize>,
 }
 
 /// Flags of `kontiki uninstall`.

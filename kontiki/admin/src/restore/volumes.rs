@@ -67,8 +67,8 @@ pub(super) async fn describe(view: &View, mut storage: Option<&Storage>) -> Opti
     }
     (rows.len() > 1).then(|| {
         format!(
-            "Each local volume comes back with its node's disk. For those of lost nodes, `kontiki volume restore --lost` brings \
-             back the last backup:\n{}",
+            "Each local volume comes back with its node's disk. For those of lost nodes, --replace-nodes or \
+             `kontiki volume restore --lost` brings back the last backup:\n{}",
             align(&rows).trim_end()
         )
     })

@@ -41,6 +41,9 @@ pub struct UpArgs {
     /// With --restore: the saved cluster is gone for good, so let this one write and delete its backups
     #[arg(long, requires = "restore")]
     pub(crate) take_over: bool,
+    /// With --restore: delete the Nodes of other machines, and restore the volumes from the masters' --backup-to
+    #[arg(long, requires = "restore")]
+    pub(crate) replace_nodes: bool,
     /// Enable or disable API versions, as with kube-apiserver: api/beta=true, batch/v1/cronjobs=false
     #[arg(long, value_name = "API=BOOL", value_delimiter = ',')]
     pub(crate) runtime_config: Vec<String>,
