@@ -278,6 +278,7 @@ fn start_housekeeping(tasks: &mut Tasks, context: &Context, log_limits: retentio
     tasks.spawn_until_stop("logs", retention::run(logs.clone()));
     let eviction = eviction::Inputs {
         manager: context.eviction.clone(),
+        node: context.node.clone(),
         config: config.clone(),
         amounts: *amounts,
         runtime: runtime.clone(),

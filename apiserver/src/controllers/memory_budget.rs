@@ -1,4 +1,4 @@
-//! Publishes this master's memory budget, and tells of the writes that it refuses in Events.
+//! Publishes this master's memory budget, asks its node to reserve it, and tells of the writes that it refuses in Events.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,14 +9,12 @@ use tokio::time::sleep;
 
 use super::bootstrap::writer::Writer;
 use crate::{
-    registry::memory::{Notice, record},
+    registry::memory::{AMPLE_BUDGET, Notice, record},
     request::user::Fence,
     server::Server,
 };
 
-const RETRY: Duration = Duration::from_secs(1);
-/// How often objects that were too many for the budget are checked for whether they fit.
-const REVISE: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_secs(1);
 const EVENT_PAUSE: Duration = Duration::from_secs(5);
 
 /// Runs on every master until shutdown.
@@ -25,27 +23,43 @@ pub(crate) async fn run(server: Arc<Server>) {
 }
 
 async fn publish(server: &Server) {
-    let (store, mut has_caught_up, mut has_warned) = (server.storage.store(), false, false);
-    loop {
-        // The replica of a new master is empty at first.
-        let limits = store.read_index().await.ok().and_then(|_| server.memory.revise(store));
-        if limits.is_some() && !std::mem::replace(&mut has_caught_up, true) {
-            server.memory.forget_growth();
-        }
-        match limits {
-            Some(limits) if record::publish(limits, store).await.is_ok() => {
-                if limits.objects == limits.object_share() {
-                    return;
-                }
-                if !std::mem::replace(&mut has_warned, true) {
-                    let budget = limits.budget;
-                    tracing::warn!(budget, "the objects are too large for the memory budget: see `kontiki doctor`");
-                }
-                sleep(REVISE).await;
-            }
-            _ => sleep(RETRY).await,
-        }
+    let (store, memory, files) = (server.storage.store(), &server.memory, server.memory.files.get());
+    // The replica of a new master is empty at first.
+    while keep_to_reservation(server).is_none() || store.read_index().await.is_err() {
+        sleep(POLL).await;
     }
+    let revise = || memory.revise(store).is_some_and(|own| own.objects == own.object_share());
+    let (mut fits, mut asked) = (revise(), 0);
+    memory.forget_growth();
+    if !fits {
+        tracing::warn!("the objects are too large for the memory budget: see `kontiki doctor`");
+    }
+    while let Some((limits, wanted)) = keep_to_reservation(server) {
+        // Only a restart asks for less, so that allocatable does not follow every deletion.
+        if let Some([file, _]) = files.filter(|_| wanted > asked) {
+            match tokio::fs::write(file, format!("{wanted}\n")).await {
+                Ok(()) => asked = wanted,
+                Err(error) => tracing::warn!(%error, ?file, "cannot ask the node for memory: make the file writable"),
+            }
+        }
+        if record::publish(limits, store).await.is_ok() && fits && files.is_none() {
+            return;
+        }
+        sleep(POLL).await;
+        fits = fits || revise();
+    }
+}
+
+/// Fits the store, requests and watches into what the node has reserved. Returns the limits and the wanted reservation.
+pub(crate) fn keep_to_reservation(server: &Server) -> Option<(record::Limits, u64)> {
+    let text = server.memory.files.get().map(|[_, file]| std::fs::read_to_string(file));
+    let (limits, wanted) = server.memory.keep_to(|former| match text? {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
+        text => text.ok().and_then(|text| text.trim().parse().ok()).or(former),
+    })?;
+    server.flow_control.shrink(AMPLE_BUDGET.div_ceil(limits.budget.max(1)));
+    server.hubs.space.set_limit(limits.budget / 16);
+    Some((limits, wanted))
 }
 
 async fn tell(server: &Arc<Server>) {

@@ -8,6 +8,7 @@
 
 use std::{
     collections::BTreeMap,
+    path::PathBuf,
     sync::{
         OnceLock,
         atomic::{AtomicU64, Ordering},
@@ -49,12 +50,16 @@ pub(crate) struct Memory {
     pending: AtomicU64,
     /// The memory of this master's machine, if it is known.
     pub(crate) machine: OnceLock<u64>,
+    /// Where this master asks its node for memory, and where the node responds (docs/decisions/0141).
+    pub(crate) files: OnceLock<[PathBuf; 2]>,
     /// Rings when there is a [`Notice`].
     pub(crate) noticed: Notify,
 }
 
 struct State {
     own: Limits,
+    /// What this master's node has reserved, unless that is the whole budget.
+    reserved: Option<u64>,
     /// Those of the smallest voter.
     limits: Limits,
     usage: Usage,
@@ -134,8 +139,9 @@ impl Memory {
         let mut usage = Usage::default();
         usage.follow(&store.view());
         let own = Limits::of(budget, usage.total(), record::own(store));
-        let (churn, notices) = Default::default();
-        let state = State { own, limits: record::smallest(own, store), usage, churn, aged_at: Instant::now(), notices };
+        let (reserved, churn, notices) = Default::default();
+        let limits = record::smallest(own, store);
+        let state = State { own, reserved, limits, usage, churn, aged_at: Instant::now(), notices };
         self.state.set(Mutex::new(state)).inspect(|()| self.forget_growth()).is_ok()
     }
 
@@ -145,6 +151,13 @@ impl Memory {
         state.usage.follow(&store.view());
         state.own = Limits::of(state.own.budget, state.usage.total(), record::own(store));
         Some(state.own)
+    }
+
+    /// Updates the node's reservation. Returns this master's limits within it, and the reservation that it wants.
+    pub(crate) fn keep_to(&self, update: impl FnOnce(Option<u64>) -> Option<u64>) -> Option<(Limits, u64)> {
+        let mut state = self.state.get()?.lock();
+        state.reserved = update(state.reserved);
+        Some((state.own.within(state.reserved), state.own.wanted(state.usage.total())))
     }
 
     /// Nobody knows at a start which namespace has grown lately. Whichever goes on growing must be refused before a larger one.
@@ -159,7 +172,7 @@ impl Memory {
     pub(crate) fn look(&self, store: &Store) -> Excess {
         let Some(state) = self.state.get() else { return Excess::default() };
         let (state, view, now) = (&mut *state.lock(), store.view(), Instant::now());
-        state.limits = record::smallest(state.own, store);
+        state.limits = record::smallest(state.own.within(state.reserved), store);
         state.follow(&view);
         let passed = now - std::mem::replace(&mut state.aged_at, now);
         state.churn.age(passed);
@@ -177,7 +190,7 @@ impl Memory {
         let Some(rate) = state.churn.excessive_rate(writer, state.limits.history()) else { return Ok(()) };
         let message = format!(
             "the writes of {} replace {} a second, which would push other clients' history out of the masters' memory: \
-             write less often, make the objects smaller, or raise --memory-budget",
+             write less often, make the objects smaller, or raise --memory-budget and the masters' --kube-reserved",
             write.describe_writer(),
             report::size(rate)
         );
@@ -213,16 +226,21 @@ impl Memory {
         state.follow(&view);
         let key = write.resource.key(write.namespace, write.name);
         let account = Account::of(key.as_bytes());
-        let allowance = state.allowance(account, pending, old.is_some() && growth <= SMALL_GROWTH);
+        let is_small_update = old.is_some() && growth <= SMALL_GROWTH;
+        let allowance = state.allowance(account, pending, is_small_update);
+        // Operators go on in a namespace that is full, but leave half of the reserve to the cluster's own.
+        let is_upkeep = is_small_update && (write.subresource == "status" || write.resource.kind.plural == "leases");
+        let upkeep_limit = state.limits.objects - state.limits.objects / RESERVED_FRACTION / 2;
         let held = state.usage.of(account);
         // The other writes that are under way may be of the same namespace.
-        if held.recent + pending <= allowance {
+        if held.recent + pending <= allowance || is_upkeep && state.usage.total() + pending <= upkeep_limit {
             return Ok(admitted);
         }
         let [held, total, limit] = [held.bytes, state.usage.total(), state.limits.objects].map(report::size);
         let message = format!(
             "exceeded the masters' memory budget: {account} take {held}, and all objects {total} of {limit}; \
-             delete some, or raise --memory-budget on every master"
+             delete some, or {}",
+            record::remedy(state.limits, store)
         );
         self.notice(
             &mut state,

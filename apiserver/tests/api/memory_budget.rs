@@ -84,6 +84,34 @@ async fn the_namespace_that_grows_is_refused_and_can_shrink_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn objects_grow_only_as_far_as_the_node_has_reserved() {
+    let (api, dir) = (Fixture::start().await, tempfile::tempdir().unwrap());
+    let [wanted, reserved] = ["wanted", "reserved"].map(|name| dir.path().join(name));
+    std::fs::write(&reserved, (BUDGET + 64 * MIB).to_string()).unwrap();
+    api.server.set_reservation_files([wanted.clone(), reserved.clone()]);
+    api.server.set_memory_budget(1024 * MIB);
+    let has_limit = async |mebibytes: u64| {
+        let (limit, rows) = (report(&api).await.objects_limit, api.store.view().count(b"/kontiki/memory/"));
+        (limit == mebibytes * MIB && rows == 1).then_some(()).ok_or(limit)
+    };
+    testing::eventually(SOON, async || has_limit(8).await).await;
+    assert_eq!(std::fs::read_to_string(wanted).unwrap(), format!("{}\n", 448 * MIB));
+
+    let leases = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
+    api.post(leases, &json!({ "metadata": { "name": "lock" } })).await.expect(201);
+    for path in [CONFIG_MAPS, OTHERS] {
+        let (_, refusal) = until_refused(async |at| api.post(path, &large(&format!("c{at}"))).await).await;
+        let remedy = format!("reservation grow on {}", api.store.members()[0].name);
+        assert!(refusal.refusal(403).contains(&remedy), "{}", refusal.text());
+    }
+    api.merge(&format!("{leases}/lock"), &json!({ "spec": { "holderIdentity": "next" } })).await.expect(200);
+
+    std::fs::remove_file(reserved).unwrap();
+    testing::eventually(SOON, async || has_limit(240).await).await;
+    api.post(CONFIG_MAPS, &large("more")).await.expect(201);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_large_namespace_outlasts_a_growing_one_and_kube_system_outlasts_all() {
     let api = Fixture::start().await;
     for at in 0..20 {

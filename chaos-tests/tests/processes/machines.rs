@@ -49,6 +49,20 @@ fn on_host<T: Send>(cluster: &Cluster, host: &str, work: impl FnOnce() -> T + Se
     within(Path::new(&format!("/run/netns/kontiki-{}-{host}", cluster.tag())), work)
 }
 
+fn reservations_grow_only_where_pods_leave_room(cluster: &Cluster, kubectl: &Kubectl) {
+    let spec = r#"--overrides={"spec":{"nodeName":"m1","resources":{"requests":{"memory":"400Mi"}}}}"#;
+    succeed(kubectl.command("run full --image=kontiki.io/demo:1").arg(spec));
+    becomes(kubectl, "get pod full -o jsonpath={.status.phase}", "Running");
+    let file = cluster.dir().join("value");
+    fs::write(&file, "x".repeat(1_000_000)).expect("a file");
+    for at in 0..29 {
+        kubectl.ok(&format!("create configmap c{at} --from-file={}", file.display()));
+    }
+    becomes(kubectl, ALLOCATABLE, "476Mi 412Mi 412Mi");
+    assert!(kubectl.ok("get --raw /debug/memory_budget").contains(&format!(r#""objectsLimit":{}"#, 80 << 20)));
+    assert_eq!(kubectl.ok("get pod full -o jsonpath={.status.phase}"), "Running");
+}
+
 #[test]
 fn three_small_machines_run_as_installed_ones_do_and_survive_faults() {
     let cluster = Cluster::up(program(), &["--machines", "3", "--memory", "1GiB"]);
@@ -56,9 +70,9 @@ fn three_small_machines_run_as_installed_ones_do_and_survive_faults() {
     assert_eq!(kubectl.read("get nodes -o name"), "node/m1\nnode/m2\nnode/m3\n");
     assert_eq!(kubectl.ok(CAPACITIES), "1Gi 1Gi 1Gi");
 
-    // The machine has room for this pod, but half of it is the master's.
-    assert_eq!(kubectl.ok(ALLOCATABLE), "412Mi 412Mi 412Mi");
-    kubectl.ok("run large --image=kontiki.io/demo:1 --restart=Never -- alloc 530");
+    // The machine has room for this pod, but a part of it is the master's.
+    becomes(&kubectl, ALLOCATABLE, "476Mi 476Mi 476Mi");
+    kubectl.ok("run large --image=kontiki.io/demo:1 --restart=Never -- alloc 594");
     becomes(&kubectl, "get pod large -o jsonpath={.status.phase}", "Failed");
     kubectl.ok("delete all --all --wait=false");
     becomes(&kubectl, "get services -o name", "service/kubernetes\n");
@@ -89,7 +103,8 @@ fn three_small_machines_run_as_installed_ones_do_and_survive_faults() {
         }
     }
     assert_eq!(kubectl.ok(CAPACITIES), "1Gi 1Gi 1Gi");
-    assert_eq!(kubectl.ok(ALLOCATABLE), "412Mi 412Mi 412Mi");
+    assert_eq!(kubectl.ok(ALLOCATABLE), "476Mi 476Mi 476Mi");
+    reservations_grow_only_where_pods_leave_room(&cluster, &kubectl);
 
     refused(&cluster.kontiki_said("up", &["--machines", "5"]), 1, "was made with --machines 3");
     assert!(cluster.kontiki("up", &["--machines", "3"]).contains("running already"));

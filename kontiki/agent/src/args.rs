@@ -40,7 +40,7 @@ pub struct AgentArgs {
     /// Keep pods from the memory, CPU and disk space of the master of --server-dir [default: true for a node that was created with it]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) reserve_for_master: Option<bool>,
-    /// That master's --memory-budget, which is the memory that --reserve-for-master reserves [default: the master's default]
+    /// That master's --memory-budget, which is the most that --reserve-for-master reserves [default: the master's default]
     #[arg(long, value_name = "SIZE", value_parser = kontiki_host::memory::parse_budget)]
     pub(crate) memory_budget: Option<u64>,
     /// The node's name; defaults to the host name

@@ -23,8 +23,13 @@ pub(crate) fn local_master(args: &AgentArgs) -> Result<Option<LocalMaster>> {
         "--reserve-for-master needs a master on this machine: name its directory with --server-dir, or leave the flag out"
     );
     let reserves = args.reserve_for_master.unwrap_or_else(|| args.dir.join(MARKER).exists());
-    let dir = args.server_dir.as_ref().filter(|_| reserves);
-    Ok(dir.map(|dir| LocalMaster::new(dir.join("data"), args.memory_budget, memory::default_budget)))
+    let Some(dir) = &args.server_dir else { return Ok(None) };
+    let [wanted, reserved] = memory::reservation_files(dir);
+    if !reserves && reserved.exists() {
+        files::remove_durably(&reserved)?;
+    }
+    let master = LocalMaster::new(dir.join("data"), args.memory_budget, memory::default_budget);
+    Ok(reserves.then(|| master.with_reservation_files([wanted, reserved])))
 }
 
 #[cfg(test)]
@@ -52,5 +57,10 @@ mod tests {
         make_default(&args("")).unwrap();
         assert_eq!(reserves(), [false, true, true, false]);
         assert!(local_master(&args("--reserve-for-master")).unwrap_err().to_string().contains("--server-dir"));
+
+        let [_, reserved] = memory::reservation_files(dir.path());
+        std::fs::write(&reserved, "1").unwrap();
+        local_master(&args(&format!("--server-dir={} --reserve-for-master=false", dir.path().display()))).unwrap();
+        assert!(!reserved.exists(), "the master would keep to a reservation that cannot grow");
     }
 }

@@ -1,5 +1,7 @@
 //! How much of its machine's memory a master may use.
 
+use std::path::{Path, PathBuf};
+
 use apimachinery::quantity::Quantity;
 
 const MIB: u64 = 1 << 20;
@@ -12,6 +14,11 @@ pub fn default_budget(machine_bytes: u64) -> u64 {
     // The kernel reports a slightly different size after each update of its own.
     let rounded = (first / 2 + (machine_bytes - first) / 4) / (16 * MIB) * (16 * MIB);
     rounded.max(BUDGET_MIN)
+}
+
+/// The files in a master's directory with the bytes that it wants, and with those that its node has reserved.
+pub fn reservation_files(dir: &Path) -> [PathBuf; 2] {
+    ["memory-wanted", "memory-reserved"].map(|name| dir.join(name))
 }
 
 /// Reads the value of `--memory-budget`.

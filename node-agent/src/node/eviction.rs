@@ -3,18 +3,21 @@
 //! [`run`] is several independent loops, so that a slow disk scan never delays an eviction for memory.
 
 pub(crate) mod ballast;
+mod master_memory;
 mod node_pressure;
 mod pressure;
 mod settings;
 mod storage_limits;
 mod usage;
 
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
 use client::EventRecorder;
 use client::matching::is_tolerated;
-use k8s_openapi::api::core::v1::{Pod, Taint};
+use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use node_agent_host::capacity::{self, Amounts};
 use node_agent_runtime::runtime::{QosClass, Resources, Runtime};
 use tokio::sync::watch;
@@ -48,6 +51,11 @@ pub(crate) struct EvictionManager {
     /// The size of the [`ballast`]; zero without one.
     ballast: i64,
     pressures: watch::Sender<Pressures>,
+    master_files: Option<[PathBuf; 2]>,
+    /// The part of the master's memory that pods may use.
+    lent: AtomicI64,
+    /// The part that they may request. It falls first.
+    offered: AtomicI64,
 }
 
 /// What evictions are decided on, and what can be reclaimed without one.
@@ -55,6 +63,7 @@ pub(crate) struct Inputs {
     pub(crate) manager: Arc<EvictionManager>,
     pub(crate) config: Arc<Config>,
     pub(crate) amounts: Amounts,
+    pub(crate) node: watch::Receiver<Option<Node>>,
     pub(crate) runtime: Runtime,
     pub(crate) table: PodTable,
     pub(crate) recorder: EventRecorder,
@@ -75,10 +84,12 @@ impl EvictionManager {
     pub(crate) fn new(config: &Config, options: &EvictionOptions) -> Result<Self, String> {
         let amounts = capacity::of_node(&config.dir, &config.cgroup_root);
         let master = options.local_master.as_ref();
-        Self::with(options, &amounts, master.map_or(0, |master| ballast::size(&config.dir, &master.data_dir, &amounts)))
+        let ballast = master.map_or(0, |master| ballast::size(&config.dir, &master.data_dir, &amounts));
+        Self::with(options, &amounts, ballast, master_memory::read(&config.dir.join(master_memory::RECORD)))
     }
 
-    fn with(options: &EvictionOptions, amounts: &Amounts, ballast: i64) -> Result<Self, String> {
+    /// `held` is the memory that the last agent reserved for the master.
+    fn with(options: &EvictionOptions, amounts: &Amounts, ballast: i64, held: Option<i64>) -> Result<Self, String> {
         let for_master = options.local_master.as_ref().map(|master| Reserved {
             milli_cpu: (amounts.cpus * 250).min(MASTER_MILLI_CPU_MAX),
             memory: master.memory(amounts.memory),
@@ -106,7 +117,18 @@ impl EvictionManager {
         // Known from the start, so that a restart of the agent does not lift a condition for a moment.
         let mut monitor = Monitor::new(&settings.thresholds, settings.transition_period);
         let (pressures, _) = monitor.observe(&pressure::levels(amounts), Instant::now());
-        Ok(Self { settings, ballast, pressures: watch::Sender::new(pressures) })
+        let master_files = options.local_master.as_ref().and_then(|master| master.files.clone());
+        let (least, most) = settings.master_memory;
+        let [lent, offered] = [held.map_or(0, |held| most - held.clamp(least, most)); 2].map(AtomicI64::new);
+        Ok(Self { settings, ballast, pressures: watch::Sender::new(pressures), master_files, lent, offered })
+    }
+
+    fn reserved_memory(&self) -> i64 {
+        self.settings.reserved.memory - self.lent.load(Relaxed)
+    }
+
+    fn offer(&self, bytes: i64) {
+        self.pressures.send_if_modified(|_| self.offered.swap(bytes, Relaxed) != bytes);
     }
 
     /// The node's capacity less what is reserved and what the hard thresholds keep free.
@@ -117,7 +139,7 @@ impl EvictionManager {
         };
         Allocatable {
             milli_cpu: (amounts.cpus * 1000 - reserved.milli_cpu).max(0),
-            memory: left(Signal::Memory, amounts.memory, reserved.memory),
+            memory: left(Signal::Memory, amounts.memory, reserved.memory - self.offered.load(Relaxed)),
             storage: left(Signal::Disk, amounts.storage, reserved.storage),
         }
     }
@@ -132,7 +154,7 @@ impl EvictionManager {
         self.pressures.borrow().clone()
     }
 
-    /// Wakes its holder when the conditions change.
+    /// Wakes its holder when the conditions or the allocatable memory change.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Pressures> {
         self.pressures.subscribe()
     }
@@ -160,7 +182,7 @@ fn tolerates_memory_pressure(pod: &Pod) -> bool {
 /// Watches the node until `stop`.
 pub(crate) async fn run(inputs: Inputs, stop: CancellationToken) {
     tokio::select! {
-        () = limit_pods(&inputs) => {}
+        () = master_memory::run(&inputs) => {}
         () = node_pressure::run(&inputs) => {}
         () = ballast::keep(&inputs) => {}
         () = storage_limits::run(&inputs) => {}
@@ -168,12 +190,12 @@ pub(crate) async fn run(inputs: Inputs, stop: CancellationToken) {
     }
 }
 
-/// Enforces the reservations on the parent cgroup of all pods. Never returns.
+/// Enforces the reservations on the parent cgroup of all pods.
 async fn limit_pods(inputs: &Inputs) {
     let (amounts, reserved) = (&inputs.amounts, inputs.manager.settings.reserved);
     let rest = |capacity: i64, reserved: i64| u64::try_from(capacity - reserved).ok().filter(|_| reserved > 0);
     let resources = Resources {
-        memory_limit: rest(amounts.memory, reserved.memory),
+        memory_limit: rest(amounts.memory, inputs.manager.reserved_memory()),
         pids_limit: rest(amounts.processes_max, reserved.pids),
         cpu_request: u64::try_from(inputs.manager.allocatable(amounts).milli_cpu).ok(),
         ..Resources::default()
@@ -183,7 +205,6 @@ async fn limit_pods(inputs: &Inputs) {
         tracing::warn!(%error, "cannot enforce the reserved resources");
         tokio::time::sleep(INTERVAL).await;
     }
-    std::future::pending().await
 }
 
 #[cfg(test)]
@@ -197,7 +218,7 @@ mod tests {
     }
 
     fn manager(flags: &str, amounts: &Amounts) -> Result<EvictionManager, String> {
-        EvictionManager::with(&settings::tests::options(flags), amounts, 0)
+        EvictionManager::with(&settings::tests::options(flags), amounts, 0, None)
     }
 
     #[test]
@@ -230,13 +251,30 @@ mod tests {
     }
 
     #[test]
+    fn a_restart_keeps_the_masters_reservation_between_the_flag_and_the_budget() {
+        for (flags, held, expected) in [
+            ("", 768, 768),
+            ("", 5000, 4096),
+            ("--system-reserved=memory=32Mi", 768, 800),
+            ("--kube-reserved=memory=1Gi", 768, 1024),
+            ("--kube-reserved=memory=5Gi", 768, 5120),
+        ] {
+            let mut options = settings::tests::options(flags);
+            options.local_master = Some(crate::base::options::LocalMaster::new("/".into(), None, |all| all / 2));
+            let manager = EvictionManager::with(&options, &healthy(), 0, Some(held << 20)).unwrap();
+            assert_eq!(manager.reserved_memory() >> 20, expected, "{flags}");
+            assert_eq!(manager.allocatable(&healthy()).memory >> 20, 8092 - expected, "{flags}");
+        }
+    }
+
+    #[test]
     fn a_local_master_gets_its_budget_and_a_share_of_the_cpus() {
         let left = |flags: &str, budget: Option<u64>, cpus: i64, mebibytes: i64| {
             let (mut options, amounts) =
                 (settings::tests::options(flags), Amounts { cpus, memory: mebibytes << 20, ..healthy() });
             options.local_master =
                 Some(crate::base::options::LocalMaster::new("/".into(), budget, |machine| machine / 2));
-            let left = EvictionManager::with(&options, &amounts, 0)?.allocatable(&amounts);
+            let left = EvictionManager::with(&options, &amounts, 0, None)?.allocatable(&amounts);
             Ok::<_, String>((left.milli_cpu, left.memory >> 20))
         };
         assert_eq!(left("", None, 1, 512), Ok((750, 156)));

@@ -9,6 +9,10 @@ const ROWS: &str = "/kontiki/memory/";
 const FORMAT: u32 = 13;
 /// What a master needs whatever it stores: threads, schemas, and the buffers of the log and the checkpoint.
 const BASE: u64 = 64 << 20;
+/// The part of a node's reservation that is left to its agent.
+const AGENT: u64 = 64 << 20;
+const RESERVATION_MIN: u64 = 448 << 20;
+const RESERVATION_STEP: u64 = 64 << 20;
 
 /// What the store may hold, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,18 +20,33 @@ pub(crate) struct Limits {
     pub(crate) budget: u64,
     /// The budget's share for objects, or more if there were too many when the budget was set.
     pub(crate) objects: u64,
+    /// The whole budget, while the master's node has reserved only a part of it.
+    whole: Option<u64>,
 }
 
 impl Limits {
     /// The limits for a budget, while objects take `used`. A cluster that is too large for a new budget must go on working, so it
     /// gets room by its size. That room does not grow with a restart, and ends when the objects fit.
     pub(super) fn of(budget: u64, used: u64, published: Option<Self>) -> Self {
-        let share = Self { budget, objects: 0 }.object_share();
+        let share = Self { budget, objects: 0, whole: None }.object_share();
         let needed = used + used / 2;
-        let granted = published.filter(|published| published.budget == budget).map(|published| published.objects);
+        let published = published.filter(|published| published.whole.unwrap_or(published.budget) == budget);
+        let granted = published.map(|published| published.objects.max(share));
         // So much more has not come through the API of this release, but for instance after a rollback.
         let granted = granted.filter(|granted| used <= granted + granted / 10);
-        Self { budget, objects: if needed <= share { share } else { granted.unwrap_or(needed) } }
+        Self { budget, objects: if needed <= share { share } else { granted.unwrap_or(needed) }, whole: None }
+    }
+
+    /// The limits in force while the node has reserved so much.
+    pub(super) fn within(self, reserved: Option<u64>) -> Self {
+        let Some(reserved) = reserved.filter(|reserved| *reserved < self.budget) else { return self };
+        Self { whole: Some(self.budget), ..Self::of(reserved.saturating_sub(AGENT), 0, None) }
+    }
+
+    /// The reservation with which objects take a third of their share, so that it grows well before a namespace is refused.
+    pub(super) fn wanted(self, used: u64) -> u64 {
+        let least = RESERVATION_MIN.max(self.budget / 10 * 3);
+        (AGENT + BASE + 3 * 4 * used).max(least).next_multiple_of(RESERVATION_STEP)
     }
 
     /// Caches hold about as much again, decrypted or decoded.
@@ -46,7 +65,11 @@ fn key(member: u64) -> String {
 }
 
 fn encode(limits: Limits) -> String {
-    json!({ "budget": limits.budget, "format": FORMAT, "objects": limits.objects }).to_string()
+    let Limits { budget, objects, whole } = limits;
+    match whole {
+        None => json!({ "budget": budget, "format": FORMAT, "objects": objects }).to_string(),
+        Some(whole) => json!({ "budget": budget, "format": FORMAT, "objects": objects, "whole": whole }).to_string(),
+    }
 }
 
 fn read(view: &View, member: u64) -> Option<Limits> {
@@ -63,7 +86,17 @@ pub(super) fn smallest(own: Limits, store: &Store) -> Limits {
     let (view, own_id) = (store.view(), store.header().member_id);
     let voters = store.members().into_iter().filter(|member| !member.learner);
     let all = voters.filter_map(|voter| if voter.id == own_id { Some(own) } else { read(&view, voter.id) });
-    all.reduce(|a, b| Limits { budget: a.budget.min(b.budget), objects: a.objects.min(b.objects) }).unwrap_or(own)
+    all.reduce(|a, b| Limits { budget: a.budget.min(b.budget), objects: a.objects.min(b.objects), ..a }).unwrap_or(own)
+}
+
+/// How to raise the cluster's limits.
+pub(super) fn remedy(limits: Limits, store: &Store) -> String {
+    let is_short = |id| read(&store.view(), id).is_some_and(|row| row.whole.is_some() && row.budget <= limits.budget);
+    let short = store.members().into_iter().filter(|member| !member.learner && is_short(member.id));
+    match Vec::from_iter(short.map(|member| member.name)).join(", ").as_str() {
+        "" => "raise --memory-budget on every master".to_owned(),
+        names => format!("let the master's reservation grow on {names}: move pods away, and keep master and agent up"),
+    }
 }
 
 /// Writes this master's row if it differs.
@@ -94,6 +127,16 @@ mod tests {
         assert_eq!(Limits::of(256 * MIB, 140 * MIB, Some(upgraded)), upgraded);
         assert_eq!(Limits::of(256 * MIB, 30 * MIB, Some(upgraded)), empty);
         assert_eq!(Limits::of(1024 * MIB, 140 * MIB, Some(upgraded)).objects, 240 * MIB);
+    }
+
+    #[test]
+    fn a_reservation_follows_the_objects_and_its_growth_gives_no_extra_room() {
+        let whole = Limits::of(1024 * MIB, 0, None);
+        assert_eq!([0, 26, 27, 74].map(|used| whole.wanted(used * MIB) / MIB), [448, 448, 512, 1024]);
+        assert_eq!(Limits::of(2560 * MIB, 0, None).wanted(0), 768 * MIB);
+        assert_eq!([448, 960, 1024].map(|size| whole.within(Some(size * MIB)).objects / MIB), [80, 208, 240]);
+        let row = serde_json::from_str(&encode(whole.within(Some(960 * MIB)))).unwrap();
+        assert_eq!(Limits::of(1024 * MIB, 200 * MIB, Some(row)), whole);
     }
 
     #[test]

@@ -51,6 +51,7 @@ pub struct EvictionOptions {
 #[derive(Debug, Clone)]
 pub struct LocalMaster {
     pub(crate) data_dir: PathBuf,
+    pub(crate) files: Option<[PathBuf; 2]>,
     budget: Option<u64>,
     default_budget: fn(u64) -> u64,
 }
@@ -58,10 +59,16 @@ pub struct LocalMaster {
 impl LocalMaster {
     /// Its log is in `data_dir`. Without a memory `budget` in bytes, `default_budget` derives one from the node's memory.
     pub fn new(data_dir: PathBuf, budget: Option<u64>, default_budget: fn(u64) -> u64) -> Self {
-        Self { data_dir, budget, default_budget }
+        Self { data_dir, files: None, budget, default_budget }
     }
 
-    /// What is reserved. A budget that was raised too far must not stop the node, or leave nothing for its pods.
+    /// Reserves only the memory that the master asks for in the first file, and tells it the result in the second.
+    #[must_use]
+    pub fn with_reservation_files(self, files: [PathBuf; 2]) -> Self {
+        Self { files: Some(files), ..self }
+    }
+
+    /// The most that is reserved. A budget that was raised too far must not stop the node, or leave nothing for its pods.
     pub(crate) fn memory(&self, capacity: i64) -> i64 {
         const LEFT_MIN: u64 = 384 << 20;
         let default = (self.default_budget)(capacity.unsigned_abs());

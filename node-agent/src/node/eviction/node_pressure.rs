@@ -82,7 +82,7 @@ async fn observe(inputs: &Inputs, monitor: &mut Monitor) -> Option<Shortage> {
     let (dir, cgroup_root) = (inputs.config.dir.clone(), inputs.config.cgroup_root.clone());
     let amounts = tokio::task::spawn_blocking(move || capacity::of_node(&dir, &cgroup_root)).await.ok()?;
     let mut levels = pressure::levels(&amounts);
-    let reserved = inputs.manager.settings.reserved.memory;
+    let reserved = inputs.manager.reserved_memory();
     if reserved > 0 {
         let capacity = amounts.memory - reserved;
         let used = inputs.runtime.pods_stats().await.unwrap_or_default().memory_working_set.cast_signed();

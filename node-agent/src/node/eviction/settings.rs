@@ -24,6 +24,8 @@ pub(super) struct Settings {
     pub(super) max_pod_grace: Option<Duration>,
     pub(super) transition_period: Duration,
     pub(super) reserved: Reserved,
+    /// The least and the most for a master. `reserved` includes the most.
+    pub(super) master_memory: (i64, i64),
     pub(super) pod_max_pids: Option<u64>,
 }
 
@@ -42,7 +44,8 @@ impl Settings {
         let mut reserved = Reserved::default();
         reserved.add(options.kube_reserved.as_deref()).map_err(in_flag("kube-reserved"))?;
         reserved.milli_cpu = reserved.milli_cpu.max(for_master.milli_cpu);
-        reserved.memory = reserved.memory.max(for_master.memory);
+        let master_memory = (reserved.memory, reserved.memory.max(for_master.memory));
+        reserved.memory = master_memory.1;
         reserved.storage = reserved.storage.max(for_master.storage);
         reserved.add(options.system_reserved.as_deref()).map_err(in_flag("system-reserved"))?;
         let mut thresholds = thresholds(options)?;
@@ -59,6 +62,7 @@ impl Settings {
             transition_period: duration::parse(&options.eviction_pressure_transition_period)
                 .map_err(in_flag("eviction-pressure-transition-period"))?,
             reserved,
+            master_memory,
             pod_max_pids: u64::try_from(options.pod_max_pids).ok().filter(|pids| *pids > 0),
         })
     }
