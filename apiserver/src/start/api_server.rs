@@ -234,12 +234,16 @@ impl ApiServer {
         self.0.memory.machine.get_or_init(|| bytes);
     }
 
+    /// Asks the node for memory in the first file, and keeps to what the second grants. Call it before [`Self::set_memory_budget`].
+    pub fn set_reservation_files(&self, files: [std::path::PathBuf; 2]) {
+        self.0.memory.files.get_or_init(|| files);
+    }
+
     /// Keeps the store, watches and requests within so many bytes of this master's memory. Only the first call has an effect.
     pub fn set_memory_budget(&self, bytes: u64) {
         let (server, store) = (&self.0, self.0.storage.store());
         if server.memory.enable(bytes, store) {
-            server.flow_control.shrink(crate::registry::memory::AMPLE_BUDGET.div_ceil(bytes.max(1)));
-            server.hubs.space.set_limit(bytes / 16);
+            crate::controllers::memory_budget::keep_to_reservation(server);
             let gauges = crate::registry::memory::report::Gauges(server.memory.clone(), store.clone());
             server.registry.write().register_collector(Box::new(gauges));
             server.tasks.spawn(crate::controllers::memory_budget::run(server.clone()).boxed());

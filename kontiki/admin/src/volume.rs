@@ -22,6 +22,7 @@ mod cluster;
 mod compat;
 mod inventory;
 mod listing;
+pub mod lost_site;
 mod replace;
 mod snapshot_api;
 

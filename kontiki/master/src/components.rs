@@ -74,6 +74,7 @@ pub(crate) fn api_server(
     args.authentication.options()?.map_or(Ok(()), |options| api.set_authentication(&options))?;
     args.webhooks.apply(&api)?;
     api.start_storage_version_migrator();
+    api.set_reservation_files(kontiki_host::memory::reservation_files(&args.dir));
     api.set_memory_budget(args.memory_budget());
     api.set_machine_memory(crate::args::machine_bytes());
     Ok(api)

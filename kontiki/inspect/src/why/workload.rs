@@ -227,7 +227,7 @@ fn refused(it: &Subject, message: &str) -> Finding {
     } else if message.contains("serviceaccount") && message.contains("not found") {
         "create the ServiceAccount, or correct serviceAccountName"
     } else if message.contains("the masters' memory budget") {
-        "delete objects in this namespace, or raise --memory-budget on every master"
+        "delete objects in this namespace, or give the masters more memory as the refusal says"
     } else if message.contains("failed calling webhook") {
         "repair the webhook's Service, or delete its configuration"
     } else {
