@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -27,8 +27,10 @@ const SERVERS_MAX: usize = 3;
 pub(super) const DATAGRAM_MAX: u16 = 1232;
 /// Nobody sends longer datagrams.
 const RECEIVED_MAX: usize = 4096;
-/// With `policy sequential`, a server that has failed gets its place back after this time.
+/// Among the node's resolvers, and with `policy sequential`, a server that has failed gets its place back after this time.
 const FAILURE_COUNTS: Duration = Duration::from_secs(10);
+/// After SERVFAIL, NOTIMP and REFUSED, the C library asks the next server.
+const DECLINING_CODES: [u8; 3] = [2, 4, 5];
 /// The failures of so many servers are remembered.
 const FAILURES_MAX: usize = 1024;
 
@@ -64,10 +66,11 @@ impl Upstream {
         if forward.has_node_resolvers {
             // The file is small, and may change at any time.
             let file = tokio::fs::read_to_string(&self.file).await.unwrap_or_default();
-            all.extend(servers(&file).map(|server| SocketAddr::new(server, self.port)));
+            all.extend(servers(&file, self.port));
         }
         all.retain(|server| server.port() != self.port || !own.contains(&server.ip()));
-        let counts = |failure: &Instant| !forward.is_sequential || failure.elapsed() < FAILURE_COUNTS;
+        let is_ordered = forward.is_sequential || forward.has_node_resolvers;
+        let counts = |failure: &Instant| !is_ordered || failure.elapsed() < FAILURE_COUNTS;
         all.sort_by_cached_key(|server| self.failures.lock().get(server).copied().filter(counts));
         let result = self.ask_in_turn(question, if forward.is_tcp { Transport::Tcp } else { transport }, all).await;
         metrics::update(|figures| match &result {
@@ -101,14 +104,18 @@ impl Upstream {
             Transport::Udp => (server, by_udp(server, question).await),
             Transport::Tcp => (server, by_tcp(server, question).await),
         };
-        let mut asked = FuturesUnordered::new();
+        let (mut asked, mut declined) = (FuturesUnordered::new(), None);
         while let Some(server) = servers.pop_front().filter(|_| Instant::now() < end) {
             servers.push_back(server);
             asked.push(ask(server));
             match tokio::time::timeout_at(end.min(Instant::now() + TRY), asked.next()).await {
                 Ok(Some((server, Ok(answer)))) => {
                     self.failures.lock().remove(&server);
-                    return Ok(answer);
+                    if answer.get(3).is_none_or(|flags| !DECLINING_CODES.contains(&(flags & 0xf))) {
+                        return Ok(answer);
+                    }
+                    declined = Some(answer);
+                    servers.retain(|other| *other != server);
                 }
                 Ok(Some((failed, Err(error)))) => {
                     why = error;
@@ -122,14 +129,19 @@ impl Upstream {
                 }
             }
         }
-        Err(why)
+        declined.ok_or(why)
     }
 }
 
-fn servers(file: &str) -> impl Iterator<Item = IpAddr> {
-    let server = |line: &str| {
+fn servers(file: &str, port: u16) -> impl Iterator<Item = SocketAddr> {
+    let server = move |line: &str| {
         let mut words = line.split_whitespace();
-        (words.next()? == "nameserver").then(|| words.next()?.parse().ok())?
+        let word = (words.next()? == "nameserver").then(|| words.next())??;
+        let Some((address, scope)) = word.split_once('%') else {
+            return Some(SocketAddr::new(word.parse().ok()?, port));
+        };
+        let scope = nix::net::if_::if_nametoindex(scope).or_else(|_| scope.parse()).ok()?;
+        Some(SocketAddrV6::new(address.parse().ok()?, port, 0, scope).into())
     };
     file.lines().filter_map(server).take(SERVERS_MAX)
 }
@@ -172,17 +184,45 @@ mod tests {
         let slow = async {
             let (_, first) = server.recv_from(&mut [0; 16]).await.unwrap();
             server.recv_from(&mut [0; 16]).await.unwrap();
-            server.send_to(b"id response", first).await.unwrap();
+            server.send_to(b"id  response", first).await.unwrap();
         };
         let forward = Forward::to_node_resolvers();
         let (response, ()) = tokio::join!(upstream.ask(b"id query", Transport::Udp, &forward, &[]), slow);
-        assert_eq!(response.unwrap(), b"id response");
+        assert_eq!(response.unwrap(), b"id  response");
+    }
+
+    #[tokio::test]
+    async fn the_first_server_gets_its_place_back_and_the_second_what_it_declines() {
+        let (first, file) = (UdpSocket::bind("127.0.7.1:0").await.unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let address = first.local_addr().unwrap();
+        let second = UdpSocket::bind(("127.0.7.2", address.port())).await.unwrap();
+        std::fs::write(&file, "nameserver 127.0.7.1\nnameserver 127.0.7.2\n").unwrap();
+        // A query lists the code of each server, and a response has the server's number and its code.
+        for (number, server) in [(1, first), (2, second)] {
+            tokio::spawn(async move {
+                let mut query = [0; 4];
+                while let Ok((_, client)) = server.recv_from(&mut query).await {
+                    server.send_to(&[0, 0, number, query[usize::from(number) + 1]], client).await.unwrap();
+                }
+            });
+        }
+        let (upstream, forward) = (Upstream::new(file.path().to_owned(), address.port()), Forward::to_node_resolvers());
+        let ask = async |[a, b]: [u8; 2]| upstream.ask(&[0, 0, a, b], Transport::Udp, &forward, &[]).await.unwrap();
+        upstream.note_failure(address);
+        assert_eq!(ask([0, 3]).await[2..], [2, 3]);
+        upstream.failures.lock().insert(address, Instant::now() - FAILURE_COUNTS);
+        for (codes, response) in
+            [([0, 3], [1, 0]), ([2, 0], [2, 0]), ([5, 0], [2, 0]), ([3, 0], [1, 3]), ([5, 2], [2, 2])]
+        {
+            assert_eq!(ask(codes).await[2..], response, "{codes:?}");
+        }
     }
 
     #[test]
     fn the_nodes_file_is_read_as_the_c_library_does() {
         let file = "# by hand\nsearch a b\nnameserver 192.0.2.1 # here\n nameserver 192.0.2.2\nnameservers 192.0.2.3\n";
-        let found: Vec<IpAddr> = servers(file).collect();
-        assert_eq!(found, ["192.0.2.1", "192.0.2.2"].map(|address| address.parse::<IpAddr>().unwrap()));
+        let found = |file| Vec::from_iter(servers(file, 53).map(|server| server.to_string()));
+        assert_eq!(found(file), ["192.0.2.1:53", "192.0.2.2:53"]);
+        assert_eq!(found("nameserver fe80::1%lo\nnameserver fe80::2%7"), ["[fe80::1%1]:53", "[fe80::2%7]:53"]);
     }
 }

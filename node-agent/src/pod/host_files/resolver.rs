@@ -83,7 +83,8 @@ impl Resolver {
         let reachable = |servers: Vec<String>| -> Vec<String> {
             let is_local =
                 |server: &String| server.parse::<IpAddr>().is_ok_and(|at| at.is_loopback() || at.is_unspecified());
-            servers.into_iter().filter(|server| !is_local(server)).collect()
+            // A scope names one of the node's links.
+            servers.into_iter().filter(|server| !is_local(server) && !server.contains('%')).collect()
         };
         let mut resolver = Self::parse(&node.own);
         if !resolver.servers.is_empty() {
@@ -199,6 +200,7 @@ mod tests {
     fn a_stub_on_the_nodes_loopback_is_replaced() {
         let inherited = |own, behind| resolver(json!({ "dnsPolicy": "Default" }), own, behind).render();
         assert_eq!(inherited("nameserver 127.0.0.53", "nameserver 192.0.2.1"), "nameserver 192.0.2.1\n");
+        assert_eq!(inherited("nameserver fe80::1%eth0", ""), "nameserver 10.96.0.10\n");
         assert_eq!(inherited("nameserver ::1", ""), "nameserver 10.96.0.10\n");
         assert_eq!(inherited("", "nameserver 192.0.2.1"), "");
     }
