@@ -12,7 +12,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{
-    CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, JOBS, NAMESPACES, NODES, PODS, ROLE_BINDINGS, SECRETS, SERVICE_ACCOUNTS,
+    CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, ENDPOINT_SLICES, JOBS, NAMESPACES, NODES, PODS, ROLE_BINDINGS, SECRETS,
+    SERVICE_ACCOUNTS,
 };
 use crate::framework::caches::{Cached, Caches, decode, mentions};
 use crate::framework::plan::{Act, Action, Plan, normal, warning};
@@ -63,6 +64,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch { resource: Some(CONFIG_MAPS), keys: |_, _| {} },
         // The same, before a Job is placed.
         Watch { resource: Some(NODES), keys: |_, _| {} },
+        Watch { resource: Some(ENDPOINT_SLICES), keys: |_, _| {} },
         Watch { resource: Some(JOBS), keys: of_part },
         Watch { resource: Some(PODS), keys: of_part },
         Watch { resource: Some(SERVICE_ACCOUNTS), keys: of_part },

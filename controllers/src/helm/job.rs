@@ -57,7 +57,8 @@ pub(super) fn manifest(parts: &Parts<'_>, run: &Run, retry: u32) -> Value {
         volumes.push(volume);
         mounts.push(json!({"name": name, "mountPath": format!("{INPUTS}/{name}"), "readOnly": true}));
     }
-    let variables = run.variables.iter().map(|(name, value)| (*name, value.as_str()));
+    let api = parts.api_variables(retry).filter(|_| run.spec.bootstrap);
+    let variables = run.variables.iter().chain(api.iter().flatten()).map(|(name, value)| (*name, value.as_str()));
     let variables = variables.chain([("HOME", "/tmp"), ("INPUTS", INPUTS)]);
     let env: Vec<Value> = variables.map(|(name, value)| json!({"name": name, "value": literal(value)})).collect();
     let arguments: Vec<String> = run.arguments.iter().map(String::as_str).map(literal).collect();
@@ -82,6 +83,7 @@ pub(super) fn manifest(parts: &Parts<'_>, run: &Run, retry: u32) -> Value {
     let tolerations: Vec<Value> = taints.iter().map(|key| json!({"key": key, "operator": "Exists"})).collect();
     let (_, account) = parts.account();
     let pod = json!({
+        "hostNetwork": run.spec.bootstrap,
         "restartPolicy": "Never", "terminationGracePeriodSeconds": GRACE_SECONDS, "enableServiceLinks": false,
         "serviceAccountName": &*account.name, "automountServiceAccountToken": true, "securityContext": security,
         "affinity": affinity, "tolerations": tolerations, "containers": [container], "volumes": volumes,

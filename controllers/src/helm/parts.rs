@@ -5,12 +5,14 @@
 
 use apimachinery::view::batch::v1::Job;
 use apimachinery::view::{self, Unstructured, View as _};
+use client::built_in::Component;
 use client::{Key, Resource, control_plane};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use serde_json::{Map, Value, json};
 
 use super::run::{Operation, Run};
 use super::{CLUSTER_ROLE_BINDINGS, MANAGER, Options, retries};
-use crate::framework::caches::resources::{JOBS, NODES, ROLE_BINDINGS, SECRETS, SERVICE_ACCOUNTS};
+use crate::framework::caches::resources::{ENDPOINT_SLICES, JOBS, NODES, ROLE_BINDINGS, SECRETS, SERVICE_ACCOUNTS};
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::{Action, Plan};
 
@@ -85,6 +87,15 @@ impl<'a> Parts<'a> {
     pub(super) fn is_kept_from_masters(&self) -> bool {
         let is_master = |node: &Cached| node.object.header().label(control_plane::LABEL).is_some();
         self.is_admin() && !self.stays_on_masters() && self.caches.of(&NODES).list().iter().any(is_master)
+    }
+
+    /// Without the built-in service proxy, the variables that lead Helm straight to a master. Each attempt takes the next one.
+    pub(super) fn api_variables(&self, retry: u32) -> Option<[(&'static str, String); 2]> {
+        let key = self.caches.is_disabled(Component::ServiceProxy).then(|| Key::new("default", "kubernetes"))?;
+        let slice: EndpointSlice = self.caches.typed(&ENDPOINT_SLICES, &key)?;
+        let host = slice.endpoints.iter().flatten().flat_map(|it| &it.addresses).cycle().nth(retry as usize)?;
+        let port = slice.ports?.first()?.port?;
+        Some([("KUBERNETES_SERVICE_HOST", host.clone()), ("KUBERNETES_SERVICE_PORT", port.to_string())])
     }
 
     pub(super) fn image(&self, run: &Run) -> String {

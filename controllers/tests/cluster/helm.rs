@@ -139,6 +139,24 @@ async fn a_job_with_an_administrators_rights_waits_for_a_master_or_says_that_it_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_bootstrap_chart_needs_no_pod_network_service_proxy_or_cluster_dns() {
+    let mut options = options();
+    options.disabled = "pod-network,service-proxy".parse().unwrap();
+    let cluster = Fixture::start_with(options, NODE_GRACE_LONG, &["n1"]).await;
+    cluster.exists(&format!("{API}/helmcharts")).await;
+    let slice = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
+    shows(&cluster, slice, "/endpoints/0/addresses", "127.0.0.1").await;
+    for (name, bootstrap) in [("web", false), ("network", true)] {
+        create(&cluster, "kube-system", json!({"name": name}), json!({"bootstrap": bootstrap})).await;
+        let job = shows(&cluster, &format!("{JOBS}/helm-install-{name}"), "/metadata/name", name).await;
+        let pod = &job["spec"]["template"]["spec"];
+        let host = json!({"name": "KUBERNETES_SERVICE_HOST", "value": "127.0.0.1"});
+        assert_eq!(pod["containers"][0]["env"].as_array().unwrap().contains(&host), bootstrap, "{pod}");
+        assert_eq!((pod["hostNetwork"] == true, &pod["dnsPolicy"]), (bootstrap, &json!("ClusterFirst")));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_failing_chart_has_no_rights_between_its_attempts() {
     let cluster = start().await;
     create(&cluster, "kube-system", json!({"name": "web"}), json!({"jobImage": "image:fails", "backOffLimit": 1}))
