@@ -232,6 +232,10 @@ fn enter(plan: &Plan, ends: &Ends) -> Result<Infallible, Fault> {
         user_namespace::create_files_as(users.first_id).map_err(at(Step::Namespaces, 2))?;
     }
     build_root(plan)?;
+    // Only now: cgroup v1 is to show the container's own groups, and a mount of v2 from there would reset the node's options.
+    if let Some(namespace) = &plan.node_cgroups {
+        rustix::thread::move_into_link_name_space(namespace.as_fd(), None).map_err(at(Step::Namespaces, 0))?;
+    }
     // Hooks write to the root file system, also to one that the container cannot write to.
     pause(plan, ends, BEFORE_PIVOT)?;
     if plan.read_only_root {
@@ -315,7 +319,7 @@ fn build_root(plan: &Plan) -> Result<(), Fault> {
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
     rustix::mount::move_mount(root, c"", CWD, &plan.attach_at, flags).map_err(at(Step::Root, 1))?;
     for (index, filesystem) in plan.filesystems.iter().enumerate() {
-        make_filesystem(root, filesystem).map_err(at(Step::Filesystem, index))?;
+        make_filesystem(root, filesystem, plan.node_cgroups.is_some()).map_err(at(Step::Filesystem, index))?;
     }
     for (index, device) in plan.devices.iter().enumerate() {
         make_device(root, device).map_err(at(Step::Device, index))?;
@@ -342,8 +346,13 @@ fn build_root(plan: &Plan) -> Result<(), Fault> {
     Ok(())
 }
 
-fn make_filesystem(root: BorrowedFd<'_>, filesystem: &Filesystem) -> rustix::io::Result<()> {
+fn make_filesystem(root: BorrowedFd<'_>, filesystem: &Filesystem, node_cgroups: bool) -> rustix::io::Result<()> {
     let target = filesystem.target.ensure(root, Links::Refuse)?;
+    let is_v2 = || rustix::fs::stat(c"/sys/fs/cgroup/cgroup.controllers").is_ok();
+    if node_cgroups && filesystem.kind.as_c_str() == c"cgroup2" && is_v2() {
+        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+        return attach(rustix::mount::open_tree(CWD, c"/sys/fs/cgroup", flags)?.as_fd(), target.as_fd());
+    }
     let context = rustix::mount::fsopen(&filesystem.kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
     for (key, value) in &filesystem.options {
         match value {

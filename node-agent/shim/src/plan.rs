@@ -40,6 +40,8 @@ pub(crate) struct Plan {
     pub(crate) root: OwnedFd,
     pub(crate) attach_at: CString,
     pub(crate) read_only_root: bool,
+    /// The node's cgroup namespace, if the container is to be in it.
+    pub(crate) node_cgroups: Option<File>,
     pub(crate) filesystems: Vec<Filesystem>,
     pub(crate) devices: Vec<Device>,
     pub(crate) masked: Vec<CString>,
@@ -168,7 +170,9 @@ impl Plan {
         })?;
         let program = Program::new(&setup.args, &env)?;
         let first_id = users.as_ref().map_or(0, |users| users.first_id);
+        let node_cgroups = setup.node_cgroups.then(|| File::open("/proc/self/ns/cgroup")).transpose();
         Ok(Self {
+            node_cgroups: node_cgroups.map_err(|error| Refusal::create(format!("opening a namespace: {error}")))?,
             attach_at: c_string(setup.attach_at.as_os_str().as_bytes())?,
             read_only_root: setup.read_only_root,
             filesystems: setup.filesystems.iter().map(filesystem).collect::<Result<_, _>>()?,

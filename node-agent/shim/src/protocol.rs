@@ -312,6 +312,9 @@ pub(crate) struct ContainerSetup {
     pub(crate) attach_at: PathBuf,
     /// Mount the root file system read-only.
     pub(crate) read_only_root: bool,
+    /// Be in the node's cgroup namespace. Older shims give every container its own.
+    #[serde(default)]
+    pub(crate) node_cgroups: bool,
     /// Program and arguments; never empty.
     pub(crate) args: Vec<String>,
     /// `NAME=value` lines.

@@ -118,6 +118,7 @@ pub(super) fn container(
         work: places.work,
         attach_at: places.attach_at,
         read_only_root: security.read_only_root,
+        node_cgroups: security.privileged && pod.first_id.is_none(),
         args: command(spec, config)?,
         env: environment(if pod.spec.hostname.is_empty() { &node.hostname } else { &pod.spec.hostname }, spec, config)?,
         cwd: working_dir(spec, config)?,

@@ -115,6 +115,21 @@ async fn privileges_are_what_the_pod_asks_for() {
     let own = fs::read_to_string("/proc/self/status").unwrap();
     let privileged = run("privileged", Security { privileged: true, ..root }).await;
     check(&privileged, &[("CapEff", status_field(&own, "CapBnd")), ("Seccomp", "0")]);
+
+    // As with containerd, it sees where its cgroup is on the node. Cgroup v2 shows all groups, and v1 its own.
+    let read = async |name: &str, file: &str| {
+        let mut spec = node.spec(name, &["cat", file]).await;
+        spec.security.privileged = true;
+        node.run("caps", &spec).await.1
+    };
+    let groups = read("place", "/proc/self/cgroup").await;
+    assert!(groups.contains(&format!("/{}/kubepods/", node.group)), "{groups}");
+    if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
+        let file = format!("/sys/fs/cgroup/{}/cgroup.type", node.group);
+        assert_eq!(read("view", &file).await.trim(), "domain");
+    } else {
+        assert_eq!(read("view", "/sys/fs/cgroup/memory/cgroup.procs").await.trim(), "1");
+    }
     node.finish().await;
 }
 

@@ -79,6 +79,7 @@ pub(super) fn container(
     let ContainerSetup {
         attach_at, read_only_root, args, cwd, filesystems, devices, masked_paths, read_only_paths, binds, no_new_privs,
         private_pid, terminal, pid_namespace_of, apparmor, capabilities: held, seccomp: filter, hooks, annotations,
+        node_cgroups,
         lower: _, upper: _, work: _, env: _, user: _, oom_score_adj: _, cgroup2: _, cgroup_procs: _, oom_events: _,
         log_path: _, stdin: _, partial_last_line: _, oci: _, node_namespaces: _,
     } = setup;
@@ -103,7 +104,7 @@ pub(super) fn container(
         "annotations": annotations,
         "linux": {
             "cgroupsPath": absolute(place.group),
-            "namespaces": namespaces(place, *private_pid, pid_namespace_of.as_deref()),
+            "namespaces": namespaces(place, *private_pid, pid_namespace_of.as_deref(), *node_cgroups),
             "rootfsPropagation": if binds.iter().any(|bind| bind.to_host) { "rshared" } else { "rslave" },
             "maskedPaths": masked_paths,
             "readonlyPaths": read_only_paths,
@@ -148,14 +149,15 @@ fn absolute(group: &Path) -> String {
     format!("/{}", group.display())
 }
 
-fn namespaces(place: &Place<'_>, private_pid: bool, target: Option<&str>) -> Vec<Value> {
+fn namespaces(place: &Place<'_>, private_pid: bool, target: Option<&str>, node_cgroups: bool) -> Vec<Value> {
     let pid = match place.sandbox {
         // To gVisor a path is only a name. A container without one is in the namespace of the sandbox's first process.
         Some(_) if place.pod.share_pid => None,
         Some(_) => Some(json!({ "type": "pid", "path": format!("/{}", target.unwrap_or(place.id)) })),
         None => private_pid.then(|| json!({ "type": "pid" })),
     };
-    [json!({ "type": "mount" }), json!({ "type": "cgroup" })].into_iter().chain(pid).collect()
+    let cgroup = (!node_cgroups).then(|| json!({ "type": "cgroup" }));
+    [json!({ "type": "mount" })].into_iter().chain(cgroup).chain(pid).collect()
 }
 
 fn mounts(filesystems: &[FilesystemSetup], binds: &[BindSetup], privileged: bool) -> Vec<Value> {
@@ -244,7 +246,8 @@ mod tests {
         let mut pod = SandboxRecord::new(SandboxSpec::default());
         let pid = |pod: &SandboxRecord, target: Option<&str>| {
             let place = Place { pod, id: "own", group: Path::new("g"), sandbox: Some("s") };
-            namespaces(&place, target.is_none(), target).get(2).map(|namespace| namespace["path"].clone())
+            assert!(!namespaces(&place, true, None, true).contains(&json!({ "type": "cgroup" })));
+            namespaces(&place, target.is_none(), target, false).get(2).map(|namespace| namespace["path"].clone())
         };
         assert_eq!((pid(&pod, None), pid(&pod, Some("other"))), (Some(json!("/own")), Some(json!("/other"))));
         pod.share_pid = true;
