@@ -14,22 +14,26 @@ mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::view::View as _;
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
+use serde_json::Value;
+use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Notify, RwLock, RwLockReadGuard, watch};
 
 use crate::network::pod_locks::PodLocks;
-use crate::network::{PodAddress, PodNetwork, netns};
+use crate::network::{PodAddress, PodNetwork, netns, sysctl};
 use attachment::{Attachment, Records};
-use config::Network;
+use config::{BUILT_IN, Network};
 pub use names::remove_names;
 
 /// How long one plugin may take for STATUS, CHECK and GC, and for DEL when the node is removed.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
+const FLANNEL_DIR: &str = "flannel";
 
 /// CNI plugins.
 #[derive(Debug, Clone, clap::Args)]
@@ -77,6 +81,10 @@ impl Cni {
     pub async fn open(network: Arc<PodNetwork>, mut options: CniOptions) -> io::Result<Self> {
         options.cni |= !network.is_built_in();
         options.cni_bin_dir = options.cni_bin_dir.iter().map(std::path::absolute).collect::<io::Result<_>>()?;
+        if !network.is_built_in() {
+            sysctl::ensure_bridge_filter().await;
+            std::fs::create_dir_all(network.state_dir().join(FLANNEL_DIR))?;
+        }
         let records = Records::new(network.state_dir());
         let mut attachments = BTreeMap::new();
         for (attachment, is_complete) in records.read()? {
@@ -109,6 +117,12 @@ impl Cni {
     /// Whether new pods go through the CNI configuration.
     pub fn is_used(&self) -> bool {
         self.options.cni
+    }
+
+    /// What a pod gets for a `hostPath` on a machine with several nodes. Each needs its own directory for flannel.
+    pub fn host_path(&self, path: PathBuf) -> PathBuf {
+        let is_own = !self.network.is_built_in() && path == Path::new("/run/flannel");
+        if is_own { self.network.state_dir().join(FLANNEL_DIR) } else { path }
     }
 
     /// Whether the plugins can add pods, or why not. It waits for the first look of [`Self::run`].
@@ -148,37 +162,28 @@ impl Cni {
                 released.map_err(|why| format!("its earlier network cannot be removed: {why}"))?;
             }
         }
-        let attached = match self.network.is_built_in() {
-            true => self.network.attach(uid).await,
-            false => self.network.attach_bare(uid).await,
-        };
-        let mut attached = attached.map_err(|error| described(&error))?;
-        let Some(network) = wanted else { return Ok(attached) };
+        let Some(network) = wanted else { return self.network.attach(uid).await.map_err(|error| described(&error)) };
         let capabilities = capabilities::of(pod, pod_cidrs, &network, self.network.is_built_in())?;
         let attachment = Attachment::new(pod, network, self.options.cni_bin_dir.clone(), capabilities);
         let attachment = Arc::new(attachment.map_err(|error| error.to_string())?);
-        let result = self.add(attachment.clone(), &attached).await;
+        let result = self.add(attachment.clone()).await;
         if result.is_err() {
             // The next attempt or `upkeep` repeats it, and reports it.
             self.release(&attachment, self.options.cni_timeout).await.ok();
         }
         result?;
-        attached.addresses = self.network.addresses(uid).unwrap_or_default();
-        Ok(attached)
+        let addresses = self.network.addresses(uid).unwrap_or_default();
+        Ok(PodAddress { namespace: self.network.namespace(uid), addresses })
     }
 
-    async fn add(&self, attachment: Arc<Attachment>, pod: &PodAddress) -> Result<(), String> {
+    async fn add(&self, attachment: Arc<Attachment>) -> Result<(), String> {
         let id = &attachment.id;
         let _lock = self.locks.lock(id).await;
         let _turn = self.turn().await;
         self.attachments.lock().insert(id.clone(), (attachment.clone(), false));
         let failed = |error: io::Error| format!("cannot prepare the CNI plugins: {error}");
         self.records.write(&attachment).await.map_err(failed)?;
-        names::create(id, &pod.namespace).map_err(failed)?;
-        let own = self.network.is_built_in().then(|| self.network.cni_result(&attachment.uid, &names::path(id)));
-        let previous = own.map(|result| built_in::hand_over(&attachment, result)).transpose().map_err(failed)?;
-        let result = attachment.add(previous.flatten(), self.options.cni_timeout).await;
-        built_in::take_back(id);
+        let result = self.run_add(&attachment).await.map_err(|error| error.to_string());
         let mut added = Attachment { result: Some(result?), ..Attachment::clone(&attachment) };
         if !self.network.is_built_in() {
             added.addresses = added.reported_addresses(self.network.node_addresses().first())?;
@@ -187,6 +192,38 @@ impl Cni {
         self.network.set_foreign_addresses(&added.uid, added.addresses.clone());
         self.attachments.lock().insert(id.clone(), (Arc::new(added), true));
         Ok(())
+    }
+
+    /// Runs ADD in a bare namespace, and connects the pod to the built-in network where the configuration has it.
+    async fn run_add(&self, attachment: &Attachment) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
+        let Attachment { id, uid, network, .. } = attachment;
+        let failed = |error: io::Error| format!("cannot prepare the CNI plugins: {error}");
+        let bare = self.network.attach_bare(uid).await?;
+        names::create(id, &self.network.namespace(uid)).map_err(failed)?;
+        let connect = async {
+            drop(bare);
+            self.network.attach(uid).await.map_err(|error| described(&error))?;
+            Ok::<_, String>(self.network.cni_result(uid, &names::path(id)))
+        };
+        let add = |previous| attachment.add(previous, self.options.cni_timeout);
+        if !self.network.is_built_in() {
+            return Ok(add(None).await?);
+        }
+        if network.begins_with_built_in() {
+            let mut result = connect.await?;
+            documents::Success::edit(&mut result).cni_version().set_json(network.cni_version.as_str());
+            return Ok(add(Some(result)).await?);
+        }
+        let call = built_in::expect_call(id).map_err(failed)?;
+        let mut adding = std::pin::pin!(add(None));
+        tokio::select! {
+            script = call => script?.write_all(connect.await?.to_string().as_bytes()).await?,
+            result = &mut adding => {
+                result?;
+                return Err(format!("Multus did not run {BUILT_IN:?}: make that its default network").into());
+            }
+        }
+        Ok(adding.await?)
     }
 
     /// What the pod asks for, and none of its plugins has the capability to do.
@@ -268,9 +305,18 @@ impl Cni {
         self.turns.read().await
     }
 
-    /// The configuration as it is now.
+    /// The configuration as it is now. Multus needs the script for every command, and STATUS precedes the first pod.
     fn load(&self) -> Result<Network, String> {
-        config::load(&self.options.cni_conf_dir, &self.options.cni_bin_dir, self.network.is_built_in())
+        let CniOptions { cni, cni_conf_dir, cni_bin_dir, .. } = &self.options;
+        let mut network = config::load(cni_conf_dir, cni_bin_dir, self.network.is_built_in())?;
+        let subnet = self.network.state_dir().join(FLANNEL_DIR).join("subnet.env");
+        for plugin in network.plugins.iter_mut().filter(|it| config::type_of(it) == "flannel" && subnet.exists()) {
+            plugin.insert("subnetFile".to_owned(), subnet.to_string_lossy().into());
+        }
+        if *cni && self.network.is_built_in() && !network.begins_with_built_in() {
+            cni_bin_dir.iter().take(1).try_for_each(|dir| built_in::install(dir))?;
+        }
+        Ok(network)
     }
 
     fn of_pod(&self, uid: &str) -> Vec<(Arc<Attachment>, bool)> {

@@ -28,7 +28,7 @@ mod probe;
 mod reconcile;
 mod routes;
 pub mod service_routes;
-mod sysctl;
+pub(crate) mod sysctl;
 pub(crate) mod targets;
 mod veth;
 pub mod virtual_address;

@@ -39,6 +39,10 @@ impl Network {
         self.cni_version.as_str() >= version
     }
 
+    pub(super) fn begins_with_built_in(&self) -> bool {
+        self.plugins.first().map(type_of) == Some(BUILT_IN)
+    }
+
     /// The plugins that are executed.
     pub(super) fn programs(&self) -> impl DoubleEndedIterator<Item = &Plugin> {
         self.plugins.iter().filter(|plugin| type_of(plugin) != BUILT_IN)

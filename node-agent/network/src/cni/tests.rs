@@ -24,6 +24,20 @@ pod=${CNI_ARGS##*K8S_POD_UID=}
 [ ! -f "$dir/$pod.$CNI_COMMAND" ] || . "$dir/$pod.$CNI_COMMAND"
 [ "$CNI_COMMAND" != ADD ] || echo "$input" | jq .prevResult
 "#;
+/// As Multus does, it refuses a link that exists, passes every command on to its default network, and reads that one's result in the
+/// version that it asked for. It then adds a second link. A file `first` is run before all that.
+const MULTUS: &str = r#"#!/bin/sh -e
+dir=${0%/*}
+version=$(jq .cniVersion)
+[ ! -f "$dir/first" ] || . "$dir/first"
+link() { nsenter "--net=$CNI_NETNS" ip link "$@" >&2; }
+if [ "$CNI_COMMAND" = ADD ] && link show "$CNI_IFNAME"; then exit 1; fi
+result=$(echo "{\"cniVersion\":$version,\"name\":\"pods\",\"type\":\"kontiki\"}" | "$dir/kontiki")
+[ "$CNI_COMMAND" = ADD ] || exit 0
+link show "$CNI_IFNAME"
+link add net1 type veth
+echo "$result" | jq -e "select(.cniVersion == $version and .interfaces[.ips[0].interface].sandbox == env.CNI_NETNS)"
+"#;
 
 struct Node {
     settings: Settings,
@@ -306,8 +320,7 @@ fn the_built_in_network_is_the_first_of_a_chain_or_a_delegate() {
         let bandwidth = json!({ "type": "bandwidth", "capabilities": { "bandwidth": true } });
         let cni = node.open(true, LONG).await;
         cni.network.set_pod_cidrs(vec!["10.244.1.0/24".parse().unwrap()]).await.unwrap();
-        // It executes its default network as Multus does.
-        node.write("multus", "#!/bin/sh\nexec \"${0%/*}/kontiki\"\n");
+        node.write("multus", MULTUS);
         for (first, version) in [("kontiki", "1.0.0"), ("kontiki", "0.3.1"), ("multus", "0.4.0")] {
             node.configure(version, json!([{ "type": first }, bandwidth, { "type": "probe" }]));
             let web = attach(&cni, &demanding("web")).await.unwrap();
@@ -324,6 +337,48 @@ fn the_built_in_network_is_the_first_of_a_chain_or_a_delegate() {
         attach(&cni, &pod("web")).await.unwrap_err();
         assert_eq!(cni.network.addresses("web"), None);
         assert_eq!(fs::read_dir("/run/kontiki-cni").unwrap().count(), 0);
+    });
+}
+
+#[test]
+fn multus_is_ready_before_the_first_pod_and_must_run_the_built_in_network() {
+    on_a_node(|node| async move {
+        node.write("multus", MULTUS);
+        node.configure("1.1.0", json!([{ "type": "multus" }]));
+        let cni = node.open(true, LONG).await;
+        cni.network.set_pod_cidrs(vec!["10.244.1.0/24".parse().unwrap()]).await.unwrap();
+        assert_eq!((cni.ask_status().await, cni.collect_garbage().await), (Ok(()), Ok(())));
+
+        // As after a reboot.
+        let kept = vec![IpAddr::from([10, 244, 1, 77])];
+        cni.network.restore_addresses("web", kept.clone()).unwrap();
+        let web = attach(&cni, &pod("web")).await.unwrap();
+        assert_eq!(web.addresses, kept);
+        inside(&web.namespace, || sh("ip link show net1"));
+        cni.check(&cni.in_use_by("web").unwrap()).await.unwrap();
+        detach(&cni, "web").await;
+
+        node.write("first", "echo {}; exit");
+        let error = attach(&cni, &pod("web")).await.unwrap_err();
+        assert!(error.contains("make that its default network"), "{error}");
+        assert_eq!(fs::read_dir("/run/kontiki-cni").unwrap().count(), 0);
+    });
+}
+
+#[test]
+fn flannel_finds_bridges_filtered_and_the_subnet_of_its_own_node() {
+    on_a_node(|node| async move {
+        sh("sysctl -e net.bridge.bridge-nf-call-iptables=0 net.bridge.bridge-nf-call-ip6tables=0");
+        node.write("flannel", PROBE);
+        node.configure("0.3.1", json!([node.bridge(), { "type": "flannel" }]));
+        let cni = node.open(false, LONG).await;
+        assert_eq!(sh("cat /proc/sys/net/bridge/bridge-nf-call-ip*tables"), "1\n1\n");
+        attach(&cni, &pod("a")).await.unwrap();
+        let own = cni.host_path("/run/flannel".into()).join("subnet.env");
+        fs::write(&own, "").unwrap();
+        attach(&cni, &pod("b")).await.unwrap();
+        let files = Vec::from_iter(node.calls("ADD").iter().map(|call| call["input"]["subnetFile"].clone()));
+        assert_eq!(files, [Value::Null, json!(own)]);
     });
 }
 

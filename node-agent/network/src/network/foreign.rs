@@ -5,10 +5,11 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use tokio::sync::OwnedMutexGuard;
 
 use super::cidr::Cidr;
 use super::monitor::Health;
-use super::{NetworkError, PodAddress, PodNetwork, netns, sysctl, veth};
+use super::{NetworkError, PodNetwork, netns, routes, sysctl, veth};
 
 impl PodNetwork {
     /// Leaves the links, addresses and routes of pods to CNI plugins.
@@ -55,18 +56,20 @@ impl PodNetwork {
         }
     }
 
-    /// Gives the pod a namespace with only a loopback interface, and takes away what the built-in network once gave it.
-    pub(crate) async fn attach_bare(&self, uid: &str) -> Result<PodAddress, NetworkError> {
-        let _lock = self.locks.lock(uid).await;
+    /// Gives the pod a namespace with only a loopback interface. No pass restores its link while the returned lock is held.
+    pub(crate) async fn attach_bare(&self, uid: &str) -> Result<OwnedMutexGuard<()>, NetworkError> {
+        let lock = self.locks.lock(uid).await;
         self.set_host_ports(uid, &[]).await?;
         veth::disconnect(&self.host, &self.link_name(uid)).await?;
-        self.pool.lock().release(uid)?;
+        if !self.is_built_in {
+            self.pool.lock().release(uid)?;
+        }
         let (namespace, path) = (self.namespace(uid), self.namespace(uid));
         let create = move || netns::create(&path).and_then(|()| netns::within(&path, veth::pod_sysctls));
         tokio::task::spawn_blocking(create).await.map_err(io::Error::other)??;
         let (pod, _connection) = super::netlink::within(&namespace).await?;
         super::netlink::set_up(&pod, "lo").await?;
-        Ok(PodAddress { namespace, addresses: Vec::new() })
+        Ok(lock)
     }
 
     /// The link of an attached pod as a CNI result of any version from 0.3.0, without its `cniVersion`.
@@ -89,7 +92,7 @@ impl PodNetwork {
     pub(super) async fn stand_aside(&self, own: &[Cidr], was_gone: bool) -> Result<bool, NetworkError> {
         self.update_node_addresses(own).await?;
         if was_gone {
-            return Ok(true);
+            return self.route_services(&routes::Table::read(&self.host).await?, own).await.map(|()| true);
         }
         sysctl::ensure_conntrack()?;
         if self.attached().iter().any(|uid| netns::is_namespace(&self.namespace(uid))) {

@@ -103,6 +103,12 @@ mod tests {
                 assert_eq!(*network.lacks_default_route.borrow(), is_needed);
                 assert_eq!(sh("ip route").contains("10.96.0.0/16 dev up0"), is_needed);
             }
+            sh("ip route del default");
+            let network = network.without_built_in();
+            for was_gone in [false, true] {
+                network.stand_aside(&topology.own, was_gone).await.unwrap();
+            }
+            assert!(sh("ip route").contains("10.96.0.0/16 dev up0"), "a plugin's installer needs it to reach the API");
             network.clean_up().await.unwrap();
         });
     }

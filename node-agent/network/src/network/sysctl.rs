@@ -40,6 +40,16 @@ pub(super) fn ensure_conntrack() -> io::Result<()> {
     Ok(())
 }
 
+/// Lets netfilter see bridged packets. Otherwise a Service's response between two pods of one bridge is not translated back.
+pub(crate) async fn ensure_bridge_filter() {
+    // It may be built into a kernel without modules, so only the parameters tell.
+    tokio::process::Command::new("modprobe").arg("br_netfilter").output().await.ok();
+    let turn_on = |name| std::fs::write(format!("/proc/sys/net/bridge/bridge-nf-call-{name}"), "1");
+    if let Err(error) = turn_on("iptables").and(turn_on("ip6tables")) {
+        tracing::warn!(%error, "pods on a bridge cannot reach Services on their node: run `modprobe br_netfilter`");
+    }
+}
+
 fn conntrack_entries(cores: u32) -> u64 {
     (u64::from(cores) * 32_768).clamp(131_072, 1 << 20)
 }

@@ -119,6 +119,8 @@ impl Worker {
         }
         for (volume, result) in due.into_iter().zip(results) {
             let name = &volume.name;
+            let is_shared = self.context.options.shared_machine;
+            let result = result.map(|path| if is_shared { self.context.cni.host_path(path) } else { path });
             // A volume that cannot be refreshed keeps its content, and containers can still be restarted with it.
             let directory = result.map(Some).unwrap_or_else(|error| {
                 let message = format!("MountVolume.SetUp failed for volume {name:?} : {}", chain(&error));
