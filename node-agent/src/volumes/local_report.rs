@@ -218,7 +218,7 @@ fn survey_pool(
     pool.allow_wrappers(is_final).ok();
     status.deleted = to_delete.iter().filter(|handle| is_handle(handle)).filter(is_deleted).cloned().collect();
     status.images = pool.reserve_images().map_err(failed)?;
-    status.available = pool.available(inputs.kept_free).map_err(failed)?;
+    status.available = pool.available(inputs.kept_free).map_err(failed)?.saturating_sub(pool.owed_bytes());
     status.unavailable = MKFS_EXT4.find().err().map(|error| error.to_string()).or_else(loop_device::unavailable);
     (status.stored, status.takes_tasks, status.engines) = (pool.stored(), true, tasks::engines());
     let mut bytes = 0;

@@ -128,7 +128,10 @@ fn attach(volume: &Volume) -> Result<LoopDevice, VolumeError> {
 
 fn stage(volume: &Volume, spec: &VolumeSpec, staging: &Path) -> Result<(), VolumeError> {
     volume.create_if_new(attribute(spec, local_storage::POOL), capacity(spec))?;
-    let _turn = volume.take_room(capacity(spec)).map_err(VolumeError::io(&volume.path()))?;
+    let claim =
+        spec.source.claim_ref.as_ref().and_then(|it| Some(format!("{}/{}", it.namespace.as_ref()?, it.name.as_ref()?)));
+    let claim = claim.unwrap_or_default();
+    let _turn = volume.take_room(&claim, capacity(spec)).map_err(VolumeError::io(&volume.path()))?;
     // Keeps a wrapper mounted from one step to the next.
     let image = volume.image()?;
     if volume.end_reading()? && volume.form == Form::FileSystem {
@@ -144,9 +147,7 @@ fn stage(volume: &Volume, spec: &VolumeSpec, staging: &Path) -> Result<(), Volum
         Form::Block => drop(attach(volume)?),
         Form::FileSystem => stage_file_system(volume, spec.mount_options(), staging)?,
     }
-    let claim =
-        spec.source.claim_ref.as_ref().and_then(|it| Some(format!("{}/{}", it.namespace.as_ref()?, it.name.as_ref()?)));
-    volume.mark_used(&claim.unwrap_or_default())
+    volume.mark_used(&claim)
 }
 
 fn stage_file_system(volume: &Volume, options: &[String], staging: &Path) -> Result<(), VolumeError> {

@@ -99,6 +99,8 @@ impl Captured {
                     return shown;
                 }
                 Err(error) if source.is_used && volume.is_wrapped() => return Err(error),
+                // The reflink was made, but its pause did not hold. A copy would pause the pods again at once.
+                Err(error) if !work.paused.get().is_zero() => return Err(error),
                 // OpenZFS may refuse a reflink of blocks that have just been written.
                 Err(_) => {}
             }

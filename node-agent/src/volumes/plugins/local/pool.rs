@@ -128,6 +128,17 @@ impl Pool {
         self.files("shares").into_iter().filter_map(bytes).sum()
     }
 
+    /// The bytes that sparse images need before a pod gets them, and that no other image of their claims holds for them.
+    pub(in crate::volumes) fn owed_bytes(&self) -> u64 {
+        let owed = |(handle, stored): (String, Stored)| {
+            let volume = self.volume(&handle, stored.form);
+            let is_owed = volume.is_sparse() && volume.formers(&stored.claim).next().is_none();
+            let file = fs::metadata(volume.path()).ok().filter(|_| is_owed)?;
+            Some(file.len().saturating_sub(file.blocks() * 512))
+        };
+        self.stored().into_iter().filter_map(owed).sum()
+    }
+
     pub(in crate::volumes) fn require_room(&self, bytes: u64) -> Result<(), VolumeError> {
         let available = self.available(0).map_err(VolumeError::io(&self.directory))?;
         if bytes <= available {
@@ -455,7 +466,7 @@ impl Volume {
     }
 
     /// Reserves a sparse volume, if need be with the room of its claim's former images. It keeps its room while the result is open.
-    pub(super) fn take_room(&self, capacity: u64) -> io::Result<Option<File>> {
+    pub(super) fn take_room(&self, claim: &str, capacity: u64) -> io::Result<Option<File>> {
         let turn = self.was_used().then(|| File::open(self.file("used"))).transpose()?;
         turn.iter().try_for_each(File::lock)?;
         if self.is_sparse() {
@@ -463,9 +474,10 @@ impl Volume {
             let (length, taken) = file.metadata().map(|file| (file.len(), file.blocks() * 512))?;
             let needed = length.max(image_size(capacity, self.form == Form::Block)).saturating_sub(taken);
             if self.pool.require_room(needed).is_err() {
-                self.formers(&fs::read_to_string(self.file("used"))?).try_for_each(|former| former.make_sparse())?;
+                self.formers(claim).try_for_each(|former| former.make_sparse())?;
             }
-            self.pool.require_room(needed).map_err(io::Error::other)?;
+            // Without room to grow, it still works at its old size.
+            self.pool.require_room(length.saturating_sub(taken)).map_err(io::Error::other)?;
             reserve(&file, 0..length).and_then(|()| file.sync_all())?;
             fs::remove_file(self.file("sparse"))?;
         }

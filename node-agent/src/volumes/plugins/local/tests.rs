@@ -311,9 +311,14 @@ fn a_restored_volume_takes_over_the_room_of_the_former_one_which_keeps_its_data(
         let disk = Disk::new("mkfs.ext4 -m0", 2000);
         disk.pool.allow_wrappers(wraps).unwrap();
         let node = node_on(&disk);
-        let [old, new] = ["old", "new"].map(|handle| node.spec(handle, "image", "Filesystem", "1Gi"));
+        let of_claim = |handle: &str, claim: &str, size: &str| {
+            let mut spec = node.spec(handle, "image", "Filesystem", size);
+            spec.source.claim_ref = serde_json::from_value(json!({"namespace": "a", "name": claim})).unwrap();
+            spec
+        };
+        // The claim has been enlarged since its restore, beyond the disk.
+        let (old, new) = (of_claim("old", "data", "1Gi"), of_claim("new", "data", "4Gi"));
         overwrite(&node.stage(&old).unwrap().join("table"), 8);
-        node.plugin.volume(&old).unwrap().mark_used("a/data").unwrap();
 
         let (mut volume, file) = (node.plugin.volume(&new).unwrap(), disk.root().join("restored"));
         assert!(volume.create_image(&file, 1024 * MIB).is_err());
@@ -322,6 +327,9 @@ fn a_restored_volume_takes_over_the_room_of_the_former_one_which_keeps_its_data(
         assert_eq!(volume.create_image(&file, 1024 * MIB).unwrap().wrapper.is_some(), wraps);
         volume.adopt(&file, wraps, "a/data", false).unwrap();
         assert!(node.stage(&new).unwrap_err().contains("free some space"), "a volume in use keeps its room");
+        assert_eq!(disk.pool.owed_bytes(), 0);
+        // A power cut can lose the claim's name.
+        fs::write(disk.pool.file("new", "used"), "").unwrap();
 
         node.unstage(&old);
         eventually_blocking(Duration::from_secs(60), || node.stage(&new).map(drop));
@@ -331,7 +339,9 @@ fn a_restored_volume_takes_over_the_room_of_the_former_one_which_keeps_its_data(
         disk.empty();
         assert!(node.stage(&old).unwrap_err().contains("free some space"), "no pod gets a sparse volume");
         node.unstage(&new);
+        assert!(node.stage(&of_claim("old", "other", "1Gi")).is_err(), "another claim takes no room from this one");
         assert!(disk.pool.delete("new").unwrap());
+        assert!(disk.pool.owed_bytes() > 800 * MIB);
         eventually_blocking(Duration::from_secs(60), || node.stage(&old).map(drop));
         assert!(fs::read(node.dir.path().join("staging/old/table")).unwrap() == vec![7; 8 << 20]);
     }
