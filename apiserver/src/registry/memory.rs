@@ -148,7 +148,7 @@ impl Memory {
     /// Derives this master's own limits again, from a replica that is up to date.
     pub(crate) fn revise(&self, store: &Store) -> Option<Limits> {
         let mut state = self.state.get()?.lock();
-        state.usage.follow(&store.view());
+        state.follow(&store.view());
         state.own = Limits::of(state.own.budget, state.usage.total(), record::own(store));
         Some(state.own)
     }
@@ -240,7 +240,7 @@ impl Memory {
         let message = format!(
             "exceeded the masters' memory budget: {account} take {held}, and all objects {total} of {limit}; \
              delete some, or {}",
-            record::remedy(state.limits, store)
+            record::remedy(state.own, state.limits, store)
         );
         self.notice(
             &mut state,

@@ -20,27 +20,26 @@ pub(crate) struct Limits {
     pub(crate) budget: u64,
     /// The budget's share for objects, or more if there were too many when the budget was set.
     pub(crate) objects: u64,
-    /// The whole budget, while the master's node has reserved only a part of it.
-    whole: Option<u64>,
 }
 
 impl Limits {
     /// The limits for a budget, while objects take `used`. A cluster that is too large for a new budget must go on working, so it
     /// gets room by its size. That room does not grow with a restart, and ends when the objects fit.
     pub(super) fn of(budget: u64, used: u64, published: Option<Self>) -> Self {
-        let share = Self { budget, objects: 0, whole: None }.object_share();
+        let share = Self { budget, objects: 0 }.object_share();
         let needed = used + used / 2;
-        let published = published.filter(|published| published.whole.unwrap_or(published.budget) == budget);
+        // A row with less may be that of a reservation, whose growth must not give extra room.
+        let published = published.filter(|published| published.budget <= budget);
         let granted = published.map(|published| published.objects.max(share));
         // So much more has not come through the API of this release, but for instance after a rollback.
         let granted = granted.filter(|granted| used <= granted + granted / 10);
-        Self { budget, objects: if needed <= share { share } else { granted.unwrap_or(needed) }, whole: None }
+        Self { budget, objects: if needed <= share { share } else { granted.unwrap_or(needed) } }
     }
 
     /// The limits in force while the node has reserved so much.
     pub(super) fn within(self, reserved: Option<u64>) -> Self {
         let Some(reserved) = reserved.filter(|reserved| *reserved < self.budget) else { return self };
-        Self { whole: Some(self.budget), ..Self::of(reserved.saturating_sub(AGENT), 0, None) }
+        Self::of(reserved.saturating_sub(AGENT), 0, None)
     }
 
     /// The reservation with which objects take a third of their share, so that it grows well before a namespace is refused.
@@ -65,11 +64,7 @@ fn key(member: u64) -> String {
 }
 
 fn encode(limits: Limits) -> String {
-    let Limits { budget, objects, whole } = limits;
-    match whole {
-        None => json!({ "budget": budget, "format": FORMAT, "objects": objects }).to_string(),
-        Some(whole) => json!({ "budget": budget, "format": FORMAT, "objects": objects, "whole": whole }).to_string(),
-    }
+    json!({ "budget": limits.budget, "format": FORMAT, "objects": limits.objects }).to_string()
 }
 
 fn read(view: &View, member: u64) -> Option<Limits> {
@@ -86,16 +81,20 @@ pub(super) fn smallest(own: Limits, store: &Store) -> Limits {
     let (view, own_id) = (store.view(), store.header().member_id);
     let voters = store.members().into_iter().filter(|member| !member.learner);
     let all = voters.filter_map(|voter| if voter.id == own_id { Some(own) } else { read(&view, voter.id) });
-    all.reduce(|a, b| Limits { budget: a.budget.min(b.budget), objects: a.objects.min(b.objects), ..a }).unwrap_or(own)
+    all.reduce(|a, b| Limits { budget: a.budget.min(b.budget), objects: a.objects.min(b.objects) }).unwrap_or(own)
 }
 
-/// How to raise the cluster's limits.
-pub(super) fn remedy(limits: Limits, store: &Store) -> String {
-    let is_short = |id| read(&store.view(), id).is_some_and(|row| row.whole.is_some() && row.budget <= limits.budget);
+/// How to raise the cluster's limits. `own` are those of this master's whole budget.
+pub(super) fn remedy(own: Limits, limits: Limits, store: &Store) -> String {
+    let is_short =
+        |id| read(&store.view(), id).is_some_and(|row| row.budget < own.budget && row.budget <= limits.budget);
     let short = store.members().into_iter().filter(|member| !member.learner && is_short(member.id));
     match Vec::from_iter(short.map(|member| member.name)).join(", ").as_str() {
         "" => "raise --memory-budget on every master".to_owned(),
-        names => format!("let the master's reservation grow on {names}: move pods away, and keep master and agent up"),
+        names => format!(
+            "let the master's reservation grow on {names}: move pods away, keep master and agent up, and check \
+             its --memory-budget"
+        ),
     }
 }
 

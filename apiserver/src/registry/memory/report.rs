@@ -83,7 +83,7 @@ impl Memory {
         let (objects, limits, writers) = (state.usage.total(), state.limits, largest(state.churn.rates()));
         let mut problems = Vec::new();
         let mut note = |message: String, fix: &str| {
-            problems.push((message, format!("{fix}, or {}", super::record::remedy(limits, store))));
+            problems.push((message, format!("{fix}, or {}", super::record::remedy(state.own, limits, store))));
         };
         if limits.objects > limits.object_share() {
             let share = size(limits.object_share());

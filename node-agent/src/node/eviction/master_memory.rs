@@ -56,7 +56,7 @@ pub(super) async fn run(inputs: &Inputs) {
 
 /// Takes up to so many bytes out of allocatable, and returns how many of them no pod needs.
 async fn withhold(inputs: &Inputs, bytes: i64, grow_at: &mut Instant) -> i64 {
-    let bytes = bytes.min(spare(inputs).await.unwrap_or(0));
+    let Some(bytes) = spare(inputs).await.map(|spare| spare.min(bytes)) else { return 0 };
     if bytes == 0 {
         *grow_at = Instant::now() + REPLACEMENT;
     }
