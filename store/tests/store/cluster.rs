@@ -64,6 +64,15 @@ impl Authority {
         self.issue(&format!("kontiki://{CLUSTER:016x}/client/{name}"))
     }
 
+    /// A client's connection to a URL.
+    pub(crate) async fn channel(&self, url: String) -> Channel {
+        let tls = self.client("client");
+        let tls = ClientTlsConfig::new()
+            .ca_certificate(Certificate::from_pem(tls.ca_pem))
+            .identity(Identity::from_pem(tls.cert_pem, tls.key_pem));
+        Channel::from_shared(url).unwrap().tls_config(tls).unwrap().connect().await.unwrap()
+    }
+
     /// Whether somebody with this certificate is let in: a port that is not for them closes the connection.
     pub(crate) async fn connects(&self, tls: &Tls, address: SocketAddr) -> bool {
         let Ok(mut stream) = self.connect(tls, address).await else { return false };
@@ -222,12 +231,7 @@ impl Cluster {
 
     /// A client's connection to one member.
     pub(crate) async fn channel(&self, id: u64) -> Channel {
-        let tls = self.authority.client("client");
-        let tls = ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(tls.ca_pem))
-            .identity(Identity::from_pem(tls.cert_pem, tls.key_pem));
-        let url = self.nodes[&id].config.client_url.clone();
-        Channel::from_shared(url).unwrap().tls_config(tls).unwrap().connect().await.unwrap()
+        self.authority.channel(self.nodes[&id].config.client_url.clone()).await
     }
 
     pub(crate) fn store(&self, id: u64) -> &Store {

@@ -8,6 +8,7 @@ mod differential;
 mod etcd_crate;
 mod etcd_issues;
 mod etcdctl;
+mod example;
 mod failover;
 mod formats;
 mod framing;
