@@ -291,3 +291,20 @@ fn the_members_of_an_open_object_have_owners_too() {
     let three = apply(&writer("one"), false, Some(&two), &read(open, "{spec: {b: 2}}")).unwrap().object;
     assert_eq!(body(&three), r#"{"spec":{"b":2},"zebra":{"c":3}}"#);
 }
+
+#[test]
+fn the_default_of_an_embedded_object_loses_unknown_metadata() {
+    let embedded =
+        "extra: {x-kubernetes-embedded-resource: true, default: {apiVersion: v1, kind: A, metadata: {name: b, c: d}}, ";
+    let yaml = CRON_TABS.replace("extra: {", embedded);
+    let mut definition = defaulted(&DEFINITION, &yaml);
+    DEFINITION.prepare_for_create(&mut definition);
+    assert_eq!(DEFINITION.validate(&definition).iter().next(), None);
+    let kind = kinds(&yaml)[0];
+    let mut object = read(kind, "spec: {}");
+    kind.default(&mut object);
+    assert_eq!(
+        body(&object),
+        r#"{"spec":{"extra":{"apiVersion":"v1","kind":"A","metadata":{"name":"b"}},"replicas":1}}"#
+    );
+}

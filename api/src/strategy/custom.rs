@@ -6,9 +6,9 @@ use jiff::Timestamp;
 use crate::json_path::JsonPath;
 use crate::meta;
 use crate::object::Object;
-use crate::schema::FieldKind;
-use crate::size::clip;
-use crate::structural::{Slot, default_within, drop_nulls, validate, validate_root};
+use crate::schema::{FieldDef, FieldKind};
+use crate::size::{Size, clip};
+use crate::structural::{Slot, default_within, drop_nulls, prune, validate, validate_root};
 use crate::table::{Cell, Row};
 use crate::time;
 use crate::validation::{Errors, Path};
@@ -64,16 +64,17 @@ impl Custom {
         self.slot().load().property("status").is_some_and(|status| status.default.is_some())
     }
 
+    /// The body may be of another version. It keeps only as much of a default as its own schema allows.
     pub(crate) fn default(&self, body: &mut Struct) {
         let schema = self.slot().load();
-        let mut added = crate::size::Size::default();
+        let mut added = Size::default();
         for name in schema.property_names() {
             let Some(property) = schema.property(name) else { continue };
-            let own = body.ty().field(name).filter(|(_, field)| matches!(field.kind, FieldKind::Open(_)));
-            let Some((index, _)) = own else { continue };
+            let Some((index, FieldDef { kind: FieldKind::Open(own), .. })) = body.ty().field(name) else { continue };
             if let Some(value) = &property.default
                 && body.get(name).is_none_or(|present| *present == Node::Null && !property.nullable)
             {
+                added.add(value);
                 body.put(index, value.clone());
             }
             if !property.nullable && body.get(name) == Some(&Node::Null) {
@@ -82,6 +83,9 @@ impl Custom {
             if let Some(value) = body.get_mut(name) {
                 default_within(property, value, &mut added);
                 drop_nulls(property, value);
+                if added != Size::default() {
+                    prune(own.schema().property(name), value, name, &mut |_| {});
+                }
             }
         }
     }

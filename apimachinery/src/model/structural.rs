@@ -7,7 +7,7 @@ use self::pattern::Pattern;
 use crate::value::Node;
 
 pub(crate) mod pattern;
-mod prune;
+pub(crate) mod prune;
 mod slot;
 pub(crate) mod work;
 

@@ -123,9 +123,7 @@ impl Converter {
     /// Decodes a stored object as `to`.
     pub(crate) async fn decode(&self, json: &[u8], revision: i64, to: &'static Kind) -> Result<Object> {
         let object = encode::decode_text(self.version_of(json)?, json, revision)?;
-        let mut object = self.convert(object, to).await?;
-        to.default(&mut object);
-        Ok(object)
+        self.convert(object, to).await
     }
 
     /// An object in another version.
@@ -152,7 +150,7 @@ impl Converter {
         review::response(self.protocol, &uid, &response, objects, to).map_err(failed)
     }
 
-    /// Stored objects as if they were stored as `to`, in the same order.
+    /// Stored objects with the fields of `to`, in the same order. Each keeps its `apiVersion`, so that it gets no defaults of `to`.
     pub(crate) async fn convert_stored(
         &self,
         mut objects: Vec<StoredObject>,
@@ -170,8 +168,8 @@ impl Converter {
                 }
                 next += 1;
             }
-            for (place, mut object) in places.into_iter().zip(self.review(&batch, to).await?) {
-                to.default(&mut object);
+            for ((place, original), mut object) in places.into_iter().zip(&batch).zip(self.review(&batch, to).await?) {
+                object.api_version.clone_from(&original.api_version);
                 let (value, revision) = (api::stored::value(&mut object), objects[place].revision());
                 objects[place] = StoredObject::parse(&value, revision, to.field_paths).map_err(Status::internal)?;
             }

@@ -161,24 +161,31 @@ pub(crate) fn decode(resource: &Resource, stored: &StoredObject) -> Result<Objec
 pub(crate) fn decode_text(resource: &Resource, json: &[u8], revision: i64) -> Result<Object> {
     let kind = resource.kind;
     let read = |ty| api::stored::object(json, revision, ty).map_err(|error| Error::from(Status::internal(error)));
-    if kind.custom.is_some() {
-        // All versions have the same fields, and each shows those that it names. It may promise more than it did when
-        // the object was written.
-        let mut object = kind.from_stored(read(kind.ty)?);
-        kind.default(&mut object);
-        return Ok(object);
+    if let Some(custom) = kind.custom {
+        // A read adds the defaults of the stored version. An object that a webhook has converted has them already.
+        let mut object = read(kind.ty)?;
+        if object.version() == kind.version {
+            kind.default(&mut object);
+        } else if !custom.has_conversion_webhook() {
+            kind.storage().default(&mut object);
+        }
+        return Ok(kind.from_stored(object));
     }
     let object = read(kind.storage().ty)?;
     Ok(if kind.stored_as.is_some() { kind.from_stored(object) } else { object })
 }
 
-/// The bytes to store for an object, as the kind as which it is stored.
+/// The bytes to store for an object, as the kind as which it is stored. A custom resource then gets what a read would add.
 pub(crate) fn value(kind: &'static Kind, object: &mut Object) -> Bytes {
     if kind.stored_as.is_none() {
         return api::stored::value(object);
     }
     object.set_resource_version(0);
-    api::stored::value(&mut kind.to_stored(object.clone()))
+    let value = api::stored::value(&mut kind.to_stored(object.clone()));
+    if kind.custom.is_some() {
+        kind.storage().default(object);
+    }
+    value
 }
 
 /// The metadata alone.

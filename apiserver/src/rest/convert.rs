@@ -60,7 +60,7 @@ impl Call {
         }
     }
 
-    /// A stored object as if it were stored in the request's version.
+    /// A stored object with the fields of the request's version.
     pub(crate) async fn converted(&self, stored: StoredObject) -> Result<StoredObject> {
         let Some(converter) = self.converter_for_reading()? else { return Ok(stored) };
         let mut converted = Box::pin(converter.convert_stored(vec![stored.clone()], self.resource.kind)).await?;

@@ -502,3 +502,26 @@ async fn the_scale_shows_a_status_that_no_schema_names() {
     .await;
     assert_eq!(api.get(&format!("{CRON_TAB}/scale")).await.expect(200)["status"], object["status"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_adds_the_defaults_of_the_storage_version_only() {
+    let (api, mut definition) = (Fixture::start().await, definition());
+    let (plain, defaulted) = (json!({ "type": "integer" }), json!({ "type": "integer", "default": 1 }));
+    let version = |name: &str, properties: Value| {
+        let schema =
+            json!({ "type": "object", "properties": { "spec": { "type": "object", "properties": properties } } });
+        json!({ "name": name, "served": true, "storage": name == "v1", "schema": { "openAPIV3Schema": schema } })
+    };
+    definition["spec"]["versions"] = json!([
+        version("v1", json!({ "one": defaulted, "two": plain, "private": defaulted })),
+        version("v2", json!({ "one": plain, "two": defaulted })),
+    ]);
+    api.post(DEFINITIONS, &definition).await.expect(201);
+    let v2 = CRON_TABS.replace("/v1/", "/v2/");
+    until(&api, &v2, 200).await;
+    let empty = |name: &str| json!({ "metadata": { "name": name }, "spec": {} });
+    api.post(CRON_TABS, &empty("a")).await.expect(201);
+    assert_eq!(api.get(&format!("{v2}/a")).await.expect(200)["spec"], json!({ "one": 1 }));
+    assert_eq!(api.post(&v2, &empty("b")).await.expect(201)["spec"], json!({ "one": 1, "two": 1 }));
+    assert_eq!(api.get(&format!("{v2}/b")).await.expect(200)["spec"], json!({ "one": 1, "two": 1 }));
+}

@@ -14,11 +14,22 @@ const ENVELOPE: [&str; 3] = ["apiVersion", "kind", "metadata"];
 /// Drops every member of `value` that the schema does not name, and tells its path. Without a schema everything stays.
 pub fn prune(schema: Option<&Structural>, value: &mut Node, path: &str, dropped: &mut dyn FnMut(&str)) {
     let Some(schema) = schema else { return };
+    prune_with(schema, value, path, true, dropped);
+}
+
+/// The same. The metadata of embedded objects is pruned only `with_metadata`.
+pub(crate) fn prune_with(
+    schema: &Structural,
+    value: &mut Node,
+    path: &str,
+    with_metadata: bool,
+    dropped: &mut dyn FnMut(&str),
+) {
     match value {
         Node::Map(map) => retain(map, path, dropped, &mut |key, member, place, dropped| {
             if schema.embedded && ENVELOPE.contains(&key) {
                 // Schemas often name `metadata` without saying what is in it; every object knows that.
-                if key == "metadata" {
+                if key == "metadata" && with_metadata {
                     prune_typed(&types::META_V1_OBJECT_META, member, &place(), dropped);
                 }
                 return true;
@@ -26,7 +37,7 @@ pub fn prune(schema: Option<&Structural>, value: &mut Node, path: &str, dropped:
             match schema.member(key) {
                 Some(inner) if inner.is_simple() => true,
                 Some(inner) => {
-                    prune(Some(inner), member, &place(), dropped);
+                    prune_with(inner, member, &place(), with_metadata, dropped);
                     true
                 }
                 None => schema.preserve || matches!(schema.additional, Additional::Anything),
@@ -35,7 +46,7 @@ pub fn prune(schema: Option<&Structural>, value: &mut Node, path: &str, dropped:
         Node::List(items) => {
             let Some(inner) = schema.element().filter(|inner| !inner.is_simple()) else { return };
             for (index, item) in items.iter_mut().enumerate() {
-                prune(Some(inner), item, &format!("{path}[{index}]"), dropped);
+                prune_with(inner, item, &format!("{path}[{index}]"), with_metadata, dropped);
             }
         }
         _ => {}

@@ -2,7 +2,7 @@
 
 use crate::meta::shown;
 use crate::model::structural::Structural;
-use crate::model::structural::{prune, work::Work};
+use crate::model::structural::{prune::prune_with, work::Work};
 use crate::structural::validate::check_value;
 use crate::validation::{ErrorType, Errors, FieldError, Path};
 use crate::value::Node;
@@ -26,7 +26,7 @@ pub(super) fn check(schema: &Structural, in_metadata: bool, path: &Path<'_>, wor
 fn check_one(schema: &Structural, value: &Node, in_metadata: bool, path: &Path<'_>, work: &Work, errors: &mut Errors) {
     if !in_metadata {
         let mut pruned = value.clone();
-        prune(Some(schema), &mut pruned, "", &mut |_| {});
+        prune_with(schema, &mut pruned, "", false, &mut |_| {});
         if pruned != *value {
             errors.invalid(path, shown(Some(value)), "must not have unknown fields");
         }

@@ -142,3 +142,18 @@ async fn controllers_delete_objects_without_the_webhook() {
     api.delete(DEFINITION).await.expect(200);
     until(&api, DEFINITION, 404).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_converted_object_gets_no_defaults_of_its_new_version() {
+    let (api, server) = (Fixture::start().await, Server::start(&Certificate::new(false)).await);
+    let mut definition = widgets(&server.config("convert"));
+    let spec = &mut definition["spec"]["versions"][1]["schema"]["openAPIV3Schema"]["properties"]["spec"];
+    spec["properties"]["scheme"] = json!({ "type": "string", "default": "http" });
+    api.post(DEFINITIONS, &definition).await.expect(201);
+    until(&api, V2, 200).await;
+    api.post(V1, &json!({ "metadata": { "name": "a" }, "spec": { "address": "near:80" } })).await.expect(201);
+    let read = api.get(&format!("{V2}/a")).await.expect(200);
+    assert_eq!(read["apiVersion"], "hooks.example.com/v2");
+    assert_eq!(read["spec"], json!({ "host": "near", "port": "80" }));
+    assert_eq!(api.get(V2).await.expect(200)["items"], json!([read]));
+}
