@@ -308,3 +308,39 @@ fn the_default_of_an_embedded_object_loses_unknown_metadata() {
         r#"{"spec":{"extra":{"apiVersion":"v1","kind":"A","metadata":{"name":"b"}},"replicas":1}}"#
     );
 }
+
+fn problems(kind: &Kind, new: &str, old: Option<&str>) -> Vec<String> {
+    let read = |yaml: &str| {
+        let mut object = read(kind, yaml);
+        object.set_resource_version(1);
+        object
+    };
+    let errors = kind.validate_custom(&read(new), old.map(read).as_ref(), &crate::validation_rules::Inline);
+    errors.unwrap().iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn the_counts_of_a_scale_fit_32_bits_unless_they_are_unchanged() {
+    let kind = kinds(&CRON_TABS.replace("maximum: 10, ", ""))[0];
+    let object = "{spec: {cronSpec: '* * * * *', replicas: 2147483648}, status: {replicas: -1}}";
+    let want = [
+        ".spec.replicas: Invalid value: 2147483648: should be less than or equal to 2147483647",
+        ".status.replicas: Invalid value: -1: should be a non-negative integer",
+    ];
+    assert_eq!(problems(kind, object, None), want);
+    assert_eq!(problems(kind, object, Some(object)), [""; 0]);
+}
+
+#[test]
+fn only_an_object_that_repeats_a_key_already_may_go_on_doing_so() {
+    let tags = |tags: &str| format!("spec: {{cronSpec: '* * * * *', tags: [{tags}]}}");
+    assert_eq!(problems(cron_tab(), &tags("a, a, b"), Some(&tags("a, a"))), [""; 0]);
+    assert_eq!(problems(cron_tab(), &tags("a, a"), Some(&tags("a"))), [r#"spec.tags[1]: Duplicate value: "a""#]);
+}
+
+#[test]
+fn the_schema_also_holds_for_the_kind() {
+    let yaml = CRON_TABS.replace("status: {type", "kind: {type: string, enum: [A]}\n          status: {type");
+    let found = problems(kinds(&yaml)[0], "spec: {cronSpec: '* * * * *'}", None);
+    assert_eq!(found, [r#"kind: Unsupported value: "CronTab": supported values: "A""#]);
+}

@@ -11,7 +11,7 @@ use crate::size::{Size, clip};
 use crate::structural::{Slot, default_within, drop_nulls, prune, validate, validate_root};
 use crate::table::{Cell, Row};
 use crate::time;
-use crate::validation::{Errors, Path};
+use crate::validation::{ErrorType, Errors, Path};
 use crate::validation_rules::{self, RuleHost, members};
 use crate::value::{Node, Struct};
 
@@ -105,8 +105,23 @@ impl Custom {
                 }
             }
         }
-        let members: Vec<(&str, &Node)> = members(&new.body).collect();
-        validate_root(&schema, &members, &|name| old?.body.member(name), errors);
+        for (name, text) in [("apiVersion", &*new.api_version), ("kind", &*new.kind)] {
+            if let Some(schema) = schema.property(name) {
+                validate(schema, &text.into(), None, &Path::Root.field(name), errors);
+            }
+        }
+        let problems = |new: &Object, old: Option<&Object>| {
+            let mut found = Errors::new();
+            validate_root(&schema, &Vec::from_iter(members(&new.body)), &|name| old?.body.member(name), &mut found);
+            found
+        };
+        // As in Kubernetes, lists may repeat keys in an object that did so before.
+        let repeats = |found: &Errors| found.iter().any(|error| error.kind == ErrorType::Duplicate);
+        let found = problems(new, old);
+        // A full list of errors may hide others.
+        let may_repeat =
+            repeats(&found) && found.len() < Errors::MOST && old.is_some_and(|old| repeats(&problems(old, None)));
+        errors.extend(found.into_iter().filter(|error| !may_repeat || error.kind != ErrorType::Duplicate));
         if let Some(root) = &*self.slots.rules.load() {
             validation_rules::validate(root, new, old, host, errors);
         }

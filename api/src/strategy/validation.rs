@@ -2,8 +2,21 @@
 
 use super::{Kind, metadata};
 use crate::object::Object;
-use crate::validation::Errors;
+use crate::validation::{Errors, Path};
 use crate::validation_rules::RuleHost;
+use crate::value::Node;
+
+/// A count that the scale subresource shows has to fit a Scale, whatever the schema allows.
+fn check_replicas(path: &str, new: &Object, old: Option<&Object>, errors: &mut Errors) {
+    let Some((first, rest)) = path.split_once('.') else { return };
+    let [count, before] = [Some(new), old].map(|object| object?.body.member(first)?.at(rest));
+    let detail = match count.filter(|_| count != before) {
+        None | Some(Node::Int(0..=0x7fff_ffff)) => return,
+        Some(Node::Int(0..)) => "should be less than or equal to 2147483647",
+        Some(_) => "should be a non-negative integer",
+    };
+    errors.invalid(&Path::Root.field(&format!(".{path}")), crate::meta::shown(count), detail);
+}
 
 impl Kind {
     /// Everything wrong with a new object.
@@ -41,6 +54,9 @@ impl Kind {
             None => metadata::check(self, new, &mut errors),
         }
         custom.check_with(new, old, host, &mut errors);
+        for path in self.scale.iter().flat_map(|scale| [scale.replicas, scale.status_replicas]) {
+            check_replicas(path, new, old, &mut errors);
+        }
         Some(errors)
     }
 

@@ -250,6 +250,18 @@ fn what_did_not_change_is_not_held_against_a_schema_that_became_stricter() {
     assert_eq!(wrong(object, "{a: 7, b: 8}", Some("{a: 7}")).len(), 1);
     let list = "{type: array, x-kubernetes-list-type: map, x-kubernetes-list-map-keys: [key], items: {type: object, properties: {key: {type: string}, v: {type: integer, maximum: 5}}}}";
     assert_eq!(wrong(list, "[{key: b, v: 1}, {key: a, v: 9}]", Some("[{key: a, v: 9}]")), Vec::<String>::new());
+    let (short, old) = (list.replace("type: array", "type: array, maxItems: 1"), Some("[{key: a}, {key: b}]"));
+    assert_eq!(wrong(&short, "[{key: b}, {key: a}]", old), Vec::<String>::new());
+    assert_eq!(wrong(&short, "[{key: b}, {key: a, v: 1}]", old).len(), 1);
+}
+
+#[test]
+fn an_embedded_object_needs_a_valid_type_and_name() {
+    let schema = "{type: object, x-kubernetes-embedded-resource: true, x-kubernetes-preserve-unknown-fields: true}";
+    let found = wrong(schema, "{apiVersion: a/b/c, kind: 'A b', metadata: {name: '.', namespace: A}}", None);
+    let fields: Vec<&str> = found.iter().map(|error| error.split(": Invalid value").next().unwrap()).collect();
+    assert_eq!(fields, ["spec.apiVersion", "spec.kind", "spec.metadata.name", "spec.metadata.namespace"]);
+    assert_eq!(wrong(schema, "{apiVersion: a/b, kind: Ab, metadata: {}}", None), Vec::<String>::new());
 }
 
 #[test]

@@ -10,9 +10,11 @@ use crate::codec::json;
 use crate::meta::{self, shown};
 use crate::model::structural::work::Work;
 use crate::model::structural::{JsonType, ListType, Rules, Structural};
+use crate::names;
 use crate::schema::{FieldKind, types};
 use crate::validation::{ErrorType, Errors, Path, Value, quoted};
 use crate::value::{Map, Node};
+use crate::view::{View as _, meta::v1::ObjectMeta};
 
 /// The [`Work`] of looking at a value, of an error, and of a key in a list.
 const VALUE_STEPS: usize = 8;
@@ -47,8 +49,11 @@ pub(super) fn check_value(
         let detail = format!("{path} in body must be of type {wanted}: \"{found}\"");
         errors.push(ErrorType::TypeInvalid, path, Some(found.into()), detail);
     }
-    if let Node::List(items) = value {
-        check_items(schema, items, old.map_or(&[], Node::items), path, work, errors);
+    if let Node::List(items) = value
+        && check_items(schema, items, old.map_or(&[], Node::items), path, work, errors)
+        && errors.len() == before
+    {
+        return;
     }
     if let Some(rules) = &schema.rules {
         check_rules(rules, value, path, work, errors);
@@ -326,12 +331,23 @@ fn check_embedded(schema: &Structural, map: &Map, path: &Path<'_>, errors: &mut 
     }
     for name in ["apiVersion", "kind"] {
         match map.get(name) {
-            Some(Node::Str(text)) if !text.is_empty() => {}
+            Some(Node::Str(text)) if !text.is_empty() => {
+                errors.invalid_each(&path.field(name), text, type_meta_problems(name, text))
+            }
             _ => errors.required(&path.field(name), "must not be empty"),
         }
     }
     if let Some(metadata) = map.get("metadata").filter(|metadata| **metadata != Node::Null) {
         check_metadata(metadata, &path.field("metadata"), errors);
+    }
+}
+
+fn type_meta_problems(field: &str, text: &str) -> Vec<String> {
+    let mixed = |problem| format!("may have mixed case, but should otherwise match: {problem}");
+    match field {
+        "kind" => names::dns1035_label(&text.to_lowercase()).into_iter().map(mixed).collect(),
+        _ if text.matches('/').count() > 1 => vec![format!("unexpected GroupVersion string: {text}")],
+        _ => vec![],
     }
 }
 
@@ -341,6 +357,11 @@ fn check_metadata(metadata: &Node, path: &Path<'_>, errors: &mut Errors) {
     json::write_node(&mut text, &FieldKind::Raw, metadata);
     match json::decode_struct(&types::META_V1_OBJECT_META, &text, json::Options::LENIENT) {
         Ok((known, _)) => {
+            let (name, namespace) = (ObjectMeta::of(&known).name(), ObjectMeta::of(&known).namespace());
+            errors.invalid_each(&path.field("name"), name, names::path_segment(name));
+            if !namespace.is_empty() {
+                errors.invalid_each(&path.field("namespace"), namespace, names::dns1123_label(namespace));
+            }
             let map = |name: &str| known.get(name).and_then(Node::as_map);
             meta::check_labels(map("labels"), &path.field("labels"), errors);
             meta::check_annotations(map("annotations"), &path.field("annotations"), errors);
@@ -349,7 +370,15 @@ fn check_metadata(metadata: &Node, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_items(schema: &Structural, items: &[Node], old: &[Node], path: &Path<'_>, work: &Work, errors: &mut Errors) {
+/// True if the list has keys and only its order has changed, which ratcheting does not count as a change.
+fn check_items(
+    schema: &Structural,
+    items: &[Node],
+    old: &[Node],
+    path: &Path<'_>,
+    work: &Work,
+    errors: &mut Errors,
+) -> bool {
     let key = |item: &Node| -> Option<Node> {
         match schema.list_type {
             ListType::Atomic => None,
@@ -373,12 +402,15 @@ fn check_items(schema: &Structural, items: &[Node], old: &[Node], path: &Path<'_
             errors.duplicate(&path.index(index), shown(Some(&own)));
         }
     }
-    let Some(inner) = schema.element() else { return };
+    let Some(inner) = schema.element() else { return false };
     // Only elements with keys can be found again in the old list.
     let old = if schema.list_type == ListType::Map { old } else { &[] };
+    let mut is_reordered = !old.is_empty() && old.len() == items.len();
     let old: BTreeMap<Vec<u8>, &Node> = old.iter().rev().filter_map(|item| Some((text(&key(item)?), item))).collect();
     for (index, item) in items.iter().enumerate() {
         let before = if old.is_empty() { None } else { key(item).and_then(|own| old.get(&text(&own)).copied()) };
         check_value(inner, item, before, &path.index(index), work, errors);
+        is_reordered &= before == Some(item);
     }
+    is_reordered
 }
