@@ -171,12 +171,12 @@ impl Compiler {
 
     fn subresources(&mut self, version: &Version<'_>, kind: &'static str) -> &'static [Subresource] {
         let mut subresources = vec![];
+        if version.has_status() {
+            subresources.push(Subresource { name: "status", group: "", version: "", kind, verbs: READ_AND_CHANGE });
+        }
         if version.scale().is_some() {
             let (group, version, kind) = ("autoscaling", "v1", "Scale");
             subresources.push(Subresource { name: "scale", group, version, kind, verbs: READ_AND_CHANGE });
-        }
-        if version.has_status() {
-            subresources.push(Subresource { name: "status", group: "", version: "", kind, verbs: READ_AND_CHANGE });
         }
         Vec::leak(subresources)
     }
@@ -194,11 +194,12 @@ impl Compiler {
         let (mut columns, mut cells) = (vec![name_column()], vec![]);
         for column in version.columns() {
             let ty = self.text(column.ty);
+            let source = format!("Custom resource definition column (in JSONPath format): {}", column.path);
             columns.push(Column {
                 name: self.text(column.name),
                 kind: ty,
                 format: self.text(column.format),
-                description: self.text(column.description),
+                description: self.text(if column.description.is_empty() { &source } else { column.description }),
                 priority: column.priority,
             });
             cells.push(Source { path: JsonPath::parse(column.path).ok(), ty });

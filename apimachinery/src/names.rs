@@ -3,7 +3,7 @@
 //! Every check returns a list of errors with the messages of Kubernetes' `util/validation`; an empty list means valid.
 //! The regular expressions appear only in messages, and the checks scan bytes.
 
-use std::net::IpAddr;
+use std::{cmp::Ordering, net::IpAddr};
 
 use crate::validation::{Errors, Path};
 
@@ -312,6 +312,29 @@ pub fn is_semantic_version(text: &str) -> bool {
         && core.split('.').all(number)
         && pre.is_none_or(|pre| pre.split('.').all(|part| word(part) && (!digits(part) || number(part))))
         && build.is_none_or(|build| build.split('.').all(word))
+}
+
+/// Kubernetes' order of API versions: `v2`, `v1`, `v2beta1`, `v1beta2`, `v1alpha1`, then the rest by name.
+pub fn compare_versions(a: &str, b: &str) -> Ordering {
+    match (rank(a), rank(b)) {
+        (Some(a), Some(b)) => b.cmp(&a),
+        (Some(_), None) => Ordering::Less,
+        (None, Some(_)) => Ordering::Greater,
+        (None, None) => a.cmp(b),
+    }
+}
+
+/// How stable a version is, and its numbers.
+fn rank(version: &str) -> Option<(u8, u32, u32)> {
+    let rest = version.strip_prefix('v')?;
+    let (stability, (major, minor)) = if let Some(parts) = rest.split_once("alpha") {
+        (0, parts)
+    } else if let Some(parts) = rest.split_once("beta") {
+        (1, parts)
+    } else {
+        (2, (rest, "0"))
+    };
+    Some((stability, major.parse().ok()?, minor.parse().ok()?))
 }
 
 #[cfg(test)]

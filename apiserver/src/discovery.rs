@@ -1,7 +1,7 @@
 //! API discovery, both per path and aggregated.
 //!
-//! The documents are generated once per [`Catalog`]. The aggregated form has an ETag. The plain form is always JSON,
-//! which clients accept as a fallback.
+//! The documents are generated once per [`Catalog`]. The aggregated form has an ETag. The plain form is never protobuf,
+//! since clients accept JSON as a fallback.
 
 pub(crate) mod catalog;
 pub(crate) mod custom_resources;
@@ -173,6 +173,10 @@ pub(crate) fn path(catalog: &Catalog, info: &RequestInfo, parts: &Parts) -> Opti
         }
     }
     let document = documents.plain.get(path)?;
+    if accepted(&parts.headers).next().is_some_and(|first| first == "application/yaml") {
+        let yaml = Document::new(api::yaml::from_json(document.body.to_vec()));
+        return Some(yaml.answer("application/yaml", &parts.headers));
+    }
     Some(document.answer("application/json", &parts.headers))
 }
 
@@ -359,6 +363,7 @@ mod tests {
         for (accept, want) in [
             (new, AGGREGATED_VERSIONS[0].1),
             (old, AGGREGATED_VERSIONS[1].1),
+            ("application/yaml", "application/yaml"),
             ("application/json, */*", "application/json"),
             ("application/vnd.kubernetes.protobuf", "application/json"),
         ] {

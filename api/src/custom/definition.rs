@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::names::compare_versions;
 use crate::object::Object;
 use crate::value::Struct;
 use crate::view::apiextensions::v1::{
@@ -111,7 +112,13 @@ impl<'d> Definition<'d> {
     pub(crate) fn deprecation(&self, version: &Version<'d>) -> String {
         match (version.0.deprecated(), version.0.deprecation_warning().unwrap_or_default()) {
             (true, "") => {
-                format!("{}/{} {} is deprecated", self.group(), version.name(), self.names().kind)
+                let named = |version: &str| format!("{}/{version} {}", self.group(), self.names().kind);
+                let others = self.versions().filter(|other| other.is_served() && !other.0.deprecated());
+                let best = others.map(|other| other.name()).min_by(|a, b| compare_versions(a, b));
+                match best.filter(|best| compare_versions(best, version.name()).is_lt()) {
+                    Some(newer) => format!("{} is deprecated; use {}", named(version.name()), named(newer)),
+                    None => format!("{} is deprecated", named(version.name())),
+                }
             }
             (true, warning) => warning.to_owned(),
             _ => String::new(),

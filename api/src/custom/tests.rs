@@ -93,7 +93,7 @@ fn a_definition_is_one_kind_for_each_version() {
     );
     assert_eq!((stable.list_kind().as_str(), stable.short_names), ("CronTabList", &["ct"][..]));
     assert!(stable.has_status() && stable.scale.is_some() && stable.is_selectable("spec.image"));
-    assert_eq!(beta.deprecation, "stable.example.com/v1beta1 CronTab is deprecated");
+    assert_eq!(beta.deprecation, "stable.example.com/v1beta1 CronTab is deprecated; use stable.example.com/v1 CronTab");
     assert!(std::ptr::eq(beta.storage(), stable) && !beta.has_status());
 }
 
@@ -194,6 +194,10 @@ fn rows_have_the_columns_of_the_definition() {
     object.set("metadata.creationTimestamp", "2026-11-23T11:00:00Z");
     let names: Vec<&str> = kinds[0].columns.iter().map(|column| column.name).collect();
     assert_eq!(names, ["Name", "Spec", "Replicas", "Age"]);
+    assert_eq!(
+        kinds[0].columns[1].description,
+        "Custom resource definition column (in JSONPath format): .spec.cronSpec"
+    );
     let cells = kinds[0].table_row(&object, now()).cells;
     assert_eq!(cells, [Cell::from("a"), Cell::from("* * * * *"), Cell::Null, Cell::from("60m")]);
     let names: Vec<&str> = kinds[1].columns.iter().map(|column| column.name).collect();
@@ -286,6 +290,7 @@ fn what_others_put_beside_a_configuration_outlives_it() {
 fn the_members_of_an_open_object_have_owners_too() {
     let open = kinds(CRON_TABS)[1];
     let one = apply(&writer("one"), false, None, &read(open, "{zebra: {a: 1}, spec: {b: 2}}")).unwrap().object;
+    assert_eq!(owned(&one), [r#"one {"f:spec":{".":{},"f:b":{}},"f:zebra":{".":{},"f:a":{}}}"#]);
     let two = apply(&writer("two"), false, Some(&one), &read(open, "{zebra: {c: 3}}")).unwrap().object;
     assert_eq!(body(&two), r#"{"spec":{"b":2},"zebra":{"a":1,"c":3}}"#);
     let three = apply(&writer("one"), false, Some(&two), &read(open, "{spec: {b: 2}}")).unwrap().object;

@@ -27,7 +27,12 @@ fn paths_of(kind: &FieldKind, atomic: bool, topology: Topology, node: &Node) -> 
     let mut set = FieldSet::default();
     match (kind, node) {
         _ if atomic => return Ok((true, set)),
-        (FieldKind::Open(property), _) => return open::paths(property.schema().property(property.name()), node),
+        (FieldKind::Open(property), _) => {
+            let root = property.schema();
+            let schema = root.property(property.name());
+            // A `spec` that the schema does not name is owned like an entry of a map.
+            return open::paths(schema, node).map(|(own, below)| (own || schema.is_none(), below));
+        }
         (_, Node::Struct(value)) => set = paths(value)?,
         (FieldKind::Map(kind), Node::Map(map)) => {
             for (key, value) in map.iter() {

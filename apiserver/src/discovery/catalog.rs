@@ -3,12 +3,11 @@
 //! A catalog is immutable, and a change of a CRD or an APIService replaces it. Its documents are generated on first use, and unchanged ones
 //! are reused from the previous catalog.
 
-use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use api::kind::{self, Kind};
-use apimachinery::collect::CollectMap as _;
+use apimachinery::{collect::CollectMap as _, names::compare_versions};
 
 use crate::{
     config::runtime_config::RuntimeConfig,
@@ -153,29 +152,6 @@ fn groups(built_in: &[&'static Kind], custom: &[Custom]) -> Vec<Group> {
         }
     }
     groups
-}
-
-/// Kubernetes' order: `v2`, `v1`, `v2beta1`, `v1beta2`, `v1alpha1`, then the rest by name.
-pub(super) fn compare_versions(a: &str, b: &str) -> Ordering {
-    match (rank(a), rank(b)) {
-        (Some(a), Some(b)) => Reverse(a).cmp(&Reverse(b)),
-        (Some(_), None) => Ordering::Less,
-        (None, Some(_)) => Ordering::Greater,
-        (None, None) => a.cmp(b),
-    }
-}
-
-/// How stable a version is, and its numbers.
-fn rank(version: &str) -> Option<(u8, u32, u32)> {
-    let rest = version.strip_prefix('v')?;
-    let (stability, (major, minor)) = if let Some(parts) = rest.split_once("alpha") {
-        (0, parts)
-    } else if let Some(parts) = rest.split_once("beta") {
-        (1, parts)
-    } else {
-        (2, (rest, "0"))
-    };
-    Some((stability, major.parse().ok()?, minor.parse().ok()?))
 }
 
 #[cfg(test)]

@@ -2,12 +2,9 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use crate::discovery::{
-    catalog::{Catalog, compare_versions},
-    priority,
-    remote::Remote,
-    resource_metrics,
-};
+use api::names::compare_versions;
+
+use crate::discovery::{catalog::Catalog, priority, remote::Remote, resource_metrics};
 
 /// Who serves a version.
 #[derive(Clone, Copy)]

@@ -55,7 +55,8 @@ pub(crate) async fn serve(call: &Call, body: Body) -> Result<Response> {
         return Box::pin(subresources::serve(call, subresource, body)).await;
     }
     let on_object = call.info.verb == "create" && !call.info.name.is_empty();
-    if on_object || !kind.verbs.contains(&call.info.verb) {
+    // A custom resource lacks a verb only while its CRD is deleted, and the write says so.
+    if on_object || kind.custom.is_none() && !kind.verbs.contains(&call.info.verb) {
         return Err(Status::method_not_allowed().into());
     }
     if heartbeat::needs_stored(call) {

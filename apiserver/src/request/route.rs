@@ -24,8 +24,8 @@ pub(crate) fn check(info: &RequestInfo, kind: &Kind) -> Result<()> {
     if kind.is_namespaced() && info.namespace.is_empty() {
         return match (collection, info.verb) {
             (true, "list" | "watch") => Ok(()),
-            (true, _) => not_allowed(),
-            (false, _) => nowhere(),
+            (true, _) if kind.custom.is_none() => not_allowed(),
+            _ => nowhere(),
         };
     }
     if collection && matches!(info.verb, "update" | "patch") {

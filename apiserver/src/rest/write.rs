@@ -162,7 +162,8 @@ fn definition(call: &Call) -> Result<Within> {
         _ => storage.decode(&definitions, &row)?.header().deleting,
     };
     if is_deleting {
-        return Err(Status::method_not_allowed().into());
+        let why = "create not allowed while custom resource definition is terminating";
+        return Err(Status::forbidden(kind.resource(), &call.info.name, why).into());
     }
     Ok(Within { key, revision: row.mod_revision })
 }
@@ -187,7 +188,7 @@ async fn attempt(
     fresh: &mut bool,
 ) -> Result<Attempt<Written>> {
     let kind = call.resource.kind;
-    if live.is_none() && !kind.verbs.contains(&"create") {
+    if live.is_none() && kind.custom.is_none() && !kind.verbs.contains(&"create") {
         return Err(Status::method_not_allowed().into());
     }
     let Draft { mut object, owned, revision } = draft(live.as_ref())?;

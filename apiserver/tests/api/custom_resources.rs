@@ -113,7 +113,7 @@ async fn a_definition_gets_its_names_and_is_told_in_every_document() {
     let resources = api.get("/apis/stable.example.com/v1").await.expect(200);
     let names: Vec<&str> =
         resources["resources"].as_array().unwrap().iter().map(|one| one["name"].as_str().unwrap()).collect();
-    assert_eq!(names, ["crontabs", "crontabs/scale", "crontabs/status"]);
+    assert_eq!(names, ["crontabs", "crontabs/status", "crontabs/scale"]);
     assert_eq!(resources["resources"][0]["shortNames"], json!(["ct"]));
     let groups = api.get("/apis").await.expect(200);
     assert!(groups["groups"].as_array().unwrap().iter().any(|group| group["name"] == "stable.example.com"));
@@ -128,6 +128,7 @@ async fn a_definition_gets_its_names_and_is_told_in_every_document() {
     assert!(
         document["paths"].get("/apis/stable.example.com/v1/namespaces/{namespace}/crontabs/{name}/scale").is_some()
     );
+    assert_eq!(schema["x-kubernetes-selectable-fields"], json!([{ "fieldPath": "spec.image" }]));
     let old = api.get("/openapi/v2").await.expect(200);
     assert!(old["definitions"].get("com.example.stable.v1beta1.CronTab").is_some());
 }
@@ -165,6 +166,7 @@ async fn objects_are_pruned_defaulted_and_validated() {
     assert!(stored["spec"].get("foo").is_none() && stored["metadata"].get("bar").is_none());
     assert_eq!(stored["metadata"]["generation"], 1);
     tab = cron_tab("b");
+    api.post("/apis/stable.example.com/v1/crontabs", &tab).await.refusal(404);
     tab["spec"]["replicas"] = 11.into();
     tab["spec"]["cronSpec"] = "x".into();
     let refused = api.post(CRON_TABS, &tab).await.expect(422);
@@ -227,7 +229,10 @@ async fn all_versions_show_the_same_object() {
     api.post(CRON_TABS, &cron_tab("a")).await.expect(201);
     let old = CRON_TAB.replace("/v1/", "/v1beta1/");
     let answer = api.get(&old).await;
-    assert_eq!(answer.warnings, ["299 - \"stable.example.com/v1beta1 CronTab is deprecated\""]);
+    assert_eq!(
+        answer.warnings,
+        ["299 - \"stable.example.com/v1beta1 CronTab is deprecated; use stable.example.com/v1 CronTab\""]
+    );
     let mut tab = answer.expect(200);
     assert_eq!((&tab["apiVersion"], &tab["spec"]["image"]), (&json!("stable.example.com/v1beta1"), &json!("one")));
     // The older version keeps what it does not name; the newer one does not show it.
@@ -275,6 +280,9 @@ async fn patches_and_applies_work_but_for_the_strategic_one() {
         strategic.refusal(415),
         "the body of the request was in an unknown format - accepted media types include: application/json-patch+json, application/merge-patch+json, application/apply-patch+yaml"
     );
+    api.send(Method::PATCH, &format!("{CRON_TAB}/scale"), "application/strategic-merge-patch+json", "{}")
+        .await
+        .refusal(415);
     let wrong = api.send(Method::PATCH, CRON_TAB, MERGE, r#"{"spec":{"replicas":"many"}}"#).await.expect(422);
     assert_eq!(wrong["details"]["causes"][0]["reason"], "FieldValueTypeInvalid");
 }
@@ -364,7 +372,8 @@ async fn objects_go_before_their_definition() {
     until(&api, &format!("{CRON_TABS}/b"), 404).await;
     let waiting = api.get(DEFINITION).await.expect(200);
     assert_eq!(condition(&waiting, "Terminating"), "True InstanceDeletionInProgress");
-    assert_eq!(api.post(CRON_TABS, &cron_tab("c")).await.code, StatusCode::METHOD_NOT_ALLOWED);
+    let refusal = api.post(CRON_TABS, &cron_tab("c")).await.refusal(403);
+    assert!(refusal.ends_with("create not allowed while custom resource definition is terminating"), "{refusal}");
     assert!(api.get(CRON_TAB).await.expect(200)["metadata"]["deletionTimestamp"].is_string());
     api.merge(CRON_TAB, &json!({ "metadata": { "finalizers": null } })).await;
     until(&api, DEFINITION, 404).await;

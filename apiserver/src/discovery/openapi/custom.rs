@@ -37,6 +37,10 @@ pub(super) fn definition(custom: &Custom, dialect: Dialect) -> Value {
         add_object_fields(&mut schema, dialect);
     }
     schema["x-kubernetes-group-version-kind"] = kinds(custom.kind, custom.kind.kind);
+    if let (Some(words), paths @ [_, ..]) = (schema.as_object_mut(), custom.kind.field_paths) {
+        let fields = paths.iter().map(|path| json!({ "fieldPath": path }));
+        words.insert("x-kubernetes-selectable-fields".to_owned(), fields.collect());
+    }
     schema
 }
 

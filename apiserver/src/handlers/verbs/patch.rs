@@ -42,16 +42,10 @@ pub(crate) async fn patch(call: &Call, body: Body) -> Result<Response> {
 
 async fn patched(call: &Call, body: Body) -> Result<Written> {
     let options = WriteOptions::parse(call.query(), "PatchOptions")?;
-    let apply: Apply = match negotiation::body_type(&call.parts.headers).as_str() {
-        JSON => patch::json_patch,
-        MERGE => patch::merge_patch,
-        STRATEGIC if call.resource.kind.custom.is_none() => patch::strategic_merge_patch,
-        APPLY => return server_side_apply(call, body, &options).await,
-        _ if call.resource.kind.custom.is_some() => {
-            return Err(Status::unsupported_media_type(&[JSON, MERGE, APPLY]).into());
-        }
-        _ => return Err(Status::unsupported_patch().into()),
-    };
+    if negotiation::body_type(&call.parts.headers) == APPLY {
+        return server_side_apply(call, body, &options).await;
+    }
+    let apply = form(call)?;
     if options.force.is_some() {
         return Err(invalid_options("force", "may not be specified for non-apply patch", false));
     }
@@ -94,11 +88,12 @@ pub(crate) fn apply_to(
     Ok(patched)
 }
 
-/// The patch function for the request's content type, for subresources whose body is of another kind.
+/// The patch function for the request's content type.
 pub(crate) fn form(call: &Call) -> Result<Apply> {
     match negotiation::body_type(&call.parts.headers).as_str() {
         JSON => Ok(patch::json_patch),
         MERGE => Ok(patch::merge_patch),
+        _ if call.resource.kind.custom.is_some() => Err(Status::unsupported_media_type(&[JSON, MERGE, APPLY]).into()),
         STRATEGIC => Ok(patch::strategic_merge_patch),
         _ => Err(Status::unsupported_patch().into()),
     }

@@ -190,10 +190,7 @@ fn is_chain(base64: &str) -> bool {
     let bytes = base64::engine::general_purpose::STANDARD.decode(base64).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
     let blocks = pem::blocks(&text);
-    let good = |block: &pem::Block<'_>| {
-        block.label == "CERTIFICATE" && !block.has_headers && block.data.as_deref().is_some_and(pem::is_sequence)
-    };
-    !blocks.is_empty() && blocks.iter().all(good)
+    !blocks.is_empty() && blocks.iter().all(pem::Block::is_certificate)
 }
 
 #[cfg(test)]

@@ -17,6 +17,12 @@ pub(crate) struct Block<'a> {
     pub(super) data: Option<Vec<u8>>,
 }
 
+impl Block<'_> {
+    pub(crate) fn is_certificate(&self) -> bool {
+        self.label == "CERTIFICATE" && !self.has_headers && self.data.as_deref().is_some_and(is_sequence)
+    }
+}
+
 /// The blocks of a text; whatever stands around them is left out, and so is a block that never ends.
 pub(crate) fn blocks(text: &str) -> Vec<Block<'_>> {
     let mut blocks = Vec::new();

@@ -75,15 +75,18 @@ pub(super) fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     immutable::check_text(spec.names().plural(), old_spec.names().plural(), &names.field("plural"), errors);
 }
 
-/// Groups of Kubernetes' own are for what its community agreed on, or for who says that it did not.
+/// The approval annotation, or an empty text, if the group is one of Kubernetes' own.
+pub(super) fn approval(definition: &Object) -> Option<&str> {
+    let group = format!(".{}", Definition::new(definition).group());
+    let is_protected = group.ends_with(".k8s.io") || group.ends_with(".kubernetes.io");
+    is_protected.then(|| definition.annotation(APPROVAL).unwrap_or_default())
+}
+
+/// Such groups are for what its community agreed on, or for who says that it did not.
 fn check_approval(definition: &Object, errors: &mut Errors) {
-    let group = CustomResourceDefinition::of(definition).spec().group();
-    let protected = ["k8s.io", "kubernetes.io"]
-        .iter()
-        .any(|domain| group == *domain || group.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.')));
-    let approval = definition.annotation(APPROVAL).unwrap_or_default();
+    let Some(approval) = approval(definition) else { return };
     let is_url = approval.split_once("://").is_some_and(|(scheme, host)| !scheme.is_empty() && !host.is_empty());
-    if !protected || is_url || approval.starts_with("unapproved") {
+    if is_url || approval.starts_with("unapproved") {
         return;
     }
     let metadata = Path::Root.field("metadata");

@@ -1,7 +1,10 @@
-//! CRD name conflicts, and the conditions `NamesAccepted` and `Established`.
+//! CRD name conflicts, and a CRD's conditions.
 //!
 //! A CRD keeps the names that it has. It is first served when all its names are accepted.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+
+use crate::groups::certificates::v1::pem;
 use crate::object::Object;
 use crate::value::Struct;
 use crate::view::View as _;
@@ -50,13 +53,21 @@ pub fn settle<'a>(
     let (reason, message) = conflict.clone().unwrap_or_else(|| ("NoConflicts", "no conflicts found".to_owned()));
     set_condition(&mut settled, ("NamesAccepted", conflict.is_none(), reason, &message), now);
     if !super::conditions_true(&settled, "Established") {
-        let text = "the initial names have been accepted";
-        match conflict {
-            None => set_condition(&mut settled, ("Established", true, "InitialNamesAccepted", text), now),
-            Some(_) => {
-                set_condition(&mut settled, ("Established", false, "NotAccepted", "not all names are accepted"), now);
+        let (holds, reason, message) = match conflict {
+            Some(_) => (false, "NotAccepted", "not all names are accepted"),
+            None if !has_valid_ca(definition) => {
+                (false, "InvalidCABundle", "The conversion webhook CABundle is invalid")
             }
-        }
+            None => (true, "InitialNamesAccepted", "the initial names have been accepted"),
+        };
+        set_condition(&mut settled, ("Established", holds, reason, message), now);
+    }
+    if let Some(approval) = super::check::approval(definition) {
+        let (holds, reason, message) = match approval.starts_with("unapproved") {
+            true => (false, "UnapprovedAnnotation", format!("not approved: {approval:?}")),
+            false => (true, "ApprovedAnnotation", format!("approved in {approval}")),
+        };
+        set_condition(&mut settled, ("KubernetesAPIApprovalPolicyConformant", holds, reason, &message), now);
     }
     if definition.is_deleting() {
         let text = "CustomResource deletion is in progress";
@@ -70,6 +81,12 @@ pub fn settle<'a>(
 /// Whether a condition of a definition is true.
 pub fn conditions_true(definition: &Object, ty: &str) -> bool {
     crate::custom::Definition::new(definition).condition(ty)
+}
+
+fn has_valid_ca(definition: &Object) -> bool {
+    let bundle = CustomResourceDefinition::of(definition).spec().conversion().webhook().client_config().ca_bundle();
+    let text = BASE64_STANDARD.decode(bundle).unwrap_or_default();
+    text.is_empty() || pem::blocks(&String::from_utf8_lossy(&text)).iter().any(pem::Block::is_certificate)
 }
 
 fn in_use(name: &str) -> String {

@@ -201,3 +201,24 @@ fn what_a_schema_says_in_vain_is_told() {
         ]
     );
 }
+
+#[test]
+fn conditions_report_an_invalid_ca_and_the_approval_of_a_protected_group() {
+    let reasons = |definition: &Object| -> Vec<String> {
+        let settled = settled(definition, &[]);
+        let conditions = settled.body.items_at("status.conditions").iter().skip(1);
+        conditions.map(|one| format!("{} {}", one.str_at("status"), one.str_at("reason"))).collect()
+    };
+    let mut definition = created(&KIND, TABS);
+    definition.set("spec.conversion.webhook.clientConfig.caBundle", "Cg==");
+    assert_eq!(reasons(&definition), ["False InvalidCABundle"]);
+    for (approval, want) in
+        [("https://example.com/1", "True ApprovedAnnotation"), ("unapproved", "False UnapprovedAnnotation")]
+    {
+        let yaml = format!(
+            "metadata: {{annotations: {{api-approved.kubernetes.io: '{approval}'}}}}\nspec: {{group: a.k8s.io}}"
+        );
+        let definition = crate::groups::kinds::testing::defaulted(&KIND, &yaml);
+        assert_eq!(reasons(&definition), ["True InitialNamesAccepted", want]);
+    }
+}
