@@ -69,15 +69,19 @@ fn address(config: WebhookClientConfig<'_>) -> Result<(Target, String, String), 
         let authority = uri.authority().ok_or_else(|| format!("invalid url {url:?}: it has no host"))?;
         let host = authority.host().trim_start_matches('[').trim_end_matches(']').to_owned();
         let target = Target::Host { host, port: authority.port_u16().unwrap_or(443) };
-        return Ok((target, format!("https://{authority}"), uri.path().to_owned()));
+        return Ok((target, format!("https://{authority}"), cleaned(uri.path())));
     }
     let service = config.service();
     let namespace = service.namespace().to_owned();
     let name = service.name().to_owned();
-    let path = service.path().filter(|path| !path.is_empty()).unwrap_or("/");
     let port = service.port().and_then(|port| u16::try_from(port).ok()).unwrap_or(443);
     let origin = format!("https://{name}.{namespace}.svc:{port}");
-    Ok((Target::Service { namespace, name, port }, origin, path.to_owned()))
+    Ok((Target::Service { namespace, name, port }, origin, cleaned(service.path().unwrap_or_default())))
+}
+
+/// Without repeated or trailing slashes, as client-go sends a path. envtest's webhook URLs rely on that.
+fn cleaned(path: &str) -> String {
+    format!("/{}", path.split('/').filter(|segment| !segment.is_empty()).collect::<Vec<_>>().join("/"))
 }
 
 impl WebhookClient {
@@ -168,6 +172,7 @@ mod tests {
         let service = Target::Service { namespace: "ns".to_owned(), name: "hook".to_owned(), port: 8443 };
         for (config, target, url) in [
             (json!({ "url": "https://hooks.example" }), host("hooks.example", 443), "https://hooks.example/"),
+            (json!({ "url": "https://hooks//a//b/" }), host("hooks", 443), "https://hooks/a/b"),
             (json!({ "url": "https://[::1]:8443/a/b" }), host("::1", 8443), "https://[::1]:8443/a/b"),
             (
                 json!({ "service": { "namespace": "ns", "name": "hook", "port": 8443 } }),
