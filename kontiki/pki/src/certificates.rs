@@ -46,7 +46,7 @@ pub(crate) const EARLIEST: Timestamp = Timestamp::constant(1_735_689_600, 0);
 pub struct Pair {
     /// The certificate, PEM.
     pub cert: String,
-    /// The private key, PKCS#8 PEM.
+    /// The private key, PEM: SEC 1 for a kubeconfig, and otherwise PKCS#8.
     pub key: String,
 }
 
@@ -72,7 +72,7 @@ impl Pair {
     /// Where this authority did not sign it, or not for this key.
     pub fn validity(&self, authority: &str) -> Result<Validity> {
         let signed = Signed::read(&self.cert, authority)?;
-        ensure!(KeyPair::from_pem(&self.key)?.der_bytes() == signed.key, "the certificate and the key do not match");
+        ensure!(user::read_key(&self.key)?.der_bytes() == signed.key, "the certificate and the key do not match");
         Ok(signed.validity)
     }
 
@@ -156,13 +156,16 @@ impl Authority {
     /// Makes a key and signs a certificate for it.
     pub fn issue(&self, leaf: &Leaf) -> Result<Pair> {
         let key = KeyPair::generate()?;
-        Ok(Pair { cert: self.sign(leaf, &key)?, key: key.serialize_pem() })
+        // Only an administrator's goes into a kubeconfig.
+        let is_administrator = leaf.organizations.iter().any(|group| group == "system:masters");
+        let pem = if is_administrator { user::kubeconfig_key(&key)? } else { key.serialize_pem() };
+        Ok(Pair { cert: self.sign(leaf, &key)?, key: pem })
     }
 
     /// Signs for the key that is there: whoever reads both files at any moment finds a pair.
     pub fn renew(&self, leaf: &Leaf, former: &Pair) -> Result<Pair> {
         let leaf = Leaf { former: Some(former.validity(self.cert())?), ..leaf.clone() };
-        Ok(Pair { cert: self.sign(&leaf, &KeyPair::from_pem(&former.key)?)?, key: former.key.clone() })
+        Ok(Pair { cert: self.sign(&leaf, &user::read_key(&former.key)?)?, key: former.key.clone() })
     }
 
     /// Signs the public key of a certificate signing request. Of the request only the key counts: names and uses are
@@ -223,7 +226,7 @@ pub fn signing_request() -> Result<(String, String)> {
 
 /// A signing request for a key (PEM).
 pub fn request_for(key: &str) -> Result<String> {
-    request(&KeyPair::from_pem(key)?)
+    request(&user::read_key(key)?)
 }
 
 /// The ID of the key that a signing request is for and is signed with.

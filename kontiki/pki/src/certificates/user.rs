@@ -10,14 +10,22 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rcgen::{
     CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, PublicKeyData, SigningKey as _,
 };
+use rustls::pki_types::{PrivateSec1KeyDer, pem::PemObject as _};
 
 use super::{Authority, Pair, params};
 
+const INTEGER: u8 = 0x02;
 const BIT_STRING: u8 = 0x03;
+const OCTET_STRING: u8 = 0x04;
 const OBJECT_IDENTIFIER: u8 = 0x06;
 const UTF8_STRING: u8 = 0x0c;
 const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;
+/// The tag of the curve in an ECPrivateKey (RFC 5915, section 3).
+const PARAMETERS: u8 = 0xa0;
+/// 1.2.840.10045.2.1 and 1.2.840.10045.3.1.7.
+const EC_PUBLIC_KEY: [u8; 7] = [0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];
+const P256: [u8; 8] = [0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7];
 /// 2.5.4.3 and 2.5.4.10.
 const COMMON_NAME: [u8; 3] = [0x55, 4, 3];
 const ORGANIZATION: [u8; 3] = [0x55, 4, 10];
@@ -32,7 +40,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        Ok(Pair { cert: self.sign_with_subject(&params, &key, &subject(name, groups))?, key: key.serialize_pem() })
+        Ok(Pair { cert: self.sign_with_subject(&params, &key, &subject(name, groups))?, key: kubeconfig_key(&key)? })
     }
 
     /// A certificate (PEM) with this subject (DER).
@@ -51,9 +59,30 @@ impl Authority {
         // A bit string begins with the number of unused bits.
         let signature = [vec![0], KeyPair::from_pem(&self.pair.key)?.sign(&signed)?].concat();
         let der = encode(SEQUENCE, &[signed, parts[1].to_vec(), encode(BIT_STRING, &signature)].concat());
-        let lines: Vec<String> = der.chunks(48).map(|line| STANDARD.encode(line)).collect();
-        Ok(format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n")))
+        Ok(pem("CERTIFICATE", &der))
     }
+}
+
+/// A generated key in SEC 1, as kubeadm and k3s write it. The Java client fabric8 takes every key in PKCS#8 for an RSA key.
+pub(super) fn kubeconfig_key(key: &KeyPair) -> Result<String> {
+    let wrapped = children(key.serialized_der()).and_then(|fields| children(fields.get(2)?)?.pop());
+    let fields = wrapped.and_then(children).and_then(|fields| <[&[u8]; 3]>::try_from(fields).ok());
+    let [version, private, public] = fields.context("the new key is malformed")?;
+    let curve = encode(PARAMETERS, &encode(OBJECT_IDENTIFIER, &P256));
+    Ok(pem("EC PRIVATE KEY", &encode(SEQUENCE, &[version, private, &curve, public].concat())))
+}
+
+/// Reads a key of [`kubeconfig_key`], or one in PKCS#8, which is the only form that rcgen reads.
+pub(super) fn read_key(pem: &str) -> Result<KeyPair, rcgen::Error> {
+    let Ok(key) = PrivateSec1KeyDer::from_pem_slice(pem.as_bytes()) else { return KeyPair::from_pem(pem) };
+    let algorithm = [encode(OBJECT_IDENTIFIER, &EC_PUBLIC_KEY), encode(OBJECT_IDENTIFIER, &P256)].concat();
+    let fields = [encode(INTEGER, &[0]), encode(SEQUENCE, &algorithm), encode(OCTET_STRING, key.secret_sec1_der())];
+    KeyPair::try_from(encode(SEQUENCE, &fields.concat()))
+}
+
+fn pem(label: &str, der: &[u8]) -> String {
+    let lines: Vec<String> = der.chunks(48).map(|line| STANDARD.encode(line)).collect();
+    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
 }
 
 fn subject(name: &str, groups: &[String]) -> Vec<u8> {
@@ -104,6 +133,23 @@ mod tests {
     use x509_parser::pem::parse_x509_pem;
 
     use super::*;
+    use crate::identity;
+
+    #[test]
+    fn a_key_for_a_kubeconfig_is_in_sec1_and_names_its_curve() {
+        let (authority, leaf) = (Authority::generate("ca").unwrap(), identity::administrator());
+        let user = authority.issue_user("alice", &[], Duration::from_secs(3600)).unwrap();
+        for pair in [user, authority.issue(&leaf).unwrap()] {
+            // All that `openssl ec` and Go write before and after the 32 secret bytes, up to the public key.
+            let key = PrivateSec1KeyDer::from_pem_slice(pair.key.as_bytes()).unwrap();
+            assert_eq!(&key.secret_sec1_der()[..7], b"\x30\x77\x02\x01\x01\x04\x20");
+            assert_eq!(STANDARD.encode(&key.secret_sec1_der()[39..57]), "oAoGCCqGSM49AwEHoUQDQgAE");
+            authority.renew(&leaf, &pair).unwrap().validity(authority.cert()).unwrap();
+            pair.signing_request().unwrap();
+        }
+        let other = authority.issue(&identity::etcd_client(1, "admin")).unwrap();
+        assert!(other.key.starts_with("-----BEGIN PRIVATE KEY-----\n"));
+    }
 
     #[test]
     fn a_certificate_has_every_group_and_its_lifetime() {
