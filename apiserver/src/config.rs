@@ -1,6 +1,11 @@
 //! The API server's configuration. All other state is in the store.
 
-use std::{net::IpAddr, ops::RangeInclusive, sync::Arc, time::Duration};
+use std::{
+    net::{IpAddr, SocketAddr},
+    ops::RangeInclusive,
+    sync::Arc,
+    time::Duration,
+};
 
 use api::env::Surroundings;
 
@@ -59,6 +64,10 @@ impl Config {
     pub const NODE_PORTS: RangeInclusive<u16> = 30000..=32767;
     /// A dead node's pods are replaced after this time by default.
     pub const UNREACHABLE_TOLERATION_SECONDS: i64 = 30;
+
+    pub(crate) fn advertised(&self) -> SocketAddr {
+        SocketAddr::new(self.advertise_address, self.port)
+    }
 }
 
 impl std::fmt::Debug for Config {

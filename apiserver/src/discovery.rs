@@ -12,7 +12,7 @@ pub(crate) mod remote;
 pub(crate) mod resource_metrics;
 pub(crate) mod version;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::SocketAddr};
 
 use api::{
     kind::{Kind, Scope},
@@ -116,10 +116,6 @@ pub(crate) struct Documents {
 impl Documents {
     fn new(catalog: &Catalog) -> Self {
         let mut plain: BTreeMap<String, Value> = BTreeMap::new();
-        plain.insert(
-            "/api".to_owned(),
-            json!({ "kind": "APIVersions", "versions": ["v1"], "serverAddressByClientCIDRs": [] }),
-        );
         let (mut groups, mut proxied) = (Vec::new(), Vec::new());
         for (group, versions) in listing::groups(catalog) {
             if !group.is_empty() {
@@ -160,7 +156,7 @@ impl Documents {
 }
 
 /// Answers the root and everything below `/api` and `/apis` that is no resource; nothing for any other path.
-pub(crate) fn path(catalog: &Catalog, info: &RequestInfo, parts: &Parts) -> Option<Response> {
+pub(crate) fn path(catalog: &Catalog, advertised: SocketAddr, info: &RequestInfo, parts: &Parts) -> Option<Response> {
     let path = info.path.trim_end_matches('/');
     let documents = catalog.discovery.get_or_init(|| Documents::new(catalog));
     for accepted in accepted(&parts.headers) {
@@ -171,6 +167,11 @@ pub(crate) fn path(catalog: &Catalog, info: &RequestInfo, parts: &Parts) -> Opti
                 return Some(document.answer(content_type, &parts.headers));
             }
         }
+    }
+    if path == "/api" {
+        let address = json!({ "clientCIDR": "0.0.0.0/0", "serverAddress": advertised });
+        let versions = json!({ "kind": "APIVersions", "versions": ["v1"], "serverAddressByClientCIDRs": [address] });
+        return Some(Document::new(versions.to_string()).answer("application/json", &parts.headers));
     }
     let document = documents.plain.get(path)?;
     if accepted(&parts.headers).next().is_some_and(|first| first == "application/yaml") {
@@ -337,7 +338,7 @@ mod tests {
             request = request.header(*name, *value);
         }
         let (parts, ()) = request.body(()).unwrap().into_parts();
-        path(&BY_DEFAULT, &RequestInfo::new(&Method::GET, &parts.uri), &parts)
+        path(&BY_DEFAULT, ([10, 0, 0, 1], 6443).into(), &RequestInfo::new(&Method::GET, &parts.uri), &parts)
     }
 
     fn content_type(response: &Response) -> &str {
@@ -354,6 +355,14 @@ mod tests {
         }
         assert!(get("/apis/none.example.com", &[]).is_none());
         assert!(get("/apis/apps/v9", &[]).is_none());
+    }
+
+    #[tokio::test]
+    async fn the_core_versions_name_the_address_of_the_server() {
+        let body = axum::body::to_bytes(get("/api", &[]).unwrap().into_body(), usize::MAX).await.unwrap();
+        let addresses = json!([{ "clientCIDR": "0.0.0.0/0", "serverAddress": "10.0.0.1:6443" }]);
+        let expected = json!({ "kind": "APIVersions", "versions": ["v1"], "serverAddressByClientCIDRs": addresses });
+        assert_eq!(serde_json::from_slice::<Value>(&body).unwrap(), expected);
     }
 
     #[test]

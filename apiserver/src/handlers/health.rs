@@ -45,7 +45,7 @@ pub(crate) fn path(server: &Arc<Server>, info: &RequestInfo, parts: &Parts) -> O
         }
         "/openid/v1/jwks" => return Some(json("application/jwk-set+json", &server.keys.jwks())),
         "/.well-known/openid-configuration" => {
-            let uri = format!("https://{}:{}/openid/v1/jwks", server.config.advertise_address, server.config.port);
+            let uri = format!("https://{}/openid/v1/jwks", server.config.advertised());
             return Some(json("application/json", &server.keys.discovery(&uri)));
         }
         MemoryReport::PATH => {

@@ -90,7 +90,7 @@ pub(crate) async fn path(server: &Arc<Server>, info: &RequestInfo, parts: &Parts
     let catalog = server.custom.catalog();
     let answer = health::path(server, info, parts)
         .or_else(|| version::path(info))
-        .or_else(|| discovery::path(&catalog, info, parts))
+        .or_else(|| discovery::path(&catalog, server.config.advertised(), info, parts))
         .or_else(|| openapi::path(&catalog, info, parts));
     match answer {
         Some(answer) => answer,
