@@ -107,9 +107,7 @@ impl NodeAuthorizer {
         let Some(node) = user.node_name().filter(|node| request.is_resource && !node.is_empty()) else { return false };
         let Attributes { verb, group, resource, subresource, namespace, name, .. } = *request;
         let always = ALWAYS.iter().any(|(rule_group, rule, verbs)| {
-            *rule_group == group
-                && rule.split_once('/').unwrap_or((rule, "")) == (resource, subresource)
-                && verbs.contains(&verb)
+            *rule_group == group && super::rbac::names(rule, resource, subresource) && verbs.contains(&verb)
         });
         let is_selected = || request.selected_node == Some(node);
         let is_referenced = || self.is_referenced(node, resource, namespace, name);

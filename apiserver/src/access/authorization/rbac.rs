@@ -86,14 +86,15 @@ fn has(list: &[String], item: &str) -> bool {
     list.iter().any(|own| own == "*" || own == item)
 }
 
-fn names(rule: &str, resource: &str, subresource: &str) -> bool {
+/// An access review may have `pods/log` as its resource, with no subresource. Only `*` and that very text match it.
+pub(super) fn names(rule: &str, resource: &str, subresource: &str) -> bool {
     if rule == "*" {
         return true;
     }
-    match rule.split_once('/') {
-        None => subresource.is_empty() && rule == resource,
-        Some((own, sub)) => sub == subresource && (own == "*" || own == resource),
+    if subresource.is_empty() {
+        return rule == resource;
     }
+    rule.split_once('/').is_some_and(|(own, sub)| sub == subresource && (own == "*" || own == resource))
 }
 
 /// The four kinds of objects the index is made of.
@@ -330,6 +331,27 @@ mod tests {
         assert!(index.allows(&account, &path("/v/1")));
         assert!(!index.allows(&account, &path("/healthz/x")));
         assert!(!index.allows(&team, &path("/healthz")));
+    }
+
+    /// The expected values are those of kube-apiserver 1.34.
+    #[test]
+    fn a_review_may_name_the_subresource_in_its_resource() {
+        for (granted, resource, subresource, expected) in [
+            ("pods/log", "pods/log", "", true),
+            ("*", "pods/log", "", true),
+            ("pods", "pods/log", "", false),
+            ("pods/log", "pods/exec", "", false),
+            ("pods/log", "pods/log", "log", false),
+            ("*/log", "pods/log", "", false),
+            ("*/log", "pods", "log", true),
+            ("pods/", "pods", "", false),
+            ("*/", "pods", "", false),
+        ] {
+            let [everything, _] = PolicyRule::everything();
+            let rule = PolicyRule { resources: vec![granted.to_owned()], ..everything };
+            let request = Attributes { verb: "get", resource, subresource, is_resource: true, ..Attributes::default() };
+            assert_eq!(rule.allows(&request), expected, "{granted}: {request:?}");
+        }
     }
 
     #[test]
