@@ -86,7 +86,7 @@ fn selected(world: &World, it: &Subject, service: &Service) -> Finding {
     let pods: Vec<&Pod> =
         all.iter().copied().filter(|pod| matches(selector, &pod.metadata) && !pod::is_finished(pod)).collect();
     if pods.is_empty() {
-        return no_pods(world, it, selector, &all);
+        return no_pods(world, it, service, &all);
     }
     let publishes_all = spec.publish_not_ready_addresses == Some(true);
     let serves = |pod: &&Pod| pod::is_fine(world, pod) || (publishes_all && pod.status.or_empty().pod_ip.is_some());
@@ -186,7 +186,8 @@ fn meant<'a>(selector: &Labels, workload: &'a Object) -> Option<(&'a Object, boo
 }
 
 /// Either the workload that it is meant for has no pods, or the selector is wrong.
-fn no_pods(world: &World, it: &Subject, selector: &Labels, all: &[&Pod]) -> Finding {
+fn no_pods(world: &World, it: &Subject, service: &Service, all: &[&Pod]) -> Finding {
+    let selector = service.spec.or_empty().selector.or_empty();
     for r#type in [&DEPLOYMENTS, &STATEFUL_SETS, &DAEMON_SETS] {
         let mut workloads = world.objects(r#type, &it.namespace).unwrap_or_default().iter();
         let Some((workload, is_zero)) = workloads.find_map(|workload| meant(selector, workload)) else { continue };
@@ -198,6 +199,15 @@ fn no_pods(world: &World, it: &Subject, selector: &Labels, all: &[&Pod]) -> Find
             broken => broken,
         };
         return Finding::because(it, "has no pods", vec![cause]);
+    }
+    // An operator keeps a Service for each role, such as the replicas of a database that has only its primary.
+    if let Some(owner) = service.metadata.owner_references.or_empty().iter().find(|it| it.controller == Some(true)) {
+        let is_owned = |pod: &Pod| pod.metadata.owner_references.or_empty().iter().any(|it| it.uid == owner.uid);
+        if all.iter().any(|pod| is_owned(pod) && pod::is_ready(pod)) {
+            let owner = format!("{} {}", owner.kind, owner.name);
+            return Finding::new(it, Cause::ScaledToZero, format!("selects none of the pods of its {owner}"))
+                .fix(format!("if a pod should have {}, check the spec and the status of {owner}", pairs(selector)));
+        }
     }
     let likeness = |pod: &Pod| -> usize {
         let score = |(key, value): (&String, &String)| {
