@@ -74,7 +74,7 @@ pub async fn run(args: KubeconfigArgs) -> Result<String> {
     ensure!(is_name, "--name takes 1 to 253 letters, digits and characters of \"-_.:@\"");
     let admin = args.target.connect().await?;
     let (route, masters) = (route(&args, &admin).await?, masters(&admin).await?);
-    let pair = admin.issue_user(&user, &groups, args.lifetime).await?;
+    let pair = admin.issue_user(&user, &groups, args.lifetime).await?.for_kubeconfig()?;
     let until = pair.validity(&admin.keys().for_clients().cluster.cert)?.until;
     let name = match &args.user {
         Some(user) => format!("{}@{}", user.replace(|it| !is_safe(it), "_"), args.name),

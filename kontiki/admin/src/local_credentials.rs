@@ -49,7 +49,7 @@ pub fn refresh(cluster: &Cluster) -> Result<()> {
         |pair: &Pair, signer: &Pair| pair.validity(&signer.cert).is_ok_and(|it| !it.is_due(api::clock::now()));
     let admin = match read_admin(cluster).filter(|pair| is_current(pair, &signers.cluster)) {
         Some(pair) => pair,
-        None => Authority::from_pair(signers.cluster.clone())?.issue(&administrator())?,
+        None => Authority::from_pair(signers.cluster.clone())?.issue(&administrator())?.for_kubeconfig()?,
     };
     write_kubeconfig(cluster, &master.keys, &admin)?;
 
@@ -72,7 +72,7 @@ pub async fn replace_revoked(admin: &Admin) -> Result<Vec<PathBuf>> {
     if let Some(pair) = read_admin(cluster)
         && admin.is_revoked(&kontiki_pki::certificate(&pair.cert)?).await?
     {
-        write_kubeconfig(cluster, admin.keys(), &admin.issue(&administrator()).await?)?;
+        write_kubeconfig(cluster, admin.keys(), &admin.issue(&administrator()).await?.for_kubeconfig()?)?;
         replaced.push(cluster.dir.join("kubeconfig"));
     }
     if let Ok(access) = etcd::Access::load(&cluster.dir.join("etcd"))

@@ -46,7 +46,7 @@ pub(crate) const EARLIEST: Timestamp = Timestamp::constant(1_735_689_600, 0);
 pub struct Pair {
     /// The certificate, PEM.
     pub cert: String,
-    /// The private key, PEM: SEC 1 for a kubeconfig, and otherwise PKCS#8.
+    /// The private key, PKCS#8 PEM unless [`Self::for_kubeconfig`] has converted it.
     pub key: String,
 }
 
@@ -156,10 +156,7 @@ impl Authority {
     /// Makes a key and signs a certificate for it.
     pub fn issue(&self, leaf: &Leaf) -> Result<Pair> {
         let key = KeyPair::generate()?;
-        // Only an administrator's goes into a kubeconfig.
-        let is_administrator = leaf.organizations.iter().any(|group| group == "system:masters");
-        let pem = if is_administrator { user::kubeconfig_key(&key)? } else { key.serialize_pem() };
-        Ok(Pair { cert: self.sign(leaf, &key)?, key: pem })
+        Ok(Pair { cert: self.sign(leaf, &key)?, key: key.serialize_pem() })
     }
 
     /// Signs for the key that is there: whoever reads both files at any moment finds a pair.

@@ -40,7 +40,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        Ok(Pair { cert: self.sign_with_subject(&params, &key, &subject(name, groups))?, key: kubeconfig_key(&key)? })
+        Ok(Pair { cert: self.sign_with_subject(&params, &key, &subject(name, groups))?, key: key.serialize_pem() })
     }
 
     /// A certificate (PEM) with this subject (DER).
@@ -63,16 +63,20 @@ impl Authority {
     }
 }
 
-/// A generated key in SEC 1, as kubeadm and k3s write it. The Java client fabric8 takes every key in PKCS#8 for an RSA key.
-pub(super) fn kubeconfig_key(key: &KeyPair) -> Result<String> {
-    let wrapped = children(key.serialized_der()).and_then(|fields| children(fields.get(2)?)?.pop());
-    let fields = wrapped.and_then(children).and_then(|fields| <[&[u8]; 3]>::try_from(fields).ok());
-    let [version, private, public] = fields.context("the new key is malformed")?;
-    let curve = encode(PARAMETERS, &encode(OBJECT_IDENTIFIER, &P256));
-    Ok(pem("EC PRIVATE KEY", &encode(SEQUENCE, &[version, private, &curve, public].concat())))
+impl Pair {
+    /// A new pair with its key in SEC 1, as k3s writes it. The Java client fabric8 takes every key in PKCS#8 for an RSA key.
+    pub fn for_kubeconfig(self) -> Result<Self> {
+        let key = KeyPair::from_pem(&self.key)?;
+        let wrapped = children(key.serialized_der()).and_then(|fields| children(fields.get(2)?)?.pop());
+        let fields = wrapped.and_then(children).and_then(|fields| <[&[u8]; 3]>::try_from(fields).ok());
+        let [version, private, public] = fields.context("the new key is malformed")?;
+        let curve = encode(PARAMETERS, &encode(OBJECT_IDENTIFIER, &P256));
+        let key = pem("EC PRIVATE KEY", &encode(SEQUENCE, &[version, private, &curve, public].concat()));
+        Ok(Self { key, ..self })
+    }
 }
 
-/// Reads a key of [`kubeconfig_key`], or one in PKCS#8, which is the only form that rcgen reads.
+/// Reads a key of [`Pair::for_kubeconfig`], or one in PKCS#8, which is the only form that rcgen reads.
 pub(super) fn read_key(pem: &str) -> Result<KeyPair, rcgen::Error> {
     let Ok(key) = PrivateSec1KeyDer::from_pem_slice(pem.as_bytes()) else { return KeyPair::from_pem(pem) };
     let algorithm = [encode(OBJECT_IDENTIFIER, &EC_PUBLIC_KEY), encode(OBJECT_IDENTIFIER, &P256)].concat();
@@ -140,6 +144,8 @@ mod tests {
         let (authority, leaf) = (Authority::generate("ca").unwrap(), identity::administrator());
         let user = authority.issue_user("alice", &[], Duration::from_secs(3600)).unwrap();
         for pair in [user, authority.issue(&leaf).unwrap()] {
+            assert!(pair.key.starts_with("-----BEGIN PRIVATE KEY-----\n"));
+            let pair = pair.for_kubeconfig().unwrap();
             // All that `openssl ec` and Go write before and after the 32 secret bytes, up to the public key.
             let key = PrivateSec1KeyDer::from_pem_slice(pair.key.as_bytes()).unwrap();
             assert_eq!(&key.secret_sec1_der()[..7], b"\x30\x77\x02\x01\x01\x04\x20");
@@ -147,8 +153,6 @@ mod tests {
             authority.renew(&leaf, &pair).unwrap().validity(authority.cert()).unwrap();
             pair.signing_request().unwrap();
         }
-        let other = authority.issue(&identity::etcd_client(1, "admin")).unwrap();
-        assert!(other.key.starts_with("-----BEGIN PRIVATE KEY-----\n"));
     }
 
     #[test]
