@@ -26,7 +26,7 @@ pub static CONTROLLER: Controller = Controller {
 pub struct View<'a> {
     /// The role.
     pub role: &'a ClusterRole,
-    /// Every cluster role, in the order of their names.
+    /// At least the roles that it selects, in the order of their names.
     pub roles: &'a [ClusterRole],
 }
 
@@ -62,9 +62,12 @@ fn selects(selector: &LabelSelector, labels: Option<&BTreeMap<String, String>>) 
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let role: ClusterRole = context.caches.typed(&CLUSTER_ROLES, &item.key)?;
-    role.aggregation_rule.as_ref()?;
+    let selectors = role.aggregation_rule.as_ref()?.cluster_role_selectors.iter().flatten();
+    let selectors: Vec<_> = selectors.filter_map(label_selector).collect();
     let entries = context.caches.of(&CLUSTER_ROLES).list();
-    let mut roles: Vec<ClusterRole> = entries.iter().filter_map(|entry| entry.decode().ok()).collect();
+    // Decoding all roles would delay a grant, which clients use right after they have created its role.
+    let selected = entries.iter().filter(|entry| selectors.iter().any(|it| meta::selects(it, entry.object.header())));
+    let mut roles: Vec<ClusterRole> = selected.filter_map(|entry| entry.decode().ok()).collect();
     roles.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
     Some(reconcile(&View { role: &role, roles: &roles }))
 }
