@@ -114,7 +114,7 @@ fn objects_stay_as_written_until_garbage_collection_is_turned_on() {
     assert_eq!(listed(), "pod/pod\nsecret/orphan\n");
 
     drop(server);
-    let mut collecting = test.server("");
+    let mut collecting = test.server("--v=4");
     collecting.env("KONTIKI_GARBAGE_COLLECTION", "true");
     let _server = Process::listening(collecting, test.api);
     eventually_blocking(TIMEOUT, || {
@@ -130,6 +130,7 @@ fn what_cannot_be_done_is_refused_by_name() {
     for (flag, named) in [
         ("--disable-admission-plugins=ResourceQuota", "ResourceQuota"),
         ("--authorization-mode=AlwaysAllow", "--authorization-mode"),
+        ("--client-ca-file=/dev/null", "--client-ca-file"),
         ("--token-auth-file=tokens", "--token-auth-file"),
         (&format!("--etcd-servers=http://{}", free_address()), "kontiki envtest"),
     ] {

@@ -70,6 +70,9 @@ pub struct KubeApiserverArgs {
     /// Causes a warning, since there are no feature gates
     #[arg(long)]
     feature_gates: Option<String>,
+    /// Causes a warning, since `RUST_LOG` sets the level of the log
+    #[arg(short, long = "v")]
+    verbosity: Option<u8>,
     #[command(flatten)]
     authentication: AuthenticationArgs,
     #[command(flatten)]
@@ -85,12 +88,16 @@ pub fn run(mut args: KubeApiserverArgs) -> Result<()> {
     if let Some(gates) = &args.feature_gates {
         tracing::warn!(gates, "--feature-gates has no effect: Kontiki has no feature gates");
     }
+    if args.verbosity.is_some() {
+        tracing::warn!("--v has no effect: set RUST_LOG=debug for more detail");
+    }
     block_on(async {
         let (stop, port) = (shutdown::on_signal(), args.secure_port);
         let listener = TcpListener::bind((args.bind_address, port)).await;
         let listener = listener.with_context(|| format!("cannot listen at --bind-address and --secure-port {port}"))?;
         let (client_ca, identity) = (read(&args.client_ca_file)?, Pair::load(&args.cert_dir, "apiserver")?);
-        let (serving, _) = tls::server_config_with(ClientVerifier::new(&client_ca)?, "", &identity)?;
+        let verifier = ClientVerifier::new(&client_ca).context("--client-ca-file must hold certificates in PEM")?;
+        let (serving, _) = tls::server_config_with(verifier, "", &identity)?;
         let dir = etcd::data_dir(&args.etcd_servers).await;
         let dir = dir.context("--etcd-servers must name the etcd that `kontiki envtest` made")?.join("kontiki");
         files::private_folder(&dir)?;
