@@ -81,7 +81,9 @@ fn a_backup_brings_everything_back_when_the_whole_cluster_is_gone() {
     kill_up_at(&restored, &flags, "hosts/m1/server.pid");
     let is_refused = |flags: &[&str]| restored.kontiki_said("up", flags).err.contains("there is a cluster in");
     assert!(is_refused(&[&flags[..], &["--take-over"]].concat()), "it is another restore");
-    restored.kontiki("up", &flags);
+    let no_location = restored.kontiki_said("up", &[&flags[..], &["--replace-nodes"]].concat());
+    assert!(no_location.err.contains("--server-arg=--backup-to"), "{}", no_location.all());
+    assert!(restored.kontiki("up", &flags).contains("volume restore --lost"));
     assert!(is_refused(&flags), "the restore has ended");
     let kubectl = restored.kubectl("kubectl");
     for (master, _) in restored.masters() {

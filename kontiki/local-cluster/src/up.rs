@@ -66,9 +66,15 @@ async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> R
     }
     let former = Settings::load(&dir)?;
     let settings = former.with(&args)?;
+    if args.replace_nodes && !settings.server_args.iter().any(|flag| flag.starts_with("--backup-to")) {
+        bail!("--replace-nodes reads the volumes from the masters' backups: add --server-arg=--backup-to=LOCATION");
+    }
     if let Some(cluster) = &known {
         if args.restore.is_some() && fs::read_to_string(dir.join(RESTORING)).ok() != restore_stamp(&args) {
-            bail!("there is a cluster in {}: restore into another directory with --dir", dir.display());
+            bail!(
+                "there is a cluster in {}: restore into another directory with --dir, or run `kontiki down`",
+                dir.display()
+            );
         }
         check_hosts(&args, cluster, &former, say)?;
         // What a killed `kontiki chaos` left would keep the cluster from coming up.
@@ -119,6 +125,8 @@ async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> R
     if args.replace_nodes {
         lost_site::delete_nodes(&up.cluster.dir, say).await?;
         lost_site::restore_volumes(&up.cluster.dir, up.cluster.workers().count(), say).await?;
+    } else if args.restore.is_some() {
+        say("No volume was restored. `kontiki volume restore --lost` brings back those that have backups.");
     }
     files::remove_durably(&up.cluster.dir.join(RESTORING))
 }
