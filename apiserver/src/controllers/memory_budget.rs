@@ -36,11 +36,13 @@ async fn publish(server: &Server) {
     }
     while let Some((limits, wanted)) = keep_to_reservation(server) {
         // Only a restart asks for less, so that allocatable does not follow every deletion.
-        if let Some([file, _]) = files.filter(|_| wanted > asked) {
-            match tokio::fs::write(file, format!("{wanted}\n")).await {
-                Ok(()) => asked = wanted,
-                Err(error) => tracing::warn!(%error, ?file, "cannot ask the node for memory: make the file writable"),
-            }
+        asked = wanted.max(asked);
+        let text = format!("{asked}\n");
+        if let Some([file, _]) = files
+            && !tokio::fs::read_to_string(file).await.is_ok_and(|present| present == text)
+            && let Err(error) = tokio::fs::write(file, text).await
+        {
+            tracing::warn!(%error, ?file, "cannot ask the node for memory: make the file writable");
         }
         if record::publish(limits, store).await.is_ok() && fits && files.is_none() {
             return;

@@ -95,7 +95,10 @@ async fn objects_grow_only_as_far_as_the_node_has_reserved() {
         (limit == mebibytes * MIB && rows == 1).then_some(()).ok_or(limit)
     };
     testing::eventually(SOON, async || has_limit(8).await).await;
-    assert_eq!(std::fs::read_to_string(wanted).unwrap(), format!("{}\n", 448 * MIB));
+    // A request that was damaged is made again.
+    std::fs::write(&wanted, "99999999999").unwrap();
+    let request = || std::fs::read_to_string(&wanted).ok().filter(|text| *text == format!("{}\n", 448 * MIB));
+    testing::eventually(SOON, async || request().ok_or("the request is wrong")).await;
 
     let leases = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
     api.post(leases, &json!({ "metadata": { "name": "lock" } })).await.expect(201);
