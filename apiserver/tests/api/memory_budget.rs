@@ -87,7 +87,7 @@ async fn the_namespace_that_grows_is_refused_and_can_shrink_again() {
 async fn objects_grow_only_as_far_as_the_node_has_reserved() {
     let (api, dir) = (Fixture::start().await, tempfile::tempdir().unwrap());
     let [wanted, reserved] = ["wanted", "reserved"].map(|name| dir.path().join(name));
-    std::fs::write(&reserved, (BUDGET + 64 * MIB).to_string()).unwrap();
+    std::fs::write(&reserved, include_str!("../../../testing/fixtures/format-21/memory-reserved")).unwrap();
     api.server.set_reservation_files([wanted.clone(), reserved.clone()]);
     api.server.set_memory_budget(1024 * MIB);
     let has_limit = async |mebibytes: u64| {
@@ -97,7 +97,8 @@ async fn objects_grow_only_as_far_as_the_node_has_reserved() {
     testing::eventually(SOON, async || has_limit(8).await).await;
     // A request that was damaged is made again.
     std::fs::write(&wanted, "99999999999").unwrap();
-    let request = || std::fs::read_to_string(&wanted).ok().filter(|text| *text == format!("{}\n", 448 * MIB));
+    let expected = include_str!("../../../testing/fixtures/format-21/memory-wanted");
+    let request = || std::fs::read_to_string(&wanted).ok().filter(|text| text == expected);
     testing::eventually(SOON, async || request().ok_or("the request is wrong")).await;
 
     let leases = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
