@@ -122,13 +122,17 @@ async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> R
         let error = up.explain(error);
         return Err(if fresh { abandon(&up.cluster, &prepared, error) } else { error });
     }
+    finish_restore(&args, &up.cluster, say).await
+}
+
+async fn finish_restore(args: &UpArgs, cluster: &Cluster, say: &mut dyn FnMut(&str)) -> Result<()> {
     if args.replace_nodes {
-        lost_site::delete_nodes(&up.cluster.dir, say).await?;
-        lost_site::restore_volumes(&up.cluster.dir, up.cluster.workers().count(), say).await?;
+        lost_site::delete_nodes(&cluster.dir, say).await?;
+        lost_site::restore_volumes(&cluster.dir, cluster.workers().count(), say).await?;
     } else if args.restore.is_some() {
         say("No volume was restored. `kontiki volume restore --lost` brings back those that have backups.");
     }
-    files::remove_durably(&up.cluster.dir.join(RESTORING))
+    files::remove_durably(&cluster.dir.join(RESTORING))
 }
 
 /// What a repeated `--restore` is recognised by.
