@@ -133,6 +133,7 @@ fn a_node_goes_on_through_crashes_and_a_reboot() {
     let batch_namespace = agent.join("run/netns").join(field("batch", ".metadata.uid"));
     let web = started(&cluster, "web", None);
     fs::write(format!("/proc/{web}/root/data/row"), "kept").expect("the claim takes a file");
+    fs::File::open(format!("/proc/{web}/root/data/row")).and_then(|file| file.sync_all()).expect("it is flushed");
     cluster.power_off("m1");
 
     kill(web, Signal::SIGKILL).expect("the container is killed");

@@ -20,11 +20,13 @@ use nix::{
     sys::signal::Signal,
 };
 use node_agent_host::mountinfo;
+use node_agent_sys::extents::shut_down;
 
 use crate::{
     gateway,
     kill::{KILL_DEADLINE, kill_all, pause},
     network::{self, FABRIC},
+    volumes,
 };
 
 /// Ends the cluster and removes every trace of it, and its directory except for the entries named in `kept`.
@@ -63,11 +65,18 @@ fn remove_files(dir: &Path, kept: &[OsString]) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Ends a host's processes, and removes its mounts and cgroups.
+/// Ends a host's processes, discards its volumes' unflushed writes, and removes its mounts and cgroups.
 pub(crate) fn end_host(cluster: &Cluster, host: &str) -> Result<()> {
     end_pauses(cluster, host)?;
     kill_all(|| found_on(cluster, host))?;
+    let mut stopped = Vec::new();
+    for (point, directory) in volumes::mounted(cluster, host) {
+        shut_down(&directory).with_context(|| format!("cannot stop the volume at {}", point.display()))?;
+        stopped.push(point);
+    }
     unmount_all(&cluster.host_dir(host))?;
+    // A copy of a mount in another mount namespace would keep the stopped file system for the next boot. It goes with its directory.
+    stopped.iter().filter(|point| fs::remove_dir(point).is_ok()).try_for_each(fs::create_dir)?;
     remove_cgroups(&cgroups_of(cluster, host))
 }
 

@@ -7,3 +7,4 @@ mod memory;
 pub mod network;
 pub mod power;
 pub mod up;
+pub mod volumes;

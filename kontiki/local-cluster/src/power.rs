@@ -1,6 +1,7 @@
 //! A power cut of one host, and the return of its power.
 //!
-//! The kernel is shared, so two things differ from a real machine: writes that were not flushed survive, and the boot ID stays.
+//! The kernel is shared, so two things differ from a real machine: unflushed writes survive outside the images of local volumes,
+//! and the boot ID stays.
 
 use std::{fs, io::ErrorKind};
 

@@ -1,4 +1,4 @@
-//! The ioctls that show where a file's blocks are, that make two files share them, and that grow XFS.
+//! The ioctls that show where a file's blocks are, that make two files share them, that grow XFS, and that stop a file system.
 #![allow(unsafe_code, reason = "no crate we use wraps these ioctls")]
 
 use std::ops::Range;
@@ -9,6 +9,7 @@ use rustix::ioctl::{Opcode, Setter, Updater, ioctl, opcode};
 // The size in the first two is that of the structure without its array.
 const FIEMAP: Opcode = opcode::read_write::<[u64; 4]>(b'f', 11);
 const FIDEDUPERANGE: Opcode = opcode::read_write::<[u64; 3]>(0x94, 54);
+const SHUTDOWN: Opcode = opcode::read::<u32>(b'X', 125);
 const XFS_GROW: Opcode = opcode::write::<Growth>(b'X', 110);
 
 const BATCH: u32 = 128;
@@ -121,6 +122,13 @@ pub fn share_if_equal(source: &File, target: &File, part: Range<u64>) -> io::Res
     // SAFETY: the kernel reads and writes one `struct file_dedupe_range` with `count` targets, whose layout this is.
     unsafe { ioctl(source, Updater::<FIDEDUPERANGE, Deduplication>::new(&mut request)) }?;
     if request.status < 0 { Err(io::Error::from_raw_os_error(-request.status)) } else { Ok(()) }
+}
+
+/// Stops the ext4 or XFS that this file is on, and discards whatever it has not flushed.
+pub fn shut_down(file: &File) -> io::Result<()> {
+    const NO_LOG_FLUSH: u32 = 2;
+    // SAFETY: the kernel reads one `u32`.
+    Ok(unsafe { ioctl(file, Setter::<SHUTDOWN, u32>::new(NO_LOG_FLUSH)) }?)
 }
 
 /// Grows the XFS with this root directory to so many blocks, of which inodes may take `inode_percent`.

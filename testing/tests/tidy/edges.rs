@@ -36,7 +36,7 @@ const EDGES: &str = "
     kontiki-host: apimachinery;
     kontiki-inspect: api client node-agent ingress kontiki-access kontiki-admin kontiki-api kontiki-host scheduler store;
     kontiki-local-cluster: api apiserver client controllers kontiki-access kontiki-admin kontiki-agent kontiki-config
-        kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-proxy node-agent node-agent-host;
+        kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-proxy node-agent node-agent-host node-agent-sys;
     kontiki-master: api apiserver client controllers ingress kontiki-access kontiki-host kontiki-pki node-agent proto
         scheduler store kontiki-api kontiki-backup kontiki-upgrade node-agent-host node-agent-sys;
     kontiki-pki: api apiserver client kontiki-host store;
