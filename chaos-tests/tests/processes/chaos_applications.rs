@@ -6,6 +6,7 @@ use chaos_tests::{
     Cluster,
     cluster::TIMEOUT,
     command::{run, succeed},
+    offline::add_image,
 };
 use nix::sys::signal::Signal;
 use testing::eventually_blocking;
@@ -31,6 +32,7 @@ fn every_pair_of_faults_is_survived_without_a_master() {
 #[test]
 fn a_power_cut_leaves_only_the_disk_and_the_ethernet_address() {
     let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "1"]);
+    add_image(&cluster, "busybox");
     let kubectl = cluster.kubectl("kubectl");
     kubectl.ok("run web --image=kontiki.io/demo:1");
     kubectl.ok("wait pod/web --for=condition=Ready --timeout=60s");
@@ -57,4 +59,24 @@ fn a_power_cut_leaves_only_the_disk_and_the_ethernet_address() {
         let said = kubectl.poll("get --raw /api/v1/namespaces/default/pods/web:8080/proxy/");
         if said.success { Ok(()) } else { Err(said.all()) }
     });
+    a_scenario_finds_the_write_that_was_not_flushed(&cluster);
+}
+
+fn a_scenario_finds_the_write_that_was_not_flushed(cluster: &Cluster) {
+    let report = cluster.dir().join("report.html");
+    let mut command = cluster.chaos(&["run", "-f", "power-cut.yaml", "-o", "json"]);
+    let said =
+        run(command.arg("--report").arg(&report).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scenarios")));
+
+    let verdict: serde_json::Value = serde_json::from_str(&said.out).unwrap_or_else(|_| panic!("{}", said.all()));
+    let failed = verdict["checks"].as_array().expect("a list").iter().filter(|check| !check["failure"].is_null());
+    assert_eq!(
+        Vec::from_iter(failed.map(|check| &check["name"])),
+        ["unflushed", "the user's checks pass"],
+        "{}",
+        said.all()
+    );
+    assert_eq!(said.code, Some(1));
+    let page = std::fs::read_to_string(report).expect("the report");
+    assert!(["Check unflushed", "Pod default/store", "the store opens"].iter().all(|text| page.contains(text)));
 }

@@ -257,7 +257,7 @@ fn a_run_that_was_killed_is_healed(cluster: &Cluster) {
         } else {
             assert!(record.exists());
             let said = run(&mut cluster.chaos(&["heal"]));
-            assert!(said.success && said.out.contains("Healed: "), "{}", said.all());
+            assert!(said.success && said.out.contains("Healed: the namespace kontiki-chaos-"), "{}", said.all());
         }
         is_whole(cluster);
     }

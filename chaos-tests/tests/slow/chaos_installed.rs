@@ -144,7 +144,7 @@ fn mistakes_and_a_no_change_nothing(operator: &Host, victim: &Host) {
     for (flags, code, fix) in [
         (format!("m2 {VIA}"), 2, "add --yes"),
         (format!("m9 --yes {VIA}"), 2, "one of m1, m2, m3"),
-        ("m2 --for 5s".to_owned(), 2, "--via"),
+        ("m2 --for 5s".to_owned(), 1, "--via"),
         (format!("m3 --yes --via '{ssh} 10.0.0.2'"), 1, "does not have the address 10.0.0.3"),
         (format!("m2 --yes --via '{ssh} -n {{address}}'"), 1, "standard input"),
         (format!("m2 --yes --via '{ssh} {{address}} setpriv --reuid 65534'"), 1, "sudo -n"),

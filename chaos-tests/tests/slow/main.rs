@@ -8,6 +8,7 @@ mod chaos_clock;
 mod chaos_cuts;
 mod chaos_installed;
 mod chaos_limits;
+mod chaos_scenarios;
 mod chaos_together;
 mod chaos_traffic;
 mod csi_failover;

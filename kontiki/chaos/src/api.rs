@@ -2,7 +2,7 @@
 //!
 //! The harness checks what a client sees, so its clients must not mask failures.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use client::Kubeconfig;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper::{body::Incoming, client::conn::http1::SendRequest};
+use kontiki_access::cluster::{Cluster, Host};
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::net::TcpStream;
 
@@ -84,6 +85,15 @@ impl Api {
         sender.ready().await?;
         Ok(sender.send_request(request).await?)
     }
+}
+
+/// Whether a master passes `/readyz`. One that was sick stays unready for a while after it is healed.
+pub(crate) async fn is_ready(cluster: &Cluster, master: &Host) -> bool {
+    let ask = async {
+        let tls = certificate(&Kubeconfig::read(&cluster.dir.join("kubeconfig"))?)?;
+        Api::new((master.address, 6443).into(), tls).stream("/readyz").await
+    };
+    matches!(tokio::time::timeout(Duration::from_secs(5), ask).await, Ok(Ok(_)))
 }
 
 /// What the kubeconfig's inline certificate shows and trusts.

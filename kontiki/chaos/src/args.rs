@@ -7,7 +7,10 @@ use kontiki_access::cluster::FolderArgs;
 use kontiki_admin::output::Output;
 use kontiki_host::flags::duration;
 
-use crate::faults;
+use crate::faults::{
+    self, Fault,
+    step::{Options, Victim},
+};
 
 /// Flags of `kontiki chaos`.
 #[derive(Args, Clone, Debug)]
@@ -19,19 +22,23 @@ pub struct ChaosArgs {
 /// Subcommands of `kontiki chaos`.
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum ChaosCommand {
-    /// Inject faults under writers and watchers, heal them, and check the cluster's guarantees
+    /// Inject the faults of a scenario or random ones, heal them, and give a verdict
     Run(Box<RunArgs>),
+    /// Drop steps of a failing scenario for as long as the same check fails
+    Shrink(ShrinkArgs),
+    /// Inject any one fault, wait, and heal it
+    Inject(Box<InjectArgs>),
     /// List the faults, one line each
     List {
         /// The output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Kill a master's server or a worker's agent (SIGKILL); `heal` restarts it
+    /// Kill a master's server, a worker's agent or a pod's containers (SIGKILL); `heal` restarts it
     Kill(FaultArgs),
-    /// Pause a host's process (SIGSTOP); `heal` resumes it
+    /// Pause a host's process or a pod (SIGSTOP); `heal` resumes it
     Pause(FaultArgs),
-    /// Disconnect a host from the network; `heal` reconnects it
+    /// Disconnect a host or a pod from the network; `heal` reconnects it
     Cut(FaultArgs),
     /// Cut the power of a host: only its disk remains; `power-on` or `heal` boots it
     PowerOff(PowerOffArgs),
@@ -41,13 +48,60 @@ pub(crate) enum ChaosCommand {
     Heal(FolderArgs),
     /// Heal when standard input is closed
     #[command(hide = true)]
-    Guard(FolderArgs),
+    Guard {
+        owner: Option<u32>,
+        #[command(flatten)]
+        folder: FolderArgs,
+    },
+}
+
+/// Flags of `kontiki chaos shrink`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ShrinkArgs {
+    /// The scenario; repeatable
+    #[arg(short, long, required = true)]
+    pub(crate) file: Vec<PathBuf>,
+    /// Where to write the shortest scenario that has failed so far
+    #[arg(long, value_name = "FILE", default_value = "shrunk.yaml")]
+    pub(crate) save: PathBuf,
+    #[command(flatten)]
+    pub(crate) folder: FolderArgs,
+}
+
+/// Flags of `kontiki chaos inject`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct InjectArgs {
+    /// A name from `kontiki chaos list`
+    #[arg(value_parser = faults::parse)]
+    pub(crate) fault: &'static Fault,
+    /// `leader`, `follower`, a host, pod/NAME, pod/KEY=VALUE for one such pod, or pods/SELECTOR for all
+    pub(crate) victim: Option<Victim>,
+    #[command(flatten)]
+    pub(crate) with: Options,
+    #[command(flatten)]
+    pub(crate) single: SingleArgs,
+    #[command(flatten)]
+    pub(crate) folder: FolderArgs,
+}
+
+/// Flags of every single fault.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct SingleArgs {
+    /// End the fault after this time [default: 30s with --via; until `heal` for kill, pause, cut and power-off of a host; else the fault's own]
+    #[arg(long = "for", value_name = "DURATION", value_parser = duration)]
+    pub(crate) length: Option<Duration>,
+    /// The namespace of the pods [default: default]
+    #[arg(short, long)]
+    pub(crate) namespace: Option<String>,
+    /// With json, one line says that the fault has begun, and one that it has ended
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(crate) output: Output,
 }
 
 /// The victim of a manual fault.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct VictimArgs {
-    /// `leader`, `follower`, or a host like m1 or w2
+    /// `leader`, `follower`, a host like m1 or w2, pod/NAME, pod/KEY=VALUE for one such pod, or pods/SELECTOR for all
     pub(crate) victim: String,
     #[command(flatten)]
     pub(crate) folder: FolderArgs,
@@ -59,11 +113,10 @@ pub(crate) struct FaultArgs {
     #[command(flatten)]
     pub(crate) victim: VictimArgs,
     /// Hit a machine of an installed cluster through this command, such as 'ssh root@{address}' or 'ssh {name} sudo -n'; the fault ends by itself
-    #[arg(long, value_name = "COMMAND")]
+    #[arg(long, value_name = "COMMAND", conflicts_with_all = ["namespace", "output"])]
     pub(crate) via: Option<String>,
-    /// With --via: how long the fault lasts, at most 1h [default: 30s]
-    #[arg(long = "for", value_name = "DURATION", value_parser = duration, requires = "via")]
-    pub(crate) length: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) single: SingleArgs,
     /// With --via: do not ask first
     #[arg(long, requires = "via")]
     pub(crate) yes: bool,
@@ -80,6 +133,8 @@ pub(crate) struct FaultArgs {
 pub(crate) struct PowerOffArgs {
     #[command(flatten)]
     pub(crate) victim: VictimArgs,
+    #[command(flatten)]
+    pub(crate) single: SingleArgs,
     /// Keep the agent's directory `run`, as on a machine where it is not a tmpfs
     #[arg(long)]
     pub(crate) keep_run_dir: bool,
@@ -88,6 +143,12 @@ pub(crate) struct PowerOffArgs {
 /// Flags of `kontiki chaos run`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RunArgs {
+    /// Run a Scenario, or Chaos Mesh's Workflow, PodChaos, NetworkChaos or DNSChaos, instead of random faults; repeatable
+    #[arg(short, long, conflicts_with_all = ["faults", "length", "interval", "at_once", "victim"])]
+    pub(crate) file: Vec<PathBuf>,
+    /// Whether to judge Kontiki itself too, under its own clients [default: true, or what the file says]
+    #[arg(long, value_name = "BOOL")]
+    pub(crate) promises: Option<bool>,
     /// Which faults, by name (`kontiki chaos list`), `machines` for the loss of whole machines, `sick-machines` for machines that work badly, `cuts` for all cuts between clients, nodes and masters, `traffic` for those under load from outside, `applications` for those without masters, `overload` for a tenant's excesses, or `all` for the others that this cluster can take
     #[arg(long, value_delimiter = ',', default_value = faults::DEFAULT)]
     pub(crate) faults: Vec<String>,
@@ -118,19 +179,19 @@ pub(crate) struct RunArgs {
     /// Run this shell command during the faults; it must not fail, nor may a final check that it makes at SIGTERM
     #[arg(long, value_name = "COMMAND")]
     pub(crate) workload: Option<String>,
-    /// The longest time that a writer may wait for an acknowledgement
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
-    pub(crate) max_gap: Duration,
-    /// The longest time that a probe may fail or stall
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
-    pub(crate) max_outage: Duration,
-    /// The longest outage of the run's Services, its Ingress and cluster DNS when a host fails, and when it returns; a sick machine gets 4s more
-    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = duration)]
-    pub(crate) max_app_outage: Duration,
-    /// For `applications`: how soon after its agent's start a rebooted worker must serve
-    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
-    pub(crate) max_boot: Duration,
-    /// For `applications`: the agent's directory `run` survives a reboot, as on a machine where it is not a tmpfs
+    /// The longest time that a writer may wait for an acknowledgement [default: 30s]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) max_gap: Option<Duration>,
+    /// The longest time that a probe may fail or stall [default: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) max_outage: Option<Duration>,
+    /// The longest outage of the run's Services, its Ingress and cluster DNS when a host fails, and when it returns; a sick machine gets 4s more [default: 1s]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) max_app_outage: Option<Duration>,
+    /// For `applications`: how soon after its agent's start a rebooted worker must serve [default: 5s]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) max_boot: Option<Duration>,
+    /// For `applications` and power-off: the agent's directory `run` survives a reboot, as on a machine where it is not a tmpfs
     #[arg(long)]
     pub(crate) keep_run_dir: bool,
     /// Write a JUnit XML report
@@ -142,6 +203,12 @@ pub(crate) struct RunArgs {
     /// Write a self-contained HTML report
     #[arg(long, value_name = "FILE")]
     pub(crate) report: Option<PathBuf>,
+    /// Write the resolved scenario here [default: chaos/scenario.yaml in the cluster directory]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) save: Option<PathBuf>,
+    /// With json, the verdict is one document, and all else goes to standard error
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(crate) output: Output,
     #[command(flatten)]
     pub(crate) folder: FolderArgs,
 }

@@ -1,6 +1,8 @@
 //! The clients that use the cluster during a run and record what they see.
 
 pub(crate) mod applications;
+mod job;
+pub(crate) mod pods;
 pub(crate) mod probes;
 pub(crate) mod registers;
 pub(crate) mod rollout;

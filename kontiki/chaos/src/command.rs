@@ -6,9 +6,9 @@ use kontiki_host::runtime::block_on;
 
 use crate::{
     args::{ChaosArgs, ChaosCommand, FaultArgs},
-    faults::{guard, record},
+    faults::{guard, record, step::Step},
     installed::{self, Kind},
-    run::{self, manual},
+    run::{self, manual, shrink::shrink},
 };
 
 /// Runs a command; false when a run broke a promise.
@@ -19,31 +19,39 @@ pub fn command(args: ChaosArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
 async fn dispatch(args: ChaosArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
     match args.command {
         ChaosCommand::Run(args) => return run::run(&args, say).await,
+        ChaosCommand::Shrink(args) => shrink(&args, say).await?,
+        ChaosCommand::Inject(args) => {
+            let step = Step { with: args.with, ..Step::new(args.fault, args.victim, args.single.length) };
+            manual::timed(step, &args.single, false, &args.folder.dir, say).await?;
+        }
         ChaosCommand::List { output } => manual::list(output, say),
         ChaosCommand::Kill(args) => inject(Kind::Kill, &args, say).await?,
         ChaosCommand::Pause(args) => inject(Kind::Pause, &args, say).await?,
         ChaosCommand::Cut(args) => inject(Kind::Cut, &args, say).await?,
-        ChaosCommand::PowerOff(args) => manual::power_off(&args, say).await?,
+        ChaosCommand::PowerOff(args) => {
+            manual::inject(["power-off"; 2], &args.victim, &args.single, args.keep_run_dir, say).await?
+        }
         ChaosCommand::PowerOn(args) => manual::power_on(&args, say)?,
         ChaosCommand::Heal(args) => manual::heal(&args.dir, say).await?,
-        ChaosCommand::Guard(args) => guard::run(&args.dir)?,
+        ChaosCommand::Guard { owner, folder } => guard::run(&folder.dir, owner)?,
     }
     Ok(true)
 }
 
 async fn inject(kind: Kind, args: &FaultArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
-    match (&args.via, kind) {
-        (Some(via), _) => installed::run(kind, args, via, say).await,
-        (None, Kind::Kill) => manual::kill(&args.victim, say).await,
-        (None, Kind::Pause) => manual::pause(&args.victim, say).await,
-        (None, Kind::Cut) => manual::cut(&args.victim, say).await,
-    }
+    let faults = match (&args.via, kind) {
+        (Some(via), _) => return installed::run(kind, args, via, say).await,
+        (None, Kind::Kill) => ["kill", "container-kill"],
+        (None, Kind::Pause) => ["pause", "pod-pause"],
+        (None, Kind::Cut) => ["cut", "pod-partition"],
+    };
+    manual::inject(faults, &args.victim, &args.single, false, say).await
 }
 
 /// Undoes what a killed run left, where there is any; processes are left to the caller. A run that is under way is not
 /// disturbed.
 pub fn heal_leftovers(cluster: &Cluster, say: &mut dyn FnMut(&str)) -> Result<()> {
-    if record::load(cluster)?.is_empty() {
+    if !cluster.dir.join("chaos").exists() {
         return Ok(());
     }
     match record::hold(cluster)? {
@@ -52,7 +60,7 @@ pub fn heal_leftovers(cluster: &Cluster, say: &mut dyn FnMut(&str)) -> Result<()
                 say(&format!("Healed what `kontiki chaos` left: {}", undone.describe()));
             }
             if !record::load(cluster)?.is_empty() {
-                say("`kontiki chaos` left the namespace of an overload: run `kontiki chaos heal` once the masters run");
+                say("`kontiki chaos` left a namespace: run `kontiki chaos heal` once the masters run");
             }
         }
         None => say("A `kontiki chaos` run is in progress and will heal its own faults"),

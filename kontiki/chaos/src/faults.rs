@@ -12,7 +12,9 @@ use self::{
     cgroup::Short,
     clock::Moved,
     cuts::{Cut, Group},
+    pods::PodFault,
 };
+use crate::usage::Usage;
 
 pub(crate) mod cgroup;
 pub(crate) mod clock;
@@ -29,12 +31,14 @@ pub(crate) mod machines;
 pub(crate) mod no_quorum;
 pub(crate) mod overlap;
 pub(crate) mod overload;
+pub(crate) mod pods;
 pub(crate) mod power;
 pub(crate) mod process;
 pub(crate) mod record;
 pub(crate) mod schedule;
 pub(crate) mod sick;
 mod steering;
+pub(crate) mod step;
 pub(crate) mod traffic;
 pub(crate) mod upgrade;
 pub(crate) mod victims;
@@ -102,6 +106,8 @@ pub(crate) enum Action {
     Isolate,
     /// All cores are saturated, and the network drops some packets between the hosts.
     Busy,
+    /// Its network link is down.
+    Unplug,
     /// Its network link goes down and up again and again.
     Flap,
     /// Its network link carries little, with queues before it.
@@ -130,6 +136,8 @@ pub(crate) enum Action {
     Overload(overload::Load),
     /// Power cuts, with a change to the clocks or the disks.
     Disaster(disasters::Disaster),
+    /// Something is done to pods, and nothing to their hosts.
+    Pod(PodFault),
 }
 
 /// Which packets a host loses.
@@ -188,13 +196,16 @@ impl Fault {
         match self.action {
             Action::Filter(_) | Action::Cut(_) | Action::Isolate | Action::Busy => Some(("nft", "nftables")),
             Action::Slow => Some(("tc", "iproute2")),
-            Action::Kill | Action::Stop | Action::PowerOff | Action::Pause | Action::Flap | Action::Transfer => None,
-            Action::LimitDescriptors | Action::LimitMemory | Action::SlowDisk(_) | Action::NoQuorum(_) => None,
-            Action::LimitCpu(_) | Action::Disaster(_) => None,
-            Action::Upgrade | Action::Clock(_) | Action::RollBackend | Action::ChangeRoutes | Action::Overload(_) => {
-                None
+            Action::Pod(PodFault::Partition | PodFault::Loss | PodFault::Slow | PodFault::DnsError) => {
+                Some(("nft", "nftables"))
             }
+            _ => None,
         }
+    }
+
+    /// What it does to pods, if it is a fault of pods.
+    pub(crate) fn of_pods(&self) -> Option<PodFault> {
+        if let Action::Pod(kind) = self.action { Some(kind) } else { None }
     }
 
     /// What the machine lacks for it, where the cluster is.
@@ -210,9 +221,10 @@ impl Fault {
         for_action.or_else(|| machines::lacks(cluster).filter(|_| self.is_of_machines()))
     }
 
-    /// The role of the process that is hit.
-    pub(crate) fn role(&self) -> &'static str {
-        if self.needs_worker() { "agent" } else { "server" }
+    /// The role of the process that is hit on a host.
+    pub(crate) fn role(&self, cluster: &Cluster, host: &str) -> &'static str {
+        let is_agent = cluster.workers().any(|it| it.name == host && (self.needs_worker() || !it.master));
+        if is_agent { "agent" } else { "server" }
     }
 }
 
@@ -259,6 +271,23 @@ pub(crate) const ALL: &[Fault] = &[
     fault("transfer-leader", "ask the leader to transfer leadership to another master", Target::Leader, Action::Transfer, 1000, true),
 ];
 
+/// The faults that hit only a victim that is named.
+#[rustfmt::skip]
+pub(crate) const BY_VICTIM: &[Fault] = &[
+    fault("container-kill", "kill -9 the containers of pods; they restart in place", Target::Nodes, Action::Pod(PodFault::Crash), 1000, false),
+    fault("cut", "unplug a host from the network", Target::Master, Action::Unplug, 10_000, false),
+    fault("dns-error", "turn the DNS responses to pods into SERVFAIL", Target::Nodes, Action::Pod(PodFault::DnsError), 10_000, false),
+    fault("kill", "kill -9 a master's server or a worker's agent", Target::Master, Action::Kill, 10_000, false),
+    fault("pod-failure", "kill -9 the containers of pods whenever they start", Target::Nodes, Action::Pod(PodFault::Failure), 10_000, false),
+    fault("pod-kill", "delete pods", Target::Nodes, Action::Pod(PodFault::Delete), 1000, false),
+    fault("pod-loss", "drop a share of the packets between pods and their peers", Target::Nodes, Action::Pod(PodFault::Loss), 10_000, false),
+    fault("pod-partition", "drop all packets between pods and their peers", Target::Nodes, Action::Pod(PodFault::Partition), 10_000, false),
+    fault("pod-pause", "pause the containers of pods (SIGSTOP)", Target::Nodes, Action::Pod(PodFault::Pause), 10_000, false),
+    fault("pod-slow", "limit or delay the packets between pods and their peers", Target::Nodes, Action::Pod(PodFault::Slow), 10_000, false),
+    fault("power-off", "cut the power of a host; its volumes lose what was not flushed", Target::Master, Action::PowerOff, 10_000, false),
+    fault("volume-full", "fill the local volumes of pods", Target::Nodes, Action::Pod(PodFault::VolumeFull), 10_000, false),
+];
+
 /// What a run injects when nothing else is said.
 pub(crate) const DEFAULT: &str = "kill-leader,kill-follower,pause-leader,partition-leader,one-way,kill-all";
 
@@ -273,11 +302,20 @@ pub(crate) fn named() -> impl Iterator<Item = &'static Fault> {
         .chain(traffic::ALL)
         .chain(no_quorum::ALL)
         .chain(overload::ALL)
+        .chain(BY_VICTIM)
 }
 
 /// The fault of this name.
 pub(crate) fn find(name: &str) -> Option<&'static Fault> {
     named().find(|fault| fault.name == name)
+}
+
+/// The same for a name that a user has given.
+pub(crate) fn parse(name: &str) -> Result<&'static Fault, Usage> {
+    find(name).ok_or_else(|| {
+        let meant = nearest(name).map(|near| format!(" did you mean {near}?")).unwrap_or_default();
+        Usage(format!("there is no fault {name:?}:{meant} `kontiki chaos list` shows all"))
+    })
 }
 
 /// The name that was probably meant: the nearest by edits, if it is near.

@@ -57,7 +57,7 @@ impl Kind {
 
 /// Asks, makes the fault, and waits until the machine is back.
 pub(crate) async fn run(kind: Kind, args: &FaultArgs, via: &str, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let seconds = seconds(args.length.unwrap_or(DEFAULT_LENGTH))?;
+    let seconds = seconds(args.single.length.unwrap_or(DEFAULT_LENGTH))?;
     ensure!(!via.trim().is_empty(), Usage("--via is empty: write it like 'ssh root@{address}'".into()));
     let access = connect(args)?;
     let inventory = Inventory::read(&access).await?;

@@ -1,4 +1,4 @@
-//! `kontiki chaos`: injects seeded faults under checking clients, and gives a verdict.
+//! `kontiki chaos`: injects the faults of a scenario under checking clients, and gives a verdict.
 //!
 //! A run acts from outside on a cluster from `kontiki up`: it kills and pauses processes, drops packets and takes links
 //! down. Meanwhile, writers and watchers use both APIs, and probes check the user's workload ([`clients`]). At the end,
@@ -9,7 +9,7 @@
 //!
 //! Single faults also reach the machines of an [`installed`] cluster.
 //!
-//! Reading order: [`faults`], [`run`], [`clients`], [`oracles`], [`report`].
+//! Reading order: [`faults`], [`scenario`], [`run`], [`clients`], [`oracles`], [`report`].
 
 mod api;
 mod args;
@@ -22,6 +22,7 @@ mod observer;
 mod oracles;
 mod report;
 mod run;
+mod scenario;
 mod usage;
 
 pub use args::ChaosArgs;

@@ -41,7 +41,7 @@ pub(crate) const RUN_COMPLETED: &str = "the run was made to its end";
 
 type Check = fn(&Evidence) -> Result<String, String>;
 
-/// All oracles, in the order in which they are reported.
+/// The oracles that judge Kontiki itself, in the order in which they are reported.
 const ALL: &[(&str, Check)] = &[
     ("no acknowledged write is lost", acknowledged_writes::check),
     ("watches miss no event, see none twice, and keep the order", |seen| of_one_history(seen, watches::check)),
@@ -67,6 +67,11 @@ const ALL: &[(&str, Check)] = &[
     ("another namespace's rollouts finish during an overload", overload::rollouts_finish),
     ("an overloading tenant's acknowledged writes stay", overload::tenant_writes_stay),
     ("an overloading tenant's namespace can be deleted", overload::namespace_goes),
+];
+
+/// Those that follow in every run.
+const ALWAYS: &[(&str, Check)] = &[
+    ("the user's checks pass", users_checks),
     ("writes and probes go on soon", bounded_outages::check),
     ("the user's workload runs on", users_workload::check),
     ("every fault took effect", faults_took_effect::check),
@@ -76,7 +81,14 @@ const ALL: &[(&str, Check)] = &[
 
 /// Asks all of them.
 pub(crate) fn judge(evidence: &Evidence) -> Vec<Finding> {
-    ALL.iter().map(|(promise, check)| Finding { promise, outcome: check(evidence) }).collect()
+    let oracles = ALL.iter().filter(|_| evidence.has_promises()).chain(ALWAYS);
+    oracles.map(|(promise, check)| Finding { promise, outcome: check(evidence) }).collect()
+}
+
+fn users_checks(evidence: &Evidence) -> Result<String, String> {
+    let failed = evidence.checks.iter().filter_map(|(name, look)| Some(format!("{name}: {}", look.failure.as_ref()?)));
+    let failed = Vec::from_iter(failed);
+    if failed.is_empty() { Ok(format!("{} checks", evidence.checks.len())) } else { Err(some(&failed)) }
 }
 
 /// A rollback makes the cluster use revisions and terms a second time.

@@ -3,10 +3,11 @@
 use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
+use serde_json::{Value, json};
 
 use crate::{
     args::RunArgs,
-    oracles::{Finding, evidence::Evidence},
+    oracles::{Finding, RUN_COMPLETED, bounded_outages, evidence::Evidence},
 };
 
 mod chart;
@@ -37,6 +38,29 @@ impl Report<'_> {
     /// Whether all promises were kept.
     pub(crate) fn passed(&self) -> bool {
         self.findings.iter().all(|finding| finding.outcome.is_ok())
+    }
+
+    /// The user's checks and then the promises: the class and name of each, and why it failed.
+    fn cases(&self) -> impl Iterator<Item = (&'static str, &str, Option<String>)> {
+        let evidence = self.evidence;
+        let checks = evidence.checks.iter().map(|(name, look)| ("checks", name.as_str(), look.failure.clone()));
+        let probes =
+            evidence.probes.iter().map(|it| ("probes", it.name.as_str(), bounded_outages::violation(evidence, it)));
+        checks.chain(probes).chain(self.findings.iter().map(|it| ("promises", it.promise, it.outcome.clone().err())))
+    }
+
+    /// The names of the cases that failed. A run that broke off has none, since it shows nothing about its steps.
+    pub(crate) fn failed_checks(&self) -> Vec<String> {
+        let failed = Vec::from_iter(self.cases().filter_map(|(_, name, failure)| failure.and(Some(name.to_owned()))));
+        if failed.iter().any(|name| name == RUN_COMPLETED) { Vec::new() } else { failed }
+    }
+
+    /// The output of `-o json`.
+    pub(crate) fn json(&self) -> Value {
+        let checks =
+            self.cases().map(|(class, name, failure)| json!({"class": class, "name": name, "failure": failure}));
+        let faults = Value::from_iter(self.evidence.injected.iter().map(|one| one.json()));
+        json!({"passed": self.passed(), "repeat": self.repeat, "checks": Value::from_iter(checks), "faults": faults})
     }
 
     /// The lines for the terminal: what was broken, and the verdict.

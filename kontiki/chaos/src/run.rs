@@ -1,45 +1,52 @@
 //! One chaos run: prepare, inject, heal, collect, check and report.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::future::OptionFuture;
 use kontiki_access::cluster::Cluster;
-use kontiki_host::{machine, shutdown};
-use parking_lot::Mutex;
+use kontiki_admin::output::Output;
+use kontiki_host::machine;
 use tokio::{task::block_in_place, time::sleep};
+use tokio_util::sync::CancellationToken;
 
-use self::{
-    driver::{Done, Driver},
-    plan::Plan,
-};
+use self::{driver::Driver, plan::Plan};
 use crate::{
     args::RunArgs,
     clients::{
-        applications::{self, Applications, Machines, Measured, Observed},
-        probes::{Probed, Prober},
+        applications::{self, Applications, Machines},
+        pods,
+        probes::{Prober, Sample, When},
         registers::Registers,
-        service::{Asked, Service},
-        session::Session,
+        service::Service,
+        session::{NAMESPACE, Session},
         traffic::{self, Traffic},
-        watchers::{Heard, Watchers},
-        workload::{Ended, Workload},
-        writer::{History, Writer},
+        watchers::Watchers,
+        workload::Workload,
+        writer::Writer,
     },
-    faults::{Fault, guard::Guard, power, record, upgrade},
-    observer::Observer,
+    faults::{
+        Fault,
+        guard::Guard,
+        pods::Pod,
+        record::{self, Undo},
+    },
     oracles::{
         self,
-        evidence::{API_WRITER, Evidence, Injected, Written, rebooted},
+        evidence::{API_WRITER, Evidence, Written, rebooted},
     },
     report::{Report, write_unfinished},
-    usage::cluster,
+    usage,
 };
 
 mod driver;
 pub(crate) mod manual;
 mod plan;
 mod preflight;
+pub(crate) mod shrink;
 
 /// Writes of each writer that show that writing works, before the first fault.
 const WARM_UP_WRITES: usize = 20;
@@ -63,74 +70,159 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
 
 async fn attempt(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
     // Mistakes on the command line are told even where there is no cluster.
-    let known = Cluster::load(&args.folder.dir)?;
+    let known = usage::find(&args.folder.dir)?;
     let plan = Plan::read(args, known.as_ref(), Fault::machine_lacks, || u64::from(rand::random::<u32>()))?;
-    let cluster = cluster(&args.folder.dir)?;
-    preflight::programs(&plan.faults())?;
-    let program = upgrade::program(args.upgrade_to.as_deref()).await?;
-    let held = preflight::take(&cluster, say)?;
-    let began = jiff::Timestamp::now();
-    // A killed run's namespace may still be on its way out: a run that follows at once needs another name.
-    let mut session = Session::open(&cluster, began.as_millisecond()).await?;
-    if plan.schedule.iter().any(|planned| planned.fault.load().is_some()) || plan.is_of_machines() {
-        session.write_lightly(plan.length);
-        machine::use_all_descriptors();
-    }
-    let observer = session.observe(&cluster);
-    preflight::healthy(&cluster, &observer, &session.kube).await?;
-    session.clean_up().await?;
-    let (faults, seconds) = (plan.schedule.len(), plan.length.as_secs());
-    say(&format!("seed {}: {faults} faults in {seconds} s; the same again:\n  {}", plan.seed, plan.repeat));
-    let stop = shutdown::on_signal();
-    let clients = Clients::start(&cluster, &session, &plan).await;
-    let (clients, before) = match clients {
-        Ok(clients) => (clients, (session.containers().await?, session.live_pods().await?, session.nodes().await?)),
-        Err(error) => {
-            session.clean_up().await?;
-            return Err(error);
+    let cluster = usage::cluster(&args.folder.dir)?;
+    let saved = args.save.clone().unwrap_or(record::folder(&cluster)?.join("scenario.yaml"));
+    plan.scenario.save(&saved, &[])?;
+    let mut progress = |line: &str| if args.output == Output::Json { eprintln!("{line}") } else { say(line) };
+    let (passed, json) = execute(&plan, &cluster, args.report.is_some(), &mut progress, |report, say| {
+        let evidence = report.evidence;
+        let hits = evidence.injected.iter().map(|one| format!("{:.1} s: {}", evidence.seconds(one.began), one.title()));
+        let written = report.write(args).and(plan.scenario.save(&saved, &Vec::from_iter(hits)));
+        if !report.passed() {
+            say(&format!("To replay or shrink this run, use -f {}", saved.display()));
         }
-    };
-    let epoch = Instant::now();
-    let safety = Safety { _held: held, _guard: Guard::start(&cluster)? };
-    let driver = Driver {
-        cluster: &cluster,
-        session: &session,
-        observer: &observer,
-        epoch,
-        stop: stop.clone(),
-        program,
-        victim: plan.victim.as_deref(),
-        traffic: clients.traffic.as_ref(),
-        applications: clients.applications.as_ref(),
-        machines: clients.machines.as_ref(),
-        run_dir: power::run_dir(args.keep_run_dir),
-        limits: plan.limits,
-        done: Mutex::new(Done::default()),
-    };
-    let driven = driver.run(&plan.schedule, say).await;
-    drop(safety);
-    let rest = (epoch + plan.length).saturating_duration_since(Instant::now());
-    tokio::select! { () = sleep(rest) => {}, () = stop.cancelled() => {} }
-    let length = epoch.elapsed();
-    let mut errors: Vec<String> = driven.err().map(|error| format!("{error:#}")).into_iter().collect();
-    if stop.is_cancelled() && errors.is_empty() {
-        errors.push("it was interrupted".into());
+        report.lines().iter().for_each(|line| say(line));
+        written.map(|()| (report.passed(), report.json()))
+    })
+    .await?;
+    if args.output == Output::Json {
+        say(&format!("{json:#}"));
     }
-    let injected = std::mem::take(&mut driver.done.lock().injected);
-    let collected = collect(&session, &observer, clients, injected, (epoch, length), &plan).await;
-    let cleaned = session.clean_up().await;
-    let mut evidence = collected.context("the cluster was healed, but the run cannot be evaluated")?;
-    errors.extend(cleaned.err().map(|error| format!("cannot remove what it wrote: {error:#}")));
-    (evidence.containers.0, evidence.live_pods.0, evidence.nodes.0) = before;
-    evidence.containers.0.retain(|pod, _| must_stay(pod, &plan));
-    evidence.live_pods.0.retain(|pod| must_stay(pod, &plan));
-    evidence.errors = errors;
-    report(args, &plan, &evidence, &cluster, began, say)
+    Ok(passed)
 }
 
-/// Whether a pod is none of those that the run's faults replace or crash on purpose.
-fn must_stay(pod: &str, plan: &Plan) -> bool {
-    !traffic::is_transient(pod) && (plan.is_of_machines() || !applications::has_pod(pod))
+/// Runs a plan, and hands the verdict to `conclude`.
+async fn execute<T>(
+    plan: &Plan,
+    cluster: &Cluster,
+    with_pods: bool,
+    say: &mut dyn FnMut(&str),
+    conclude: impl FnOnce(&Report<'_>, &mut dyn FnMut(&str)) -> Result<T>,
+) -> Result<T> {
+    preflight::programs(&plan.faults())?;
+    let safety = Safety { _held: preflight::take(cluster, say)?, _guard: Guard::start(cluster, None)? };
+    // A killed run's namespace may still be on its way out: a run that follows at once needs another name.
+    let mut session = Session::open(cluster, jiff::Timestamp::now().as_millisecond()).await?;
+    if plan.schedule.iter().any(|planned| planned.fault.load().is_some()) || plan.is_of_machines() {
+        session.write_lightly(plan.scenario.length);
+        machine::use_all_descriptors();
+    }
+    let observer = session.observe(cluster);
+    let driver = Driver::new(cluster, &session, &observer, plan).await?;
+    preflight::healthy(cluster, &observer, &session.kube).await?;
+    session.clean_up().await?;
+    let length = if plan.scenario.length.is_zero() {
+        String::new()
+    } else {
+        format!(" in {} s", plan.scenario.length.as_secs())
+    };
+    say(&format!("seed {}: {} faults{length}; the same again:\n  {}", plan.seed, plan.schedule.len(), plan.repeat));
+    let leftover = record::add_for_exit(cluster, &Undo::DeleteNamespace(session.place.namespace.clone()))?;
+    let evidence = gather(driver, with_pods, say).await;
+    let cleaned = session.clean_up().await.and_then(|()| Ok(std::fs::remove_file(leftover)?));
+    drop(safety);
+    let mut evidence = evidence?;
+    evidence.errors.extend(cleaned.err().map(|error| format!("cannot remove what it wrote: {error:#}")));
+    let (masters, workers) = (cluster.masters().count(), cluster.workers().filter(|host| !host.master).count());
+    let run_pods = if plan.size.masters_run_pods { " that run pods" } else { "" };
+    let report = Report {
+        evidence: &evidence,
+        findings: &oracles::judge(&evidence),
+        seed: plan.seed,
+        repeat: &plan.repeat,
+        began: jiff::Timestamp::now() - evidence.epoch.elapsed(),
+        cluster: format!("{masters} masters{run_pods}, {workers} workers"),
+    };
+    conclude(&report, say)
+}
+
+/// Injects the steps amid the checks and clients, and returns what they saw.
+async fn gather(driver: Driver<'_>, with_pods: bool, say: &mut dyn FnMut(&str)) -> Result<Evidence> {
+    let Driver { cluster, session, plan, .. } = driver;
+    let (scenario, mut evidence) = (&plan.scenario, Evidence::new(plan.scenario.limits, plan.size));
+    evidence.checks = check(&driver, When::Before, say)?;
+    let clients =
+        OptionFuture::from(scenario.promises.then(|| Clients::start(cluster, session, plan))).await.transpose()?;
+    let probes = scenario.checks.iter().filter(|check| check.when == When::During);
+    let probers: Vec<Prober> = probes.map(|probe| Prober::start(probe.clone(), cluster)).collect::<Result<_>>()?;
+    let workload = scenario.workload.as_deref().map(|command| Workload::start(command, cluster)).transpose()?;
+    preflight::probes_succeed(&probers).await?;
+    let pods_before = session.pods().await?;
+    (evidence.containers.0, evidence.nodes.0) = (session.containers().await?, session.nodes().await?);
+    let named = scenario.steps.iter().flat_map(|step| &step.victim).flat_map(|victim| victim.namespaces.clone());
+    let (namespaces, recorded) =
+        (named.chain([scenario.namespace().to_owned()]).filter(|_| with_pods).collect(), CancellationToken::new());
+    let recorder = tokio::spawn(pods::record(cluster.clone(), session.kube.clone(), namespaces, recorded.clone()));
+
+    evidence.epoch = Instant::now();
+    let driver = Driver {
+        epoch: evidence.epoch,
+        traffic: clients.as_ref().and_then(|clients| clients.traffic.as_ref()),
+        applications: clients.as_ref().and_then(|clients| clients.applications.as_ref()),
+        machines: clients.as_ref().and_then(|clients| clients.machines.as_ref()),
+        ..driver
+    };
+    evidence.errors.extend(driver.run(say).await.err().map(|error| format!("{error:#}")));
+    driver.stop.run_until_cancelled(sleep(scenario.length.saturating_sub(evidence.epoch.elapsed()))).await;
+    evidence.injected = std::mem::take(&mut driver.done.lock().injected);
+
+    // A probe that fails still has the time that it is allowed to recover.
+    let healed = Instant::now();
+    let may_recover = |it: &Prober| healed.elapsed() < it.limit.unwrap_or(scenario.limits.outage);
+    while probers.iter().any(|it| may_recover(it) && preflight::last_look(it).is_err()) && !driver.stop.is_cancelled() {
+        sleep(PAUSE).await;
+    }
+    evidence.length = evidence.epoch.elapsed();
+    evidence.probes = block_in_place(|| probers.into_iter().map(Prober::finish).collect());
+    evidence.workload = block_in_place(|| workload.map(Workload::finish).transpose())?;
+    evidence.checks.extend(check(&driver, When::After, say)?);
+    if driver.stop.is_cancelled() && evidence.errors.is_empty() {
+        evidence.errors.push("it was interrupted".into());
+    }
+    (evidence.leaders, evidence.claims) = driver.observer.story();
+    recorded.cancel();
+    evidence.pods = recorder.await?;
+    if let Some(clients) = clients {
+        clients
+            .finish(session, &mut evidence)
+            .await
+            .context("the cluster was healed, but the run cannot be evaluated")?;
+        compare_pods(&mut evidence, plan, &pods_before, &session.pods().await?);
+    }
+    Ok(evidence)
+}
+
+/// Makes the checks before or after the faults, in their order.
+fn check(driver: &Driver<'_>, when: When, say: &mut dyn FnMut(&str)) -> Result<Vec<(String, Sample)>> {
+    let mut made = Vec::new();
+    for check in driver.plan.scenario.checks.iter().filter(|check| check.when == when && !driver.stop.is_cancelled()) {
+        let (name, look) = (check.name.clone(), block_in_place(|| check.once(driver.cluster, &driver.stop)));
+        match &look.failure {
+            Some(why) if when == When::Before => bail!("the check {name} fails before any fault: {why}"),
+            Some(_) => say(&format!("check {name}: FAILED")),
+            None => say(&format!("check {name}: passed in {:.1} s", look.took.as_secs_f64())),
+        }
+        made.push((name, look));
+    }
+    Ok(made)
+}
+
+/// Leaves to the oracles only the pods that neither a fault nor their application has changed on purpose.
+fn compare_pods(evidence: &mut Evidence, plan: &Plan, before: &BTreeMap<String, Pod>, after: &BTreeMap<String, Pod>) {
+    let hits_pods = plan.schedule.iter().any(|planned| planned.fault.of_pods().is_some());
+    let must_stay = |name: &String| match before.get(name) {
+        _ if traffic::is_transient(name) || (!plan.is_of_machines() && applications::has_pod(name)) => false,
+        Some(pod) => name.starts_with(NAMESPACE) || !(hits_pods || pods::changed_by_itself(pod, after.get(name))),
+        None => false,
+    };
+    let live = |pods: &BTreeMap<String, Pod>| {
+        let live = pods.iter().filter(|(_, pod)| !pod.view().metadata().deletion_timestamp().is_set());
+        live.map(|(name, _)| name.clone()).filter(must_stay).collect()
+    };
+    evidence.live_pods = (live(before), live(after));
+    evidence.containers.0.retain(|name, _| must_stay(name));
 }
 
 /// The cluster is let go before the guard looks: where something could not be healed, the guard tries again.
@@ -139,7 +231,7 @@ struct Safety {
     _guard: Guard,
 }
 
-/// Everything that uses the cluster while faults come and go.
+/// The run's own clients, by which Kontiki's promises are judged.
 struct Clients {
     watchers: Watchers,
     etcd: Writer,
@@ -149,8 +241,6 @@ struct Clients {
     traffic: Option<Traffic>,
     applications: Option<Applications>,
     machines: Option<Machines>,
-    probers: Vec<Prober>,
-    workload: Option<Workload>,
 }
 
 impl Clients {
@@ -161,7 +251,7 @@ impl Clients {
         let watchers = session.watch().await?;
         let has_pairs = plan.schedule.iter().any(|planned| planned.fault.second().is_some());
         let applications = OptionFuture::from(has_pairs.then(|| Applications::start(session, cluster)));
-        let machines = plan.is_of_machines().then(|| Machines::start(session, cluster, &plan.measure_at));
+        let machines = plan.is_of_machines().then(|| Machines::start(session, cluster, &plan.scenario.measure_at));
         let machines = OptionFuture::from(machines).await.transpose().context("the run's web server does not serve")?;
         let service = OptionFuture::from(machines.is_none().then(|| Service::start(session, cluster)));
         let (service, applications) = tokio::join!(service, applications);
@@ -178,8 +268,6 @@ impl Clients {
             api: Writer::through_kubeconfig(&cluster.dir, &session.place)?,
             registers: Registers::start(&session.access, &session.urls, &session.place, plan.seed),
             service,
-            probers: plan.probes.iter().map(|probe| Prober::start(probe.clone(), cluster)).collect::<Result<_>>()?,
-            workload: plan.workload.as_deref().map(|command| Workload::start(command, cluster)).transpose()?,
         };
         let deadline = Instant::now() + WARM_UP_TIMEOUT;
         while clients.etcd.acknowledged().min(clients.api.acknowledged()) < WARM_UP_WRITES {
@@ -192,120 +280,30 @@ impl Clients {
             );
             sleep(PAUSE).await;
         }
-        preflight::probes_succeed(&clients.probers).await?;
         if let Some(service) = &clients.service {
             preflight::probes_succeed(service.clients()).await.context("the run's own Service does not respond")?;
         }
         Ok(clients)
     }
 
-    /// Ends all but the watchers. A probe that fails still has the time that it is allowed to recover.
-    async fn finish(self, outage_max: Duration) -> Result<Finished> {
-        let deadline = Instant::now() + outage_max;
-        while Instant::now() < deadline && self.probers.iter().any(|prober| preflight::last_look(prober).is_err()) {
-            sleep(PAUSE).await;
-        }
-        let machines = self.machines.map(Machines::finish);
-        let operations = self.registers.finish().await.context("a client of the registers failed")?;
-        let traffic = OptionFuture::from(self.traffic.map(Traffic::finish)).await.transpose()?.unwrap_or_default();
-        let applications = OptionFuture::from(self.applications.map(Applications::finish)).await;
-        let Self { watchers, etcd, api, service, probers, workload, .. } = self;
+    /// Ends them, and reads what is there now.
+    async fn finish(self, session: &Session, evidence: &mut Evidence) -> Result<()> {
+        evidence.machines = self.machines.map(Machines::finish);
+        evidence.operations = self.registers.finish().await.context("a client of the registers failed")?;
+        evidence.traffic = OptionFuture::from(self.traffic.map(Traffic::finish)).await.transpose()?.unwrap_or_default();
+        evidence.applications = OptionFuture::from(self.applications.map(Applications::finish)).await;
         // Threads are joined: each looks at its flag after the request that it has under way.
-        block_in_place(|| {
-            Ok(Finished {
-                watchers,
-                etcd: etcd.finish(),
-                api: api.finish(),
-                operations,
-                traffic,
-                applications,
-                machines,
-                service: service.map(Service::finish),
-                probes: probers.into_iter().map(Prober::finish).collect(),
-                workload: workload.map(Workload::finish).transpose()?,
-            })
-        })
+        let (etcd, api) = block_in_place(|| (self.etcd.finish(), self.api.finish()));
+        evidence.service = block_in_place(|| self.service.map(Service::finish));
+        evidence.heard = self.watchers.finish(session.end_marks().await?, WATCH_TIMEOUT).await;
+        let (keys, revision) = session.keys().await?;
+        evidence.writers = vec![
+            Written { name: "etcd port", history: etcd, found: keys },
+            Written { name: API_WRITER, history: api, found: session.objects().await? },
+        ];
+        evidence.containers.1 = session.containers_again(&rebooted(&evidence.injected)).await?;
+        evidence.hashes = session.hashes(revision).await;
+        evidence.nodes.1 = session.nodes().await?;
+        Ok(())
     }
-}
-
-struct Finished {
-    watchers: Watchers,
-    etcd: History,
-    api: History,
-    operations: Vec<crate::clients::registers::Operation>,
-    service: Option<Asked>,
-    traffic: Vec<Probed>,
-    applications: Option<Observed>,
-    machines: Option<Measured>,
-    probes: Vec<Probed>,
-    workload: Option<Ended>,
-}
-
-/// Ends the clients and reads what is there now.
-async fn collect(
-    session: &Session,
-    observer: &Observer,
-    clients: Clients,
-    injected: Vec<Injected>,
-    (epoch, length): (Instant, Duration),
-    plan: &Plan,
-) -> Result<Evidence> {
-    let clients = clients.finish(plan.limits.outage).await?;
-    let last = session.end_marks().await?;
-    let heard: Vec<Heard> = clients.watchers.finish(last, WATCH_TIMEOUT).await;
-    let (keys, revision) = session.keys().await?;
-    let objects = session.objects().await?;
-    let (leaders, claims) = observer.story();
-    let containers = session.containers_again(&rebooted(&injected)).await?;
-    Ok(Evidence {
-        epoch,
-        length,
-        writers: vec![
-            Written { name: "etcd port", history: clients.etcd, found: keys },
-            Written { name: API_WRITER, history: clients.api, found: objects },
-        ],
-        operations: clients.operations,
-        heard,
-        leaders,
-        claims,
-        injected,
-        hashes: session.hashes(revision).await,
-        containers: (Default::default(), containers),
-        live_pods: (Default::default(), session.live_pods().await?),
-        nodes: (Default::default(), session.nodes().await?),
-        service: clients.service,
-        traffic: clients.traffic,
-        applications: clients.applications,
-        machines: clients.machines,
-        probes: clients.probes,
-        workload: clients.workload,
-        errors: Vec::new(),
-        limits: plan.limits,
-        size: plan.size,
-    })
-}
-
-/// Judges, tells, and writes the files.
-fn report(
-    args: &RunArgs,
-    plan: &Plan,
-    evidence: &Evidence,
-    cluster: &Cluster,
-    began: jiff::Timestamp,
-    say: &mut dyn FnMut(&str),
-) -> Result<bool> {
-    let findings = oracles::judge(evidence);
-    let (masters, workers) = (cluster.masters().count(), cluster.workers().filter(|host| !host.master).count());
-    let with_pods = if plan.size.masters_run_pods { " that run pods" } else { "" };
-    let report = Report {
-        evidence,
-        findings: &findings,
-        seed: plan.seed,
-        repeat: &plan.repeat,
-        began,
-        cluster: format!("{masters} masters{with_pods}, {workers} workers"),
-    };
-    let written = report.write(args);
-    report.lines().iter().for_each(|line| say(line));
-    written.map(|()| report.passed())
 }

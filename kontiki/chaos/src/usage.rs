@@ -1,6 +1,6 @@
 //! Checks and errors of how a chaos command is invoked.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use kontiki_access::cluster::Cluster;
@@ -10,15 +10,32 @@ use kontiki_access::cluster::Cluster;
 #[error("{0}")]
 pub struct Usage(pub(crate) String);
 
+impl Usage {
+    pub(crate) fn of(error: anyhow::Error) -> Self {
+        Self(format!("{error:#}"))
+    }
+}
+
+/// The cluster of a directory. If the default directory has none, it is the one whose own kubeconfig `KUBECONFIG` names.
+pub(crate) fn find(dir: &Path) -> Result<Option<Cluster>> {
+    let kubeconfig = PathBuf::from(std::env::var_os("KUBECONFIG").unwrap_or_default());
+    match (Cluster::load(dir)?, kubeconfig.parent()) {
+        (None, Some(other)) if dir == Path::new(".kontiki") && kubeconfig.ends_with("kubeconfig") => {
+            Cluster::load(other)
+        }
+        (found, _) => Ok(found),
+    }
+}
+
 /// The cluster of a directory, for somebody who may hurt it.
 pub(crate) fn cluster(dir: &Path) -> Result<Cluster> {
     let missing = || {
         format!(
-            "there is no cluster in {}: start one with `kontiki up`. On an installed cluster, use kill, pause or cut with --via",
+            "there is no cluster in {}: start one with `kontiki up`, or name it with --dir. On an installed cluster, use kill, pause or cut with --via",
             dir.display()
         )
     };
-    let cluster = Cluster::load(dir)?.with_context(missing)?;
+    let cluster = find(dir)?.with_context(missing)?;
     anyhow::ensure!(
         nix::unistd::geteuid().is_root(),
         "kontiki chaos changes processes and networks of hosts, which needs root: run it with `sudo`"

@@ -1,61 +1,90 @@
-//! User-defined probes: a URL or a command, checked every 200 ms during the run.
+//! The user's checks: a URL, a command or a Job, before the faults, every 200 ms during them, or after them.
 //!
 //! Each probe has its own thread, so that the harness cannot delay it, and so that it can enter a host's network
 //! namespace (`name@w1=URL`).
 
 use std::{
     fs::File,
-    io::{Read as _, Write as _},
+    io::{Read as _, Seek as _, Write as _},
     net::{TcpStream, ToSocketAddrs as _},
     os::unix::process::CommandExt as _,
-    path::{Path, PathBuf},
+    path::Path,
     process::{Command, Stdio},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::Arc,
     thread::JoinHandle,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
+use jiff::fmt::serde::unsigned_duration::friendly::compact::optional;
 use kontiki_access::cluster::Cluster;
+use kontiki_host::runtime::block_on;
 use nix::{
-    sched::{CloneFlags, setns},
+    sched::{CloneFlags, setns, unshare},
     sys::signal::{Signal, killpg},
     unistd::Pid,
 };
 use parking_lot::Mutex;
+use rustix::{
+    fs::{MemfdFlags, memfd_create},
+    mount::{MountPropagationFlags, mount_bind, mount_change},
+};
+use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
 
-use crate::usage::Usage;
+use super::job;
+use crate::{
+    faults::{
+        record::{self, Undo},
+        step::DURATION_MAX,
+    },
+    usage::Usage,
+};
 
 /// Between the beginnings of two looks.
 const PERIOD: Duration = Duration::from_millis(200);
 /// A look that takes longer has failed. A command starts a program first, which takes its time on a crowded machine.
 const URL_TIMEOUT: Duration = Duration::from_secs(2);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+/// The default limit of a check before or after the faults, and of a Job.
+const LIMIT: Duration = Duration::from_secs(60);
+const CLUSTER_DNS: &str = "10.96.0.10";
 /// A success that takes longer than this is shown as an outage, even if the limit allows it.
 const STALL: Duration = Duration::from_secs(1);
 /// Between two looks at a command that runs.
 const POLL: Duration = Duration::from_millis(5);
 
-/// What is asked.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Ask {
-    /// `http://host:port/path`: the status must be below 400.
-    Url { authority: String, path: String },
-    /// A shell command: it must end with success.
-    Command(String),
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum When {
+    Before,
+    #[default]
+    During,
+    After,
 }
 
-/// A probe as it was named on the command line.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A check of a scenario, or a `--probe`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct Probe {
     pub(crate) name: String,
-    /// The host it looks from; this machine when none is named.
-    host: Option<String>,
-    ask: Ask,
-    period: Duration,
+    pub(crate) when: When,
+    /// A URL, whose status must be below 400.
+    http: Option<String>,
+    /// A shell command, which must succeed.
+    command: Option<String>,
+    /// The spec of a pod, which must succeed.
+    job: Option<serde_json::Value>,
+    /// A host, `cluster` for any worker without a fault, or `outside` for this machine.
+    from: Option<String>,
+    /// The longest outage during the faults, or else how long it may take.
+    #[serde(with = "optional")]
+    limit: Option<Duration>,
+    /// Where its Job runs and short names of Services resolve. The run's own probes need none.
+    #[serde(skip)]
+    pub(crate) namespace: Option<String>,
+    #[serde(skip)]
+    period: Option<Duration>,
 }
 
 /// One look.
@@ -72,6 +101,8 @@ pub(crate) struct Sample {
 pub(crate) struct Probed {
     pub(crate) name: String,
     pub(crate) samples: Vec<Sample>,
+    /// Its own limit on outages, instead of the run's.
+    pub(crate) limit: Option<Duration>,
 }
 
 /// A time without a success.
@@ -103,10 +134,7 @@ impl Probe {
             ))
         };
         let (name, what) = given.split_once('=').ok_or_else(|| wrong("has no name"))?;
-        let (name, host) = match name.split_once('@') {
-            Some((name, host)) => (name, Some(host.to_owned())),
-            None => (name, None),
-        };
+        let (name, from) = name.split_once('@').unwrap_or((name, "outside"));
         if name.is_empty() || what.trim().is_empty() {
             return Err(wrong("names nothing"));
         }
@@ -116,63 +144,130 @@ impl Probe {
                  {what}'"
             )));
         }
-        let ask = match what.strip_prefix("http://") {
-            Some(rest) => {
-                let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-                let port = if authority.contains(':') { "" } else { ":80" };
-                Ask::Url { authority: format!("{authority}{port}"), path: format!("/{path}") }
-            }
-            None => Ask::Command(what.to_owned()),
-        };
-        Ok(Self { name: name.to_owned(), host, ask, period: PERIOD })
+        let (http, command) =
+            if what.starts_with("http://") { (Some(what.into()), None) } else { (None, Some(what.into())) };
+        Ok(Self { name: name.into(), http, command, from: Some(from.into()), ..Self::default() })
     }
 
     /// One that asks an address from a host's network, so often, and is called as the host is.
     pub(crate) fn of_address(host: &str, authority: String, period: Duration) -> Self {
-        let ask = Ask::Url { authority, path: "/".into() };
-        Self { name: host.to_owned(), host: Some(host.to_owned()), ask, period }
+        let http = Some(format!("http://{authority}"));
+        Self { name: host.into(), http, from: Some(host.into()), period: Some(period), ..Self::default() }
     }
 
-    /// The host it looks from, if that is none of the cluster's.
-    pub(crate) fn unknown_host(&self, cluster: &Cluster) -> Option<&str> {
-        self.host.as_deref().filter(|name| !cluster.hosts.iter().any(|host| host.name == *name))
+    /// Refuses a mistake by field.
+    pub(crate) fn check(&self, cluster: Option<&Cluster>) -> Result<()> {
+        let ways = self.http.iter().chain(&self.command).count() + self.job.iter().count();
+        ensure!(ways == 1 && !self.name.is_empty(), "give a name, and one of http, command and job");
+        ensure!(
+            self.http.iter().all(|url| url.starts_with("http://")),
+            "http: begin it with http://, or use a command"
+        );
+        ensure!(
+            self.job.iter().all(|pod| pod.is_object() && self.from.is_none()),
+            "job: give a pod's spec, and no from"
+        );
+        ensure!(self.limit <= Some(DURATION_MAX), "limit: give at most 720h");
+        let Some((from, cluster)) = self.from.as_deref().zip(cluster) else { return Ok(()) };
+        let known = Vec::from_iter(cluster.hosts.iter().map(|host| host.name.as_str()).chain(["cluster", "outside"]));
+        ensure!(known.contains(&from), "from: there is no {from}: the hosts are {}", known.join(", "));
+        Ok(())
     }
 
-    fn look(&self, kubeconfig: &PathBuf) -> Result<()> {
-        match &self.ask {
-            Ask::Url { authority, path } => get(authority, path),
-            Ask::Command(command) => run(command, kubeconfig),
+    /// Makes a check before or after the faults. Only a URL is tried again, since a command or a Job may change something.
+    pub(crate) fn once(&self, cluster: &Cluster, stop: &CancellationToken) -> Sample {
+        let (began, limit) = (Instant::now(), self.limit.unwrap_or(LIMIT));
+        loop {
+            let Sample { failure, .. } = self.sample(cluster, limit, stop);
+            if failure.is_none() || self.http.is_none() || began.elapsed() > limit || stop.is_cancelled() {
+                return Sample { began, took: began.elapsed(), failure };
+            }
+            pause(PERIOD);
         }
     }
+
+    /// Each look has a new thread, whose namespaces end with it.
+    fn sample(&self, cluster: &Cluster, timeout: Duration, stop: &CancellationToken) -> Sample {
+        let began = Instant::now();
+        let looked = std::thread::scope(|scope| scope.spawn(|| self.look(cluster, timeout, stop)).join());
+        let failure = looked.unwrap_or_else(|_| Err(anyhow!("its thread panicked"))).err();
+        Sample { began, took: began.elapsed(), failure: failure.map(|error| format!("{error:#}")) }
+    }
+
+    fn look(&self, cluster: &Cluster, timeout: Duration, stop: &CancellationToken) -> Result<()> {
+        let from = self.from.as_deref().or(self.http.as_ref().and(Some("cluster")));
+        if let Some(from) = from.filter(|from| *from != "outside") {
+            let host = if from == "cluster" { unharmed_worker(cluster)? } else { from };
+            enter(&cluster.netns_path(host)).context("cannot enter the host's network")?;
+            if let Some(namespace) = &self.namespace
+                && cluster.workers().any(|worker| worker.name == host)
+            {
+                resolve_as_pod(cluster, namespace).context("cannot use the cluster's DNS")?;
+            }
+        }
+        if let Some(url) = self.http.as_ref().and_then(|url| url.strip_prefix("http://")) {
+            let (authority, path) = url.split_once('/').unwrap_or((url, ""));
+            let port = if authority.contains(':') { "" } else { ":80" };
+            return get(&format!("{authority}{port}"), &format!("/{path}"));
+        }
+        if let Some((pod, namespace)) = self.job.clone().zip(self.namespace.as_ref()) {
+            let job = stop.run_until_cancelled(job::run(cluster, namespace, pod, self.limit.unwrap_or(LIMIT)));
+            return block_on(async { job.await.context("it was interrupted")? });
+        }
+        run(self.command.as_ref().context("it has no command")?, &cluster.dir, timeout, stop).map(drop)
+    }
+}
+
+fn unharmed_worker(cluster: &Cluster) -> Result<&str> {
+    let (unhealed, faults) = (record::load(cluster)?, [Undo::PowerOn, Undo::PlugIn, Undo::Unfilter, Undo::Unslow]);
+    let is_hit = |host: &str| faults.iter().any(|undo| unhealed.contains(&undo(host.to_owned())));
+    // The agent that has run longest is not one whose host is still booting.
+    let started = |host: &str| cluster.process_file(host, "agent").metadata().and_then(|file| file.modified()).ok();
+    let workers = cluster.workers().map(|host| host.name.as_str());
+    workers.min_by_key(|host| (is_hit(host), started(host))).context("there is no worker: check `from: outside`")
+}
+
+/// Lets this thread, and what it starts, resolve names as the pods of a namespace do.
+fn resolve_as_pod(cluster: &Cluster, namespace: &str) -> Result<()> {
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
+    let search = format!("{namespace}.svc.cluster.local svc.cluster.local cluster.local");
+    let resolver = format!("nameserver {CLUSTER_DNS}\nsearch {search}\noptions ndots:5 timeout:1\n");
+    for (name, text) in [("resolv.conf", resolver.as_str()), ("nsswitch.conf", "hosts: files dns\n")] {
+        let (file, target) =
+            (record::folder(cluster)?.join(format!("{namespace}.{name}")), Path::new("/etc").join(name));
+        // Other checks may be reading the same text from it.
+        File::options().write(true).create(true).truncate(false).open(&file)?.write_all(text.as_bytes())?;
+        target.exists().then(|| mount_bind(&file, &target)).transpose()?;
+    }
+    Ok(())
 }
 
 /// A running probe.
 pub(crate) struct Prober {
     name: String,
+    pub(crate) limit: Option<Duration>,
     samples: Arc<Mutex<Vec<Sample>>>,
-    stop: Arc<AtomicBool>,
+    stop: CancellationToken,
     thread: JoinHandle<()>,
 }
 
 impl Prober {
     /// Begins to look.
     pub(crate) fn start(probe: Probe, cluster: &Cluster) -> Result<Self> {
-        let samples = Arc::new(Mutex::new(Vec::new()));
-        let stop = Arc::new(AtomicBool::new(false));
-        let namespace = probe.host.as_ref().map(|host| cluster.netns_path(host));
-        let kubeconfig = cluster.dir.join("kubeconfig");
-        let (name, shared, stopped) = (probe.name.clone(), samples.clone(), stop.clone());
-        let thread = std::thread::spawn(move || {
-            while !stopped.load(Ordering::Relaxed) {
-                let began = Instant::now();
-                // A host has a new namespace after each power cut.
-                let looked = namespace.as_deref().map_or(Ok(()), enter).context("cannot enter the host's network");
-                let failure = looked.and_then(|()| probe.look(&kubeconfig)).err().map(|error| format!("{error:#}"));
-                shared.lock().push(Sample { began, took: began.elapsed(), failure });
-                pause(probe.period.saturating_sub(began.elapsed()));
+        let (samples, stop) = (Arc::new(Mutex::new(Vec::new())), CancellationToken::new());
+        let (name, limit) = (probe.name.clone(), probe.limit);
+        let (cluster, shared, stopped) = (cluster.clone(), samples.clone(), stop.clone());
+        let thread = std::thread::Builder::new().spawn(move || {
+            while !stopped.is_cancelled() {
+                // The last look is not cut short, which would count as a failure.
+                let sample = probe.sample(&cluster, COMMAND_TIMEOUT, &CancellationToken::new());
+                let rest = probe.period.unwrap_or(PERIOD).saturating_sub(sample.took);
+                shared.lock().push(sample);
+                pause(rest);
             }
-        });
-        Ok(Self { name, samples, stop, thread })
+        })?;
+        Ok(Self { name, limit, samples, stop, thread })
     }
 
     /// The last look, once there was one.
@@ -192,12 +287,12 @@ impl Prober {
 
     /// Ends the looking and gives all of it.
     pub(crate) fn finish(self) -> Probed {
-        self.stop.store(true, Ordering::Relaxed);
+        self.stop.cancel();
         if self.thread.join().is_err() {
             let failure = Some("its thread panicked".to_owned());
             self.samples.lock().push(Sample { began: Instant::now(), took: Duration::ZERO, failure });
         }
-        Probed { name: self.name, samples: std::mem::take(&mut self.samples.lock()) }
+        Probed { name: self.name, limit: self.limit, samples: std::mem::take(&mut self.samples.lock()) }
     }
 }
 
@@ -205,6 +300,7 @@ impl Probed {
     /// All outages. One lasts from when a look was due until the next success has ended, or until the last look has. Without a failed
     /// look, that time counts if it exceeds `limit` or [`STALL`].
     pub(crate) fn outages(&self, limit: Duration) -> Vec<Outage> {
+        let limit = self.limit.unwrap_or(limit);
         let (mut outages, mut due) = (Vec::new(), None::<Instant>);
         for looks in self.samples.split_inclusive(|sample| sample.failure.is_none()) {
             let (first, last) = (&looks[0], &looks[looks.len() - 1]);
@@ -252,39 +348,37 @@ fn get(authority: &str, path: &str) -> Result<()> {
     }
 }
 
-/// A command in a process group of its own, which ends with its timeout.
-fn run(command: &str, kubeconfig: &PathBuf) -> Result<()> {
+/// Runs a command for the cluster in `dir`, and returns its output. Its process group is killed at the timeout.
+pub(crate) fn run(command: &str, dir: &Path, timeout: Duration, stop: &CancellationToken) -> Result<String> {
+    // A pipe would block the command when it is full, and a process in the background would keep it open.
+    let new_file = || memfd_create("output", MemfdFlags::CLOEXEC).map(File::from);
+    let (stdout, stderr, began) = (new_file()?, new_file()?, Instant::now());
     let mut child = Command::new("sh")
         .args(["-c", command])
-        .env("KUBECONFIG", kubeconfig)
+        .env("KUBECONFIG", dir.join("kubeconfig"))
+        .env("KONTIKI_DIR", dir)
         .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
+        .stdout(stdout.try_clone()?)
+        .stderr(stderr.try_clone()?)
         .process_group(0)
         .spawn()
         .context("cannot run sh")?;
-    let began = Instant::now();
-    loop {
-        if let Some(status) = child.try_wait()? {
-            if status.success() {
-                return Ok(());
-            }
-            let mut said = Vec::new();
-            if let Some(stderr) = &mut child.stderr {
-                // Not to the pipe's end, which a process in the background could keep from coming.
-                let written = rustix::io::ioctl_fionread(&*stderr)?;
-                stderr.take(written.min(2000)).read_to_end(&mut said)?;
-            }
-            let said = String::from_utf8_lossy(&said);
-            return Err(anyhow!("{status}: {}", said.lines().last().unwrap_or_default()));
-        }
-        if began.elapsed() > COMMAND_TIMEOUT {
+    while child.try_wait()?.is_none() {
+        if began.elapsed() > timeout || stop.is_cancelled() {
             killpg(Pid::from_raw(i32::try_from(child.id())?), Signal::SIGKILL)?;
             child.wait()?;
-            return Err(anyhow!("not done within {} s", COMMAND_TIMEOUT.as_secs()));
+            return Err(anyhow!("not done within {} s", began.elapsed().as_secs()));
         }
         pause(POLL);
     }
+    let text = |mut file: File| {
+        let mut bytes = Vec::new();
+        file.rewind().and_then(|()| file.read_to_end(&mut bytes)).map(|_| String::from_utf8_lossy(&bytes).into_owned())
+    };
+    let (status, stdout, stderr) = (child.wait()?, text(stdout)?, text(stderr)?);
+    let last_lines = Vec::from_iter([&stdout, &stderr].into_iter().filter_map(|text| text.lines().last()));
+    ensure!(status.success(), "{status}: {:.2000}", last_lines.join("; "));
+    Ok(stdout)
 }
 
 #[allow(clippy::disallowed_methods, reason = "the pace of a thread that looks at something again and again")]
@@ -298,13 +392,17 @@ mod tests {
 
     use super::*;
 
+    fn run(command: &str) -> Result<String> {
+        super::run(command, Path::new("/none"), LIMIT, &CancellationToken::new())
+    }
+
     #[test]
     fn probes_are_read_and_mistakes_named() {
         let probe = Probe::parse("web@w1=http://10.0.0.1:8080/ready").unwrap();
-        assert_eq!((probe.name.as_str(), probe.host.as_deref()), ("web", Some("w1")));
-        assert_eq!(probe.ask, Ask::Url { authority: "10.0.0.1:8080".into(), path: "/ready".into() });
+        assert_eq!((probe.name.as_str(), probe.from.as_deref()), ("web", Some("w1")));
+        assert_eq!(probe.http.unwrap(), "http://10.0.0.1:8080/ready");
         let probe = Probe::parse("pods=test $(kubectl get pods -o name | wc -l) = 4").unwrap();
-        assert_eq!(probe.ask, Ask::Command("test $(kubectl get pods -o name | wc -l) = 4".into()));
+        assert_eq!(probe.command, Some("test $(kubectl get pods -o name | wc -l) = 4".into()));
         for (given, named) in [("web", "has no name"), ("=x", "names nothing"), ("web=https://x/", "curl -fsS")] {
             let error = Probe::parse(given).unwrap_err().to_string();
             assert!(error.contains(named), "{given}: {error}");
@@ -334,9 +432,9 @@ mod tests {
 
     #[test]
     fn a_command_counts_by_its_exit_code_and_says_why() {
-        let kubeconfig = PathBuf::from("/none");
-        assert!(run("test $KUBECONFIG = /none", &kubeconfig).is_ok());
-        let failure = run("echo no such thing >&2; exit 3", &kubeconfig).unwrap_err().to_string();
+        assert_eq!(run("head -c 100000 /dev/zero >&2; echo web-0").unwrap(), "web-0\n");
+        assert!(run("test $KUBECONFIG = /none/kubeconfig").is_ok());
+        let failure = run("echo no such thing >&2; exit 3").unwrap_err().to_string();
         assert!(failure.contains("no such thing") && failure.contains('3'), "{failure}");
     }
 
@@ -350,14 +448,14 @@ mod tests {
         };
         let samples = [(0, false), (200, true), (400, true), (600, false), (800, true)];
         let samples = samples.map(|(millis, failed)| sample(millis, failed)).to_vec();
-        let outages = Probed { name: "web".into(), samples }.outages(STALL);
+        let outages = Probed { name: "web".into(), limit: None, samples }.outages(STALL);
         let lasted: Vec<u128> = outages.iter().map(|outage| outage.lasted.as_millis()).collect();
         assert_eq!(lasted, [410, 10]);
     }
 
     #[test]
     fn a_failed_command_is_reported_while_its_background_process_runs() {
-        let failure = run("sleep 60 & echo $! >&2; false", &PathBuf::new()).unwrap_err().to_string();
+        let failure = run("sleep 60 & echo $! >&2; false").unwrap_err().to_string();
         let pid = failure.rsplit(' ').next().unwrap().parse().unwrap();
         kontiki_host::process::Process::find(pid).expect("it still runs").signal(Signal::SIGKILL).unwrap();
     }

@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use ::api::view::{UnstructuredList, View as _};
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use client::Kubeconfig;
@@ -31,6 +30,7 @@ use super::{
 };
 use crate::{
     api::{self, Api},
+    faults::pods::Pod,
     observer::Observer,
 };
 
@@ -164,32 +164,16 @@ impl Session {
         }
     }
 
-    /// The pods that are not Terminating, by namespace, name and UID.
-    pub(crate) async fn live_pods(&self) -> Result<BTreeSet<String>> {
-        let (_, list) = self.ask(Method::GET, "/api/v1/pods", String::new()).await?;
-        let list: serde_json::Value = serde_json::from_slice(&list)?;
-        let pods = UnstructuredList::of(&list).items().iter().map(|pod| pod.metadata());
-        let live = pods.filter(|pod| !pod.deletion_timestamp().is_set());
-        Ok(live.map(|pod| format!("{}/{} {}", pod.namespace(), pod.name(), pod.uid())).collect())
+    /// All pods, by namespace, name and UID.
+    pub(crate) async fn pods(&self) -> Result<BTreeMap<String, Pod>> {
+        let pods = until(async || Pod::list(&self.kube, None).await).await?;
+        Ok(pods.into_iter().map(|pod| (format!("{} {}", pod.name(), pod.view().metadata().uid()), pod)).collect())
     }
 
     /// Since when each node is Ready; nothing for one that is not.
     pub(crate) async fn nodes(&self) -> Result<BTreeMap<String, Option<String>>> {
         let nodes = until(async || objects::nodes(&self.kube).await).await?;
         Ok(nodes.into_iter().map(|node| (node.name, node.ready.then_some(node.since))).collect())
-    }
-
-    /// Whether every master passes `/readyz`. One that was sick stays unready for a while after it is healed.
-    pub(crate) async fn masters_are_ready(&self) -> bool {
-        let Ok(tls) = api::certificate(&self.kubeconfig) else { return false };
-        for address in &self.addresses {
-            let mut api = Api::new(*address, tls.clone());
-            if !matches!(timeout(ATTEMPT_TIMEOUT, api.stream("/readyz")).await, Ok(Ok(_))) {
-                sleep(PAUSE).await;
-                return false;
-            }
-        }
-        true
     }
 
     /// Each member's hash of all keys at this revision.
@@ -311,7 +295,7 @@ fn after(prefix: &str) -> Bytes {
 }
 
 /// Tries until it succeeds, for as long as a healed cluster may take.
-pub(super) async fn until<T>(mut ask: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+pub(crate) async fn until<T>(mut ask: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         let why = match timeout(ATTEMPT_TIMEOUT, ask()).await {

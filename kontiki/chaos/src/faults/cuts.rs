@@ -24,12 +24,15 @@ pub(crate) enum Group {
 }
 
 /// Which packets of the victim are dropped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum Direction {
     Both,
     /// It is heard, and hears nothing.
+    #[serde(alias = "from")]
     In,
     /// It hears, and is not heard.
+    #[serde(alias = "to")]
     Out,
 }
 

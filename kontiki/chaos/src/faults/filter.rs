@@ -17,7 +17,7 @@ use kontiki_local_cluster::network::FABRIC;
 use super::{
     Action, Lost,
     cuts::{Direction, End, Group},
-    machines,
+    link, machines,
     record::{self, Undo},
 };
 
@@ -108,7 +108,8 @@ impl Filter {
     /// Puts it in place, instead of any filter that its victims have.
     pub(crate) fn add(&self, cluster: &Cluster, lasts: Duration) -> Result<()> {
         let by_victim = self.links.chunk_by(|one, next| one.0 == next.0);
-        nft(cluster, &by_victim.map(|links| self.rules(links, lasts)).collect::<String>())
+        nft(cluster, FABRIC, &by_victim.map(|links| self.rules(links, lasts)).collect::<String>())
+            .context("cannot filter on the bridge, for which the kernel needs CONFIG_NF_TABLES_BRIDGE")
     }
 
     fn rules(&self, links: &[(End, End)], lasts: Duration) -> String {
@@ -140,7 +141,7 @@ impl Filter {
 
 /// Lets all packets of a host pass again, if any were dropped.
 pub(crate) fn remove(cluster: &Cluster, host: &str) -> Result<()> {
-    nft(cluster, &removal(host))
+    nft(cluster, FABRIC, &removal(host))
 }
 
 fn removal(host: &str) -> String {
@@ -150,11 +151,13 @@ fn removal(host: &str) -> String {
 
 /// How many packets of a host were dropped.
 pub(crate) fn dropped(cluster: &Cluster, host: &str) -> Result<u64> {
-    let (netns, table) = (cluster.netns(FABRIC), format!("{TABLE}_{host}"));
-    let list = ["netns", "exec", &netns, "nft", "list", "table", "bridge", &table];
-    let output = Command::new("ip").args(list).output().context("cannot run `ip`")?;
-    ensure!(output.status.success(), "nft: {}", String::from_utf8_lossy(&output.stderr).trim());
-    packets(&String::from_utf8_lossy(&output.stdout)).context("nft shows no counter")
+    counted(cluster, FABRIC, &format!("bridge {TABLE}_{host}"))
+}
+
+/// The counter of a table on a host or in the fabric.
+pub(super) fn counted(cluster: &Cluster, place: &str, table: &str) -> Result<u64> {
+    packets(&link::run(cluster, "ip", &["netns", "exec", &cluster.netns(place), "nft", "list", "table", table])?)
+        .context("nft shows no counter")
 }
 
 fn packets(listing: &str) -> Option<u64> {
@@ -163,8 +166,8 @@ fn packets(listing: &str) -> Option<u64> {
     words.next()?.parse().ok()
 }
 
-fn nft(cluster: &Cluster, rules: &str) -> Result<()> {
-    let netns = cluster.netns(FABRIC);
+pub(super) fn nft(cluster: &Cluster, place: &str, rules: &str) -> Result<()> {
+    let netns = cluster.netns(place);
     let mut child = Command::new("ip")
         .args(["netns", "exec", &netns, "nft", "-f", "-"])
         .stdin(Stdio::piped())
@@ -176,11 +179,7 @@ fn nft(cluster: &Cluster, rules: &str) -> Result<()> {
         .context("cannot run `ip`: install iproute2 (`apt-get install iproute2`)")?;
     child.stdin.take().context("a pipe was asked for")?.write_all(rules.as_bytes())?;
     let output = child.wait_with_output()?;
-    ensure!(
-        output.status.success(),
-        "nft cannot filter on the bridge, for which the kernel needs CONFIG_NF_TABLES_BRIDGE: {}",
-        String::from_utf8_lossy(&output.stderr).trim()
-    );
+    ensure!(output.status.success(), "nft: {}", String::from_utf8_lossy(&output.stderr).trim());
     Ok(())
 }
 

@@ -22,12 +22,13 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
-    /// Starts one; from now on nothing that is recorded stays injected.
-    pub(crate) fn start(cluster: &Cluster) -> Result<Self> {
+    /// Starts one; from now on nothing that is recorded stays injected. With an `owner`, it heals only the record of that process.
+    pub(crate) fn start(cluster: &Cluster, owner: Option<u32>) -> Result<Self> {
         let program = std::env::current_exe().context("cannot find this program's executable")?;
         let mut child = Command::new(program)
             .args(["chaos", "guard", "--dir"])
             .arg(&cluster.dir)
+            .args(owner.map(|pid| pid.to_string()))
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -48,12 +49,13 @@ impl Drop for Guard {
 }
 
 /// The guard's own work.
-pub(crate) fn run(dir: &Path) -> Result<()> {
+pub(crate) fn run(dir: &Path, owner: Option<u32>) -> Result<()> {
     let mut nothing = Vec::new();
     std::io::stdin().read_to_end(&mut nothing).context("the pipe broke")?;
     let Some(cluster) = Cluster::load(dir)? else { return Ok(()) };
-    if record::load(&cluster)?.is_empty() {
-        return Ok(());
+    if let Some(pid) = owner {
+        record::use_own(pid);
+        return record::heal(&cluster).map(drop);
     }
     match record::hold_with_timeout(&cluster)? {
         Some(_held) => record::heal(&cluster).map(drop),

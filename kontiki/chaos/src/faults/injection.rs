@@ -38,6 +38,8 @@ const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct Injection {
     pub(crate) fault: &'static Fault,
     pub(crate) hosts: Vec<String>,
+    /// What a power cut does to the agent's directory `run`.
+    pub(crate) run_dir: RunDir,
     processes: Vec<Process>,
     lasts: Duration,
     pick: u64,
@@ -78,15 +80,18 @@ impl Injection {
         lasts: Duration,
         pick: u64,
     ) -> Result<Self> {
+        let running = hosts.iter().map(|host| process::of(cluster, host, fault.role(cluster, host)));
         let processes = match fault.action {
-            Action::Filter(_) | Action::Cut(_) | Action::Flap | Action::Slow => Vec::new(),
+            Action::Filter(_) | Action::Cut(_) | Action::Unplug | Action::Flap | Action::Slow => Vec::new(),
             Action::Transfer | Action::Upgrade | Action::Clock(_) => Vec::new(),
             Action::RollBackend | Action::ChangeRoutes | Action::Isolate | Action::Busy => Vec::new(),
-            _ => hosts.iter().map(|host| process::of(cluster, host, fault.role())).collect::<Result<_>>()?,
+            Action::PowerOff => running.flatten().collect(),
+            _ => running.collect::<Result<_>>()?,
         };
         let mut this = Self {
             fault,
             hosts,
+            run_dir: RunDir::Kept,
             processes,
             lasts,
             pick,
@@ -114,7 +119,7 @@ impl Injection {
                     before.elsewhere = steering::steer(cluster, known(cluster, victim)?).await?.err();
                 }
             }
-            Action::Flap => before.link_changes = self.sum(|host| link::changes(cluster, host))?,
+            Action::Unplug | Action::Flap => before.link_changes = self.sum(|host| link::changes(cluster, host))?,
             Action::LimitDescriptors => {
                 before.descriptors = self.processes.iter().map(descriptors::limit).collect::<Result<_>>()?;
             }
@@ -135,12 +140,12 @@ impl Injection {
 
     /// How to undo it.
     fn how_to_undo(&self, cluster: &Cluster) -> Vec<Undo> {
-        let role = || self.fault.role().to_owned();
+        let role = |host: &str| self.fault.role(cluster, host).to_owned();
         let hosts = |undo: fn(String) -> Undo| self.hosts.iter().cloned().map(undo).collect();
         let boots = self.hosts.iter().flat_map(|host| power::boot(cluster, host));
         match self.fault.action {
             Action::Kill | Action::NoQuorum(_) => {
-                self.hosts.iter().map(|host| Undo::Start(host.clone(), role())).collect()
+                self.hosts.iter().map(|host| Undo::Start(host.clone(), role(host))).collect()
             }
             Action::PowerOff => boots.collect(),
             Action::Disaster(Disaster::BitFlip) => {
@@ -150,22 +155,22 @@ impl Injection {
             Action::Disaster(Disaster::OldSnapshot) => [hosts(Undo::RemoveSnapshot), Vec::from_iter(boots)].concat(),
             Action::Stop => {
                 let ending = self.hosts.iter().zip(&self.processes);
-                ending.map(|(host, process)| Undo::Restart(host.clone(), role(), *process)).collect()
+                ending.map(|(host, process)| Undo::Restart(host.clone(), role(host), *process)).collect()
             }
             Action::Pause => self.processes.iter().map(|process| Undo::Continue(*process)).collect(),
             Action::Filter(_) | Action::Cut(_) | Action::Isolate | Action::Busy => hosts(Undo::Unfilter),
-            Action::Flap => hosts(Undo::PlugIn),
+            Action::Unplug | Action::Flap => hosts(Undo::PlugIn),
             Action::Slow => hosts(Undo::Unslow),
             Action::Clock(_) => hosts(Undo::SetClock),
-            // An upgrade and an overload write down their own steps.
-            Action::Upgrade | Action::Overload(_) => Vec::new(),
+            // These write down their own steps.
+            Action::Pod(_) | Action::Upgrade | Action::Overload(_) => Vec::new(),
             Action::Transfer | Action::RollBackend | Action::ChangeRoutes => Vec::new(),
             Action::LimitDescriptors => {
                 let limits = self.processes.iter().zip(&self.before.descriptors);
                 limits.map(|(process, limit)| Undo::Descriptors(*process, *limit)).collect()
             }
             Action::LimitMemory => {
-                let starts = self.hosts.iter().map(|host| Undo::Start(host.clone(), role()));
+                let starts = self.hosts.iter().map(|host| Undo::Start(host.clone(), role(host)));
                 self.releases(Short::Memory).chain(starts).collect()
             }
             Action::LimitCpu(_) => self.releases(Short::Cpu).collect(),
@@ -194,7 +199,7 @@ impl Injection {
             Action::Filter(_) | Action::Cut(_) | Action::Isolate | Action::Busy => {
                 self.filter()?.0.add(cluster, self.lasts)
             }
-            Action::Flap => self.hosts.iter().try_for_each(|host| link::set(cluster, host, false)),
+            Action::Unplug | Action::Flap => self.hosts.iter().try_for_each(|host| link::set(cluster, host, false)),
             Action::Slow => self.hosts.iter().try_for_each(|host| link::slow(cluster, host)),
             Action::Transfer => self.transfer(cluster, access).await,
             Action::LimitDescriptors => self.processes.iter().try_for_each(|process| {
@@ -209,7 +214,9 @@ impl Injection {
             Action::SlowDisk(writes) => self.confine(cluster, Short::Disk, writes),
             Action::Disaster(_) => self.flips().iter().try_for_each(Flip::make),
             Action::Clock(moved) => self.move_clocks(cluster, moved, 0),
-            Action::Upgrade | Action::RollBackend | Action::ChangeRoutes | Action::Overload(_) => Ok(()),
+            Action::Upgrade | Action::RollBackend | Action::ChangeRoutes | Action::Pod(_) | Action::Overload(_) => {
+                Ok(())
+            }
         }
     }
 
@@ -242,7 +249,7 @@ impl Injection {
     }
 
     async fn power_off(&self, cluster: &Cluster) -> Result<()> {
-        let all = self.hosts.iter().map(|host| power::cut(cluster, host, RunDir::Kept));
+        let all = self.hosts.iter().map(|host| power::cut(cluster, host, self.run_dir));
         futures_util::future::join_all(all).await.into_iter().collect()
     }
 
@@ -252,8 +259,13 @@ impl Injection {
             cluster.masters().find(|host| host.name == *leader).context("the leader is not a host of this cluster")?;
         let url = format!("https://{}:2379", host.address);
         let members = access.members(&url, true).await?;
-        let others: Vec<u64> = members.iter().filter(|m| m.name != *leader && !m.is_learner).map(|m| m.id).collect();
-        ensure!(!others.is_empty(), "no other master votes");
+        let mut others = Vec::new();
+        for member in members.iter().filter(|member| member.name != *leader && !member.is_learner) {
+            // An impaired master is not ready, and would get no votes.
+            let is_ready = crate::api::is_ready(cluster, known(cluster, &member.name)?).await;
+            others.extend(is_ready.then_some(member.id));
+        }
+        ensure!(!others.is_empty(), "no other master votes and is ready");
         let picked = usize::try_from(self.pick % others.len() as u64).unwrap_or(0);
         let request = MoveLeaderRequest { target_id: others[picked] };
         MaintenanceClient::new(access.channel(&url)?).move_leader(request).await?;
@@ -335,7 +347,7 @@ impl Injection {
             }
             Action::Filter(_) | Action::Cut(_) | Action::Isolate | Action::Busy => self.proof_of_filter(cluster),
             Action::Slow => count("packets held back", self.sum(|host| link::held_back(cluster, host))?),
-            Action::Flap => {
+            Action::Unplug | Action::Flap => {
                 let changes = self.sum(|host| link::changes(cluster, host))?;
                 count("changes of the link", changes.saturating_sub(self.before.link_changes))
             }
@@ -351,7 +363,7 @@ impl Injection {
                 Ok(format!("{} was ended by the kernel for want of memory", listed(&self.processes)))
             }
             Action::Upgrade => bail!("nothing was upgraded"),
-            Action::RollBackend | Action::ChangeRoutes | Action::Overload(_) | Action::Disaster(_) => {
+            Action::RollBackend | Action::ChangeRoutes | Action::Overload(_) | Action::Disaster(_) | Action::Pod(_) => {
                 bail!("it did not come to its end")
             }
             Action::LimitCpu(_) => count("periods were throttled", self.sum(|host| cgroup::throttled(cluster, host))?),
@@ -400,7 +412,7 @@ pub(crate) fn listed(processes: &[Process]) -> String {
     format!("process {}", ids.join(", "))
 }
 
-fn count(what: &str, number: u64) -> Result<String> {
+pub(super) fn count(what: &str, number: u64) -> Result<String> {
     ensure!(number > 0, "0 {what}");
     Ok(format!("{number} {what}"))
 }

@@ -83,7 +83,7 @@ fn ends(cluster: &Cluster, host: &str) -> [(String, String); 2] {
     [(cluster.netns(FABRIC), port(host)), (cluster.netns(host), "eth0".to_owned())]
 }
 
-fn run(cluster: &Cluster, program: &str, arguments: &[&str]) -> Result<String> {
+pub(super) fn run(cluster: &Cluster, program: &str, arguments: &[&str]) -> Result<String> {
     let hint = || format!("cannot run `{program}`: install iproute2 (`apt-get install iproute2`)");
     // Of a group of its own: Ctrl-C must not end what heals.
     let output = Command::new(program)

@@ -7,7 +7,14 @@ use kontiki_local_cluster::{
     power::{self, RunDir},
 };
 
-use super::record::Undo;
+use super::{Action, BY_VICTIM, Fault, no_quorum::Second, record::Undo};
+
+impl Fault {
+    /// Whether the agent's directory `run` is lost unless `--keep-run-dir` is given.
+    pub(crate) fn loses_run_dir(&self) -> bool {
+        self.second().is_some_and(Second::cuts_power) || (self.action == Action::PowerOff && BY_VICTIM.contains(self))
+    }
+}
 
 /// How a power cut is undone: the host gets its network, and then its server and agent start.
 pub(crate) fn boot(cluster: &Cluster, name: &str) -> Vec<Undo> {

@@ -2,11 +2,15 @@
 //!
 //! An entry is synced to disk before its fault is injected, so the guard, `kontiki chaos heal`, the next run or
 //! `kontiki up` can undo it after a killed run. Undo actions are idempotent.
+//!
+//! The holder of the cluster owns the shared record. Any process can also have a record of its own, which the next holder takes over
+//! when that process has ended.
 
 use std::{
     fs::{self, File, OpenOptions},
     path::{Path, PathBuf},
     process::Child,
+    sync::OnceLock,
     time::{Duration, Instant},
 };
 
@@ -19,11 +23,12 @@ use nix::{
     fcntl::{Flock, FlockArg},
     sys::signal::Signal,
 };
+use node_agent_host::files::remove_all;
 use serde::{Deserialize, Serialize};
 
 use super::{
     cgroup::{self, Short},
-    clock, descriptors, disasters, filter, link, overload, process,
+    clock, descriptors, disasters, filter, link, overload, pods, process,
 };
 
 /// How long a killed process may take to be gone.
@@ -33,12 +38,17 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// How long another command may still hold the cluster.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The process whose own record this one uses instead of the shared one.
+static OWNER: OnceLock<u32> = OnceLock::new();
+
 /// How one fault is undone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(crate) enum Undo {
     /// Let all packets of this host pass.
     Unfilter(String),
+    /// Remove the rules and queues with this number from this host's pods.
+    UnfilterPods(String, u16),
     /// Bring this host's link up.
     PlugIn(String),
     /// Give this host its network back after a power cut.
@@ -57,7 +67,7 @@ pub(crate) enum Undo {
     Start(String, String),
     /// The same, when this process has ended: it was told to, and may be at it for a while.
     Restart(String, String, Process),
-    /// Delete the namespace of an overload.
+    /// Delete the namespace of a run or an overload.
     DeleteNamespace(String),
     /// Undo the damage to a log.
     FlipBack(disasters::Flip),
@@ -69,6 +79,7 @@ impl Undo {
     fn apply(&self, cluster: &Cluster) -> Result<Option<Child>> {
         match self {
             Self::Unfilter(host) => filter::remove(cluster, host)?,
+            Self::UnfilterPods(host, id) => pods::network::remove(cluster, host, *id)?,
             Self::PlugIn(host) => link::set(cluster, host, true)?,
             Self::PowerOn(host) => power::on(cluster, host)?,
             Self::Unslow(host) => link::unslow(cluster, host)?,
@@ -92,6 +103,7 @@ impl Undo {
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::Unfilter(host) => format!("{host} gets all its packets again"),
+            Self::UnfilterPods(host, _) => format!("the pods on {host} get all their packets again"),
             Self::PlugIn(host) => format!("{host} is plugged in"),
             Self::PowerOn(host) => format!("{host} has power"),
             Self::Unslow(host) => format!("the link of {host} is fast again"),
@@ -140,13 +152,42 @@ pub(crate) fn folder(cluster: &Cluster) -> Result<PathBuf> {
 }
 
 fn path(dir: &Path) -> PathBuf {
-    dir.join("chaos/injected.json")
+    OWNER.get().map_or_else(|| dir.join("chaos/injected.json"), |pid| own_path(dir, *pid))
+}
+
+fn own_path(dir: &Path, pid: u32) -> PathBuf {
+    dir.join(format!("chaos/{pid}.injected"))
+}
+
+/// From now on, this process uses only the record of `pid`, and needs no hold of the cluster.
+pub(crate) fn use_own(pid: u32) {
+    OWNER.get_or_init(|| pid);
+}
+
+/// Records what has to be undone only if this process ends before it has removed the returned file.
+pub(crate) fn add_for_exit(cluster: &Cluster, undo: &Undo) -> Result<PathBuf> {
+    let path = own_path(&cluster.dir, std::process::id());
+    files::write_durably(&path, &serde_json::to_vec(&[undo])?, 0o600).map(|()| path)
+}
+
+fn take_over(cluster: &Cluster) -> Result<()> {
+    for entry in fs::read_dir(folder(cluster)?)?.flatten() {
+        let owner = entry.file_name().to_str().and_then(|name| name.strip_suffix(".injected")?.parse().ok());
+        if owner.is_some_and(|pid| Process::find(pid).is_none()) {
+            add(cluster, &read(&entry.path())?)?;
+            remove_all(&entry.path())?;
+        }
+    }
+    Ok(())
 }
 
 /// What is not healed.
 pub(crate) fn load(cluster: &Cluster) -> Result<Vec<Undo>> {
-    let path = path(&cluster.dir);
-    match fs::read(&path) {
+    read(&path(&cluster.dir))
+}
+
+fn read(path: &Path) -> Result<Vec<Undo>> {
+    match fs::read(path) {
         Ok(text) => serde_json::from_slice(&text).with_context(|| format!("{} is damaged", path.display())),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
         Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
@@ -265,7 +306,7 @@ pub(crate) struct Hold(#[allow(dead_code, reason = "held, not read")] Flock<File
 /// Takes hold of a cluster, unless another command holds it.
 pub(crate) fn hold(cluster: &Cluster) -> Result<Option<Hold>> {
     match Flock::lock(open_lock(cluster, "lock")?, FlockArg::LockExclusiveNonblock) {
-        Ok(lock) => Ok(Some(Hold(lock))),
+        Ok(lock) => take_over(cluster).map(|()| Some(Hold(lock))),
         Err((_, Errno::EWOULDBLOCK)) => Ok(None),
         Err((_, error)) => Err(error).with_context(|| format!("cannot lock {}/chaos/lock", cluster.dir.display())),
     }

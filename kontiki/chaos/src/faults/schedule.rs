@@ -17,7 +17,7 @@ const BESIDE: std::ops::Range<f64> = 0.15..0.5;
 /// One fault of a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Planned {
-    /// When, counted from the beginning of the run; never earlier, later when healing takes its time.
+    /// When: from the beginning of the run as it is drawn, and after the previous step in a scenario.
     pub(crate) at: Duration,
     pub(crate) fault: &'static Fault,
     /// How long it is left to work.

@@ -31,7 +31,7 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
 
 /// How a probe broke its promise, if it did.
 pub(crate) fn violation(evidence: &Evidence, probe: &Probed) -> Option<String> {
-    let (name, limit) = (&probe.name, evidence.limits.outage);
+    let (name, limit) = (&probe.name, probe.limit.unwrap_or(evidence.limits.outage));
     let Some(last) = probe.samples.last() else { return Some(format!("the probe {name} never ran")) };
     let outages = probe.outages(limit);
     let (how_long, outage) = match last.failure {

@@ -5,12 +5,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use jiff::fmt::serde::unsigned_duration::friendly::compact::required;
 use kontiki_access::objects::Containers;
 
 use crate::{
     clients::{
         applications::{Measured, Observed},
-        probes::Probed,
+        pods::PodHistory,
+        probes::{Probed, Sample},
         registers::Operation,
         service::Asked,
         tenant::ReadBack,
@@ -63,6 +65,9 @@ pub(crate) struct Evidence {
     /// The clients at each machine, if a fault needs them.
     pub(crate) machines: Option<Measured>,
     pub(crate) probes: Vec<Probed>,
+    /// The user's checks before and after the faults, by name.
+    pub(crate) checks: Vec<(String, Sample)>,
+    pub(crate) pods: BTreeMap<String, PodHistory>,
     pub(crate) workload: Option<Ended>,
     /// What went wrong with the run itself.
     pub(crate) errors: Vec<String>,
@@ -71,16 +76,28 @@ pub(crate) struct Evidence {
 }
 
 /// What the user allows.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct Limits {
     /// The longest time without an acknowledged write.
+    #[serde(with = "required")]
     pub(crate) gap: Duration,
     /// The longest outage of a probe.
+    #[serde(with = "required")]
     pub(crate) outage: Duration,
     /// The longest outage of the run's Services, its Ingress and DNS.
+    #[serde(with = "required")]
     pub(crate) application: Duration,
     /// The longest time from the start of a rebooted worker's agent until the worker serves.
+    #[serde(with = "required")]
     pub(crate) boot: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        let [gap, outage, application, boot] = [30, 10, 1, 5].map(Duration::from_secs);
+        Self { gap, outage, application, boot }
+    }
 }
 
 /// A writer, what it was told, and what is there.
@@ -150,6 +167,36 @@ pub(crate) struct PowerCut<'a> {
 }
 
 impl Injected {
+    pub(crate) fn healed_now(
+        planned: Planned,
+        hosts: Vec<String>,
+        began: Instant,
+        proof: Result<String, String>,
+        leaders: (String, Option<String>),
+    ) -> Self {
+        let healed = Instant::now();
+        Self {
+            planned,
+            hosts,
+            began,
+            healed,
+            recovered: None,
+            proof,
+            leaders,
+            user: None,
+            pair: None,
+            overloaded: None,
+        }
+    }
+
+    /// Its entry in the output of `-o json`.
+    pub(crate) fn json(&self) -> serde_json::Value {
+        serde_json::json!({
+                   "fault": self.planned.fault, "victims": self.hosts, "state": "ended", "seconds": (self.healed - self.began).as_secs_f64(),
+                   "effect": self.proof.as_ref().ok(), "failure": self.proof.as_ref().err(),
+        })
+    }
+
     /// The fault and its victims.
     pub(crate) fn title(&self) -> String {
         let hosts = self.pair.as_ref().map_or_else(|| self.hosts.join(", "), |pair| pair.worker.clone());
@@ -171,6 +218,40 @@ impl Injected {
 }
 
 impl Evidence {
+    /// That of a run which has seen nothing yet.
+    pub(crate) fn new(limits: Limits, size: Size) -> Self {
+        Self {
+            epoch: Instant::now(),
+            length: Duration::ZERO,
+            writers: Vec::new(),
+            operations: Vec::new(),
+            heard: Vec::new(),
+            leaders: Vec::new(),
+            claims: BTreeMap::new(),
+            injected: Vec::new(),
+            hashes: Vec::new(),
+            containers: Default::default(),
+            live_pods: Default::default(),
+            nodes: Default::default(),
+            service: None,
+            traffic: Vec::new(),
+            applications: None,
+            machines: None,
+            probes: Vec::new(),
+            checks: Vec::new(),
+            pods: BTreeMap::new(),
+            workload: None,
+            errors: Vec::new(),
+            limits,
+            size,
+        }
+    }
+
+    /// Whether the run had its own clients, by which Kontiki itself is judged.
+    pub(crate) fn has_promises(&self) -> bool {
+        !self.writers.is_empty()
+    }
+
     /// The cuts, each with what the user saw.
     pub(crate) fn cuts(&self) -> impl Iterator<Item = (&Injected, &Experience)> {
         self.injected.iter().filter_map(|one| Some((one, one.user.as_ref()?)))
@@ -289,11 +370,7 @@ pub(crate) mod sample {
     //! A small run in which everything is as it should be: tests spoil one thing of it.
 
     use super::*;
-    use crate::{
-        clients::{probes::Sample, watchers::Event},
-        faults::find,
-        linearizability::Effect,
-    };
+    use crate::{clients::watchers::Event, faults::find, linearizability::Effect};
 
     pub(crate) fn at(epoch: Instant, millis: u64) -> Instant {
         epoch + Duration::from_millis(millis)
@@ -354,11 +431,15 @@ pub(crate) mod sample {
             live_pods: (pods.keys().cloned().collect(), pods.keys().cloned().collect()),
             containers: (pods.clone(), pods),
             nodes: ([ready("w1")].into(), [ready("w1")].into()),
-            service: Some(Asked { clients: vec![Probed { name: "w1".into(), samples: looks(epoch, 100) }] }),
+            service: Some(Asked {
+                clients: vec![Probed { limit: None, name: "w1".into(), samples: looks(epoch, 100) }],
+            }),
             traffic: Vec::new(),
             applications: None,
             machines: None,
-            probes: vec![Probed { name: "web".into(), samples: looks(epoch, 200) }],
+            probes: vec![Probed { limit: None, name: "web".into(), samples: looks(epoch, 200) }],
+            checks: Vec::new(),
+            pods: BTreeMap::new(),
             workload: None,
             errors: Vec::new(),
             limits: Limits {

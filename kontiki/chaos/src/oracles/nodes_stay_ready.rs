@@ -2,7 +2,7 @@
 //! affect readiness. Only a host that a fault may keep away for longer is merely Ready again in the end.
 
 use super::{Evidence, some};
-use crate::faults::no_quorum::Second;
+use crate::faults::{BY_VICTIM, no_quorum::Second, schedule::Planned};
 
 pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
     let (before, after) = &evidence.nodes;
@@ -11,7 +11,11 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
         |node: &String| evidence.pairs().any(|(_, pair)| pair.second == Second::Replaced && pair.worker == *node);
     let was_lost = |node: &String| {
         let mut own = evidence.injected.iter().filter(|one| one.hosts.contains(node));
-        own.any(|one| one.planned.fault.loses_machines() && !one.planned.fault.is_of_path())
+        own.any(|one| {
+            let Planned { fault, lasts, .. } = one.planned;
+            let is_users_choice = BY_VICTIM.contains(fault) || (lasts > fault.lasts && !fault.fills_run());
+            is_users_choice || (fault.loses_machines() && !fault.is_of_path())
+        })
     };
     let mut wrong = Vec::new();
     for (node, ready) in before {

@@ -6,14 +6,18 @@ use crate::oracles::{bounded_outages, evidence::Injected, watches};
 /// All of it.
 pub(super) fn page(report: &Report<'_>) -> String {
     let title = if report.passed() { "passed" } else { "broken" };
+    let of_promises =
+        |part: fn(&Report<'_>) -> String| if report.evidence.has_promises() { part(report) } else { String::new() };
     let parts = [
         header(report),
-        cards(report),
-        pictures(report),
+        of_promises(cards),
+        picture(report),
+        of_promises(write_gaps),
         promises(report),
         tables(report.evidence).map(|(title, table)| section(title, &table)).concat(),
         schedule(report),
-        kinds(report),
+        of_promises(kinds),
+        logs(report),
         repeat(report),
     ];
     document(&format!("{title}, seed {}", report.seed), &parts.concat())
@@ -102,16 +106,27 @@ fn cards(report: &Report<'_>) -> String {
     format!("<div class=\"cards\">{cards}</div>\n")
 }
 
-fn pictures(report: &Report<'_>) -> String {
+fn picture(report: &Report<'_>) -> String {
     format!(
         "<h2>What happened</h2>\n<p class=\"note\">Time runs to the right. A fault is there while its band is; below it, what clients saw at that moment. \
-         Latency is on a logarithmic scale. Red: no write was acknowledged, or a probe or a connection to the run's own Service failed. Point at a shape for its numbers.</p>\n\
-         <figure>{}</figure>\n\
-         <h2>Write gaps</h2>\n<p class=\"note\">For each fault, or two at once, the longest time without an acknowledged write, from its injection until the cluster was whole again. \
+         Latency is on a logarithmic scale. Red: no write was acknowledged, a check or a connection to the run's own Service failed, or a pod was not ready. Point at a shape for its numbers.</p>\n\
+         <figure>{}</figure>\n",
+        timeline::svg(report.evidence),
+    )
+}
+
+fn logs(report: &Report<'_>) -> String {
+    let pods = report.evidence.pods.iter().map(|(name, pod)| (escape(name), escape(&pod.logs())));
+    pods.map(|(name, logs)| format!("<details><summary>Logs of {name}</summary><pre>{logs}</pre></details>\n"))
+        .collect()
+}
+
+fn write_gaps(report: &Report<'_>) -> String {
+    format!(
+        "<h2>Write gaps</h2>\n<p class=\"note\">For each fault, or two at once, the longest time without an acknowledged write, from its injection until the cluster was whole again. \
          Writers write about every 10 ms, or less often in a long run with overloads, so that is the least.</p>\n\
          <figure><div class=\"legend\"><span><i style=\"background:var(--etcd)\"></i>through the etcd port</span>\
          <span><i style=\"background:var(--api)\"></i>through the Kubernetes API</span></div>{}</figure>\n",
-        timeline::svg(report.evidence),
         gaps::histogram(report.evidence),
     )
 }

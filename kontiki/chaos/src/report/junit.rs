@@ -1,13 +1,13 @@
-//! The JUnit report: one test case per oracle and per probe.
+//! The JUnit report: one test case per oracle, check and fault.
 
 use super::{Report, escape, verdict};
-use crate::oracles::{RUN_COMPLETED, bounded_outages, evidence::Injected};
+use crate::oracles::{RUN_COMPLETED, evidence::Injected};
 
 /// The file's text.
 pub(super) fn file(report: &Report<'_>) -> String {
     let mut cases = String::new();
-    for finding in report.findings {
-        case(&mut cases, "promises", finding.promise, finding.outcome.as_ref().err());
+    for (class, name, why) in report.cases() {
+        case(&mut cases, class, name, why.as_ref());
     }
     for injected in &report.evidence.injected {
         let at = report.evidence.seconds(injected.began);
@@ -15,10 +15,6 @@ pub(super) fn file(report: &Report<'_>) -> String {
         let beside = if others.is_empty() { String::new() } else { format!(" beside {}", others.join(" and ")) };
         let name = format!("{} at {at:.1} s{beside}", injected.title());
         case(&mut cases, "faults", &name, injected.proof.as_ref().err());
-    }
-    for probe in &report.evidence.probes {
-        let why = bounded_outages::violation(report.evidence, probe);
-        case(&mut cases, "probes", &probe.name, why.as_ref());
     }
     let failures = cases.matches("<failure").count();
     let tests = cases.matches("<testcase").count();

@@ -1,13 +1,16 @@
 //! The timeline chart: faults, leaders, and what writers, watches and probes observed.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use super::{
     chart::{Chart, END, GUTTER, Scale, height},
     quantile, shown,
 };
 use crate::{
-    clients::probes::Probed,
+    clients::probes::{Probed, Sample},
     oracles::evidence::{Evidence, Written},
 };
 
@@ -27,7 +30,8 @@ const LETTER: f64 = 6.1;
 
 /// The picture.
 pub(super) fn svg(evidence: &Evidence) -> String {
-    let scale = Scale::new(evidence.length.as_secs_f64());
+    let end = evidence.checks.iter().map(|(_, look)| look.began + look.took).fold(evidence.end(), Instant::max);
+    let scale = Scale::new(evidence.seconds(end));
     let mut lanes = Chart::new(6.0);
     faults(&mut lanes, evidence, scale);
     let top = lanes.height;
@@ -35,13 +39,16 @@ pub(super) fn svg(evidence: &Evidence) -> String {
     for writer in &evidence.writers {
         writes(&mut lanes, evidence, writer, scale);
     }
-    watches(&mut lanes, evidence, scale);
+    if evidence.has_promises() {
+        watches(&mut lanes, evidence, scale);
+    }
     for client in evidence.service.iter().flat_map(|asked| &asked.clients) {
         looks(&mut lanes, evidence, client, &format!("Service from {}", client.name), scale);
     }
     for probe in &evidence.probes {
         looks(&mut lanes, evidence, probe, &format!("Probe {}", probe.name), scale);
     }
+    checks_and_pods(&mut lanes, evidence, end, scale);
     axis(&mut lanes, scale, top);
     for one in &evidence.injected {
         let (from, to) = (evidence.seconds(one.began), evidence.seconds(one.healed));
@@ -231,6 +238,33 @@ fn looks(lanes: &mut Chart, evidence: &Evidence, probe: &Probed, name: &str, sca
         lanes.text(((from + to) / 2.0, bottom - 16.0), "middle", "badtext", &shown(outage.lasted));
     }
     lanes.height = bottom + PAD;
+}
+
+/// A row for each, with its name above it.
+fn checks_and_pods(lanes: &mut Chart, evidence: &Evidence, end: Instant, scale: Scale) {
+    let row = |lanes: &mut Chart, name: String| {
+        lanes.text((12.0, lanes.height + 2.0), "start", "lane", &name);
+        lanes.height += 12.0 + PAD;
+    };
+    let bar = |lanes: &mut Chart, times: [Instant; 2], is_good: bool, title: &str| {
+        let [from, to] = times.map(|at| scale.x(evidence.seconds(at)));
+        lanes.bar(
+            (from, lanes.height - 24.0, to - from, 8.0),
+            if is_good { "var(--probe)" } else { "var(--bad)" },
+            title,
+        );
+    };
+    for (name, Sample { began, took, failure }) in &evidence.checks {
+        row(lanes, format!("Check {name}"));
+        bar(lanes, [*began, *began + *took], failure.is_none(), failure.as_deref().unwrap_or("passed"));
+    }
+    for (name, pod) in &evidence.pods {
+        row(lanes, format!("Pod {name}"));
+        let ends = pod.states.iter().skip(1).map(|(at, _)| *at).chain([end]);
+        for ((from, state), to) in pod.states.iter().zip(ends) {
+            state.iter().for_each(|state| bar(lanes, [*from, to], state.is_ready, &state.text));
+        }
+    }
 }
 
 fn axis(lanes: &mut Chart, scale: Scale, top: f64) {

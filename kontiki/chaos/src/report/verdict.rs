@@ -48,6 +48,11 @@ pub(super) fn line(report: &Report<'_>) -> String {
         _ => format!("{ineffective} had no effect"),
     };
     let faults = format!("{} faults{pairs}, {effect}", evidence.injected.len());
+    if !evidence.has_promises() {
+        let all = evidence.checks.len() + evidence.probes.len();
+        let passed = report.cases().take(all).filter(|(.., failure)| failure.is_none()).count();
+        return format!("{passed} of {all} checks passed; {faults}");
+    }
     format!(
         "{} of {} acknowledged writes lost; longest write gap {gap:.2} s; {} watches resumed, {} events lost{doubled}; {faults}",
         thousands(lost),

@@ -1,4 +1,4 @@
-//! Injects a schedule in rounds of one or two faults. Each round is healed before the next.
+//! Injects a scenario's steps in rounds of those that overlap. Each round is healed before the next.
 
 use std::{
     cell::RefCell,
@@ -11,12 +11,15 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use futures_util::future::{OptionFuture, join_all};
 use kontiki_access::cluster::Cluster;
-use kontiki_local_cluster::power::RunDir;
+use kontiki_admin::output::Output;
+use kontiki_host::shutdown;
 use parking_lot::Mutex;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::plan::Plan;
 use crate::{
+    api::is_ready,
     clients::{
         applications::{Applications, Machines},
         session::Session,
@@ -24,15 +27,22 @@ use crate::{
         user::User,
     },
     faults::{
-        Action, Fault, Target, injection::Injection, record, schedule::Planned, upgrade::Upgrade, victims::victims,
+        Action, Fault, Target,
+        injection::Injection,
+        power, record,
+        schedule::Planned,
+        step::Step,
+        upgrade::{self, Upgrade},
+        victims::victims,
     },
     observer::Observer,
-    oracles::evidence::{Injected, Limits},
+    oracles::evidence::Injected,
 };
 
 mod disasters;
 mod no_quorum;
 mod overload;
+mod pods;
 
 /// How long another master may take to lead, beyond the time that the fault is left to work.
 const UNSEAT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,6 +50,7 @@ const UNSEAT_TIMEOUT: Duration = Duration::from_secs(10);
 const VICTIM_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the cluster may take to be whole again after a fault is healed.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const READY_PAUSE: Duration = Duration::from_millis(50);
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// The injection of a schedule into a cluster.
@@ -53,17 +64,16 @@ pub(crate) struct Driver<'a> {
     pub(crate) stop: CancellationToken,
     /// What a rolling upgrade starts.
     pub(crate) program: PathBuf,
-    /// The one master that cuts hit, if the user named one.
-    pub(crate) victim: Option<&'a str>,
+    pub(crate) plan: &'a Plan,
+    /// How the beginning of a fault is told.
+    pub(crate) output: Output,
     /// The load from outside, if a fault needs it.
     pub(crate) traffic: Option<&'a Traffic>,
     /// The applications, if a fault needs them.
     pub(crate) applications: Option<&'a Applications>,
-    /// What their faults do to the run directory of a worker that loses power.
-    pub(crate) run_dir: RunDir,
     /// The clients at each machine, if the faults are those of machines.
     pub(crate) machines: Option<&'a Machines>,
-    pub(crate) limits: Limits,
+
     pub(crate) done: Mutex<Done>,
 }
 
@@ -82,21 +92,43 @@ pub(crate) struct Done {
 /// Who is told what happens.
 type Say<'a> = RefCell<&'a mut dyn FnMut(&str)>;
 
-impl Driver<'_> {
+impl<'a> Driver<'a> {
+    /// One without clients.
+    pub(crate) async fn new(
+        cluster: &'a Cluster,
+        session: &'a Session,
+        observer: &'a Observer,
+        plan: &'a Plan,
+    ) -> Result<Self> {
+        Ok(Self {
+            cluster,
+            session,
+            observer,
+            epoch: Instant::now(),
+            stop: shutdown::on_signal(),
+            program: upgrade::program(plan.scenario.upgrade_to.as_deref()).await?,
+            plan,
+            output: Output::Table,
+            traffic: None,
+            applications: None,
+            machines: None,
+            done: Mutex::default(),
+        })
+    }
+
     /// Injects all of it. However it ends, everything is healed.
-    pub(crate) async fn run(&self, schedule: &[Planned], say: &mut dyn FnMut(&str)) -> Result<()> {
-        let ended = self.inject_all(schedule, &RefCell::new(say)).await;
+    pub(crate) async fn run(&self, say: &mut dyn FnMut(&str)) -> Result<()> {
+        let ended = self.inject_all(&RefCell::new(say)).await;
         // Each fault was healed on its own; this is for one whose injection or healing failed.
         let healed = record::heal(self.cluster).map(|(_, started)| self.keep(started));
         ended.and(healed)
     }
 
-    async fn inject_all(&self, schedule: &[Planned], say: &Say<'_>) -> Result<()> {
-        for round in schedule.chunk_by(|_, next| next.beside) {
-            let made: Vec<Option<Injected>> = join_all(round.iter().map(|planned| self.inject(*planned, say)))
-                .await
-                .into_iter()
-                .collect::<Result<_>>()?;
+    async fn inject_all(&self, say: &Say<'_>) -> Result<()> {
+        for round in self.plan.scenario.steps.chunk_by(|_, next| next.beside) {
+            let pause = |index: usize| round[..=index].iter().map(|step| step.after).sum();
+            let made = join_all(round.iter().enumerate().map(|(index, step)| self.inject(step, pause(index), say)));
+            let made: Vec<Option<Injected>> = made.await.into_iter().collect::<Result<_>>()?;
             let mut made: Vec<Injected> = made.into_iter().flatten().collect();
             let recovered = if self.serves_again(&made, say).await { self.recovered().await } else { None };
             for one in &mut made {
@@ -117,30 +149,41 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Injects one fault when it is due, and heals it; nothing, when the run is told to end before that.
-    async fn inject(&self, planned: Planned, say: &Say<'_>) -> Result<Option<Injected>> {
-        let Planned { fault, lasts, pick, at, .. } = planned;
-        let due = tokio::time::Instant::from_std(self.epoch + at);
-        tokio::select! { () = sleep_until(due) => {}, () = self.stop.cancelled() => return Ok(None) }
-        let Some((hosts, leader, term)) = self.choose(fault, pick).await? else { return Ok(None) };
-        if let Some(second) = fault.second() {
-            let injected = self.inject_pair(planned, second, (hosts, leader), say).await;
-            return injected.map(Some).with_context(|| format!("{} failed", fault.name));
+    /// Injects one fault after a pause, and heals it; nothing, when the run is told to end before that.
+    pub(super) async fn inject(&self, step: &Step, pause: Duration, say: &Say<'_>) -> Result<Option<Injected>> {
+        let (planned, fault) = (step.planned(), step.fault);
+        let failed = || format!("{} failed", fault.name);
+        tokio::select! { () = sleep(pause) => {}, () = self.stop.cancelled() => return Ok(None) }
+        if let Some(kind) = fault.of_pods() {
+            return self.inject_into_pods(step, kind, say).await.map(Some).with_context(failed);
         }
-        if let Some(load) = fault.load() {
-            let injected = self.inject_overload(planned, load, leader, say).await;
-            return injected.map(Some).with_context(|| format!("{} failed", fault.name));
-        }
+        let named = OptionFuture::from(step.victim.as_ref().map(|victim| self.hosts(victim, planned.pick))).await;
+        let named = named.transpose().with_context(failed)?.unwrap_or_default();
+        let Some((hosts, leader, term)) = self.choose(fault, &named, planned.pick).await? else { return Ok(None) };
+        let injected = match (fault.second(), fault.load()) {
+            (Some(second), _) => self.inject_pair(planned, second, (hosts, leader), say).await,
+            (_, Some(load)) => self.inject_overload(planned, load, leader, say).await,
+            _ => self.inject_into_hosts(planned, (hosts, leader, term), say).await,
+        };
+        injected.map(Some).with_context(failed)
+    }
+
+    async fn inject_into_hosts(
+        &self,
+        planned: Planned,
+        (hosts, leader, term): (Vec<String>, String, u64),
+        say: &Say<'_>,
+    ) -> Result<Injected> {
+        let Planned { fault, lasts, pick, .. } = planned;
         let mut injection = Injection::prepare(self.cluster, fault, hosts.clone(), lasts, pick).await?;
+        injection.run_dir = power::run_dir(self.plan.scenario.keep_run_dir || !fault.loses_run_dir());
         let role =
             if fault.target == Target::EachMaster && hosts.last() == Some(&leader) { ", the leader" } else { "" };
-        let line =
-            format!("{:>6.1} s  {} of {}{role}", self.epoch.elapsed().as_secs_f64(), fault.name, hosts.join(", "));
-        say.borrow_mut()(&line);
         let began = Instant::now();
-        let made = injection.inject(self.cluster, &self.session.access).await;
-        made.with_context(|| format!("{} failed", fault.name))?;
-        let user = fault.cut().map(|_| User::start(self.session, self.cluster, self.done.lock().injected.len()));
+        injection.inject(self.cluster, &self.session.access).await?;
+        self.announce(fault, &hosts, began, role, say);
+        let cut = fault.cut().filter(|_| self.plan.scenario.promises);
+        let user = cut.map(|_| User::start(self.session, self.cluster, self.done.lock().injected.len()));
         let proof = self.observe(&mut injection, began, (&leader, term), lasts).await;
         let proof = proof.map_err(|why| format!("{why:#}"));
         let now_leads = self.observer.leader().map(|(leader, _)| leader);
@@ -152,26 +195,24 @@ impl Driver<'_> {
             Some(user) => proof.map(|proof| format!("{proof}; {}", user.summary())),
             None => proof,
         };
-        Ok(Some(Injected {
-            planned,
-            hosts,
-            began,
-            healed,
-            recovered: None,
-            proof,
-            leaders,
-            user,
-            pair: None,
-            overloaded: None,
-        }))
+        Ok(Injected { healed, user, ..Injected::healed_now(planned, hosts, began, proof, leaders) })
+    }
+
+    /// Says that a fault is in place.
+    fn announce(&self, fault: &Fault, victims: &[String], began: Instant, role: &str, say: &Say<'_>) {
+        let at = (began - self.epoch).as_secs_f64();
+        say.borrow_mut()(&match self.output {
+            Output::Table => format!("{at:>6.1} s  {} of {}{role}", fault.name, victims.join(", ")),
+            Output::Json => begun(fault, victims),
+        });
     }
 
     /// Whom it hits, who leads, and in which term; beside another fault, that may have to be waited for. Nothing, when the run is
     /// told to end.
-    async fn choose(&self, fault: &Fault, pick: u64) -> Result<Option<(Vec<String>, String, u64)>> {
+    async fn choose(&self, fault: &Fault, named: &[String], pick: u64) -> Result<Option<(Vec<String>, String, u64)>> {
         let choice = async {
             loop {
-                match self.take(fault, pick) {
+                match self.take(fault, named, pick) {
                     Some(chosen) => return chosen,
                     None => sleep(PAUSE).await,
                 }
@@ -187,14 +228,14 @@ impl Driver<'_> {
     }
 
     /// No host is hit by two faults, but by one that is on every host.
-    fn take(&self, fault: &Fault, pick: u64) -> Option<(Vec<String>, String, u64)> {
+    fn take(&self, fault: &Fault, named: &[String], pick: u64) -> Option<(Vec<String>, String, u64)> {
         let (leader, term) = self.observer.leader().unzip();
         let mut done = self.done.lock();
         let of = |target, taken: &BTreeSet<String>| victims(self.cluster, target, leader.as_deref(), pick, taken);
-        let mut hosts = match (fault.target, self.victim) {
-            (Target::EachMaster, Some("leader")) => of(Target::Leader, &done.taken)?,
-            (Target::EachMaster, Some("follower")) => of(Target::Follower, &done.taken)?,
-            (Target::EachMaster, Some(master)) => vec![master.to_owned()],
+        let mut hosts = match (fault.target, named.first().map(String::as_str)) {
+            (_, Some("leader")) => of(Target::Leader, &done.taken)?,
+            (_, Some("follower")) => of(Target::Follower, &done.taken)?,
+            (_, Some(_)) => named.iter().all(|host| !done.taken.contains(host)).then(|| named.to_vec())?,
             (Target::EachMaster, None) => {
                 let turns = done.turns.entry(fault.name).or_default();
                 if turns.len() == self.cluster.masters().count() {
@@ -205,7 +246,7 @@ impl Driver<'_> {
                 hosts
             }
             (Target::Holder(entry), _) => vec![self.traffic?.holder(self.cluster, entry)?],
-            (Target::Majority, _) if fault.is_of_machines() => {
+            (Target::Majority, _) if self.machines.is_some() => {
                 self.machines?.sparing_clients(of(Target::Majority, &done.taken)?)
             }
             (target, _) => of(target, &done.taken)?,
@@ -242,7 +283,8 @@ impl Driver<'_> {
         let unseated = self.unseated(injection, began, leader, term).await?;
         let mut proof = told.map_or_else(|| injection.proof(self.cluster), Ok)?;
         if let Some(machines) = self.machines {
-            let avoided = machines.outlast(injection.fault, &injection.hosts, began, self.limits.application);
+            let avoided =
+                machines.outlast(injection.fault, &injection.hosts, began, self.plan.scenario.limits.application);
             if let Some(avoided) = self.stop.run_until_cancelled(avoided).await {
                 proof = format!("{proof}; {}", avoided?);
             }
@@ -326,15 +368,22 @@ impl Driver<'_> {
         let masters: Vec<String> = self.cluster.masters().map(|host| host.name.clone()).collect();
         let all: usize = self.cluster.hosts.iter().map(|h| usize::from(h.master) + usize::from(h.worker)).sum();
         let whole = async {
-            while self.observer.problem(&masters).is_some()
-                || self.cluster.running().len() < all
-                || !self.session.masters_are_ready().await
-            {
+            while self.observer.problem(&masters).is_some() || self.cluster.running().len() < all {
                 sleep(PAUSE).await;
+            }
+            for master in self.cluster.masters() {
+                while !is_ready(self.cluster, master).await {
+                    sleep(READY_PAUSE).await;
+                }
             }
         };
         timeout(RECOVERY_TIMEOUT, whole).await.ok().map(|()| Instant::now())
     }
+}
+
+/// The line of `-o json` for a fault that is in place.
+pub(super) fn begun(fault: &Fault, victims: &[String]) -> String {
+    serde_json::json!({"fault": fault, "victims": victims, "state": "begun"}).to_string()
 }
 
 fn outcome(proof: &Result<String, String>, recovery: Option<Duration>) -> String {

@@ -1,24 +1,34 @@
-//! Manual faults, which last until `kontiki chaos heal`.
+//! Single faults: a scenario of one step, or a fault of a host that lasts until `kontiki chaos heal`.
 
-use std::{path::Path, time::Duration};
+use std::{cell::RefCell, path::Path, time::Duration};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use kontiki_access::{
     cluster::{Cluster, Host},
     etcd::Access,
 };
 use kontiki_admin::output::Output;
-use nix::sys::signal::Signal;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
+use super::{
+    driver::{Driver, begun},
+    plan::Plan,
+    preflight,
+};
 use crate::{
-    args::{PowerOffArgs, VictimArgs},
+    args::{SingleArgs, VictimArgs},
+    clients::session::Session,
     faults::{
-        self, link, power, process,
+        self, Action, Fault,
+        guard::Guard,
+        injection::Injection,
+        power, process,
         record::{self, Undo},
+        step::{Step, Victim},
     },
     observer::Observer,
+    scenario::Scenario,
     usage::{Usage, cluster},
 };
 
@@ -37,42 +47,82 @@ pub(crate) fn list(output: Output, say: &mut dyn FnMut(&str)) {
     }
 }
 
-/// Kills the process of a host.
-pub(crate) async fn kill(args: &VictimArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let victim = Victim::find(args).await?;
-    let running = process::of(&victim.cluster, &victim.host.name, victim.role)?;
-    record::add(&victim.cluster, &[Undo::Start(victim.host.name.clone(), victim.role.to_owned())])?;
-    process::signal(&running, Signal::SIGKILL).await?;
-    victim.tell("was killed", "start it again", say).await;
+/// Injects the first fault if the victim is a host, and the second if it is pods.
+pub(crate) async fn inject(
+    [of_host, of_pods]: [&str; 2],
+    args: &VictimArgs,
+    single: &SingleArgs,
+    keep_run_dir: bool,
+    say: &mut dyn FnMut(&str),
+) -> Result<()> {
+    let victim = Victim::from(args.victim.as_str());
+    let is_host = victim.host.is_some();
+    let step = Step::new(faults::parse(if is_host { of_host } else { of_pods })?, Some(victim), single.length);
+    if !is_host || single.length.is_some() {
+        return timed(step, single, keep_run_dir, &args.folder.dir, say).await;
+    }
+    let cluster = cluster(&args.folder.dir)?;
+    step.check(Some(&cluster)).map_err(Usage::of)?;
+    let _held = record::hold_with_timeout(&cluster)?
+        .context("another `kontiki chaos` is running on this cluster: add --for, or wait until it finishes")?;
+    let access = Access::load(&cluster.dir.join("etcd"))?;
+    let observer = Observer::start(&cluster, &access);
+    // A worker can be hit at once while no master runs.
+    let is_worker = cluster.hosts.iter().any(|host| host.name == args.victim && !host.master);
+    let leader = if is_worker { None } else { until(async || observer.leader()).await };
+    let name = host_name(&cluster, &args.victim, leader.as_ref().map(|(leader, _)| leader.as_str()))?;
+    let mut injection = Injection::prepare(&cluster, step.fault, vec![name.clone()], Duration::ZERO, 0).await?;
+    injection.run_dir = power::run_dir(keep_run_dir);
+    injection.inject(&cluster, &access).await?;
+    if single.output == Output::Json {
+        say(&begun(step.fault, &injection.hosts));
+        return Ok(());
+    }
+    let (what, undo) = match step.fault.action {
+        Action::Kill => ("was killed", "start it again"),
+        Action::Pause => ("is paused", "resume it"),
+        Action::Unplug => ("is cut off", "reconnect it"),
+        _ => ("was powered off", "boot it"),
+    };
+    if let Some((_, term)) = leader.filter(|(leader, _)| *leader == name) {
+        say(&format!("{name} {what}; it led term {term}."));
+        let began = Instant::now();
+        say(&match until(async || observer.leader().filter(|(other, now)| *other != name && *now > term)).await {
+            Some((other, term)) => format!("{other} leads term {term} after {:.2} s.", began.elapsed().as_secs_f64()),
+            None => format!("No other master leads after {} s.", TIMEOUT.as_secs()),
+        });
+    } else {
+        say(&format!("{} of {name} {what}.", step.fault.role(&cluster, &name)));
+    }
+    say(&format!("`kontiki chaos heal` to {undo}."));
     Ok(())
 }
 
-/// Stops the process of a host.
-pub(crate) async fn pause(args: &VictimArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let victim = Victim::find(args).await?;
-    let running = process::of(&victim.cluster, &victim.host.name, victim.role)?;
-    record::add(&victim.cluster, &[Undo::Continue(running)])?;
-    process::signal(&running, Signal::SIGSTOP).await?;
-    victim.tell("is paused", "resume it", say).await;
-    Ok(())
-}
-
-/// Pulls the cable of a host.
-pub(crate) async fn cut(args: &VictimArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let victim = Victim::find(args).await?;
-    record::add(&victim.cluster, &[Undo::PlugIn(victim.host.name.clone())])?;
-    link::set(&victim.cluster, &victim.host.name, false)?;
-    victim.tell("is cut off", "reconnect it", say).await;
-    Ok(())
-}
-
-/// Cuts the power of a host.
-pub(crate) async fn power_off(args: &PowerOffArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let victim = Victim::find(&args.victim).await?;
-    record::add(&victim.cluster, &power::boot(&victim.cluster, &victim.host.name))?;
-    power::cut(&victim.cluster, &victim.host.name, power::run_dir(args.keep_run_dir)).await?;
-    victim.tell("was powered off", "boot it", say).await;
-    Ok(())
+/// Runs one step. It has a record and a guard of its own, so it can run beside other commands, and leaves their faults alone.
+pub(crate) async fn timed(
+    step: Step,
+    args: &SingleArgs,
+    keep_run_dir: bool,
+    dir: &Path,
+    say: &mut dyn FnMut(&str),
+) -> Result<()> {
+    let (cluster, namespace) = (cluster(dir)?, args.namespace.clone());
+    step.check(Some(&cluster)).map_err(Usage::of)?;
+    let scenario = Scenario { namespace, steps: vec![step], keep_run_dir, ..Scenario::default() };
+    let plan = Plan::of(scenario, rand::random(), Some(&cluster), Fault::machine_lacks)?;
+    preflight::programs(&plan.faults())?;
+    record::use_own(std::process::id());
+    let _guard = Guard::start(&cluster, Some(std::process::id()))?;
+    let session = Session::open(&cluster, 0).await?;
+    let observer = session.observe(&cluster);
+    let driver = Driver { output: args.output, ..Driver::new(&cluster, &session, &observer, &plan).await? };
+    let injected = driver.inject(&plan.scenario.steps[0], Duration::ZERO, &RefCell::new(&mut *say)).await?;
+    let injected = injected.context("it was interrupted")?;
+    match args.output {
+        Output::Json => say(&injected.json().to_string()),
+        Output::Table => injected.proof.iter().for_each(|proof| say(&format!("The fault has ended: {proof}."))),
+    }
+    injected.proof.map(drop).map_err(|why| anyhow!("the fault had no effect: {why}"))
 }
 
 /// Undoes the power cut of one host.
@@ -106,68 +156,17 @@ pub(crate) async fn heal(dir: &Path, say: &mut dyn FnMut(&str)) -> Result<()> {
     Ok(())
 }
 
-/// A host that is about to be hit.
-struct Victim {
-    cluster: Cluster,
-    host: Host,
-    role: &'static str,
-    observer: Observer,
-    leader: Option<(String, u64)>,
-    _held: record::Hold,
-}
-
-impl Victim {
-    async fn find(args: &VictimArgs) -> Result<Self> {
-        let cluster = cluster(&args.folder.dir)?;
-        let Some(held) = record::hold_with_timeout(&cluster)? else {
-            bail!("another `kontiki chaos` is running on this cluster: wait until it finishes");
-        };
-        let observer = Observer::start(&cluster, &Access::load(&cluster.dir.join("etcd"))?);
-        // A worker can be hit at once while no master runs.
-        let is_worker = cluster.hosts.iter().any(|host| host.name == args.victim && !host.master);
-        let leader = if is_worker { None } else { until(async || observer.leader()).await };
-        let name = match args.victim.as_str() {
-            "leader" => leader.as_ref().context("no master leads: `kontiki status` shows more")?.0.clone(),
-            "follower" => {
-                let (leader, _) = leader.as_ref().context("no master leads: `kontiki status` shows more")?;
-                let runs = |host: &&Host| process::of(&cluster, &host.name, "server").is_ok();
-                let mut followers = cluster.masters().filter(|host| host.name != *leader).filter(runs);
-                followers.next().context("there is no running follower")?.name.clone()
-            }
-            host => host.to_owned(),
-        };
-        let Some(host) = cluster.hosts.iter().find(|host| host.name == name).cloned() else {
-            let known: Vec<&str> = cluster.hosts.iter().map(|host| host.name.as_str()).collect();
-            return Err(Usage(format!(
-                "there is no host {name}: name leader, follower, or one of {}",
-                known.join(", ")
-            ))
-            .into());
-        };
-        let role = if host.master { "server" } else { "agent" };
-        Ok(Self { cluster, host, role, observer, leader, _held: held })
-    }
-
-    /// Says what was done, who leads now if that has changed, and how to undo it.
-    async fn tell(&self, what: &str, undo: &str, say: &mut dyn FnMut(&str)) {
-        let Host { name, .. } = &self.host;
-        let began = Instant::now();
-        match &self.leader {
-            Some((leader, term)) if leader == name => {
-                say(&format!("{name} {what}; it led term {term}."));
-                let other =
-                    until(async || self.observer.leader().filter(|(other, now)| other != leader && now > term)).await;
-                match other {
-                    Some((other, term)) => {
-                        say(&format!("{other} leads term {term} after {:.2} s.", began.elapsed().as_secs_f64()));
-                    }
-                    None => say(&format!("No other master leads after {} s.", TIMEOUT.as_secs())),
-                }
-            }
-            _ => say(&format!("{} of {name} {what}.", self.role)),
+fn host_name(cluster: &Cluster, victim: &str, leader: Option<&str>) -> Result<String> {
+    let leader = leader.context("no master leads: `kontiki status` shows more");
+    Ok(match victim {
+        "leader" => leader?.to_owned(),
+        "follower" => {
+            let leader = leader?;
+            let follows = |host: &&Host| host.name != leader && process::of(cluster, &host.name, "server").is_ok();
+            cluster.masters().find(follows).context("there is no running follower")?.name.clone()
         }
-        say(&format!("`kontiki chaos heal` to {undo}."));
-    }
+        host => host.to_owned(),
+    })
 }
 
 async fn until<T>(mut look: impl AsyncFnMut() -> Option<T>) -> Option<T> {

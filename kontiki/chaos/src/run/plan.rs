@@ -2,35 +2,37 @@
 
 use std::time::Duration;
 
+use anyhow::{Context as _, ensure};
 use kontiki_access::cluster::Cluster;
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use crate::{
     args::RunArgs,
     clients::probes::Probe,
     faults::{
-        self, Action, Fault, Target, cuts, machines,
-        no_quorum::{self, Second},
+        self, Action, Fault, Target, cuts, machines, no_quorum,
         overlap::{self, Size},
         overload,
+        pods::PodFault,
         schedule::{self, Planned},
-        sick, traffic,
+        sick,
+        step::{DURATION_MAX, Step, in_sequence},
+        traffic,
     },
     oracles::evidence::Limits,
+    scenario::Scenario,
     usage::{Usage, quoted},
 };
+
+/// Stands in where there is no cluster.
+const USUAL_SIZE: Size = Size { masters: 3, workers: 2, masters_run_pods: false };
 
 /// A checked plan.
 pub(crate) struct Plan {
     pub(crate) seed: u64,
+    pub(crate) scenario: Scenario,
+    /// The scenario's steps, as the oracles know them.
     pub(crate) schedule: Vec<Planned>,
-    pub(crate) length: Duration,
-    /// The one master that cuts hit: `leader`, `follower` or a name.
-    pub(crate) victim: Option<String>,
-    /// The machines that have clients; none stands for all.
-    pub(crate) measure_at: Vec<String>,
-    pub(crate) probes: Vec<Probe>,
-    pub(crate) workload: Option<String>,
-    pub(crate) limits: Limits,
     /// Of the cluster.
     pub(crate) size: Size,
     /// The command that makes the same run again.
@@ -45,66 +47,45 @@ impl Plan {
         machine: impl Fn(&Fault, &Cluster) -> Option<String>,
         draw: impl FnOnce() -> u64,
     ) -> Result<Self, Usage> {
-        let lacks = |fault: &Fault| {
-            let cluster = cluster?;
-            let reason = lacks(cluster, fault);
-            let reason =
-                reason.map(|lacks| format!("{} needs {lacks}: leave it out, or start another cluster", fault.name));
-            reason.or_else(|| {
-                let lacks = machine(fault, cluster)?;
-                Some(format!("{} cannot be made on this machine: {lacks}; leave it out", fault.name))
-            })
-        };
-        let faults = chosen(&args.faults, lacks)?;
-        check_machines(&faults, &args.measure_at, cluster)?;
         let seed = args.seed.unwrap_or_else(draw);
-        let size = cluster.map_or(Size { masters: 3, workers: 2, masters_run_pods: false }, size);
-        let pair = |one, other| if args.at_once > 1 { overlap::pair(one, other, size) } else { None };
-        if args.at_once > 1 {
-            goes_in_pairs(&faults, pair)?;
+        let mut scenario = match args.file.as_slice() {
+            [] => generate(args, seed, cluster, &machine)?,
+            files => Scenario::read(files).map_err(Usage::of)?,
+        };
+        for given in &args.probe {
+            scenario.checks.push(Probe::parse(given)?);
         }
-        if let Some(victim) = &args.victim {
-            check_victim(victim, &faults, cluster)?;
+        scenario.limits = limits(args, scenario.limits);
+        scenario.promises = args.promises.unwrap_or(scenario.promises);
+        scenario.workload = args.workload.clone().or(scenario.workload);
+        scenario.upgrade_to = args.upgrade_to.clone().or(scenario.upgrade_to);
+        scenario.keep_run_dir |= args.keep_run_dir;
+        scenario.measure_at.extend_from_slice(&args.measure_at);
+        let faults = || scenario.steps.iter().map(|step| step.fault);
+        if args.upgrade_to.is_some() && faults().all(|fault| fault.action != Action::Upgrade) {
+            return Err(Usage("--upgrade-to is for rolling-upgrade and machine-upgrade: add one to --faults".into()));
         }
-        let turns =
-            |fault: &Fault| if fault.target == Target::EachMaster && args.victim.is_none() { size.masters } else { 1 };
-        let deck: Vec<_> = faults.iter().flat_map(|fault| std::iter::repeat_n(*fault, turns(fault))).collect();
-        let schedule = schedule::draw(seed, &deck, args.length, args.interval, pair)?;
-        let probes: Vec<Probe> = args.probe.iter().map(|given| Probe::parse(given)).collect::<Result<_, _>>()?;
-        for (at, probe) in probes.iter().enumerate() {
-            if probes[..at].iter().any(|other| other.name == probe.name) {
-                return Err(Usage(format!("two probes are called {}: give each its own name", probe.name)));
-            }
+        if args.keep_run_dir && !faults().any(Fault::loses_run_dir) {
+            return Err(Usage("--keep-run-dir is for no-quorum-reboot and power-off: leave it out".into()));
         }
-        let upgrades = faults.iter().any(|fault| fault.action == Action::Upgrade);
-        if args.upgrade_to.is_some() && !upgrades {
-            return Err(Usage(
-                "--upgrade-to is for rolling-upgrade and machine-upgrade: add one to --faults".to_owned(),
-            ));
+        Ok(Self { repeat: repeat(args, seed, scenario.limits), ..Self::of(scenario, seed, cluster, machine)? })
+    }
+
+    /// Checks a scenario, and draws what its steps leave to chance.
+    pub(crate) fn of(
+        mut scenario: Scenario,
+        seed: u64,
+        cluster: Option<&Cluster>,
+        machine: impl Fn(&Fault, &Cluster) -> Option<String>,
+    ) -> Result<Self, Usage> {
+        check(&scenario, cluster, machine).map_err(Usage::of)?;
+        let (mut random, namespace) = (StdRng::seed_from_u64(seed), scenario.namespace().to_owned());
+        for step in &mut scenario.steps {
+            step.pick.get_or_insert(random.random::<u16>().into());
         }
-        if args.keep_run_dir && !faults.iter().any(|fault| fault.second().is_some_and(Second::cuts_power)) {
-            return Err(Usage("--keep-run-dir is for no-quorum-reboot: add that to --faults".to_owned()));
-        }
-        if let Some(cluster) = cluster {
-            fits(cluster, &probes)?;
-        }
-        Ok(Self {
-            seed,
-            schedule,
-            length: args.length,
-            victim: args.victim.clone(),
-            measure_at: args.measure_at.clone(),
-            probes,
-            workload: args.workload.clone(),
-            limits: Limits {
-                gap: args.max_gap,
-                outage: args.max_outage,
-                application: args.max_app_outage,
-                boot: args.max_boot,
-            },
-            size,
-            repeat: repeat(args, seed),
-        })
+        scenario.checks.iter_mut().for_each(|check| check.namespace = Some(namespace.clone()));
+        let schedule = scenario.steps.iter().map(Step::planned).collect();
+        Ok(Self { seed, scenario, schedule, size: cluster.map_or(USUAL_SIZE, size), repeat: String::new() })
     }
 
     /// Whether its faults are those of machines, which never share a run with others.
@@ -119,6 +100,85 @@ impl Plan {
         faults.dedup();
         faults
     }
+}
+
+/// The scenario of a random run.
+fn generate(
+    args: &RunArgs,
+    seed: u64,
+    cluster: Option<&Cluster>,
+    machine: impl Fn(&Fault, &Cluster) -> Option<String>,
+) -> Result<Scenario, Usage> {
+    let faults = chosen(&args.faults, |fault| refusal(fault, lacks(cluster?, fault), machine(fault, cluster?)))?;
+    check_machines(&faults, &args.measure_at, cluster)?;
+    let size = cluster.map_or(USUAL_SIZE, size);
+    let pair = |one, other| if args.at_once > 1 { overlap::pair(one, other, size) } else { None };
+    if args.at_once > 1 {
+        goes_in_pairs(&faults, pair)?;
+    }
+    if let Some(victim) = &args.victim {
+        check_victim(victim, &faults, cluster)?;
+    }
+    let turns =
+        |fault: &Fault| if fault.target == Target::EachMaster && args.victim.is_none() { size.masters } else { 1 };
+    let deck: Vec<_> = faults.iter().flat_map(|fault| std::iter::repeat_n(*fault, turns(fault))).collect();
+    let step = |Planned { at, fault, lasts, pick, .. }| {
+        let victim = args.victim.as_deref().filter(|_| fault.target == Target::EachMaster).map(Into::into);
+        Step { after: at, pick: Some(pick), ..Step::new(fault, victim, Some(lasts)) }
+    };
+    let steps = schedule::draw(seed, &deck, args.length, args.interval, pair)?.into_iter().map(step).collect();
+    Ok(Scenario { steps: in_sequence(steps), length: args.length, promises: true, ..Scenario::default() })
+}
+
+fn limits(args: &RunArgs, usual: Limits) -> Limits {
+    Limits {
+        gap: args.max_gap.unwrap_or(usual.gap),
+        outage: args.max_outage.unwrap_or(usual.outage),
+        application: args.max_app_outage.unwrap_or(usual.application),
+        boot: args.max_boot.unwrap_or(usual.boot),
+    }
+}
+
+fn refusal(fault: &Fault, cluster_lacks: Option<String>, machine_lacks: Option<String>) -> Option<String> {
+    let reason =
+        cluster_lacks.map(|lacks| format!("{} needs {lacks}: leave it out, or start another cluster", fault.name));
+    reason
+        .or(machine_lacks.map(|lacks| format!("{} cannot be made on this machine: {lacks}; leave it out", fault.name)))
+}
+
+fn check(
+    scenario: &Scenario,
+    cluster: Option<&Cluster>,
+    machine: impl Fn(&Fault, &Cluster) -> Option<String>,
+) -> anyhow::Result<()> {
+    let Scenario { steps, checks, promises, .. } = scenario;
+    ensure!(scenario.length.max(scenario.limits.outage) <= DURATION_MAX, "for, limits: give at most 720h");
+    ensure!(api::names::dns1123_label(scenario.namespace()).is_empty(), "namespace: give the name of one");
+    for (index, step @ Step { fault, .. }) in steps.iter().enumerate() {
+        step.check(cluster).with_context(|| format!("steps[{index}]"))?;
+        let needs_clients = fault.is_of_traffic() || fault.second().is_some() || fault.load().is_some();
+        ensure!(*promises || !needs_clients, "{} hits the run's own pods: use `run --promises true`", fault.name);
+        let needs_layout = step.victim.is_none() || fault.cut().is_some() || (*promises && fault.is_of_machines());
+        let lacking =
+            cluster.and_then(|it| refusal(fault, lacks(it, fault).filter(|_| needs_layout), machine(fault, it)));
+        lacking.map_or(Ok(()), |reason| Err(Usage(reason)))?;
+    }
+    for round in steps.chunk_by(|_, next| next.beside) {
+        let has = |action| round.iter().any(|step| step.fault.action == action);
+        // The filler would keep the stopped file system open.
+        ensure!(
+            !has(Action::Pod(PodFault::VolumeFull)) || !has(Action::PowerOff),
+            "beside: end volume-full before a power cut"
+        );
+    }
+    if *promises && !steps.is_empty() {
+        check_machines(&Vec::from_iter(steps.iter().map(|step| step.fault)), &scenario.measure_at, cluster)?;
+    }
+    for (index, check @ Probe { name, .. }) in checks.iter().enumerate() {
+        check.check(cluster).with_context(|| format!("checks[{index}] ({name})"))?;
+        ensure!(checks[..index].iter().all(|other| other.name != *name), "two probes are called {name}: rename one");
+    }
+    Ok(())
 }
 
 /// The faults of these names; one that is lacking something is refused by name, and left out of a group.
@@ -143,10 +203,7 @@ fn chosen(names: &[String], lacks: impl Fn(&Fault) -> Option<String>) -> Result<
     let has_all = names.iter().any(|name| name == "all");
     let is_covered = |name: &str| has_all && faults::ALL.iter().any(|fault| fault.name == name);
     for name in names.iter().filter(|name| !is_covered(name) && groups.iter().all(|(group, _)| name != group)) {
-        let fault = faults::find(name).ok_or_else(|| {
-            let meant = faults::nearest(name).map(|near| format!(" did you mean {near}?")).unwrap_or_default();
-            Usage(format!("there is no fault {name:?}:{meant} `kontiki chaos list` shows all"))
-        })?;
+        let fault = faults::parse(name)?;
         if !chosen.contains(&fault) {
             chosen.push(fault);
         }
@@ -214,20 +271,6 @@ fn goes_in_pairs(
     )))
 }
 
-fn fits(cluster: &Cluster, probes: &[Probe]) -> Result<(), Usage> {
-    for probe in probes {
-        if let Some(host) = probe.unknown_host(cluster) {
-            let known: Vec<&str> = cluster.hosts.iter().map(|host| host.name.as_str()).collect();
-            return Err(Usage(format!(
-                "the probe {} runs from {host}: the hosts are {}",
-                probe.name,
-                known.join(", ")
-            )));
-        }
-    }
-    Ok(())
-}
-
 /// What a cluster lacks for a fault.
 fn lacks(cluster: &Cluster, fault: &Fault) -> Option<String> {
     let (masters, workers) = (cluster.masters().count(), cluster.workers().count());
@@ -252,13 +295,12 @@ fn lacks(cluster: &Cluster, fault: &Fault) -> Option<String> {
 }
 
 /// The flags that matter for what happens and for the verdict, as a shell takes them.
-fn repeat(args: &RunArgs, seed: u64) -> String {
-    let mut command = format!(
-        "kontiki chaos run --seed {seed} --faults {} --for {} --interval {}",
-        args.faults.join(","),
-        text(args.length),
-        text(args.interval),
-    );
+fn repeat(args: &RunArgs, seed: u64, limits: Limits) -> String {
+    let mut command = format!("kontiki chaos run --seed {seed}");
+    if args.file.is_empty() {
+        let (faults, length, interval) = (args.faults.join(","), text(args.length), text(args.interval));
+        command.push_str(&format!(" --faults {faults} --for {length} --interval {interval}"));
+    }
     if args.at_once > 1 {
         command.push_str(&format!(" --at-once {}", args.at_once));
     }
@@ -266,6 +308,8 @@ fn repeat(args: &RunArgs, seed: u64) -> String {
         command.push_str(" --keep-run-dir");
     }
     let mut add = |flag: &str, value: &str| command.push_str(&format!(" --{flag} {}", quoted(value)));
+    args.file.iter().for_each(|file| add("file", &file.to_string_lossy()));
+    args.promises.iter().for_each(|promises| add("promises", &promises.to_string()));
     if let Some(victim) = &args.victim {
         add("victim", victim);
     }
@@ -281,10 +325,10 @@ fn repeat(args: &RunArgs, seed: u64) -> String {
     if let Some(workload) = &args.workload {
         add("workload", workload);
     }
-    add("max-gap", &text(args.max_gap));
-    add("max-outage", &text(args.max_outage));
-    add("max-app-outage", &text(args.max_app_outage));
-    add("max-boot", &text(args.max_boot));
+    add("max-gap", &text(limits.gap));
+    add("max-outage", &text(limits.outage));
+    add("max-app-outage", &text(limits.application));
+    add("max-boot", &text(limits.boot));
     add("dir", &args.folder.dir.to_string_lossy());
     command
 }
@@ -313,11 +357,15 @@ mod tests {
             upgrade_to: None,
             probe: Vec::new(),
             workload: None,
-            max_gap: Duration::from_secs(1),
-            max_outage: Duration::from_secs(1),
-            max_app_outage: Duration::from_secs(1),
-            max_boot: Duration::from_secs(5),
+            max_gap: Some(Duration::from_secs(1)),
+            max_outage: Some(Duration::from_secs(1)),
+            max_app_outage: Some(Duration::from_secs(1)),
+            max_boot: Some(Duration::from_secs(5)),
             keep_run_dir: false,
+            file: Vec::new(),
+            promises: None,
+            save: None,
+            output: Default::default(),
             junit: None,
             summary: None,
             report: None,
@@ -471,14 +519,14 @@ mod tests {
     #[test]
     fn the_command_that_repeats_a_run_has_every_flag_but_those_of_reports() {
         use clap::{Args as _, FromArgMatches as _};
-        let given = "kontiki chaos run --seed 3 --faults a,b --for 9s --interval 7ms --at-once 2 --keep-run-dir --victim m2 \
+        let given = "kontiki chaos run --seed 3 --faults a,b --for 9s --interval 7ms --at-once 2 --keep-run-dir --promises false --victim m2 \
                      --measure-at m1,m3 --upgrade-to new --probe a=b --workload c --max-gap 2s --max-outage 3s \
                      --max-app-outage 4ms --max-boot 6s --dir d";
         let command = RunArgs::augment_args(clap::Command::new("run"));
         let flags = command.get_arguments().filter_map(clap::Arg::get_long);
         let left_out = Vec::from_iter(flags.filter(|flag| !given.contains(&format!("--{flag} "))));
-        assert_eq!(left_out, ["junit", "summary", "report"]);
+        assert_eq!(left_out, ["file", "junit", "summary", "report", "save", "output"]);
         let args = RunArgs::from_arg_matches(&command.try_get_matches_from(given.split(' ').skip(2)).unwrap()).unwrap();
-        assert_eq!(repeat(&args, 3), given);
+        assert_eq!(repeat(&args, 3, limits(&args, Limits::default())), given);
     }
 }

@@ -68,18 +68,9 @@ impl Driver<'_> {
         let proof = injection.proof(self.cluster).and_then(|masters| Ok(format!("{masters}; {}; {told}", effect?)));
         self.keep(injection.heal(self.cluster)?);
         self.done.lock().taken.clear();
-        Ok(Injected {
-            planned,
-            hosts: masters,
-            began,
-            healed: Instant::now(),
-            recovered: None,
-            proof: proof.map_err(|why| format!("{why:#}")),
-            leaders: (leader, None),
-            user: None,
-            pair: Some(Pair { second, worker, hit, undone, served }),
-            overloaded: None,
-        })
+        let (pair, proof) =
+            (Some(Pair { second, worker, hit, undone, served }), proof.map_err(|why| format!("{why:#}")));
+        Ok(Injected { pair, ..Injected::healed_now(planned, masters, began, proof, (leader, None)) })
     }
 
     /// The worker where the second fault does most harm.
@@ -129,7 +120,7 @@ impl Driver<'_> {
                 process::signal(&agent()?, Signal::SIGSTOP).await.map(|()| "the agent was paused".into())
             }
             Second::Reboot | Second::Replaced => {
-                power::cut(self.cluster, worker, self.run_dir).await?;
+                power::cut(self.cluster, worker, power::run_dir(self.plan.scenario.keep_run_dir)).await?;
                 power::is_off(self.cluster, worker)?;
                 if second == Second::Reboot {
                     return Ok(format!("everything on {worker} ended"));
@@ -149,7 +140,7 @@ impl Driver<'_> {
         has_proxy: bool,
         since: Instant,
     ) -> Result<Duration> {
-        let limit = RETURN_TIMEOUT.max(self.limits.boot + self.limits.application);
+        let limit = RETURN_TIMEOUT.max(self.plan.scenario.limits.boot + self.plan.scenario.limits.application);
         let mut after = None;
         loop {
             let served = match after {

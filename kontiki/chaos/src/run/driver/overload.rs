@@ -102,18 +102,9 @@ impl Driver<'_> {
             removal: removal.context("the wait was cut short").flatten().map_err(text),
         };
         self.keep(record::heal_one(self.cluster, &starts)?);
-        Ok(Injected {
-            planned,
-            hosts: self.cluster.masters().map(|host| host.name.clone()).collect(),
-            began,
-            healed: Instant::now(),
-            recovered: None,
-            proof,
-            leaders: (leader, self.observer.leader().map(|(leader, _)| leader)),
-            user: None,
-            pair: None,
-            overloaded: Some(overloaded),
-        })
+        let hosts = self.cluster.masters().map(|host| host.name.clone()).collect();
+        let leaders = (leader, self.observer.leader().map(|(leader, _)| leader));
+        Ok(Injected { overloaded: Some(overloaded), ..Injected::healed_now(planned, hosts, began, proof, leaders) })
     }
 
     /// Rolls out again and again. The last rollout ends after `until`, when the masters are fullest, and the overload waits for it.

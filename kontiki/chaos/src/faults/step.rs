@@ -1,0 +1,196 @@
+//! One step of a scenario: a fault, its victim and its time. A file and the command line share these types.
+
+use std::{num::NonZeroUsize, time::Duration};
+
+use anyhow::{Context as _, Result, ensure};
+use api::selector::LabelSelector;
+use clap::Args;
+use jiff::fmt::serde::unsigned_duration::friendly::compact::{optional, required};
+use kontiki_access::cluster::Cluster;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+
+use super::{
+    Action, BY_VICTIM, Fault, Target,
+    cuts::Direction,
+    pods::{PodFault, network},
+    schedule::Planned,
+};
+
+/// The longest time that a scenario may name.
+pub(crate) const DURATION_MAX: Duration = Duration::from_hours(24 * 30);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Step {
+    pub(crate) fault: &'static Fault,
+    /// Without one, the fault chooses by its own rule.
+    pub(crate) victim: Option<Victim>,
+    #[serde(default, rename = "for", with = "optional")]
+    pub(crate) lasts: Option<Duration>,
+    /// The pause before it: since the cluster has recovered, or with `beside`, since the previous step was due.
+    #[serde(default, with = "required")]
+    pub(crate) after: Duration,
+    #[serde(default)]
+    pub(crate) beside: bool,
+    /// Chooses among several possible victims. By default it comes from the run's seed.
+    pub(crate) pick: Option<u64>,
+    #[serde(default)]
+    pub(crate) with: Options,
+}
+
+/// A host, or pods. A fault of a host hits the hosts of the pods.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Victim {
+    pub(crate) host: Option<String>,
+    /// Each as `NAME` or `NAMESPACE/NAME`.
+    pub(crate) pods: Vec<String>,
+    pub(crate) labels: Option<String>,
+    /// It prints a host, or the names or addresses of pods.
+    pub(crate) command: Option<String>,
+    pub(crate) namespaces: Vec<String>,
+    pub(crate) count: Option<NonZeroUsize>,
+}
+
+/// What only some faults of pods take.
+#[derive(Args, Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct Options {
+    /// For links: the pods at the other end, written like a victim [default: everything]
+    #[arg(long)]
+    pub(crate) peers: Option<Victim>,
+    /// For links: the direction, seen from the victim [default: both]
+    #[arg(long)]
+    pub(crate) direction: Option<Direction>,
+    /// For pod-loss: the share of packets to drop
+    #[arg(long)]
+    pub(crate) percent: Option<f64>,
+    /// For pod-slow: the bandwidth, like 1mbit
+    #[arg(long)]
+    pub(crate) rate: Option<String>,
+    /// For pod-slow: a queue in the words of tc, like 'netem delay 50ms'
+    #[arg(long)]
+    pub(crate) qdisc: Option<String>,
+    /// For dns-error: the full names that fail, with ? for a letter and * at the end [default: all]
+    #[arg(long, value_delimiter = ',')]
+    pub(crate) patterns: Vec<String>,
+    /// For container-kill, pod-failure and pod-pause: the containers [default: all]
+    #[arg(long, value_delimiter = ',')]
+    pub(crate) containers: Vec<String>,
+    /// For pod-kill: the seconds between SIGTERM and SIGKILL [default: 0]
+    #[arg(long)]
+    pub(crate) grace_period: Option<u32>,
+}
+
+impl Step {
+    pub(crate) fn new(fault: &'static Fault, victim: Option<Victim>, lasts: Option<Duration>) -> Self {
+        Self { fault, victim, lasts, after: Duration::ZERO, beside: false, pick: None, with: Options::default() }
+    }
+
+    pub(crate) fn planned(&self) -> Planned {
+        let (lasts, pick) = (self.lasts.unwrap_or(self.fault.lasts), self.pick.unwrap_or_default());
+        Planned { at: self.after, fault: self.fault, lasts, pick, beside: self.beside }
+    }
+
+    /// Refuses, by field, what this fault does not take and what the cluster or the kernel lacks.
+    pub(crate) fn check(&self, cluster: Option<&Cluster>) -> Result<()> {
+        let Fault { name, action, target, .. } = *self.fault;
+        ensure!(self.planned().lasts.max(self.after) <= DURATION_MAX, "for, after: give at most 720h");
+        self.with.check(self.fault)?;
+        let Some(victim) = &self.victim else {
+            ensure!(
+                !BY_VICTIM.contains(self.fault),
+                "victim: {name} needs one, in a scenario or `kontiki chaos inject`"
+            );
+            return Ok(());
+        };
+        victim.check(self.fault.of_pods().is_some()).context("victim")?;
+        let hits_one =
+            matches!(target, Target::Leader | Target::Follower | Target::Master | Target::EachMaster | Target::Worker);
+        ensure!(hits_one || self.fault.of_pods().is_some(), "victim: {name} chooses its own, so leave this out");
+        let needs_master = matches!(action, Action::Cut(_) | Action::Transfer | Action::SlowDisk(_));
+        ensure!(!needs_master || victim.host.is_some(), "victim: {name} hits a master, so give a host");
+        let Some((host, cluster)) = victim.host.as_deref().zip(cluster) else { return Ok(()) };
+        let hosts = cluster.hosts.iter().filter(|host| host.master || !needs_master).map(|host| host.name.as_str());
+        let known = Vec::from_iter(hosts.chain(["leader", "follower"]));
+        ensure!(known.contains(&host), "victim: {name} cannot hit {host}: name one of {}", known.join(", "));
+        Ok(())
+    }
+}
+
+impl Victim {
+    fn check(&self, needs_pods: bool) -> Result<()> {
+        let ways = [self.host.is_some(), !self.pods.is_empty(), self.labels.is_some(), self.command.is_some()];
+        ensure!(ways.into_iter().filter(|way| *way).count() == 1, "give one of host, pods, labels and command");
+        let is_of_pods = needs_pods || self.count.is_some() || !self.namespaces.is_empty();
+        ensure!(self.host.is_none() || !is_of_pods, "name pods instead of a host; on the command line, like pod/web");
+        self.selector().map(drop)
+    }
+
+    pub(crate) fn selector(&self) -> Result<LabelSelector> {
+        LabelSelector::parse(self.labels.as_deref().unwrap_or_default()).context("labels")
+    }
+}
+
+/// The command line's form: `HOST`, `pod/NAME`, `pod/KEY=VALUE` for one pod, or `pods/SELECTOR` for all.
+impl From<&str> for Victim {
+    fn from(text: &str) -> Self {
+        match text.split_once('/') {
+            Some(("pod", name)) if !name.contains('=') => Self { pods: vec![name.into()], ..Self::default() },
+            Some(("pod", labels)) => {
+                Self { labels: Some(labels.into()), count: NonZeroUsize::new(1), ..Self::default() }
+            }
+            Some(("pods", labels)) => Self { labels: Some(labels.into()), ..Self::default() },
+            _ => Self { host: Some(text.into()), ..Self::default() },
+        }
+    }
+}
+
+impl Options {
+    fn check(&self, fault: &Fault) -> Result<()> {
+        use PodFault::{Crash, Delete, DnsError, Failure, Loss, Partition, Pause, Slow};
+        let is = |kinds: &[PodFault]| fault.of_pods().is_some_and(|kind| kinds.contains(&kind));
+        for (field, is_given, is_taken) in [
+            ("peers", self.peers.is_some(), is(&[Partition, Loss, Slow])),
+            ("direction", self.direction.is_some(), is(&[Partition, Loss, Slow])),
+            ("percent", self.percent.is_some(), is(&[Loss])),
+            ("rate", self.rate.is_some(), is(&[Slow]) && self.qdisc.is_none()),
+            ("qdisc", self.qdisc.is_some(), is(&[Slow])),
+            ("patterns", !self.patterns.is_empty(), is(&[DnsError])),
+            ("containers", !self.containers.is_empty(), is(&[Crash, Failure, Pause])),
+            ("gracePeriod", self.grace_period.is_some(), is(&[Delete])),
+        ] {
+            ensure!(is_taken || !is_given, "{field}: {} would not use it, so leave it out", fault.name);
+        }
+        let is_share = self.percent.is_some_and(|percent| (0.01..=100.0).contains(&percent));
+        ensure!(is_share || !is(&[Loss]), "percent: give a number from 0.01 to 100");
+        self.peers.iter().try_for_each(|peers| peers.check(true)).context("peers")?;
+        self.patterns.iter().try_for_each(|pattern| network::question(pattern).map(drop)).context("patterns")?;
+        if is(&[Slow]) { network::try_qdisc(self) } else { Ok(()) }
+    }
+}
+
+/// Orders steps whose `after` counts from a common beginning, and gives each its own pause. Those that overlap share a round.
+pub(crate) fn in_sequence(mut steps: Vec<Step>) -> Vec<Step> {
+    steps.sort_by_key(|step| step.after);
+    let (mut previous, mut end) = (Duration::ZERO, Duration::ZERO);
+    for step in &mut steps {
+        let Planned { at, lasts, fault, .. } = step.planned();
+        step.beside = at < end;
+        step.after = at - if step.beside { previous } else { end };
+        (previous, end) = (at, end.max(at + fault.preparation() + lasts));
+    }
+    steps
+}
+
+impl Serialize for Fault {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.name.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for &'static Fault {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        super::parse(&String::deserialize(deserializer)?).map_err(D::Error::custom)
+    }
+}

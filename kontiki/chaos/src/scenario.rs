@@ -1,0 +1,115 @@
+//! A scenario: the steps and checks of a run. It is read from files or drawn from a seed, and saved so that it can run again.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use jiff::fmt::serde::unsigned_duration::friendly::compact::required;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+
+use crate::{clients::probes::Probe, faults::step::Step, oracles::evidence::Limits};
+
+mod chaos_mesh;
+
+const API_VERSION: &str = "chaos.kontiki.io/v1";
+
+/// The `spec` of the kind Scenario. Most fields are also flags of a run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct Scenario {
+    #[serde(skip)]
+    pub(crate) namespace: Option<String>,
+    pub(crate) steps: Vec<Step>,
+    pub(crate) checks: Vec<Probe>,
+    pub(crate) workload: Option<String>,
+    /// The run takes at least this long.
+    #[serde(rename = "for", with = "required")]
+    pub(crate) length: Duration,
+    /// Whether Kontiki itself is judged too, under the run's own clients.
+    pub(crate) promises: bool,
+    pub(crate) limits: Limits,
+    pub(crate) measure_at: Vec<String>,
+    pub(crate) upgrade_to: Option<PathBuf>,
+    pub(crate) keep_run_dir: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct Document {
+    api_version: String,
+    kind: String,
+    #[serde(default)]
+    metadata: Metadata,
+    spec: Value,
+}
+
+#[derive(Default, Deserialize)]
+struct Metadata {
+    namespace: Option<String>,
+}
+
+impl Scenario {
+    /// Joins all documents of the files. Their steps follow each other, and one Scenario among them gives the rest.
+    pub(crate) fn read(files: &[PathBuf]) -> Result<Self> {
+        let (mut own, mut steps, mut length) = (None, Vec::new(), Duration::ZERO);
+        for file in files {
+            let mut add = |document: Value| {
+                let Document { api_version, kind, metadata: Metadata { namespace }, spec } = typed(document)?;
+                let part = match (api_version.as_str(), kind.as_str()) {
+                    (API_VERSION, "Scenario") => {
+                        ensure!(own.is_none(), "a run takes one Scenario: join them");
+                        own.insert(Self { namespace, ..typed(spec).context("spec")? }).clone()
+                    }
+                    (chaos_mesh::API_VERSION, _) => chaos_mesh::read(&kind, namespace, spec).context(kind)?,
+                    _ => bail!("{kind} of {api_version} is no scenario: use Scenario of {API_VERSION}"),
+                };
+                steps.extend(part.steps);
+                length = length.saturating_add(part.length);
+                Ok(())
+            };
+            let mut read =
+                || serde_saphyr::from_multiple(&fs::read_to_string(file)?)?.into_iter().try_for_each(&mut add);
+            read().with_context(|| file.display().to_string())?;
+        }
+        ensure!(!steps.is_empty(), "steps: the scenario has none, so it would prove nothing");
+        Ok(Self { steps, length, ..own.unwrap_or_default() })
+    }
+
+    /// Where victims, Jobs and short names of Services are, unless they say otherwise.
+    pub(crate) fn namespace(&self) -> &str {
+        self.namespace.as_deref().unwrap_or("default")
+    }
+
+    /// Writes it as a file that [`Self::read`] takes, below these comments.
+    pub(crate) fn save(&self, file: &Path, comments: &[String]) -> Result<()> {
+        let metadata = json!({"namespace": self.namespace()});
+        let mut document = json!({"apiVersion": API_VERSION, "kind": "Scenario", "metadata": metadata, "spec": self});
+        remove_unset(&mut document);
+        let head = String::from_iter(comments.iter().map(|line| format!("# {line}\n")));
+        fs::write(file, head + &serde_saphyr::to_string(&document)?)
+            .with_context(|| format!("cannot write {}", file.display()))
+    }
+}
+
+/// An error names the field's path.
+fn typed<T: DeserializeOwned>(value: Value) -> Result<T> {
+    serde_path_to_error::deserialize(value).map_err(|error| anyhow::anyhow!("{error}"))
+}
+
+fn remove_unset(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(remove_unset),
+        Value::Object(fields) => {
+            fields.retain(|_, field| !field.is_null() && *field != json!([]));
+            fields.values_mut().for_each(remove_unset);
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,98 @@
+//! Files become the right steps, survive being saved, and are refused by field.
+
+use super::*;
+use crate::faults::{cuts::Direction, pods::network::question};
+
+const WEB: &str = "mode: one, selector: {labelSelectors: {app: web}}";
+
+fn read(kind: &str, spec: &str) -> Result<Scenario> {
+    let file = tempfile::NamedTempFile::new()?;
+    let version = if kind == "Scenario" { API_VERSION } else { chaos_mesh::API_VERSION };
+    fs::write(
+        &file,
+        format!("{{apiVersion: {version}, kind: {kind}, metadata: {{namespace: shop}}, spec: {{{spec}}}}}"),
+    )?;
+    let scenario = Scenario::read(&[file.path().into()])?;
+    scenario.steps.iter().try_for_each(|step| step.check(None))?;
+    scenario.checks.iter().try_for_each(|check| check.check(None))?;
+    Ok(scenario)
+}
+
+#[test]
+fn mistakes_in_a_scenario_are_refused_by_field() {
+    for (spec, named) in [
+        ("steps: []", "steps: the scenario has none"),
+        ("steps: [{fault: pod-paus}]", "steps[0].fault: there is no fault \"pod-paus\": did you mean pod-pause?"),
+        ("steps: [{fault: pause, duration: 1s}]", "steps[0].duration: unknown field"),
+        ("steps: [{fault: pause, for: soon}]", "steps[0].for"),
+        ("steps: [{fault: pause, for: 9999h}]", "at most 720h"),
+        ("steps: [{fault: power-off}]", "victim: power-off needs one"),
+        ("steps: [{fault: kill-all, victim: {host: m1}}]", "victim: kill-all chooses its own"),
+        ("steps: [{fault: pod-kill, victim: {}}]", "victim: give one of"),
+        ("steps: [{fault: pod-kill, victim: {host: w1}}]", "victim: name pods"),
+        ("steps: [{fault: pod-kill, victim: {labels: 'a in'}}]", "victim: labels"),
+        ("steps: [{fault: pod-kill, victim: {pods: [a]}, with: {percent: 3}}]", "percent: pod-kill would not use it"),
+        ("steps: [{fault: pod-loss, victim: {pods: [a]}}]", "percent: give a number"),
+        ("steps: [{fault: pod-slow, victim: {pods: [a]}, with: {qdisc: none}}]", "cannot make the qdisc `none`"),
+        ("steps: [{fault: dns-error, victim: {pods: [a]}, with: {patterns: ['*.a']}}]", "patterns: \"*.a\""),
+        ("steps: [{fault: pause}], checks: [{name: a, http: 'https://a'}]", "http: begin it with"),
+        ("steps: [{fault: pause}], checks: [{name: a}]", "one of http, command and job"),
+    ] {
+        let error = format!("{:#}", read("Scenario", spec).unwrap_err());
+        assert!(error.contains(named), "{spec}: {error}");
+    }
+}
+
+#[test]
+fn what_chaos_mesh_has_and_we_lack_is_refused_by_name() {
+    for (kind, spec, named) in [
+        ("IOChaos", "", "IOChaos: this kind is not supported"),
+        ("DNSChaos", "action: random, WEB", "action: random"),
+        ("PodChaos", "action: pod-kill, WEB, remoteCluster: a", "remoteCluster: it is not supported"),
+        ("PodChaos", "action: pod-kill, mode: all, selector: {nodes: [a]}", "selector: nodes: it is not"),
+        ("PodChaos", "action: pod-failure, WEB", "give it a duration"),
+        ("NetworkChaos", "action: partition, duration: 1s, WEB, loss: {loss: '1'}", "loss: it is not supported"),
+        ("Workflow", "entry: a, templates: [{name: a, templateType: Task}]", "template a: templateType: Task"),
+        ("Workflow", "entry: a, templates: [{name: a, templateType: Serial, children: [a]}]", "contain themselves"),
+    ] {
+        let error = format!("{:#}", read(kind, &spec.replace("WEB", WEB)).unwrap_err());
+        assert!(error.contains(named), "{spec}: {error}");
+    }
+}
+
+#[test]
+fn a_workflow_keeps_its_order_overlaps_and_deadlines() {
+    let spec = "entry: all, templates: [\
+        {name: all, templateType: Serial, children: [wait, both, wait, kill, wait]}, \
+        {name: both, templateType: Parallel, deadline: 8s, children: [loss, later]}, \
+        {name: later, templateType: Serial, children: [wait, kill]}, \
+        {name: wait, templateType: Suspend, deadline: 2s}, \
+        {name: kill, templateType: PodChaos, podChaos: {action: pod-kill, WEB}}, \
+        {name: loss, templateType: NetworkChaos, deadline: 1m, networkChaos: {action: loss, loss: {loss: '25'}, WEB}}]";
+    let Scenario { steps, length, .. } = read("Workflow", &spec.replace("WEB", WEB)).unwrap();
+    let times =
+        steps.iter().map(Step::planned).map(|it| (it.fault.name, it.at.as_secs(), it.lasts.as_secs(), it.beside));
+    assert_eq!(Vec::from_iter(times), [("pod-loss", 2, 8, false), ("pod-kill", 2, 1, true), ("pod-kill", 2, 1, false)]);
+    assert_eq!(
+        (length.as_secs(), steps[0].with.percent, steps[0].with.direction),
+        (15, Some(25.0), Some(Direction::Out))
+    );
+    let victim = steps[0].victim.clone().unwrap();
+    assert_eq!((victim.labels.unwrap(), victim.namespaces), ("app=web".into(), vec!["shop".into()]));
+}
+
+#[test]
+fn a_saved_scenario_is_read_back_the_same() {
+    let spec = "promises: true, limits: {gap: 1500ms}, steps: [{fault: pause, for: 1.000000007s, pick: 18446744073709551615}], \
+                checks: [{name: 'no', when: after, command: \"a\\n  b\\n\"}, {name: j, job: {volumes: [{emptyDir: {}}]}}]";
+    let (scenario, file) = (read("Scenario", spec).unwrap(), tempfile::NamedTempFile::new().unwrap());
+    scenario.save(file.path(), &["a comment".into()]).unwrap();
+    assert_eq!(format!("{:?}", Scenario::read(&[file.path().into()]).unwrap()), format!("{scenario:?}"));
+}
+
+#[test]
+fn a_pattern_matches_the_bytes_that_it_fixes() {
+    assert_eq!(question("a?").unwrap(), "@th,160,8 2 @th,168,8 97 @th,184,8 0 ");
+    assert_eq!(question("a.b*").unwrap(), "@th,160,8 1 @th,168,8 97 @th,184,8 98 ");
+    assert_eq!(question("*").unwrap(), "");
+}
