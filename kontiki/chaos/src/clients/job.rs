@@ -35,8 +35,8 @@ pub(super) async fn run(cluster: &Cluster, namespace: &str, mut pod: Value, limi
                 let found: Value =
                     serde_json::from_str(&get(&format!("{pods}?labelSelector=job-name%3D{name}")).await?)?;
                 let pod = UnstructuredList::of(&found).items().first().unwrap_or_default().metadata().name();
-                let log = get(&format!("{pods}/{pod}/log?tailLines=1"));
-                ensure!(status.succeeded() > 0, "the Job {name} failed: {}", log.await.unwrap_or_default().trim());
+                let log = get(&format!("{pods}/{pod}/log?tailLines=1")).await;
+                ensure!(status.succeeded() > 0, "the Job {name} failed: {}", log.unwrap_or_default().trim());
                 return Ok(());
             }
         }

@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use api::view::View as _;
 use kontiki_access::cluster::Cluster;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -94,7 +95,7 @@ impl PodHistory {
 pub(crate) fn changed_by_itself(before: &Pod, after: Option<&Pod>) -> bool {
     let Some(after) = after else { return true };
     let (pod, is_evicted) = (after.view(), after.has_condition("DisruptionTarget"));
-    let is_probed = pod.spec().containers().iter().any(|container| container.liveness_probe().is_set());
+    let is_probed = pod.spec().containers().iter().any(|container| container.liveness_probe().present().is_some());
     let ends = pod.status().container_statuses().iter().flat_map(|it| [it.state(), it.last_state()]);
     let mut ends = ends.filter_map(|state| state.terminated().present());
     // These are the codes of SIGKILL, SIGTERM and a lost container.
