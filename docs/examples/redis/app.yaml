@@ -14,11 +14,10 @@ data:
     exec redis-server --dir /data --protected-mode no --repl-diskless-sync-delay 0 $follow
   primary: |
     #!/bin/bash
-    # Prints the pod that both other servers follow, once there is one.
+    # Prints the primary, once both other servers are connected to it. After a partition there are two for a while.
     while sleep 0.2; do
-      for pod in redis-{0,1,2}; do
-        [ "$(timeout 2 redis-cli -h $pod.redis info replication 2>&1 | grep -c state=online)" = 2 ] && echo $pod && exit
-      done
+      roles=$(for pod in redis-{0,1,2}; do echo $pod $(timeout 2 redis-cli -h $pod.redis role 2>&1); done)
+      [ "$(grep -c 'slave .* connected' <<<"$roles")" = 2 ] && grep -oP '^\S+(?= master)' <<<"$roles" && exit
     done
   settled: |
     #!/bin/bash

@@ -28,6 +28,6 @@ spec:
     victim: {command: kubectl exec client -- /app/primary}
     with: {peers: {labels: app=redis}}
     for: 20s
-  - {fault: pod-partition, victim: {pods: [client]}, for: 2s}
+  - {fault: pod-partition, victim: {pods: [client]}, for: 4s}
   - {fault: pod-loss, victim: {pods: [redis-2]}, for: 2s, with: {percent: 10}}
   - {fault: pause, victim: {pods: [redis-2]}, for: 1s}

@@ -376,7 +376,9 @@ pub(crate) fn run(command: &str, dir: &Path, timeout: Duration, stop: &Cancellat
         file.rewind().and_then(|()| file.read_to_end(&mut bytes)).map(|_| String::from_utf8_lossy(&bytes).into_owned())
     };
     let (status, stdout, stderr) = (child.wait()?, text(stdout)?, text(stderr)?);
-    let last_lines = Vec::from_iter([&stdout, &stderr].into_iter().filter_map(|text| text.lines().last()));
+    // The very last line of `kubectl exec` only repeats the exit code.
+    let mut last_lines = Vec::from_iter(stderr.lines().rev().take(2).chain(stdout.lines().last()));
+    last_lines.reverse();
     ensure!(status.success(), "{status}: {:.2000}", last_lines.join("; "));
     Ok(stdout)
 }

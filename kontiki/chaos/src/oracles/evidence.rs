@@ -434,21 +434,9 @@ pub(crate) mod sample {
             service: Some(Asked {
                 clients: vec![Probed { limit: None, name: "w1".into(), samples: looks(epoch, 100) }],
             }),
-            traffic: Vec::new(),
-            applications: None,
-            machines: None,
+
             probes: vec![Probed { limit: None, name: "web".into(), samples: looks(epoch, 200) }],
-            checks: Vec::new(),
-            pods: BTreeMap::new(),
-            workload: None,
-            errors: Vec::new(),
-            limits: Limits {
-                gap: Duration::from_secs(30),
-                outage: Duration::from_secs(10),
-                application: Duration::from_secs(1),
-                boot: Duration::from_secs(5),
-            },
-            size: Size { masters: 3, workers: 1, masters_run_pods: false },
+            ..Evidence::new(Limits::default(), Size { masters: 3, workers: 1, masters_run_pods: false })
         }
     }
 

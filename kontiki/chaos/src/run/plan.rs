@@ -156,6 +156,7 @@ fn check(
     ensure!(api::names::dns1123_label(scenario.namespace()).is_empty(), "namespace: give the name of one");
     for (index, step @ Step { fault, .. }) in steps.iter().enumerate() {
         step.check(cluster).with_context(|| format!("steps[{index}]"))?;
+        ensure!(index > 0 || !step.beside, "steps[0]: beside: no step is before it, so leave this out");
         let needs_clients = fault.is_of_traffic() || fault.second().is_some() || fault.load().is_some();
         ensure!(*promises || !needs_clients, "{} hits the run's own pods: use `run --promises true`", fault.name);
         let needs_layout = step.victim.is_none() || fault.cut().is_some() || (*promises && fault.is_of_machines());
