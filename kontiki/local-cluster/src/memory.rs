@@ -124,10 +124,9 @@ fn set(memory: &Hierarchy, group: &Path, limit: Option<i64>) -> Result<()> {
     let directory = memory.mount.join(group);
     create(&directory)?;
     if memory.is_v2 {
-        for above in Vec::from_iter(group.ancestors().skip(1)).into_iter().rev() {
-            write(&memory.mount.join(above).join("cgroup.subtree_control"), "+memory")
-                .context("--memory needs the memory controller: boot with cgroup_enable=memory")?;
-        }
+        node_agent::cgroup::delegate(&memory.mount, group, &["memory"])?;
+        let hint = "--memory needs the memory controller: boot with cgroup_enable=memory";
+        ensure!(memory.limit_file(group).exists(), hint);
     }
     let (swap, unlimited) = if memory.is_v2 { ("memory.swap.max", "max") } else { ("memory.swappiness", "-1") };
     // What does not fit must not go to this machine's swap. A kernel without swap lacks the file.

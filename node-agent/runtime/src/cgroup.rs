@@ -337,7 +337,7 @@ fn write_all(folder: &Path, settings: &[Setting]) -> Result<(), Error> {
 }
 
 /// Lets every group above `group` hand down those of the controllers that it has.
-fn delegate(mount: &Path, group: &Path, controllers: &[&str]) -> Result<(), Error> {
+pub fn delegate(mount: &Path, group: &Path, controllers: &[&str]) -> Result<(), Error> {
     let mut folder = mount.to_owned();
     for part in group.components() {
         let available = fs::read_to_string(folder.join("cgroup.controllers")).map_err(Error::at(&folder))?;
@@ -346,10 +346,30 @@ fn delegate(mount: &Path, group: &Path, controllers: &[&str]) -> Result<(), Erro
         for &controller in controllers {
             let has = |list: &str| list.split_whitespace().any(|name| name == controller);
             if has(&available) && !has(&enabled) {
+                if folder == mount {
+                    empty_root(mount).map_err(Error::at(mount))?;
+                }
                 fs::write(&control, format!("+{controller}")).map_err(Error::at(&control))?;
             }
         }
         folder.push(part);
+    }
+    Ok(())
+}
+
+/// A group with processes cannot hand controllers down, so those in a container's root move to its child `init`, as they do under k3s.
+/// The machine's own root, which has no `cgroup.type`, is exempt from that rule.
+fn empty_root(mount: &Path) -> io::Result<()> {
+    let mut moved = std::collections::BTreeSet::new();
+    // A process may fork just before it is moved.
+    while mount.join("cgroup.type").exists()
+        && let Some(pid) = fs::read_to_string(mount.join("cgroup.procs"))?.lines().find(|pid| !moved.contains(*pid))
+    {
+        fs::create_dir_all(mount.join("init"))?;
+        match fs::write(mount.join("init/cgroup.procs"), pid) {
+            Err(error) if error.raw_os_error() != Some(nix::libc::ESRCH) => return Err(error),
+            _ => moved.insert(pid.to_owned()),
+        };
     }
     Ok(())
 }
