@@ -61,7 +61,8 @@ fn is_unmasked(context: Option<&SecurityContext>) -> bool {
 fn asks_for_selinux(pod: &Pod, container: &Container) -> bool {
     let own = container.security_context.as_ref().and_then(|own| own.se_linux_options.as_ref());
     let of_pod = || pod.spec.as_ref()?.security_context.as_ref()?.se_linux_options.as_ref();
-    own.or_else(of_pod).is_some_and(|options| *options != SELinuxOptions::default())
+    // `spc_t` asks for no confinement, which is what every container gets here.
+    own.or_else(of_pod).is_some_and(|it| *it != SELinuxOptions::default() && it.type_.as_deref() != Some("spc_t"))
 }
 
 /// The container's field wins over its annotation, and that over the pod's field.
@@ -201,6 +202,14 @@ mod tests {
             annotation.map(|value| (format!("{APPARMOR_ANNOTATION}a"), json!(value))).into_iter().collect();
         let spec = json!({ "securityContext": of_pod, "containers": [container] });
         serde_json::from_value(json!({ "metadata": { "annotations": annotations }, "spec": spec })).unwrap()
+    }
+
+    #[test]
+    fn the_unconfined_type_needs_no_selinux() {
+        for (kind, asks) in [("spc_t", false), ("container_t", true)] {
+            let pod = pod(None, json!({"seLinuxOptions": {"type": kind, "level": "s0"}}), json!({"name": "a"}));
+            assert_eq!(asks_for_selinux(&pod, &pod.spec.as_ref().unwrap().containers[0]), asks);
+        }
     }
 
     #[test]

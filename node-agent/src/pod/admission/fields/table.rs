@@ -134,7 +134,7 @@ const fn removed(index: usize) -> Entry {
 }
 
 const SELINUX: Support =
-    Elsewhere("no effect where SELinux is off, as in Kubernetes; a node where it is enforcing rejects the pod");
+    Elsewhere("no effect where SELinux is off, as in Kubernetes; an enforcing node takes only the type `spc_t`");
 
 /// `None` for a field that the table lacks.
 pub(super) fn support(of: &str, field: &str) -> Option<Support> {
