@@ -22,6 +22,7 @@ use nix::{
 use node_agent_host::mountinfo;
 use node_agent_sys::extents::shut_down;
 
+pub use crate::volumes::mounts_below;
 use crate::{
     gateway,
     kill::{KILL_DEADLINE, kill_all, pause},
@@ -182,12 +183,6 @@ pub fn remove_cgroup(folder: &Path) -> Result<()> {
             Err(_) => pause(),
         }
     }
-}
-
-/// Mount points below a directory with their filesystem types, the deepest and latest first.
-pub fn mounts_below(dir: &Path) -> Vec<(PathBuf, String)> {
-    let mounts = mountinfo::read().unwrap_or_default().into_iter().rev();
-    mounts.filter(|mount| mount.point.starts_with(dir)).map(|mount| (mount.point, mount.file_system)).collect()
 }
 
 /// Also detaches the loop devices of block volumes, which no mount holds.

@@ -8,9 +8,14 @@ use std::{
 
 use kontiki_access::cluster::Cluster;
 use nix::sys::stat::{major, minor};
+use node_agent_host::mountinfo;
 use node_agent_sys::loop_device::attached_file;
 
-use crate::down::mounts_below;
+/// Mount points below a directory with their filesystem types, the deepest and latest first.
+pub fn mounts_below(dir: &Path) -> Vec<(PathBuf, String)> {
+    let mounts = mountinfo::read().unwrap_or_default().into_iter().rev();
+    mounts.filter(|mount| mount.point.starts_with(dir)).map(|mount| (mount.point, mount.file_system)).collect()
+}
 
 /// Each mount point of a volume whose image is in the host's directory, and its open directory. Only that descriptor was checked, so
 /// act on it and never on the path, which may lead to this machine's own disk by then.
