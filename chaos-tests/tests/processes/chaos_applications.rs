@@ -59,7 +59,26 @@ fn a_power_cut_leaves_only_the_disk_and_the_ethernet_address() {
         let said = kubectl.poll("get --raw /api/v1/namespaces/default/pods/web:8080/proxy/");
         if said.success { Ok(()) } else { Err(said.all()) }
     });
+    mistakes_end_a_scenario_before_its_fault(&cluster);
     a_scenario_finds_the_write_that_was_not_flushed(&cluster);
+}
+
+fn mistakes_end_a_scenario_before_its_fault(cluster: &Cluster) {
+    let (file, junit) = (cluster.dir().join("wrong.yaml"), cluster.dir().join("junit.xml"));
+    for (checks, with, code, reported) in [
+        ("{name: seed, when: before, command: 'false'}", "", 1, "name=\"seed\"><failure"),
+        ("{name: audit, when: after, job: {containers: [{name: a, imag: a}]}}", "", 2, "check audit: job:"),
+        ("", "containers: [web, wbe]", 1, "called wbe"),
+    ] {
+        let step = format!("{{fault: pod-pause, victim: {{pods: [web]}}, with: {{{with}}}}}");
+        let spec = format!("{{for: 1h, checks: [{checks}], steps: [{step}]}}");
+        std::fs::write(&file, format!("apiVersion: chaos.kontiki.io/v1\nkind: Scenario\nspec: {spec}"))
+            .expect("a file");
+        let said = run(cluster.chaos(&["run"]).arg("-f").arg(&file).arg("--junit").arg(&junit));
+        let report = std::fs::read_to_string(&junit).expect("the report");
+        assert!(said.code == Some(code) && report.contains(reported), "{}{report}", said.all());
+        assert!(!said.out.contains("pod-pause of"), "{}", said.out);
+    }
 }
 
 fn a_scenario_finds_the_write_that_was_not_flushed(cluster: &Cluster) {

@@ -258,6 +258,7 @@ fn a_run_that_was_killed_is_healed(cluster: &Cluster) {
             assert!(record.exists());
             let said = run(&mut cluster.chaos(&["heal"]));
             assert!(said.success && said.out.contains("Healed: the namespace kontiki-chaos-"), "{}", said.all());
+            assert!(said.out.matches("Healed: ").count() > 1, "{}", said.out);
         }
         is_whole(cluster);
     }

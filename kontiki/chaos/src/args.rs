@@ -44,7 +44,7 @@ pub(crate) enum ChaosCommand {
     PowerOff(PowerOffArgs),
     /// Boot a host after `power-off`, and leave other faults as they are
     PowerOn(VictimArgs),
-    /// Undo all faults from the commands above and from killed runs
+    /// Undo the faults that have no time limit, and those of killed runs
     Heal(FolderArgs),
     /// Heal when standard input is closed
     #[command(hide = true)]
@@ -146,7 +146,7 @@ pub(crate) struct RunArgs {
     /// Run a Scenario, or Chaos Mesh's Workflow, PodChaos, NetworkChaos or DNSChaos, instead of random faults; repeatable
     #[arg(short, long, conflicts_with_all = ["faults", "length", "interval", "at_once", "victim"])]
     pub(crate) file: Vec<PathBuf>,
-    /// Whether to judge Kontiki itself too, under its own clients [default: true, or what the file says]
+    /// Whether to judge Kontiki itself too, under its own clients [default: true without a file]
     #[arg(long, value_name = "BOOL")]
     pub(crate) promises: Option<bool>,
     /// Which faults, by name (`kontiki chaos list`), `machines` for the loss of whole machines, `sick-machines` for machines that work badly, `cuts` for all cuts between clients, nodes and masters, `traffic` for those under load from outside, `applications` for those without masters, `overload` for a tenant's excesses, or `all` for the others that this cluster can take

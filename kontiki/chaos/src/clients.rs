@@ -1,7 +1,7 @@
 //! The clients that use the cluster during a run and record what they see.
 
 pub(crate) mod applications;
-mod job;
+pub(crate) mod job;
 pub(crate) mod pods;
 pub(crate) mod probes;
 pub(crate) mod registers;

@@ -2,12 +2,12 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::{
     args::RunArgs,
-    oracles::{Finding, RUN_COMPLETED, bounded_outages, evidence::Evidence},
+    oracles::{Finding, bounded_outages, evidence::Evidence},
 };
 
 mod chart;
@@ -49,10 +49,10 @@ impl Report<'_> {
         checks.chain(probes).chain(self.findings.iter().map(|it| ("promises", it.promise, it.outcome.clone().err())))
     }
 
-    /// The names of the cases that failed. A run that broke off has none, since it shows nothing about its steps.
-    pub(crate) fn failed_checks(&self) -> Vec<String> {
-        let failed = Vec::from_iter(self.cases().filter_map(|(_, name, failure)| failure.and(Some(name.to_owned()))));
-        if failed.iter().any(|name| name == RUN_COMPLETED) { Vec::new() } else { failed }
+    /// The names of the cases that failed. A run that broke off is an error, since it shows nothing about its steps.
+    pub(crate) fn failed_checks(&self) -> Result<Vec<String>> {
+        ensure!(self.evidence.errors.is_empty(), "the run broke off: {}", self.evidence.errors.join("; "));
+        Ok(self.cases().filter_map(|(_, name, failure)| failure.and(Some(name.to_owned()))).collect())
     }
 
     /// The output of `-o json`.

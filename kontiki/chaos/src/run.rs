@@ -5,12 +5,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use futures_util::future::OptionFuture;
 use kontiki_access::cluster::Cluster;
 use kontiki_admin::output::Output;
 use kontiki_host::machine;
-use tokio::{task::block_in_place, time::sleep};
+use tokio::{
+    task::block_in_place,
+    time::{sleep, sleep_until},
+};
 use tokio_util::sync::CancellationToken;
 
 use self::{driver::Driver, plan::Plan};
@@ -18,7 +21,7 @@ use crate::{
     args::RunArgs,
     clients::{
         applications::{self, Applications, Machines},
-        pods,
+        job, pods,
         probes::{Prober, Sample, When},
         registers::Registers,
         service::Service,
@@ -74,7 +77,8 @@ async fn attempt(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
     let plan = Plan::read(args, known.as_ref(), Fault::machine_lacks, || u64::from(rand::random::<u32>()))?;
     let cluster = usage::cluster(&args.folder.dir)?;
     let saved = args.save.clone().unwrap_or(record::folder(&cluster)?.join("scenario.yaml"));
-    plan.scenario.save(&saved, &[])?;
+    // A wrong path shows now, but a refused run does not replace the scenario of the last one.
+    args.save.iter().try_for_each(|file| plan.scenario.save(file, &[]))?;
     let mut progress = |line: &str| if args.output == Output::Json { eprintln!("{line}") } else { say(line) };
     let (passed, json) = execute(&plan, &cluster, args.report.is_some(), &mut progress, |report, say| {
         let evidence = report.evidence;
@@ -112,6 +116,11 @@ async fn execute<T>(
     let observer = session.observe(cluster);
     let driver = Driver::new(cluster, &session, &observer, plan).await?;
     preflight::healthy(cluster, &observer, &session.kube).await?;
+    for (name, pod) in plan.scenario.checks.iter().filter_map(|check| Some((&check.name, check.job.clone()?))) {
+        // A check before the faults may have yet to create the scenario's namespace.
+        let tried = job::create(&session.kube, "kube-system", pod, Duration::ZERO, "dryRun=All").await;
+        tried.with_context(|| format!("check {name}")).map_err(usage::Usage::of)?;
+    }
     session.clean_up().await?;
     let length = if plan.scenario.length.is_zero() {
         String::new()
@@ -142,7 +151,16 @@ async fn execute<T>(
 async fn gather(driver: Driver<'_>, with_pods: bool, say: &mut dyn FnMut(&str)) -> Result<Evidence> {
     let Driver { cluster, session, plan, .. } = driver;
     let (scenario, mut evidence) = (&plan.scenario, Evidence::new(plan.scenario.limits, plan.size));
-    evidence.checks = check(&driver, When::Before, say)?;
+    evidence.checks = check(&driver, When::Before, say);
+    let named = scenario.steps.iter().flat_map(|step| &step.victim).flat_map(|victim| victim.namespaces.clone());
+    let (namespaces, recorded) =
+        (named.chain([scenario.namespace().to_owned()]).filter(|_| with_pods).collect(), CancellationToken::new());
+    let recorder = pods::record(cluster.clone(), session.kube.clone(), namespaces, recorded.clone());
+    if let Some((name, _)) = evidence.checks.iter().find(|(_, look)| look.failure.is_some()) {
+        evidence.errors.push(format!("the check {name} fails before any fault"));
+        recorded.cancel();
+        return Ok(Evidence { pods: recorder.await, length: evidence.epoch.elapsed(), ..evidence });
+    }
     let clients =
         OptionFuture::from(scenario.promises.then(|| Clients::start(cluster, session, plan))).await.transpose()?;
     let probes = scenario.checks.iter().filter(|check| check.when == When::During);
@@ -151,10 +169,7 @@ async fn gather(driver: Driver<'_>, with_pods: bool, say: &mut dyn FnMut(&str)) 
     preflight::probes_succeed(&probers).await?;
     let pods_before = session.pods().await?;
     (evidence.containers.0, evidence.nodes.0) = (session.containers().await?, session.nodes().await?);
-    let named = scenario.steps.iter().flat_map(|step| &step.victim).flat_map(|victim| victim.namespaces.clone());
-    let (namespaces, recorded) =
-        (named.chain([scenario.namespace().to_owned()]).filter(|_| with_pods).collect(), CancellationToken::new());
-    let recorder = tokio::spawn(pods::record(cluster.clone(), session.kube.clone(), namespaces, recorded.clone()));
+    let recorder = tokio::spawn(recorder);
 
     evidence.epoch = Instant::now();
     let driver = Driver {
@@ -164,8 +179,10 @@ async fn gather(driver: Driver<'_>, with_pods: bool, say: &mut dyn FnMut(&str)) 
         machines: clients.as_ref().and_then(|clients| clients.machines.as_ref()),
         ..driver
     };
-    evidence.errors.extend(driver.run(say).await.err().map(|error| format!("{error:#}")));
-    driver.stop.run_until_cancelled(sleep(scenario.length.saturating_sub(evidence.epoch.elapsed()))).await;
+    match driver.run(say).await {
+        Ok(()) => _ = driver.stop.run_until_cancelled(sleep_until((evidence.epoch + scenario.length).into())).await,
+        Err(error) => evidence.errors.push(format!("{error:#}")),
+    }
     evidence.injected = std::mem::take(&mut driver.done.lock().injected);
 
     // A probe that fails still has the time that it is allowed to recover.
@@ -177,7 +194,7 @@ async fn gather(driver: Driver<'_>, with_pods: bool, say: &mut dyn FnMut(&str)) 
     evidence.length = evidence.epoch.elapsed();
     evidence.probes = block_in_place(|| probers.into_iter().map(Prober::finish).collect());
     evidence.workload = block_in_place(|| workload.map(Workload::finish).transpose())?;
-    evidence.checks.extend(check(&driver, When::After, say)?);
+    evidence.checks.extend(check(&driver, When::After, say));
     if driver.stop.is_cancelled() && evidence.errors.is_empty() {
         evidence.errors.push("it was interrupted".into());
     }
@@ -195,26 +212,29 @@ async fn gather(driver: Driver<'_>, with_pods: bool, say: &mut dyn FnMut(&str)) 
 }
 
 /// Makes the checks before or after the faults, in their order.
-fn check(driver: &Driver<'_>, when: When, say: &mut dyn FnMut(&str)) -> Result<Vec<(String, Sample)>> {
+fn check(driver: &Driver<'_>, when: When, say: &mut dyn FnMut(&str)) -> Vec<(String, Sample)> {
     let mut made = Vec::new();
     for check in driver.plan.scenario.checks.iter().filter(|check| check.when == when && !driver.stop.is_cancelled()) {
         let (name, look) = (check.name.clone(), block_in_place(|| check.once(driver.cluster, &driver.stop)));
-        match &look.failure {
-            Some(why) if when == When::Before => bail!("the check {name} fails before any fault: {why}"),
-            Some(_) => say(&format!("check {name}: FAILED")),
-            None => say(&format!("check {name}: passed in {:.1} s", look.took.as_secs_f64())),
-        }
+        let (failed, took) = (look.failure.is_some(), look.took.as_secs_f64());
+        say(&format!("check {name}: {} in {took:.1} s", if failed { "FAILED" } else { "passed" }));
         made.push((name, look));
+        if failed && when == When::Before {
+            break;
+        }
     }
-    Ok(made)
+    made
 }
 
 /// Leaves to the oracles only the pods that neither a fault nor their application has changed on purpose.
 fn compare_pods(evidence: &mut Evidence, plan: &Plan, before: &BTreeMap<String, Pod>, after: &BTreeMap<String, Pod>) {
-    let hits_pods = plan.schedule.iter().any(|planned| planned.fault.of_pods().is_some());
+    // A fault of one pod may make its neighbours fail too.
+    let victims = evidence.injected.iter().flat_map(|one| &one.hosts);
+    let hit = Vec::from_iter(victims.filter_map(|victim| Some(victim.split_once('/')?.0)));
     let must_stay = |name: &String| match before.get(name) {
         _ if traffic::is_transient(name) || (!plan.is_of_machines() && applications::has_pod(name)) => false,
-        Some(pod) => name.starts_with(NAMESPACE) || !(hits_pods || pods::changed_by_itself(pod, after.get(name))),
+        Some(pod) if hit.contains(&pod.view().metadata().namespace()) => false,
+        Some(pod) => name.starts_with(NAMESPACE) || !pods::changed_by_itself(pod, after.get(name)),
         None => false,
     };
     let live = |pods: &BTreeMap<String, Pod>| {

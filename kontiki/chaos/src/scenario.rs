@@ -48,8 +48,13 @@ struct Document {
 }
 
 #[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[expect(dead_code, reason = "a name, labels and annotations are for the file's readers")]
 struct Metadata {
     namespace: Option<String>,
+    name: Option<String>,
+    labels: Option<Value>,
+    annotations: Option<Value>,
 }
 
 impl Scenario {
@@ -58,7 +63,7 @@ impl Scenario {
         let (mut own, mut steps, mut length) = (None, Vec::new(), Duration::ZERO);
         for file in files {
             let mut add = |document: Value| {
-                let Document { api_version, kind, metadata: Metadata { namespace }, spec } = typed(document)?;
+                let Document { api_version, kind, metadata: Metadata { namespace, .. }, spec } = typed(document)?;
                 let part = match (api_version.as_str(), kind.as_str()) {
                     (API_VERSION, "Scenario") => {
                         ensure!(own.is_none(), "a run takes one Scenario: join them");

@@ -98,9 +98,11 @@ pub(crate) fn changed_by_itself(before: &Pod, after: Option<&Pod>) -> bool {
     let is_probed = pod.spec().containers().iter().any(|container| container.liveness_probe().present().is_some());
     let ends = pod.status().container_statuses().iter().flat_map(|it| [it.state(), it.last_state()]);
     let mut ends = ends.filter_map(|state| state.terminated().present());
-    // These are the codes of SIGKILL, SIGTERM and a lost container.
-    let has_crashed =
-        ends.any(|end| is_probed || end.reason() == "OOMKilled" || ![137, 143, 255].contains(&end.exit_code()));
+    // These are the codes of SIGKILL and SIGTERM, which a failed probe brings too, and of a lost container.
+    let has_crashed = ends.any(|end| match end.exit_code() {
+        137 | 143 => is_probed || end.reason() == "OOMKilled",
+        code => code != 255,
+    });
     let is_transient = pod.spec().restart_policy() != "Always" || pod.metadata().deletion_timestamp().is_set();
     !is_evicted && (has_crashed || is_transient || !before.has_condition("Ready"))
 }
@@ -114,11 +116,14 @@ mod tests {
         let steady = "{metadata: {}, spec: {restartPolicy: Always}, status: {containerStatuses: [], conditions: [{type: Ready, status: 'True'}]}}";
         let pod = |text: &str| serde_saphyr::from_str::<Pod>(text).unwrap();
         let deleted = steady.replace("{}", "{deletionTimestamp: '2026-01-01T00:00:00Z'}");
+        let probed = steady.replace("Always", "Always, containers: [{livenessProbe: {periodSeconds: 1}}]");
         for (after, is_excused) in [
             (steady.to_owned(), false),
             (steady.replace("Always", "Never"), true),
             (steady.replace("[]", "[{lastState: {terminated: {exitCode: 1}}}]"), true),
             (steady.replace("[]", "[{lastState: {terminated: {exitCode: 137}}}]"), false),
+            (probed.replace("[]", "[{lastState: {terminated: {exitCode: 137}}}]"), true),
+            (probed.replace("[]", "[{lastState: {terminated: {exitCode: 255}}}]"), false),
             (deleted.replace("Ready", "DisruptionTarget"), false),
             (deleted, true),
         ] {

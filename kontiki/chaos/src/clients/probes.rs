@@ -74,7 +74,7 @@ pub(crate) struct Probe {
     /// A shell command, which must succeed.
     command: Option<String>,
     /// The spec of a pod, which must succeed.
-    job: Option<serde_json::Value>,
+    pub(crate) job: Option<serde_json::Value>,
     /// A host, `cluster` for any worker without a fault, or `outside` for this machine.
     from: Option<String>,
     /// The longest outage during the faults, or else how long it may take.
@@ -157,7 +157,8 @@ impl Probe {
 
     /// Refuses a mistake by field.
     pub(crate) fn check(&self, cluster: Option<&Cluster>) -> Result<()> {
-        let ways = self.http.iter().chain(&self.command).count() + self.job.iter().count();
+        let ways = self.http.iter().chain(&self.command).filter(|text| !text.trim().is_empty()).count()
+            + self.job.iter().count();
         ensure!(ways == 1 && !self.name.is_empty(), "give a name, and one of http, command and job");
         ensure!(
             self.http.iter().all(|url| url.starts_with("http://")),
@@ -219,7 +220,7 @@ impl Probe {
 }
 
 fn unharmed_worker(cluster: &Cluster) -> Result<&str> {
-    let (unhealed, faults) = (record::load(cluster)?, [Undo::PowerOn, Undo::PlugIn, Undo::Unfilter, Undo::Unslow]);
+    let (unhealed, faults) = (record::load_all(cluster)?, [Undo::PowerOn, Undo::PlugIn, Undo::Unfilter, Undo::Unslow]);
     let is_hit = |host: &str| faults.iter().any(|undo| unhealed.contains(&undo(host.to_owned())));
     // The agent that has run longest is not one whose host is still booting.
     let started = |host: &str| cluster.process_file(host, "agent").metadata().and_then(|file| file.modified()).ok();
@@ -353,8 +354,9 @@ pub(crate) fn run(command: &str, dir: &Path, timeout: Duration, stop: &Cancellat
     // A pipe would block the command when it is full, and a process in the background would keep it open.
     let new_file = || memfd_create("output", MemfdFlags::CLOEXEC).map(File::from);
     let (stdout, stderr, began) = (new_file()?, new_file()?, Instant::now());
-    let mut child = Command::new("sh")
-        .args(["-c", command])
+    // `timeout` ends the process group also if this process is killed.
+    let mut child = Command::new("timeout")
+        .args(["-s", "KILL", &(timeout.as_secs() + 5).to_string(), "sh", "-c", command])
         .env("KUBECONFIG", dir.join("kubeconfig"))
         .env("KONTIKI_DIR", dir)
         .stdin(Stdio::null())
@@ -362,7 +364,7 @@ pub(crate) fn run(command: &str, dir: &Path, timeout: Duration, stop: &Cancellat
         .stderr(stderr.try_clone()?)
         .process_group(0)
         .spawn()
-        .context("cannot run sh")?;
+        .context("cannot run timeout: install coreutils")?;
     while child.try_wait()?.is_none() {
         if began.elapsed() > timeout || stop.is_cancelled() {
             killpg(Pid::from_raw(i32::try_from(child.id())?), Signal::SIGKILL)?;

@@ -84,7 +84,8 @@ impl Pod {
     /// Whether this is its name, its name in a headless Service, or its address.
     pub(crate) fn is_called(&self, word: &str) -> bool {
         let rest = word.trim_start_matches("pod/").strip_prefix(self.view().metadata().name());
-        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        let is_here = |rest: &str| rest.split('.').nth(2).is_none_or(|it| it == self.view().metadata().namespace());
+        rest.is_some_and(|rest| rest.is_empty() || (rest.starts_with('.') && is_here(rest)))
             || word == self.name()
             || self.addresses().any(|address| word.parse() == Ok(address))
     }
@@ -112,7 +113,8 @@ pub(crate) struct PodInjection<'a> {
     step: &'a Step,
     kind: PodFault,
     victims: Vec<Pod>,
-    signalled: u64,
+    /// The processes or packets that are known to have met the fault.
+    hits: u64,
     /// Files without a name: the kernel frees their space however this process ends.
     fillers: Vec<File>,
     undo: Vec<Undo>,
@@ -125,7 +127,11 @@ impl<'a> PodInjection<'a> {
         victims: Vec<Pod>,
         peers: &[Pod],
     ) -> Result<Self> {
-        let mut this = Self { cluster, kube, step, kind, victims, signalled: 0, fillers: Vec::new(), undo: Vec::new() };
+        for name in &step.with.containers {
+            let runs = |pod: &Pod| !pod.processes(cluster, std::slice::from_ref(name)).is_empty();
+            ensure!(victims.iter().any(runs), "containers: no victim runs one that is called {name}");
+        }
+        let mut this = Self { cluster, kube, step, kind, victims, hits: 0, fillers: Vec::new(), undo: Vec::new() };
         match kind {
             PodFault::Delete => this.delete().await?,
             PodFault::Crash | PodFault::Failure => this.signal(Signal::SIGKILL).map(drop)?,
@@ -155,7 +161,7 @@ impl<'a> PodInjection<'a> {
             self.undo.extend(new.iter().copied().map(Undo::Continue));
             record::add(self.cluster, &self.undo)?;
         }
-        self.signalled += new.len() as u64;
+        self.hits += new.len() as u64;
         new.iter().try_for_each(|process| process.signal(signal)).map(|()| !new.is_empty())
     }
 
@@ -182,6 +188,10 @@ impl<'a> PodInjection<'a> {
         loop {
             sleep(TICK).await;
             self.fillers.iter().try_for_each(fill)?;
+            // A power cut beside this fault takes the counters with it.
+            if self.hits == 0 {
+                self.hits = network::packets(self.cluster, &self.undo);
+            }
             if self.kind == PodFault::Failure {
                 for pod in &mut self.victims {
                     let now = self.kube.request(http::Request::get(pod.path()).body(Vec::new())?).await;
@@ -197,13 +207,13 @@ impl<'a> PodInjection<'a> {
         let is_paused = |undo: &&Undo| matches!(undo, Undo::Continue(it) if process::is_stopped(it) || !it.is_alive());
         match self.kind {
             PodFault::Delete => count("pods deleted", self.victims.len() as u64),
-            PodFault::Crash | PodFault::Failure => count("processes killed", self.signalled),
+            PodFault::Crash | PodFault::Failure => count("processes killed", self.hits),
             PodFault::Pause => count("processes paused", self.undo.iter().filter(is_paused).count() as u64),
             PodFault::VolumeFull => {
                 count("bytes filled", self.fillers.iter().flat_map(File::metadata).map(|it| it.len()).sum())
             }
             PodFault::Partition | PodFault::Loss | PodFault::Slow | PodFault::DnsError => {
-                count("packets of the pods met the fault", network::packets(self.cluster, &self.undo)?)
+                count("packets of the pods met the fault", network::packets(self.cluster, &self.undo).max(self.hits))
             }
         }
     }

@@ -186,6 +186,13 @@ pub(crate) fn load(cluster: &Cluster) -> Result<Vec<Undo>> {
     read(&path(&cluster.dir))
 }
 
+/// The same, with the records of all processes.
+pub(crate) fn load_all(cluster: &Cluster) -> Result<Vec<Undo>> {
+    let files = fs::read_dir(folder(cluster)?)?.flatten().map(|entry| entry.path());
+    let own = files.filter(|path| path.extension().is_some_and(|suffix| suffix == "injected"));
+    Ok(own.map(|path| read(&path)).chain([load(cluster)]).collect::<Result<Vec<_>>>()?.concat())
+}
+
 fn read(path: &Path) -> Result<Vec<Undo>> {
     match fs::read(path) {
         Ok(text) => serde_json::from_slice(&text).with_context(|| format!("{} is damaged", path.display())),

@@ -6,11 +6,12 @@ use anyhow::{Context as _, Result, ensure};
 use api::selector::LabelSelector;
 use clap::Args;
 use jiff::fmt::serde::unsigned_duration::friendly::compact::{optional, required};
-use kontiki_access::cluster::Cluster;
+use kontiki_access::cluster::{Cluster, Host};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use super::{
     Action, BY_VICTIM, Fault, Target,
+    clock::Moved,
     cuts::Direction,
     pods::{PodFault, network},
     schedule::Planned,
@@ -27,7 +28,7 @@ pub(crate) struct Step {
     pub(crate) victim: Option<Victim>,
     #[serde(default, rename = "for", with = "optional")]
     pub(crate) lasts: Option<Duration>,
-    /// The pause before it: since the cluster has recovered, or with `beside`, since the previous step was due.
+    /// The pause before it: since the previous round was healed, or with `beside`, since the previous step was due.
     #[serde(default, with = "required")]
     pub(crate) after: Duration,
     #[serde(default)]
@@ -88,7 +89,8 @@ impl Step {
     }
 
     pub(crate) fn planned(&self) -> Planned {
-        let (lasts, pick) = (self.lasts.unwrap_or(self.fault.lasts), self.pick.unwrap_or_default());
+        let usual = self.fault.lasts + Duration::from_secs(self.with.grace_period.unwrap_or(0).into());
+        let (lasts, pick) = (self.lasts.unwrap_or(usual), self.pick.unwrap_or_default());
         Planned { at: self.after, fault: self.fault, lasts, pick, beside: self.beside }
     }
 
@@ -105,14 +107,15 @@ impl Step {
             return Ok(());
         };
         victim.check(self.fault.of_pods().is_some()).context("victim")?;
-        let hits_one =
-            matches!(target, Target::Leader | Target::Follower | Target::Master | Target::EachMaster | Target::Worker);
+        let hits_one = matches!(target, Target::Master | Target::EachMaster | Target::Worker)
+            || matches!(action, Action::Clock(Moved::Jumps) | Action::LimitMemory | Action::SlowDisk(_));
         ensure!(hits_one || self.fault.of_pods().is_some(), "victim: {name} chooses its own, so leave this out");
-        let needs_master = matches!(action, Action::Cut(_) | Action::Transfer | Action::SlowDisk(_));
+        let needs_master = matches!(action, Action::Cut(_) | Action::SlowDisk(_));
         ensure!(!needs_master || victim.host.is_some(), "victim: {name} hits a master, so give a host");
         let Some((host, cluster)) = victim.host.as_deref().zip(cluster) else { return Ok(()) };
-        let hosts = cluster.hosts.iter().filter(|host| host.master || !needs_master).map(|host| host.name.as_str());
-        let known = Vec::from_iter(hosts.chain(["leader", "follower"]));
+        let fits = |host: &Host| (host.master || !needs_master) && (host.worker || target != Target::Worker);
+        let roles = ["leader", "follower"].into_iter().filter(|_| cluster.masters().all(fits));
+        let known = Vec::from_iter(cluster.hosts.iter().filter(|it| fits(it)).map(|it| it.name.as_str()).chain(roles));
         ensure!(known.contains(&host), "victim: {name} cannot hit {host}: name one of {}", known.join(", "));
         Ok(())
     }
@@ -140,7 +143,7 @@ impl From<&str> for Victim {
             Some(("pod", labels)) => {
                 Self { labels: Some(labels.into()), count: NonZeroUsize::new(1), ..Self::default() }
             }
-            Some(("pods", labels)) => Self { labels: Some(labels.into()), ..Self::default() },
+            Some(("pods", labels)) if !labels.is_empty() => Self { labels: Some(labels.into()), ..Self::default() },
             _ => Self { host: Some(text.into()), ..Self::default() },
         }
     }

@@ -51,7 +51,9 @@ pub(super) fn line(report: &Report<'_>) -> String {
     if !evidence.has_promises() {
         let all = evidence.checks.len() + evidence.probes.len();
         let passed = report.cases().take(all).filter(|(.., failure)| failure.is_none()).count();
-        return format!("{passed} of {all} checks passed; {faults}");
+        let hint =
+            if all == 0 && evidence.workload.is_none() { " (add some, or a --probe, to get a verdict)" } else { "" };
+        return format!("{passed} of {all} checks passed{hint}; {faults}");
     }
     format!(
         "{} of {} acknowledged writes lost; longest write gap {gap:.2} s; {} watches resumed, {} events lost{doubled}; {faults}",

@@ -125,11 +125,15 @@ impl<'a> Driver<'a> {
     }
 
     async fn inject_all(&self, say: &Say<'_>) -> Result<()> {
+        let mut healed = self.epoch;
         for round in self.plan.scenario.steps.chunk_by(|_, next| next.beside) {
-            let pause = |index: usize| round[..=index].iter().map(|step| step.after).sum();
+            // The time of the recovery counts towards the next pause.
+            let spent = healed.elapsed().min(round[0].after);
+            let pause = |index: usize| round[..=index].iter().map(|step| step.after).sum::<Duration>() - spent;
             let made = join_all(round.iter().enumerate().map(|(index, step)| self.inject(step, pause(index), say)));
             let made: Vec<Option<Injected>> = made.await.into_iter().collect::<Result<_>>()?;
             let mut made: Vec<Injected> = made.into_iter().flatten().collect();
+            healed = Instant::now();
             let recovered = if self.serves_again(&made, say).await { self.recovered().await } else { None };
             for one in &mut made {
                 one.recovered = recovered;

@@ -132,7 +132,10 @@ pub(crate) fn power_on(args: &VictimArgs, say: &mut dyn FnMut(&str)) -> Result<(
         bail!("another `kontiki chaos` is running on this cluster: wait until it finishes");
     };
     if !record::load(&cluster)?.contains(&Undo::PowerOn(host.clone())) {
-        return Err(Usage(format!("{host} is not off: name a host that `kontiki chaos power-off` has hit")).into());
+        return Err(Usage(format!(
+            "{host} is not off: name a host that `kontiki chaos power-off` has hit without --for"
+        ))
+        .into());
     }
     record::heal_one(&cluster, &power::boot(&cluster, host))?;
     say(&format!("{host} has power, and its processes are started."));
@@ -147,7 +150,9 @@ pub(crate) async fn heal(dir: &Path, say: &mut dyn FnMut(&str)) -> Result<()> {
         bail!("a `kontiki chaos` run is in progress and heals its own faults; stop it with Ctrl-C");
     };
     let (undone, _) = record::heal(&cluster)?;
-    if undone.is_empty() {
+    if !record::load_all(&cluster)?.is_empty() {
+        say("A timed fault is under way. It ends by itself, or when you end its command.");
+    } else if undone.is_empty() {
         say("There is nothing to heal.");
     }
     for undone in undone {

@@ -62,11 +62,17 @@ impl Plan {
         scenario.keep_run_dir |= args.keep_run_dir;
         scenario.measure_at.extend_from_slice(&args.measure_at);
         let faults = || scenario.steps.iter().map(|step| step.fault);
-        if args.upgrade_to.is_some() && faults().all(|fault| fault.action != Action::Upgrade) {
+        if scenario.upgrade_to.is_some() && faults().all(|fault| fault.action != Action::Upgrade) {
             return Err(Usage("--upgrade-to is for rolling-upgrade and machine-upgrade: add one to --faults".into()));
         }
-        if args.keep_run_dir && !faults().any(Fault::loses_run_dir) {
+        if scenario.keep_run_dir && !faults().any(Fault::loses_run_dir) {
             return Err(Usage("--keep-run-dir is for no-quorum-reboot and power-off: leave it out".into()));
+        }
+        let limits = |it: Limits| (it.gap, it.application, it.boot);
+        if !scenario.promises
+            && (limits(scenario.limits) != limits(Limits::default()) || !scenario.measure_at.is_empty())
+        {
+            return Err(Usage("measureAt and the limits gap, application and boot need `--promises true`".into()));
         }
         Ok(Self { repeat: repeat(args, seed, scenario.limits), ..Self::of(scenario, seed, cluster, machine)? })
     }
@@ -383,6 +389,21 @@ mod tests {
     }
 
     #[test]
+    fn a_victim_has_the_role_that_its_fault_hits() {
+        for (fault, host, fits) in [
+            ("agent-kill", "w1", true),
+            ("agent-kill", "m1", false),
+            ("agent-kill", "leader", false),
+            ("kill-leader", "m2", false),
+            ("kill", "w1", true),
+            ("pod-kill", "pods/", false),
+        ] {
+            let step = Step::new(faults::parse(fault).unwrap(), Some(host.into()), None);
+            assert_eq!(step.check(Some(&cluster(3, 1))).is_ok(), fits, "{fault} of {host}");
+        }
+    }
+
+    #[test]
     fn mistakes_are_refused_with_what_would_be_right() {
         let with_probe = |probes: &[&str]| RunArgs {
             probe: probes.iter().map(|p| (*p).to_owned()).collect(),
@@ -390,6 +411,7 @@ mod tests {
         };
         for (args, cluster, named) in [
             (args(&["kill-leder"]), cluster(3, 0), "did you mean kill-leader?"),
+            (RunArgs { promises: Some(false), ..args(&["pause"]) }, cluster(3, 0), "need `--promises true`"),
             (args(&["agent-kill"]), cluster(3, 0), "agent-kill needs a worker"),
             (args(&["kill-leader"]), cluster(1, 1), "kill-leader needs 3 masters"),
             (RunArgs { length: Duration::from_secs(1), ..args(&["flap"]) }, cluster(3, 0), "too short for flap"),

@@ -1,6 +1,6 @@
 //! `kontiki chaos shrink`: drops steps of a scenario for as long as the same check fails.
 
-use std::{ops::Range, time::Duration};
+use std::ops::Range;
 
 use anyhow::{Context as _, Result, ensure};
 use kontiki_host::shutdown;
@@ -24,13 +24,14 @@ pub(crate) async fn shrink(args: &ShrinkArgs, say: &mut dyn FnMut(&str)) -> Resu
     };
     let whole = plan(whole)?;
     say(&format!("Running all {} steps.", whole.schedule.len()));
-    let check = failures(&whole).await?.into_iter().next();
+    let check = failures(&whole).await??.into_iter().next();
     let check = check.context("no check fails, so there is nothing to shrink: `kontiki chaos run` shows more")?;
     let comments = [format!("{check:?} fails under these steps.")];
     whole.scenario.save(&args.save, &comments)?;
     let steps = minimize(whole.scenario.steps.clone(), async |steps| {
-        let fewer = plan(Scenario { steps: steps.to_vec(), length: Duration::ZERO, ..whole.scenario.clone() })?;
-        let fails = failures(&fewer).await?.contains(&check);
+        let fewer = plan(Scenario { steps: steps.to_vec(), ..whole.scenario.clone() })?;
+        let fails =
+            failures(&fewer).await?.inspect_err(|why| say(&why.to_string())).is_ok_and(|it| it.contains(&check));
         let names = Vec::from_iter(steps.iter().map(|step| step.fault.name)).join(", ");
         say(&format!("{check:?} {} with [{names}]", if fails { "fails" } else { "does not fail" }));
         ensure!(

@@ -54,7 +54,8 @@ pub(super) fn read(kind: &str, namespace: Option<String>, spec: Value) -> Result
             return reader.experiment(kind, spec, Duration::ZERO, duration);
         }
         for mut template in spec.take::<Vec<Fields>>("templates")?.unwrap_or_default() {
-            reader.templates.insert(template.text("name")?, template);
+            let name = template.text("name")?;
+            ensure!(reader.templates.insert(name.clone(), template).is_none(), "templates: rename one {name}");
         }
         reader.template(&spec.text("entry")?, Duration::ZERO, DURATION_MAX, 0)
     })?;

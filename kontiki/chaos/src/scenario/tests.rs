@@ -36,6 +36,7 @@ fn mistakes_in_a_scenario_are_refused_by_field() {
         ("steps: [{fault: pod-slow, victim: {pods: [a]}, with: {qdisc: none}}]", "cannot make the qdisc `none`"),
         ("steps: [{fault: dns-error, victim: {pods: [a]}, with: {patterns: ['*.a']}}]", "patterns: \"*.a\""),
         ("steps: [{fault: pause}], checks: [{name: a, http: 'https://a'}]", "http: begin it with"),
+        ("steps: [{fault: pause}], checks: [{name: a, command: ' '}]", "one of http, command and job"),
         ("steps: [{fault: pause}], checks: [{name: a}]", "one of http, command and job"),
     ] {
         let error = format!("{:#}", read("Scenario", spec).unwrap_err());
@@ -52,6 +53,7 @@ fn what_chaos_mesh_has_and_we_lack_is_refused_by_name() {
         ("PodChaos", "action: pod-kill, mode: all, selector: {nodes: [a]}", "selector: nodes: it is not"),
         ("PodChaos", "action: pod-failure, WEB", "give it a duration"),
         ("NetworkChaos", "action: partition, duration: 1s, WEB, loss: {loss: '1'}", "loss: it is not supported"),
+        ("Workflow", "entry: a, templates: [{name: a}, {name: a}]", "templates: rename one a"),
         ("Workflow", "entry: a, templates: [{name: a, templateType: Task}]", "template a: templateType: Task"),
         ("Workflow", "entry: a, templates: [{name: a, templateType: Serial, children: [a]}]", "contain themselves"),
     ] {
@@ -88,6 +90,27 @@ fn a_saved_scenario_is_read_back_the_same() {
     let (scenario, file) = (read("Scenario", spec).unwrap(), tempfile::NamedTempFile::new().unwrap());
     scenario.save(file.path(), &["a comment".into()]).unwrap();
     assert_eq!(format!("{:?}", Scenario::read(&[file.path().into()]).unwrap()), format!("{scenario:?}"));
+}
+
+#[test]
+fn a_misspelt_namespace_is_refused() {
+    assert!(typed::<Metadata>(json!({"name": "a", "namespace": "shop"})).is_ok());
+    assert!(typed::<Metadata>(json!({"namspace": "shop"})).is_err());
+}
+
+#[test]
+fn a_deletion_lasts_through_its_grace_period() {
+    let scenario = read("PodChaos", &format!("action: pod-kill, gracePeriod: 30, {WEB}")).unwrap();
+    assert_eq!(scenario.steps[0].planned().lasts.as_secs(), 31);
+}
+
+#[test]
+fn a_name_in_dns_matches_only_in_its_namespace() {
+    let pod: crate::faults::pods::Pod = typed(json!({"metadata": {"name": "db-0", "namespace": "shop"}})).unwrap();
+    assert_eq!(
+        ["db-0.db", "db-0.db.shop.svc", "db-0.db.other.svc"].map(|name| pod.is_called(name)),
+        [true, true, false]
+    );
 }
 
 #[test]

@@ -103,15 +103,16 @@ fn qdisc(options: &Options) -> Option<String> {
 
 /// Lets tc and the kernel judge the queue, in a network namespace that ends with tc.
 pub(crate) fn try_qdisc(options: &Options) -> Result<()> {
-    let qdisc = qdisc(options).context("rate: give it, or a qdisc")?;
-    let words = "--net tc qdisc add dev lo root".split(' ').chain(qdisc.split_whitespace());
-    let output = Command::new("unshare").args(words).output().context("cannot run unshare: install util-linux")?;
-    ensure!(
-        output.status.success(),
-        "this machine cannot make the qdisc `{qdisc}` ({}): correct it, or use a kernel with the module sch_{}",
-        String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or_default(),
-        qdisc.split(' ').next().unwrap_or_default()
-    );
+    for qdisc in [qdisc(options).context("rate: give it, or a qdisc")?, "htb".to_owned()] {
+        let words = "--net tc qdisc add dev lo root".split(' ').chain(qdisc.split_whitespace());
+        let output = Command::new("unshare").args(words).output().context("cannot run unshare: install util-linux")?;
+        ensure!(
+            output.status.success(),
+            "this machine cannot make the qdisc `{qdisc}` ({}): correct it, or use a kernel with the module sch_{}",
+            String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or_default(),
+            qdisc.split(' ').next().unwrap_or_default()
+        );
+    }
     Ok(())
 }
 
@@ -120,7 +121,7 @@ fn add_queues(cluster: &Cluster, host: &str, id: u16, qdisc: &str) -> Result<()>
     let links = run(cluster, "ip", &["-n", &cluster.netns(host), "-brief", "link", "show", "type", "veth"])?;
     for link in links.lines().filter_map(|line| line.split(['@', ' ']).next()) {
         let root = tc(cluster, host, &format!("qdisc add dev {link} root handle {id}: htb"));
-        root.with_context(|| format!("{host} takes one limit on its links at a time, and needs the module sch_htb"))?;
+        root.with_context(|| format!("{host} takes one limit on its links at a time: end the other first"))?;
         tc(cluster, host, &format!("class add dev {link} classid {id}:1 htb rate 100gbit burst 1mb cburst 1mb"))?;
         tc(cluster, host, &format!("qdisc add dev {link} parent {id}:1 {qdisc}"))?;
     }
@@ -138,11 +139,11 @@ pub(crate) fn remove(cluster: &Cluster, host: &str, id: u16) -> Result<()> {
     links.try_for_each(|link| tc(cluster, host, &format!("qdisc del dev {link} root")).map(drop))
 }
 
-/// How many packets the tables have matched.
-pub(super) fn packets(cluster: &Cluster, undo: &[Undo]) -> Result<u64> {
+/// How many packets the tables have matched. A host that has lost power has no table.
+pub(super) fn packets(cluster: &Cluster, undo: &[Undo]) -> u64 {
     let of = |undo: &Undo| match undo {
-        Undo::UnfilterPods(host, id) => filter::counted(cluster, host, &table_name(*id)),
-        _ => Ok(0),
+        Undo::UnfilterPods(host, id) => filter::counted(cluster, host, &table_name(*id)).unwrap_or(0),
+        _ => 0,
     };
     undo.iter().map(of).sum()
 }

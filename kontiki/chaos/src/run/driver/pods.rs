@@ -52,6 +52,7 @@ impl Driver<'_> {
         }
         names.sort();
         names.dedup();
+        names.truncate(victim.count.map_or(usize::MAX, usize::from));
         Ok(names)
     }
 
@@ -86,6 +87,9 @@ impl Driver<'_> {
             match missing.or(victim.labels.as_ref().filter(|_| pods.is_empty())) {
                 Some(wanted) => {
                     anyhow::bail!("no running pod in the namespace {} matches {wanted:?}", namespaces.join(", "))
+                }
+                None if victim.count.is_some_and(|count| pods.len() < count.get()) => {
+                    anyhow::bail!("count: only {} of these pods run", pods.len())
                 }
                 None => Ok(pods),
             }
