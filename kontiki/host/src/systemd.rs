@@ -84,9 +84,9 @@ pub async fn query(arguments: &[&str]) -> String {
     }
 }
 
-/// Whether systemd is powering off or rebooting the machine.
+/// Whether the machine is powering off or rebooting. An init system other than systemd says so by creating the file.
 pub async fn is_machine_stopping() -> bool {
-    query(&["is-system-running"]).await == "stopping"
+    std::path::Path::new("/run/kontiki-shutdown").exists() || query(&["is-system-running"]).await == "stopping"
 }
 
 #[cfg(test)]
