@@ -5,7 +5,7 @@ use std::time::Duration;
 use chaos_tests::offline::close_network;
 use testing::eventually_blocking;
 
-use crate::hosts::Host;
+use crate::{hosts::Host, volume_steps::steps};
 
 /// Only a running agent finds this mistake.
 const BAD_FLAG: &str = "--eviction-hard nonsense";
@@ -59,11 +59,12 @@ fn a_lost_master_is_restored_or_replaced_under_its_name() {
     m2.ok(&join(&m1, "10.0.0.1"));
     let safe = tempfile::tempdir().expect("a directory");
     let safe = safe.path().display();
-    m1.ok(&format!("kontiki snapshot save {safe}/backup; cp -a /var/lib/kontiki/server/{{master.*,pki}} {safe}"));
+    steps(&m1, "run_page how-to/back-up-and-restore 'snapshot save'");
+    m1.ok(&format!("cp -a before.snapshot /var/lib/kontiki/server/{{master.*,pki}} {safe}"));
     drop((m1, m2));
 
     let first = Host::boot("new1", 0, 31);
-    first.ok(&format!("kontiki snapshot restore {safe}/backup --keys-from {safe} --name m1; kontiki install server"));
+    steps(&first, &format!("cd {safe}; run_page how-to/back-up-and-restore 'snapshot restore' keys-m1 {safe}"));
     let addresses = |node: &str| first.ok(&format!("kubectl get node {node} -o 'jsonpath={{.status.addresses}}'"));
     assert!(addresses("m1").contains("10.0.0.31"));
 

@@ -27,6 +27,7 @@ mod move_from_k3s;
 #[path = "../processes/behind_nat/site.rs"]
 mod nat_site;
 mod overload;
+mod pages;
 mod real_software;
 mod released;
 mod restore_namespace;

@@ -22,5 +22,5 @@ fn a_namespace_comes_to_a_new_cluster_from_s3() {
 
     let m2 = Host::boot("m2", 0, 2);
     install(&[&m2], &flags, &["busybox"]);
-    eprintln!("{}", steps(&m2, &format!("{STEPS}; the_shop_returns_to_a_new_cluster {safe}/key")));
+    eprintln!("{}", steps(&m2, &format!("{STEPS}; the_shop_returns_to_a_new_cluster {safe}/key {ENDPOINT} {safe}/s3")));
 }

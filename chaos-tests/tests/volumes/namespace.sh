@@ -122,7 +122,7 @@ a_deleted_namespace_returns() {
 
 	no_backup_is_chosen_in_doubt
 	a_restore_loses_its_request
-	restore
+	run_page how-to/restore-a-namespace '--dry-run' sudo 'timeout 150'
 	the_shop_is_open
 	eventually prints bare 'cat /v/note' newer
 	same "$(field service/db '.spec.clusterIP}:{.spec.ports[0].nodePort')" "$address:30080"
@@ -146,8 +146,9 @@ a_later_namespace_inherits_nothing() {
 	refused 'was created again' restore
 }
 
-# the_shop_returns_to_a_new_cluster RECOVERY_KEY
+# the_shop_returns_to_a_new_cluster RECOVERY_KEY S3_ENDPOINT S3_CREDENTIALS
 the_shop_returns_to_a_new_cluster() {
+	local actual=(admin.conf ~/.kube/config recovery.key "$1 --empty kept" https://s3.example.com "$2" s3.env "$3")
 	kontiki backup save
 	refused 'encrypted to another key' restore
 	refused 'give --empty kept' restore --recovery-key "$1"
@@ -156,7 +157,7 @@ the_shop_returns_to_a_new_cluster() {
 	refused 'does not serve widgets.example.com' restore "$@"
 	define_widgets
 	kontiki backup save
-	restore "$@"
+	run_page how-to/restore-a-namespace '--kubeconfig' "${actual[@]}"
 	the_shop_is_open
 	kontiki volume backup -n shop v-db-0
 }

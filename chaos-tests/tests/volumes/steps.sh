@@ -3,6 +3,25 @@
 set -Eeuo pipefail
 trap 'echo "failed at line $LINENO: $BASH_COMMAND"; [ "$BASH_SUBSHELL" != 0 ] || kubectl get events --field-selector type=Warning 2>/dev/null | tail -n 15' ERR
 
+# print_page PAGE 'WORDS' [EXAMPLE ACTUAL]...: prints the one code block of a guide or tutorial that has these words, with its examples
+# replaced. testing/tests/tidy/docs.rs looks for the calls of this function and the next.
+print_page() {
+	local block
+	block=$(awk -v words="$2" '
+		/^ *```/ { if (indent && index(block, words)) { found++; printf "%s", block }; indent = indent ? 0 : index($0, "`"); block = ""; next }
+		indent { block = block substr($0, indent) "\n" }
+		END { exit found != 1 }' "${BASH_SOURCE[0]%/*}/../../../docs/$1.md") || { echo "$1 needs exactly one block with '$2'" >&2 && return 1; }
+	while shift 2 && [ $# -gt 0 ]; do block=${block//"$1"/"$2"}; done
+	echo "$block"
+}
+
+# Runs such a block in this shell. Inside a condition, only the failure of its last command counts.
+run_page() {
+	local commands
+	commands=$(print_page "$@") || return
+	eval "$commands"
+}
+
 # same ACTUAL EXPECTED
 same() { [ "$1" = "$2" ] || { echo "expected '$2', found '$1'" && false; }; }
 

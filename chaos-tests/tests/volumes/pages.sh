@@ -1,0 +1,176 @@
+# shellcheck shell=bash
+# The steps of slow/pages.rs, which take their commands from the manual. They need those of steps.sh.
+
+TREE=${BASH_SOURCE[0]%/*}/../../..
+
+# Prepares an empty directory for a tutorial. `make` would compile, so it only does its last step; testing/tests/make_up tests the others.
+begin_tutorial() {
+	mkdir -p target/release
+	ln -s "$KONTIKI" target/release/kontiki
+	ln -s "$KONTIKI" target/release/make
+	ln -s /usr/bin/env target/release/sudo
+	export PATH=$PWD/target/release:$PATH HOME=$PWD KONTIKI_OFFLINE=true
+	trap '[ ! -e .kontiki ] || kontiki down' EXIT
+}
+
+five_minutes() {
+	run_page tutorials/five-minutes 'make up'
+	run_page tutorials/five-minutes 'create deployment'
+	run_page tutorials/five-minutes 'make status' | tee printed
+	grep -w leader printed
+	run_page tutorials/five-minutes 'kill leader' | tee printed
+	grep 'was killed' printed
+	has deployment/web '.status.updatedReplicas} {..image' '4 kontiki.io/demo:2'
+	run_page tutorials/five-minutes 'chaos heal'
+	run_page tutorials/five-minutes 'etcdctl' | tee printed
+	grep deployments/default/web printed
+	run_page tutorials/five-minutes 'make down'
+	test ! -e .kontiki
+}
+
+failover_in_ci() {
+	local status=0
+	run_page tutorials/failover-in-ci 'demo:1 --replicas=1'
+	print_page tutorials/failover-in-ci 'kind: Scenario' >scenario.yaml
+	run_page tutorials/failover-in-ci 'scenario.yaml --report' | tee printed || status=$?
+	same $status 1
+	grep '1 of 2 checks' printed
+	grep -q 'web responds' chaos.html
+	run_page tutorials/failover-in-ci 'kubectl scale' | tee printed
+	grep '2 of 2 checks passed' printed
+	print_page tutorials/failover-in-ci '--junit' >job
+	bash job
+	grep 'web responds' chaos.xml
+	test -s replay.yaml
+	test ! -e .kontiki
+}
+
+backups_go_to_s3() {
+	run_page how-to/back-up-and-restore 'on any master'
+	print_page how-to/back-up-and-restore 'AWS_ACCESS' ID=... ID=test-key KEY=... KEY=test-secret >/etc/kontiki/s3
+	chmod 600 /etc/kontiki/s3
+	run_page how-to/back-up-and-restore '--backup-to' https://s3.example.com "$ENDPOINT"
+	run_page how-to/back-up-and-restore 'kontiki status' | tee printed
+	grep 's3://backups/prod' printed
+}
+
+has_note() { eventually prints "$1" 'cat /v/note' "$2"; }
+
+a_volume_is_saved_and_restored() {
+	kubectl cordon m1
+	counter data local
+	kubectl uncordon m1
+	inside data-0 'touch /v/calm; echo saved >/v/note'
+	# Here and below, doctor's exit code depends on the machine that runs the test.
+	run_page how-to/node-loss 'nodeLoss' >printed || true
+	grep 'default/data has no backup' printed
+	run_page how-to/volume-backups 'kubectl annotate'
+	print_page how-to/volume-backups 'VolumeBackupPolicy' | kubectl apply -f -
+	kubectl wait --for=condition=Ready volumebackup/before-migration --timeout=3m
+	inside data-0 'echo spoilt >/v/note'
+	run_page how-to/volume-backups 'volume restore data'
+	has_note data-0 saved
+	run_page how-to/volume-backups 'rehearse'
+	(
+		set -a
+		# shellcheck source=/dev/null
+		. /etc/kontiki/s3
+		run_page how-to/volume-backups 'RESTIC_PASSWORD' https://s3.example.com "$ENDPOINT"
+	)
+	same "$(cat data/note)" saved
+	run_page how-to/volume-backups 'add-key' old-recovery.key "$TREE/testing/fixtures/format-4/recovery.key"
+}
+
+a_volume_is_copied() {
+	print_page how-to/volume-backups 'dataSourceRef' 1Gi 32Mi | kubectl create -f -
+	pod copy copy
+	has_note copy saved
+	kubectl create namespace shop
+	print_page how-to/volume-backups 'mode: Fill' | kubectl create -f -
+	(
+		# shellcheck disable=SC2317 # the steps call it
+		kubectl() { command kubectl --namespace shop "$@"; }
+		eventually kubectl get serviceaccount default
+		claim data local 'dataSourceRef: {apiGroup: kontiki.io, kind: VolumeRestore, name: shop}'
+		pod copy data
+		has_note copy saved
+	)
+	kontiki volume enable-snapshots
+	print_page how-to/volume-backups 'VolumeSnapshot' | kubectl create -f -
+	eventually has volumesnapshot/before-migration .status.readyToUse true
+	kubectl delete pod/copy pvc/copy volumesnapshot/before-migration namespace/shop
+}
+
+a_volume_moves_away_and_back() {
+	run_page how-to/volume-backups 'volume move'
+	has_note data-0 saved
+	has pod/data-0 .spec.nodeName m1
+	kubectl uncordon w1
+	kontiki volume move data --to w1
+	run_page how-to/lost-nodes 'FenceArmed' db data
+}
+
+the_lost_worker_is_given_up() {
+	run_page how-to/lost-nodes 'NoExecute'
+	eventually has pod/data-0 .status.phase Pending
+	run_page how-to/lost-nodes 'out-of-service-'
+	run_page how-to/lost-nodes 'delete node'
+	has_note data-0 saved
+}
+
+the_cluster_is_rolled_back() {
+	local backups chosen
+	kontiki backup save
+	backups=(/var/lib/kontiki/server/backups/*.tar.age)
+	chosen=${backups[-1]##*/}
+	kubectl create configmap later
+	inside data-0 'echo later >/v/note'
+	rm recovery.key
+	run_page how-to/back-up-and-restore 'sudo cp' NAME.tar.age "$chosen"
+	run_page how-to/back-up-and-restore 'volume list' NAMESPACE default CLAIM data
+	run_page how-to/back-up-and-restore '--purge'
+	run_page how-to/back-up-and-restore '--restore ./' NAME.tar.age "$chosen"
+	refused NotFound kubectl get configmap later
+	install -D -t /var/lib/kontiki/agent/images "$TREE/target/tools/images/busybox.tar"
+	kontiki volume restore --lost
+	has_note data-0 later
+}
+
+server_pid() { jq .pid /run/kontiki/server.pid; }
+port_is_free() { [ -z "$(ss -tlnH sport = :6443)" ]; }
+
+# end_master SIGNAL PID
+end_master() {
+	kill "-$1" "$2"
+	eventually port_is_free
+}
+
+# move_master NUMBER: starts this master at its new address, in place of the page's m1.
+move_master() {
+	ip address flush dev eth0
+	ip address add "10.1.0.$1/24" dev eth0
+	print_page how-to/masters '--peer' 'address 10.1.0.1' "address 10.1.0.$1" "m$1=10.1.0.$1" m1=10.1.0.1 >start
+	bash -c "$(cat start)" >>/var/log/kontiki/server.log 2>&1 &
+	echo $! >moved.pid
+}
+
+three_masters_vote() { same "$(kontiki store status | grep -c follower)" 2; }
+
+the_survivor_recovers() {
+	end_master KILL "$(cat moved.pid)"
+	run_page how-to/back-up-and-restore 'changes nothing' | tee printed
+	grep 'Nothing was changed' printed
+	run_page how-to/back-up-and-restore 'recover --yes'
+	kubectl delete configmap moved
+}
+
+a_crashing_master_is_reported() {
+	for _ in 1 2 3; do
+		end_master ABRT "$(server_pid)"
+		kontiki install server
+	done
+	eventually eval 'kubectl -n kube-system get events | grep APIOnly'
+	run_page how-to/crashing-masters 'APIOnly' >printed || true
+	grep 'APIOnly.*m1 has crashed 3 times' printed
+	grep 'FAILED.*m1 has crashed 3 times' printed
+}
