@@ -11,8 +11,8 @@ KONTIKI :=
 # Building needs no root; network namespaces do.
 SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo --preserve-env=KONTIKI_BENCH_ETCD)
 ifneq ($(SUDO),)
-export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER := sudo -E
-export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER := sudo -E
+export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER := tools/as-root
+export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER := tools/as-root
 endif
 # Asks for sudo's password at the start, and not again while make runs.
 KEEP_SUDO := tools/keep-sudo $$PPID
@@ -24,14 +24,15 @@ STAGES :=
 BUILD := release
 # A plain `cargo build` leaves the dashboard out if it cannot be built. Here that is an error.
 export KONTIKI_REQUIRE_UI := 1
-SCRIPTS := $(addprefix tools/,bootstrap build-release check check-arm64 cluster compile compile-nothing debian-apt dist fuzz gate helm-image \
-	image-archives.sh install-programs isolate-test keep-sudo link-static make-fixtures no-warnings package \
+SCRIPTS := $(addprefix tools/,as-root bootstrap build-release cargo-arm64 check check-arm64 cluster compile compile-nothing container-image container-test \
+	debian-apt dependencies dist fuzz gate helm-image image-archives.sh install-programs isolate-test keep-sudo link-static make-fixtures no-warnings package release \
 	run-tests rustc-wrapper stack-images stock storage-test systemd-test test-images test-slow ui vm-accelerator vm-image vm-test wireguard-test) \
-	$(wildcard tools/fixtures/* chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) $(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
+	$(wildcard tools/fixtures/* chaos-tests/tests/node/*.sh) $(addprefix packaging/,container/entrypoint container/kubeconfig container/test debian/postinst debian/postrm debian/prerm test/run) \
+	$(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
 PYTHON_SCRIPTS := bench/instructions.py $(wildcard bench/sick_machines/*.py) tools/affected tools/gate-report tools/list-interface tools/record-api testing/fixtures/device-plugin
 
 .PHONY: up down status check test test-slow list-slow lint lint-rust lint-format lint-ui lint-scripts lint-licences \
-	bench build dist profile chaos fuzz advisories soak evidence annotations descriptions grpc
+	bench build dist profile release docs chaos fuzz advisories soak evidence annotations descriptions grpc
 
 up: ## Start three masters and two workers on this machine, from a quick build unless the optimised one is up to date.
 	@tools/cluster up "$(KONTIKI)"
@@ -53,6 +54,14 @@ profile: ## The same, guided by a profile of the benchmarks; compiles twice, whi
 	@tools/bootstrap bench
 	@tools/dist profile
 
+release: ## Build the programs, packages and image for x86-64 and arm64 in target/assets; takes about two hours.
+	@tools/bootstrap release
+	@tools/release
+
+docs: ## Build the manual as a site, and check its links.
+	@tools/bootstrap docs
+	@tools/docs
+
 # One commit has one verdict: properties are tried on the same cases each time, as the simulation is. `make chaos` draws fresh ones.
 check test: export PROPTEST_RNG_SEED ?= 1
 check: ## Lint and test what differs from main, and what depends on it: make check SINCE=HEAD CLUSTERS=no
@@ -69,7 +78,7 @@ test-slow: ## The tests that need a VM, Kubernetes' own kubelet or minutes of wa
 list-slow: ## The stages of test-slow, and when each last passed.
 	@tools/test-slow --list $(STAGES)
 
-lint: ## Format, clippy, shellcheck, ruff, mypy, ESLint, tsc, licences; the tidy tests are among the tests.
+lint: ## Format, clippy, shellcheck, actionlint, ruff, mypy, ESLint, tsc, licences; the tidy tests are among the tests.
 	@tools/bootstrap lint
 	@tools/compile --workspace --lib --bins --tests --profile test
 	@$(MAKE) --no-print-directory --jobs=2 --keep-going --output-sync lint-rust lint-format lint-ui lint-scripts lint-licences
@@ -87,7 +96,8 @@ lint-ui:
 
 lint-scripts:
 	shellcheck --shell=bash $(SCRIPTS)
-	shellcheck --shell=sh controllers/src/helm/run.sh kontiki/chaos/src/installed/fault.sh
+	shellcheck --shell=sh controllers/src/helm/run.sh kontiki/chaos/src/installed/fault.sh packaging/install.sh
+	target/tools/bin/actionlint .github/workflows/*.yml
 	target/tools/python-lint/bin/ruff format --no-cache --line-length 120 --check $(PYTHON_SCRIPTS)
 	target/tools/python-lint/bin/ruff check --no-cache --line-length 120 $(PYTHON_SCRIPTS)
 	target/tools/python-lint/bin/mypy --strict --scripts-are-modules --cache-dir target/mypy $(PYTHON_SCRIPTS)

@@ -53,7 +53,7 @@ fn a_signal_ends_the_gate_and_its_test_runner() {
 }
 
 #[test]
-fn tests_that_run_through_sudo_get_the_home_directory_of_root() {
+fn tests_that_run_through_sudo_keep_their_variables_and_get_the_home_directory_of_root() {
     let checkout = Checkout::new();
     checkout.script("sudo", r#"printf '%s\n' "sudo $*" >>~/calls"#);
     for name in ["cargo", "cargo-nextest", "rustc"] {
@@ -61,8 +61,9 @@ fn tests_that_run_through_sudo_get_the_home_directory_of_root() {
     }
     checkout.sh("mkdir -p ui/node_modules && touch ui/package-lock.json ui/node_modules/.installed");
     for (tool, words) in [("tools/run-tests", &[][..]), ("tools/ui", &["test", "given/kontiki"])] {
-        checkout.run(tool, words).unwrap();
+        checkout.run("system/env", &[&["KONTIKI_SLOW=1", "CARGO_REGISTRY_TOKEN=x", tool], words].concat()).unwrap();
         let calls = checkout.calls();
-        assert!(calls.starts_with("sudo -E -H ") && !calls.contains(" HOME="), "{calls}");
+        assert!(calls.starts_with("sudo -H env ") && !calls.contains(" HOME="), "{calls}");
+        assert!(calls.contains(" KONTIKI_SLOW=1 ") && !calls.contains("_TOKEN"), "{calls}");
     }
 }

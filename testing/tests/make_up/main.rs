@@ -7,6 +7,7 @@ mod builds;
 mod check;
 mod fresh_machine;
 mod gate;
+mod release;
 mod slow_tier;
 
 use std::{
@@ -30,6 +31,7 @@ int main(int count, char **words) {
     if (!strcmp(words[1], "--version")) puts("kontiki " VERSION);
     else if (!strcmp(words[1], "man-pages")) return mkdir(words[2], 0755) || chdir(words[2]) || !fopen("kontiki.1", "w");
     else printf("kontiki ran %s\n", words[1]);
+    for (int at = 2; at < count && !strcmp(words[1], "install"); at++) printf("[%s]", words[at]);
     return 0;
 }"#;
 /// What cargo writes when its progress bar is forced on.

@@ -1,0 +1,94 @@
+//! `tools/release` gathers a release, and its install script fetches one from a server on loopback.
+
+use std::{
+    env::consts::ARCH,
+    fs,
+    io::{BufRead as _, BufReader, Write as _},
+    net::TcpListener,
+    thread,
+};
+
+use crate::{Checkout, VERSION, contains};
+
+/// A checkout with packages in `site`, their tarball, and the server's address. Below `/cut`, the connection of a tarball breaks.
+fn served() -> (Checkout, String, String) {
+    let checkout = Checkout::new();
+    checkout.sh("rm bin/curl && which curl | xargs ln -s -t system && mkdir installed");
+    let [tarball, _] = checkout.package("given/kontiki", "site");
+    let (listener, site) = (TcpListener::bind("127.0.0.1:0").expect("a port"), checkout.path("site"));
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: String = lines.take_while(|line| !line.is_empty()).collect();
+            let (directory, name) = head.split(' ').nth(1).and_then(|path| path.rsplit_once('/')).expect("a path");
+            let (status, body) = fs::read(site.join(name)).map_or((404, Vec::new()), |body| (200, body));
+            let sent = if directory == "/cut" && name != "SHA256SUMS" { body.len() / 2 } else { body.len() };
+            let head = format!("HTTP/1.0 {status} \r\nContent-Length: {}\r\n\r\n", body.len());
+            stream.write_all(&[head.as_bytes(), &body[..sent]].concat()).expect("curl reads");
+        }
+    });
+    (checkout, tarball, url)
+}
+
+fn install(checkout: &Checkout, words: &[&str]) -> Result<String, String> {
+    checkout.run("system/env", &[&["INSTALL_DIR=installed", "sh", "packaging/install.sh"], words].concat())
+}
+
+#[test]
+fn the_install_script_passes_its_arguments_on_and_replaces_no_other_build() {
+    let (checkout, _, url) = served();
+    assert_eq!(install(&checkout, &[&url]), Ok(format!("kontiki {VERSION} is at installed/kontiki\n")));
+    assert_eq!(checkout.sh("cmp given/kontiki installed/kontiki && ls -A installed"), "kontiki\n");
+    let said = install(&checkout, &[&format!("{url}/"), "server", "two words"]).unwrap();
+    contains(&said, &["kontiki ran install\n[server][two words]"]);
+
+    checkout.build("installed/kontiki", "0.0.1");
+    contains(&install(&checkout, &[&url, "server"]).unwrap_err(), &["another build", "kontiki upgrade"]);
+    assert_eq!(checkout.sh("installed/kontiki --version"), "kontiki 0.0.1\n");
+}
+
+#[test]
+fn the_install_script_leaves_nothing_when_it_refuses() {
+    let (checkout, tarball, url) = served();
+    let refuses = |url: &str, reason: &str| {
+        contains(&install(&checkout, &[url, "server"]).expect_err(reason), &[reason]);
+        assert_eq!(checkout.sh("ls -A installed"), "", "{reason}");
+    };
+    refuses(&url.replace("//", "//localhost:1@"), "https://");
+    refuses(&format!("{url}/cut"), "cannot download");
+    // Only the checksum covers the time in a gzip header.
+    checkout.alter(&tarball, &tarball, |bytes| bytes[4] ^= 1);
+    refuses(&url, "does not match its checksum");
+    checkout.sh("sed -i /tar.gz/d site/SHA256SUMS");
+    refuses(&url, "lists no tarball");
+    checkout.sh("rm site/SHA256SUMS");
+    refuses(&url, "cannot download");
+    checkout.script("uname", "echo Linux riscv64");
+    refuses(&url, "no release for Linux riscv64");
+    checkout.alter("packaging/install.sh", "packaging/install.sh", |bytes| bytes.truncate(bytes.len() - 4));
+    refuses(&url, "end of file");
+}
+
+#[test]
+fn a_release_has_both_architectures_and_a_checksum_for_every_file() {
+    let checkout = Checkout::new();
+    let release = |first: &str, second: &str| checkout.run("tools/release", &["--fast", first, second]);
+    if ARCH != "x86_64" {
+        return contains(&release("amd64", "arm64").unwrap_err(), &["built on x86-64"]);
+    }
+    checkout.script("qemu-aarch64", r#"shift && exec ~/amd64 "$@""#);
+    checkout.script("dependencies", "echo crates");
+    checkout.script("container-image", r#"touch "$2" && echo packages"#);
+    checkout.sh(&format!("cc -static '-DVERSION=\"{VERSION}\"' main.c -o amd64"));
+    checkout.alter("amd64", "arm64", |bytes| bytes[18] = 183);
+    checkout.sh("chmod +x arm64 && mv bin/dependencies bin/container-image tools");
+
+    contains(&release("given/kontiki", "arm64").unwrap_err(), &["linked dynamically"]);
+    contains(&release("arm64", "amd64").unwrap_err(), &["is not kontiki", "for amd64"]);
+    assert_eq!(checkout.sh("ls target"), "");
+    release("amd64", "arm64").unwrap();
+    let checked = checkout.sh("cd target/assets && sha256sum --check SHA256SUMS && cat dependencies.tsv");
+    contains(&checked, &["dependencies.tsv:", "install.sh:", "image.tar:", "crates\npackages\n"]);
+    contains(&checked, &["amd64:", "amd64.tar.gz:", "arm64:", "arm64.tar.gz:", "amd64.deb:", "arm64.deb:"]);
+}
