@@ -29,7 +29,7 @@ SCRIPTS := $(addprefix tools/,as-root bootstrap build-release cargo-arm64 check 
 	run-tests rustc-wrapper stack-images stock storage-test systemd-test test-images test-slow ui vm-accelerator vm-image vm-test wireguard-test) \
 	$(wildcard tools/fixtures/* chaos-tests/tests/node/*.sh) $(addprefix packaging/,container/entrypoint container/kubeconfig container/test debian/postinst debian/postrm debian/prerm test/run) \
 	$(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
-PYTHON_SCRIPTS := bench/instructions.py $(wildcard bench/sick_machines/*.py) tools/affected tools/gate-report tools/list-interface tools/record-api testing/fixtures/device-plugin
+PYTHON_SCRIPTS := bench/instructions.py $(wildcard bench/sick_machines/*.py) tools/affected tools/docs tools/gate-report tools/list-interface tools/record-api testing/fixtures/device-plugin
 
 .PHONY: up down status check test test-slow list-slow lint lint-rust lint-format lint-ui lint-scripts lint-licences \
 	bench build dist profile release docs chaos fuzz advisories soak evidence annotations descriptions grpc
