@@ -215,7 +215,7 @@ impl View<'_> {
         }
         if let Some(attachment) = attachment {
             let (key, uid) = (attachment.key(), attachment.object.metadata.uid.clone().unwrap_or_default());
-            plan.act(Action::Delete { resource: VOLUME_ATTACHMENTS, key, uid, grace_seconds: None, foreground: false });
+            plan.act(Action::delete(VOLUME_ATTACHMENTS, key, uid));
         }
     }
 

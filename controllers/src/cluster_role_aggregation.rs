@@ -52,12 +52,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
 }
 
 fn selects(selector: &LabelSelector, labels: Option<&BTreeMap<String, String>>) -> bool {
-    label_selector(selector).is_some_and(|selector| {
-        labels.map_or_else(
-            || meta::selects_labels(&selector, &BTreeMap::new()),
-            |labels| meta::selects_labels(&selector, labels),
-        )
-    })
+    label_selector(selector).is_some_and(|selector| selector.matches(|key| labels?.get(key).map(String::as_str)))
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {

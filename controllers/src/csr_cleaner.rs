@@ -32,13 +32,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let skew = wall_clock::skew(context, item, request.metadata.creation_timestamp.as_ref()?.0);
     match Duration::try_from(end.duration_since(context.now) - skew) {
         Ok(left) if !left.is_zero() && !is_hasty => plan.wake(left),
-        _ => plan.act(Action::Delete {
-            resource: CERTIFICATE_SIGNING_REQUESTS,
-            key: item.key.clone(),
-            uid: request.metadata.uid?,
-            grace_seconds: None,
-            foreground: false,
-        }),
+        _ => plan.act(Action::delete(CERTIFICATE_SIGNING_REQUESTS, item.key.clone(), request.metadata.uid?)),
     }
     Some(plan)
 }

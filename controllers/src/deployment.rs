@@ -17,7 +17,7 @@ use crate::framework::caches::decode;
 use crate::framework::caches::resources::{DEPLOYMENTS, PODS, REPLICA_SETS};
 use crate::framework::plan::{Act, Action, Pace, Plan, normal};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
-use crate::meta;
+use crate::meta::{self, key};
 use crate::shared::pod_control::{PodView, views};
 
 mod annotations;
@@ -214,10 +214,6 @@ fn patch_replica_set(replica_set: &ReplicaSet, patch: serde_json::Value) -> Acti
     let metadata = &replica_set.metadata;
     let patch = meta::at_revision(patch, metadata.resource_version.as_deref());
     Action::Patch { resource: REPLICA_SETS, key: key(metadata), subresource: "", patch }
-}
-
-fn key(metadata: &k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta) -> Key {
-    Key::new(metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default())
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {

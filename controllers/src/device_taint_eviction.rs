@@ -19,8 +19,8 @@ use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Caches, Digest, decode, mentions};
 use crate::framework::plan::{Act, Action, Pace, Plan, normal};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
-use crate::meta::{at_revision, reference};
-use crate::shared::forced_deletion::{delete_gracefully, disrupted, key, patch_status};
+use crate::meta::{self, at_revision, reference};
+use crate::shared::forced_deletion::{delete_gracefully, disrupted, patch_status};
 
 const NO_EXECUTE: &str = "NoExecute";
 const REASON: &str = "DeletionByDeviceTaintManager";
@@ -128,7 +128,7 @@ fn evict(context: &Context<'_>, claim: &Key) -> Option<Plan> {
             continue;
         }
         let Some(pod) = decode::<Pod>(&PODS, &entry) else { continue };
-        let message = format!("Marking for deletion Pod {}", key(&pod));
+        let message = format!("Marking for deletion Pod {}", meta::key(&pod.metadata));
         let note = normal(&reference("v1", "Pod", &pod.metadata), "DeviceTaintManagerEviction", message);
         let deletion = Act::from(delete_gracefully(&pod)).say(note);
         let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());

@@ -158,7 +158,7 @@ fn write(metadata: &ObjectMeta, family: &str, slot: Slot<'_>, names: &mut Names)
     let endpoints = [existing, &slice].map(|slice| slice.endpoints.as_deref().unwrap_or_default());
     let patch = with_list(merge_diff(&before, &after), "endpoints", endpoints)?;
     let patch = meta::at_revision(patch, existing.metadata.resource_version.as_deref());
-    Some(Action::Patch { resource: ENDPOINT_SLICES, key: key_of(existing), subresource: "", patch }.into())
+    Some(Action::Patch { resource: ENDPOINT_SLICES, key: meta::key(&existing.metadata), subresource: "", patch }.into())
 }
 
 /// The part of a slice that this controller decides on, without its endpoints.
@@ -169,27 +169,26 @@ fn kept(slice: &EndpointSlice) -> Value {
     })
 }
 
-/// The labels of the Service, and what says whose slice it is.
-fn labels(service: &Service) -> Strings {
+/// The labels that a Service passes on to its slices and its Endpoints.
+pub(crate) fn inherited_labels(service: &Service) -> Strings {
     let mut labels = service.metadata.labels.clone().unwrap_or_default();
     labels.remove(HEADLESS);
     if pods::is_headless(service) {
         labels.insert(HEADLESS.to_owned(), String::new());
     }
+    labels
+}
+
+/// The labels of the Service, and what says whose slice it is.
+fn labels(service: &Service) -> Strings {
+    let mut labels = inherited_labels(service);
     labels.insert(SERVICE_NAME.to_owned(), service.metadata.name.clone().unwrap_or_default());
     labels.insert(MANAGED_BY.to_owned(), MANAGER.to_owned());
     labels
 }
 
 fn delete(slice: &EndpointSlice) -> Act {
-    let uid = slice.metadata.uid.clone().unwrap_or_default();
-    let key = key_of(slice);
-    Action::Delete { resource: ENDPOINT_SLICES, key, uid, grace_seconds: None, foreground: false }.into()
-}
-
-fn key_of(slice: &EndpointSlice) -> Key {
-    let metadata = &slice.metadata;
-    Key::new(metadata.namespace.as_deref().unwrap_or_default(), metadata.name.as_deref().unwrap_or_default())
+    Action::delete_typed(ENDPOINT_SLICES, &slice.metadata).into()
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {

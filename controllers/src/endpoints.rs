@@ -6,15 +6,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use client::Key;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service};
 use k8s_openapi::api::discovery::v1 as discovery;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
-use crate::endpoint_slice::ENDPOINTS_MANAGED_BY;
 use crate::endpoint_slice::ports::Ports;
-use crate::endpoint_slice::{HEADLESS, pods};
+use crate::endpoint_slice::{ENDPOINTS_MANAGED_BY, inherited_labels, pods};
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{ENDPOINTS, PODS, SERVICES};
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff, with_list};
@@ -68,9 +66,7 @@ fn decide(service: Option<&Service>, pods: &[Arc<Backend>], endpoints: Option<&E
             write(&mut plan, service, pods, endpoints);
         }
         (None, Some(endpoints)) if is_ours(endpoints.metadata.labels.as_ref()) => {
-            let uid = endpoints.metadata.uid.clone().unwrap_or_default();
-            let key = key_of(&endpoints.metadata);
-            plan.act(Action::Delete { resource: ENDPOINTS, key, uid, grace_seconds: None, foreground: false });
+            plan.act(Action::delete_typed(ENDPOINTS, &endpoints.metadata));
         }
         _ => {}
     }
@@ -106,16 +102,12 @@ fn write(plan: &mut Plan, service: &Service, pods: &[Arc<Backend>], present: Opt
     let subsets = [present, &wanted].map(|endpoints| endpoints.subsets.as_deref().unwrap_or_default());
     if let Some(patch) = with_list(merge_diff(&kept(present), &kept(&wanted)), "subsets", subsets) {
         let patch = meta::at_revision(patch, present.metadata.resource_version.as_deref());
-        plan.act(Action::Patch { resource: ENDPOINTS, key: key_of(&present.metadata), subresource: "", patch });
+        plan.act(Action::Patch { resource: ENDPOINTS, key: meta::key(&present.metadata), subresource: "", patch });
     }
 }
 
 fn labels(service: &Service) -> Strings {
-    let mut labels = service.metadata.labels.clone().unwrap_or_default();
-    labels.remove(HEADLESS);
-    if pods::is_headless(service) {
-        labels.insert(HEADLESS.to_owned(), String::new());
-    }
+    let mut labels = inherited_labels(service);
     labels.insert(ENDPOINTS_MANAGED_BY.to_owned(), MANAGER.to_owned());
     labels
 }
@@ -185,10 +177,6 @@ fn converted(ports: Vec<discovery::EndpointPort>) -> Vec<EndpointPort> {
         })
     };
     ports.into_iter().filter_map(convert).collect()
-}
-
-fn key_of(metadata: &ObjectMeta) -> Key {
-    Key::new(metadata.namespace.as_deref().unwrap_or_default(), metadata.name.as_deref().unwrap_or_default())
 }
 
 fn is_ours(labels: Option<&Strings>) -> bool {

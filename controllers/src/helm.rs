@@ -18,7 +18,7 @@ use crate::framework::caches::resources::{
 use crate::framework::caches::{Cached, Caches, decode, mentions};
 use crate::framework::plan::{Act, Action, Plan, normal, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
-use crate::meta::{at_revision, reference};
+use crate::meta::{self, at_revision, reference};
 
 mod definitions;
 mod job;
@@ -131,8 +131,7 @@ struct Chart {
 
 impl Chart {
     fn key(&self) -> Key {
-        let text = |field: &Option<String>| field.clone().unwrap_or_default();
-        Key::new(text(&self.metadata.namespace), text(&self.metadata.name))
+        meta::key(&self.metadata)
     }
 
     fn annotation(&self, key: &str) -> Option<&str> {

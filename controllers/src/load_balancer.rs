@@ -88,8 +88,7 @@ fn reconcile(context: &Context<'_>) -> Plan {
 }
 
 fn key(service: &Service) -> Key {
-    let metadata = &service.metadata;
-    Key::new(metadata.namespace.as_deref().unwrap_or_default(), metadata.name.as_deref().unwrap_or_default())
+    meta::key(&service.metadata)
 }
 
 fn is_ours(service: &Service) -> bool {

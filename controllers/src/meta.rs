@@ -6,6 +6,7 @@ use apimachinery::int_or_string::IntOrString;
 use apimachinery::selector::LabelSelector;
 use apimachinery::stored::{Header, StoredObject};
 use apimachinery::view::{Unstructured, View as _};
+use client::Key;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
 use k8s_openapi::apimachinery::pkg::util::intstr;
@@ -30,6 +31,16 @@ pub(crate) fn selects(selector: &LabelSelector, header: &Header) -> bool {
 /// Whether a selector selects labels.
 pub(crate) fn selects_labels(selector: &LabelSelector, labels: &Strings) -> bool {
     selector.matches(|key| labels.get(key).map(String::as_str))
+}
+
+/// The key of the object with this metadata.
+pub(crate) fn key(metadata: &meta::ObjectMeta) -> Key {
+    Key::new(metadata.namespace.as_deref().unwrap_or_default(), metadata.name.as_deref().unwrap_or_default())
+}
+
+/// A count as a status holds it.
+pub(crate) fn size(count: usize) -> i32 {
+    i32::try_from(count).unwrap_or(i32::MAX)
 }
 
 /// The uid of the controller that owns an object.

@@ -48,7 +48,6 @@ pub struct View<'a> {
 /// Decides.
 pub fn reconcile(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
-    let header = view.pod.object.header();
     let node = &view.pod.digest.node;
     if node.is_empty() {
         // Never started: nothing has to stop.
@@ -61,13 +60,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
         let gone = Confirm::Absent { resource: NODES, key: Key::new("", &**node), uid: None };
         plan.step(Pace::Together, vec![Act::from(Action::Confirm(gone))]);
     }
-    plan.act(Action::Delete {
-        resource: PODS,
-        key: Key::of(view.pod.object),
-        uid: header.uid.to_string(),
-        grace_seconds: Some(0),
-        foreground: false,
-    });
+    plan.act(terminated::delete(&view.pod));
     plan
 }
 

@@ -86,14 +86,7 @@ fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
     } else if has_lost_some {
         plan.act(patch(&entry, "status", json!({"status": {"reservedFor": remaining}})));
     } else if remaining.is_empty() && !header.deleting && has_done_owner(context.caches, &entry) {
-        let uid = header.uid.to_string();
-        plan.act(Action::Delete {
-            resource: RESOURCE_CLAIMS,
-            key: key.clone(),
-            uid,
-            grace_seconds: None,
-            foreground: false,
-        });
+        plan.act(Action::delete(RESOURCE_CLAIMS, key.clone(), header.uid.to_string()));
     } else if is_protected && !is_allocated(&claim) {
         let left = FINALIZER_GRACE.saturating_sub(context.instant.saturating_duration_since(entry.received));
         if header.deleting || left.is_zero() {

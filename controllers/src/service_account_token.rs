@@ -59,13 +59,7 @@ pub fn reconcile(view: &View<'_>, item: &Item) -> Plan {
     let account = Key::new(item.key.namespace.clone(), name);
     let uid = uid.map(str::to_owned);
     plan.act(Action::Confirm(Confirm::Absent { resource: SERVICE_ACCOUNTS, key: account, uid }));
-    plan.act(Action::Delete {
-        resource: SECRETS,
-        key: item.key.clone(),
-        uid: metadata.uid.clone().unwrap_or_default(),
-        grace_seconds: None,
-        foreground: false,
-    });
+    plan.act(Action::delete(SECRETS, item.key.clone(), metadata.uid.clone().unwrap_or_default()));
     plan
 }
 

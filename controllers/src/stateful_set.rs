@@ -24,7 +24,7 @@ use crate::framework::caches::decode;
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS};
 use crate::framework::plan::{Pace, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
-use crate::meta;
+use crate::meta::{self, key};
 use crate::pod_digest::Phase;
 use crate::replica_set::available_in;
 use crate::shared::pod_control::{PodView, views};
@@ -179,10 +179,6 @@ impl<'a> Set<'a> {
 
 fn name(stateful_set: &StatefulSet) -> &str {
     stateful_set.metadata.name.as_deref().unwrap_or_default()
-}
-
-fn key(metadata: &ObjectMeta) -> Key {
-    Key::new(metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default())
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {

@@ -52,6 +52,6 @@ impl TextRecord {
 
     pub(crate) fn deletion(&self) -> Option<Action> {
         let uid = self.0.as_ref()?.metadata.uid.clone().unwrap_or_default();
-        Some(Action::Delete { resource: CONFIG_MAPS, key: key(), uid, grace_seconds: None, foreground: false })
+        Some(Action::delete(CONFIG_MAPS, key(), uid))
     }
 }

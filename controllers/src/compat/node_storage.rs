@@ -73,7 +73,7 @@ pub(crate) fn instruct(caches: &Caches, entry: &Cached, to_delete: &BTreeSet<Str
     let secret = caches.typed::<Secret>(&SECRETS, &key).unwrap_or_default();
     let has_moved_on = caches.has_kontiki_api() && !has_report(entry);
     if let Some(uid) = secret.uid().filter(|_| has_moved_on && secret.data.as_ref().is_none_or(BTreeMap::is_empty)) {
-        return Some(Action::Delete { resource: SECRETS, key, uid, grace_seconds: None, foreground: false }.into());
+        return Some(Action::delete(SECRETS, key, uid).into());
     }
     let to_delete =
         Some(Vec::from_iter(to_delete.iter().cloned()).join(",")).filter(|it| !it.is_empty() && !has_moved_on);

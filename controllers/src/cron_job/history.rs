@@ -1,6 +1,5 @@
 //! Deletes finished Jobs beyond the history limits.
 
-use client::Key;
 use k8s_openapi::api::batch::v1::Job;
 
 use super::{View, owner};
@@ -33,9 +32,7 @@ pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>) {
 pub(super) fn delete(view: &View<'_>, job: &Job) -> Act {
     let about = owner(view.cron_job).about();
     let name = job.metadata.name.clone().unwrap_or_default();
-    let key = Key::new(job.metadata.namespace.clone().unwrap_or_default(), name.as_str());
-    let uid = job.metadata.uid.clone().unwrap_or_default();
-    Act::from(Action::Delete { resource: JOBS, key, uid, grace_seconds: None, foreground: false })
+    Act::from(Action::delete_typed(JOBS, &job.metadata))
         .say(normal(&about, "SuccessfulDelete", format!("Deleted job {name}")))
         .complain(warning(&about, "FailedDelete", "Deleted job: "))
 }

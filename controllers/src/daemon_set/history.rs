@@ -98,15 +98,7 @@ impl History<'_> {
         let surplus = old.len().saturating_sub(limit);
         let leaving = |revision: &Revision<'_>| revision.object.header().deleting;
         let going = old.into_iter().filter(|revision| !is_live(revision) && !leaving(revision)).take(surplus);
-        let deletions = going.map(|revision| {
-            Act::from(Action::Delete {
-                resource: CONTROLLER_REVISIONS,
-                key: Key::of(revision.object),
-                uid: revision.object.header().uid.to_string(),
-                grace_seconds: None,
-                foreground: false,
-            })
-        });
+        let deletions = going.map(|revision| Act::from(Action::delete_stored(CONTROLLER_REVISIONS, revision.object)));
         plan.step(Pace::Together, deletions.collect());
     }
 }

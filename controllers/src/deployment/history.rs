@@ -1,6 +1,6 @@
 //! Deletes old ReplicaSets beyond `revisionHistoryLimit`.
 
-use super::{Sets, View, actual, annotations, asked, by_creation, key};
+use super::{Sets, View, actual, annotations, asked, by_creation};
 use crate::framework::caches::resources::REPLICA_SETS;
 use crate::framework::plan::{Act, Action, Pace, Plan};
 
@@ -15,16 +15,6 @@ pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) {
         let observed = replica_set.status.as_ref().and_then(|status| status.observed_generation);
         actual(replica_set) == 0 && asked(replica_set) == 0 && replica_set.metadata.generation <= observed
     });
-    let deletions = settled.map(|replica_set| {
-        let metadata = &replica_set.metadata;
-        let uid = metadata.uid.clone().unwrap_or_default();
-        Act::from(Action::Delete {
-            resource: REPLICA_SETS,
-            key: key(metadata),
-            uid,
-            grace_seconds: None,
-            foreground: false,
-        })
-    });
+    let deletions = settled.map(|replica_set| Act::from(Action::delete_typed(REPLICA_SETS, &replica_set.metadata)));
     plan.step(Pace::Together, deletions.collect());
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apimachinery::stored::StoredObject;
-use client::Key;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::policy::v1::PodDisruptionBudgetStatus;
@@ -117,7 +116,7 @@ fn conditions(
 fn write(plan: &mut Plan, view: &View<'_>, after: &PodDisruptionBudgetStatus) -> bool {
     let Some(patch) = merge_diff(&to_json(&view.budget.status), &to_json(after)) else { return false };
     let metadata = &view.budget.metadata;
-    let key = Key::new(metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default());
+    let key = meta::key(metadata);
     let patch = meta::at_revision(json!({ "status": patch }), metadata.resource_version.as_deref());
     plan.act(Action::Patch { resource: POD_DISRUPTION_BUDGETS, key, subresource: "status", patch });
     true

@@ -5,11 +5,13 @@
 use std::fmt;
 use std::time::Duration;
 
+use apimachinery::stored::StoredObject;
 use apimachinery::view::apps::v1::Deployment;
 use apimachinery::view::{self, Any, View as _};
 use client::event_recorder::{Note, Severity};
 use client::{Key, Resource};
 use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 
 mod burst;
@@ -177,6 +179,23 @@ impl Plan {
     /// Wakes at the earlier of two times.
     pub(crate) fn wake(&mut self, after: Duration) {
         self.wake_after = Some(self.wake_after.map_or(after, |before| before.min(after)));
+    }
+}
+
+impl Action {
+    /// Deletes the object with this UID, with its own grace period. Its dependents follow in the background.
+    pub(crate) fn delete(resource: Resource, key: Key, uid: String) -> Self {
+        Self::Delete { resource, key, uid, grace_seconds: None, foreground: false }
+    }
+
+    /// The same for a decoded object.
+    pub(crate) fn delete_typed(resource: Resource, metadata: &ObjectMeta) -> Self {
+        Self::delete(resource, crate::meta::key(metadata), metadata.uid.clone().unwrap_or_default())
+    }
+
+    /// The same for an object in a cache.
+    pub(crate) fn delete_stored(resource: Resource, object: &StoredObject) -> Self {
+        Self::delete(resource, Key::of(object), object.header().uid.to_string())
     }
 }
 

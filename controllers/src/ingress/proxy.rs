@@ -56,8 +56,7 @@ pub(crate) fn event_subject(api_version: &str, kind: &str, metadata: &Metadata) 
 
 /// The deletion of this very object.
 pub(crate) fn deletion(resource: &Resource, entry: &Cached) -> Act {
-    let (key, uid) = (Key::of(&entry.object), entry.object.header().uid.to_string());
-    Action::Delete { resource: resource.clone(), key, uid, grace_seconds: None, foreground: false }.into()
+    Action::delete_stored(resource.clone(), &entry.object).into()
 }
 
 /// Whether a node has gained or lost the built-in image, or now has that of another release.

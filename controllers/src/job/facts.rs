@@ -10,6 +10,7 @@ use super::View;
 use super::failure_policy::{Meaning, counts, meaning};
 use super::indexes::Indexes;
 use super::pods::JobPod;
+use crate::meta::size;
 
 pub(super) struct Facts<'a> {
     pub(super) job: &'a Job,
@@ -172,8 +173,4 @@ fn is_given_up(job: &Job, pod: &JobPod<'_>, limit: i32) -> bool {
             Meaning::Ignore => false,
             Meaning::Count | Meaning::FailJob(_) => pod.failures_of_index() >= limit,
         }
-}
-
-pub(super) fn size(count: usize) -> i32 {
-    i32::try_from(count).unwrap_or(i32::MAX)
 }

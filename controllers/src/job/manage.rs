@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, EnvVar, EnvVarSource, ObjectFieldSelector, Pod};
 
-use super::facts::{Facts, Indexed, size};
+use super::facts::{Facts, Indexed};
 use super::failure_policy::counts;
 use super::labels::{COMPLETION_INDEX, INDEX_FAILURE_COUNT, INDEX_IGNORED_FAILURE_COUNT, TRACKING};
 use super::pods::{JobPod, replaces_only_failed};
 use super::{backoff, owner};
 use crate::framework::plan::{Act, Burst};
-use crate::meta::Names;
+use crate::meta::{Names, size};
 use crate::replica_set::ranking::first_to_go;
 
 /// As upstream: more than this at a time starves other Jobs.

@@ -6,14 +6,14 @@ use k8s_openapi::api::batch::v1::{JobCondition, JobStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
-use super::facts::{Facts, size};
+use super::facts::Facts;
 use super::outcome::Outcome;
 use super::owner;
 use super::tracking::Tracking;
 use crate::framework::caches::resources::JOBS;
 use crate::framework::plan::merge_diff::between;
 use crate::framework::plan::{Act, Action, Plan, normal, warning};
-use crate::meta;
+use crate::meta::{self, size};
 
 const COMPLETE: &str = "Complete";
 const FAILED: &str = "Failed";

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::batch::v1::UncountedTerminatedPods;
 
-use super::facts::{Facts, size};
+use super::facts::Facts;
 use super::failure_policy::counts;
 use super::outcome::Outcome;
 use super::pods::JobPod;
+use crate::meta::size;
 
 /// As upstream: the identities take less than 20 KB of a status, and a large Job does not starve small ones.
 const UNCOUNTED_MAX: usize = 500;

@@ -25,7 +25,7 @@ const RESERVED: [(Port<'static>, &str); 3] =
 /// A protocol and a port.
 type Port<'a> = (&'a str, i32);
 
-fn ports(service: &Service) -> Vec<Port<'_>> {
+pub(super) fn ports(service: &Service) -> Vec<Port<'_>> {
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
     ports.map(|port| (port.protocol.as_deref().unwrap_or("TCP"), port.port)).collect()
 }

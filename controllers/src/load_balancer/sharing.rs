@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::Service;
 
 use super::annotations::METALLB_SHARING;
 use super::key;
+use super::node_addresses::ports;
 
 /// The Services that may use each address.
 pub(super) struct Sharers<'a>(BTreeMap<IpAddr, Group<'a>>);
@@ -18,7 +19,7 @@ pub(super) struct Sharers<'a>(BTreeMap<IpAddr, Group<'a>>);
 struct Group<'a> {
     first: &'a Service,
     members: BTreeSet<Key>,
-    ports: BTreeSet<(i32, &'a str)>,
+    ports: BTreeSet<(&'a str, i32)>,
 }
 
 impl<'a> Sharers<'a> {
@@ -52,7 +53,7 @@ impl Group<'_> {
             [service, self.first].map(|it| status::is_local(it).then(|| it.spec.as_ref()?.selector.as_ref()));
         if sharing_key(service).is_none() || sharing_key(service) != sharing_key(self.first) {
             Some("to share it, both need the same namespace and the same value of allow-shared-ip")
-        } else if ports(service).any(|port| self.ports.contains(&port)) {
+        } else if ports(service).iter().any(|port| self.ports.contains(port)) {
             Some("Services that share an address need different ports")
         } else if own_pods != first_pods {
             Some("Services that share an address need the same externalTrafficPolicy, and with Local the same selector")
@@ -65,9 +66,4 @@ impl Group<'_> {
 fn sharing_key(service: &Service) -> Option<(&Option<String>, &String)> {
     let value = METALLB_SHARING.iter().find_map(|name| service.metadata.annotations.as_ref()?.get(*name))?;
     (!value.is_empty()).then_some((&service.metadata.namespace, value))
-}
-
-fn ports(service: &Service) -> impl Iterator<Item = (i32, &str)> {
-    let all = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
-    all.map(|port| (port.port, port.protocol.as_deref().unwrap_or("TCP")))
 }

@@ -30,7 +30,7 @@ use crate::framework::caches::resources::{
 };
 use crate::framework::caches::{Caches, decode, local_volumes::node_of};
 use crate::framework::plan::{Act, Action, Pace, Plan, merge_diff, warning};
-use crate::meta::at_revision;
+use crate::meta::{self, at_revision};
 
 pub(super) const FAILED_EVENT: &str = "VolumeBackupFailed";
 pub(super) const FAILED_REASON: &str = "BackupFailed";
@@ -287,10 +287,6 @@ pub(super) fn set_saved(
     )
 }
 
-fn key_of(object: &impl ResourceExt) -> Key {
-    Key::new(object.namespace().unwrap_or_default(), object.name_any())
-}
-
 pub(super) fn patch_status<S: Serialize>(
     resource: client::Resource,
     object: &impl ResourceExt,
@@ -299,7 +295,7 @@ pub(super) fn patch_status<S: Serialize>(
 ) -> Option<Act> {
     let patch =
         at_revision(json!({"status": merge_diff::between(before, after)?}), object.resource_version().as_deref());
-    Some(Action::Patch { resource, key: key_of(object), subresource: "status", patch }.into())
+    Some(Action::Patch { resource, key: meta::key(object.meta()), subresource: "status", patch }.into())
 }
 
 fn create(resource: client::Resource, claim: &Key, mut object: impl ResourceExt + Serialize) -> Act {
@@ -309,6 +305,5 @@ fn create(resource: client::Resource, claim: &Key, mut object: impl ResourceExt 
 }
 
 fn delete(resource: client::Resource, object: &impl ResourceExt) -> Act {
-    let (key, uid) = (key_of(object), object.uid().unwrap_or_default());
-    Action::Delete { resource, key, uid, grace_seconds: None, foreground: false }.into()
+    Action::delete_typed(resource, object.meta()).into()
 }

@@ -43,8 +43,7 @@ pub(super) fn stop_if_outdated(context: &Context<'_>, volume: &VolumeView) -> Op
     }
     let (mut plan, header) = (Plan::default(), entry.object.header());
     if !header.deleting {
-        let (key, uid) = (pod_key(volume), header.uid.to_string());
-        plan.act(Action::Delete { resource: PODS, key, uid, grace_seconds: None, foreground: false });
+        plan.act(Action::delete(PODS, pod_key(volume), header.uid.to_string()));
     }
     Some(plan)
 }

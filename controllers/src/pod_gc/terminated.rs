@@ -74,7 +74,7 @@ fn is_evicted(pod: &PodView<'_>) -> bool {
     pod.digest.phase == Phase::Failed && status().is_ok_and(|status| PodStatus::of(&status).reason() == "Evicted")
 }
 
-fn delete(pod: &PodView<'_>) -> Act {
+pub(super) fn delete(pod: &PodView<'_>) -> Act {
     let (key, uid) = (Key::of(pod.object), pod.object.header().uid.to_string());
     Act::from(Action::Delete { resource: PODS, key, uid, grace_seconds: Some(0), foreground: false })
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use client::Key;
 use k8s_openapi::api::apps::v1::{ReplicaSetCondition, ReplicaSetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
@@ -11,6 +10,7 @@ use super::{Kind, PodView, View, available_in};
 use crate::framework::caches::resources::REPLICA_SETS;
 use crate::framework::plan::merge_diff::between;
 use crate::framework::plan::{Action, Plan};
+use crate::meta::{self, size};
 
 const FAILURE: &str = "ReplicaFailure";
 /// A change of the spec restarts the pause, so the status may lag only so many generations.
@@ -35,7 +35,7 @@ pub(super) fn report(
         return plan.wake(pause);
     }
     let metadata = &view.replica_set.metadata;
-    let key = Key::new(metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default());
+    let key = meta::key(metadata);
     plan.always(Action::Patch {
         resource: kind.resource.clone(),
         key,
@@ -87,10 +87,6 @@ fn status(plan: &mut Plan, view: &View<'_>, owned: &[PodView<'_>], active: &[Pod
         observed_generation: view.replica_set.metadata.generation,
         conditions: conditions(view, active.len()),
     }
-}
-
-fn size(count: usize) -> i32 {
-    i32::try_from(count).unwrap_or(i32::MAX)
 }
 
 /// The failure to create or delete pods stands until a plan succeeds.

@@ -5,7 +5,6 @@ use std::time::Duration;
 use apimachinery::fence;
 use apimachinery::view::View as _;
 use apimachinery::view::core::v1::PodStatus;
-use client::Key;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
@@ -50,10 +49,8 @@ pub(crate) fn enforced_after(lease: &Lease, knows_heartbeats: bool) -> Option<Du
 
 /// A patch that changes nothing. It fails, and ends the plan, if the store has a renewal that the cache has not seen.
 pub(crate) fn confirm(lease: &Lease) -> Action {
-    let key =
-        Key::new(lease.metadata.namespace.clone().unwrap_or_default(), lease.metadata.name.clone().unwrap_or_default());
     let patch = meta::at_revision(json!({}), lease.metadata.resource_version.as_deref());
-    Action::Patch { resource: LEASES, key, subresource: "", patch }
+    Action::Patch { resource: LEASES, key: meta::key(&lease.metadata), subresource: "", patch }
 }
 
 /// Whether only its finalizers keep the pod.
@@ -74,7 +71,7 @@ pub(crate) fn delete_now(pod: &Pod) -> Action {
 
 fn delete(pod: &Pod, grace_seconds: Option<i64>) -> Action {
     let uid = pod.metadata.uid.clone().unwrap_or_default();
-    Action::Delete { resource: PODS, key: key(pod), uid, grace_seconds, foreground: false }
+    Action::Delete { resource: PODS, key: meta::key(&pod.metadata), uid, grace_seconds, foreground: false }
 }
 
 /// Gives a pod that has not finished the phase Failed, for which whoever holds a finalizer on it waits. `status` is set with it.
@@ -102,10 +99,5 @@ pub(crate) fn disrupted(pod: &Pod, reason: &str, message: &str, now: Timestamp) 
 /// Merges `status` into the pod's, if the pod has not changed.
 pub(crate) fn patch_status(pod: &Pod, status: &Value) -> Action {
     let patch = meta::at_revision(json!({"status": status}), pod.metadata.resource_version.as_deref());
-    Action::Patch { resource: PODS, key: key(pod), subresource: "status", patch }
-}
-
-pub(crate) fn key(pod: &Pod) -> Key {
-    let metadata = &pod.metadata;
-    Key::new(metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default())
+    Action::Patch { resource: PODS, key: meta::key(&pod.metadata), subresource: "status", patch }
 }

@@ -97,8 +97,7 @@ pub(crate) enum Claim {
 impl Owner<'_> {
     /// Its key.
     pub(crate) fn key(&self) -> Key {
-        let text = |text: &Option<String>| text.clone().unwrap_or_default();
-        Key::new(text(&self.metadata.namespace), text(&self.metadata.name))
+        meta::key(self.metadata)
     }
 
     /// What Events about it refer to.
@@ -165,8 +164,7 @@ impl Owner<'_> {
     /// Deletes a pod, and says so.
     pub(crate) fn delete(&self, pod: &PodView<'_>) -> Act {
         let (about, header) = (self.about(), pod.object.header());
-        let (key, uid) = (Key::of(pod.object), header.uid.to_string());
-        Act::from(Action::Delete { resource: PODS, key, uid, grace_seconds: None, foreground: false })
+        Act::from(Action::delete_stored(PODS, pod.object))
             .say(normal(&about, "SuccessfulDelete", format!("Deleted pod: {}", header.name)))
             .complain(warning(&about, "FailedDelete", "Error deleting: "))
     }

@@ -69,8 +69,7 @@ pub(crate) fn patch(resource: client::Resource, object: &Value, subresource: &'s
 
 pub(crate) fn delete(resource: client::Resource, object: &Value) -> Act {
     let metadata = view::metadata(object);
-    let (key, uid) = (key_of(metadata), metadata.uid().to_owned());
-    Action::Delete { resource, key, uid, grace_seconds: None, foreground: false }.into()
+    Action::delete(resource, key_of(metadata), metadata.uid().to_owned()).into()
 }
 
 pub(crate) fn get(caches: &Caches, resource: &client::Resource, namespace: &str, name: &str) -> Option<Value> {

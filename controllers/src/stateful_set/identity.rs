@@ -110,8 +110,7 @@ pub(super) fn delete(set: &Set<'_>, pod: &PodView<'_>) -> Act {
     let header = pod.object.header();
     let about = about(set.view.stateful_set);
     let what = format!("delete Pod {} in StatefulSet {}", header.name, name(set.view.stateful_set));
-    let (key, uid) = (Key::of(pod.object), header.uid.to_string());
-    Act::from(Action::Delete { resource: PODS, key, uid, grace_seconds: None, foreground: false })
+    Act::from(Action::delete_stored(PODS, pod.object))
         .say(normal(&about, "SuccessfulDelete", format!("{what} successful")))
         .complain(warning(&about, "FailedDelete", format!("{what} failed error: ")))
 }

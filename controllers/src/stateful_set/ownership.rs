@@ -1,19 +1,16 @@
 //! Finds the pods and revisions that a StatefulSet owns.
 
 use apimachinery::selector::LabelSelector;
-use apimachinery::view::View as _;
-use apimachinery::view::meta::v1::OwnerReference;
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
 use super::{View, identity, key, name};
 use crate::framework::caches::resources::CONTROLLER_REVISIONS;
-use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Act, Action};
 use crate::meta;
 use crate::replica_set::owners_patch;
-use crate::shared::pod_control::{PodView, owner_references};
+use crate::shared::pod_control::{Owner, PodView};
 
 /// What is its own, and the patches that make or unmake others so.
 #[derive(Default)]
@@ -28,6 +25,7 @@ pub(super) fn claim<'a>(view: &View<'a>, selector: &LabelSelector) -> Own<'a> {
     let metadata = &view.stateful_set.metadata;
     let uid = metadata.uid.as_deref().unwrap_or_default();
     let leaving = metadata.deletion_timestamp.is_some();
+    let set = Owner { api_version: "apps/v1", kind: "StatefulSet", metadata };
     let mut own = Own::default();
     for pod in view.pods {
         let header = pod.object.header();
@@ -36,13 +34,10 @@ pub(super) fn claim<'a>(view: &View<'a>, selector: &LabelSelector) -> Own<'a> {
         match meta::controller_uid(pod.object) {
             Some(owner) if owner == uid && matches => own.pods.push(*pod),
             Some(owner) if owner == uid && !leaving => {
-                let others = owner_references(pod.object).into_iter().filter(|it| OwnerReference::of(it).uid() != uid);
-                own.claims.push(owners_patch(pod, others.collect()).into());
+                own.claims.push(owners_patch(pod, set.without_us(pod.object)).into());
             }
             None if matches && !leaving && pod.digest.deletion.is_none() => {
-                let mut owners = owner_references(pod.object);
-                owners.push(to_json(&meta::controller_reference("apps/v1", "StatefulSet", metadata)));
-                own.claims.push(owners_patch(pod, owners).into());
+                own.claims.push(owners_patch(pod, set.with_us(pod.object)).into());
             }
             _ => {}
         }

@@ -116,11 +116,9 @@ pub(super) fn clean_up(plan: &mut Plan, set: &Set<'_>) {
     let leaves = |revision: &ControllerRevision| revision.metadata.deletion_timestamp.is_some();
     let past: Vec<_> = revisions.history.iter().filter(|revision| !is_live(revision) && !leaves(revision)).collect();
     let surplus = past.len().saturating_sub(limit);
-    let deletions = past.into_iter().take(surplus).map(|revision| {
-        let uid = revision.metadata.uid.clone().unwrap_or_default();
-        let key = key(&revision.metadata);
-        let resource = CONTROLLER_REVISIONS;
-        Act::from(Action::Delete { resource, key, uid, grace_seconds: None, foreground: false })
-    });
+    let deletions = past
+        .into_iter()
+        .take(surplus)
+        .map(|revision| Act::from(Action::delete_typed(CONTROLLER_REVISIONS, &revision.metadata)));
     plan.step(Pace::Together, deletions.collect());
 }
