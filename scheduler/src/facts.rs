@@ -268,7 +268,8 @@ fn affinity_term(namespace: &str, term: &PodAffinityTerm, kind: TermKind) -> Aff
     AffinityTerm { selector, topology_key: term.topology_key.as_str().into(), kind }
 }
 
-fn host_ports(spec: &PodSpec) -> Box<[HostPort]> {
+/// The ports of its node that a pod takes.
+pub fn host_ports(spec: &PodSpec) -> Box<[HostPort]> {
     let init = spec.init_containers.iter().flatten();
     let sidecars = init.filter(|container| container.restart_policy.as_deref() == Some("Always"));
     let ports = spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten());
@@ -293,18 +294,17 @@ pub(crate) fn node(object: &StoredObject) -> Option<Arc<NodeDetails>> {
     Some(Arc::new(NodeDetails { facts: Arc::new(node_facts(&node)), images: images.collect() }))
 }
 
-fn node_facts(node: &Node) -> NodeFacts {
+/// Reads what is kept of a node.
+pub fn node_facts(node: &Node) -> NodeFacts {
     let spec = node.spec.as_ref();
     let allocatable = node.status.as_ref().and_then(|status| status.allocatable.as_ref());
-    let pods = allocatable.and_then(|amounts| amounts.get("pods"));
-    let pods = pods.and_then(|pods| pods.0.parse::<Quantity>().ok());
     NodeFacts {
         name: node.metadata.name.clone().unwrap_or_default().into(),
         labels: node.metadata.labels.clone().unwrap_or_default(),
         taints: spec.and_then(|spec| spec.taints.clone()).unwrap_or_default(),
         unschedulable: spec.and_then(|spec| spec.unschedulable) == Some(true),
         allocatable: allocatable.map(Resources::of).unwrap_or_default(),
-        pods_max: pods.map_or(0, |pods| pods.value()),
+        pods_max: allocatable.and_then(|amounts| amounts.get("pods")).map_or(0, client::storage::bytes),
         deleting: node.metadata.deletion_timestamp.is_some(),
     }
 }

@@ -349,14 +349,7 @@ impl Writer {
     fn advise(&self, job: &Job, waiting: &Waiting) {
         let Some(recorder) = self.recorders.get(&job.info.scheduler) else { return };
         for (claim, advice) in &waiting.advice {
-            let about = ObjectReference {
-                api_version: Some("v1".to_owned()),
-                kind: Some("PersistentVolumeClaim".to_owned()),
-                namespace: Some(claim.key.namespace.to_string()),
-                name: Some(claim.key.name.to_string()),
-                uid: Some(claim.uid.clone()),
-                ..ObjectReference::default()
-            };
+            let about = reference("PersistentVolumeClaim", &claim.key, &claim.uid);
             let (reason, message) = ("FailedBinding".to_owned(), advice.clone());
             recorder.record(Note { about, severity: Severity::Warning, reason, message });
         }
@@ -412,7 +405,7 @@ impl Writer {
     fn record(&self, job: &Job, (key, uid): (&Key, &str), severity: Severity, reason: &str, message: String) {
         let about = ObjectReference {
             resource_version: job.pod.metadata.resource_version.clone().filter(|_| *uid == *job.queued.uid),
-            ..pod_reference(key, uid)
+            ..reference("Pod", key, uid)
         };
         if let Some(recorder) = self.recorders.get(&job.info.scheduler) {
             recorder.record(Note { about, severity, reason: reason.to_owned(), message });
@@ -420,10 +413,10 @@ impl Writer {
     }
 }
 
-fn pod_reference(key: &Key, uid: &str) -> ObjectReference {
+fn reference(kind: &str, key: &Key, uid: &str) -> ObjectReference {
     ObjectReference {
         api_version: Some("v1".to_owned()),
-        kind: Some("Pod".to_owned()),
+        kind: Some(kind.to_owned()),
         namespace: Some(key.namespace.to_string()),
         name: Some(key.name.to_string()),
         uid: Some(uid.to_owned()),

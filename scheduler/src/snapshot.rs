@@ -28,7 +28,7 @@ use table::Table;
 use topology::Topology;
 pub(crate) use topology::{Counts, Query, Scope, Tally};
 
-pub use crate::facts::NodeFacts;
+pub use crate::facts::{NodeFacts, host_ports, node_facts};
 pub use crate::placed::{HostPort, Placed, PodFacts};
 
 /// A node with its pods.

@@ -6,13 +6,14 @@ use std::{
     sync::Arc,
 };
 
+use client::pod::uid;
 use k8s_openapi::api::core::v1::{Node, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, Taint};
 use kube::ResourceExt as _;
 use scheduler::{
     cycle::schedule,
     plugin::Candidate,
-    resources::{Resources, assumed_use, requests},
-    snapshot::{HostPort, NodeFacts, Placed, PodFacts, Snapshot},
+    resources::{assumed_use, requests},
+    snapshot::{NodeFacts, Placed, PodFacts, Snapshot, host_ports, node_facts},
 };
 
 use super::{
@@ -132,41 +133,15 @@ fn restrict(spec: &mut PodSpec, nodes: &BTreeSet<String>) {
     }
 }
 
-fn uid(pod: &Pod) -> &str {
-    pod.metadata.uid.as_deref().unwrap_or_default()
-}
-
 fn placed(pod: &Pod, spec: &PodSpec) -> Placed {
-    let sidecars = spec.init_containers.iter().flatten().filter(|it| it.restart_policy.as_deref() == Some("Always"));
-    let ports = spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten());
-    let host_ports = ports.filter_map(|port| {
-        Some(HostPort {
-            port: u16::try_from(port.host_port?).ok().filter(|number| *number > 0)?,
-            protocol: port.protocol.as_deref().unwrap_or("TCP").into(),
-            address: port.host_ip.as_deref().filter(|address| *address != "0.0.0.0").unwrap_or_default().into(),
-        })
-    });
     let facts = PodFacts {
         node: spec.node_name.as_deref().unwrap_or_default().into(),
         requests: requests(spec),
         assumed_use: assumed_use(spec),
-        host_ports: host_ports.collect(),
+        host_ports: host_ports(spec),
         owner: controller(pod).map(|owner| owner.uid.as_str().into()),
         ..PodFacts::default()
     };
     let labels = pod.labels().iter().map(|(key, value)| (key.as_str().into(), value.as_str().into())).collect();
     Placed { namespace: pod.namespace().unwrap_or_default().into(), labels, facts: Arc::new(facts) }
-}
-
-fn node_facts(node: &Node) -> NodeFacts {
-    let (spec, allocatable) = (node.spec.as_ref(), node.status.as_ref().and_then(|status| status.allocatable.as_ref()));
-    NodeFacts {
-        name: node.name_any().into(),
-        labels: node.labels().clone(),
-        taints: spec.and_then(|spec| spec.taints.clone()).unwrap_or_default(),
-        unschedulable: spec.and_then(|spec| spec.unschedulable) == Some(true),
-        allocatable: allocatable.map(Resources::of).unwrap_or_default(),
-        pods_max: allocatable.and_then(|all| all.get("pods")).map_or(0, client::storage::bytes),
-        deleting: node.metadata.deletion_timestamp.is_some(),
-    }
 }
