@@ -55,7 +55,7 @@ pub fn chain(authority: &str, identity: &Pair) -> String {
     format!("{}\n{authority}", identity.cert)
 }
 
-fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
@@ -166,42 +166,52 @@ pub fn kubelet_client(bundle: &str, pki: &Path, store: &Store) -> Result<Arc<Cli
     let Pair { cert, key } = Pair::load(pki, "kubelet-client")?;
     let mut config = client::tls::client_config(bundle.as_bytes(), Some((cert.as_bytes(), key.as_bytes())))?;
     let algorithms = provider().signature_verification_algorithms;
-    let verifier = NodeVerifier { roots: roots(bundle)?, algorithms, store: store.clone() };
+    let (roots, store) = (roots(bundle)?, store.clone());
+    // It accepts a node's serving certificate by its common name, unless it is revoked.
+    let verifier = server_verifier(Box::new(move |leaf, chain, node, now| {
+        let parsed = ParsedCertificate::try_from(leaf)?;
+        verify_server_cert_signed_by_trust_anchor(&parsed, &roots, chain, now, algorithms.all)?;
+        let leaf = Certificate::parse(leaf).filter(|leaf| leaf.node() == Some(&*node.to_str()));
+        match leaf.ok_or(CertificateError::NotValidForName)?.refusal_in(&store.view()) {
+            Some(_) => Err(CertificateError::Revoked.into()),
+            None => Ok(ServerCertVerified::assertion()),
+        }
+    }));
     let own = Arc::make_mut(&mut config);
-    own.dangerous().set_certificate_verifier(Arc::new(verifier));
+    own.dangerous().set_certificate_verifier(verifier);
     own.resumption = Resumption::disabled();
     Ok(config)
 }
 
-/// Accepts a node's serving certificate by its common name, unless it is revoked.
-struct NodeVerifier {
-    roots: RootCertStore,
-    algorithms: WebPkiSupportedAlgorithms,
-    store: Store,
+/// Leaves a server's certificate, chain and name to `check`. The server must still prove that it holds the key.
+pub(crate) fn server_verifier(check: Box<Check>) -> Arc<dyn ServerCertVerifier> {
+    Arc::new(ServerVerifier { check, algorithms: provider().signature_verification_algorithms })
 }
 
-impl std::fmt::Debug for NodeVerifier {
+type Check = dyn Fn(&CertificateDer<'_>, &[CertificateDer<'_>], &ServerName<'_>, UnixTime) -> Verdict + Send + Sync;
+type Verdict = Result<ServerCertVerified, Error>;
+
+struct ServerVerifier {
+    check: Box<Check>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl std::fmt::Debug for ServerVerifier {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("NodeVerifier")
+        f.write_str("ServerVerifier")
     }
 }
 
-impl ServerCertVerifier for NodeVerifier {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
-        node: &ServerName<'_>,
+        name: &ServerName<'_>,
         _ocsp: &[u8],
         now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let parsed = ParsedCertificate::try_from(leaf)?;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, chain, now, self.algorithms.all)?;
-        let leaf = Certificate::parse(leaf).filter(|leaf| leaf.node() == Some(&*node.to_str()));
-        match leaf.ok_or(CertificateError::NotValidForName)?.refusal_in(&self.store.view()) {
-            Some(_) => Err(CertificateError::Revoked.into()),
-            None => Ok(ServerCertVerified::assertion()),
-        }
+    ) -> Verdict {
+        (self.check)(leaf, chain, name, now)
     }
 
     fn verify_tls12_signature(
