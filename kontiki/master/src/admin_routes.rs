@@ -9,7 +9,7 @@ use axum::{
     BoxError, Json, Router,
     body::{Body, Bytes},
     extract::{Request, State},
-    http::{StatusCode, header},
+    http::{StatusCode, header, request::Parts},
     response::{IntoResponse as _, Response},
     routing::{get, post},
 };
@@ -65,8 +65,7 @@ pub(crate) fn settings(service: Arc<JoinService>, args: &ServerArgs) -> Router {
         "enable-admission-plugins": args.enable_admission_plugins,
         "helm-admin-namespaces": args.helm_admin_namespaces,
     });
-    let serve = move |request: Request| async move {
-        let (mut parts, _) = request.into_parts();
+    let serve = move |mut parts: Parts| async move {
         match service.api.permit(&mut parts, Permission::GetPath).await {
             Ok(()) => Json(settings).into_response(),
             Err(status) => failure(&status),
@@ -75,8 +74,7 @@ pub(crate) fn settings(service: Arc<JoinService>, args: &ServerArgs) -> Router {
     Router::new().route(SETTINGS_PATH, get(serve))
 }
 
-async fn masters(State(routes): State<Arc<Routes>>, request: Request) -> Response {
-    let (mut parts, _) = request.into_parts();
+async fn masters(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Response {
     match routes.service.api.permit(&mut parts, Permission::Authenticated).await {
         Ok(()) => respond(routes.masters()),
         Err(status) => failure(&status),
@@ -91,8 +89,7 @@ async fn pod_ranges(State(routes): State<Arc<Routes>>, request: Request) -> Resp
     respond(ranges.map(|all| Json(all.iter().map(|(range, _)| range.to_string()).collect::<Vec<_>>()).into_response()))
 }
 
-async fn status(State(routes): State<Arc<Routes>>, request: Request) -> Response {
-    let (mut parts, _) = request.into_parts();
+async fn status(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Response {
     match routes.service.api.permit(&mut parts, Permission::GetPath).await {
         Ok(()) if parts.uri.query() == Some(OWN_QUERY) => Json(own_report(&routes.service.store)).into_response(),
         Ok(()) => respond(routes.status().await),
@@ -100,8 +97,7 @@ async fn status(State(routes): State<Arc<Routes>>, request: Request) -> Response
     }
 }
 
-async fn snapshot(State(routes): State<Arc<Routes>>, request: Request) -> Response {
-    let (mut parts, _) = request.into_parts();
+async fn snapshot(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Response {
     // Not the path's permission: roles for monitoring often have `get` on every path.
     match routes.service.api.permit(&mut parts, Permission::Administrator).await {
         Ok(()) => respond(routes.snapshot().await),
@@ -109,8 +105,7 @@ async fn snapshot(State(routes): State<Arc<Routes>>, request: Request) -> Respon
     }
 }
 
-async fn backup(State(routes): State<Arc<Routes>>, request: Request) -> Response {
-    let (mut parts, _) = request.into_parts();
+async fn backup(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Response {
     match routes.service.api.permit(&mut parts, Permission::Administrator).await {
         Ok(()) => respond(routes.backup().await),
         Err(status) => failure(&status),

@@ -55,7 +55,7 @@ fn capacity(node: &Node, handle: &str, form: Form) -> u64 {
 }
 
 /// A volume, a snapshot, or data without a volume. The order of the fields is that of the list.
-#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Listed {
     claim: String,
@@ -91,8 +91,7 @@ pub(super) async fn list(cluster: &Cluster) -> Result<List<Listed>> {
             name: volume.metadata().name().to_owned(),
             last_backup: state.backups.last().map(|backup| backup.time),
             backup_error: state.error,
-            earlier_backup: None,
-            backups_unknown: false,
+            ..Listed::default()
         });
     }
     complete_from_repositories(cluster, &mut items, &volumes).await;
@@ -108,10 +107,7 @@ pub(super) async fn list(cluster: &Cluster) -> Result<List<Listed>> {
             size: node.report.images.contains_key(handle).then(size),
             status: status.to_owned(),
             name,
-            last_backup: None,
-            backup_error: None,
-            earlier_backup: None,
-            backups_unknown: false,
+            ..Listed::default()
         });
     }
     items.sort();

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
+pub(super) use client::storage::annotation;
 use k8s_openapi::{
     api::{apps::v1 as apps, batch::v1 as batch, core::v1 as core, networking::v1 as networking},
     apimachinery::pkg::apis::meta::v1::{self as meta, ObjectMeta, Time},
@@ -81,10 +82,6 @@ pub(super) fn is_deleted(metadata: &ObjectMeta) -> bool {
 
 pub(super) fn label<'a>(metadata: &'a ObjectMeta, key: &str) -> Option<&'a str> {
     metadata.labels.or_empty().get(key).map(String::as_str)
-}
-
-pub(super) fn annotation<'a>(metadata: &'a ObjectMeta, key: &str) -> Option<&'a str> {
-    metadata.annotations.or_empty().get(key).map(String::as_str)
 }
 
 /// A map as `a=b,c=d`.
