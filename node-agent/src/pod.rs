@@ -29,6 +29,9 @@ pub(crate) mod worker_state;
 pub(crate) use client::pod::{containers, init_containers, is_host_network, is_sidecar, name, namespace, uid};
 use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod};
 
+/// The priority of `system-cluster-critical`. That of `system-node-critical` is above it.
+const CRITICAL_PRIORITY: i32 = 2_000_000_000;
+
 /// The pod asks for something this node cannot give; shown as `CreateContainerConfigError`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -51,6 +54,29 @@ impl Rejection {
 /// any user can set an annotation.
 pub(crate) fn is_static(uid: &str) -> bool {
     uid.len() == 32 && uid.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+pub(crate) fn priority(pod: &Pod) -> i32 {
+    pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0)
+}
+
+/// A critical pod is never evicted, and stops after the others when the node shuts down.
+pub(crate) fn is_critical(pod: &Pod) -> bool {
+    priority(pod) >= CRITICAL_PRIORITY || is_static(uid(pod))
+}
+
+/// `spec.terminationGracePeriodSeconds`, or its default.
+pub(crate) fn grace_seconds(pod: &Pod) -> i64 {
+    pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds).unwrap_or(30)
+}
+
+/// The highest rank stops first: sidecars follow the other containers, in reverse start order.
+pub(crate) fn stop_rank(pod: &Pod, name: &str) -> usize {
+    init_containers(pod).iter().position(|init| init.name == name && is_sidecar(init)).unwrap_or(usize::MAX)
+}
+
+pub(crate) fn revision(pod: &Pod) -> u64 {
+    pod.metadata.resource_version.as_ref().and_then(|version| version.parse().ok()).unwrap_or(0)
 }
 
 /// The container of that name, regular or init.

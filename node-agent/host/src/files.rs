@@ -42,6 +42,15 @@ pub fn write_atomically(path: &Path, bytes: &[u8], mode: u32) -> std::io::Result
     std::fs::rename(&temporary, path)
 }
 
+/// Replaces a private file by way of `temporary`, in the same directory. Returns when it would survive a loss of power.
+pub fn write_durably(path: &Path, temporary: &Path, bytes: &[u8]) -> std::io::Result<()> {
+    let mut file = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(temporary)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    std::fs::rename(temporary, path)?;
+    path.parent().map_or(Ok(()), |directory| std::fs::File::open(directory)?.sync_all())
+}
+
 /// The last `limit` bytes of a file.
 pub fn read_end(path: &Path, limit: usize) -> std::io::Result<Vec<u8>> {
     let mut file = std::fs::File::open(path)?;

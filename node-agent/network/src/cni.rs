@@ -25,7 +25,7 @@ use serde_json::Value;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Notify, RwLock, RwLockReadGuard, watch};
 
-use crate::network::pod_locks::PodLocks;
+use crate::locks::Locks;
 use crate::network::{PodAddress, PodNetwork, netns, sysctl};
 use attachment::{Attachment, Records};
 use config::{BUILT_IN, Network};
@@ -66,7 +66,7 @@ pub struct Cni {
     /// By container ID, each with whether its pod uses it. The others are being added, or wait for DEL.
     attachments: Mutex<BTreeMap<String, (Arc<Attachment>, bool)>>,
     /// By container ID.
-    locks: PodLocks,
+    locks: Locks,
     /// ADD and DEL share it, and GC has it alone.
     turns: RwLock<()>,
     /// Tells GC that a pod waits for it.
@@ -107,7 +107,7 @@ impl Cni {
             network,
             records,
             attachments: Mutex::new(attachments),
-            locks: PodLocks::default(),
+            locks: Locks::default(),
             turns: RwLock::default(),
             turn_wanted: Notify::new(),
             has_leftovers: Notify::new(),

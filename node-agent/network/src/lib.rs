@@ -5,10 +5,12 @@
 
 pub mod cni;
 pub mod dns;
+mod events;
 mod helper_process;
 mod listener;
 pub mod lists;
 pub mod load_balancer;
+pub mod locks;
 pub mod network;
 pub mod network_policy;
 pub mod pod_health;

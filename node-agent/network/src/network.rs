@@ -23,14 +23,13 @@ pub mod netns;
 mod node_address;
 pub mod node_routes;
 mod places;
-pub(crate) mod pod_locks;
 mod probe;
 mod reconcile;
 mod routes;
 pub mod service_routes;
 pub(crate) mod sysctl;
 pub(crate) mod targets;
-mod veth;
+pub(crate) mod veth;
 pub mod virtual_address;
 pub(crate) mod vxlan;
 pub mod wireguard;
@@ -47,6 +46,7 @@ use nix::sys::socket::SockaddrStorage;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use crate::locks::Locks;
 use crate::pod_health::{ByNode, Corrections};
 use address_pool::AddressPool;
 pub use address_pool::AllocateError;
@@ -162,7 +162,7 @@ pub struct PodNetwork {
     routing: PodRouting,
     /// The name of the VXLAN device.
     tunnel: String,
-    locks: pod_locks::PodLocks,
+    locks: Locks,
     /// The other nodes as the last pass left them; `None` before the first.
     peers: Mutex<Option<Vec<reconcile::Peer>>>,
     /// Locked for a whole round of probes.
@@ -240,7 +240,7 @@ impl PodNetwork {
             uplink,
             routing,
             tunnel: vxlan::link_name(&settings.agent),
-            locks: pod_locks::PodLocks::default(),
+            locks: Locks::default(),
             peers: Mutex::default(),
             prober: tokio::sync::Mutex::default(),
             health: watch::Sender::new(monitor::Health::Unknown),

@@ -29,7 +29,6 @@ use futures_util::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -37,6 +36,7 @@ use tokio_util::sync::CancellationToken;
 use crate::dns::Zone;
 use crate::load_balancer::Balancers;
 use crate::network::PodNetwork;
+use crate::network::veth::hex;
 use crate::pod_health;
 use crate::services::{Services, cluster_ips};
 use claims::{Claims, Update};
@@ -292,12 +292,12 @@ pub async fn reset_api_connections(network: &PodNetwork, services: &Services, ma
 
 /// The name of this agent's table: several agents may stand in one network namespace.
 fn table(agent: &str) -> String {
-    let identity = Sha256::digest(agent.as_bytes());
-    let suffix: String = identity.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+    let suffix = hex(agent, 4);
     format!("kontiki-services-{suffix}")
 }
 
 /// What the API says.
+#[derive(Default)]
 struct Known {
     place: Place,
     /// Where their names are written, if anybody asks for them.
@@ -319,20 +319,7 @@ struct Known {
 
 impl Known {
     fn new(place: Place) -> Self {
-        Self {
-            place,
-            zone: None,
-            recorder: None,
-            services_listed: false,
-            slices_listed: false,
-            slices: BTreeMap::new(),
-            by_service: BTreeMap::new(),
-            changed: BTreeSet::new(),
-            has_health_changed: false,
-            proxied: BTreeMap::new(),
-            claims: Claims::default(),
-            balancers: Balancers::default(),
-        }
+        Self { place, ..Self::default() }
     }
 
     /// Half of the truth would take Services away that are there.

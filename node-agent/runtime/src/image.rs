@@ -65,6 +65,7 @@ pub use error::Error;
 use importer::Importer;
 pub use inventory::{Inventory, Listed};
 pub use keyring::PullSecret;
+pub use platform::architecture;
 pub use progress::Progress;
 pub use providers::CredentialProviders;
 pub use reference::Reference;

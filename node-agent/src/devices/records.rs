@@ -1,11 +1,11 @@
 //! Which pod has which devices: one file in the agent's directory, which exists only once a plugin or a driver has registered.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
+use std::io;
 use std::path::Path;
 
+use node_agent_host::files;
 use proto::kubelet::device_plugin::Allocation;
 use proto::kubelet::dra::ClaimedDevice;
 use serde::{Deserialize, Serialize};
@@ -92,16 +92,12 @@ pub(super) fn load(directory: &Path) -> io::Result<Records> {
 
 /// Returns when the records would survive a loss of power.
 pub(super) fn save(directory: &Path, records: &Records) -> io::Result<()> {
-    let temporary = directory.join(TEMPORARY);
-    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    file.write_all(&serde_json::to_vec(&Stored { format: FORMAT, records })?)?;
-    file.sync_all()?;
-    fs::rename(&temporary, directory.join(FILE))?;
-    File::open(directory)?.sync_all()
+    let json = serde_json::to_vec(&Stored { format: FORMAT, records })?;
+    files::write_durably(&directory.join(FILE), &directory.join(TEMPORARY), &json)
 }
 
 pub(super) fn remove(directory: &Path) -> io::Result<()> {
-    [FILE, TEMPORARY].iter().try_for_each(|name| node_agent_host::files::remove_all(&directory.join(name)))
+    [FILE, TEMPORARY].iter().try_for_each(|name| files::remove_all(&directory.join(name)))
 }
 
 #[cfg(test)]

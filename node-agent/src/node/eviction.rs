@@ -162,7 +162,7 @@ impl EvictionManager {
     /// Why a new pod is not admitted under the present pressure.
     pub(crate) fn rejection(&self, pod: &Pod) -> Option<Rejection> {
         let pressures = self.pressures();
-        if pressures.is_empty() || usage::is_critical(pod) {
+        if pressures.is_empty() || crate::pod::is_critical(pod) {
             return None;
         }
         let only_memory = pressures.iter().all(|pressure| *pressure == Pressure::Memory);

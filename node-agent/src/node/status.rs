@@ -158,7 +158,7 @@ async fn known(readiness: &mut watch::Receiver<Readiness>) {
 }
 
 fn labels(config: &Config) -> Map<String, Value> {
-    let arch = system::architecture();
+    let arch = node_agent_runtime::image::architecture();
     let mut labels: Map<String, Value> =
         config.labels.iter().map(|(key, value)| (key.clone(), Value::from(value.as_str()))).collect();
     for (key, value) in [

@@ -112,7 +112,7 @@ fn is_terminal(view: &View) -> bool {
 
 fn is_anything_alive(view: &View) -> bool {
     view.sandbox.is_some_and(|sandbox| {
-        sandbox.state == SandboxState::Ready && sandbox.containers.iter().any(containers::is_running)
+        sandbox.state == SandboxState::Ready && sandbox.containers.iter().any(|record| record.is_running())
     })
 }
 

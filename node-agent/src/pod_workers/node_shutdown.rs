@@ -18,12 +18,11 @@ use super::context::Context;
 use crate::pod::api::PodApi;
 use crate::pod::events::PodEvents;
 use crate::pod::lifecycle::{self, GRACE_MIN, Place};
-use crate::pod::{container, containers, init_containers, is_host_network, is_sidecar, status};
+use crate::pod::{
+    container, containers, grace_seconds, init_containers, is_critical, is_host_network, priority, status, stop_rank,
+};
 use crate::volumes::{declared, is_managed};
 
-/// Pods of at least this priority (system-cluster-critical) stop after the others.
-const CRITICAL_PRIORITY: i32 = 2_000_000_000;
-const DEFAULT_GRACE_SECONDS: i64 = 30;
 /// The only master may be shutting down too.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The node's and the pods' conditions say this.
@@ -68,20 +67,15 @@ pub(crate) async fn stop_pods(context: &Context) {
 
 /// `lowest_user` is the lowest priority of the pods that have a served volume, if there are any.
 fn stage(pod: &Pod, is_user: bool, lowest_user: Option<i32>) -> Stage {
-    let is_critical = priority(pod) >= CRITICAL_PRIORITY || crate::pod::is_static(crate::pod::uid(pod));
     // No field says that a pod serves volumes, but one that does needs the node's devices or a place for the data.
     let keeps_data = declared(pod).iter().any(|volume| volume.host_path.is_some() || is_managed(volume));
     let may_serve = |lowest| pod.spec.is_none() || is_privileged(pod) || keeps_data || priority(pod) > lowest;
     match is_user {
-        true if is_critical || is_privileged(pod) => Stage::LateUsers,
-        false if is_critical => Stage::Critical,
+        true if is_critical(pod) || is_privileged(pod) => Stage::LateUsers,
+        false if is_critical(pod) => Stage::Critical,
         false if lowest_user.is_some_and(may_serve) => Stage::Providers,
         _ => Stage::Regular,
     }
-}
-
-fn priority(pod: &Pod) -> i32 {
-    pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0)
 }
 
 fn is_privileged(pod: &Pod) -> bool {
@@ -112,8 +106,7 @@ impl Budget {
 }
 
 async fn stop_pod(context: &Context, pod: &Pod, sandbox: &SandboxStatus, limit: Duration) {
-    let is_running = |record: &&ContainerStatus| matches!(record.state, ContainerState::Running { .. });
-    let running: Vec<&ContainerStatus> = sandbox.containers.iter().filter(is_running).collect();
+    let running: Vec<&ContainerStatus> = sandbox.containers.iter().filter(|record| record.is_running()).collect();
     if running.is_empty() {
         return;
     }
@@ -124,7 +117,7 @@ async fn stop_pod(context: &Context, pod: &Pod, sandbox: &SandboxStatus, limit: 
         pod,
         uid: &sandbox.spec.uid,
         deadline,
-        ranks: watch::Sender::new(running.iter().map(|record| rank(pod, &record.name)).collect()),
+        ranks: watch::Sender::new(running.iter().map(|record| stop_rank(pod, &record.name)).collect()),
     };
     join_all(running.into_iter().map(|record| termination.stop(record))).await;
 }
@@ -152,14 +145,8 @@ async fn report_unready(context: &Context, pod: &Pod) {
 }
 
 fn grace(pod: &Pod) -> Duration {
-    let own = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
-    let seconds = pod.metadata.deletion_grace_period_seconds.or(own).unwrap_or(DEFAULT_GRACE_SECONDS);
+    let seconds = pod.metadata.deletion_grace_period_seconds.unwrap_or(grace_seconds(pod));
     Duration::from_secs(seconds.max(1).unsigned_abs())
-}
-
-/// The highest rank stops first: sidecars follow the other containers, in reverse start order.
-fn rank(pod: &Pod, name: &str) -> usize {
-    init_containers(pod).iter().position(|init| init.name == name && is_sidecar(init)).unwrap_or(usize::MAX)
 }
 
 /// Whether exit code 0 would mean that the container has done its work.
@@ -182,7 +169,7 @@ struct Termination<'a> {
 impl Termination<'_> {
     /// Runs the container's hook, waits for its turn, and stops it.
     async fn stop(&self, record: &ContainerStatus) {
-        let (runtime, rank) = (&self.context.runtime, rank(self.pod, &record.name));
+        let (runtime, rank) = (&self.context.runtime, stop_rank(self.pod, &record.name));
         self.pre_stop(record).await;
         let mut ranks = self.ranks.subscribe();
         let turn = async { ranks.wait_for(|ranks| ranks.iter().all(|other| *other <= rank)).await.is_ok() };

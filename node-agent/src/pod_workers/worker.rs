@@ -390,8 +390,7 @@ impl Worker {
             self.adopt_volumes(pod);
         }
         self.memory.note_ends(&sandbox.containers, self.clock.now(), began);
-        let running: Vec<&ContainerStatus> =
-            sandbox.containers.iter().filter(|c| matches!(c.state, ContainerState::Running { .. })).collect();
+        let running: Vec<&ContainerStatus> = sandbox.containers.iter().filter(|c| c.is_running()).collect();
         let ids: Vec<&str> = running.iter().map(|record| record.id.as_str()).collect();
         self.probes.retain(&ids);
         self.memory.users.retain(|id, _| sandbox.containers.iter().any(|record| record.id == *id));

@@ -27,7 +27,7 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::routing::{any, get};
 use futures_util::FutureExt;
-use node_agent_runtime::runtime::{ContainerState, Runtime};
+use node_agent_runtime::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -106,9 +106,7 @@ impl Streaming {
         let entry = self.pods.by_name(namespace, pod).ok_or_else(no_pod)?;
         let pod_uid = crate::pod::uid(&entry.pod).to_owned();
         let containers = self.runtime.pod(&pod_uid).map(|sandbox| sandbox.containers).unwrap_or_default();
-        let runs = containers
-            .into_iter()
-            .rfind(|status| status.name == name && matches!(status.state, ContainerState::Running { .. }));
+        let runs = containers.into_iter().rfind(|status| status.name == name && status.is_running());
         let missing = || Refusal(StatusCode::INTERNAL_SERVER_ERROR, format!("container not found (\"{name}\")"));
         let container_id = runs.ok_or_else(missing)?.id;
         let stdin_once = crate::pod::any_container(&entry.pod, name).and_then(|container| container.stdin_once);

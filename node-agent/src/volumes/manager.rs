@@ -22,9 +22,9 @@ use std::time::Duration;
 
 use apimachinery::fence;
 use client::EventRecorder;
-use client::event_recorder::{Note, Severity};
+use client::event_recorder::{Note, Severity, node_reference};
 use futures_util::{FutureExt as _, future::join_all};
-use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod, Volume};
+use k8s_openapi::api::core::v1::{Node, Pod, Volume};
 use node_agent_runtime::runtime::Deadline;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -348,8 +348,7 @@ impl VolumeManager {
 
     fn warn_of_node(&self, message: String) {
         tracing::warn!("{message}");
-        let name = Some(self.config.node_name.clone());
-        let about = ObjectReference { kind: Some("Node".to_owned()), uid: name.clone(), name, ..Default::default() };
+        let about = node_reference(&self.config.node_name);
         self.recorder.record(Note { about, severity: Severity::Warning, reason: "FailedUnmount".to_owned(), message });
     }
 }

@@ -91,6 +91,5 @@ fn check_characters(field: &str, value: &str, punctuation: &str) -> Result<(), V
 
 /// A name for any text that is safe in paths and options.
 pub(super) fn short_hash(text: &str) -> String {
-    let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
-    Vec::from_iter(digest.as_ref().iter().take(12).map(|byte| format!("{byte:02x}"))).concat()
+    super::plugin::sha256(text)[..24].to_owned()
 }

@@ -8,13 +8,14 @@ use client::EventRecorder;
 use client::event_recorder::{Note, Severity, node_reference};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
-use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::api::core::v1::{ObjectReference, Pod};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::attachment::{Attachment, INTERFACE};
 use super::invoke::Call;
 use super::{Cni, SHORT_TIMEOUT, config, names};
+use crate::events::about;
 
 /// Between two looks at the configuration and its STATUS, while they are good and while they are not.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
@@ -143,14 +144,7 @@ impl Cni {
             }
             for attachment in self.all(true) {
                 if let Err(why) = self.check(&attachment).await {
-                    let pod = ObjectReference {
-                        api_version: Some("v1".to_owned()),
-                        kind: Some("Pod".to_owned()),
-                        namespace: Some(attachment.namespace.clone()),
-                        name: Some(attachment.name.clone()),
-                        uid: Some(attachment.uid.clone()),
-                        ..ObjectReference::default()
-                    };
+                    let pod = about::<Pod>(&attachment.namespace, &attachment.name, Some(attachment.uid.clone()));
                     events.warn(
                         pod,
                         "CNICheckFailed",

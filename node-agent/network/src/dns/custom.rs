@@ -12,9 +12,11 @@ use client::{EventRecorder, HttpSource, Resource, Selection, Source as _, Source
 use corefile::{CONFIG_MAP, Config, Hosts, NAMESPACE};
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
-use k8s_openapi::api::core::v1::{ConfigMap, Node, ObjectReference};
+use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use parking_lot::RwLock;
 use tokio::sync::watch;
+
+use crate::events::about;
 
 /// The ConfigMap's data.
 pub(super) type Entries = BTreeMap<String, String>;
@@ -115,13 +117,6 @@ fn named(node: &Node) -> (String, Vec<IpAddr>) {
 }
 
 fn note(uid: Option<String>, message: String) -> Note {
-    let about = ObjectReference {
-        api_version: Some("v1".to_owned()),
-        kind: Some("ConfigMap".to_owned()),
-        namespace: Some(NAMESPACE.to_owned()),
-        name: Some(CONFIG_MAP.to_owned()),
-        uid,
-        ..ObjectReference::default()
-    };
+    let about = about::<ConfigMap>(NAMESPACE, CONFIG_MAP, uid);
     Note { about, severity: Severity::Warning, reason: "DNSConfigIgnored".to_owned(), message }
 }

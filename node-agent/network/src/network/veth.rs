@@ -37,7 +37,8 @@ pub(crate) fn link_name(prefix: &str, uid: &str) -> String {
     format!("{prefix}{}", hex(uid, 4))
 }
 
-pub(super) fn hex(text: &str, bytes: usize) -> String {
+/// The first bytes of the SHA-256 digest of a text, in hexadecimal.
+pub(crate) fn hex(text: &str, bytes: usize) -> String {
     Sha256::digest(text.as_bytes()).iter().take(bytes).map(|byte| format!("{byte:02x}")).collect()
 }
 

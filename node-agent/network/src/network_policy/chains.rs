@@ -13,13 +13,12 @@ use std::fmt::Debug;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use sha2::{Digest, Sha256};
-
 use super::peer::Member;
 use super::policy::{Direction, PeerSelector, Policy, Port, Rule, TCP, UDP};
 use crate::dns;
 use crate::network::netfilter::Family;
 use crate::network::netfilter::nf_tables::{Register, Step};
+use crate::network::veth::hex;
 
 const R0: Register = Register(0);
 /// A chain's name has at most 255 bytes; it shows this much of a policy's name.
@@ -216,7 +215,6 @@ fn dns_queries(ports: &[Port], listener: u16) -> Vec<Vec<Step>> {
 
 /// `prefix/hash`. The hash need not be stable across releases: each agent begins with a new table.
 fn named(prefix: &str, content: &dyn Debug) -> String {
-    let digest = Sha256::digest(format!("{content:?}").as_bytes());
-    let hash: String = digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+    let hash = hex(&format!("{content:?}"), 8);
     format!("{prefix}/{hash}")
 }

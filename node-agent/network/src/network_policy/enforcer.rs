@@ -7,7 +7,7 @@ use client::changes::Change;
 use client::event_recorder::{Note, Severity, node_reference};
 use futures_util::stream::{self, AbortHandle, BoxStream, SelectAll};
 use futures_util::{FutureExt, StreamExt};
-use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -20,6 +20,7 @@ use super::state::State;
 use super::table::Subject;
 use super::watches::{Snapshot, Watches};
 use super::{Admitted, Inputs};
+use crate::events::about;
 
 /// The table is checked, and a failed load is repeated, this often.
 const TICK: Duration = Duration::from_secs(2);
@@ -279,14 +280,7 @@ impl Enforcer {
 
     fn report_unusable(&self, policy: &Policy) {
         let Some(problem) = &policy.problem else { return };
-        let about = ObjectReference {
-            api_version: Some("networking.k8s.io/v1".to_owned()),
-            kind: Some("NetworkPolicy".to_owned()),
-            namespace: Some(policy.namespace.clone()),
-            name: Some(policy.name.clone()),
-            uid: Some(policy.uid.clone()),
-            ..ObjectReference::default()
-        };
+        let about = about::<NetworkPolicy>(&policy.namespace, &policy.name, Some(policy.uid.clone()));
         let message = format!("The policy isolates its pods and allows nothing, because {problem}");
         let reason = "NetworkPolicyUnusable".to_owned();
         self.node.recorder.record(Note { about, severity: Severity::Warning, reason, message });

@@ -2,14 +2,13 @@
 
 use std::io;
 
-use sha2::{Digest, Sha256};
-
 use super::chains::Chain;
 use super::policy::Direction;
 use super::state::State;
 use super::table::{Changes, Table};
 use crate::network::netfilter::Socket;
 use crate::network::netfilter::nf_tables::Batch;
+use crate::network::veth::hex;
 
 /// One agent's table.
 #[derive(Debug, Default)]
@@ -33,8 +32,7 @@ enum Present {
 impl Kernel {
     /// `agent` is unique for an agent on its machine.
     pub(super) fn new(agent: &str) -> Self {
-        let suffix: String =
-            Sha256::digest(agent.as_bytes()).iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+        let suffix = hex(agent, 4);
         Self { name: format!("kontiki-policies-{suffix}"), ..Self::default() }
     }
 

@@ -15,8 +15,8 @@ pub(super) struct Platform {
     pub(super) variant: String,
 }
 
-/// This node's architecture as images name it.
-pub(super) fn architecture() -> &'static str {
+/// This node's architecture as Go names it, and so as images and node selectors do.
+pub fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",

@@ -52,6 +52,13 @@ pub struct ContainerStatus {
     pub state: ContainerState,
 }
 
+impl ContainerStatus {
+    /// Whether its process runs.
+    pub fn is_running(&self) -> bool {
+        matches!(self.state, ContainerState::Running { .. })
+    }
+}
+
 /// The IDs of a process, as its container sees them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {

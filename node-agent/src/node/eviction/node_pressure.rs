@@ -23,7 +23,6 @@ pub(super) const IMMEDIATELY: Duration = Duration::from_secs(1);
 /// How long after its grace period an evicted pod may take to release what it held.
 const CLEAN_UP: Duration = Duration::from_secs(30);
 const CLEAN_UP_POLL: Duration = Duration::from_secs(1);
-const DEFAULT_GRACE_SECONDS: i64 = 30;
 
 pub(super) async fn run(inputs: &Inputs) {
     let settings = &inputs.manager.settings;
@@ -120,7 +119,7 @@ fn first_to_go(candidates: Vec<(Arc<Pod>, Usage)>, signal: Signal) -> Option<(Ar
     candidates.into_iter().min_by_key(|(pod, usage)| {
         let request = usage::of_pod(pod, signal.resource(), usage::request).map_or(0, |request| request.value());
         let excess = usage.total.saturating_sub(request);
-        (excess <= 0, usage::priority(pod), Reverse(excess))
+        (excess <= 0, pod::priority(pod), Reverse(excess))
     })
 }
 
@@ -128,7 +127,7 @@ fn grace(pod: &Pod, is_soft: bool, longest: Option<Duration>) -> Duration {
     if !is_soft {
         return IMMEDIATELY;
     }
-    let own = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds).unwrap_or(DEFAULT_GRACE_SECONDS);
+    let own = pod::grace_seconds(pod);
     Duration::from_secs(u64::try_from(own).unwrap_or(0)).min(longest.unwrap_or(Duration::MAX)).max(IMMEDIATELY)
 }
 

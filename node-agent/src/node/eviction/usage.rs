@@ -21,8 +21,6 @@ use crate::pod::resources::amount;
 use crate::pod::table::PodTable;
 use crate::{pod, volumes};
 
-/// Pods of this priority and above (`system-cluster-critical`, `system-node-critical`) are never evicted.
-const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 /// In a pod's directory: the files that the agent mounts into every container, and that root may write to there.
 const HOST_FILES: [&str; 3] = ["hosts", "resolv.conf", "hostname"];
 /// In a pod's directory: the termination logs, the ingress proxy's tables, and the copies for images' `VOLUME`s.
@@ -67,18 +65,10 @@ impl From<PodDiskUsage> for Usage {
     }
 }
 
-pub(super) fn priority(pod: &Pod) -> i32 {
-    pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0)
-}
-
-pub(super) fn is_critical(pod: &Pod) -> bool {
-    priority(pod) >= CRITICAL_PRIORITY || crate::pod::is_static(crate::pod::uid(pod))
-}
-
 /// The pods that may be evicted.
 pub(super) fn evictable(table: &PodTable) -> Vec<Arc<Pod>> {
     let active = table.all().into_iter().filter(|entry| !entry.is_finished());
-    active.map(|entry| entry.pod).filter(|pod| !is_critical(pod)).collect()
+    active.map(|entry| entry.pod).filter(|pod| !pod::is_critical(pod)).collect()
 }
 
 pub(super) fn request(resources: Option<&ResourceRequirements>, name: &str) -> Option<Quantity> {
@@ -138,7 +128,7 @@ pub(crate) async fn pod_disk_usage(config: &Config, runtime: &Runtime, pod: &Pod
 
 fn running_containers(runtime: &Runtime, pod: &Pod) -> Vec<ContainerStatus> {
     let mut containers = runtime.pod(pod::uid(pod)).map(|sandbox| sandbox.containers).unwrap_or_default();
-    containers.retain(|container| matches!(container.state, ContainerState::Running { .. }));
+    containers.retain(|container| container.is_running());
     containers
 }
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 use apimachinery::node_network::PROVIDED_ADDRESSES;
 use apimachinery::view::{View as _, meta::v1 as view};
 use client::EventRecorder;
-use client::event_recorder::{Note, Severity};
-use k8s_openapi::api::core::v1::{Node, NodeStatus, ObjectReference, Taint};
+use client::event_recorder::{Note, Severity, node_reference};
+use k8s_openapi::api::core::v1::{Node, NodeStatus, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
@@ -65,8 +65,7 @@ impl Cloud {
         }
         let Some(message) = self.advice(node) else { return };
         tracing::warn!("{message}");
-        let name = Some(name.to_owned());
-        let about = ObjectReference { kind: Some("Node".to_owned()), uid: name.clone(), name, ..Default::default() };
+        let about = node_reference(name);
         recorder.record(Note { about, severity: Severity::Warning, reason: "CloudFlagNotApplied".to_owned(), message });
     }
 

@@ -1,6 +1,7 @@
 //! Reads the machine's system information from the kernel.
 
 use k8s_openapi::api::core::v1::NodeSystemInfo;
+use node_agent_runtime::image::architecture;
 
 /// The version of Kubernetes whose API the agent speaks.
 pub(crate) const KUBERNETES_VERSION: &str = concat!("v1.37.0+kontiki.", env!("CARGO_PKG_VERSION"));
@@ -20,15 +21,6 @@ pub(crate) fn info() -> NodeSystemInfo {
         os_image: os_image(&read("/etc/os-release")),
         system_uuid: line("/sys/class/dmi/id/product_uuid"),
         ..NodeSystemInfo::default()
-    }
-}
-
-/// The architecture as Go names it, which is what node selectors use.
-pub(crate) fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
     }
 }
 

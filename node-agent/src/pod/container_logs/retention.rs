@@ -10,7 +10,7 @@ use std::{fs, io};
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::Pod;
 use node_agent_host::files::remove_all;
-use node_agent_runtime::runtime::{ContainerState, Runtime};
+use node_agent_runtime::runtime::Runtime;
 
 use super::{layout, rotated_logs};
 use crate::base::config::Config;
@@ -60,7 +60,7 @@ async fn rotate(inputs: &Inputs) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         let mut due = Vec::from_iter(inputs.runtime.pods().into_iter().flat_map(|sandbox| sandbox.containers));
-        due.retain(|container| matches!(container.state, ContainerState::Running { .. }));
+        due.retain(|container| container.is_running());
         let due = blocking(move || {
             // A missing log was renamed by an agent that died before the container could open a new one.
             due.retain(|container| fs::metadata(&container.log_path).map_or(true, |file| file.len() >= max_size));

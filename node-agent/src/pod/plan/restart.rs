@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, Pod};
 use node_agent_runtime::image::Reference;
-use node_agent_runtime::runtime::{ContainerState, ContainerStatus};
+use node_agent_runtime::runtime::ContainerStatus;
 
 use super::{Action, Plan, View, stop};
 use crate::pod::resize::{restarting_amounts, restarting_pod_limits};
@@ -113,7 +113,7 @@ pub(super) fn all(view: &View, plan: &mut Plan) -> bool {
     // The record that asks goes last, so that an interrupted removal is taken up again.
     let in_order = all().filter(|container| !asks(container)).chain(all().filter(|container| asks(container)));
     let records: Vec<_> = in_order.flat_map(|container| runs::records(view.sandbox, &container.name)).collect();
-    let running: Vec<_> = records.iter().filter(|it| matches!(it.state, ContainerState::Running { .. })).collect();
+    let running: Vec<_> = records.iter().filter(|it| it.is_running()).collect();
     if running.is_empty() {
         plan.actions.extend(records.iter().map(|record| Action::RemoveContainer { id: record.id.clone() }));
     }

@@ -4,14 +4,13 @@
 //! (KEP-753).
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{Container, Probe};
+use k8s_openapi::api::core::v1::Probe;
 use node_agent_runtime::runtime::{ContainerState, ContainerStatus};
 
 use super::{Action, Plan, View};
 use crate::pod::lifecycle::{GRACE_MIN, pre_stop};
-use crate::pod::{init_containers, is_sidecar};
+use crate::pod::{grace_seconds, stop_rank};
 
-const DEFAULT_GRACE_SECONDS: i64 = 30;
 /// A kill that shows no effect is repeated after this time.
 const KILL_AGAIN: SignedDuration = SignedDuration::from_secs(2);
 
@@ -31,7 +30,8 @@ pub(super) fn plan(view: &View) -> Plan {
 /// Stops the containers that run; returns whether there are any.
 pub(super) fn containers(view: &View, plan: &mut Plan) -> bool {
     let alive = view.sandbox.into_iter().flat_map(|sandbox| &sandbox.containers).filter(|record| is_alive(record));
-    let alive: Vec<(usize, &ContainerStatus)> = alive.map(|record| (rank(view, &record.name), record)).collect();
+    let alive: Vec<(usize, &ContainerStatus)> =
+        alive.map(|record| (stop_rank(view.pod, &record.name), record)).collect();
     let Some(turn) = alive.iter().map(|(rank, _)| *rank).max() else { return false };
     let grace = grace(view);
     for (rank, record) in alive {
@@ -43,12 +43,6 @@ pub(super) fn containers(view: &View, plan: &mut Plan) -> bool {
         }
     }
     true
-}
-
-/// The highest stop first: a sidecar has its place among the init containers, all others are above.
-fn rank(view: &View, name: &str) -> usize {
-    let is_it = |container: &Container| container.name == name && is_sidecar(container);
-    init_containers(view.pod).iter().position(is_it).unwrap_or(usize::MAX)
 }
 
 /// What is left of the pod's grace period. However late its turn comes, each container gets a moment.
@@ -122,15 +116,13 @@ fn is_alive(record: &ContainerStatus) -> bool {
 fn grace(view: &View) -> SignedDuration {
     let metadata = &view.pod.metadata;
     let asked = metadata.deletion_grace_period_seconds.filter(|_| metadata.deletion_timestamp.is_some());
-    let own = view.pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
     let evicted = view.memory.eviction.as_ref().and_then(|eviction| i64::try_from(eviction.grace.as_secs()).ok());
     let asked = asked.into_iter().chain(evicted).min();
-    SignedDuration::from_secs(asked.or(own).unwrap_or(DEFAULT_GRACE_SECONDS).max(1))
+    SignedDuration::from_secs(asked.unwrap_or(grace_seconds(view.pod)).max(1))
 }
 
 /// How long one container may take to stop; the `probe` that has failed may say.
 pub(super) fn grace_of_container(view: &View, probe: Option<&Probe>) -> SignedDuration {
     let probe = probe.and_then(|probe| probe.termination_grace_period_seconds);
-    let own = view.pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
-    SignedDuration::from_secs(probe.or(own).unwrap_or(DEFAULT_GRACE_SECONDS).max(1))
+    SignedDuration::from_secs(probe.unwrap_or(grace_seconds(view.pod)).max(1))
 }

@@ -30,10 +30,6 @@ enum Role {
     Ephemeral,
 }
 
-pub(super) fn is_running(record: &ContainerStatus) -> bool {
-    matches!(record.state, ContainerState::Running { .. })
-}
-
 fn status(view: &View, plan: &Plan, container: &Container, role: Role) -> Status {
     let name = &container.name;
     let reported = runs::reported(view.previous, name);

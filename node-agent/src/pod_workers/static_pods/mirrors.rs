@@ -18,7 +18,7 @@ use super::files::{MIRROR, file_of};
 use super::{Inputs, Pods, StaticPods, same_name};
 use crate::base::api_errors::{Unavailable as _, is_unauthorized};
 use crate::pod::api::PodApi;
-use crate::pod::{is_static, name, namespace, status, uid};
+use crate::pod::{is_static, name, namespace, revision, status, uid};
 
 /// How often the pods' statuses are compared with their mirrors', while there are any.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -50,10 +50,6 @@ impl Step {
 
 fn mirrored_uid(pod: &Pod) -> Option<&str> {
     client::storage::annotation(&pod.metadata, MIRROR)
-}
-
-fn revision(pod: &Pod) -> u64 {
-    pod.metadata.resource_version.as_ref().and_then(|version| version.parse().ok()).unwrap_or(0)
 }
 
 impl Mirrors {

@@ -12,11 +12,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use node_agent_runtime::runtime::FenceState;
 use serde_json::{Value, json};
 
-use super::report::revision;
 use super::{Desired, Worker};
 use crate::pod::api::PodApi;
 use crate::pod::plan::Action;
-use crate::pod::status;
+use crate::pod::{revision, status};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const OLD_SHIM: &str =

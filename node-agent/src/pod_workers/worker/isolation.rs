@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use apimachinery::collect::CollectMap as _;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use node_agent_runtime::runtime::{
-    ContainerOptions, ContainerSpec, ContainerState, ContainerStatus, Error, Resources, SandboxOptions, SandboxSpec,
-    Seccomp, SeccompProfile, signals,
+    ContainerOptions, ContainerSpec, ContainerStatus, Error, Resources, SandboxOptions, SandboxSpec, Seccomp,
+    SeccompProfile, signals,
 };
 use tokio::time::Instant;
 
@@ -132,7 +132,7 @@ impl Worker {
         let target = own.and_then(|own| own.target_container_name.as_deref()).filter(|name| !name.is_empty());
         let Some(target) = target else { return Ok(None) };
         let mut records = self.context.runtime.pod(&self.uid).into_iter().flat_map(|sandbox| sandbox.containers);
-        match records.find(|record| record.name == target && matches!(record.state, ContainerState::Running { .. })) {
+        match records.find(|record| record.name == target && record.is_running()) {
             Some(record) => Ok(Some(record.id)),
             None => Err(ConfigError(format!("target container {target:?} is not running"))),
         }

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use crate::base::api_errors::is_unauthorized;
 use crate::base::contact::Contact;
 use crate::pod::api::PodApi;
-use crate::pod::status;
+use crate::pod::{revision, status};
 use crate::pod_workers::Context;
 
 /// What became of a report.
@@ -106,8 +106,4 @@ impl Reporter {
             }
         }
     }
-}
-
-pub(super) fn revision(pod: &Pod) -> u64 {
-    pod.metadata.resource_version.as_ref().and_then(|version| version.parse().ok()).unwrap_or(0)
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-use node_agent_runtime::runtime::{ContainerState, SandboxState};
+use node_agent_runtime::runtime::SandboxState;
 
 use super::Worker;
 use crate::pod::plan::is_outdated;
@@ -52,7 +52,7 @@ impl Worker {
         let mut result = Ok(());
         if let Some(sandbox) = self.context.runtime.pod(&self.uid).filter(|it| it.state == SandboxState::Ready) {
             // A container whose policy asks for a restart stops under its old limits.
-            let mut running = sandbox.containers.iter().filter(|it| matches!(it.state, ContainerState::Running { .. }));
+            let mut running = sandbox.containers.iter().filter(|it| it.is_running());
             if running
                 .any(|record| crate::pod::container(pod, &record.name).is_some_and(|it| is_outdated(record, pod, it)))
             {

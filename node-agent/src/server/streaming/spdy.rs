@@ -18,7 +18,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::frame::{Control, Header, Reset};
 use self::headers::{Decoder, Encoder, Headers};
-use super::wire::{self, Framing, Output, Wire};
+use super::wire::{self, Framing, Output, Wire, broken};
 
 /// Streams that may be open at once.
 const STREAMS_MAX: usize = 1024;
@@ -89,10 +89,6 @@ struct Reader<R> {
     last: u32,
     decoder: Decoder,
     encoder: Encoder,
-}
-
-fn broken(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
 impl<R: AsyncRead + Unpin> Reader<R> {

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::frame::{Header, Kind};
-use super::wire::{self, Framing, Output, Wire};
+use super::wire::{self, Framing, Output, Wire, broken};
 
 /// What the accepting side adds to a client's key before it hashes it.
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
@@ -68,10 +68,6 @@ struct Reader<R> {
     first: bool,
     /// Cancelled once the client has answered a ping, or sent anything of its own.
     answered: CancellationToken,
-}
-
-fn broken(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
 impl<R: AsyncRead + Unpin> Reader<R> {

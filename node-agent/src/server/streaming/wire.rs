@@ -50,6 +50,10 @@ pub(super) async fn linger(mut read: impl AsyncRead + Unpin) {
     tokio::time::timeout(LINGER, drain).await.ok();
 }
 
+pub(super) fn broken(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
 async fn write_all(write: &mut (impl AsyncWrite + Unpin), frame: &[u8], is_last: bool) -> io::Result<()> {
     write.write_all(frame).await?;
     if is_last { write.flush().await } else { Ok(()) }

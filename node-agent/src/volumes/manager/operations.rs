@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use node_agent_host::mount_point;
-use parking_lot::Mutex;
+use node_agent_network::locks::Locks;
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -50,7 +50,7 @@ pub(super) struct Operations {
     plugins: Vec<Arc<dyn Plugin>>,
     records: watch::Sender<Records>,
     /// By staging directory.
-    locks: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
+    locks: Locks,
 }
 
 impl Operations {
@@ -60,7 +60,7 @@ impl Operations {
         plugins: Vec<Arc<dyn Plugin>>,
     ) -> io::Result<Self> {
         let records = watch::Sender::new(records::load(&records_dir)?);
-        Ok(Self { records_dir, directory, plugins, records, locks: Mutex::default() })
+        Ok(Self { records_dir, directory, plugins, records, locks: Locks::default() })
     }
 
     pub(super) fn subscribe(&self) -> watch::Receiver<Records> {
@@ -140,7 +140,7 @@ impl Operations {
         pod: &Pod,
         released: &CancellationToken,
     ) -> Result<(), VolumeError> {
-        let _turn = self.lock(&placement.staging).await;
+        let _turn = self.locks.lock(&placement.staging).await;
         let (volume, plugin) = (placement.published(), &placement.plugin);
         // Some volumes grow only when they are staged again, and the last pod's staging may not have been undone yet.
         if self.record(&placement.staging).is_some_and(|it| it.spec.source.capacity != volume.spec.source.capacity) {
@@ -198,7 +198,7 @@ impl Operations {
     /// Takes the turn of a volume that need not be staged. Returns also its staging directory, and the pods that have it.
     pub(super) async fn hold(&self, plugin: &str, id: &str) -> (OwnedMutexGuard<()>, PathBuf, BTreeSet<String>) {
         let staging = format!("plugins/{plugin}/{}/globalmount", sha256(id));
-        (self.lock(&staging).await, self.directory.join(&staging), self.users(&staging))
+        (self.locks.lock(&staging).await, self.directory.join(&staging), self.users(&staging))
     }
 
     /// How the node stops writing to a staged volume. It blocks.
@@ -209,12 +209,12 @@ impl Operations {
 
     /// Takes the volume's turn for a further call; `None` if it has been unpublished.
     pub(super) async fn turn(&self, placement: &Placement) -> Option<OwnedMutexGuard<()>> {
-        let turn = self.lock(&placement.staging).await;
+        let turn = self.locks.lock(&placement.staging).await;
         self.is_recorded(placement).then_some(turn)
     }
 
     pub(super) async fn unpublish(&self, staging: &str, target: &str) -> Result<(), VolumeError> {
-        let _turn = self.lock(staging).await;
+        let _turn = self.locks.lock(staging).await;
         let Some(record) = self.record(staging) else { return Ok(()) };
         let Some(Publication { spec, read_only, .. }) = record.publications.get(target) else { return Ok(()) };
         let (staging_path, target_path) = (self.directory.join(staging), self.directory.join(target));
@@ -235,7 +235,7 @@ impl Operations {
 
     /// Does nothing while a pod has the volume.
     pub(super) async fn unstage(&self, staging: &str) -> Result<(), VolumeError> {
-        let _turn = self.lock(staging).await;
+        let _turn = self.locks.lock(staging).await;
         self.unstage_in_turn(staging).await
     }
 
@@ -267,7 +267,7 @@ impl Operations {
 
     /// Unpublishes and unstages a volume whose pods will want it again, so its record stays.
     pub(super) async fn unmount_for_shutdown(&self, staging: &str) -> Result<(), VolumeError> {
-        let _turn = self.lock(staging).await;
+        let _turn = self.locks.lock(staging).await;
         // A driver deletes an inline volume when it is unpublished.
         let is_kept = |record: &Record| record.spec.source.csi.is_none() || record.spec.inline_in.is_none();
         let Some(record) = self.record(staging).filter(is_kept) else { return Ok(()) };
@@ -282,17 +282,6 @@ impl Operations {
     pub(super) async fn remove_pod_directory(&self, uid: &str) {
         let path = self.directory.pod(uid);
         tokio::task::spawn_blocking(move || remove_empty_tree(&path, 3)).await.ok();
-    }
-
-    async fn lock(&self, staging: &str) -> OwnedMutexGuard<()> {
-        let lock = {
-            let mut locks = self.locks.lock();
-            locks.retain(|_, lock| lock.strong_count() > 0);
-            let lock = locks.get(staging).and_then(Weak::upgrade).unwrap_or_default();
-            locks.insert(staging.to_owned(), Arc::downgrade(&lock));
-            lock
-        };
-        lock.lock_owned().await
     }
 
     fn plugin(&self, record: &Record) -> Result<Arc<dyn Plugin>, VolumeError> {

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 
+use node_agent_host::files;
 use serde::{Deserialize, Serialize};
 
 use crate::volumes::kubelet_dir::create_private;
@@ -99,15 +99,10 @@ pub(super) fn save(directory: &Path, record: &Record) -> io::Result<()> {
         File::open(directory.parent().unwrap_or(directory))?.sync_all()?;
     }
     let path = path_of(directory, &record.staging);
-    let temporary = path.with_extension("tmp");
-    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    file.write_all(&serde_json::to_vec(&with_reservations(record))?)?;
-    file.sync_all()?;
-    fs::rename(&temporary, &path)?;
-    File::open(directory)?.sync_all()
+    files::write_durably(&path, &path.with_extension("tmp"), &serde_json::to_vec(&with_reservations(record))?)
 }
 
 /// Not synced: a record that comes back after a power loss only repeats calls.
 pub(super) fn remove(directory: &Path, staging: &str) -> io::Result<()> {
-    node_agent_host::files::remove_all(&path_of(directory, staging))
+    files::remove_all(&path_of(directory, staging))
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use apimachinery::view::View as _;
 use apimachinery::view::core::v1::{PersistentVolumeSpec, SecretReference};
+use client::storage::claim_name;
 use client::{csi_translation, matching};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use kube::Api;
@@ -26,14 +27,9 @@ pub(crate) fn is_managed(volume: &Volume) -> bool {
     volume.empty_dir.is_none() && volume.host_path.is_none() && volume.image.is_none() && !is_api_data(volume)
 }
 
-fn claim_name(pod: &Pod, volume: &Volume) -> Option<String> {
-    let generated = || volume.ephemeral.as_ref().map(|_| format!("{}-{}", name(pod), volume.name));
-    volume.persistent_volume_claim.as_ref().map(|source| source.claim_name.clone()).or_else(generated)
-}
-
 /// Identifies a volume within its pod. Two volumes with one claim are mounted once.
 pub(super) fn key(pod: &Pod, volume: &Volume) -> String {
-    claim_name(pod, volume).map_or_else(|| volume.name.clone(), |claim| format!("claim/{claim}"))
+    claim_name(name(pod), volume).map_or_else(|| volume.name.clone(), |claim| format!("claim/{claim}"))
 }
 
 /// The volume's entry in the checkpoint. Only one that [`is_safe_alone`] has it.
@@ -79,7 +75,7 @@ pub(super) async fn resolve(
     pod: &Pod,
     volume: &Volume,
 ) -> Result<(VolumeSpec, Option<PersistentVolumeClaim>), VolumeError> {
-    let Some(claim) = claim_name(pod, volume) else { return Ok((inline(pod, volume)?, None)) };
+    let Some(claim) = claim_name(name(pod), volume) else { return Ok((inline(pod, volume)?, None)) };
     let claim = read_claim(client, namespace(pod), &claim).await?;
     let owners = claim.metadata.owner_references.as_deref().unwrap_or_default();
     if volume.ephemeral.is_some() && !owners.iter().any(|owner| owner.controller == Some(true) && owner.uid == uid(pod))

@@ -3,16 +3,15 @@
 //! Sessions and disks are found in sysfs, so udev is not needed. A session ends with the last volume of its target, and only
 //! if the agent began it. There is no multipathing: the first portal that accepts the login is used.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{ISCSIPersistentVolumeSource, Pod};
 use node_agent_host::mount_point;
-use parking_lot::Mutex;
+use node_agent_network::locks::Locks;
 
 use super::program::Program;
 use super::{check_characters, device, loop_device, on_thread, read_secret, short_hash, unmet};
@@ -39,7 +38,7 @@ const CHAP: [&str; 4] = [
 pub(super) struct Iscsi {
     config: Arc<Config>,
     /// Calls for the LUNs of one target take turns, since they share its session.
-    locks: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
+    locks: Locks,
 }
 
 /// A volume's target and LUN.
@@ -250,15 +249,7 @@ fn source(spec: &VolumeSpec) -> Result<&ISCSIPersistentVolumeSource, VolumeError
 
 impl Iscsi {
     pub(super) fn new(config: &Arc<Config>) -> Self {
-        Self { config: config.clone(), locks: Mutex::default() }
-    }
-
-    fn lock_of(&self, iqn: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut locks = self.locks.lock();
-        locks.retain(|_, lock| lock.strong_count() > 0);
-        let lock = locks.get(iqn).and_then(Weak::upgrade).unwrap_or_default();
-        locks.insert(iqn.to_owned(), Arc::downgrade(&lock));
-        lock
+        Self { config: config.clone(), locks: Locks::default() }
     }
 
     async fn is_offline(&self, spec: &VolumeSpec) -> Result<bool, VolumeError> {
@@ -286,7 +277,7 @@ impl Iscsi {
         let source = source(volume.spec)?;
         let target = Target::of(source, &self.config.run_dir)?;
         let chap = self.chap(source, pod).await?;
-        let turn = self.lock_of(&target.iqn).lock_owned().await;
+        let turn = self.locks.lock(&target.iqn).await;
         let (own, staging) = (target.clone(), volume.staging.to_owned());
         on_thread(move || {
             if own.is_offline() {
@@ -389,7 +380,7 @@ impl Plugin for Iscsi {
             on_thread(unmount).await?;
             // A volume that is not valid was never staged.
             let Ok(target) = Target::of(source(volume.spec)?, &self.config.run_dir) else { return Ok(()) };
-            let _turn = self.lock_of(&target.iqn).lock_owned().await;
+            let _turn = self.locks.lock(&target.iqn).await;
             on_thread(move || target.log_out()).await
         })
     }

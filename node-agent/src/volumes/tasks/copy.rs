@@ -147,7 +147,7 @@ impl<'a> Source<'a> {
 
     pub(super) fn has_running_container(&self) -> bool {
         let pods = self.held.pods.iter().filter_map(|uid| self.work.node.runtime.pod(uid));
-        pods.flat_map(|pod| pod.containers).any(|container| super::hooks::is_running(&container))
+        pods.flat_map(|pod| pod.containers).any(|container| container.is_running())
     }
 
     /// `directory` is that of the task.
@@ -261,7 +261,7 @@ fn started_containers(work: &Work, held: &Held) -> BTreeSet<String> {
 fn freezers(work: &Work, held: &Held) -> Result<Vec<PathBuf>, VolumeError> {
     let (runtime, mut files) = (&work.node.runtime, Vec::new());
     for uid in &held.pods {
-        for container in runtime.pod(uid).into_iter().flat_map(|pod| pod.containers).filter(super::hooks::is_running) {
+        for container in runtime.pod(uid).into_iter().flat_map(|pod| pod.containers).filter(|it| it.is_running()) {
             let missing = || unmet("cannot pause a container: the node needs the cgroup freezer");
             files.push(runtime.freezer(uid, &container.id).ok_or_else(missing)?);
         }

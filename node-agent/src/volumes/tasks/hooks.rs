@@ -5,7 +5,6 @@ use std::time::Duration;
 use client::storage::annotation;
 use kontiki_api::local_storage::DRIVER;
 use kontiki_api::volume_backup::annotation::{AFTER, BEFORE, CONTAINER};
-use node_agent_runtime::runtime::{ContainerState, ContainerStatus};
 
 use super::Work;
 use crate::pod::{containers, name, table::Entry, uid};
@@ -13,10 +12,6 @@ use crate::volumes::VolumeError;
 use crate::volumes::plugins::unmet;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
-
-pub(super) fn is_running(container: &ContainerStatus) -> bool {
-    matches!(container.state, ContainerState::Running { .. })
-}
 
 /// Runs `copy` between the hooks of the volume's pods. Each pod that was asked before is asked afterwards, whatever fails.
 ///
@@ -57,7 +52,7 @@ fn run(work: &Work, entry: &Entry, hook: &str) -> Result<(), VolumeError> {
     }
     // A container that does not run has nothing to flush.
     let mut present = runtime.pod(uid(pod)).into_iter().flat_map(|sandbox| sandbox.containers);
-    let Some(running) = present.find(|it| it.name == container && is_running(it)) else { return Ok(()) };
+    let Some(running) = present.find(|it| it.name == container && it.is_running()) else { return Ok(()) };
     work.attempt.give_way();
     work.attempt.report.set_activity(&format!("running {hook} of pod {}", name(pod)));
     let ran = work.tokio.block_on(runtime.exec_sync(uid(pod), &running.id, words(command), TIMEOUT));

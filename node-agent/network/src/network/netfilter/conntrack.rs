@@ -4,11 +4,10 @@ use std::io;
 use std::net::IpAddr;
 
 use super::message::{ERROR, Message, Received, find, flags};
+use super::nf_tables::family_number;
 use super::{Family, SUBSYSTEM, Socket};
 
 const CONNTRACK: u16 = 1;
-const IPV4: u8 = 2;
-const IPV6: u8 = 10;
 const NEW: u16 = 0;
 const GET: u16 = 1;
 const DELETE: u16 = 2;
@@ -70,7 +69,7 @@ impl Socket {
         };
         // There may be very many flows, and few are stale: the others are not kept.
         let (mut tuples, mut refused) = (Vec::new(), 0);
-        let mut dump = Message::new(CONNTRACK << SUBSYSTEM | GET, flags::DUMP, number(family), 0);
+        let mut dump = Message::new(CONNTRACK << SUBSYSTEM | GET, flags::DUMP, family_number(family), 0);
         if only_unanswered {
             dump.number(STATUS, 0);
             dump.number(STATUS_MASK, SEEN_REPLY.into());
@@ -90,7 +89,7 @@ impl Socket {
         let (tuples, mut refused) = (self.search(family, only_unanswered, is_stale)?, 0);
         for some in tuples.chunks(DELETIONS_MAX) {
             let deletions = some.iter().map(|(_, tuple)| {
-                let mut message = Message::new(CONNTRACK << SUBSYSTEM | DELETE, flags::ACK, number(family), 0);
+                let mut message = Message::new(CONNTRACK << SUBSYSTEM | DELETE, flags::ACK, family_number(family), 0);
                 message.nested(ORIGINAL, |message| message.append(tuple));
                 message
             });
@@ -107,10 +106,6 @@ impl Socket {
         }
         Ok(tuples.len())
     }
-}
-
-fn number(family: Family) -> u8 {
-    if family == Family::V4 { IPV4 } else { IPV6 }
 }
 
 fn value(answer: &Received, kind: u16) -> Option<&[u8]> {

@@ -47,7 +47,7 @@ const SET_EVAL: u32 = 0x20;
 const VERDICT: u32 = 0xffff_ff00;
 
 /// `NFPROTO_IPV4` or `NFPROTO_IPV6`.
-fn family_number(family: Family) -> u8 {
+pub(super) fn family_number(family: Family) -> u8 {
     if family == Family::V4 { IPV4 } else { IPV6 }
 }
 

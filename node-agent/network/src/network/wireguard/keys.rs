@@ -1,12 +1,12 @@
 //! A node's private keys and what it last knew of the cluster, on its disk, for a start without a master.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs;
+use std::io;
 use std::path::Path;
 
 use apimachinery::node_network::{Key, Setting};
+use node_agent_host::files;
 use node_agent_wireguard::config::PrivateKey;
 use serde::{Deserialize, Serialize};
 
@@ -61,12 +61,7 @@ impl Stored {
     }
 
     pub(super) fn save(&self, state_dir: &Path) -> io::Result<()> {
-        let temporary = state_dir.join(format!("{FILE}.tmp"));
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        file.write_all(&serde_json::to_vec(self)?)?;
-        file.sync_all()?;
-        fs::rename(temporary, state_dir.join(FILE))?;
-        File::open(state_dir)?.sync_all()
+        files::write_durably(&state_dir.join(FILE), &state_dir.join(format!("{FILE}.tmp")), &serde_json::to_vec(self)?)
     }
 
     pub(super) fn private(&self, slot: u8) -> Option<&PrivateKey> {
@@ -101,7 +96,7 @@ impl Stored {
 
 /// Removes the keys in this [`crate::network::Settings::state_dir`], so that the next agent makes new ones.
 pub fn forget_keys(state_dir: &Path) -> io::Result<()> {
-    node_agent_host::files::remove_all(&state_dir.join(FILE))
+    files::remove_all(&state_dir.join(FILE))
 }
 
 #[cfg(test)]
