@@ -30,7 +30,7 @@ pub(crate) use client::pod::{containers, init_containers, is_host_network, is_si
 use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod};
 
 /// The priority of `system-cluster-critical`. That of `system-node-critical` is above it.
-const CRITICAL_PRIORITY: i32 = 2_000_000_000;
+pub(crate) const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 
 /// The pod asks for something this node cannot give; shown as `CreateContainerConfigError`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -15,7 +15,7 @@ use crate::meta;
 use crate::node_health::{NOT_READY, UNREACHABLE, no_execute, readiness};
 use crate::pod_digest::PodDigest;
 use crate::shared::forced_deletion::{
-    BY_TAINT, DISRUPTION_TARGET, delete_gracefully, delete_now, disrupted, key, patch_status, wants_fence,
+    BY_TAINT, DISRUPTION_TARGET, delete_gracefully, delete_now, disrupted, patch_status, wants_fence,
 };
 use crate::stateful_set::POD_NAME;
 
@@ -67,7 +67,7 @@ fn is_marked(pod: &Pod) -> bool {
 
 fn evict(pod: &Pod) -> Act {
     let about = meta::reference("v1", "Pod", &pod.metadata);
-    let message = format!("Marking for deletion Pod {}", key(pod));
+    let message = format!("Marking for deletion Pod {}", meta::key(&pod.metadata));
     Act::from(delete_gracefully(pod)).say(normal(&about, "TaintManagerEviction", message))
 }
 

@@ -218,6 +218,7 @@ impl Termination<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pod::CRITICAL_PRIORITY;
     use crate::pod::fixture::pod;
 
     #[test]

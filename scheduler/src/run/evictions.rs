@@ -8,7 +8,7 @@ use client::Key;
 use client::event_recorder::{Note, Severity};
 use tokio::time::Instant;
 
-use super::{SLOW_CYCLE, Writer, pod_reference, writes};
+use super::{SLOW_CYCLE, Writer, reference, writes};
 use crate::rebalance::{Move, Rebalancer};
 
 const PERIOD: Duration = Duration::from_secs(5);
@@ -55,7 +55,12 @@ async fn evict(writer: &Writer, chosen: &Move) -> bool {
         Err(error) => (Severity::Warning, "FailedRebalance", format!("Could not be evicted from node {from}: {error}")),
     };
     if let Some(recorder) = writer.recorders.get(&chosen.info.scheduler) {
-        recorder.record(Note { about: pod_reference(&key, &header.uid), severity, reason: reason.to_owned(), message });
+        recorder.record(Note {
+            about: reference("Pod", &key, &header.uid),
+            severity,
+            reason: reason.to_owned(),
+            message,
+        });
     }
     !matches!(outcome, Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409 | 429))
 }
