@@ -10,7 +10,7 @@ const DETAIL_MAX: usize = 600;
 
 macro_rules! causes {
     ($($variant:ident $id:literal)*) => {
-        /// What is the matter. docs/how-to/why.md describes each.
+        /// What is the matter. docs/how-to/why.md lists them.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(super) enum Cause { $($variant),* }
 
