@@ -79,6 +79,8 @@ fn mistakes_end_a_scenario_before_its_fault(cluster: &Cluster) {
         assert!(said.code == Some(code) && report.contains(reported), "{}{report}", said.all());
         assert!(!said.out.contains("pod-pause of"), "{}", said.out);
     }
+    assert_eq!(run(cluster.chaos(&["run"]).arg("-f").arg(&file).arg("--junit").arg(&file)).code, Some(2));
+    assert!(std::fs::read_to_string(&file).expect("the scenario").starts_with("apiVersion"));
 }
 
 fn a_scenario_finds_the_write_that_was_not_flushed(cluster: &Cluster) {
@@ -91,7 +93,7 @@ fn a_scenario_finds_the_write_that_was_not_flushed(cluster: &Cluster) {
     let failed = verdict["checks"].as_array().expect("a list").iter().filter(|check| !check["failure"].is_null());
     assert_eq!(
         Vec::from_iter(failed.map(|check| &check["name"])),
-        ["unflushed", "the user's checks pass"],
+        ["unflushed", "the checks before and after pass"],
         "{}",
         said.all()
     );

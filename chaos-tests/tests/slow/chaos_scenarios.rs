@@ -78,3 +78,23 @@ fn a_pod_sees_each_single_fault_until_its_command_is_killed() {
         eventually_blocking(TIMEOUT, || if kubectl.poll(works).success { Ok(()) } else { Err(fault) });
     }
 }
+
+#[test]
+fn a_look_that_hangs_beyond_the_last_fault_keeps_its_limit_and_up_respects_a_timed_power_cut() {
+    let cluster = cluster_with("busybox");
+    let scenario = "apiVersion: chaos.kontiki.io/v1\nkind: Scenario\nspec: {\
+        checks: [{name: hangs, limit: 1m, command: 'if rm hit; then sleep 4; false; fi'}], \
+        steps: [{fault: pause, for: 500ms, victim: {command: 'touch hit; echo w1'}}]}";
+    fs::write(cluster.dir().join("hangs.yaml"), scenario).expect("a file");
+    let said = succeed(cluster.chaos(&["run", "-f", "hangs.yaml"]).current_dir(cluster.dir()));
+    assert!(said.contains("probe hangs: 1 outage"), "{said}");
+
+    let mut cut = cluster.chaos(&["power-off", "w1", "--for", "1h"]).stdout(Stdio::piped()).spawn().expect("it starts");
+    BufReader::new(cut.stdout.take().expect("a pipe")).lines().next();
+    let (heal, up) =
+        (run(&mut cluster.chaos(&["heal"])), run(Command::new(program()).args(["up", "--dir"]).arg(cluster.dir())));
+    cut.kill().expect("it is killed");
+    cut.wait().expect("it has ended");
+    assert!(heal.out.contains("A timed fault is under way"), "{}", heal.all());
+    assert!(!up.success && up.all().contains("a timed power cut"), "{}", up.all());
+}

@@ -59,6 +59,8 @@ pub fn heal_leftovers(cluster: &Cluster, say: &mut dyn FnMut(&str)) -> Result<()
             for undone in record::heal_all_but_starts(cluster)? {
                 say(&format!("Healed what `kontiki chaos` left: {}", undone.describe()));
             }
+            let is_off = record::load_all(cluster)?.iter().any(|undo| matches!(undo, record::Undo::PowerOn(_)));
+            anyhow::ensure!(!is_off, "a timed power cut is under way: wait for it, or end its `kontiki chaos` command");
             if !record::load(cluster)?.is_empty() {
                 say("`kontiki chaos` left a namespace: run `kontiki chaos heal` once the masters run");
             }

@@ -71,7 +71,7 @@ const ALL: &[(&str, Check)] = &[
 
 /// Those that follow in every run.
 const ALWAYS: &[(&str, Check)] = &[
-    ("the user's checks pass", users_checks),
+    ("the checks before and after pass", users_checks),
     ("writes and probes go on soon", bounded_outages::check),
     ("the user's workload runs on", users_workload::check),
     ("every fault took effect", faults_took_effect::check),

@@ -60,6 +60,11 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// Runs; true when every promise was kept.
 pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
+    let inputs = Vec::from_iter(args.file.iter().flat_map(std::fs::canonicalize).filter(|file| file.is_file()));
+    let outputs = [&args.junit, &args.summary, &args.report, &args.save].into_iter().flatten();
+    if let Some(file) = outputs.flat_map(std::fs::canonicalize).find(|file| inputs.contains(file)) {
+        return Err(usage::Usage(format!("{} is the scenario: write to another file", file.display())).into());
+    }
     // A run that is killed must not leave the reports of an earlier one.
     write_unfinished(args, "the run is still under way, or was killed")?;
     let outcome = attempt(args, say).await;
@@ -188,7 +193,8 @@ async fn gather(driver: Driver<'_>, with_pods: bool, say: &mut dyn FnMut(&str)) 
     // A probe that fails still has the time that it is allowed to recover.
     let healed = Instant::now();
     let may_recover = |it: &Prober| healed.elapsed() < it.limit.unwrap_or(scenario.limits.outage);
-    while probers.iter().any(|it| may_recover(it) && preflight::last_look(it).is_err()) && !driver.stop.is_cancelled() {
+    let has_recovered = |it: &Prober| it.last().is_some_and(|look| look.began >= healed && look.failure.is_none());
+    while probers.iter().any(|it| may_recover(it) && !has_recovered(it)) && !driver.stop.is_cancelled() {
         sleep(PAUSE).await;
     }
     evidence.length = evidence.epoch.elapsed();

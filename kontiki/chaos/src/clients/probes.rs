@@ -259,10 +259,12 @@ impl Prober {
         let (samples, stop) = (Arc::new(Mutex::new(Vec::new())), CancellationToken::new());
         let (name, limit) = (probe.name.clone(), probe.limit);
         let (cluster, shared, stopped) = (cluster.clone(), samples.clone(), stop.clone());
+        // A look that hangs must leave time for another.
+        let timeout = COMMAND_TIMEOUT.max(limit.unwrap_or_default() / 2);
         let thread = std::thread::Builder::new().spawn(move || {
             while !stopped.is_cancelled() {
                 // The last look is not cut short, which would count as a failure.
-                let sample = probe.sample(&cluster, COMMAND_TIMEOUT, &CancellationToken::new());
+                let sample = probe.sample(&cluster, timeout, &CancellationToken::new());
                 let rest = probe.period.unwrap_or(PERIOD).saturating_sub(sample.took);
                 shared.lock().push(sample);
                 pause(rest);
@@ -369,6 +371,7 @@ pub(crate) fn run(command: &str, dir: &Path, timeout: Duration, stop: &Cancellat
         if began.elapsed() > timeout || stop.is_cancelled() {
             killpg(Pid::from_raw(i32::try_from(child.id())?), Signal::SIGKILL)?;
             child.wait()?;
+            ensure!(!stop.is_cancelled(), "it was interrupted");
             return Err(anyhow!("not done within {} s", began.elapsed().as_secs()));
         }
         pause(POLL);

@@ -213,7 +213,7 @@ fn repeat(report: &Report<'_>) -> String {
     format!(
         "<h2>Repeat this run</h2>\n<p class=\"note\">The seed decides which fault comes when, for how long, and which host is hit among those that may be. \
          Who leads at that moment is up to the cluster.</p>\n<pre>{}</pre>\n\
-         <footer>Limits of this run: a write gap of {}, an outage of a probe of {}.</footer>\n",
+         <footer>Limits of this run: a write gap of {}, an outage of a probe of {}, unless it has its own limit.</footer>\n",
         escape(report.repeat),
         shown(limits.gap),
         shown(limits.outage),

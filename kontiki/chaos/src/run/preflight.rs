@@ -95,7 +95,7 @@ pub(crate) async fn probes_succeed(probers: &[Prober]) -> Result<()> {
 }
 
 /// The outcome of a probe's last look.
-pub(crate) fn last_look(prober: &Prober) -> Result<()> {
+fn last_look(prober: &Prober) -> Result<()> {
     match prober.last() {
         Some(sample) => sample.failure.map_or(Ok(()), |why| Err(anyhow::anyhow!(why))),
         None => Err(anyhow::anyhow!("it has not looked yet")),
