@@ -70,10 +70,7 @@ fn three_small_machines_run_as_installed_ones_do_and_survive_faults() {
     assert_eq!(kubectl.read("get nodes -o name"), "node/m1\nnode/m2\nnode/m3\n");
     assert_eq!(kubectl.ok(CAPACITIES), "1Gi 1Gi 1Gi");
 
-    // The machine has room for this pod, but a part of it is the master's.
     becomes(&kubectl, ALLOCATABLE, "476Mi 476Mi 476Mi");
-    kubectl.ok("run large --image=kontiki.io/demo:1 --restart=Never -- alloc 594");
-    becomes(&kubectl, "get pod large -o jsonpath={.status.phase}", "Failed");
     kubectl.ok("delete all --all --wait=false");
     becomes(&kubectl, "get services -o name", "service/kubernetes\n");
 
@@ -104,6 +101,10 @@ fn three_small_machines_run_as_installed_ones_do_and_survive_faults() {
     }
     assert_eq!(kubectl.ok(CAPACITIES), "1Gi 1Gi 1Gi");
     assert_eq!(kubectl.ok(ALLOCATABLE), "476Mi 476Mi 476Mi");
+    // The machine has room for this pod, but a part of it is the master's. An eviction would keep the run's pods off m2 for minutes.
+    let mut large = kubectl.command("run large --image=kontiki.io/demo:1 --restart=Never");
+    succeed(large.args([r#"--overrides={"spec":{"nodeName":"m2"}}"#, "--", "alloc", "594"]));
+    becomes(&kubectl, "get pod large -o jsonpath={.status.phase}", "Failed");
     reservations_grow_only_where_pods_leave_room(&cluster, &kubectl);
 
     refused(&cluster.kontiki_said("up", &["--machines", "5"]), 1, "was made with --machines 3");
