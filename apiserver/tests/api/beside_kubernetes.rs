@@ -240,6 +240,9 @@ fn make_comparable(value: &mut Value) {
             for drawn in ["uid", "creationTimestamp", "resourceVersion", "managedFields", "username"] {
                 fields.remove(drawn);
             }
+            if let Some(time) = fields.get_mut("lastPhaseTransitionTime") {
+                *time = "now".into();
+            }
             // Addresses and ports that the server chose.
             if fields.get("clusterIP").and_then(Value::as_str).is_some_and(|address| address.starts_with("10.96.")) {
                 fields.insert("clusterIP".into(), "drawn".into());
