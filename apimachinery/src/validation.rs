@@ -315,6 +315,14 @@ impl Errors {
         self.push(ErrorType::NotSupported, path, Some(value.into()), format!("supported values: {}", list.join(", ")));
     }
 
+    /// Checks that a value is one of `supported`, unless it is `None`.
+    pub fn check_one_of<'a>(&mut self, path: &Path<'_>, value: impl Into<Option<&'a str>>, supported: &[&str]) {
+        let value: Option<&str> = value.into();
+        if let Some(value) = value.filter(|value| !supported.contains(value)) {
+            self.not_supported(path, value, supported);
+        }
+    }
+
     /// The value has more than `max` bytes.
     pub fn too_long(&mut self, path: &Path<'_>, max: usize) {
         let bytes = if max == 1 { "byte" } else { "bytes" };

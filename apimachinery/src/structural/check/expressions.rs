@@ -30,7 +30,5 @@ fn check_one(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
     if !text(rule, "messageExpression").is_empty() && is_blank("messageExpression") {
         errors.required(&path.field("messageExpression"), "messageExpression must be non-empty if specified");
     }
-    if let Some(reason) = rule["reason"].as_str().filter(|reason| !REASONS.contains(reason)) {
-        errors.not_supported(&path.field("reason"), reason, &REASONS);
-    }
+    errors.check_one_of(&path.field("reason"), rule["reason"].as_str(), &REASONS);
 }

@@ -23,9 +23,7 @@ pub(super) fn check(schema: &Value, path: &Path<'_>, errors: &mut Errors) {
     } else if list_type == "set" {
         check_atomic(&schema["items"], &path.field("items"), errors);
     }
-    if !matches!(list_type, "atomic" | "set" | "map") {
-        errors.not_supported(&at, list_type, &["atomic", "set", "map"]);
-    }
+    errors.check_one_of(&at, list_type, &["atomic", "set", "map"]);
     if !keys.is_empty() && list_type != "map" {
         errors.invalid(&at, list_type, only_map);
     }

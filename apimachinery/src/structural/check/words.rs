@@ -66,9 +66,7 @@ fn level(schema: &Value, place: Place<'_>, path: &Path<'_>, errors: &mut Errors)
         if text(schema, "type") != "object" {
             demand_type(schema, "must be object if x-kubernetes-map-type is specified", path, errors);
         }
-        if !matches!(map_type, "atomic" | "granular") {
-            errors.not_supported(&path.field("x-kubernetes-map-type"), map_type, &["atomic", "granular"]);
-        }
+        errors.check_one_of(&path.field("x-kubernetes-map-type"), map_type, &["atomic", "granular"]);
     }
     lists::check(schema, path, errors);
     expressions::check(schema, path, errors);

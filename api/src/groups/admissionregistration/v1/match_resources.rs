@@ -34,7 +34,7 @@ pub(super) fn defaults(resources: &mut MatchResourcesMut<'_>) {
 
 /// Checks a `MatchResources`.
 pub(super) fn check(resources: MatchResources<'_>, path: &Path<'_>, errors: &mut Errors) {
-    check_optional_choice(resources.match_policy(), &["Equivalent", "Exact"], &path.field("matchPolicy"), errors);
+    errors.check_one_of(&path.field("matchPolicy"), resources.match_policy(), &["Equivalent", "Exact"]);
     check_selectors(resources, path, errors);
     for (field, rules) in
         [("resourceRules", resources.resource_rules()), ("excludeResourceRules", resources.exclude_resource_rules())]
@@ -69,13 +69,6 @@ pub(super) fn check_selectors(target: MatchResources<'_>, path: &Path<'_>, error
     selector::check_object(target.object_selector().as_node(), &path.field("objectSelector"), errors);
 }
 
-/// Checks a text that may be absent, but not be something else.
-pub(super) fn check_optional_choice(value: Option<&str>, choices: &[&str], path: &Path<'_>, errors: &mut Errors) {
-    if let Some(value) = value.filter(|value| !choices.contains(value)) {
-        errors.not_supported(path, value, choices);
-    }
-}
-
 /// Checks operations, groups, versions, resources and scope.
 pub(super) fn check_rule(rule: RuleWithOperations<'_>, path: &Path<'_>, errors: &mut Errors) {
     for (field, items, others) in [
@@ -101,7 +94,7 @@ pub(super) fn check_rule(rule: RuleWithOperations<'_>, path: &Path<'_>, errors: 
         }
     }
     check_resources(rule, &path.field("resources"), errors);
-    check_optional_choice(rule.scope(), &SCOPES, &path.field("scope"), errors);
+    errors.check_one_of(&path.field("scope"), rule.scope(), &SCOPES);
 }
 
 fn check_resources(rule: RuleWithOperations<'_>, path: &Path<'_>, errors: &mut Errors) {

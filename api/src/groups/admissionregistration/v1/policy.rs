@@ -64,8 +64,7 @@ pub(super) fn param_kind(policy: &Object) -> String {
 pub(super) fn check(policy: &Object, errors: &mut Errors) -> Compiler {
     let spec = ValidatingAdmissionPolicy::like(policy).spec();
     let (path, mut compiler) = (Path::Root.field("spec"), Compiler::of_policy(policy));
-    let failure = spec.failure_policy();
-    match_resources::check_optional_choice(failure, &["Fail", "Ignore"], &path.field("failurePolicy"), errors);
+    errors.check_one_of(&path.field("failurePolicy"), spec.failure_policy(), &["Fail", "Ignore"]);
     if let Some(kind) = spec.param_kind().present() {
         check_param_kind(kind, &path.field("paramKind"), errors);
     }

@@ -90,10 +90,7 @@ fn check_validation(validation: Validation<'_>, compiler: &Compiler, path: &Path
     } else if message.trim().contains(['\n', '\r']) {
         errors.invalid(&path.field("message"), message, "must not contain line breaks");
     }
-    let reason = validation.reason();
-    if let Some(reason) = reason.filter(|reason| !REASONS.contains(reason)) {
-        errors.not_supported(&path.field("reason"), reason, &REASONS);
-    }
+    errors.check_one_of(&path.field("reason"), validation.reason(), &REASONS);
 }
 
 fn check_annotation(

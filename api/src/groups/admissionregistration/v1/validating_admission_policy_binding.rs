@@ -27,9 +27,7 @@ fn check(object: &Object, errors: &mut Errors) {
     let path = path.field("validationActions");
     let actions = spec.validation_actions().to_vec();
     for (index, action) in actions.iter().enumerate() {
-        if !ACTIONS.contains(action) {
-            errors.not_supported(&path.index(index), *action, &ACTIONS);
-        }
+        errors.check_one_of(&path.index(index), *action, &ACTIONS);
         if actions[..index].contains(action) {
             errors.duplicate(&path.index(index), *action);
         }

@@ -80,7 +80,7 @@ fn check_one(webhook: MutatingWebhook<'_>, path: &Path<'_>, errors: &mut Errors)
         ("matchPolicy", webhook.match_policy(), &["Equivalent", "Exact"]),
         ("reinvocationPolicy", webhook.reinvocation_policy(), &["IfNeeded", "Never"]),
     ] {
-        match_resources::check_optional_choice(value, choices, &path.field(field), errors);
+        errors.check_one_of(&path.field(field), value, choices);
     }
     match webhook.side_effects() {
         None => errors.required(&path.field("sideEffects"), format!("must specify one of {}", SIDE_EFFECTS.join(", "))),

@@ -50,10 +50,7 @@ pub static KIND: Kind = Kind {
         let path = Path::Root.field("status");
         let path = path.field("conditions");
         for (index, condition) in APIService::of(new).status().conditions().iter().enumerate() {
-            let status = condition.status();
-            if !matches!(status, "True" | "False" | "Unknown") {
-                errors.not_supported(&path.index(index).field("status"), status, &["True", "False", "Unknown"]);
-            }
+            errors.check_one_of(&path.index(index).field("status"), condition.status(), &["True", "False", "Unknown"]);
         }
     },
     ..Kind::BASE

@@ -203,9 +203,7 @@ fn check_strategy(spec: StatefulSetSpec<'_>, path: &Path<'_>, errors: &mut Error
 fn check_retention(spec: StatefulSetSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     let Some(policy) = spec.persistent_volume_claim_retention_policy().present() else { return };
     for (field, value) in [("whenDeleted", policy.when_deleted()), ("whenScaled", policy.when_scaled())] {
-        if !matches!(value, "Retain" | "Delete") {
-            errors.not_supported(&path.field(field), value, &["Retain", "Delete"]);
-        }
+        errors.check_one_of(&path.field(field), value, &["Retain", "Delete"]);
     }
 }
 

@@ -125,9 +125,7 @@ fn check(request: &Object, errors: &mut Errors) {
         errors.required(&list, "");
     }
     for (index, usage) in usages.iter().enumerate() {
-        if !USAGES.contains(&usage) {
-            errors.not_supported(&list.index(index), usage, &USAGES);
-        }
+        errors.check_one_of(&list.index(index), usage, &USAGES);
     }
     for (index, usage) in usages.iter().enumerate() {
         if usages.iter().take(index).any(|before| before == usage) {

@@ -150,11 +150,7 @@ fn check(volume: &Object, errors: &mut Errors) {
     }
     check_sources(spec, &path, errors);
     check_class(spec.storage_class_name(), &path.field("storageClassName"), errors);
-    if let Some(mode) = spec.volume_mode()
-        && !matches!(mode, "Block" | "Filesystem")
-    {
-        errors.not_supported(&path.field("volumeMode"), mode, &["Block", "Filesystem"]);
-    }
+    errors.check_one_of(&path.field("volumeMode"), spec.volume_mode(), &["Block", "Filesystem"]);
     if let Some(name) = spec.volume_attributes_class_name() {
         let field = path.field("volumeAttributesClassName");
         if name.is_empty() {

@@ -202,11 +202,7 @@ pub(crate) fn check_spec(spec: PersistentVolumeClaimSpec<'_>, path: &Path<'_>, e
         }
     }
     check_class(spec.storage_class_name().unwrap_or_default(), &path.field("storageClassName"), errors);
-    if let Some(mode) = spec.volume_mode()
-        && !matches!(mode, "Block" | "Filesystem")
-    {
-        errors.not_supported(&path.field("volumeMode"), mode, &["Block", "Filesystem"]);
-    }
+    errors.check_one_of(&path.field("volumeMode"), spec.volume_mode(), &["Block", "Filesystem"]);
     check_sources(spec, path, errors);
     let attributes = path.field("volumeAttributesClassName");
     check_class(spec.volume_attributes_class_name().unwrap_or_default(), &attributes, errors);

@@ -59,9 +59,7 @@ pub(crate) fn check_listed(holder: Any<'_>, fields: &[(&str, Option<&str>)], pat
         let Some(value) = value else { continue };
         let field = holder.as_struct().and_then(|holder| holder.ty().field(name));
         let values = field.map_or(&[][..], |(_, field)| field.values);
-        if !values.contains(&value) {
-            errors.not_supported(&path.field(name), value, values);
-        }
+        errors.check_one_of(&path.field(name), value, values);
     }
 }
 

@@ -118,10 +118,7 @@ fn check_ports(ports: List<'_, EndpointPort<'_>>, path: &Path<'_>, errors: &mut 
         if !seen.insert(name) {
             errors.duplicate(&path.field("name"), name);
         }
-        let protocol = port.protocol().unwrap_or_default();
-        if !PROTOCOLS.contains(&protocol) {
-            errors.not_supported(&path.field("protocol"), protocol, &PROTOCOLS);
-        }
+        errors.check_one_of(&path.field("protocol"), port.protocol().unwrap_or_default(), &PROTOCOLS);
         if let Some(application) = port.app_protocol() {
             errors.invalid_each(&path.field("appProtocol"), application, names::qualified_name(application));
         }

@@ -96,9 +96,7 @@ fn check(policy: &Object, errors: &mut Errors) {
         return;
     }
     for (index, kind) in given.iter().enumerate() {
-        if !TYPES.contains(&kind) {
-            errors.not_supported(&path.index(index), kind, &TYPES);
-        }
+        errors.check_one_of(&path.index(index), kind, &TYPES);
     }
 }
 
@@ -118,10 +116,7 @@ fn check_rule(
 }
 
 fn check_port(port: NetworkPolicyPort<'_>, path: &Path<'_>, errors: &mut Errors) {
-    let protocol = port.protocol();
-    if let Some(protocol) = protocol.filter(|protocol| !matches!(*protocol, "TCP" | "UDP" | "SCTP")) {
-        errors.not_supported(&path.field("protocol"), protocol, &["TCP", "UDP", "SCTP"]);
-    }
+    errors.check_one_of(&path.field("protocol"), port.protocol(), &["TCP", "UDP", "SCTP"]);
     let (end, end_path) = (port.end_port(), path.field("endPort"));
     match (port.port().as_node(), end) {
         (Some(Node::Int(first)), end) => {

@@ -74,12 +74,8 @@ fn check(budget: &Object, errors: &mut Errors) {
         check_count_or_percent(limit, &path.field(field), errors);
     }
     selector::check_object(spec.selector().as_node(), &path.field("selector"), errors);
-    if let Some(policy) = spec.unhealthy_pod_eviction_policy()
-        && !matches!(policy, "AlwaysAllow" | "IfHealthyBudget")
-    {
-        let path = path.field("unhealthyPodEvictionPolicy");
-        errors.not_supported(&path, policy, &["AlwaysAllow", "IfHealthyBudget"]);
-    }
+    let policy = spec.unhealthy_pod_eviction_policy();
+    errors.check_one_of(&path.field("unhealthyPodEvictionPolicy"), policy, &["AlwaysAllow", "IfHealthyBudget"]);
 }
 
 fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {

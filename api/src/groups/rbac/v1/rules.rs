@@ -112,14 +112,8 @@ pub(super) fn check_binding(binding: &Object, kinds: &[&str], errors: &mut Error
     let root = Path::Root;
     let path = root.field("roleRef");
     let role = RoleBinding::like(binding).role_ref();
-    let group = role.api_group();
-    if group != GROUP {
-        errors.not_supported(&path.field("apiGroup"), group, &[GROUP]);
-    }
-    let kind = role.kind();
-    if !kinds.contains(&kind) {
-        errors.not_supported(&path.field("kind"), kind, kinds);
-    }
+    errors.check_one_of(&path.field("apiGroup"), role.api_group(), &[GROUP]);
+    errors.check_one_of(&path.field("kind"), role.kind(), kinds);
     let name = role.name();
     if name.is_empty() {
         errors.required(&path.field("name"), "");

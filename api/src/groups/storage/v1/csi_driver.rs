@@ -90,14 +90,10 @@ fn check(driver: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
     let policy = spec.fs_group_policy().unwrap_or_default();
     let policies = ["File", "None", "ReadWriteOnceWithFSType"];
-    if !policies.contains(&policy) {
-        errors.not_supported(&path.field("fsGroupPolicy"), policy, &policies);
-    }
+    errors.check_one_of(&path.field("fsGroupPolicy"), policy, &policies);
     check_tokens(spec.token_requests(), &path.field("tokenRequests"), errors);
     for mode in spec.volume_lifecycle_modes() {
-        if !matches!(mode, "Persistent" | "Ephemeral") {
-            errors.not_supported(&path.field("volumeLifecycleModes"), mode, &["Persistent", "Ephemeral"]);
-        }
+        errors.check_one_of(&path.field("volumeLifecycleModes"), mode, &["Persistent", "Ephemeral"]);
     }
     if let Some(seconds) = spec.node_allocatable_update_period_seconds()
         && seconds < UPDATE_PERIOD_MIN

@@ -94,9 +94,7 @@ fn check(class: &Object, errors: &mut Errors) {
     if !matches!(policy, "" | "Delete" | "Retain") {
         errors.not_supported(&root.field("reclaimPolicy"), policy, &["Delete", "Retain"]);
     }
-    if !matches!(mode, "Immediate" | "WaitForFirstConsumer") {
-        errors.not_supported(&root.field("volumeBindingMode"), mode, &["Immediate", "WaitForFirstConsumer"]);
-    }
+    errors.check_one_of(&root.field("volumeBindingMode"), mode, &["Immediate", "WaitForFirstConsumer"]);
     check_topologies(class.allowed_topologies(), &root.field("allowedTopologies"), errors);
 }
 

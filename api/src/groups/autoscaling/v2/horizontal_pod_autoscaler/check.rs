@@ -211,11 +211,7 @@ fn check_rules(rules: HPAScalingRules<'_>, path: &Path<'_>, errors: &mut Errors)
         }
         _ => {}
     }
-    if let Some(policy) = rules.select_policy()
-        && !matches!(policy, "Disabled" | "Max" | "Min")
-    {
-        errors.not_supported(&path.field("selectPolicy"), policy, &["Disabled", "Max", "Min"]);
-    }
+    errors.check_one_of(&path.field("selectPolicy"), rules.select_policy(), &["Disabled", "Max", "Min"]);
     let tolerance = rules.tolerance();
     if tolerance.as_quantity().is_some_and(|amount| amount.sign() < 0) {
         errors.invalid(&path.field("tolerance"), tolerance.shown(), "must be greater than or equal to 0");
@@ -231,10 +227,7 @@ fn check_rules(rules: HPAScalingRules<'_>, path: &Path<'_>, errors: &mut Errors)
 }
 
 fn check_policy(policy: HPAScalingPolicy<'_>, path: &Path<'_>, errors: &mut Errors) {
-    let kind = policy.type_();
-    if !matches!(kind, "Pods" | "Percent") {
-        errors.not_supported(&path.field("type"), kind, &["Percent", "Pods"]);
-    }
+    errors.check_one_of(&path.field("type"), policy.type_(), &["Percent", "Pods"]);
     for (field, value) in [("value", policy.value()), ("periodSeconds", policy.period_seconds())] {
         if value <= 0 {
             errors.invalid(&path.field(field), value, "must be greater than zero");

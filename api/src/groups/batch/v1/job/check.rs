@@ -213,9 +213,7 @@ fn check_replacement(spec: JobSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     let Some(policy) = spec.pod_replacement_policy() else { return };
     let supported: &[&str] =
         if spec.pod_failure_policy().is_set() { &["Failed"] } else { &["Failed", "TerminatingOrFailed"] };
-    if !supported.contains(&policy) {
-        errors.not_supported(path, policy, supported);
-    }
+    errors.check_one_of(path, policy, supported);
 }
 
 fn check_restart(spec: JobSpec<'_>, path: &Path<'_>, errors: &mut Errors) {

@@ -145,10 +145,7 @@ fn check_certificate(source: PodCertificateProjection<'_>, path: &Path<'_>, erro
         &path.field("userAnnotations"),
         errors,
     );
-    let key_type = source.key_type();
-    if !KEY_TYPES.contains(&key_type) {
-        errors.not_supported(&path.field("keyType"), key_type, &KEY_TYPES);
-    }
+    errors.check_one_of(&path.field("keyType"), source.key_type(), &KEY_TYPES);
     let allowed = pod_certificate_request::lifetimes(signer);
     if let Some(seconds) = source.max_expiration_seconds().filter(|seconds| !allowed.contains(seconds)) {
         let (relation, bound) =

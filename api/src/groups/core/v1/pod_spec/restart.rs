@@ -32,19 +32,13 @@ fn check_rules(rules: List<'_, ContainerRestartRule<'_>>, path: &Path<'_>, error
     }
     for (index, rule) in rules.iter().enumerate() {
         let path = path.index(index);
-        let action = rule.action();
-        if !ACTIONS.contains(&action) {
-            errors.not_supported(&path.field("action"), action, &ACTIONS);
-        }
+        errors.check_one_of(&path.field("action"), rule.action(), &ACTIONS);
         let codes_path = path.field("exitCodes");
         let Some(codes) = rule.exit_codes().present() else {
             errors.required(&codes_path, "must be specified");
             continue;
         };
-        let operator = codes.operator();
-        if !matches!(operator, "In" | "NotIn") {
-            errors.not_supported(&codes_path.field("operator"), operator, &["In", "NotIn"]);
-        }
+        errors.check_one_of(&codes_path.field("operator"), codes.operator(), &["In", "NotIn"]);
         let count = codes.values().len();
         if count > EXIT_CODES_MAX {
             errors.too_many(&codes_path.field("values"), count, EXIT_CODES_MAX);

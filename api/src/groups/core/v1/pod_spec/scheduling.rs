@@ -250,9 +250,7 @@ pub(super) fn check_spreading(
         if key.is_empty() {
             errors.required(&path.field("topologyKey"), "can not be empty");
         }
-        if !ACTIONS.contains(&action) {
-            errors.not_supported(&path.field("whenUnsatisfiable"), action, &ACTIONS);
-        }
+        errors.check_one_of(&path.field("whenUnsatisfiable"), action, &ACTIONS);
         if last.get(&(key, action)).is_some_and(|last| *last > index) {
             errors.duplicate(&path.field("{topologyKey, whenUnsatisfiable}"), format!("{{{key}, {action}}}"));
         }

@@ -92,14 +92,10 @@ fn check_families(spec: ServiceSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     let list = path.field("ipFamilies");
     let families = spec.ip_families().to_vec();
     for (index, family) in families.iter().enumerate() {
-        if !FAMILIES.contains(family) {
-            errors.not_supported(&list.index(index), *family, &FAMILIES);
-        }
+        errors.check_one_of(&list.index(index), *family, &FAMILIES);
         if families[..index].contains(family) {
             errors.duplicate(&list.index(index), *family);
         }
     }
-    if let Some(policy) = spec.ip_family_policy().filter(|one| !POLICIES.contains(one)) {
-        errors.not_supported(&path.field("ipFamilyPolicy"), policy, &POLICIES);
-    }
+    errors.check_one_of(&path.field("ipFamilyPolicy"), spec.ip_family_policy(), &POLICIES);
 }

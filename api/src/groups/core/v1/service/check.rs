@@ -137,15 +137,9 @@ fn check_policies(spec: ServiceSpec<'_>, kind: &str, path: &Path<'_>, errors: &m
     if inside.is_none() && kind != EXTERNAL {
         errors.required(&path.field("internalTrafficPolicy"), "");
     }
-    if let Some(inside) = inside.filter(|inside| !matches!(*inside, "Cluster" | "Local")) {
-        errors.not_supported(&path.field("internalTrafficPolicy"), inside, &["Cluster", "Local"]);
-    }
-    if let Some(distribution) = spec.traffic_distribution() {
-        let known = ["PreferClose", "PreferSameZone", "PreferSameNode"];
-        if !known.contains(&distribution) {
-            errors.not_supported(&path.field("trafficDistribution"), distribution, &known);
-        }
-    }
+    errors.check_one_of(&path.field("internalTrafficPolicy"), inside, &["Cluster", "Local"]);
+    let known = ["PreferClose", "PreferSameZone", "PreferSameNode"];
+    errors.check_one_of(&path.field("trafficDistribution"), spec.traffic_distribution(), &known);
 }
 
 fn check_ports(ports: List<'_, ServicePort<'_>>, path: &Path<'_>, errors: &mut Errors) {
