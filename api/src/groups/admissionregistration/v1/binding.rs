@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 
 use super::{match_resources, policy};
+use crate::core::v1::pod_spec::check_choice;
 use crate::names;
 use crate::object::Object;
 use crate::selector::{self, LabelSelector};
@@ -77,9 +78,6 @@ fn check_parameters(reference: ParamRef<'_>, path: &Path<'_>, errors: &mut Error
         (true, false) => errors.required(path, "one of name or selector must be specified"),
         _ => {}
     }
-    match reference.parameter_not_found_action().unwrap_or_default() {
-        "" => errors.required(&path.field("parameterNotFoundAction"), ""),
-        "Deny" | "Allow" => {}
-        other => errors.not_supported(&path.field("parameterNotFoundAction"), other, &["Deny", "Allow"]),
-    }
+    let action = reference.parameter_not_found_action().unwrap_or_default();
+    check_choice(action, &["Deny", "Allow"], &path.field("parameterNotFoundAction"), errors);
 }

@@ -3,7 +3,10 @@
 use jiff::Timestamp;
 
 use super::job;
-use crate::core::v1::{pod_spec::check_not_negative, pod_template};
+use crate::core::v1::{
+    pod_spec::{check_choice, check_not_negative},
+    pod_template,
+};
 use crate::cron::Schedule;
 use crate::object::Object;
 use crate::schema::types;
@@ -103,11 +106,7 @@ fn check(cron_job: &Object, errors: &mut Errors) {
         check_zone(zone, &path.field("timeZone"), errors);
     }
     let policy = spec.concurrency_policy();
-    match policy {
-        "" => errors.required(&path.field("concurrencyPolicy"), ""),
-        "Allow" | "Forbid" | "Replace" => {}
-        _ => errors.not_supported(&path.field("concurrencyPolicy"), policy, &["Allow", "Forbid", "Replace"]),
-    }
+    check_choice(policy, &["Allow", "Forbid", "Replace"], &path.field("concurrencyPolicy"), errors);
     check_template(spec, &path.field("jobTemplate").field("spec"), errors);
     for (field, limit) in [
         ("successfulJobsHistoryLimit", spec.successful_jobs_history_limit()),

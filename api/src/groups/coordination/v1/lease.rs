@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 
+use crate::core::v1::pod_spec::check_not_negative;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::Kind;
@@ -47,11 +48,7 @@ fn check(lease: &Object, errors: &mut Errors) {
     {
         errors.invalid(&path.field("leaseDurationSeconds"), seconds, "must be greater than 0");
     }
-    if let Some(count) = spec.lease_transitions()
-        && count < 0
-    {
-        errors.invalid(&path.field("leaseTransitions"), count, "must be greater than or equal to 0");
-    }
+    check_not_negative(spec.lease_transitions(), &path.field("leaseTransitions"), errors);
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 
 use super::resource_name::check_amount;
+use crate::core::v1::pod_spec::check_choice;
 use crate::meta::shown_in_full;
 use crate::names;
 use crate::object::Object;
@@ -186,11 +187,7 @@ fn check_taints(taints: List<'_, Taint<'_>>, path: &Path<'_>, errors: &mut Error
         if !problems.is_empty() {
             errors.invalid(&path.field("value"), value, problems.join(";"));
         }
-        if effect.is_empty() {
-            errors.required(&path.field("effect"), "");
-        } else if !EFFECTS.contains(&effect) {
-            errors.not_supported(&path.field("effect"), effect, &EFFECTS);
-        }
+        check_choice(effect, &EFFECTS, &path.field("effect"), errors);
         if seen.contains(&(key, effect)) {
             let detail = "taints must be unique by key and effect pair";
             errors.push(ErrorType::Duplicate, &path, Some(shown_in_full(taint.as_node())), detail);

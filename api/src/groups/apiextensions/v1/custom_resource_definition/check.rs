@@ -3,6 +3,7 @@
 //! Kubernetes validates fields that all versions share at their v1beta1 location, so those errors have paths such as
 //! `spec.validation`, and come last.
 
+use crate::core::v1::pod_spec::check_choice;
 use crate::custom::{Definition, Version};
 use crate::groups::admissionregistration::v1::client_config;
 use crate::groups::immutable;
@@ -34,11 +35,7 @@ pub(super) fn check(definition: &Object, errors: &mut Errors) {
     }
     let path = Path::Root.field("spec");
     check_group(group, &path.field("group"), errors);
-    match spec.scope() {
-        "" => errors.required(&path.field("scope"), ""),
-        "Cluster" | "Namespaced" => {}
-        other => errors.not_supported(&path.field("scope"), other, &["Cluster", "Namespaced"]),
-    }
+    check_choice(spec.scope(), &["Cluster", "Namespaced"], &path.field("scope"), errors);
     let versions = spec.versions();
     check_versions(versions, &path, errors);
     check_names(spec.names(), &path.field("names"), errors);

@@ -1,5 +1,6 @@
 //! CSR conditions: each is set once, through its own subresource, and cannot be removed.
 
+use crate::core::v1::pod_spec::check_choice;
 use crate::object::Object;
 use crate::validation::{Errors, Path};
 use crate::view::View as _;
@@ -60,11 +61,7 @@ pub(super) fn check(request: &Object, errors: &mut Errors) {
             errors.required(&path.field("type"), "");
         }
         let allowed = if FINAL.contains(&kind) { &["True"][..] } else { &["False", "True", "Unknown"] };
-        if status.is_empty() {
-            errors.required(&path.field("status"), "");
-        } else if !allowed.contains(&status) {
-            errors.not_supported(&path.field("status"), status, allowed);
-        }
+        check_choice(status, allowed, &path.field("status"), errors);
         if kind == "Approved" && before("Denied") || kind == "Denied" && before("Approved") {
             errors.invalid(&path.field("type"), kind, "Approved and Denied conditions are mutually exclusive");
         }
