@@ -289,6 +289,29 @@ impl Errors {
         }
     }
 
+    /// Checks a text by a rule of [`crate::names`]. An empty one is reported as missing.
+    pub fn check_required(&mut self, path: &Path<'_>, value: &str, rule: impl Fn(&str) -> Vec<String>) {
+        if value.is_empty() {
+            self.required(path, "");
+        } else {
+            self.invalid_each(path, value, rule(value));
+        }
+    }
+
+    /// Checks a text that may be empty by a rule.
+    pub fn check_unless_empty(&mut self, path: &Path<'_>, value: &str, rule: impl Fn(&str) -> Vec<String>) {
+        if !value.is_empty() {
+            self.invalid_each(path, value, rule(value));
+        }
+    }
+
+    /// Checks a text that may be absent by a rule, which also judges an empty one.
+    pub fn check_if_set(&mut self, path: &Path<'_>, value: Option<&str>, rule: impl Fn(&str) -> Vec<String>) {
+        if let Some(value) = value {
+            self.invalid_each(path, value, rule(value));
+        }
+    }
+
     /// The field must be given.
     pub fn required(&mut self, path: &Path<'_>, detail: impl Into<String>) {
         self.push(ErrorType::Required, path, None, detail);

@@ -359,9 +359,7 @@ fn check_metadata(metadata: &Node, path: &Path<'_>, errors: &mut Errors) {
         Ok((known, _)) => {
             let (name, namespace) = (ObjectMeta::of(&known).name(), ObjectMeta::of(&known).namespace());
             errors.invalid_each(&path.field("name"), name, names::path_segment(name));
-            if !namespace.is_empty() {
-                errors.invalid_each(&path.field("namespace"), namespace, names::dns1123_label(namespace));
-            }
+            errors.check_unless_empty(&path.field("namespace"), namespace, names::dns1123_label);
             let map = |name: &str| known.get(name).and_then(Node::as_map);
             meta::check_labels(map("labels"), &path.field("labels"), errors);
             meta::check_annotations(map("annotations"), &path.field("annotations"), errors);

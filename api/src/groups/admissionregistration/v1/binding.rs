@@ -51,12 +51,7 @@ fn row(binding: &Object, now: Timestamp) -> Row {
 pub(super) fn check(binding: &Object, errors: &mut Errors) {
     let spec = ValidatingAdmissionPolicyBinding::like(binding).spec();
     let path = Path::Root.field("spec");
-    let policy = spec.policy_name();
-    if policy.is_empty() {
-        errors.required(&path.field("policyName"), "");
-    } else {
-        errors.invalid_each(&path.field("policyName"), policy, names::dns1123_subdomain(policy));
-    }
+    errors.check_required(&path.field("policyName"), spec.policy_name(), names::dns1123_subdomain);
     if let Some(reference) = spec.param_ref().present() {
         check_parameters(reference, &path.field("paramRef"), errors);
     }

@@ -121,10 +121,7 @@ fn check(set: &Object, errors: &mut Errors) {
     check_not_negative(spec.replicas(), &path.field("replicas"), errors);
     check_not_negative(spec.min_ready_seconds(), &path.field("minReadySeconds"), errors);
     check_not_negative(spec.ordinals().start(), &path.field("ordinals").field("start"), errors);
-    let service = spec.service_name();
-    if !service.is_empty() {
-        errors.invalid_each(&path.field("serviceName"), service, names::dns1123_label(service));
-    }
+    errors.check_unless_empty(&path.field("serviceName"), spec.service_name(), names::dns1123_label);
     let selector_path = path.field("selector");
     let Some(selector) = workload::check_selector(spec.selector().as_node(), "statefulset", "", &selector_path, errors)
     else {

@@ -103,12 +103,8 @@ fn check_address(address: EndpointAddress<'_>, path: &Path<'_>, errors: &mut Err
     let problems = names::ip(ip);
     let is_ip = problems.is_empty();
     errors.invalid_each(&path.field("ip"), ip, problems);
-    if !host.is_empty() {
-        errors.invalid_each(&path.field("hostname"), host, names::dns1123_label(host));
-    }
-    if let Some(node) = address.node_name() {
-        errors.invalid_each(&path.field("nodeName"), node, names::dns1123_subdomain(node));
-    }
+    errors.check_unless_empty(&path.field("hostname"), host, names::dns1123_label);
+    errors.check_if_set(&path.field("nodeName"), address.node_name(), names::dns1123_subdomain);
     // Kubernetes says once more that it is none.
     let special = if is_ip { names::endpoint_ip(ip) } else { vec!["must be a valid IP address".to_owned()] };
     errors.invalid_each(&path.field("ip"), ip, special);
@@ -125,9 +121,7 @@ fn check_port(port: EndpointPort<'_>, is_named: bool, path: &Path<'_>, errors: &
         errors.invalid(&path.field("port"), number, problem);
     }
     check_choice(port.protocol(), &["SCTP", "TCP", "UDP"], &path.field("protocol"), errors);
-    if let Some(protocol) = port.app_protocol() {
-        errors.invalid_each(&path.field("appProtocol"), protocol, names::qualified_name(protocol));
-    }
+    errors.check_if_set(&path.field("appProtocol"), port.app_protocol(), names::qualified_name);
 }
 
 #[cfg(test)]

@@ -228,10 +228,7 @@ fn check_csi(source: CSIPersistentVolumeSource<'_>, path: &Path<'_>, errors: &mu
             ("namespace", secret.namespace(), names::dns1123_label),
         ];
         for (field, value, rule) in rules {
-            match value {
-                "" => errors.required(&path.field(field), ""),
-                name => errors.invalid_each(&path.field(field), name, rule(name)),
-            }
+            errors.check_required(&path.field(field), value, rule);
         }
     }
 }

@@ -220,9 +220,7 @@ pub(super) fn check_access_modes(modes: List<'_, &str>, path: &Path<'_>, errors:
 
 /// Checks the name of a class, if there is one.
 pub(super) fn check_class(name: &str, path: &Path<'_>, errors: &mut Errors) {
-    if !name.is_empty() {
-        errors.invalid_each(path, name, names::dns1123_subdomain(name));
-    }
+    errors.check_unless_empty(path, name, names::dns1123_subdomain);
 }
 
 /// Checks an amount that may be nothing, but not less.
@@ -265,13 +263,8 @@ fn check_source(source: TypedObjectReference<'_>, path: &Path<'_>, errors: &mut 
     if group.is_empty() && kind != "PersistentVolumeClaim" {
         errors.invalid(path, kind, "must be 'PersistentVolumeClaim' when referencing the default apiGroup");
     }
-    if !group.is_empty() {
-        errors.invalid_each(&path.field("apiGroup"), group, names::dns1123_subdomain(group));
-    }
-    let namespace = source.namespace().unwrap_or_default();
-    if !namespace.is_empty() {
-        errors.invalid_each(&path.field("namespace"), namespace, names::dns1123_label(namespace));
-    }
+    errors.check_unless_empty(&path.field("apiGroup"), group, names::dns1123_subdomain);
+    errors.check_unless_empty(&path.field("namespace"), source.namespace().unwrap_or_default(), names::dns1123_label);
 }
 
 /// A claim keeps its wish; only a bound one may grow or change its attributes, and a volume is named once.

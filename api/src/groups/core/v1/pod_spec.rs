@@ -113,9 +113,7 @@ fn check_names(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
         ("runtimeClassName", spec.runtime_class_name().unwrap_or_default(), names::dns1123_subdomain),
     ];
     for (field, value, rule) in rules {
-        if !value.is_empty() {
-            errors.invalid_each(&path.field(field), value, rule(value));
-        }
+        errors.check_unless_empty(&path.field(field), value, rule);
     }
 }
 

@@ -112,15 +112,11 @@ fn check_ports(ports: List<'_, EndpointPort<'_>>, path: &Path<'_>, errors: &mut 
     for (index, port) in ports.iter().enumerate() {
         let path = path.index(index);
         let name = port.name().unwrap_or_default();
-        if !name.is_empty() {
-            errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
-        }
+        errors.check_unless_empty(&path.field("name"), name, names::dns1123_label);
         if !seen.insert(name) {
             errors.duplicate(&path.field("name"), name);
         }
         errors.check_one_of(&path.field("protocol"), port.protocol().unwrap_or_default(), &PROTOCOLS);
-        if let Some(application) = port.app_protocol() {
-            errors.invalid_each(&path.field("appProtocol"), application, names::qualified_name(application));
-        }
+        errors.check_if_set(&path.field("appProtocol"), port.app_protocol(), names::qualified_name);
     }
 }

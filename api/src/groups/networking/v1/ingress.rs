@@ -100,9 +100,7 @@ fn check(ingress: &Object, errors: &mut Errors) {
     }
     rules::check_rules(all, &path.field("rules"), errors);
     rules::check_tls(spec.tls(), &path.field("tls"), errors);
-    if let Some(class) = spec.ingress_class_name() {
-        errors.invalid_each(&path.field("ingressClassName"), class, names::dns1123_subdomain(class));
-    }
+    errors.check_if_set(&path.field("ingressClassName"), spec.ingress_class_name(), names::dns1123_subdomain);
 }
 
 fn check_create(ingress: &Object, errors: &mut Errors) {
@@ -123,9 +121,7 @@ fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
     for (index, point) in Ingress::like(new).status().load_balancer().ingress().iter().enumerate() {
         let path = path.index(index);
         let (ip, host) = (point.ip(), point.hostname());
-        if !ip.is_empty() {
-            errors.invalid_each(&path.field("ip"), ip, names::ip(ip));
-        }
+        errors.check_unless_empty(&path.field("ip"), ip, names::ip);
         if !host.is_empty() {
             errors.invalid_each(&path.field("hostname"), host, names::dns1123_subdomain(host));
             rules::check_no_address(host, &path.field("hostname"), errors);

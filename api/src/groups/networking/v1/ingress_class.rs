@@ -80,9 +80,7 @@ fn check(class: &Object, errors: &mut Errors) {
 
 /// Checks `apiGroup`, `kind` and `name` of a reference.
 pub(super) fn check_reference(reference: TypedLocalObjectReference<'_>, path: &Path<'_>, errors: &mut Errors) {
-    if let Some(group) = reference.api_group() {
-        errors.invalid_each(&path.field("apiGroup"), group, names::dns1123_subdomain(group));
-    }
+    errors.check_if_set(&path.field("apiGroup"), reference.api_group(), names::dns1123_subdomain);
     names::check_required_segment(reference.kind(), &path.field("kind"), errors);
     names::check_required_segment(reference.name(), &path.field("name"), errors);
 }

@@ -77,9 +77,7 @@ fn check(address: &Object, errors: &mut Errors) {
     let Some(parent) = IPAddress::of(address).spec().parent_ref().present() else { return errors.required(&path, "") };
     let group = parent.group();
     let namespace = parent.namespace();
-    if !group.is_empty() {
-        errors.invalid_each(&path.field("group"), group, names::dns1123_subdomain(group));
-    }
+    errors.check_unless_empty(&path.field("group"), group, names::dns1123_subdomain);
     names::check_required_segment(parent.resource(), &path.field("resource"), errors);
     names::check_required_segment(parent.name(), &path.field("name"), errors);
     errors.invalid_each(&path.field("namespace"), namespace, names::path_segment(namespace));

@@ -114,12 +114,7 @@ pub(super) fn check_binding(binding: &Object, kinds: &[&str], errors: &mut Error
     let role = RoleBinding::like(binding).role_ref();
     errors.check_one_of(&path.field("apiGroup"), role.api_group(), &[GROUP]);
     errors.check_one_of(&path.field("kind"), role.kind(), kinds);
-    let name = role.name();
-    if name.is_empty() {
-        errors.required(&path.field("name"), "");
-    } else {
-        errors.invalid_each(&path.field("name"), name, names::path_segment(name));
-    }
+    errors.check_required(&path.field("name"), role.name(), names::path_segment);
     for (index, subject) in RoleBinding::like(binding).subjects().iter().enumerate() {
         check_subject(subject, binding.namespace().is_empty(), &root.field("subjects").index(index), errors);
     }
@@ -132,9 +127,7 @@ fn check_subject(subject: Subject<'_>, for_cluster: bool, path: &Path<'_>, error
     }
     match kind {
         "ServiceAccount" => {
-            if !name.is_empty() {
-                errors.invalid_each(&path.field("name"), name, names::dns1123_subdomain(name));
-            }
+            errors.check_unless_empty(&path.field("name"), name, names::dns1123_subdomain);
             if !group.is_empty() {
                 errors.not_supported(&path.field("apiGroup"), group, &[""]);
             }

@@ -57,9 +57,7 @@ pub(super) fn check_toleration(toleration: DeviceToleration<'_>, path: &Path<'_>
     let key = toleration.key();
     let value = toleration.value();
     let effect = toleration.effect();
-    if !key.is_empty() {
-        errors.invalid_each(&path.field("key"), key, names::qualified_name(key));
-    }
+    errors.check_unless_empty(&path.field("key"), key, names::qualified_name);
     match toleration.operator() {
         "Exists" if !value.is_empty() => {
             errors.invalid(&path.field("value"), value, "must be empty for operator `Exists`");

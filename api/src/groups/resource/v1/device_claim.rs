@@ -120,12 +120,7 @@ fn check_request(request: DeviceRequest<'_>, path: &Path<'_>, errors: &mut Error
 }
 
 fn check_devices(request: ExactDeviceRequest<'_>, path: &Path<'_>, errors: &mut Errors) {
-    let class = request.device_class_name();
-    if class.is_empty() {
-        errors.required(&path.field("deviceClassName"), "");
-    } else {
-        errors.invalid_each(&path.field("deviceClassName"), class, names::dns1123_subdomain(class));
-    }
+    errors.check_required(&path.field("deviceClassName"), request.device_class_name(), names::dns1123_subdomain);
     configuration::check_selectors(request.selectors(), &path.field("selectors"), errors);
     let count = request.count();
     match request.allocation_mode() {

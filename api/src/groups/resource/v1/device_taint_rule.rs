@@ -42,9 +42,7 @@ fn check(rule: &Object, errors: &mut Errors) {
                 errors.invalid_each(&path.field("pool"), part, names::dns1123_subdomain(part));
             }
         }
-        if let Some(device) = selector.device() {
-            errors.invalid_each(&path.field("device"), device, names::dns1123_label(device));
-        }
+        errors.check_if_set(&path.field("device"), selector.device(), names::dns1123_label);
     }
     match spec.taint().present() {
         Some(taint) => device::check_taint(taint, &path.field("taint"), errors),

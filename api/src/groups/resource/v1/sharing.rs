@@ -25,11 +25,7 @@ pub(super) fn check_counters<'a>(
     }
     for (index, &(name, counters)) in sets.iter().enumerate() {
         let path = path.index(index);
-        if name.is_empty() {
-            errors.required(&path.field(field), "");
-        } else {
-            errors.invalid_each(&path.field(field), name, names::dns1123_label(name));
-        }
+        errors.check_required(&path.field(field), name, names::dns1123_label);
         if sets.iter().take(index).any(|(before, _)| *before == name) {
             errors.duplicate(&path, name);
         }

@@ -39,10 +39,7 @@ pub(super) fn check_rest(group: PodGroupTemplate<'_>, path: &Path<'_>, errors: &
         let key = constraint.key();
         errors.invalid_each(&list.index(index).field("key"), key, names::qualified_name(key));
     }
-    let class = group.priority_class_name();
-    if !class.is_empty() {
-        errors.invalid_each(&path.field("priorityClassName"), class, names::dns1123_subdomain(class));
-    }
+    errors.check_unless_empty(&path.field("priorityClassName"), group.priority_class_name(), names::dns1123_subdomain);
     if let Some(policy) = group.preemption_policy() {
         check_choice(policy, &POLICIES, &path.field("preemptionPolicy"), errors);
     }

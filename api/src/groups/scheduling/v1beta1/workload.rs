@@ -35,10 +35,7 @@ fn check(workload: &Object, errors: &mut Errors) {
     let spec = Workload::of(workload).spec();
     if let Some(owner) = spec.controller_ref().present() {
         let path = path.field("controllerRef");
-        let group = owner.api_group();
-        if !group.is_empty() {
-            errors.invalid_each(&path.field("apiGroup"), group, names::dns1123_subdomain(group));
-        }
+        errors.check_unless_empty(&path.field("apiGroup"), owner.api_group(), names::dns1123_subdomain);
         names::check_required_segment(owner.kind(), &path.field("kind"), errors);
         names::check_required_segment(owner.name(), &path.field("name"), errors);
     }

@@ -83,12 +83,7 @@ fn check(class: &Object, errors: &mut Errors) {
     let class = StorageClass::of(class);
     let root = Path::Root;
     let provisioner = class.provisioner();
-    if provisioner.is_empty() {
-        errors.required(&root.field("provisioner"), "");
-    } else {
-        let provisioner = provisioner.to_lowercase();
-        errors.invalid_each(&root.field("provisioner"), &provisioner, names::qualified_name(&provisioner));
-    }
+    errors.check_required(&root.field("provisioner"), &provisioner.to_lowercase(), names::qualified_name);
     parameters::check(class.parameters(), &root.field("parameters"), errors);
     let (policy, mode) = (class.reclaim_policy().unwrap_or_default(), class.volume_binding_mode().unwrap_or_default());
     if !matches!(policy, "" | "Delete" | "Retain") {

@@ -88,9 +88,7 @@ fn check(attachment: &Object, errors: &mut Errors) {
     let node = spec.node_name();
     errors.invalid_each(&path.field("nodeName"), node, names::dns1123_subdomain(node));
     names::check_csi_driver_name(attacher, &path.field("attacher"), errors);
-    if let Some(volume) = volume {
-        errors.invalid_each(&volume_path, volume, names::dns1123_subdomain(volume));
-    }
+    errors.check_if_set(&volume_path, volume, names::dns1123_subdomain);
 }
 
 fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {

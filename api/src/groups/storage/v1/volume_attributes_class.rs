@@ -37,12 +37,7 @@ fn check(class: &Object, errors: &mut Errors) {
     let class = VolumeAttributesClass::of(class);
     let root = Path::Root;
     let driver = class.driver_name();
-    if driver.is_empty() {
-        errors.required(&root.field("driverName"), "");
-    } else {
-        let driver = driver.to_lowercase();
-        errors.invalid_each(&root.field("driverName"), &driver, names::qualified_name(&driver));
-    }
+    errors.check_required(&root.field("driverName"), &driver.to_lowercase(), names::qualified_name);
     let (map, path) = (class.parameters(), root.field("parameters"));
     parameters::check(map, &path, errors);
     if map.is_empty() {

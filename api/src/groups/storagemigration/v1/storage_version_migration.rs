@@ -38,14 +38,8 @@ fn check(migration: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
     let path = path.field("resource");
     let (group, resource) = (spec.resource().group(), spec.resource().resource());
-    if !group.is_empty() {
-        errors.invalid_each(&path.field("group"), group, names::dns1123_subdomain(group));
-    }
-    if resource.is_empty() {
-        errors.required(&path.field("resource"), "");
-    } else {
-        errors.invalid_each(&path.field("resource"), resource, names::dns1035_label(resource));
-    }
+    errors.check_unless_empty(&path.field("group"), group, names::dns1123_subdomain);
+    errors.check_required(&path.field("resource"), resource, names::dns1035_label);
 }
 
 fn is_true(migration: &Object, kind: &str) -> bool {

@@ -66,12 +66,7 @@ pub(super) fn check_all(pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn check(container: Container<'_>, pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
-    let name = container.name();
-    if name.is_empty() {
-        errors.required(&path.field("name"), "");
-    } else {
-        errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
-    }
+    errors.check_required(&path.field("name"), container.name(), names::dns1123_label);
     if container.image().is_empty() {
         errors.required(&path.field("image"), "");
     }

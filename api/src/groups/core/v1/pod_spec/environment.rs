@@ -43,12 +43,7 @@ pub(super) fn check(container: Container<'_>, pod: &Pod<'_>, path: &Path<'_>, er
     for (index, variable) in container.env().iter().enumerate() {
         let path = path.field("env");
         let path = path.index(index);
-        let name = variable.name();
-        if name.is_empty() {
-            errors.required(&path.field("name"), "");
-        } else {
-            errors.invalid_each(&path.field("name"), name, names::environment_variable(name));
-        }
+        errors.check_required(&path.field("name"), variable.name(), names::environment_variable);
         if let Some(source) = variable.value_from().present() {
             check_source(source, variable.value(), &path.field("valueFrom"), errors);
             check_file_volume(source.file_key_ref().volume_name(), pod, &path.field("valueFrom"), errors);
@@ -57,10 +52,7 @@ pub(super) fn check(container: Container<'_>, pod: &Pod<'_>, path: &Path<'_>, er
     let list = path.field("envFrom");
     for (index, from) in container.env_from().iter().enumerate() {
         let path = list.index(index);
-        let prefix = from.prefix();
-        if !prefix.is_empty() {
-            errors.invalid_each(&path.field("prefix"), prefix, names::environment_variable(prefix));
-        }
+        errors.check_unless_empty(&path.field("prefix"), from.prefix(), names::environment_variable);
         let sources = [
             ("configMapRef", from.config_map_ref().present().map(|source| source.name())),
             ("secretRef", from.secret_ref().present().map(|source| source.name())),
@@ -68,10 +60,7 @@ pub(super) fn check(container: Container<'_>, pod: &Pod<'_>, path: &Path<'_>, er
         let given = sources.into_iter().filter_map(|(field, name)| Some((field, name?)));
         for (field, name) in given.clone() {
             let path = path.field(field);
-            match name {
-                "" => errors.required(&path.field("name"), ""),
-                name => errors.invalid_each(&path.field("name"), name, names::dns1123_subdomain(name)),
-            }
+            errors.check_required(&path.field("name"), name, names::dns1123_subdomain);
         }
         // Kubernetes does not say which element it is.
         match given.count() {
@@ -129,20 +118,13 @@ fn check_reference(field: &str, reference: Any<'_>, path: &Path<'_>, errors: &mu
                 }
             }
             check_no_parent(reference.path(), &path.field("path"), errors);
-            let key = reference.key();
-            if !key.is_empty() {
-                errors.invalid_each(&path.field("key"), key, names::environment_variable(key));
-            }
+            errors.check_unless_empty(&path.field("key"), reference.key(), names::environment_variable);
         }
         _ => {
             let reference = ConfigMapKeySelector::like(reference);
             let (name, key) = (reference.name(), reference.key());
             errors.invalid_each(&path.field("name"), name, names::dns1123_subdomain(name));
-            if key.is_empty() {
-                errors.required(&path.field("key"), "");
-            } else {
-                errors.invalid_each(&path.field("key"), key, names::config_map_key(key));
-            }
+            errors.check_required(&path.field("key"), key, names::config_map_key);
         }
     }
 }

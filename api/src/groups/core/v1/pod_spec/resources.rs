@@ -50,9 +50,7 @@ fn check_claims(used: List<'_, ResourceClaim<'_>>, claims: &[&str], path: &Path<
             errors.required(&path, "");
             continue;
         }
-        if !request.is_empty() {
-            errors.invalid_each(&path.field("request"), request, names::dns1123_label(request));
-        }
+        errors.check_unless_empty(&path.field("request"), request, names::dns1123_label);
         // Who uses all of a claim uses each request in it.
         let overlaps = |other: &ResourceClaim<'_>| {
             let theirs = other.request();

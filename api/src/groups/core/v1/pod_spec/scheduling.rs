@@ -60,9 +60,7 @@ fn check_toleration(toleration: Toleration<'_>, path: &Path<'_>, errors: &mut Er
     let operator = toleration.operator();
     let value = toleration.value();
     let effect = toleration.effect();
-    if !key.is_empty() {
-        errors.invalid_each(&path.field("key"), key, names::qualified_name(key));
-    }
+    errors.check_unless_empty(&path.field("key"), key, names::qualified_name);
     if key.is_empty() && operator != "Exists" {
         let detail = "operator must be Exists when `key` is empty, which means \"match all values and all keys\"";
         errors.invalid(&path.field("operator"), operator, detail);

@@ -52,11 +52,7 @@ pub(super) fn check_all<'a>(
         let before = errors.len();
         check_source(volume, pod, &path, errors);
         let name = volume.name();
-        if name.is_empty() {
-            errors.required(&path.field("name"), "");
-        } else {
-            errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
-        }
+        errors.check_required(&path.field("name"), name, names::dns1123_label);
         if known.iter().any(|known| known.name() == name) {
             errors.duplicate(&path.field("name"), name);
         }

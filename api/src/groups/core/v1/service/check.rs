@@ -61,11 +61,7 @@ fn check_external_name(spec: ServiceSpec<'_>, path: &Path<'_>, errors: &mut Erro
         }
     }
     let name = spec.external_name().trim_end_matches('.');
-    if name.is_empty() {
-        errors.required(&path.field("externalName"), "");
-    } else {
-        errors.invalid_each(&path.field("externalName"), name, names::dns1123_subdomain(name));
-    }
+    errors.check_required(&path.field("externalName"), name, names::dns1123_subdomain);
 }
 
 fn check_affinity(spec: ServiceSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
@@ -171,9 +167,7 @@ fn check_ports(ports: List<'_, ServicePort<'_>>, path: &Path<'_>, errors: &mut E
                 }
             }
         }
-        if let Some(protocol) = port.app_protocol() {
-            errors.invalid_each(&path.field("appProtocol"), protocol, names::qualified_name(protocol));
-        }
+        errors.check_if_set(&path.field("appProtocol"), port.app_protocol(), names::qualified_name);
     }
 }
 
@@ -236,9 +230,7 @@ pub(super) fn status(new: &Object, _: &Object, errors: &mut Errors) {
     for (index, point) in Service::of(new).status().load_balancer().ingress().iter().enumerate() {
         let path = path.index(index);
         let (ip, mode, host) = (point.ip(), point.ip_mode().unwrap_or_default(), point.hostname());
-        if !ip.is_empty() {
-            errors.invalid_each(&path.field("ip"), ip, names::ip(ip));
-        }
+        errors.check_unless_empty(&path.field("ip"), ip, names::ip);
         match (ip, mode) {
             (_, "") => {}
             ("", _) => errors.forbidden(&path.field("ipMode"), "may not be specified when `ip` is not set"),

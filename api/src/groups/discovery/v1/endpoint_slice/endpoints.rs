@@ -55,12 +55,8 @@ pub(super) fn check(
                 _ => {}
             }
         }
-        if let Some(name) = endpoint.node_name() {
-            errors.invalid_each(&path.field("nodeName"), name, names::dns1123_subdomain(name));
-        }
-        if let Some(name) = endpoint.hostname() {
-            errors.invalid_each(&path.field("hostname"), name, names::dns1123_label(name));
-        }
+        errors.check_if_set(&path.field("nodeName"), endpoint.node_name(), names::dns1123_subdomain);
+        errors.check_if_set(&path.field("hostname"), endpoint.hostname(), names::dns1123_label);
         if let Some(hints) = endpoint.hints().present() {
             check_hints(hints, &path.field("hints"), errors);
         }

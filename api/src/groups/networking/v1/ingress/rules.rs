@@ -30,10 +30,7 @@ pub(super) fn check_tls(entries: List<'_, IngressTLS<'_>>, path: &Path<'_>, erro
         for (index, host) in entry.hosts().iter().enumerate() {
             check_host(host, &path.field("hosts").index(index), errors);
         }
-        let secret = entry.secret_name();
-        if !secret.is_empty() {
-            errors.invalid_each(&path.field("secretName"), secret, names::dns1123_subdomain(secret));
-        }
+        errors.check_unless_empty(&path.field("secretName"), entry.secret_name(), names::dns1123_subdomain);
     }
 }
 
@@ -101,11 +98,7 @@ pub(super) fn check_backend(backend: IngressBackend<'_>, path: &Path<'_>, errors
 fn check_service(service: IngressServiceBackend<'_>, backend: &Path<'_>, errors: &mut Errors) {
     let path = backend.field("service");
     let name = service.name();
-    if name.is_empty() {
-        errors.required(&path.field("name"), "");
-    } else {
-        errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
-    }
+    errors.check_required(&path.field("name"), name, names::dns1123_label);
     let path = path.field("port");
     match (service.port().name(), service.port().number()) {
         ("", 0) => errors.required(backend, "port name or number is required"),
