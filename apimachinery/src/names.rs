@@ -267,9 +267,7 @@ pub fn check_csi_driver_name(name: &str, path: &Path<'_>, errors: &mut Errors) {
     if name.is_empty() {
         errors.required(path, "");
     }
-    if name.len() > LABEL_MAX {
-        errors.too_long(path, LABEL_MAX);
-    }
+    errors.check_length(path, name.len(), LABEL_MAX);
     errors.invalid_each(path, name, dns1123_subdomain(&name.to_lowercase()));
 }
 

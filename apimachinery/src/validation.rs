@@ -352,6 +352,20 @@ impl Errors {
         self.push(ErrorType::TooLong, path, None, format!("may not be more than {max} {bytes}"));
     }
 
+    /// Checks that a value has at most `max` bytes.
+    pub fn check_length(&mut self, path: &Path<'_>, bytes: usize, max: usize) {
+        if bytes > max {
+            self.too_long(path, max);
+        }
+    }
+
+    /// Checks that a list has at most `max` items.
+    pub fn check_count(&mut self, path: &Path<'_>, items: usize, max: usize) {
+        if items > max {
+            self.too_many(path, items, max);
+        }
+    }
+
     /// The list has more than `max` items.
     pub fn too_many(&mut self, path: &Path<'_>, actual: usize, max: usize) {
         let items = if max == 1 { "item" } else { "items" };

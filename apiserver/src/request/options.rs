@@ -306,9 +306,7 @@ fn parse_dry_run(values: &[String], errors: &mut Errors) -> bool {
 
 fn check_manager(manager: &str, errors: &mut Errors) {
     let path = Path::Root.field("fieldManager");
-    if manager.len() > MANAGER {
-        errors.too_long(&path, MANAGER);
-    }
+    errors.check_length(&path, manager.len(), MANAGER);
     if manager.chars().any(char::is_control) {
         errors.invalid(&path, manager, "should only contain printable characters");
     }

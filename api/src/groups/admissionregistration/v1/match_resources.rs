@@ -132,9 +132,7 @@ pub(super) fn check_conditions(
     path: &Path<'_>,
     errors: &mut Errors,
 ) {
-    if conditions.len() > CONDITIONS_MAX {
-        errors.too_many(path, conditions.len(), CONDITIONS_MAX);
-    }
+    errors.check_count(path, conditions.len(), CONDITIONS_MAX);
     for (index, condition) in conditions.iter().enumerate() {
         let path = path.index(index);
         let name = condition.name();

@@ -25,7 +25,5 @@ pub(crate) fn check(name: &str, path: &Path<'_>, errors: &mut Errors) {
             errors.invalid(path, signer, format!("validating label \"{label}\": {problem}"));
         }
     }
-    if name.len() > LENGTH_MAX {
-        errors.too_long(path, LENGTH_MAX);
-    }
+    errors.check_length(path, name.len(), LENGTH_MAX);
 }

@@ -52,9 +52,7 @@ fn check(object: &Object, errors: &mut Errors) {
         }
         size += key.len() + if field == "data" { text.len() } else { decoded_len(text) };
     }
-    if size > SIZE_MAX {
-        errors.too_long(&root, SIZE_MAX);
-    }
+    errors.check_length(&root, size, SIZE_MAX);
 }
 
 /// The bytes that base64 text stands for.

@@ -126,9 +126,7 @@ fn check_hostname_override(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Erro
             errors.forbidden(path, format!("may not be specified when {rival} is true"));
         }
     }
-    if name.len() > HOSTNAME_MAX {
-        errors.too_long(path, HOSTNAME_MAX);
-    }
+    errors.check_length(path, name.len(), HOSTNAME_MAX);
     errors.invalid_each(path, name, names::dns1123_subdomain(name));
 }
 

@@ -85,9 +85,7 @@ fn check(secret: &Object, errors: &mut Errors) {
         errors.invalid_each(&path.key(key), key, names::config_map_key(key));
         size += decoded_len(value);
     }
-    if size > SIZE_MAX {
-        errors.too_long(&path, SIZE_MAX);
-    }
+    errors.check_length(&path, size, SIZE_MAX);
     let kind = Secret::of(secret).type_();
     for key in REQUIRED_KEYS.iter().filter(|(name, _)| *name == kind).flat_map(|(_, keys)| *keys) {
         match data.get(key) {

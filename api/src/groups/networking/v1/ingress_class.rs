@@ -67,9 +67,7 @@ fn check(class: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
     let controller = spec.controller();
     let controller_path = path.field("controller");
-    if controller.len() > CONTROLLER_MAX {
-        errors.too_long(&controller_path, CONTROLLER_MAX);
-    }
+    errors.check_length(&controller_path, controller.len(), CONTROLLER_MAX);
     names::check_domain_prefixed_path(controller, &controller_path, errors);
     if let Some(parameters) = spec.parameters().present() {
         let path = path.field("parameters");

@@ -31,9 +31,7 @@ pub(super) fn check_qualified_name(name: &str, with_domain: bool, path: &Path<'_
         errors.required(path, "the name must not be empty");
         return;
     }
-    if identifier.len() > IDENTIFIER_MAX {
-        errors.too_long(path, IDENTIFIER_MAX);
-    }
+    errors.check_length(path, identifier.len(), IDENTIFIER_MAX);
     errors.invalid_each(path, identifier, names::c_identifier(identifier));
     if with_domain && domain.is_none() {
         errors.invalid(path, name, "a fully qualified name must be a domain and a name separated by a slash");
@@ -96,9 +94,7 @@ pub(super) fn check(device: Device<'_>, path: &Path<'_>, errors: &mut Errors) {
         }
     }
     let taints = device.taints();
-    if taints.len() > TAINTS_MAX {
-        errors.too_many(&path.field("taints"), taints.len(), TAINTS_MAX);
-    }
+    errors.check_count(&path.field("taints"), taints.len(), TAINTS_MAX);
     for (index, taint) in taints.iter().take(TAINTS_MAX).enumerate() {
         check_taint(taint, &path.field("taints").index(index), errors);
     }
@@ -113,9 +109,7 @@ fn check_attribute(attribute: DeviceAttribute<'_>, path: &Path<'_>, errors: &mut
     }
     for (field, text) in [("string", attribute.string()), ("version", attribute.version())] {
         let Some(text) = text else { continue };
-        if text.len() > VALUE_MAX {
-            errors.too_long(&path.field(field), VALUE_MAX);
-        }
+        errors.check_length(&path.field(field), text.len(), VALUE_MAX);
         if field == "version" && !names::is_semantic_version(text) {
             errors.invalid(&path.field(field), text, "must be a string compatible with semver.org spec 2.0.0");
         }

@@ -46,9 +46,7 @@ pub(super) fn check(spec: ResourceClaimSpec<'_>, path: &Path<'_>, errors: &mut E
     check_set(requests, DeviceRequest::name, REQUESTS_MAX, &path.field("requests"), errors, check_request);
     let constraints = spec.devices().constraints();
     let list = path.field("constraints");
-    if constraints.len() > CONSTRAINTS_MAX {
-        errors.too_many(&list, constraints.len(), CONSTRAINTS_MAX);
-    }
+    errors.check_count(&list, constraints.len(), CONSTRAINTS_MAX);
     for (index, constraint) in constraints.iter().take(CONSTRAINTS_MAX).enumerate() {
         let path = list.index(index);
         check_references(constraint.requests(), requests, &path, errors);

@@ -65,9 +65,7 @@ fn row(claim: &Object, now: Timestamp) -> Row {
 fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
     let path = Path::Root.field("status");
     let (list, now) = (path.field("reservedFor"), consumers(new));
-    if now.len() > CONSUMERS_MAX {
-        errors.too_many(&list, now.len(), CONSUMERS_MAX);
-    }
+    errors.check_count(&list, now.len(), CONSUMERS_MAX);
     for (index, consumer) in now.iter().take(CONSUMERS_MAX).enumerate() {
         let path = list.index(index);
         for (field, text) in [("resource", consumer.resource()), ("name", consumer.name()), ("uid", consumer.uid())] {

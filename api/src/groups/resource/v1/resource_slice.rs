@@ -94,9 +94,7 @@ fn check_pool(spec: ResourceSliceSpec<'_>, path: &Path<'_>, errors: &mut Errors)
     if name.is_empty() {
         errors.required(&path.field("name"), "");
     } else {
-        if name.len() > POOL_NAME_MAX {
-            errors.too_long(&path.field("name"), POOL_NAME_MAX);
-        }
+        errors.check_length(&path.field("name"), name.len(), POOL_NAME_MAX);
         for part in name.split('/') {
             errors.invalid_each(&path.field("name"), part, names::dns1123_subdomain(part));
         }

@@ -32,9 +32,7 @@ pub(super) fn check_rest(group: PodGroupTemplate<'_>, path: &Path<'_>, errors: &
     let topology = group.scheduling_constraints().topology();
     let list = path.field("schedulingConstraints");
     let list = list.field("topology");
-    if topology.len() > CONSTRAINTS_MAX {
-        errors.too_many(&list, topology.len(), CONSTRAINTS_MAX);
-    }
+    errors.check_count(&list, topology.len(), CONSTRAINTS_MAX);
     for (index, constraint) in topology.iter().enumerate() {
         let key = constraint.key();
         errors.invalid_each(&list.index(index).field("key"), key, names::qualified_name(key));

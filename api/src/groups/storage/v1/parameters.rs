@@ -19,7 +19,5 @@ pub(super) fn check(parameters: Entries<'_, &str>, path: &Path<'_>, errors: &mut
         }
         size += key.len() + value.len();
     }
-    if size > SIZE_MAX {
-        errors.too_long(path, SIZE_MAX);
-    }
+    errors.check_length(path, size, SIZE_MAX);
 }

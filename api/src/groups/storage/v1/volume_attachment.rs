@@ -95,13 +95,9 @@ fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
     let path = Path::Root.field("status");
     let status = VolumeAttachment::of(new).status();
     let size: usize = status.attachment_metadata().iter().map(|(key, value)| key.len() + value.len()).sum();
-    if size > METADATA_MAX {
-        errors.too_long(&path.field("attachmentMetadata"), METADATA_MAX);
-    }
+    errors.check_length(&path.field("attachmentMetadata"), size, METADATA_MAX);
     for (field, error) in [("attachError", status.attach_error()), ("detachError", status.detach_error())] {
-        if error.message().len() > ERROR_MAX {
-            errors.too_long(&path.field(field).field("message"), ERROR_MAX);
-        }
+        errors.check_length(&path.field(field).field("message"), error.message().len(), ERROR_MAX);
     }
 }
 

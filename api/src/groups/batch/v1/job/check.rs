@@ -116,9 +116,7 @@ pub(in crate::groups::batch::v1) fn check_spec(spec: JobSpec<'_>, path: &Path<'_
 fn check_manager(spec: JobSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     let Some(manager) = spec.managed_by() else { return };
     names::check_domain_prefixed_path(manager, path, errors);
-    if manager.len() > MAX_MANAGER {
-        errors.too_long(path, MAX_MANAGER);
-    }
+    errors.check_length(path, manager.len(), MAX_MANAGER);
 }
 
 fn check_mode(spec: JobSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
@@ -181,9 +179,7 @@ fn check_success_policy(spec: JobSpec<'_>, policy: SuccessPolicy<'_>, path: &Pat
     if rules.is_empty() {
         errors.required(path, "at least one rules must be specified when the successPolicy is specified");
     }
-    if rules.len() > MAX_RULES {
-        errors.too_many(path, rules.len(), MAX_RULES);
-    }
+    errors.check_count(path, rules.len(), MAX_RULES);
     let completions = spec.completions().unwrap_or(0);
     for (index, rule) in rules.iter().enumerate() {
         let path = path.index(index);
@@ -232,9 +228,7 @@ fn check_restart(spec: JobSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
 fn check_failure_policy(spec: JobSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     let path = path.field("rules");
     let rules = spec.pod_failure_policy().rules();
-    if rules.len() > MAX_RULES {
-        errors.too_many(&path, rules.len(), MAX_RULES);
-    }
+    errors.check_count(&path, rules.len(), MAX_RULES);
     for (index, rule) in rules.iter().enumerate() {
         check_failure_rule(spec, rule, &path.index(index), errors);
     }
@@ -265,9 +259,7 @@ fn check_failure_rule(spec: JobSpec<'_>, rule: PodFailurePolicyRule<'_>, path: &
         check_exit_codes(spec, codes, &path.field("onExitCodes"), errors);
     }
     let conditions_path = path.field("onPodConditions");
-    if conditions.len() > MAX_CONDITIONS {
-        errors.too_many(&conditions_path, conditions.len(), MAX_CONDITIONS);
-    }
+    errors.check_count(&conditions_path, conditions.len(), MAX_CONDITIONS);
     for (index, pattern) in conditions.iter().enumerate() {
         let path = conditions_path.index(index);
         let kind = pattern.type_();

@@ -27,9 +27,7 @@ pub(super) fn check(container: Container<'_>, pod: PodSpec<'_>, path: &Path<'_>,
 }
 
 fn check_rules(rules: List<'_, ContainerRestartRule<'_>>, path: &Path<'_>, errors: &mut Errors) {
-    if rules.len() > RULES_MAX {
-        errors.too_many(path, rules.len(), RULES_MAX);
-    }
+    errors.check_count(path, rules.len(), RULES_MAX);
     for (index, rule) in rules.iter().enumerate() {
         let path = path.index(index);
         errors.check_one_of(&path.field("action"), rule.action(), &ACTIONS);
@@ -40,9 +38,7 @@ fn check_rules(rules: List<'_, ContainerRestartRule<'_>>, path: &Path<'_>, error
         };
         errors.check_one_of(&codes_path.field("operator"), codes.operator(), &["In", "NotIn"]);
         let count = codes.values().len();
-        if count > EXIT_CODES_MAX {
-            errors.too_many(&codes_path.field("values"), count, EXIT_CODES_MAX);
-        }
+        errors.check_count(&codes_path.field("values"), count, EXIT_CODES_MAX);
     }
 }
 

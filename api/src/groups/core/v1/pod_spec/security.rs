@@ -206,9 +206,7 @@ fn check_profile(profile: SeccompProfile<'_>, field: &str, what: &str, path: &Pa
             } else if name.is_empty() {
                 errors.required(&name_path, "must be set when AppArmor type is Localhost");
             }
-            if name.len() > PROFILE_MAX {
-                errors.too_long(&name_path, PROFILE_MAX);
-            }
+            errors.check_length(&name_path, name.len(), PROFILE_MAX);
         }
         (_, Some(_)) if is_path => {
             let detail = "can only be set when seccomp type is Localhost";

@@ -125,9 +125,7 @@ fn check_columns(version: CustomResourceDefinitionVersion<'_>, path: &Path<'_>, 
             errors.invalid(&path.field("format"), format, detail);
         }
         // Spelled as upstream spells it.
-        if column.json_path().len() > crate::json_path::BYTES_MAX {
-            errors.too_long(&path.field("JSONPath"), crate::json_path::BYTES_MAX);
-        }
+        errors.check_length(&path.field("JSONPath"), column.json_path().len(), crate::json_path::BYTES_MAX);
         check_path(column.json_path(), &path.field("JSONPath"), errors);
     }
 }
@@ -175,7 +173,5 @@ fn check_selectable(
             known.push(text);
         }
     }
-    if known.len() > SELECTABLE_MAX {
-        errors.too_many(path, known.len(), SELECTABLE_MAX);
-    }
+    errors.check_count(path, known.len(), SELECTABLE_MAX);
 }
