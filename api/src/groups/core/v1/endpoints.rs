@@ -117,9 +117,7 @@ fn check_port(port: EndpointPort<'_>, is_named: bool, path: &Path<'_>, errors: &
     } else if !name.is_empty() {
         errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
     }
-    for problem in names::port_number(number) {
-        errors.invalid(&path.field("port"), number, problem);
-    }
+    errors.check_port(&path.field("port"), number);
     check_choice(port.protocol(), &["SCTP", "TCP", "UDP"], &path.field("protocol"), errors);
     errors.check_if_set(&path.field("appProtocol"), port.app_protocol(), names::qualified_name);
 }

@@ -120,16 +120,12 @@ fn check_port(port: NetworkPolicyPort<'_>, path: &Path<'_>, errors: &mut Errors)
     let (end, end_path) = (port.end_port(), path.field("endPort"));
     match (port.port().as_node(), end) {
         (Some(Node::Int(first)), end) => {
-            for problem in names::port_number(*first) {
-                errors.invalid(&path.field("port"), *first, problem);
-            }
+            errors.check_port(&path.field("port"), *first);
             let Some(end) = end else { return };
             if end < *first {
                 errors.invalid(&end_path, *first, "must be greater than or equal to `port`");
             }
-            for problem in names::port_number(end) {
-                errors.invalid(&end_path, end, problem);
-            }
+            errors.check_port(&end_path, end);
         }
         (Some(name), end) => {
             if let Some(end) = end {

@@ -165,19 +165,12 @@ fn check_ports(ports: List<'_, ContainerPort<'_>>, path: &Path<'_>, errors: &mut
         if number == 0 {
             errors.required(&path.field("containerPort"), "");
         } else {
-            check_port(number, &path.field("containerPort"), errors);
+            errors.check_port(&path.field("containerPort"), number);
         }
         if port.host_port() != 0 {
-            check_port(port.host_port(), &path.field("hostPort"), errors);
+            errors.check_port(&path.field("hostPort"), port.host_port());
         }
         check_choice(port.protocol(), &["SCTP", "TCP", "UDP"], &path.field("protocol"), errors);
-    }
-}
-
-/// Checks the number of a port.
-pub(super) fn check_port(port: i64, path: &Path<'_>, errors: &mut Errors) {
-    for problem in names::port_number(port) {
-        errors.invalid(path, port, problem);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Validation of probes and lifecycle hooks.
 
-use super::{check_choice, check_listed, check_not_negative, container};
+use super::{check_choice, check_listed, check_not_negative};
 use crate::names;
 use crate::validation::{Errors, Path};
 use crate::view::core::v1::{HTTPGetAction, Lifecycle, LifecycleHandler, PodSpec, Probe, SleepAction};
@@ -86,9 +86,7 @@ fn check_handler(holder: Probe<'_>, path: &Path<'_>, errors: &mut Errors) {
             "exec" if holder.exec().command().is_empty() => errors.required(&path.field("command"), ""),
             "httpGet" => check_http(holder.http_get(), &path, errors),
             "tcpSocket" => check_target(holder.tcp_socket().port(), &path, errors),
-            "grpc" => {
-                container::check_port(holder.grpc().port(), &path.field("port"), errors);
-            }
+            "grpc" => errors.check_port(&path.field("port"), holder.grpc().port()),
             _ => {}
         }
     }
@@ -118,6 +116,6 @@ fn check_target(port: Any<'_>, path: &Path<'_>, errors: &mut Errors) {
     let path = path.field("port");
     match port.as_str() {
         Some(name) => errors.invalid_each(&path, name, names::port_name(name)),
-        None => container::check_port(port.as_i64().unwrap_or(0), &path, errors),
+        None => errors.check_port(&path, port.as_i64().unwrap_or(0)),
     }
 }

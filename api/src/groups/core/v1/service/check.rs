@@ -89,11 +89,7 @@ fn check_external(service: &Object, path: &Path<'_>, errors: &mut Errors) {
     let port_path = path.field("healthCheckNodePort");
     match (needs_health_check(service), port) {
         (true, 0) => errors.required(&port_path, ""),
-        (true, port) => {
-            for problem in names::port_number(port) {
-                errors.invalid(&port_path, port, problem);
-            }
-        }
+        (true, port) => errors.check_port(&port_path, port),
         (false, 0) => {}
         (false, port) => {
             let detail = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
@@ -153,19 +149,11 @@ fn check_ports(ports: List<'_, ServicePort<'_>>, path: &Path<'_>, errors: &mut E
             errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
             port_names.insert(name);
         }
-        let number = port.port();
-        for problem in names::port_number(number) {
-            errors.invalid(&path.field("port"), number, problem);
-        }
+        errors.check_port(&path.field("port"), port.port());
         check_choice(port.protocol(), &["SCTP", "TCP", "UDP"], &path.field("protocol"), errors);
         match port.target_port().as_str() {
             Some(name) => errors.invalid_each(&path.field("targetPort"), name, names::port_name(name)),
-            None => {
-                let target = port.target_port().as_i64().unwrap_or(0);
-                for problem in names::port_number(target) {
-                    errors.invalid(&path.field("targetPort"), target, problem);
-                }
-            }
+            None => errors.check_port(&path.field("targetPort"), port.target_port().as_i64().unwrap_or(0)),
         }
         errors.check_if_set(&path.field("appProtocol"), port.app_protocol(), names::qualified_name);
     }

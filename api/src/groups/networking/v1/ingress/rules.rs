@@ -102,11 +102,7 @@ fn check_service(service: IngressServiceBackend<'_>, backend: &Path<'_>, errors:
     let path = path.field("port");
     match (service.port().name(), service.port().number()) {
         ("", 0) => errors.required(backend, "port name or number is required"),
-        ("", number) => {
-            for problem in names::port_number(number) {
-                errors.invalid(&path.field("number"), number, problem);
-            }
-        }
+        ("", number) => errors.check_port(&path.field("number"), number),
         (name, 0) => errors.invalid_each(&path.field("name"), name, names::port_name(name)),
         _ => errors.invalid(backend, "", "cannot set both port name & port number"),
     }
