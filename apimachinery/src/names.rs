@@ -218,9 +218,7 @@ pub fn cidr(range: &str) -> Vec<String> {
 
 /// Checks a name that has to be there and is safe as one segment of a URL path.
 pub fn check_required_segment(name: &str, path: &Path<'_>, errors: &mut Errors) {
-    if name.is_empty() {
-        errors.required(path, "");
-    }
+    errors.check_not_empty(path, name);
     errors.invalid_each(path, name, path_segment(name));
 }
 
@@ -264,9 +262,7 @@ pub fn c_identifier(name: &str) -> Vec<String> {
 
 /// Checks the name of a storage or device driver: a DNS-1123 subdomain, in either case, no longer than a label.
 pub fn check_csi_driver_name(name: &str, path: &Path<'_>, errors: &mut Errors) {
-    if name.is_empty() {
-        errors.required(path, "");
-    }
+    errors.check_not_empty(path, name);
     errors.check_length(path, name.len(), LABEL_MAX);
     errors.invalid_each(path, name, dns1123_subdomain(&name.to_lowercase()));
 }

@@ -329,6 +329,13 @@ impl Errors {
         self.push(ErrorType::Duplicate, path, Some(value.into()), "");
     }
 
+    /// Reports an empty text as missing.
+    pub fn check_not_empty(&mut self, path: &Path<'_>, value: &str) {
+        if value.is_empty() {
+            self.required(path, "");
+        }
+    }
+
     /// The field may not be given, or not changed.
     pub fn forbidden(&mut self, path: &Path<'_>, detail: impl Into<String>) {
         self.push(ErrorType::Forbidden, path, None, detail);

@@ -40,11 +40,8 @@ fn check_url(url: &str, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn check_service(service: ServiceReference<'_>, path: &Path<'_>, errors: &mut Errors) {
-    for (field, text) in [("name", service.name()), ("namespace", service.namespace())] {
-        if text.is_empty() {
-            errors.required(&path.field(field), "");
-        }
-    }
+    errors.check_not_empty(&path.field("name"), service.name());
+    errors.check_not_empty(&path.field("namespace"), service.namespace());
     let port = service.port().unwrap_or(0);
     let problems = names::port_number(port);
     if !problems.is_empty() {

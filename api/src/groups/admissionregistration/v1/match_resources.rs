@@ -105,9 +105,7 @@ fn check_resources(rule: RuleWithOperations<'_>, path: &Path<'_>, errors: &mut E
     for (index, item) in all.iter().enumerate() {
         let path = path.index(index);
         let Some((resource, part)) = item.split_once('/') else {
-            if item.is_empty() {
-                errors.required(&path, "");
-            }
+            errors.check_not_empty(&path, item);
             continue;
         };
         for covering in [format!("{resource}/*"), format!("*/{part}")] {
@@ -136,9 +134,7 @@ pub(super) fn check_conditions(
     for (index, condition) in conditions.iter().enumerate() {
         let path = path.index(index);
         let name = condition.name();
-        if condition.expression().trim().is_empty() {
-            errors.required(&path.field("expression"), "");
-        }
+        errors.check_not_empty(&path.field("expression"), condition.expression().trim());
         compiler.check(condition.expression().trim(), Usage::Condition, &path.field("expression"), errors);
         if name.is_empty() {
             errors.required(&path.field("name"), "");

@@ -141,11 +141,8 @@ fn check_server(spec: APIServiceSpec<'_>, path: &Path<'_>, errors: &mut Errors) 
         let detail = format!("{group}/{version} is built in, and cannot be served by a Service");
         errors.forbidden(&path.field("service"), detail);
     }
-    for (field, text) in [("namespace", reference.namespace()), ("name", reference.name())] {
-        if text.is_empty() {
-            errors.required(&path.field("service").field(field), "");
-        }
-    }
+    errors.check_not_empty(&path.field("service").field("namespace"), reference.namespace());
+    errors.check_not_empty(&path.field("service").field("name"), reference.name());
     let port = reference.port().unwrap_or_default();
     for problem in names::port_number(port) {
         errors.invalid(&path.field("service").field("port"), port, format!("port is not valid: {problem}"));

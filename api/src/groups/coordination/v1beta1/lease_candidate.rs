@@ -51,13 +51,9 @@ fn row(candidate: &Object, now: Timestamp) -> Row {
 fn check(candidate: &Object, errors: &mut Errors) {
     let spec = LeaseCandidate::of(candidate).spec();
     let path = Path::Root.field("spec");
-    for (field, text) in
-        [("leaseName", spec.lease_name()), ("binaryVersion", spec.binary_version()), ("strategy", spec.strategy())]
-    {
-        if text.is_empty() {
-            errors.required(&path.field(field), "");
-        }
-    }
+    errors.check_not_empty(&path.field("leaseName"), spec.lease_name());
+    errors.check_not_empty(&path.field("binaryVersion"), spec.binary_version());
+    errors.check_not_empty(&path.field("strategy"), spec.strategy());
     if spec.strategy() == OLDEST_EMULATION && spec.emulation_version().is_empty() {
         errors.required(&path.field("emulationVersion"), "must be specified when strategy is 'OldestEmulationVersion'");
     }

@@ -26,7 +26,5 @@ fn check(binding: &Object, errors: &mut Errors) {
     if !matches!(kind, "" | "Node") {
         errors.not_supported(&target.field("kind"), kind, &["Node", "<empty>"]);
     }
-    if binding.target().name().is_empty() {
-        errors.required(&target.field("name"), "");
-    }
+    errors.check_not_empty(&target.field("name"), binding.target().name());
 }

@@ -112,16 +112,12 @@ pub(crate) fn check_as(event: &Object, reporter: &str, errors: &mut Errors) {
         return;
     }
     let controller = event.reporting_component();
-    if controller.is_empty() {
-        errors.required(&root.field(reporter), "");
-    }
+    errors.check_not_empty(&root.field(reporter), controller);
     errors.invalid_each(&root.field(reporter), controller, names::qualified_name(controller));
     for (field, text) in
         [("reportingInstance", event.reporting_instance()), ("action", event.action()), ("reason", event.reason())]
     {
-        if text.is_empty() {
-            errors.required(&root.field(field), "");
-        }
+        errors.check_not_empty(&root.field(field), text);
         check_length(text, field, 128, errors);
     }
     check_length(event.message(), "message", 1024, errors);

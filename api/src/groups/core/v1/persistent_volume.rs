@@ -190,9 +190,7 @@ fn check_sources(spec: PersistentVolumeSpec<'_>, path: &Path<'_>, errors: &mut E
     check_volume_source(name, source, &source_path, errors);
     match name {
         "local" => {
-            if spec.local().path().is_empty() {
-                errors.required(&source_path.field("path"), "");
-            }
+            errors.check_not_empty(&source_path.field("path"), spec.local().path());
             if !spec.node_affinity().is_set() {
                 errors.required(&path.field("nodeAffinity"), "Local volume requires node affinity");
             }
@@ -211,9 +209,7 @@ fn check_sources(spec: PersistentVolumeSpec<'_>, path: &Path<'_>, errors: &mut E
 }
 
 fn check_csi(source: CSIPersistentVolumeSource<'_>, path: &Path<'_>, errors: &mut Errors) {
-    if source.volume_handle().is_empty() {
-        errors.required(&path.field("volumeHandle"), "");
-    }
+    errors.check_not_empty(&path.field("volumeHandle"), source.volume_handle());
     // Kubernetes does not look at nodeStageSecretRef.
     for (field, secret) in [
         ("controllerPublishSecretRef", source.controller_publish_secret_ref()),

@@ -254,11 +254,8 @@ fn check_sources(spec: PersistentVolumeClaimSpec<'_>, path: &Path<'_>, errors: &
 }
 
 fn check_source(source: TypedObjectReference<'_>, path: &Path<'_>, errors: &mut Errors) {
-    for (field, value) in [("name", source.name()), ("kind", source.kind())] {
-        if value.is_empty() {
-            errors.required(&path.field(field), "");
-        }
-    }
+    errors.check_not_empty(&path.field("name"), source.name());
+    errors.check_not_empty(&path.field("kind"), source.kind());
     let (group, kind) = (source.api_group().unwrap_or_default(), source.kind());
     if group.is_empty() && kind != "PersistentVolumeClaim" {
         errors.invalid(path, kind, "must be 'PersistentVolumeClaim' when referencing the default apiGroup");

@@ -14,8 +14,6 @@ pub(super) fn check(object: &Object, errors: &mut Errors) {
         if conditions.iter().take(index).any(|before| before.type_() == kind) {
             errors.duplicate(&path.field("type"), kind);
         }
-        if kind.is_empty() {
-            errors.required(&path.field("type"), "");
-        }
+        errors.check_not_empty(&path.field("type"), kind);
     }
 }

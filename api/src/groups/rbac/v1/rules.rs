@@ -122,9 +122,7 @@ pub(super) fn check_binding(binding: &Object, kinds: &[&str], errors: &mut Error
 
 fn check_subject(subject: Subject<'_>, for_cluster: bool, path: &Path<'_>, errors: &mut Errors) {
     let (kind, name, group) = (subject.kind(), subject.name(), subject.api_group());
-    if name.is_empty() {
-        errors.required(&path.field("name"), "");
-    }
+    errors.check_not_empty(&path.field("name"), name);
     match kind {
         "ServiceAccount" => {
             errors.check_unless_empty(&path.field("name"), name, names::dns1123_subdomain);

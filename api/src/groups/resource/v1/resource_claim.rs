@@ -68,11 +68,9 @@ fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
     errors.check_count(&list, now.len(), CONSUMERS_MAX);
     for (index, consumer) in now.iter().take(CONSUMERS_MAX).enumerate() {
         let path = list.index(index);
-        for (field, text) in [("resource", consumer.resource()), ("name", consumer.name()), ("uid", consumer.uid())] {
-            if text.is_empty() {
-                errors.required(&path.field(field), "");
-            }
-        }
+        errors.check_not_empty(&path.field("resource"), consumer.resource());
+        errors.check_not_empty(&path.field("name"), consumer.name());
+        errors.check_not_empty(&path.field("uid"), consumer.uid());
         if now.iter().take(index).any(|before| before.uid() == consumer.uid()) {
             errors.duplicate(&path, consumer.uid());
         }
@@ -111,9 +109,7 @@ fn check_allocation(
         crate::names::check_csi_driver_name(result.driver(), &path.field("driver"), errors);
         let device = result.device();
         errors.invalid_each(&path.field("device"), device, crate::names::dns1123_label(device));
-        if result.pool().is_empty() {
-            errors.required(&path.field("pool"), "");
-        }
+        errors.check_not_empty(&path.field("pool"), result.pool());
     }
 }
 

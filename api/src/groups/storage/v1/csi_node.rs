@@ -61,9 +61,7 @@ fn check(node: &Object, errors: &mut Errors) {
         }
         let keys = driver.topology_keys();
         for (index, key) in keys.iter().enumerate() {
-            if key.is_empty() {
-                errors.required(&path, "");
-            }
+            errors.check_not_empty(&path, key);
             if keys.iter().take(index).any(|before| before == key) {
                 errors.duplicate(&path, key);
             }

@@ -68,9 +68,7 @@ fn check(attachment: &Object, errors: &mut Errors) {
     let spec = VolumeAttachment::of(attachment).spec();
     let path = Path::Root.field("spec");
     let attacher = spec.attacher();
-    if attacher.is_empty() {
-        errors.required(&path.field("attacher"), "");
-    }
+    errors.check_not_empty(&path.field("attacher"), attacher);
     let source = path.field("source");
     let volume = spec.source().persistent_volume_name();
     let inline = spec.source().inline_volume_spec().present();

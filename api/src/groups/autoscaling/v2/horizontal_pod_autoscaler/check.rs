@@ -46,12 +46,8 @@ pub(super) fn autoscaler(autoscaler: &Object, errors: &mut Errors) {
 }
 
 fn check_reference(reference: CrossVersionObjectReference<'_>, path: &Path<'_>, errors: &mut Errors) {
-    for (field, value) in [("kind", reference.kind()), ("name", reference.name())] {
-        if value.is_empty() {
-            errors.required(&path.field(field), "");
-        }
-        errors.invalid_each(&path.field(field), value, names::path_segment(value));
-    }
+    names::check_required_segment(reference.kind(), &path.field("kind"), errors);
+    names::check_required_segment(reference.name(), &path.field("name"), errors);
     let version = reference.api_version();
     if version.matches('/').count() > 1 {
         errors.invalid(&path.field("apiVersion"), version, format!("unexpected GroupVersion string: {version}"));

@@ -57,9 +57,7 @@ fn check_generated(job: &Object, errors: &mut Errors) {
     if Job::of(job).spec().manual_selector() == Some(true) {
         return;
     }
-    if job.uid().is_empty() {
-        errors.required(&Path::Root.field("metadata").field("uid"), "");
-    }
+    errors.check_not_empty(&Path::Root.field("metadata").field("uid"), job.uid());
     let expected = [
         (LEGACY_CONTROLLER_UID, job.uid()),
         (LEGACY_JOB_NAME, job.name()),

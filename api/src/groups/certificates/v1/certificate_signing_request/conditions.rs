@@ -57,9 +57,7 @@ pub(super) fn check(request: &Object, errors: &mut Errors) {
         let path = path.index(index);
         let (kind, status) = (condition.type_(), condition.status());
         let before = |kind: &str| conditions.iter().take(index).any(|before| before.type_() == kind);
-        if kind.is_empty() {
-            errors.required(&path.field("type"), "");
-        }
+        errors.check_not_empty(&path.field("type"), kind);
         let allowed = if FINAL.contains(&kind) { &["True"][..] } else { &["False", "True", "Unknown"] };
         check_choice(status, allowed, &path.field("status"), errors);
         if kind == "Approved" && before("Denied") || kind == "Denied" && before("Approved") {

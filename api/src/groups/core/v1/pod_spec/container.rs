@@ -67,9 +67,7 @@ pub(super) fn check_all(pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
 
 fn check(container: Container<'_>, pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
     errors.check_required(&path.field("name"), container.name(), names::dns1123_label);
-    if container.image().is_empty() {
-        errors.required(&path.field("image"), "");
-    }
+    errors.check_not_empty(&path.field("image"), container.image());
     check_choice(
         container.termination_message_policy(),
         &["File", "FallbackToLogsOnError"],

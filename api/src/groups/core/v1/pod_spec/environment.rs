@@ -110,13 +110,9 @@ fn check_reference(field: &str, reference: Any<'_>, path: &Path<'_>, errors: &mu
         "resourceFieldRef" => check_resource(ResourceFieldSelector::of(reference), path, errors),
         "fileKeyRef" => {
             let reference = FileKeySelector::of(reference);
-            for (name, value) in
-                [("volumeName", reference.volume_name()), ("path", reference.path()), ("key", reference.key())]
-            {
-                if value.is_empty() {
-                    errors.required(&path.field(name), "");
-                }
-            }
+            errors.check_not_empty(&path.field("volumeName"), reference.volume_name());
+            errors.check_not_empty(&path.field("path"), reference.path());
+            errors.check_not_empty(&path.field("key"), reference.key());
             check_no_parent(reference.path(), &path.field("path"), errors);
             errors.check_unless_empty(&path.field("key"), reference.key(), names::environment_variable);
         }

@@ -14,12 +14,6 @@ use crate::view::core::v1::{
 const TOKEN_MAX: i64 = 1 << 32;
 const KEY_TYPES: [&str; 6] = ["RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"];
 
-fn require(value: &str, path: &Path<'_>, errors: &mut Errors) {
-    if value.is_empty() {
-        errors.required(path, "");
-    }
-}
-
 fn check_mode(mode: Option<i64>, path: &Path<'_>, errors: &mut Errors) {
     if let Some(mode) = mode.filter(|mode| !(0..=0o777).contains(mode)) {
         errors.invalid(path, mode, "must be a number between 0 and 0777 (octal), both inclusive");
@@ -40,8 +34,8 @@ pub(super) fn check_data(source: ConfigMapVolumeSource<'_>, path: &Path<'_>, err
     for (index, item) in source.items().iter().enumerate() {
         let path = path.field("items");
         let path = path.index(index);
-        require(item.key(), &path.field("key"), errors);
-        require(item.path(), &path.field("path"), errors);
+        errors.check_not_empty(&path.field("key"), item.key());
+        errors.check_not_empty(&path.field("path"), item.path());
         check_file_path(item.path(), &path.field("path"), errors);
         check_mode(item.mode(), &path.field("mode"), errors);
     }
@@ -51,7 +45,7 @@ pub(super) fn check_data(source: ConfigMapVolumeSource<'_>, path: &Path<'_>, err
 pub(super) fn check_downward(source: DownwardAPIVolumeSource<'_>, path: &Path<'_>, errors: &mut Errors) {
     check_mode(source.default_mode(), &path.field("defaultMode"), errors);
     for item in source.items() {
-        require(item.path(), &path.field("path"), errors);
+        errors.check_not_empty(&path.field("path"), item.path());
         check_file_path(item.path(), &path.field("path"), errors);
         match (item.field_ref().present(), item.resource_field_ref().present()) {
             (Some(reference), other) => {
@@ -84,7 +78,7 @@ pub(super) fn check_projected(source: ProjectedVolumeSource<'_>, volume: &Path<'
             let data = ConfigMapVolumeSource::like(source);
             match field {
                 "secret" | "configMap" => {
-                    require(data.name(), &path.field("name"), errors);
+                    errors.check_not_empty(&path.field("name"), data.name());
                     check_data(data, &path, errors);
                 }
                 "downwardAPI" => check_downward(DownwardAPIVolumeSource::like(source), &path, errors),
@@ -123,7 +117,7 @@ fn check_token(source: ServiceAccountTokenProjection<'_>, path: &Path<'_>, volum
     if seconds > TOKEN_MAX {
         errors.invalid(&seconds_path, seconds, "may not specify a duration larger than 2^32 seconds");
     }
-    require(source.path(), &volume.field("path"), errors);
+    errors.check_not_empty(&volume.field("path"), source.path());
     check_file_path(source.path(), &volume.field("path"), errors);
 }
 
@@ -133,7 +127,7 @@ fn check_trust_bundle(source: ClusterTrustBundleProjection<'_>, path: &Path<'_>,
         (None, None) => errors.required(path, "either name or signerName must be specified"),
         _ => {}
     }
-    require(source.path(), &path.field("path"), errors);
+    errors.check_not_empty(&path.field("path"), source.path());
     check_file_path(source.path(), &path.field("path"), errors);
 }
 

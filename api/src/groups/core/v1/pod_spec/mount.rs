@@ -17,9 +17,7 @@ fn check_mounts(container: Container<'_>, pod: &Pod<'_>, list: &Path<'_>, errors
     for (index, mount) in container.volume_mounts().iter().enumerate() {
         let path = list.index(index);
         let (name, target) = (mount.name(), mount.mount_path());
-        if name.is_empty() {
-            errors.required(&path.field("name"), "");
-        }
+        errors.check_not_empty(&path.field("name"), name);
         if pod.volume(name).is_none() {
             errors.not_found(&path.field("name"), name);
         }
@@ -77,9 +75,7 @@ fn check_devices(container: Container<'_>, pod: &Pod<'_>, list: &Path<'_>, error
         let (name_path, target_path) = (path.field("name"), path.field("devicePath"));
         let (name, target) = (device.name(), device.device_path());
         let before = || devices.iter().take(index);
-        if name.is_empty() {
-            errors.required(&name_path, "");
-        }
+        errors.check_not_empty(&name_path, name);
         match pod.volume(name) {
             None => errors.not_found(&name_path, name),
             Some(volume) if !volume.persistent_volume_claim().is_set() && !volume.ephemeral().is_set() => {

@@ -96,9 +96,7 @@ fn check_handler(holder: Probe<'_>, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn check_http(handler: HTTPGetAction<'_>, path: &Path<'_>, errors: &mut Errors) {
-    if handler.path().is_empty() {
-        errors.required(&path.field("path"), "");
-    }
+    errors.check_not_empty(&path.field("path"), handler.path());
     check_target(handler.port(), path, errors);
     check_choice(handler.scheme(), &["HTTP", "HTTPS"], &path.field("scheme"), errors);
     for header in handler.http_headers() {

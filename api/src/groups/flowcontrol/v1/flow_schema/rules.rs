@@ -54,9 +54,7 @@ fn check_subject(subject: Subject<'_>, path: &Path<'_>, errors: &mut Errors) {
 
 fn check_named(named: ServiceAccountSubject<'_>, kind: &str, path: &Path<'_>, errors: &mut Errors) {
     let (name, namespace) = (named.name(), named.namespace());
-    if name.is_empty() {
-        errors.required(&path.field("name"), "");
-    }
+    errors.check_not_empty(&path.field("name"), name);
     if kind != "serviceAccount" {
         return;
     }

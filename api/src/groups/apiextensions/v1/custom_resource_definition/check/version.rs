@@ -111,9 +111,7 @@ fn check_scale(version: CustomResourceDefinitionVersion<'_>, path: &Path<'_>, er
 fn check_columns(version: CustomResourceDefinitionVersion<'_>, path: &Path<'_>, errors: &mut Errors) {
     for (index, column) in version.additional_printer_columns().iter().enumerate() {
         let path = path.index(index);
-        if column.name().is_empty() {
-            errors.required(&path.field("name"), "");
-        }
+        errors.check_not_empty(&path.field("name"), column.name());
         match column.type_() {
             "" => errors.required(&path.field("type"), format!("must be one of {}", COLUMN_TYPES.join(","))),
             ty if COLUMN_TYPES.contains(&ty) => {}
