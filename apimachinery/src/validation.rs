@@ -312,6 +312,18 @@ impl Errors {
         }
     }
 
+    /// Checks each text of a list by a rule.
+    pub fn check_each<'a>(
+        &mut self,
+        path: &Path<'_>,
+        values: impl Iterator<Item = &'a str>,
+        rule: impl Fn(&str) -> Vec<String>,
+    ) {
+        for (index, value) in values.enumerate() {
+            self.invalid_each(&path.index(index), value, rule(value));
+        }
+    }
+
     /// The field must be given.
     pub fn required(&mut self, path: &Path<'_>, detail: impl Into<String>) {
         self.push(ErrorType::Required, path, None, detail);

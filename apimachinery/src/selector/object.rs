@@ -97,8 +97,6 @@ pub fn check_object(selector: Option<&Node>, path: &Path<'_>, errors: &mut Error
         }
         let key = expression.key();
         errors.invalid_each(&path.field("key"), key, names::qualified_name(key));
-        for (index, value) in expression.values().iter().enumerate() {
-            errors.invalid_each(&path.field("values").index(index), value, names::label_value(value));
-        }
+        errors.check_each(&path.field("values"), expression.values().iter(), names::label_value);
     }
 }

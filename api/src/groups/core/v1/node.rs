@@ -156,9 +156,7 @@ fn check(node: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
     let path = path.field("podCIDRs");
     let ranges = spec.pod_cidrs().to_vec();
-    for (index, range) in ranges.iter().enumerate() {
-        errors.invalid_each(&path.index(index), range, names::cidr(range));
-    }
+    errors.check_each(&path, ranges.iter().copied(), names::cidr);
     let is_pair = || ranges.len() == 2 && ranges[0].contains(':') != ranges[1].contains(':');
     if ranges.len() > 1 && !is_pair() {
         let detail = "may specify no more than one CIDR for each IP family";

@@ -134,9 +134,7 @@ fn check_host_aliases(aliases: List<'_, HostAlias<'_>>, path: &Path<'_>, errors:
     for (index, alias) in aliases.iter().enumerate() {
         let path = path.index(index);
         errors.invalid_each(&path.field("ip"), alias.ip(), names::ip(alias.ip()));
-        for (index, name) in alias.hostnames().iter().enumerate() {
-            errors.invalid_each(&path.field("hostnames").index(index), name, names::dns1123_subdomain(name));
-        }
+        errors.check_each(&path.field("hostnames"), alias.hostnames().iter(), names::dns1123_subdomain);
     }
 }
 
@@ -158,9 +156,7 @@ fn check_dns(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
         let shown = config.nameservers().shown();
         errors.invalid(&path.field("nameservers"), shown, "must not have more than 3 nameservers");
     }
-    for (index, server) in servers.iter().enumerate() {
-        errors.invalid_each(&path.field("nameservers").index(index), server, names::ip(server));
-    }
+    errors.check_each(&path.field("nameservers"), servers.iter(), names::ip);
     let searches: Vec<&str> = config.searches().to_vec();
     let searches_path = path.field("searches");
     let shown = || config.searches().shown();

@@ -134,7 +134,7 @@ fn check_node_term(term: NodeSelectorTerm<'_>, check_values: bool, path: &Path<'
         let key = requirement.key();
         errors.invalid_each(&path.field("key"), key, names::qualified_name(key));
         if check_values {
-            check_each(values, names::label_value, &path.field("values"), errors);
+            errors.check_each(&path.field("values"), values.iter(), names::label_value);
         }
     }
     for (index, requirement) in term.match_fields().iter().enumerate() {
@@ -154,15 +154,9 @@ fn check_node_field(requirement: NodeSelectorRequirement<'_>, path: &Path<'_>, e
         operator => errors.invalid(&path.field("operator"), operator, "not a valid selector operator"),
     }
     if key == "metadata.name" {
-        check_each(values, names::dns1123_subdomain, &path.field("values"), errors);
+        errors.check_each(&path.field("values"), values.iter(), names::dns1123_subdomain);
     } else {
         errors.invalid(&path.field("key"), key, "not a valid field selector key");
-    }
-}
-
-fn check_each(values: List<'_, &str>, rule: fn(&str) -> Vec<String>, path: &Path<'_>, errors: &mut Errors) {
-    for (index, value) in values.iter().enumerate() {
-        errors.invalid_each(&path.index(index), value, rule(value));
     }
 }
 
@@ -209,9 +203,7 @@ fn check_label_keys(term: PodAffinityTerm<'_>, path: &Path<'_>, errors: &mut Err
             errors.forbidden(&path, "must not be specified when labelSelector is not set");
             continue;
         }
-        for (index, key) in keys.iter().enumerate() {
-            errors.invalid_each(&path.index(index), key, names::qualified_name(key));
-        }
+        errors.check_each(&path, keys.iter(), names::qualified_name);
     }
     let Some(selector) = selector else { return };
     let mismatched = term.mismatch_label_keys();

@@ -33,9 +33,7 @@ pub(super) fn service(service: &Object, errors: &mut Errors) {
     check_ports(ports, &path.field("ports"), errors);
     crate::meta::check_labels(spec.selector().as_map(), &path.field("selector"), errors);
     check_affinity(spec, &path, errors);
-    for (index, address) in spec.external_ips().iter().enumerate() {
-        errors.invalid_each(&path.field("externalIPs").index(index), address, names::endpoint_ip(address));
-    }
+    errors.check_each(&path.field("externalIPs"), spec.external_ips().iter(), names::endpoint_ip);
     check_choice(kind, &TYPES, &path.field("type"), errors);
     if kind == "ClusterIP" {
         for (index, _) in ports.iter().enumerate().filter(|(_, port)| port.node_port() != 0) {
@@ -108,9 +106,7 @@ fn check_load_balancer(spec: ServiceSpec<'_>, kind: &str, path: &Path<'_>, error
     if !balanced && !ranges.is_empty() {
         errors.forbidden(&ranges_path, ONLY);
     }
-    for (index, range) in ranges.iter().map(str::trim).enumerate() {
-        errors.invalid_each(&ranges_path.index(index), range, names::cidr(range));
-    }
+    errors.check_each(&ranges_path, ranges.iter().map(str::trim), names::cidr);
     for (field, is_set) in [
         ("allocateLoadBalancerNodePorts", spec.allocate_load_balancer_node_ports().is_some()),
         ("loadBalancerClass", spec.load_balancer_class().is_some()),
