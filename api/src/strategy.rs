@@ -70,6 +70,11 @@ pub struct Subresource {
 }
 
 impl Subresource {
+    /// The `status` of a kind.
+    pub(crate) const fn status(kind: &'static str) -> Self {
+        Self { name: "status", group: "", version: "", kind, verbs: READ_AND_CHANGE }
+    }
+
     /// True for what is no object but a way to something else: `exec`, `attach`, `portforward`, `proxy`.
     pub fn is_connection(&self) -> bool {
         matches!(self.name, "attach" | "exec" | "portforward" | "proxy")

@@ -7,7 +7,7 @@ use crate::admissionregistration::expressions::{Compiler, Usage};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Kind, READ_AND_CHANGE, Subresource};
+use crate::strategy::{Kind, Subresource};
 use crate::table::{Row, age_column, column, integer, name_column};
 use crate::validation::{Errors, Path};
 use crate::view::View as _;
@@ -22,13 +22,7 @@ pub static KIND: Kind = Kind {
     plural: "validatingadmissionpolicies",
     singular: "validatingadmissionpolicy",
     kind: "ValidatingAdmissionPolicy",
-    subresources: &[Subresource {
-        name: "status",
-        group: "",
-        version: "",
-        kind: "ValidatingAdmissionPolicy",
-        verbs: READ_AND_CHANGE,
-    }],
+    subresources: &[Subresource::status("ValidatingAdmissionPolicy")],
     ty: &types::ADMISSIONREGISTRATION_V1_VALIDATING_ADMISSION_POLICY,
     columns: &[
         name_column(),

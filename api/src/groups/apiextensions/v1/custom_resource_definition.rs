@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Scope, Subresource};
+use crate::strategy::{Generation, Kind, Scope, Subresource};
 use crate::structural::{is_known_format, visit};
 use crate::table::{Column, Row, column, name_column};
 use crate::validation::{Errors, quoted};
@@ -29,13 +29,7 @@ pub static KIND: Kind = Kind {
     short_names: &["crd", "crds"],
     categories: &["api-extensions"],
     scope: Scope::Cluster,
-    subresources: &[Subresource {
-        name: "status",
-        group: "",
-        version: "",
-        kind: "CustomResourceDefinition",
-        verbs: READ_AND_CHANGE,
-    }],
+    subresources: &[Subresource::status("CustomResourceDefinition")],
     ty: &types::APIEXTENSIONS_V1_CUSTOM_RESOURCE_DEFINITION,
     columns: &[
         name_column(),

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Kind, READ_AND_CHANGE, Scope, Subresource};
+use crate::strategy::{Kind, Scope, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Struct;
@@ -23,7 +23,7 @@ pub static KIND: Kind = Kind {
     kind: "APIService",
     categories: &["api-extensions"],
     scope: Scope::Cluster,
-    subresources: &[Subresource { name: "status", group: "", version: "", kind: "APIService", verbs: READ_AND_CHANGE }],
+    subresources: &[Subresource::status("APIService")],
     ty: &types::APIREGISTRATION_V1_API_SERVICE,
     columns: &[
         name_column(),

@@ -8,7 +8,7 @@ use crate::meta::shown_in_full;
 use crate::object::Object;
 use crate::schema::types;
 use crate::selector::{self, LabelSelector};
-use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
+use crate::strategy::{Generation, Kind, Subresource};
 use crate::table::{Row, age_column, column, integer, name_column, wide};
 use crate::validation::{Errors, Path, Value};
 use crate::value::Struct;
@@ -26,7 +26,7 @@ pub static KIND: Kind = Kind {
     kind: "DaemonSet",
     short_names: &["ds"],
     categories: &["all"],
-    subresources: &[Subresource { name: "status", group: "", version: "", kind: "DaemonSet", verbs: READ_AND_CHANGE }],
+    subresources: &[Subresource::status("DaemonSet")],
     ty: &types::APPS_V1_DAEMON_SET,
     columns: &[
         name_column(),

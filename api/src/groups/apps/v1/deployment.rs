@@ -25,7 +25,7 @@ pub static KIND: Kind = Kind {
     categories: &["all"],
     subresources: &[
         Subresource { name: "scale", group: "autoscaling", version: "v1", kind: "Scale", verbs: READ_AND_CHANGE },
-        Subresource { name: "status", group: "", version: "", kind: "Deployment", verbs: READ_AND_CHANGE },
+        Subresource::status("Deployment"),
     ],
     ty: &types::APPS_V1_DEPLOYMENT,
     columns: &[

@@ -23,7 +23,7 @@ pub static KIND: Kind = Kind {
     categories: &["all"],
     subresources: &[
         Subresource { name: "scale", group: "autoscaling", version: "v1", kind: "Scale", verbs: READ_AND_CHANGE },
-        Subresource { name: "status", group: "", version: "", kind: "ReplicaSet", verbs: READ_AND_CHANGE },
+        Subresource::status("ReplicaSet"),
     ],
     ty: &types::APPS_V1_REPLICA_SET,
     columns: &[

@@ -40,7 +40,7 @@ pub static KIND: Kind = Kind {
     categories: &["all"],
     subresources: &[
         Subresource { name: "scale", group: "autoscaling", version: "v1", kind: "Scale", verbs: READ_AND_CHANGE },
-        Subresource { name: "status", group: "", version: "", kind: "StatefulSet", verbs: READ_AND_CHANGE },
+        Subresource::status("StatefulSet"),
     ],
     ty: &types::APPS_V1_STATEFUL_SET,
     columns: &[

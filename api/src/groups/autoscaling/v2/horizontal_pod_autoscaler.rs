@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use crate::core::v1::pod_spec::check_not_negative;
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Kind, READ_AND_CHANGE, Subresource};
+use crate::strategy::{Kind, Subresource};
 use crate::table::{Cell, Column, Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Struct;
@@ -43,7 +43,7 @@ pub static KIND: Kind = Kind {
 
 /// The subresources, alike in all versions.
 pub(in crate::groups::autoscaling) const SUBRESOURCES: &[Subresource] =
-    &[Subresource { name: "status", group: "", version: "", kind: "HorizontalPodAutoscaler", verbs: READ_AND_CHANGE }];
+    &[Subresource::status("HorizontalPodAutoscaler")];
 
 /// The columns, alike in all versions.
 pub(in crate::groups::autoscaling) const COLUMNS: &[Column] = &[

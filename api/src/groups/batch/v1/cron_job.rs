@@ -11,7 +11,7 @@ use crate::cron::Schedule;
 use crate::object::Object;
 use crate::schema::types;
 use crate::selector::LabelSelector;
-use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
+use crate::strategy::{Generation, Kind, Subresource};
 use crate::table::{Cell, Row, age_column, column, integer, name_column, or_none, wide};
 use crate::time;
 use crate::validation::{Errors, Path, Value};
@@ -30,7 +30,7 @@ pub static KIND: Kind = Kind {
     kind: "CronJob",
     short_names: &["cj"],
     categories: &["all"],
-    subresources: &[Subresource { name: "status", group: "", version: "", kind: "CronJob", verbs: READ_AND_CHANGE }],
+    subresources: &[Subresource::status("CronJob")],
     ty: &types::BATCH_V1_CRON_JOB,
     columns: &[
         name_column(),

@@ -6,7 +6,7 @@ use crate::core::v1::pod_template;
 use crate::object::Object;
 use crate::schema::types;
 use crate::selector::LabelSelector;
-use crate::strategy::{Generation, Kind, READ_AND_CHANGE, SelectableField, Subresource, field_paths};
+use crate::strategy::{Generation, Kind, SelectableField, Subresource, field_paths};
 use crate::table::{Cell, Row, age_column, column, name_column, or_none, wide};
 use crate::time;
 use crate::validation::Path;
@@ -38,7 +38,7 @@ pub static KIND: Kind = Kind {
     singular: "job",
     kind: "Job",
     categories: &["all"],
-    subresources: &[Subresource { name: "status", group: "", version: "", kind: "Job", verbs: READ_AND_CHANGE }],
+    subresources: &[Subresource::status("Job")],
     ty: &types::BATCH_V1_JOB,
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),

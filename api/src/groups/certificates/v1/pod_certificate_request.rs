@@ -10,7 +10,7 @@ use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Kind, READ_AND_CHANGE, SelectableField, Subresource, field_paths};
+use crate::strategy::{Kind, SelectableField, Subresource, field_paths};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Struct;
@@ -37,13 +37,7 @@ pub static KIND: Kind = Kind {
     plural: "podcertificaterequests",
     singular: "podcertificaterequest",
     kind: "PodCertificateRequest",
-    subresources: &[Subresource {
-        name: "status",
-        group: "",
-        version: "",
-        kind: "PodCertificateRequest",
-        verbs: READ_AND_CHANGE,
-    }],
+    subresources: &[Subresource::status("PodCertificateRequest")],
     ty: &types::CERTIFICATES_V1_POD_CERTIFICATE_REQUEST,
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),

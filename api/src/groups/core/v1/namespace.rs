@@ -6,9 +6,7 @@ use crate::meta::check_distinct;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{
-    Kind, Part, READ_AND_CHANGE, Scope, SelectableField, Subresource, VERBS_WITHOUT_DELETECOLLECTION, field_paths,
-};
+use crate::strategy::{Kind, Part, Scope, SelectableField, Subresource, VERBS_WITHOUT_DELETECOLLECTION, field_paths};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Struct;
@@ -30,7 +28,7 @@ pub static KIND: Kind = Kind {
     verbs: VERBS_WITHOUT_DELETECOLLECTION,
     subresources: &[
         Subresource { name: "finalize", group: "", version: "", kind: "Namespace", verbs: &["update"] },
-        Subresource { name: "status", group: "", version: "", kind: "Namespace", verbs: READ_AND_CHANGE },
+        Subresource::status("Namespace"),
     ],
     parts: &[Part { name: "finalize", prepare: prepare_for_finalize, check: |_, _, _| {} }],
     ty: &types::CORE_V1_NAMESPACE,

@@ -8,7 +8,7 @@ use crate::meta::shown_in_full;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Kind, PROXY_VERBS, READ_AND_CHANGE, Scope, SelectableField, Subresource, field_paths};
+use crate::strategy::{Kind, PROXY_VERBS, Scope, SelectableField, Subresource, field_paths};
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
 use crate::validation::{ErrorType, Errors, Path};
 use crate::value::Struct;
@@ -31,7 +31,7 @@ pub static KIND: Kind = Kind {
     scope: Scope::Cluster,
     subresources: &[
         Subresource { name: "proxy", group: "", version: "", kind: "NodeProxyOptions", verbs: PROXY_VERBS },
-        Subresource { name: "status", group: "", version: "", kind: "Node", verbs: READ_AND_CHANGE },
+        Subresource::status("Node"),
     ],
     ty: &types::CORE_V1_NODE,
     selectable: &FIELDS,

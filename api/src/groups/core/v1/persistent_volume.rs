@@ -11,7 +11,7 @@ use crate::meta::{check_unchanged, shown};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Kind, NameRule, READ_AND_CHANGE, Scope, Subresource};
+use crate::strategy::{Kind, NameRule, Scope, Subresource};
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
@@ -26,13 +26,7 @@ pub static KIND: Kind = Kind {
     kind: "PersistentVolume",
     short_names: &["pv"],
     scope: Scope::Cluster,
-    subresources: &[Subresource {
-        name: "status",
-        group: "",
-        version: "",
-        kind: "PersistentVolume",
-        verbs: READ_AND_CHANGE,
-    }],
+    subresources: &[Subresource::status("PersistentVolume")],
     ty: &types::CORE_V1_PERSISTENT_VOLUME,
     returns_deleted: true,
     columns: &[

@@ -9,7 +9,7 @@ use crate::object::Object;
 use crate::quantity::Quantity;
 use crate::schema::types;
 use crate::selector;
-use crate::strategy::{Kind, READ_AND_CHANGE, Subresource};
+use crate::strategy::{Kind, Subresource};
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
 use crate::validation::{Errors, Path, Value};
 use crate::value::{Node, Struct};
@@ -40,13 +40,7 @@ pub static KIND: Kind = Kind {
     singular: "persistentvolumeclaim",
     kind: "PersistentVolumeClaim",
     short_names: &["pvc"],
-    subresources: &[Subresource {
-        name: "status",
-        group: "",
-        version: "",
-        kind: "PersistentVolumeClaim",
-        verbs: READ_AND_CHANGE,
-    }],
+    subresources: &[Subresource::status("PersistentVolumeClaim")],
     ty: &types::CORE_V1_PERSISTENT_VOLUME_CLAIM,
     returns_deleted: true,
     columns: &[

@@ -55,7 +55,7 @@ pub static KIND: Kind = Kind {
         connection("portforward", "PodPortForwardOptions", &["create", "get"]),
         connection("proxy", "PodProxyOptions", PROXY_VERBS),
         Subresource { name: "resize", group: "", version: "", kind: "Pod", verbs: READ_AND_CHANGE },
-        Subresource { name: "status", group: "", version: "", kind: "Pod", verbs: READ_AND_CHANGE },
+        Subresource::status("Pod"),
     ],
     parts: &[
         Part {

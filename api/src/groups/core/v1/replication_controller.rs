@@ -24,7 +24,7 @@ pub static KIND: Kind = Kind {
     categories: &["all"],
     subresources: &[
         Subresource { name: "scale", group: "autoscaling", version: "v1", kind: "Scale", verbs: READ_AND_CHANGE },
-        Subresource { name: "status", group: "", version: "", kind: "ReplicationController", verbs: READ_AND_CHANGE },
+        Subresource::status("ReplicationController"),
     ],
     ty: &types::CORE_V1_REPLICATION_CONTROLLER,
     selectable: &FIELDS,

@@ -6,7 +6,7 @@ use super::resource_name::{check_amount, check_for_quota, is_standard_for_quota}
 use crate::meta::shown_in_full;
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Kind, READ_AND_CHANGE, Subresource};
+use crate::strategy::{Kind, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::view::core::v1::{ResourceQuota, ResourceQuotaSpec};
@@ -23,13 +23,7 @@ pub static KIND: Kind = Kind {
     singular: "resourcequota",
     kind: "ResourceQuota",
     short_names: &["quota"],
-    subresources: &[Subresource {
-        name: "status",
-        group: "",
-        version: "",
-        kind: "ResourceQuota",
-        verbs: READ_AND_CHANGE,
-    }],
+    subresources: &[Subresource::status("ResourceQuota")],
     ty: &types::CORE_V1_RESOURCE_QUOTA,
     returns_deleted: true,
     columns: &[

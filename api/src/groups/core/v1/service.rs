@@ -7,7 +7,7 @@ use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::selector::LabelSelector;
-use crate::strategy::{Kind, PROXY_VERBS, READ_AND_CHANGE, SelectableField, Subresource, field_paths};
+use crate::strategy::{Kind, PROXY_VERBS, SelectableField, Subresource, field_paths};
 use crate::table::{Row, age_column, column, name_column, or_none, wide};
 use crate::value::{Node, Struct};
 use crate::view::core::v1::{Service, ServicePort, ServiceSpec, ServiceSpecMut};
@@ -32,7 +32,7 @@ pub static KIND: Kind = Kind {
     categories: &["all"],
     subresources: &[
         Subresource { name: "proxy", group: "", version: "", kind: "ServiceProxyOptions", verbs: PROXY_VERBS },
-        Subresource { name: "status", group: "", version: "", kind: "Service", verbs: READ_AND_CHANGE },
+        Subresource::status("Service"),
     ],
     ty: &types::CORE_V1_SERVICE,
     selectable: &FIELDS,

@@ -7,7 +7,7 @@ use crate::meta::shown_in_full;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Scope, Subresource};
+use crate::strategy::{Generation, Kind, Scope, Subresource};
 use crate::table::{Cell, Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Struct;
@@ -29,7 +29,7 @@ pub static KIND: Kind = Kind {
     singular: "flowschema",
     kind: "FlowSchema",
     scope: Scope::Cluster,
-    subresources: &[Subresource { name: "status", group: "", version: "", kind: "FlowSchema", verbs: READ_AND_CHANGE }],
+    subresources: &[Subresource::status("FlowSchema")],
     ty: &types::FLOWCONTROL_V1_FLOW_SCHEMA,
     columns: &[
         name_column(),

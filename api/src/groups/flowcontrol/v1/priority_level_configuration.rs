@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use super::{conditions, fixed};
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Scope, Subresource};
+use crate::strategy::{Generation, Kind, Scope, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Struct;
@@ -26,13 +26,7 @@ pub static KIND: Kind = Kind {
     singular: "prioritylevelconfiguration",
     kind: "PriorityLevelConfiguration",
     scope: Scope::Cluster,
-    subresources: &[Subresource {
-        name: "status",
-        group: "",
-        version: "",
-        kind: "PriorityLevelConfiguration",
-        verbs: READ_AND_CHANGE,
-    }],
+    subresources: &[Subresource::status("PriorityLevelConfiguration")],
     ty: &types::FLOWCONTROL_V1_PRIORITY_LEVEL_CONFIGURATION,
     columns: &[
         name_column(),

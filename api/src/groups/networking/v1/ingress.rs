@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
+use crate::strategy::{Generation, Kind, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path, Value};
 use crate::view::networking::v1::{Ingress, IngressLoadBalancerIngress, IngressRule};
@@ -26,7 +26,7 @@ pub static KIND: Kind = Kind {
     singular: "ingress",
     kind: "Ingress",
     short_names: &["ing"],
-    subresources: &[Subresource { name: "status", group: "", version: "", kind: "Ingress", verbs: READ_AND_CHANGE }],
+    subresources: &[Subresource::status("Ingress")],
     ty: &types::NETWORKING_V1_INGRESS,
     columns: &[
         name_column(),

@@ -6,7 +6,7 @@ use super::cidr;
 use crate::meta::{check_immutable, check_unchanged};
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Kind, READ_AND_CHANGE, Scope, Subresource};
+use crate::strategy::{Kind, Scope, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path, Value, quoted};
 use crate::view::networking::v1::ServiceCIDR;
@@ -19,13 +19,7 @@ pub static KIND: Kind = Kind {
     singular: "servicecidr",
     kind: "ServiceCIDR",
     scope: Scope::Cluster,
-    subresources: &[Subresource {
-        name: "status",
-        group: "",
-        version: "",
-        kind: "ServiceCIDR",
-        verbs: READ_AND_CHANGE,
-    }],
+    subresources: &[Subresource::status("ServiceCIDR")],
     ty: &types::NETWORKING_V1_SERVICE_CIDR,
     columns: &[name_column(), column("CIDRs", "The ranges, at most one of each family."), age_column()],
     row,

@@ -9,7 +9,7 @@ use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::selector;
-use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
+use crate::strategy::{Generation, Kind, Subresource};
 use crate::table::{Cell, Row, age_column, column, integer, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Node;
@@ -23,13 +23,7 @@ pub static KIND: Kind = Kind {
     singular: "poddisruptionbudget",
     kind: "PodDisruptionBudget",
     short_names: &["pdb"],
-    subresources: &[Subresource {
-        name: "status",
-        group: "",
-        version: "",
-        kind: "PodDisruptionBudget",
-        verbs: READ_AND_CHANGE,
-    }],
+    subresources: &[Subresource::status("PodDisruptionBudget")],
     ty: &types::POLICY_V1_POD_DISRUPTION_BUDGET,
     columns: &[
         name_column(),

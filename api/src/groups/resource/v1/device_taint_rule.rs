@@ -4,7 +4,7 @@ use super::device;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Scope, Subresource};
+use crate::strategy::{Generation, Kind, Scope, Subresource};
 use crate::validation::{Errors, Path};
 use crate::view::View as _;
 use crate::view::resource::v1::DeviceTaintRule;
@@ -16,13 +16,7 @@ pub static KIND: Kind = Kind {
     singular: "devicetaintrule",
     kind: "DeviceTaintRule",
     scope: Scope::Cluster,
-    subresources: &[Subresource {
-        name: "status",
-        group: "",
-        version: "",
-        kind: "DeviceTaintRule",
-        verbs: READ_AND_CHANGE,
-    }],
+    subresources: &[Subresource::status("DeviceTaintRule")],
     ty: &types::RESOURCE_V1_DEVICE_TAINT_RULE,
     generation: Generation::Spec,
     check,

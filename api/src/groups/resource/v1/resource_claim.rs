@@ -7,7 +7,7 @@ use crate::groups::immutable;
 use crate::meta::check_immutable;
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Kind, READ_AND_CHANGE, Subresource};
+use crate::strategy::{Kind, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::view::resource::v1::{AllocationResult, ResourceClaim, ResourceClaimConsumerReference, ResourceClaimSpec};
@@ -21,13 +21,7 @@ pub static KIND: Kind = Kind {
     plural: "resourceclaims",
     singular: "resourceclaim",
     kind: "ResourceClaim",
-    subresources: &[Subresource {
-        name: "status",
-        group: "",
-        version: "",
-        kind: "ResourceClaim",
-        verbs: READ_AND_CHANGE,
-    }],
+    subresources: &[Subresource::status("ResourceClaim")],
     ty: &types::RESOURCE_V1_RESOURCE_CLAIM,
     columns: &[name_column(), column("State", "Whether devices are allocated and reserved."), age_column()],
     row,

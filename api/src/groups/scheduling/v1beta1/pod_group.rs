@@ -5,7 +5,7 @@ use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
+use crate::strategy::{Generation, Kind, Subresource};
 use crate::validation::{Errors, Path};
 use crate::value::Struct;
 use crate::view::View as _;
@@ -18,7 +18,7 @@ pub static KIND: Kind = Kind {
     plural: "podgroups",
     singular: "podgroup",
     kind: "PodGroup",
-    subresources: &[Subresource { name: "status", group: "", version: "", kind: "PodGroup", verbs: READ_AND_CHANGE }],
+    subresources: &[Subresource::status("PodGroup")],
     ty: &types::SCHEDULING_V1BETA1_POD_GROUP,
     generation: Generation::Spec,
     served_by_default: false,

@@ -6,7 +6,7 @@ use crate::meta::shown_in_full;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Kind, READ_AND_CHANGE, Scope, Subresource};
+use crate::strategy::{Kind, Scope, Subresource};
 use crate::table::{Column, Row, age_column, boolean, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::view::View as _;
@@ -22,13 +22,7 @@ pub static KIND: Kind = Kind {
     singular: "volumeattachment",
     kind: "VolumeAttachment",
     scope: Scope::Cluster,
-    subresources: &[Subresource {
-        name: "status",
-        group: "",
-        version: "",
-        kind: "VolumeAttachment",
-        verbs: READ_AND_CHANGE,
-    }],
+    subresources: &[Subresource::status("VolumeAttachment")],
     ty: &types::STORAGE_V1_VOLUME_ATTACHMENT,
     returns_deleted: true,
     columns: &[

@@ -4,7 +4,7 @@ use crate::groups::immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Kind, READ_AND_CHANGE, Scope, Subresource};
+use crate::strategy::{Kind, Scope, Subresource};
 use crate::validation::{Errors, Path};
 use crate::view::View as _;
 use crate::view::storagemigration::v1::StorageVersionMigration;
@@ -19,13 +19,7 @@ pub static KIND: Kind = Kind {
     singular: "storageversionmigration",
     kind: "StorageVersionMigration",
     scope: Scope::Cluster,
-    subresources: &[Subresource {
-        name: "status",
-        group: "",
-        version: "",
-        kind: "StorageVersionMigration",
-        verbs: READ_AND_CHANGE,
-    }],
+    subresources: &[Subresource::status("StorageVersionMigration")],
     ty: &types::STORAGEMIGRATION_V1_STORAGE_VERSION_MIGRATION,
     check,
     check_update: immutable::check_spec,
