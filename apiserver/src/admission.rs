@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use api::{Object, kind::Kind, stored::StoredObject};
+use api::{Object, kind::Kind, status::Status, stored::StoredObject, validation::Errors};
 
 use crate::{
     access::authentication::service_account::TokenKeys, config::Config, error::Result, registry::storage::Storage,
@@ -129,6 +129,14 @@ impl Change<'_> {
     /// True when a part of an object of the core group is written.
     pub(crate) fn is_part(&self, plural: &str, subresource: &str) -> bool {
         self.subresource == subresource && self.kind.group.is_empty() && self.kind.plural == plural
+    }
+
+    /// Refuses the object as invalid if there are errors.
+    fn refuse_invalid(&self, object: &Object, errors: &Errors) -> Result<()> {
+        if errors.is_empty() {
+            return Ok(());
+        }
+        Err(Status::invalid(self.kind.grouped_kind(), object.name(), errors).into())
     }
 
     /// A stored object; absence is believed only after a barrier.

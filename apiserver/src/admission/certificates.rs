@@ -87,7 +87,7 @@ pub(super) fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
         (REQUESTS, Operation::Update, "status") if has_new_certificate || has_new_conditions => {
             require(change, object, "sign", "sign requests with")
         }
-        (POD_REQUESTS, Operation::Create, "") => invalid(change, object, &pod_certificate::check_stub(object)),
+        (POD_REQUESTS, Operation::Create, "") => change.refuse_invalid(object, &pod_certificate::check_stub(object)),
         (POD_REQUESTS, Operation::Update, "status") if has_new_conditions => {
             let mut errors = pod_certificate::check_issued(object, change.config.surroundings.now().as_second());
             let signer = signer_of(object);
@@ -95,7 +95,7 @@ pub(super) fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
                 let why = format!("User {:?} is not permitted to \"sign\" for signer {signer:?}", change.user.name);
                 errors.forbidden(&Path::Root.field("spec").field("signerName"), why);
             }
-            invalid(change, object, &errors)
+            change.refuse_invalid(object, &errors)
         }
         (BUNDLES, Operation::Create | Operation::Update, "") => {
             check_authorities(change, object)?;
@@ -135,13 +135,6 @@ fn forbidden(change: &Change<'_>, object: &Object, why: &str) -> Result<()> {
     Err(Status::forbidden(Grouped::new(GROUP, change.kind.plural), object.name(), why).into())
 }
 
-fn invalid(change: &Change<'_>, object: &Object, errors: &Errors) -> Result<()> {
-    if errors.is_empty() {
-        return Ok(());
-    }
-    Err(Status::invalid(change.kind.grouped_kind(), object.name(), errors).into())
-}
-
 /// A request is signed by the key it is for, and nobody asks to be one of the masters.
 fn check_request(change: &Change<'_>, object: &Object) -> Result<()> {
     let der = request::request_der(object).unwrap_or_default();
@@ -163,7 +156,7 @@ fn check_request(change: &Change<'_>, object: &Object) -> Result<()> {
             subject.iter_organization().map(|name| name.as_str().map(str::to_owned)).collect()
         }
     };
-    invalid(change, object, &errors)?;
+    change.refuse_invalid(object, &errors)?;
     if signer_of(object) != CLIENT_SIGNER {
         return Ok(());
     }
@@ -189,5 +182,5 @@ fn check_authorities(change: &Change<'_>, object: &Object) -> Result<()> {
         let path = Path::Root.field("spec");
         errors.invalid(&path.field("trustBundle"), "<value omitted>", format!("entry {index} {problem}"));
     }
-    invalid(change, object, &errors)
+    change.refuse_invalid(object, &errors)
 }

@@ -2,7 +2,6 @@
 
 use api::{
     Object,
-    status::Status,
     validation::{Errors, Path},
     view::{
         View as _,
@@ -38,7 +37,7 @@ pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     let path = path.field("requests");
     let why = format!("admin access to devices requires the `{LABEL}: true` label on the containing namespace");
     errors.forbidden(&path.index(index).field("adminAccess"), why);
-    Err(Status::invalid(change.kind.grouped_kind(), object.name(), &errors).into())
+    change.refuse_invalid(object, &errors)
 }
 
 /// The first beta has it in the request itself.

@@ -10,7 +10,6 @@ use std::{
 use api::{
     Object,
     schema::Type,
-    status::Status,
     stored::Part,
     validation::{Errors, Path},
     view::{
@@ -107,10 +106,7 @@ pub(super) async fn admit(change: &Change<'_>, service: &Object) -> Result<()> {
             change.warnings.add(format!("spec.externalIPs[{index}]: {why}"));
         }
     }
-    if errors.is_empty() {
-        return Ok(());
-    }
-    Err(Status::invalid(change.kind.grouped_kind(), service.name(), &errors).into())
+    change.refuse_invalid(service, &errors)
 }
 
 /// Addresses that are taken on every port.

@@ -2,7 +2,6 @@
 
 use api::{
     Object,
-    status::Status,
     validation::{Errors, Path},
     view::{View as _, core::v1::Pod},
 };
@@ -34,5 +33,5 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     };
     let mut errors = Errors::default();
     errors.invalid(&Path::Root.field(path).key(ANNOTATION), new, why);
-    Err(Status::invalid(change.kind.grouped_kind(), object.name(), &errors).into())
+    change.refuse_invalid(object, &errors)
 }

@@ -71,11 +71,7 @@ pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
         require_feature_level(change).await?;
         check(change, object, &mut errors);
     }
-    if errors.is_empty() {
-        Ok(())
-    } else {
-        Err(Status::invalid(change.kind.grouped_kind(), object.name(), &errors).into())
-    }
+    change.refuse_invalid(object, &errors)
 }
 
 /// Whether the cluster is past a rollback to 0.2.0.

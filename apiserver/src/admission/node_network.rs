@@ -53,10 +53,7 @@ fn setting(change: &Change<'_>, object: &Object) -> Result<()> {
     if map.immutable() == Some(true) {
         errors.forbidden(&Path::Root.field("immutable"), "keys could no longer be rotated: remove this field");
     }
-    if errors.is_empty() {
-        return Ok(());
-    }
-    Err(Status::invalid(change.kind.grouped_kind(), object.name(), &errors).into())
+    change.refuse_invalid(object, &errors)
 }
 
 /// WireGuard tells peers apart by their keys, so a copy of a key would take its owner's place.

@@ -3,7 +3,6 @@
 use api::{
     Object,
     schema::split_api_version,
-    status::Status,
     stored::Part,
     validation::{Errors, Path},
     view::{
@@ -51,7 +50,7 @@ pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     };
     let mut errors = Errors::new();
     errors.forbidden(&Path::Root.field("spec").field(field), why);
-    Err(Status::invalid(change.kind.grouped_kind(), object.name(), &errors).into())
+    change.refuse_invalid(object, &errors)
 }
 
 /// An unknown group or resource could become any, so it needs the permission for all.

@@ -61,7 +61,7 @@ pub(super) async fn admit(change: &Change<'_>, class: &Object) -> Result<()> {
     };
     let mut errors = Errors::default();
     errors.invalid(&Path::Root.field("metadata.annotations").key(NODES), label, why);
-    Err(Status::invalid(change.kind.grouped_kind(), class.name(), &errors).into())
+    change.refuse_invalid(class, &errors)
 }
 
 /// A class that was filled in by default would keep an Ingress public when it is moved by the annotation.

@@ -2,7 +2,6 @@
 
 use api::{
     Object,
-    status::Status,
     validation::{Errors, Path},
     view::{
         View as _,
@@ -37,11 +36,7 @@ pub(super) fn admit(change: &Change<'_>, claim: &Object) -> Result<()> {
             errors.forbidden(&path.field("devices"), format!("changing the status of devices of {name}: {why}"));
         }
     }
-    if errors.is_empty() {
-        Ok(())
-    } else {
-        Err(Status::invalid(change.kind.grouped_kind(), claim.name(), &errors).into())
-    }
+    change.refuse_invalid(claim, &errors)
 }
 
 /// Why the caller may not, unless it has `update` or `patch` behind one of the prefixes.

@@ -41,15 +41,15 @@ pub(super) fn admit(change: &Change<'_>, service: &mut Object) -> Result<()> {
 fn addresses(change: &Change<'_>, service: &mut Object) -> Result<()> {
     let mut errors = Errors::default();
     check_addresses(service, &mut errors);
-    refuse(change, service, &errors)?;
+    change.refuse_invalid(service, &errors)?;
     if families::are_free(service) {
         let errors = families::fill(service, change.old, &change.config.service_cidrs);
-        return refuse(change, service, &errors);
+        return change.refuse_invalid(service, &errors);
     }
     let mut ips = Service::of(&*service).spec().cluster_ips().to_strings();
     let ranges = match families::choose(service, change.old, &change.config.service_cidrs) {
         Ok(ranges) => ranges,
-        Err(errors) => return refuse(change, service, &errors),
+        Err(errors) => return change.refuse_invalid(service, &errors),
     };
     if families::is_reduced(service, change.old, ServiceSpec::cluster_ips) {
         ips.truncate(ranges.len());
@@ -111,7 +111,7 @@ fn check(change: &Change<'_>, service: &Object, ips: &[String]) -> Result<()> {
         );
         errors.invalid(&Path::Root.field("spec").field("clusterIPs"), Value::text(format!("[\"{ip}\"]")), detail);
     }
-    refuse(change, service, &errors)
+    change.refuse_invalid(service, &errors)
 }
 
 /// Gives every port that needs one a node port, and takes away those that are no longer needed.
@@ -146,7 +146,7 @@ fn ports(change: &Change<'_>, service: &mut Object, internal: bool) -> Result<()
             _ => port.node_port().set(number),
         }
     }
-    refuse(change, service, &errors)
+    change.refuse_invalid(service, &errors)
 }
 
 fn node_ports(service: Service<'_>) -> BTreeSet<i64> {
@@ -172,7 +172,7 @@ fn health_check_port(change: &Change<'_>, service: &mut Object) -> Result<()> {
     Service::edit(&mut *service).spec().health_check_node_port().set(number);
     let mut errors = Errors::default();
     check_port(change, number, &Path::Root.field("spec").field("healthCheckNodePort"), &mut errors);
-    refuse(change, service, &errors)
+    change.refuse_invalid(service, &errors)
 }
 
 /// Ports a client chose must be in the range; 0 is none.
@@ -192,11 +192,4 @@ fn free_port(change: &Change<'_>, taken: impl Fn(&i64) -> bool) -> Option<i64> {
         || i64::from(*range.start()) + i64::try_from(change.config.surroundings.random() % width).unwrap_or_default();
     let picked = (0..PICKS).map(|_| pick()).find(|port| !taken(port));
     picked.or_else(|| range.clone().map(i64::from).find(|port| !taken(port)))
-}
-
-fn refuse(change: &Change<'_>, service: &Object, errors: &Errors) -> Result<()> {
-    if errors.is_empty() {
-        return Ok(());
-    }
-    Err(Status::invalid(change.kind.grouped_kind(), service.name(), errors).into())
 }

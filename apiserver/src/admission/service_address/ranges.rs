@@ -2,7 +2,6 @@
 
 use api::{
     Object,
-    status::Status,
     stored::Part,
     validation::{Errors, Path},
     view::{
@@ -51,8 +50,5 @@ pub(in crate::admission) fn admit(change: &Change<'_>, object: &Object) -> Resul
             errors.invalid(&list.index(index), text, format!("overlaps the pod range {pods}: choose another range"));
         }
     }
-    if errors.is_empty() {
-        return Ok(());
-    }
-    Err(Status::invalid(change.kind.grouped_kind(), object.name(), &errors).into())
+    change.refuse_invalid(object, &errors)
 }
