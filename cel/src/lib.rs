@@ -32,7 +32,7 @@ pub use error::{CompileError, Error, ErrorKind};
 pub use function::{Estimate, Implementation, Library, Operand, Overload, Prepared, traversal_cost};
 pub use program::{Outcome, Program};
 pub use time::Timestamp;
-pub use types::{Field, ListKind, ObjectType, Schema, Shape, Type, escape};
+pub use types::{Field, ListKind, ObjectType, RESERVED, Schema, Shape, Type, escape};
 pub use value::{Activation, Context, List, Map, Opaque, Value};
 
 #[cfg(test)]

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 mod schema;
 
-pub(crate) use schema::RESERVED;
-pub use schema::{Field, ListKind, ObjectType, Schema, Shape, escape};
+pub use schema::{Field, ListKind, ObjectType, RESERVED, Schema, Shape, escape};
 
 /// The longest name of a type in a message.
 const TEXT_BYTES_MAX: usize = 1024;

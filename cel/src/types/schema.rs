@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::Type;
 
 /// The words that a property cannot be called without escaping.
-pub(crate) const RESERVED: [&str; 21] = [
+pub const RESERVED: [&str; 21] = [
     "true",
     "false",
     "null",

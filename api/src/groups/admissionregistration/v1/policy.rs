@@ -11,31 +11,6 @@ use crate::value::Struct;
 use crate::view::View as _;
 use crate::view::admissionregistration::v1::{ParamKind, ValidatingAdmissionPolicy};
 
-/// Words that are no names in CEL.
-const RESERVED: [&str; 21] = [
-    "true",
-    "false",
-    "null",
-    "in",
-    "as",
-    "break",
-    "const",
-    "continue",
-    "else",
-    "for",
-    "function",
-    "if",
-    "import",
-    "let",
-    "loop",
-    "package",
-    "namespace",
-    "return",
-    "var",
-    "void",
-    "while",
-];
-
 /// What policies and their bindings have in common.
 pub(super) const BASE: Kind = Kind {
     group: "admissionregistration.k8s.io",
@@ -113,7 +88,7 @@ fn is_present(source: &str, path: &Path<'_>, errors: &mut Errors) -> bool {
 
 fn is_identifier(name: &str) -> bool {
     let shaped = |byte: u8| byte == b'_' || byte.is_ascii_alphanumeric();
-    name.bytes().all(shaped) && !name.starts_with(|c: char| c.is_ascii_digit()) && !RESERVED.contains(&name)
+    name.bytes().all(shaped) && !name.starts_with(|c: char| c.is_ascii_digit()) && !cel::RESERVED.contains(&name)
 }
 
 fn check_param_kind(kind: ParamKind<'_>, path: &Path<'_>, errors: &mut Errors) {
