@@ -294,7 +294,7 @@ impl<'a> Decoder<'a> {
             (FieldKind::Struct(ty) | FieldKind::OrBool(ty) | FieldKind::OrList(ty), b'{') => {
                 self.fields(ty, None).map(Node::Struct)
             }
-            (FieldKind::List(element), b'[') => self.list(element),
+            (FieldKind::List(element), b'[') => self.list(|decoder| decoder.value(element)),
             (FieldKind::Map(value), b'{') => self.map(value),
             (FieldKind::Bool, b't') => self.scan.literal("true").map(|()| Node::Bool(true)),
             (FieldKind::Bool, b'f') => self.scan.literal("false").map(|()| Node::Bool(false)),
@@ -333,27 +333,21 @@ impl<'a> Decoder<'a> {
     }
 
     fn structs(&mut self, ty: Type) -> Result<Node, Error> {
-        let mut items = vec![];
-        let mut more = self.scan.open(b']')?;
-        while more {
-            self.path.push(Step::Index(items.len()));
-            let first = self.scan.peek()?;
+        self.list(|decoder| {
+            let first = decoder.scan.peek()?;
             if first != b'{' {
-                return Err(self.mismatch(&FieldKind::Struct(ty), first));
+                return Err(decoder.mismatch(&FieldKind::Struct(ty), first));
             }
-            items.push(Node::Struct(self.fields(ty, None)?));
-            self.path.pop();
-            more = self.scan.more(b']')?;
-        }
-        Ok(Node::List(items))
+            Ok(Node::Struct(decoder.fields(ty, None)?))
+        })
     }
 
-    fn list(&mut self, element: &'static FieldKind) -> Result<Node, Error> {
+    fn list(&mut self, read: impl Fn(&mut Self) -> Result<Node, Error>) -> Result<Node, Error> {
         let mut items = vec![];
         let mut more = self.scan.open(b']')?;
         while more {
             self.path.push(Step::Index(items.len()));
-            items.push(self.value(element)?);
+            items.push(read(self)?);
             self.path.pop();
             more = self.scan.more(b']')?;
         }
@@ -362,6 +356,11 @@ impl<'a> Decoder<'a> {
 
     fn map(&mut self, kind: &'static FieldKind) -> Result<Node, Error> {
         let nested = matches!(kind, FieldKind::Struct(_) | FieldKind::List(_) | FieldKind::Map(_));
+        self.entries(nested, |decoder| decoder.value(kind))
+    }
+
+    /// Reads a map. Only the keys of `nested` values become part of the path.
+    fn entries(&mut self, nested: bool, read: impl Fn(&mut Self) -> Result<Node, Error>) -> Result<Node, Error> {
         let mut entries: Vec<(Box<str>, Node)> = vec![];
         let mut sorted = true;
         let mut more = self.scan.open(b'}')?;
@@ -370,7 +369,7 @@ impl<'a> Decoder<'a> {
             if nested {
                 self.path.push(Step::Key(key.clone()));
             }
-            let value = self.value(kind)?;
+            let value = read(self)?;
             if nested {
                 self.path.pop();
             }

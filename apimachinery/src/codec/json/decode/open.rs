@@ -3,7 +3,7 @@
 use super::{DEPTH_MAX, Decoder, PROBLEMS_MAX, Problem, Step};
 use crate::codec::json::Error;
 use crate::model::structural::{Property, prune};
-use crate::value::{Map, Node};
+use crate::value::Node;
 
 impl Decoder<'_> {
     /// Reads a property of a custom resource and drops what its schema does not name.
@@ -32,18 +32,8 @@ impl Decoder<'_> {
             return Err(Error::TooDeep);
         }
         match self.scan.peek()? {
-            b'{' => self.any_map(),
-            b'[' => {
-                let mut items = vec![];
-                let mut more = self.scan.open(b']')?;
-                while more {
-                    self.path.push(Step::Index(items.len()));
-                    items.push(self.any()?);
-                    self.path.pop();
-                    more = self.scan.more(b']')?;
-                }
-                Ok(Node::List(items))
-            }
+            b'{' => self.entries(true, Self::any),
+            b'[' => self.list(Self::any),
             b'"' => Ok(Node::Str(self.scan.string()?.into())),
             b't' => self.scan.literal("true").map(|()| Node::Bool(true)),
             b'f' => self.scan.literal("false").map(|()| Node::Bool(false)),
@@ -58,24 +48,5 @@ impl Decoder<'_> {
             }
             _ => Err(self.scan.unexpected("looking for beginning of value")),
         }
-    }
-
-    fn any_map(&mut self) -> Result<Node, Error> {
-        let mut entries: Vec<(Box<str>, Node)> = vec![];
-        let mut sorted = true;
-        let mut more = self.scan.open(b'}')?;
-        while more {
-            let key: Box<str> = self.scan.key()?.into();
-            self.path.push(Step::Key(key.clone()));
-            let value = self.any()?;
-            self.path.pop();
-            sorted &= entries.last().is_none_or(|(last, _)| *last < key);
-            entries.push((key, value));
-            more = self.scan.more(b'}')?;
-        }
-        if !sorted {
-            self.report_repeated(&entries);
-        }
-        Ok(Node::Map(Map::from_entries(entries)))
     }
 }
