@@ -5,7 +5,6 @@ use serde_json::Value;
 
 use super::{Place, Read};
 use crate::codec::json;
-use crate::int_or_string::IntOrString;
 use crate::object::Object;
 use crate::quantity::Quantity;
 use crate::schema::Type;
@@ -78,11 +77,6 @@ impl<'a> Any<'a> {
     /// The quantity, if this is the text of one.
     pub fn as_quantity(self) -> Option<Quantity> {
         self.as_str()?.parse().ok()
-    }
-
-    /// The integer or the string.
-    pub fn as_int_or_string(self) -> Option<IntOrString> {
-        self.as_i64().map(IntOrString::Int).or_else(|| Some(IntOrString::Str(self.as_str()?.to_owned())))
     }
 
     /// The node of a tree. The struct or object that a view was made of is no node; see [`as_struct`](Self::as_struct).

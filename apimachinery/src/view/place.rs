@@ -170,11 +170,6 @@ impl Place<'_> {
         }
     }
 
-    /// The node of a tree, if it is there.
-    pub fn node_mut(&mut self) -> Option<&mut Node> {
-        if let Target::Node(node) = self.find()? { Some(node) } else { None }
-    }
-
     /// The struct of a tree, made if absent.
     pub fn make_struct(&mut self) -> &mut Struct {
         match self.make() {
