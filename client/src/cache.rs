@@ -146,6 +146,7 @@ fn typed<P: Send + Sync + 'static>(entry: &Arc<dyn AnyEntry>) -> Arc<Entry<P>> {
 /// The objects of one namespace by name.
 type Names = BTreeMap<Arc<str>, Arc<dyn AnyEntry>>;
 
+#[derive(Default)]
 struct State {
     /// The names of one namespace are compared without it, and share one copy of it.
     namespaces: BTreeMap<Arc<str>, Names>,
@@ -184,19 +185,11 @@ impl<P: Send + Sync + 'static> Cache<P> {
         project: impl Fn(&StoredObject) -> P + Send + Sync + 'static,
         terms: Terms<P>,
     ) -> Self {
-        let state = State {
-            namespaces: BTreeMap::new(),
-            by_owner: HashMap::new(),
-            by_term: BTreeMap::new(),
-            changed_last: VecDeque::new(),
-            has_skipped: false,
-            last_deletion: None,
-        };
         let inner = Inner {
             selection,
             project: Box::new(project),
             terms,
-            state: RwLock::new(state),
+            state: RwLock::default(),
             revision: watch::channel(None).0,
             reached: watch::channel(0).0,
             relists: watch::channel((0, 0)).0,

@@ -27,6 +27,7 @@ pub(crate) struct Custom {
 pub(crate) type Group = (&'static str, Vec<&'static str>);
 
 /// Everything that is served.
+#[derive(Default)]
 pub(crate) struct Catalog {
     built_in: Arc<[&'static Kind]>,
     custom: Vec<Custom>,
@@ -52,12 +53,8 @@ impl Catalog {
             groups: groups(&built_in, &custom),
             built_in,
             custom,
-            remote: Vec::new(),
-            discovery: OnceLock::new(),
-            v2: OnceLock::new(),
-            v3_index: OnceLock::new(),
-            v3: BTreeMap::new(),
             of_shapes: former.map(|former| former.of_shapes.clone()).unwrap_or_default(),
+            ..Self::default()
         };
         let versions =
             catalog.groups.iter().flat_map(|(group, versions)| versions.iter().map(|version| (*group, *version)));

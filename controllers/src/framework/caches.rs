@@ -191,6 +191,7 @@ pub struct Caches {
     options: Arc<Options>,
 }
 
+#[derive(Default)]
 struct Inner {
     caches: RwLock<BTreeMap<Resource, Cache<Digest>>>,
     served: RwLock<Vec<Served>>,
@@ -247,18 +248,7 @@ impl Default for Caches {
 impl Caches {
     /// Caches of the built-in resources that controllers name, still empty.
     pub fn new() -> Self {
-        let inner = Inner {
-            caches: RwLock::default(),
-            served: RwLock::default(),
-            discovered: RwLock::default(),
-            aggregated: RwLock::default(),
-            grown: watch::channel(0).0,
-            first_quorum: std::sync::OnceLock::new(),
-            reprieves: std::sync::OnceLock::new(),
-            backends: std::sync::OnceLock::new(),
-            has_kontiki_api: AtomicBool::new(false),
-        };
-        let caches = Self { inner: Arc::new(inner), options: Arc::default() };
+        let caches = Self { inner: Arc::default(), options: Arc::default() };
         for resource in [
             resources::API_SERVICES,
             resources::CERTIFICATE_SIGNING_REQUESTS,

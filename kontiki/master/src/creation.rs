@@ -114,13 +114,7 @@ pub(crate) fn with_second_ranges(args: &ServerArgs, mut master: Master) -> Resul
 pub(crate) async fn join(args: &ServerArgs, url: &str) -> Result<Master> {
     ensure_empty(&args.dir)?;
     let token = token::from_flag(args.token.as_deref().unwrap_or_default())?;
-    let unknown = Settings {
-        cluster_id: 0,
-        service_cidr: String::new(),
-        cluster_cidr: String::new(),
-        cluster_domain: String::new(),
-        predecessors: Vec::new(),
-    };
+    let unknown = Settings::default();
     let master = describe(&args.master, unknown, random::random_id()?, false)?;
     let admission = ask_admission(&master, url, &token, None).await?;
     accept(&args.dir, master, admission)

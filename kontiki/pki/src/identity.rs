@@ -17,7 +17,7 @@ use crate::{
 const FORMAT: u32 = 1;
 
 /// What all masters of a cluster share.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
     /// Drawn at creation, never changed.
