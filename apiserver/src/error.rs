@@ -10,19 +10,12 @@ use http::{HeaderValue, StatusCode, header};
 use crate::config::MAX_BODY;
 
 /// A failed request: what the client is told.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{}", .0.message)]
 pub(crate) struct Error(pub Box<Status>);
 
 /// A result of serving a request.
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
-
-impl std::fmt::Display for Error {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0.message)
-    }
-}
-
-impl std::error::Error for Error {}
 
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
