@@ -36,6 +36,18 @@ const SWEEP_PERIOD: Duration = Duration::from_secs(60);
 const BURST: f64 = 25.0;
 const REFILL: Duration = Duration::from_secs(300);
 
+/// What Events about an object in a namespace refer to.
+pub fn subject(api_version: &str, kind: &str, namespace: &str, name: &str, uid: &str) -> ObjectReference {
+    ObjectReference {
+        api_version: Some(api_version.to_owned()),
+        kind: Some(kind.to_owned()),
+        namespace: Some(namespace.to_owned()),
+        name: Some(name.to_owned()),
+        uid: Some(uid.to_owned()),
+        ..ObjectReference::default()
+    }
+}
+
 /// Whether an Event is good or bad news.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {

@@ -414,12 +414,5 @@ impl Writer {
 }
 
 fn reference(kind: &str, key: &Key, uid: &str) -> ObjectReference {
-    ObjectReference {
-        api_version: Some("v1".to_owned()),
-        kind: Some(kind.to_owned()),
-        namespace: Some(key.namespace.to_string()),
-        name: Some(key.name.to_string()),
-        uid: Some(uid.to_owned()),
-        ..ObjectReference::default()
-    }
+    client::event_recorder::subject("v1", kind, &key.namespace, &key.name, uid)
 }

@@ -128,12 +128,5 @@ fn about(view: &View<'_>) -> ObjectReference {
 
 fn reference(pod: &StoredObject) -> ObjectReference {
     let header = pod.header();
-    ObjectReference {
-        api_version: Some("v1".to_owned()),
-        kind: Some("Pod".to_owned()),
-        namespace: Some(header.namespace.to_string()),
-        name: Some(header.name.to_string()),
-        uid: Some(header.uid.to_string()),
-        ..ObjectReference::default()
-    }
+    client::event_recorder::subject("v1", "Pod", &header.namespace, &header.name, &header.uid)
 }

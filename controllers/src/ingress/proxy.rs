@@ -44,14 +44,7 @@ pub(super) struct Secret {
 
 /// What Events about an object refer to.
 pub(crate) fn event_subject(api_version: &str, kind: &str, metadata: &Metadata) -> ObjectReference {
-    ObjectReference {
-        api_version: Some(api_version.to_owned()),
-        kind: Some(kind.to_owned()),
-        name: Some(metadata.name.clone()),
-        namespace: Some(metadata.namespace.clone()),
-        uid: Some(metadata.uid.clone()),
-        ..ObjectReference::default()
-    }
+    client::event_recorder::subject(api_version, kind, &metadata.namespace, &metadata.name, &metadata.uid)
 }
 
 /// The deletion of this very object.

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use client::load_balancer::{self as status, NODE_ADDRESSES, POOL_ADDRESS};
 use k8s_openapi::api::core::v1::{ObjectReference, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::Resource as _;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -171,7 +172,7 @@ impl State {
         };
         let addresses = status::addresses(service);
         let pooled = Pooled {
-            about: reference(service),
+            about: service.object_ref(&()),
             is_local: status::is_local(service),
             addresses: addresses.iter().map(|address| (*address, nodes(*address))).collect(),
         };
@@ -194,19 +195,9 @@ impl State {
         };
         let exposure = Exposure { addresses: addresses.clone(), exclusive: false, ports: Some(&granted - &busy) };
         self.has_changed |= busy != reported;
-        self.at_nodes.insert(key.clone(), AtNodes { about: reference(service), addresses, granted, busy, reported });
+        let about = service.object_ref(&());
+        self.at_nodes.insert(key.clone(), AtNodes { about, addresses, granted, busy, reported });
         exposure
-    }
-}
-
-pub(crate) fn reference(service: &Service) -> ObjectReference {
-    ObjectReference {
-        api_version: Some("v1".to_owned()),
-        kind: Some("Service".to_owned()),
-        name: service.metadata.name.clone(),
-        namespace: service.metadata.namespace.clone(),
-        uid: service.metadata.uid.clone(),
-        ..ObjectReference::default()
     }
 }
 

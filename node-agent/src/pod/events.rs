@@ -5,6 +5,7 @@ use std::sync::Arc;
 use client::EventRecorder;
 use client::event_recorder::{Note, Severity};
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
+use kube::Resource as _;
 
 /// Notes things about one pod.
 #[derive(Clone)]
@@ -17,15 +18,7 @@ pub(crate) struct PodEvents {
 
 impl PodEvents {
     pub(crate) fn new(recorder: EventRecorder, pod: &Pod) -> Self {
-        let about = ObjectReference {
-            api_version: Some("v1".to_owned()),
-            kind: Some("Pod".to_owned()),
-            name: pod.metadata.name.clone(),
-            namespace: pod.metadata.namespace.clone(),
-            resource_version: pod.metadata.resource_version.clone(),
-            uid: pod.metadata.uid.clone(),
-            ..ObjectReference::default()
-        };
+        let about = ObjectReference { resource_version: pod.metadata.resource_version.clone(), ..pod.object_ref(&()) };
         let init = super::init_containers(pod).iter().map(|container| (container.name.clone(), "initContainers"));
         let regular = super::containers(pod).iter().map(|container| (container.name.clone(), "containers"));
         Self { recorder, about, lists: init.chain(regular).collect() }

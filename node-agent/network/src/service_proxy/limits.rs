@@ -2,9 +2,9 @@
 
 use client::event_recorder::{Note, Severity};
 use k8s_openapi::api::core::v1::Service;
+use kube::Resource as _;
 
 use crate::dns::POD_PORTS_MAX;
-use crate::load_balancer::reference;
 
 /// Its ports times its external IPs and load balancer addresses.
 pub(super) const FRONTENDS_MAX: usize = 30_000;
@@ -44,6 +44,7 @@ impl Excess {
                 "Some endpoints have no SRV records, because ports times endpoints exceed {POD_PORTS_MAX}: use fewer ports"
             ),
         };
-        Note { about: reference(service), severity: Severity::Warning, reason: "ServiceTooLarge".to_owned(), message }
+        let about = service.object_ref(&());
+        Note { about, severity: Severity::Warning, reason: "ServiceTooLarge".to_owned(), message }
     }
 }
