@@ -1,6 +1,6 @@
 //! Spreads the nodes evenly over the masters by rendezvous hashing: each node ranks the masters, and returns to the best that is ready.
 
-use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -10,9 +10,7 @@ use super::{Health, Masters, Table};
 const RETURN_AFTER: Duration = Duration::from_secs(60);
 
 fn hash(value: impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    value.hash(&mut hasher);
-    hasher.finish()
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
 }
 
 impl Masters {
