@@ -113,7 +113,7 @@ pub(crate) fn all(storage: &Storage, view: &View, namespace: &str) -> Result<Vec
 
 /// Counts again what is used of what a quota limits, in a view.
 pub(crate) fn count(storage: &Storage, view: &View, namespace: &str, quota: &Quota) -> Result<Amounts> {
-    let mut used: Amounts = quota.hard().into_keys().map(|name| (name, resource_list::nothing())).collect_map();
+    let mut used: Amounts = quota.hard().into_keys().map(|name| (name, Default::default())).collect_map();
     for resource in storage.resources().iter() {
         if counts(resource.kind) && used.keys().any(|name| usage::concerns(resource.kind, name)) {
             count_one(storage, view, namespace, &resource, quota, &mut used)?;

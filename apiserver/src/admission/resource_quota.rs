@@ -89,7 +89,7 @@ fn increase(change: &Change<'_>, object: &Object, quota: &Quota, hard: &Amounts)
     let before = used(change.old)?;
     let mut more = used(Some(object))?;
     for (name, amount) in &mut more {
-        *amount = *amount - before.get(name).copied().unwrap_or_else(resource_list::nothing);
+        *amount = *amount - before.get(name).copied().unwrap_or_default();
     }
     more.retain(|_, amount| amount.sign() > 0);
     Ok(more)

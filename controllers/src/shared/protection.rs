@@ -11,6 +11,7 @@ use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::{Act, Action, Confirm, Pace, Plan};
 use crate::framework::{Context, Item, Occurrence};
 use crate::meta::at_revision;
+use crate::shared::storage_objects::json_of;
 
 /// How objects of a resource are kept.
 pub(crate) struct Protection {
@@ -70,11 +71,11 @@ pub(crate) fn protect(protection: &Protection, context: &Context<'_>, item: &Ite
     let used_by = |user: &User| {
         let cache = context.caches.of(&user.resource);
         let users = if item.key.namespace.is_empty() { cache.list() } else { cache.in_namespace(&item.key.namespace) };
-        users.iter().any(|entry| (user.uses)(&value(entry), &item.key))
+        users.iter().any(|entry| (user.uses)(&json_of(entry), &item.key))
     };
     // Who stays is not asked for who uses it.
     let is_used = object.object.header().deleting
-        && ((protection.is_used)(&value(&object)) || protection.users.iter().any(used_by));
+        && ((protection.is_used)(&json_of(&object)) || protection.users.iter().any(used_by));
     reconcile(protection, View { resource: &item.resource, object: &object, finalizers, is_used })
 }
 
@@ -87,9 +88,5 @@ pub(crate) fn wake_waiting(caches: &Caches, resource: Resource, key: Key, wake: 
 
 /// What both states of an object say that it uses, by name.
 pub(crate) fn used_names(occurrence: &Occurrence<'_>, names: fn(&Value) -> Vec<String>) -> Vec<String> {
-    occurrence.both().flat_map(|entry| names(&value(entry))).collect()
-}
-
-fn value(entry: &Cached) -> Value {
-    entry.decode().unwrap_or_default()
+    occurrence.both().flat_map(|entry| names(&json_of(entry))).collect()
 }

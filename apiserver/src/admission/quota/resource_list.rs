@@ -37,15 +37,10 @@ pub(crate) fn count(number: usize) -> Quantity {
     Quantity::from(u32::try_from(number).unwrap_or(u32::MAX))
 }
 
-/// No thing at all.
-pub(crate) fn nothing() -> Quantity {
-    Quantity::default()
-}
-
 /// Adds amounts to others.
 pub(crate) fn add(all: &mut Amounts, more: &Amounts) {
     for (name, amount) in more {
-        let present = all.entry(name.clone()).or_insert_with(nothing);
+        let present = all.entry(name.clone()).or_default();
         *present = *present + *amount;
     }
 }
@@ -102,7 +97,7 @@ fn total(spec: PodSpec<'_>, status: PodStatus<'_>, side: Side) -> Amounts {
     } else {
         // What has no limit gets none by the overhead.
         for (name, amount) in &mut all {
-            *amount = *amount + overhead.get(name).copied().unwrap_or_else(nothing);
+            *amount = *amount + overhead.get(name).copied().unwrap_or_default();
         }
     }
     all

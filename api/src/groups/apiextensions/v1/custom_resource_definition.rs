@@ -8,7 +8,7 @@ use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope, Subresource};
 use crate::structural::{is_known_format, visit};
 use crate::table::{Column, Row, column, name_column};
-use crate::validation::{Errors, quoted};
+use crate::validation::quoted;
 use crate::value::Struct;
 use crate::view::View as _;
 use crate::view::apiextensions::v1::{CustomResourceDefinition, JSONSchemaProps};
@@ -41,8 +41,8 @@ pub static KIND: Kind = Kind {
     defaults,
     on_create,
     on_update,
-    check,
-    check_update,
+    check: check::check,
+    check_update: check::check_update,
     on_delete,
     warnings,
     ..Kind::BASE
@@ -93,14 +93,6 @@ fn on_update(new: &mut Object, _old: &Object) {
     if !new.view().status().stored_versions().contains(&version) {
         new.status().stored_versions().push(version);
     }
-}
-
-fn check(definition: &Object, errors: &mut Errors) {
-    check::check(definition, errors);
-}
-
-fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
-    check::check_update(new, old, errors);
 }
 
 /// Objects go before their definition.
