@@ -60,11 +60,11 @@ impl Socket {
     ) -> io::Result<Vec<(Flow, Vec<u8>)>> {
         let stale = |answer: &Received| {
             // An older kernel ignores the filter below.
-            if only_unanswered && value(answer, STATUS)?.last()? & SEEN_REPLY != 0 {
+            if only_unanswered && answer.attribute(STATUS)?.last()? & SEEN_REPLY != 0 {
                 return None;
             }
-            let original = value(answer, ORIGINAL)?;
-            let flow = flow(original, value(answer, REPLY)?)?;
+            let original = answer.attribute(ORIGINAL)?;
+            let flow = flow(original, answer.attribute(REPLY)?)?;
             is_stale(&flow).then(|| (flow, original.to_vec()))
         };
         // There may be very many flows, and few are stale: the others are not kept.
@@ -106,10 +106,6 @@ impl Socket {
         }
         Ok(tuples.len())
     }
-}
-
-fn value(answer: &Received, kind: u16) -> Option<&[u8]> {
-    answer.attributes().find(|(found, _)| *found == kind).map(|(_, value)| value)
 }
 
 fn flow(original: &[u8], reply: &[u8]) -> Option<Flow> {

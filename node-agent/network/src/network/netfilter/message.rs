@@ -110,6 +110,10 @@ impl Received {
     pub(super) fn attributes(&self) -> impl Iterator<Item = (u16, &[u8])> {
         attributes(self.body.get(NETFILTER_HEADER..).unwrap_or_default())
     }
+
+    pub(super) fn attribute(&self, kind: u16) -> Option<&[u8]> {
+        self.attributes().find(|(found, _)| *found == kind).map(|(_, value)| value)
+    }
 }
 
 /// The messages of a datagram. What cannot be read ends it.

@@ -36,7 +36,7 @@ impl Socket {
     /// A number that every transaction in this network namespace changes.
     pub(crate) fn generation(&mut self) -> io::Result<u32> {
         let responses = self.request(vec![Message::new(NF_TABLES << SUBSYSTEM | GET_GENERATION, 0, 0, 0)])?;
-        let found = responses.iter().find_map(|response| number(attribute(response, 1)?));
+        let found = responses.iter().find_map(|response| number(response.attribute(1)?));
         found.ok_or_else(|| io::Error::other("the kernel did not report the generation of its rule set"))
     }
 
@@ -66,7 +66,7 @@ impl Socket {
             let mut request = about_table(GET_ELEMENTS);
             request.text(2, set);
             let parts = self.dump(request, NEW_ELEMENTS)?;
-            if parts.iter().filter_map(|part| attribute(part, 3)).flat_map(attributes).count() < *count {
+            if parts.iter().filter_map(|part| part.attribute(3)).flat_map(attributes).count() < *count {
                 return Ok(false);
             }
         }
@@ -79,16 +79,16 @@ impl Socket {
         for (code, family) in [(IPV4, "ip"), (INET, "inet")] {
             for chain in self.dump(Message::new(NF_TABLES << SUBSYSTEM | GET_CHAIN, flags::DUMP, code, 0), NEW_CHAIN)? {
                 let text = |kind| {
-                    let bytes = attribute(&chain, kind).unwrap_or_default();
+                    let bytes = chain.attribute(kind).unwrap_or_default();
                     String::from_utf8_lossy(bytes).trim_end_matches('\0').to_owned()
                 };
-                let hook = attribute(&chain, 4).and_then(|hook| number(find(hook, 1)?));
+                let hook = chain.attribute(4).and_then(|hook| number(find(hook, 1)?));
                 chains.push(Chain {
                     family,
                     table: text(1),
                     name: text(3),
                     filters_at: hook.filter(|_| text(7) == "filter"),
-                    drops: attribute(&chain, 5).and_then(number) == Some(0),
+                    drops: chain.attribute(5).and_then(number) == Some(0),
                 });
             }
         }
@@ -101,10 +101,6 @@ impl Socket {
         responses.retain(|response| response.kind == NF_TABLES << SUBSYSTEM | kind);
         Ok(responses)
     }
-}
-
-fn attribute(message: &Received, kind: u16) -> Option<&[u8]> {
-    message.attributes().find(|(found, _)| *found == kind).map(|(_, value)| value)
 }
 
 fn number(bytes: &[u8]) -> Option<u32> {
