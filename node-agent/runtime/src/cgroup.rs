@@ -24,6 +24,7 @@ use crate::resources::{QosClass, Resources, Stats};
 pub(crate) use devices::{AllowedDevice, DeviceAccess};
 pub(crate) use mounts::ControllerView;
 use mounts::Mounts;
+use node_agent_host::files::ignore_missing;
 pub use statistics::{DeviceIo, Statistics};
 
 /// How long a group with dying processes is waited for.
@@ -404,11 +405,8 @@ fn each_group(folder: &Path, action: &mut dyn FnMut(&Path) -> io::Result<()>) ->
 
 /// Only directories can be removed from a cgroup file system; the files in them are not ours.
 fn remove_tree(folder: &Path) -> io::Result<()> {
-    let gone = |result: io::Result<()>| match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
-    };
-    if folder.exists() { gone(each_group(folder, &mut |group| gone(fs::remove_dir(group)))) } else { Ok(()) }
+    let mut remove = |group: &Path| ignore_missing(fs::remove_dir(group));
+    if folder.exists() { ignore_missing(each_group(folder, &mut remove)) } else { Ok(()) }
 }
 
 fn number(file: &Path) -> u64 {

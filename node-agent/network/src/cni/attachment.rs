@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use apimachinery::view::View as _;
 use k8s_openapi::api::core::v1::Pod;
-use node_agent_host::files::remove_all;
+use node_agent_host::files::{ignore_missing, remove_all};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -208,10 +208,7 @@ impl Records {
 
     /// Makes it pending, unless it is already.
     pub(super) fn retire(&self, id: &str) -> io::Result<()> {
-        match fs::rename(self.pending(id).with_extension(COMPLETE), self.pending(id)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result,
-        }
+        ignore_missing(fs::rename(self.pending(id).with_extension(COMPLETE), self.pending(id)))
     }
 
     pub(super) fn remove(&self, id: &str) -> io::Result<()> {

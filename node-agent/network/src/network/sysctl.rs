@@ -59,12 +59,8 @@ fn ensure_at(path: &str, value: &str) -> io::Result<()> {
         true => Ok(()),
         false => std::fs::write(path, value),
     });
-    match result {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(io::Error::new(error.kind(), format!("cannot set {path} to {value}: {error}")))
-        }
-        Ok(()) | Err(_) => Ok(()),
-    }
+    node_agent_host::files::ignore_missing(result)
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot set {path} to {value}: {error}")))
 }
 
 /// Turns forwarding on for the host, and for each link that `is_used` selects by name: a link can have it off by itself.

@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
-use node_agent_host::files::{remove_all, write_atomically};
+use node_agent_host::files::{ignore_missing, remove_all, write_atomically};
 use serde::{Deserialize, Serialize};
 
 const FORMAT: u32 = 1;
@@ -115,10 +115,7 @@ pub(super) fn set(interface: &str, on: bool) -> io::Result<()> {
     if is_on(interface) == on {
         return Ok(());
     }
-    match fs::write(format!("{SETTINGS}/{interface}/forwarding"), if on { "1" } else { "0" }) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(io::Error::new(error.kind(), format!("cannot set net.ipv4.conf.{interface}.forwarding: {error}")))
-        }
-        Ok(()) | Err(_) => Ok(()),
-    }
+    ignore_missing(fs::write(format!("{SETTINGS}/{interface}/forwarding"), if on { "1" } else { "0" })).map_err(
+        |error| io::Error::new(error.kind(), format!("cannot set net.ipv4.conf.{interface}.forwarding: {error}")),
+    )
 }
