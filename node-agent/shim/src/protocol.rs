@@ -440,7 +440,7 @@ pub(crate) struct FilesystemSetup {
 }
 
 /// A device node.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct DeviceSetup {
     /// Path below `/dev`, or an absolute one.
     pub(crate) path: String,
@@ -464,7 +464,7 @@ pub(crate) struct DeviceSetup {
 }
 
 /// A file or directory of the node in the container.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct BindSetup {
     /// Path on the node.
     pub(crate) source: PathBuf,

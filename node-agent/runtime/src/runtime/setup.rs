@@ -274,13 +274,10 @@ fn filesystems(privileged: bool, views: &[ControllerView], first_id: u32) -> Vec
 fn default_devices() -> Vec<DeviceSetup> {
     let device = |(path, major, minor): &(&str, u32, u32)| DeviceSetup {
         path: (*path).to_owned(),
-        block: false,
         major: *major,
         minor: *minor,
         mode: 0o666,
-        group: None,
-        granted: false,
-        user: None,
+        ..DeviceSetup::default()
     };
     DEVICES.iter().map(device).collect()
 }
@@ -325,16 +322,8 @@ fn binds(
     options: &ContainerOptions,
     shm: PathBuf,
 ) -> Result<Vec<BindSetup>, Error> {
-    let shared_memory = BindSetup {
-        source: shm,
-        target: PathBuf::from("/dev/shm"),
-        read_only: false,
-        recursive_read_only: false,
-        from_host: false,
-        to_host: false,
-        attributes: 0,
-        owned_by_pod: true,
-    };
+    let shared_memory =
+        BindSetup { source: shm, target: PathBuf::from("/dev/shm"), owned_by_pod: true, ..BindSetup::default() };
     let mut volumes = Vec::new();
     for mount in &spec.mounts {
         let target = clean(&mount.target)?;
