@@ -8,7 +8,7 @@ use http::Method;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::session::Session;
+use super::{session::Session, traffic};
 
 const NAME: &str = "rollout";
 const REPLICAS: usize = 2;
@@ -33,8 +33,7 @@ pub(crate) async fn restart(session: &Session) -> Result<Duration> {
 
 async fn finished(session: &Session, began: Instant) -> Result<Duration> {
     loop {
-        let (_, body) = session.ask(Method::GET, &format!("{}/{NAME}", collection(session)), String::new()).await?;
-        let deployment: Value = serde_json::from_slice(&body)?;
+        let deployment = traffic::read(session, &format!("{}/{NAME}", collection(session))).await?;
         let deployment = Deployment::of(&deployment);
         let status = deployment.status();
         let counts = [status.replicas(), status.updated_replicas(), status.available_replicas()];
@@ -51,7 +50,7 @@ async fn finished(session: &Session, began: Instant) -> Result<Duration> {
 }
 
 fn collection(session: &Session) -> String {
-    format!("/apis/apps/v1/namespaces/{}/deployments", session.place.namespace)
+    traffic::collection(session, "deployments")
 }
 
 /// A Deployment of the demo image.

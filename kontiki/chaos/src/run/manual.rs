@@ -9,12 +9,12 @@ use kontiki_access::{
 };
 use kontiki_admin::output::Output;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::{
     driver::{Driver, begun},
     plan::Plan,
-    preflight,
+    preflight::{self, until},
 };
 use crate::{
     args::{SingleArgs, VictimArgs},
@@ -34,7 +34,7 @@ use crate::{
 
 /// How long it may take to find out who leads.
 const TIMEOUT: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(10);
+const NO_LEADER: &str = "no master leads: `kontiki status` shows more";
 
 /// The faults, one line each.
 pub(crate) fn list(output: Output, say: &mut dyn FnMut(&str)) {
@@ -69,7 +69,8 @@ pub(crate) async fn inject(
     let observer = Observer::start(&cluster, &access);
     // A worker can be hit at once while no master runs.
     let is_worker = cluster.hosts.iter().any(|host| host.name == args.victim && !host.master);
-    let leader = if is_worker { None } else { until(async || observer.leader()).await };
+    let leader =
+        if is_worker { None } else { until(TIMEOUT, async || observer.leader().context(NO_LEADER)).await.ok() };
     let name = host_name(&cluster, &args.victim, leader.as_ref().map(|(leader, _)| leader.as_str()))?;
     let mut injection = Injection::prepare(&cluster, step.fault, vec![name.clone()], Duration::ZERO, 0).await?;
     injection.run_dir = power::run_dir(keep_run_dir);
@@ -87,9 +88,10 @@ pub(crate) async fn inject(
     if let Some((_, term)) = leader.filter(|(leader, _)| *leader == name) {
         say(&format!("{name} {what}; it led term {term}."));
         let began = Instant::now();
-        say(&match until(async || observer.leader().filter(|(other, now)| *other != name && *now > term)).await {
-            Some((other, term)) => format!("{other} leads term {term} after {:.2} s.", began.elapsed().as_secs_f64()),
-            None => format!("No other master leads after {} s.", TIMEOUT.as_secs()),
+        let successor = || observer.leader().filter(|(other, now)| *other != name && *now > term);
+        say(&match until(TIMEOUT, async || successor().context(NO_LEADER)).await {
+            Ok((other, term)) => format!("{other} leads term {term} after {:.2} s.", began.elapsed().as_secs_f64()),
+            Err(_) => format!("No other master leads after {} s.", TIMEOUT.as_secs()),
         });
     } else {
         say(&format!("{} of {name} {what}.", step.fault.role(&cluster, &name)));
@@ -128,9 +130,7 @@ pub(crate) async fn timed(
 /// Undoes the power cut of one host.
 pub(crate) fn power_on(args: &VictimArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let (cluster, host) = (cluster(&args.folder.dir)?, &args.victim);
-    let Some(_held) = record::hold_with_timeout(&cluster)? else {
-        bail!("another `kontiki chaos` is running on this cluster: wait until it finishes");
-    };
+    let _held = record::hold_with_timeout(&cluster)?.context(preflight::BUSY)?;
     if !record::load(&cluster)?.contains(&Undo::PowerOn(host.clone())) {
         return Err(Usage(format!(
             "{host} is not off: name a host that `kontiki chaos power-off` has hit without --for"
@@ -162,7 +162,7 @@ pub(crate) async fn heal(dir: &Path, say: &mut dyn FnMut(&str)) -> Result<()> {
 }
 
 fn host_name(cluster: &Cluster, victim: &str, leader: Option<&str>) -> Result<String> {
-    let leader = leader.context("no master leads: `kontiki status` shows more");
+    let leader = leader.context(NO_LEADER);
     Ok(match victim {
         "leader" => leader?.to_owned(),
         "follower" => {
@@ -172,14 +172,4 @@ fn host_name(cluster: &Cluster, victim: &str, leader: Option<&str>) -> Result<St
         }
         host => host.to_owned(),
     })
-}
-
-async fn until<T>(mut look: impl AsyncFnMut() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match look().await {
-            None if Instant::now() < deadline => sleep(PAUSE).await,
-            found => return found,
-        }
-    }
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use kontiki_access::{cluster::Cluster, objects};
 use tokio::time::{Instant, sleep};
 
@@ -16,7 +16,8 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a probe may take to succeed once.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(20);
+const PAUSE: Duration = Duration::from_millis(10);
+pub(super) const BUSY: &str = "another `kontiki chaos` is running on this cluster: wait until it finishes";
 
 /// The programs that these faults need are there.
 pub(crate) fn programs(faults: &[&'static Fault]) -> Result<()> {
@@ -34,9 +35,7 @@ pub(crate) fn programs(faults: &[&'static Fault]) -> Result<()> {
 
 /// Takes hold of the cluster and heals what a killed run left.
 pub(crate) fn take(cluster: &Cluster, say: &mut dyn FnMut(&str)) -> Result<record::Hold> {
-    let Some(held) = record::hold_with_timeout(cluster)? else {
-        bail!("another `kontiki chaos` is running on this cluster: wait until it finishes");
-    };
+    let held = record::hold_with_timeout(cluster)?.context(BUSY)?;
     // The processes that this starts are this machine's from now on, as those of `kontiki up` are.
     for undone in record::heal(cluster)?.0 {
         say(&format!("Healed what an earlier run left: {}", undone.describe()));
@@ -51,12 +50,10 @@ pub(crate) async fn healthy(cluster: &Cluster, observer: &Observer, kube: &kube:
         // What has ended does not come back by itself.
         Err(why) => Err(why),
     };
-    why.map_err(|why| {
-        why.context(
-            "the cluster is not healthy, so nothing was injected: `kontiki up` restarts stopped processes, \
-             `kontiki status` shows more",
-        )
-    })
+    why.context(
+        "the cluster is not healthy, so nothing was injected: `kontiki up` restarts stopped processes, \
+         `kontiki status` shows more",
+    )
 }
 
 fn processes(cluster: &Cluster) -> Result<()> {
@@ -96,27 +93,22 @@ pub(crate) async fn probes_succeed(probers: &[Prober]) -> Result<()> {
 
 /// The outcome of a probe's last look.
 fn last_look(prober: &Prober) -> Result<()> {
-    match prober.last() {
-        Some(sample) => sample.failure.map_or(Ok(()), |why| Err(anyhow::anyhow!(why))),
-        None => Err(anyhow::anyhow!("it has not looked yet")),
-    }
+    let sample = prober.last().context("it has not looked yet")?;
+    sample.failure.map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))
 }
 
-async fn until(limit: Duration, mut look: impl AsyncFnMut() -> Result<()>) -> Result<()> {
+pub(super) async fn until<T>(limit: Duration, mut look: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     let deadline = Instant::now() + limit;
     loop {
         match look().await {
-            Err(why) if Instant::now() > deadline => return Err(why),
-            Err(_) => sleep(PAUSE).await,
-            Ok(()) => return Ok(()),
+            Err(_) if Instant::now() < deadline => sleep(PAUSE).await,
+            outcome => return outcome,
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use anyhow::Context as _;
-
     use super::*;
     use crate::clients::probes::Probe;
 
