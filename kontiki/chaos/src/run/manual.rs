@@ -61,8 +61,7 @@ pub(crate) async fn inject(
     if !is_host || single.length.is_some() {
         return timed(step, single, keep_run_dir, &args.folder.dir, say).await;
     }
-    let cluster = cluster(&args.folder.dir)?;
-    step.check(Some(&cluster)).map_err(Usage::of)?;
+    let cluster = cluster_for(&step, single, &args.folder.dir)?;
     let _held = record::hold_with_timeout(&cluster)?
         .context("another `kontiki chaos` is running on this cluster: add --for, or wait until it finishes")?;
     let access = Access::load(&cluster.dir.join("etcd"))?;
@@ -108,8 +107,7 @@ pub(crate) async fn timed(
     dir: &Path,
     say: &mut dyn FnMut(&str),
 ) -> Result<()> {
-    let (cluster, namespace) = (cluster(dir)?, args.namespace.clone());
-    step.check(Some(&cluster)).map_err(Usage::of)?;
+    let (cluster, namespace) = (cluster_for(&step, args, dir)?, args.namespace.clone());
     let scenario = Scenario { namespace, steps: vec![step], keep_run_dir, ..Scenario::default() };
     let plan = Plan::of(scenario, rand::random(), Some(&cluster), Fault::machine_lacks)?;
     preflight::programs(&plan.faults())?;
@@ -125,6 +123,16 @@ pub(crate) async fn timed(
         Output::Table => injected.proof.iter().for_each(|proof| say(&format!("The fault has ended: {proof}."))),
     }
     injected.proof.map(drop).map_err(|why| anyhow!("the fault had no effect: {why}"))
+}
+
+/// The cluster of a directory, if the step suits it and the flags.
+fn cluster_for(step: &Step, args: &SingleArgs, dir: &Path) -> Result<Cluster> {
+    if args.namespace.is_some() && step.victim.as_ref().is_none_or(|victim| victim.host.is_some()) {
+        return Err(Usage("--namespace is for pods: name one like pod/web, or leave it out".into()).into());
+    }
+    let cluster = cluster(dir)?;
+    step.check(Some(&cluster)).map_err(Usage::of)?;
+    Ok(cluster)
 }
 
 /// Undoes the power cut of one host.
@@ -172,4 +180,20 @@ fn host_name(cluster: &Cluster, victim: &str, leader: Option<&str>) -> Result<St
         }
         host => host.to_owned(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_namespace_is_refused_unless_the_victims_are_pods() {
+        let dir = tempfile::tempdir().unwrap();
+        let args = SingleArgs { length: None, namespace: Some("shop".into()), output: Output::Table };
+        for (victim, named) in [(Some("w1"), "--namespace"), (None, "--namespace"), (Some("pod/web"), "no cluster")] {
+            let step = Step::new(faults::parse("pause").unwrap(), victim.map(Victim::from), None);
+            let error = cluster_for(&step, &args, dir.path()).unwrap_err().to_string();
+            assert!(error.contains(named), "{victim:?}: {error}");
+        }
+    }
 }
