@@ -60,18 +60,22 @@ struct Metadata {
 impl Scenario {
     /// Joins all documents of the files. Their steps follow each other, and one Scenario among them gives the rest.
     pub(crate) fn read(files: &[PathBuf]) -> Result<Self> {
-        let (mut own, mut steps, mut length) = (None, Vec::new(), Duration::ZERO);
+        let (mut own, mut steps, mut length, mut pause) = (None, Vec::new(), Duration::ZERO, Duration::ZERO);
         for file in files {
             let mut add = |document: Value| {
                 let Document { api_version, kind, metadata: Metadata { namespace, .. }, spec } = typed(document)?;
-                let part = match (api_version.as_str(), kind.as_str()) {
+                let (mut part, last_pause) = match (api_version.as_str(), kind.as_str()) {
                     (API_VERSION, "Scenario") => {
                         ensure!(own.is_none(), "a run takes one Scenario: join them");
-                        own.insert(Self { namespace, ..typed(spec).context("spec")? }).clone()
+                        (own.insert(Self { namespace, ..typed(spec).context("spec")? }).clone(), Duration::ZERO)
                     }
                     (chaos_mesh::API_VERSION, _) => chaos_mesh::read(&kind, namespace, spec).context(kind)?,
                     _ => bail!("{kind} of {api_version} is no scenario: use Scenario of {API_VERSION}"),
                 };
+                if let Some(first) = part.steps.iter_mut().find(|step| !step.beside) {
+                    first.after = first.after.saturating_add(std::mem::take(&mut pause));
+                }
+                pause += last_pause;
                 steps.extend(part.steps);
                 length = length.saturating_add(part.length);
                 Ok(())

@@ -46,8 +46,9 @@ impl Fields {
     }
 }
 
-pub(super) fn read(kind: &str, namespace: Option<String>, spec: Value) -> Result<Scenario> {
-    let mut reader = Reader { namespace, templates: BTreeMap::new(), steps: Vec::new() };
+/// Also returns the pause that follows the last step.
+pub(super) fn read(kind: &str, namespace: Option<String>, spec: Value) -> Result<(Scenario, Duration)> {
+    let mut reader = Reader { namespace, templates: BTreeMap::new(), used: Vec::new(), steps: Vec::new() };
     let length = typed::<Fields>(spec)?.read(|spec| {
         if kind != "Workflow" {
             let duration = spec.duration("duration")?;
@@ -59,12 +60,17 @@ pub(super) fn read(kind: &str, namespace: Option<String>, spec: Value) -> Result
         }
         reader.template(&spec.text("entry")?, Duration::ZERO, DURATION_MAX, 0)
     })?;
-    Ok(Scenario { steps: in_sequence(reader.steps), length, ..Scenario::default() })
+    if let Some(name) = reader.templates.keys().find(|name| !reader.used.contains(*name)) {
+        bail!("templates: the entry does not lead to {name}: make it a child, or leave it out");
+    }
+    let end = reader.steps.iter().map(|step| step.after + step.planned().lasts).max().unwrap_or_default();
+    Ok((Scenario { steps: in_sequence(reader.steps), length, ..Scenario::default() }, length.saturating_sub(end)))
 }
 
 struct Reader {
     namespace: Option<String>,
     templates: BTreeMap<String, Fields>,
+    used: Vec<String>,
     steps: Vec<Step>,
 }
 
@@ -73,6 +79,7 @@ impl Reader {
     fn template(&mut self, name: &str, start: Duration, limit: Duration, depth: usize) -> Result<Duration> {
         ensure!(depth < DEPTH_MAX, "children: templates must not contain themselves");
         ensure!(start < limit, "deadline: it ends before {name} begins");
+        self.used.push(name.to_owned());
         let template = self.templates.get(name).with_context(|| format!("there is no template {name}"))?;
         let end = template.clone().read(|fields| {
             let (kind, deadline) = (fields.text("templateType")?, fields.duration("deadline")?);

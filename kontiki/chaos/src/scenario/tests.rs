@@ -56,6 +56,7 @@ fn what_chaos_mesh_has_and_we_lack_is_refused_by_name() {
         ("Workflow", "entry: a, templates: [{name: a}, {name: a}]", "templates: rename one a"),
         ("Workflow", "entry: a, templates: [{name: a, templateType: Task}]", "template a: templateType: Task"),
         ("Workflow", "entry: a, templates: [{name: a, templateType: Serial, children: [a]}]", "contain themselves"),
+        ("Workflow", "entry: a, templates: [{name: a, templateType: Serial}, {name: b}]", "does not lead to b"),
     ] {
         let error = format!("{:#}", read(kind, &spec.replace("WEB", WEB)).unwrap_err());
         assert!(error.contains(named), "{spec}: {error}");
@@ -81,6 +82,25 @@ fn a_workflow_keeps_its_order_overlaps_and_deadlines() {
     );
     let victim = steps[0].victim.clone().unwrap();
     assert_eq!((victim.labels.unwrap(), victim.namespaces), ("app=web".into(), vec!["shop".into()]));
+}
+
+#[test]
+fn the_last_suspend_of_a_workflow_delays_the_next_document() {
+    let wait = "{name: wait, templateType: Suspend, deadline: 5s}";
+    let kill = format!("{{name: kill, templateType: PodChaos, podChaos: {{action: pod-kill, {WEB}}}}}");
+    let all = "{name: all, templateType: Serial, children: [kill, wait]}";
+    let documents = [
+        (chaos_mesh::API_VERSION, "Workflow", format!("entry: all, templates: [{all}, {kill}, {wait}]")),
+        (chaos_mesh::API_VERSION, "Workflow", format!("entry: wait, templates: [{wait}]")),
+        (API_VERSION, "Scenario", "for: 1m, steps: [{fault: pause, after: 2s}]".to_owned()),
+        (chaos_mesh::API_VERSION, "PodChaos", format!("action: pod-kill, {WEB}")),
+    ];
+    let texts =
+        documents.map(|(version, kind, spec)| format!("apiVersion: {version}\nkind: {kind}\nspec: {{{spec}}}\n"));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, texts.join("---\n")).unwrap();
+    let steps = Scenario::read(&[file.path().into()]).unwrap().steps;
+    assert_eq!(Vec::from_iter(steps.iter().map(|step| step.after.as_secs())), [0, 12, 0]);
 }
 
 #[test]
