@@ -1,6 +1,7 @@
 //! Snapshots, clones, backups and moves of local volumes, and what a restore of the cluster does to them.
 
-use chaos_tests::offline::close_network;
+use chaos_tests::{cluster::TIMEOUT, offline::close_network};
+use testing::eventually_blocking;
 
 use crate::{
     hosts::Host,
@@ -62,4 +63,13 @@ fn a_volume_backup_of_format_5_is_restored() {
         kontiki install server --restore backup.tar.age --recovery-key recovery.key --backup-to /var/lib/safe"
     ));
     steps(&m1, "restore_the_fixture");
+
+    // The machine ends while a pod has the block volume.
+    let image = m1.ok("cd /var/lib/kontiki/agent/state/local-volumes; ls *.block");
+    let record = m1.ok(&format!("grep -slF {} /sys/block/loop*/loop/backing_file | grep .", image.trim()));
+    drop(m1);
+    eventually_blocking(TIMEOUT, || {
+        let file = std::fs::read_to_string(record.trim()).unwrap_or_default();
+        if file.contains(image.trim()) { Err(format!("{file} is still attached")) } else { Ok(()) }
+    });
 }

@@ -55,6 +55,11 @@ ls -d /sys/fs/cgroup/$KONTIKI_CGROUP_ROOT /sys/fs/cgroup/*/$KONTIKI_CGROUP_ROOT 
 true
 "#;
 
+/// Detaches the loop devices of the block volumes below a directory. losetup tells them from other machines' by their inodes.
+const DETACH: &str = r#"
+find "$1" -path '*/local-volumes/*.block' -exec losetup --noheadings --output NAME --associated {} ';' | xargs -r losetup --detach
+"#;
+
 pub(super) struct Host {
     pub(super) name: &'static str,
     holder: Child,
@@ -152,9 +157,10 @@ impl Drop for Host {
         if std::thread::panicking() {
             eprintln!("--- {}\n{}", self.name, self.run("tail -n 25 /var/log/kontiki/*").all());
         }
-        // The kernel ends the other processes with the first one. Only cgroups outlive the namespaces.
+        // The kernel ends the other processes with the first one. Only cgroups and block volumes' loop devices outlive the namespaces.
         drop(self.holder.stdin.take());
         self.holder.wait().expect("the machine ends");
+        run(Command::new("sh").args(["-c", DETACH, "detach"]).arg(self.var_lib()));
         let root = self.dir.path().file_name().expect("a name");
         let hierarchies = fs::read_dir("/sys/fs/cgroup").into_iter().flatten().flatten().map(|entry| entry.path());
         for hierarchy in hierarchies.chain([Path::new("/sys/fs/cgroup").to_owned()]) {
