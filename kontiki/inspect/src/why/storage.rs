@@ -9,7 +9,7 @@ use k8s_openapi::api::{
 use kontiki_api::{
     local_storage::DRIVER,
     repository::{STATE, State},
-    volume_backup::annotation::DAMAGE,
+    volume_backup::annotation::{DAMAGE, RESTORED_FROM},
 };
 
 use super::{
@@ -86,8 +86,10 @@ pub(super) fn claim(world: &World, claim: &Claim) -> Finding {
         "Bound" => return bound(world, claim),
         "Lost" => {
             let finding = Finding::new(&it, Cause::ClaimLost, format!("has lost its volume {volume}"));
-            return finding
-                .fix(format!("create that PersistentVolume again; or create the claim again, and {}", restore(&it)));
+            return finding.fix(format!(
+                "create that PersistentVolume again; or create the claim again, and {}",
+                restore(world, claim)
+            ));
         }
         _ => {}
     }
@@ -230,12 +232,19 @@ fn lost_node(world: &World, claim: &Claim) -> Option<Finding> {
     // The fix takes the place of the advice that follows the first sentence.
     let state = message.split(". ").next().unwrap_or_default();
     let finding = Finding::new(&subject(claim), Cause::ClaimLost, "has its data on a lost node");
-    Some(finding.detail(state).fix(format!("bring the node back with its disk, or {}", restore(&subject(claim)))))
+    Some(finding.detail(state).fix(format!("bring the node back with its disk; {}", restore(world, claim))))
 }
 
-/// The repository may have backups of which the volume has no record. The command looks there, and advises if there is none.
-fn restore(claim: &Subject) -> String {
-    format!("go back to a backup with `kontiki volume restore -n {} {}`", claim.namespace, claim.name)
+/// The repository may have backups of which the volume has no record.
+fn restore(world: &World, claim: &Claim) -> String {
+    let arguments = format!("-n {} {}", namespace(&claim.metadata), name(&claim.metadata));
+    if let Some(volume) = volume_of(world, claim).map(Object::metadata)
+        && annotation(volume, RESTORED_FROM).is_none()
+        && State::parse(annotation(volume, STATE).unwrap_or_default()).backups.is_empty()
+    {
+        return format!("no backup is recorded, though `kontiki volume backups {arguments}` may find one");
+    }
+    format!("if the claim has a backup, you can go back to that with `kontiki volume restore {arguments}`")
 }
 
 /// The claim's policy reports a failure for exactly as long as it lasts. Before an upgrade is committed, there is none: the volume's
