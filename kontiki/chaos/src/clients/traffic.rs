@@ -44,7 +44,8 @@ const HOST: &str = "traffic.chaos.test";
 const PERIOD: Duration = Duration::from_millis(20);
 /// A request that takes longer has failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-const RESPONSE_BYTES_MAX: u64 = 1 << 16;
+/// Enough for the database's records of several days.
+const RESPONSE_BYTES_MAX: u64 = 1 << 28;
 /// So many requests in a row show that every pod on the way serves.
 const STEADY: usize = 50;
 const ROUTE_CHANGES: usize = 1000;
@@ -220,17 +221,20 @@ async fn send(address: IpAddr, samples: Arc<Mutex<Vec<Sample>>>, stop: Cancellat
 
 /// A GET that a pod of the demo image has to answer in full.
 async fn get(address: IpAddr, host: &str) -> Result<()> {
-    let exchange = async {
-        let mut stream = TcpStream::connect(SocketAddr::new(address, 80)).await?;
-        stream.write_all(format!("GET / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").as_bytes()).await?;
-        let mut response = String::new();
-        stream.take(RESPONSE_BYTES_MAX).read_to_string(&mut response).await?;
-        Ok::<_, std::io::Error>(response)
-    };
-    let response = timeout(REQUEST_TIMEOUT, exchange).await.context("no response")??;
-    let status = response.lines().next().unwrap_or("an empty response");
-    ensure!(status.starts_with("HTTP/1.1 200") && response.contains("\nclient: "), "{status}");
+    let request = async { exchange(TcpStream::connect(SocketAddr::new(address, 80)).await?, "GET /", host).await };
+    let response = timeout(REQUEST_TIMEOUT, request).await.context("no response")??;
+    ensure!(response.contains("\nclient: "), "an incomplete response");
     Ok(())
+}
+
+/// The whole of a response with status 200. `request` is a method and a path.
+pub(super) async fn exchange(mut stream: TcpStream, request: &str, host: &str) -> Result<String> {
+    stream.write_all(format!("{request} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").as_bytes()).await?;
+    let mut response = String::new();
+    stream.take(RESPONSE_BYTES_MAX).read_to_string(&mut response).await?;
+    let status = response.lines().next().unwrap_or("an empty response");
+    ensure!(status.starts_with("HTTP/1.1 200"), "{status}");
+    Ok(response)
 }
 
 fn is_back(pod: Pod<'_>, rebooted: &[String], cut: jiff::Timestamp) -> bool {

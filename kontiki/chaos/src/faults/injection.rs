@@ -402,7 +402,7 @@ impl Injection {
     }
 }
 
-fn known<'a>(cluster: &'a Cluster, host: &str) -> Result<&'a Host> {
+pub(super) fn known<'a>(cluster: &'a Cluster, host: &str) -> Result<&'a Host> {
     cluster.hosts.iter().find(|known| known.name == host).with_context(|| format!("there is no host {host}"))
 }
 

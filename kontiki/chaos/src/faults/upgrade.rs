@@ -62,8 +62,7 @@ impl Upgrade<'_> {
     /// `started`, also where it fails.
     pub(crate) async fn run(&self, hosts: &[String], started: &mut Vec<Child>) -> Result<String> {
         for name in hosts {
-            let host = self.cluster.hosts.iter().find(|host| host.name == *name);
-            let host = host.with_context(|| format!("there is no host {name}"))?;
+            let host = super::injection::known(self.cluster, name)?;
             for (role, has) in [("server", host.master), ("agent", host.worker)] {
                 if has {
                     let upgraded = self.upgrade(host, role, started).await;

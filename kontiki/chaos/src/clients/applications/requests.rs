@@ -8,16 +8,13 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use kontiki_host::process::Process;
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpSocket, UdpSocket},
     sync::oneshot,
 };
 
 use super::manifests::{HOST, VERSION};
-use crate::clients::probes::enter;
+use crate::clients::{probes::enter, traffic::exchange};
 
-/// Enough for the database's records of several days.
-const RESPONSE_BYTES_MAX: u64 = 1 << 28;
 const DNS_HEADER_BYTES: usize = 12;
 /// Type A, class IN.
 const A_IN: [u8; 4] = [0, 1, 0, 1];
@@ -28,12 +25,7 @@ pub(super) async fn http(socket: TcpSocket, address: IpAddr, request: &str) -> R
 }
 
 async fn http_at(socket: TcpSocket, address: SocketAddr, request: &str) -> Result<String> {
-    let mut stream = socket.connect(address).await?;
-    stream.write_all(format!("{request} HTTP/1.1\r\nHost: {HOST}\r\nConnection: close\r\n\r\n").as_bytes()).await?;
-    let mut response = String::new();
-    stream.take(RESPONSE_BYTES_MAX).read_to_string(&mut response).await?;
-    let status = response.lines().next().unwrap_or("an empty response");
-    ensure!(status.starts_with("HTTP/1.1 200"), "{status}");
+    let response = exchange(socket.connect(address).await?, request, HOST).await?;
     Ok(response.split_once("\r\n\r\n").context("a response without a body")?.1.to_owned())
 }
 
