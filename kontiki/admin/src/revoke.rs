@@ -79,9 +79,15 @@ pub async fn run(args: RevokeArgs) -> Result<String> {
     Ok(done + &replaced.collect::<String>())
 }
 
-fn revoke(key: &str, name: &str) -> RequestOp {
+/// The date never goes back, or a clock that is behind would make revoked certificates valid again.
+fn revoked_after(earlier: Option<Record>) -> Record {
     let mut record = Record::default();
-    record.revoked_at = Some(api::clock::now().as_second());
+    record.revoked_at = Some(api::clock::now().as_second()).max(earlier.and_then(|earlier| earlier.revoked_at));
+    record
+}
+
+fn revoke(key: &str, name: &str) -> RequestOp {
+    let mut record = revoked_after(None);
     name.clone_into(&mut record.name);
     records::put(key, record.encode())
 }
@@ -110,7 +116,9 @@ async fn user(admin: &Admin, name: &str) -> Result<String> {
         !name.starts_with("system:serviceaccount:"),
         "a service account has tokens, not certificates: delete the ServiceAccount to end them"
     );
-    admin.write(vec![revoke(&revocation::name_row(name), "")]).await?;
+    let key = revocation::name_row(name);
+    let earlier = admin.get(&key).await?.and_then(|row| Record::decode(&row.value));
+    admin.write(vec![records::put(&key, revoked_after(earlier).encode())]).await?;
     Ok(format!("All certificates issued to {name:?} so far are revoked. `kontiki kubeconfig` issues a new one."))
 }
 
@@ -202,4 +210,20 @@ fn table(revocations: &List<Revocation>) -> String {
         rows.push(vec![(*kind).to_owned(), name.clone(), when, key.as_deref().unwrap_or("all").to_owned()]);
     }
     align(&rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_revocation_keeps_the_later_date_and_no_exemption() {
+        let now = api::clock::now().as_second();
+        for date in [now - 3600, now + 3600] {
+            let mut earlier = Record::default();
+            (earlier.revoked_at, earlier.keys) = (Some(date), vec!["exempt".to_owned()]);
+            let record = revoked_after(Some(earlier));
+            assert!(record.revoked_at >= Some(date.max(now)) && record.keys.is_empty(), "{record:?}");
+        }
+    }
 }
