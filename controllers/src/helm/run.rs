@@ -385,6 +385,22 @@ mod tests {
     }
 
     #[test]
+    fn a_release_that_adopts_objects_is_never_repaired_by_uninstalling_it() {
+        for (adopts, state, expected) in [
+            (false, "failed", "uninstall upgrade"),
+            (false, "pending-install", "uninstall upgrade"),
+            (true, "failed", "upgrade"),
+            (true, "pending-upgrade", "rollback upgrade"),
+            (true, "pending-install", ""),
+        ] {
+            let spec = format!("chart: 'oci://a.test/web', takeOwnership: {adopts}");
+            let (succeeds, commands) = script(&spec, "install", &format!("status) echo STATUS: {state} ;;"));
+            let verbs: Vec<_> = commands.lines().filter_map(|line| line.split(' ').next()).collect();
+            assert_eq!((succeeds, verbs.join(" ").as_str()), (!expected.is_empty(), expected), "{adopts}, {state}");
+        }
+    }
+
+    #[test]
     fn conflicts_are_forced_only_in_a_release_that_is_applied_server_side() {
         let (client, server) = ("echo APPLY_METHOD: client-side apply", "echo APPLY_METHOD: server-side apply");
         for (fields, metadata, is_forced) in [

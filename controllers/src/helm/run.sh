@@ -54,14 +54,22 @@ done
 # If the release cannot be read, `helm upgrade` says why.
 release=$(helm status -- "$NAME" 2>/dev/null) || release=
 state=$(printf '%s\n' "$release" | sed -n '/^STATUS: /{s///p;q;}')
-case $state:$FAILURE_POLICY in
-:* | deployed:* | superseded:* | uninstalled:* | failed:retry) ;;
-*:abort)
+# Uninstalling would also delete the objects that the release has adopted, and their data.
+adopts=false
+for flag; do [ "$flag" != --take-ownership ] || adopts=true; done
+case $state:$FAILURE_POLICY:$adopts in
+:* | deployed:* | superseded:* | uninstalled:* | failed:retry:* | failed:reinstall:true) ;;
+*:abort:*)
 	why=$(helm history --max=1 -- "$NAME" | sed 1d | cut -f6-)
 	echo "Error: the release is $state, and failurePolicy is abort; roll it back or uninstall it: $why" >&2
 	exit 1
 	;;
 pending-upgrade:* | pending-rollback:*) helm rollback --timeout="$TIMEOUT" -- "$NAME" ;;
+*:true)
+	echo "Error: the release is $state, and uninstalling it would delete the objects that it has adopted." \
+		"To keep them, delete only Helm's records, which have the labels owner=helm,name=$NAME" >&2
+	exit 1
+	;;
 *) uninstall ;;
 esac
 
