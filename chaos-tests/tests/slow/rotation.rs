@@ -166,7 +166,7 @@ fn the_cas(cluster: &Cluster) {
         |host, role, file| fs::read_to_string(cluster.host_dir(host, role).join("pki").join(file)).expect("a CA");
     let files = ["cluster-ca.crt", "store-ca.crt", "front-proxy-ca.crt"];
     let old = files.map(|file| authority("m1", "server", file));
-    let copy = kubectl.with_config("copy", &cluster.kontiki("kubeconfig", &["--plain"]));
+    let copy = kubectl.with_config("copy", &cluster.kontiki("kubeconfig", &["--plain"])).against("m1");
     let published = || kubectl.ok("get configmap kube-root-ca.crt -o jsonpath={.data.ca\\.crt}");
     stop(cluster, "m3", "server");
     stop(cluster, "w2", "agent");
