@@ -59,7 +59,7 @@ impl Site {
         steps(
             &masters[0],
             &format!(
-                "eventually kubectl get serviceaccount/default storageclass/local; SIZE=1Gi claim large local; pod large large
+                "eventually kubectl get serviceaccount/default storageclass/local; wrapping_class; SIZE=1Gi claim large wrapped; pod large large
                 up large; inside large 'cd /v && head -c {mebibytes}m /dev/urandom >file && sha256sum file >sum && sync'"
             ),
         );
@@ -83,7 +83,7 @@ impl Site {
 
     fn ask_for_copy(&self) {
         let source = "dataSourceRef: {apiGroup: kontiki.io, kind: VolumeBackup, name: large}";
-        steps(&self.masters[0], &format!("SIZE=1Gi claim copy local '{source}'; pod copy copy"));
+        steps(&self.masters[0], &format!("SIZE=1Gi claim copy wrapped '{source}'; pod copy copy"));
     }
 
     fn await_copy(&self) {
