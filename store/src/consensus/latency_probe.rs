@@ -21,6 +21,8 @@ use super::{
 };
 use crate::{env::Traffic, raft::network::CallKind, storage::wal::Flushes};
 
+/// On a busy machine the timeouts change every second, and would crowd all else out of the log.
+const LOG_EVERY: Duration = Duration::from_secs(60);
 /// Between two probes of a member that responds.
 pub(crate) const PROBE_EVERY: Duration = Duration::from_millis(500);
 /// The same while a link is in doubt. The connection for entries is probed half as often.
@@ -109,7 +111,7 @@ impl Replica {
 /// Keeps one task for each other member, so that a silent one delays no other.
 pub(crate) async fn run(weak: Weak<Replica>) {
     let mut tasks: BTreeMap<u64, DropGuard> = BTreeMap::new();
-    let mut logged = None;
+    let (mut logged, mut quiet_until) = (None, Instant::now());
     loop {
         let Some(replica) = weak.upgrade() else { return };
         let others: BTreeSet<u64> = replica.nodes().into_keys().filter(|id| *id != replica.id()).collect();
@@ -131,10 +133,10 @@ pub(crate) async fn run(weak: Weak<Replica>) {
         replica.evaluate_probes();
         let election_timeout = replica.timing().election_max;
         let before = *logged.get_or_insert(replica.config.timing.election_max);
-        if election_timeout >= before * 2 || election_timeout * 2 <= before {
+        if (election_timeout >= before * 2 || election_timeout * 2 <= before) && Instant::now() >= quiet_until {
             let delay = replica.peers.latency.delay();
             tracing::info!(?delay, ?election_timeout, "adjusted timeouts to the measured round trip and flush times");
-            logged = Some(election_timeout);
+            (logged, quiet_until) = (Some(election_timeout), Instant::now() + LOG_EVERY);
         }
         replica.retime_slow_disk().await;
         drop(replica);
