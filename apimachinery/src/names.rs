@@ -180,6 +180,15 @@ pub fn port_number(port: i64) -> Vec<String> {
     vec!["must be between 1 and 65535, inclusive".to_owned()]
 }
 
+impl Errors {
+    /// Checks the number of a port.
+    pub fn check_port(&mut self, path: &Path<'_>, port: i64) {
+        for problem in port_number(port) {
+            self.invalid(path, port, problem);
+        }
+    }
+}
+
 /// An IP address of either family, without leading zeros.
 pub fn ip(address: &str) -> Vec<String> {
     if address.parse::<IpAddr>().is_ok() {

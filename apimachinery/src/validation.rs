@@ -329,13 +329,6 @@ impl Errors {
         self.push(ErrorType::Required, path, None, detail);
     }
 
-    /// Checks the number of a port.
-    pub fn check_port(&mut self, path: &Path<'_>, port: i64) {
-        for problem in crate::names::port_number(port) {
-            self.invalid(path, port, problem);
-        }
-    }
-
     /// The value was given before.
     pub fn duplicate(&mut self, path: &Path<'_>, value: impl Into<Value>) {
         self.push(ErrorType::Duplicate, path, Some(value.into()), "");
