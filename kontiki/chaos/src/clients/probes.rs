@@ -119,9 +119,10 @@ impl Sample {
         from <= self.began + self.took && self.began <= to
     }
 
-    /// When the first of these began that succeeded after `since`.
+    /// When a request since this time first succeeded. Its start says nothing: it may have waited for a machine to boot.
     pub(crate) fn first_success(samples: &[Self], since: Instant) -> Option<Instant> {
-        samples.iter().find(|sample| sample.began >= since && sample.failure.is_none()).map(|sample| sample.began)
+        let served = samples.iter().filter(|sample| sample.began >= since && sample.failure.is_none());
+        served.map(|sample| sample.began + sample.took).min()
     }
 }
 

@@ -195,6 +195,15 @@ mod tests {
     }
 
     #[test]
+    fn a_request_that_waited_for_the_boot_does_not_make_the_boot_an_outage() {
+        for (took, passes) in [(1050, true), (3, false)] {
+            let mut evidence = run("machine-off", Way::NodePort, "m1", (30..55).chain(56..68), "reset");
+            evidence.machines.as_mut().unwrap().requests[0].samples[55].took = Duration::from_millis(took);
+            assert_eq!(check(&evidence).is_ok(), passes, "{took} ms");
+        }
+    }
+
+    #[test]
     fn healthy_machines_recover_from_a_sick_one_within_five_seconds() {
         let sick = |host, failed: std::ops::Range<usize>| {
             let mut evidence = run("sick-mtu", Way::Api, host, failed, "reset");
