@@ -121,6 +121,23 @@ fn a_token_gives_no_other_identity_and_certificates_can_be_revoked() {
     a_deleted_node_is_refused_until_it_joins_again(&cluster);
     the_administrator_is_revoked_and_gets_a_new_certificate(&cluster);
     a_user_and_a_masters_client_certificates_are_revoked(&cluster);
+    a_revocation_on_a_master_with_a_wrong_clock_asks_to_be_repeated(&cluster);
+}
+
+fn a_revocation_on_a_master_with_a_wrong_clock_asks_to_be_repeated(cluster: &Cluster) {
+    let revoke = |master: &str| {
+        run(Command::new(program()).args(["revoke", "user", "dave", "--dir"]).arg(cluster.host_dir(master, "server")))
+    };
+    fs::write(cluster.dir().join("hosts/m3/clock"), "-600000").expect("the host has a directory");
+    eventually_blocking(TIMEOUT, || match revoke("m3") {
+        said if !said.success && said.all().contains("repeat the command on a master whose clock is right") => Ok(()),
+        said => Err(said.all()),
+    });
+    assert!(cluster.kontiki("revoke", &["list"]).contains(" dave "));
+    eventually_blocking(TIMEOUT, || match revoke("m1") {
+        said if said.success => Ok(()),
+        said => Err(said.all()),
+    });
 }
 
 fn joins_and_users_are_audited(cluster: &Cluster) {

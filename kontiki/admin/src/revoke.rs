@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use apiserver::{
     NODE_PREFIX,
     revocation::{self, Record},
@@ -13,7 +13,7 @@ use apiserver::{
 use clap::{Args, Subcommand};
 use client::Kubeconfig;
 use jiff::Timestamp;
-use kontiki_access::admin::Admin;
+use kontiki_access::{admin::Admin, culprits::GroupReport, target::Target};
 use kontiki_host::{machine, text::align};
 use kontiki_pki::{
     Signed,
@@ -21,6 +21,7 @@ use kontiki_pki::{
 };
 use proto::etcdserverpb::RequestOp;
 use serde::Serialize;
+use store::Symptom;
 
 use crate::{
     local_credentials,
@@ -67,6 +68,7 @@ pub(crate) enum RevokeCommand {
 /// Runs one of the commands, and returns what to print.
 pub async fn run(args: RevokeArgs) -> Result<String> {
     let admin = args.target.connect().await?;
+    let is_dated = matches!(&args.command, RevokeCommand::User { name } if !name.starts_with(NODE_PREFIX));
     let done = match args.command {
         RevokeCommand::List(output) => return output.render(&list(&admin).await?, table),
         RevokeCommand::Node { name } => node(&admin, &name).await?,
@@ -75,8 +77,25 @@ pub async fn run(args: RevokeArgs) -> Result<String> {
         RevokeCommand::Master { name } => master(&admin, &name).await?,
     };
     let replaced = local_credentials::replace_revoked(&admin).await?;
+    if is_dated {
+        check_clock(&admin).await.context(
+            "the user is revoked, but certificates from recent signing requests may still work: repeat the command on a \
+             master whose clock is right",
+        )?;
+    }
     let replaced = replaced.iter().map(|path| format!("\n{} has a new certificate.", path.display()));
     Ok(done + &replaced.collect::<String>())
+}
+
+/// The leader dates the certificates of signing requests, so a revocation by a clock that is behind would miss the latest.
+async fn check_clock(admin: &Admin) -> Result<()> {
+    let name = &admin.via.master.name;
+    let target = Target { access: admin.access.clone(), masters: vec![(name.clone(), admin.url())] };
+    let (culprits, clock) = (GroupReport::gather(&target).await?.culprits, Symptom::Clock { ahead_seconds: 0 }.name());
+    match culprits.into_iter().find(|it| it.machine == *name && it.symptom == clock) {
+        Some(culprit) => bail!(culprit.message),
+        None => Ok(()),
+    }
 }
 
 /// The date never goes back, or a clock that is behind would make revoked certificates valid again.
@@ -117,8 +136,10 @@ async fn user(admin: &Admin, name: &str) -> Result<String> {
         "a service account has tokens, not certificates: delete the ServiceAccount to end them"
     );
     let key = revocation::name_row(name);
-    let earlier = admin.get(&key).await?.and_then(|row| Record::decode(&row.value));
-    admin.write(vec![records::put(&key, revoked_after(earlier).encode())]).await?;
+    let row = admin.get(&key).await?;
+    let record = revoked_after(row.as_ref().and_then(|row| Record::decode(&row.value)));
+    let change = records::txn(vec![records::unchanged(&key, row.as_ref())], vec![records::put(&key, record.encode())]);
+    ensure!(admin.txn(change).await?, "another command has just changed this user's revocation: repeat this one");
     Ok(format!("All certificates issued to {name:?} so far are revoked. `kontiki kubeconfig` issues a new one."))
 }
 

@@ -3,7 +3,7 @@
 //! Each group is an organization in the subject. rcgen keeps one value for each type of attribute, so the subject is encoded here
 //! and replaces the one that rcgen wrote.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -12,7 +12,7 @@ use rcgen::{
 };
 use rustls::pki_types::{PrivateSec1KeyDer, pem::PemObject as _};
 
-use super::{Authority, Pair, params};
+use super::{Authority, EARLIEST, Pair, params};
 
 const INTEGER: u8 = 0x02;
 const BIT_STRING: u8 = 0x03;
@@ -33,9 +33,11 @@ const ORGANIZATION: [u8; 3] = [0x55, 4, 10];
 const SUBJECT: usize = 5;
 
 impl Authority {
-    /// Makes a key and signs a client certificate for it.
+    /// Makes a key and signs a client certificate for it. It begins with the CA, as kubeadm's do: a user's revocation goes by that
+    /// date, and would miss a certificate from a clock that was ahead.
     pub fn issue_user(&self, name: &str, groups: &[String], lifetime: Duration) -> Result<Pair> {
         let (key, mut params) = (KeyPair::generate()?, params(Vec::new(), lifetime)?);
+        params.not_before = SystemTime::from(EARLIEST).into();
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
@@ -153,6 +155,15 @@ mod tests {
             authority.renew(&leaf, &pair).unwrap().validity(authority.cert()).unwrap();
             pair.signing_request().unwrap();
         }
+    }
+
+    #[test]
+    fn a_revocation_of_any_date_covers_a_certificate() {
+        let pair = Authority::generate("ca").unwrap().issue_user("alice", &[], Duration::from_secs(3600)).unwrap();
+        let certificate = crate::certificates::certificate(&pair.cert).unwrap();
+        let mut record = apiserver::revocation::Record::default();
+        record.revoked_at = Some(EARLIEST.as_second());
+        assert!(certificate.refusal(|row| (row == certificate.rows()[1]).then(|| record.encode())).is_some());
     }
 
     #[test]
