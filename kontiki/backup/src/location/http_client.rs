@@ -67,14 +67,20 @@ impl Client {
         Ok(Self { http, bandwidth, credential, region: region.to_owned() })
     }
 
-    fn sign(&self, mut parts: Parts, content: &Bytes) -> Result<Parts, HttpError> {
-        // A bucket with Object Lock accepts no upload without a checksum, and Cloudflare R2 no part with a SHA checksum.
-        if parts.method == Method::PUT {
-            parts.headers.insert("content-md5", STANDARD.encode(Md5::digest(content)).try_into().map_err(invalid)?);
-        }
-        let mut request = HttpRequest::from_parts(parts, content.clone().into());
-        AwsAuthorizer::new(&self.credential, "s3", &self.region).try_authorize(&mut request, None).map_err(invalid)?;
-        Ok(request.into_parts().0)
+    /// This hashes up to 64 MiB twice, so it must not take a thread on which a master serves Raft and the API.
+    async fn sign(&self, mut parts: Parts, content: Bytes) -> Result<Parts, HttpError> {
+        let (credential, region) = (self.credential.clone(), self.region.clone());
+        let signed = tokio::task::spawn_blocking(move || {
+            // A bucket with Object Lock accepts no upload without a checksum, and Cloudflare R2 no part with a SHA checksum.
+            if parts.method == Method::PUT {
+                let checksum = STANDARD.encode(Md5::digest(&content));
+                parts.headers.insert("content-md5", checksum.try_into().map_err(invalid)?);
+            }
+            let mut request = HttpRequest::from_parts(parts, content.into());
+            AwsAuthorizer::new(&credential, "s3", &region).try_authorize(&mut request, None).map_err(invalid)?;
+            Ok(request.into_parts().0)
+        });
+        signed.await.map_err(invalid)?
     }
 }
 
@@ -99,9 +105,10 @@ impl HttpConnector for Client {
 #[async_trait::async_trait]
 impl HttpService for Client {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let ((parts, body), watchdog) = (request.into_parts(), Watchdog::new(STALL_TIMEOUT));
+        let (parts, body) = request.into_parts();
         let content = body.collect().await?.to_bytes();
-        let mut parts = self.sign(parts, &content)?;
+        let mut parts = self.sign(parts, content.clone()).await?;
+        let watchdog = Watchdog::new(STALL_TIMEOUT);
         let body = if content.is_empty() {
             content.into()
         } else {
@@ -146,4 +153,31 @@ fn failure(error: reqwest::Error) -> HttpError {
         _ => HttpErrorKind::Interrupted,
     };
     HttpError::new(kind, error.without_url())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{pin::pin, sync::mpsc};
+
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn an_upload_is_hashed_outside_the_threads_that_serve_requests() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n").unwrap();
+        let access = Access { credentials: Some(file.path().to_owned()), ca_file: None };
+        let client = Client::new(&"http://127.0.0.1".parse().unwrap(), "here", &access, Bandwidth::default()).unwrap();
+        let (parts, ()) = http::Request::put("http://127.0.0.1/bucket/pack").body(()).unwrap().into_parts();
+        let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+        runtime.block_on(async {
+            let (release, released) = mpsc::channel::<()>();
+            tokio::task::spawn_blocking(move || released.recv());
+            let mut signed = pin!(client.sign(parts, "pack".into()));
+            assert!(signed.as_mut().now_or_never().is_none(), "the only other thread is busy");
+            drop(release);
+            assert!(signed.await.unwrap().headers.contains_key("content-md5"));
+        });
+    }
 }
