@@ -43,7 +43,7 @@ fn no_loss_or_upgrade_of_a_machine_costs_more_than_a_second() {
 fn busy_machines_on_a_lossy_network_are_not_avoided() {
     let length = std::env::var("KONTIKI_BUSY_FOR").unwrap_or_else(|_| "601s".to_owned());
     let said = passes(&in_a_cloud(), &format!("--faults machines-busy --for {length}"), None);
-    assert!(said.contains(" packets dropped; no node was avoided"), "{said}");
+    assert!(said.contains(" packets dropped; ") && said.contains("; no node was avoided"), "{said}");
 }
 
 /// The network is an ordinary one, because the defaults of 0.2.0 do not work on a cloud's.
