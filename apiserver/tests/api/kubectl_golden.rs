@@ -8,7 +8,10 @@ use std::path::{Path, PathBuf};
 use regex::Regex;
 use testing::kubectl::{Program, programs};
 
-use crate::kubectl_commands::{FOLDER, each};
+use crate::{
+    harness::SOON,
+    kubectl_commands::{FOLDER, each},
+};
 
 /// The minors whose output was looked at, since kubectl's own words change: Debian's, which every machine has, and a new one.
 const RECORDED: [u32; 2] = [20, 33];
@@ -78,6 +81,10 @@ fn what_kubectl_shows_is_what_it_showed() {
         seat.must("create -f shirt.yaml");
         seat.must("replace --raw /api/v1/namespaces/world/pods/web-1/status -f web-1.json");
         seat.must("replace --raw /api/v1/nodes/n1/status -f n1.json");
+        testing::eventually_blocking(SOON, || {
+            let used = seat.says("get quota few -n world -o jsonpath={.status.used}")?;
+            if used.contains("services") { Ok(()) } else { Err(format!("the quota is not counted yet: {used}")) }
+        });
         for (kind, name) in NAMED {
             check(program, &format!("get-{kind}"), seat.says(&format!("get {kind} {name} -n world -o wide")));
             check(program, &format!("describe-{kind}"), seat.says(&format!("describe {kind} {name} -n world")));

@@ -3,7 +3,7 @@
 use http::{Method, Request, header};
 use serde_json::{Value, json};
 
-use crate::harness::Fixture;
+use crate::harness::{Fixture, SOON};
 
 /// A kind and what is expected of it.
 struct Case {
@@ -231,6 +231,16 @@ fn includes(whole: &Value, part: &Value) -> bool {
     }
 }
 
+/// An object that only the test will write from now on. The API server itself counts a new quota's usage.
+async fn settled(api: &Fixture, path: &str) -> Value {
+    testing::eventually(SOON, async || {
+        let object = api.get(path).await.expect(200);
+        let is_uncounted = object["kind"] == "ResourceQuota" && object["status"]["used"].is_null();
+        if is_uncounted { Err(object) } else { Ok(object) }
+    })
+    .await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn every_kind_is_created_defaulted_shown_and_guarded() {
     let api = Fixture::start().await;
@@ -265,8 +275,9 @@ async fn every_kind_is_created_defaulted_shown_and_guarded() {
 
         if let Some(status) = &case.status {
             assert!(!includes(&made, status), "{}: a new object has a status of its own", case.kind);
+            let before = settled(&api, &item).await;
             let same = api.merge(&item, status).await.expect(200);
-            assert_eq!(same["metadata"]["resourceVersion"], made["metadata"]["resourceVersion"], "{}", case.kind);
+            assert_eq!(same["metadata"]["resourceVersion"], before["metadata"]["resourceVersion"], "{}", case.kind);
             let mut both = status.clone();
             both["spec"] = change["spec"].clone();
             let written = api.merge(&format!("{item}/status"), &both).await.expect(200);
