@@ -82,6 +82,37 @@ fn a_cluster_that_was_half_made_is_removed_by_down() {
 }
 
 #[test]
+fn no_command_in_a_copy_of_the_directory_acts_on_the_original() {
+    let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "0"]);
+    let copy = tempfile::tempdir().expect("a directory");
+    std::fs::copy(cluster.dir().join("cluster.json"), copy.path().join("cluster.json")).expect("a copy");
+    for command in ["down", "up --offline", "status", "chaos kill leader", "token create --role node"] {
+        let said = run(Command::new(program()).args(command.split(' ')).arg("--dir").arg(copy.path()));
+        assert!(!said.success && said.err.contains("was copied or moved from"), "{command}: {}", said.all());
+    }
+    cluster.kubectl("kubectl").ok("get namespaces");
+}
+
+#[test]
+fn up_finishes_an_interrupted_creation_but_replaces_no_lost_cluster() {
+    let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "0"]);
+    let paths = ["cluster.json", "settings.json"].map(|name| cluster.dir().join(name));
+    let written_first = paths.map(|path| (std::fs::read(&path).expect("it is there"), path));
+    cluster.kontiki("down", &[]);
+    std::fs::create_dir(cluster.dir()).expect("the directory");
+    for (content, path) in written_first {
+        std::fs::write(path, content).expect("the file");
+    }
+    cluster.kontiki("up", &[]);
+    cluster.kubectl("kubectl").ok("get namespaces");
+
+    cluster.power_off("m1");
+    std::fs::remove_dir_all(cluster.host_dir("m1", "server")).expect("the master's directory");
+    let said = cluster.kontiki_said("up", &[]);
+    assert!(!said.success && !cluster.host_dir("m1", "server").join("master.json").exists(), "{}", said.all());
+}
+
+#[test]
 fn mistakes_get_a_message_that_names_the_fix_and_nothing_is_made() {
     let folder = tempfile::tempdir().expect("a folder");
     std::fs::write(folder.path().join("something"), "else").expect("a file");

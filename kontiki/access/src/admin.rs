@@ -83,7 +83,7 @@ impl Admin {
             if let Some(master) = MasterDir::load(dir)? {
                 return Self::through(master, Cluster::around(dir)).await;
             }
-            if let Some(cluster) = Cluster::load(dir)? {
+            if let Some(cluster) = Cluster::open(dir)? {
                 return Self::of_cluster(&cluster).await;
             }
         }

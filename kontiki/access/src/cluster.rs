@@ -4,10 +4,11 @@
 use std::{
     fs,
     net::Ipv4Addr,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use kontiki_host::{files, process::Process};
 use ring::digest::{SHA256, digest};
@@ -75,7 +76,21 @@ impl Cluster {
         Self { format: FORMAT, dir, tag, subnet, proxy_port, hosts, runtime_config: Vec::new() }
     }
 
-    /// The cluster in `dir`, if one was made there.
+    /// The cluster in `dir`, if one was made there. A copied or moved directory is refused: its `cluster.json` names the
+    /// original, on which a command would then act.
+    pub fn open(dir: &Path) -> Result<Option<Self>> {
+        let Some(cluster) = Self::load(dir)? else { return Ok(None) };
+        let inode = |dir: &Path| fs::metadata(dir).map(|found| (found.dev(), found.ino()));
+        let (given, made_in) = (dir.display(), cluster.dir.display());
+        ensure!(
+            inode(&cluster.dir).ok() == Some(inode(dir)?),
+            "{given} was copied or moved from {made_in}, and a cluster works only where it was made: name that directory with \
+             --dir, or move this one back"
+        );
+        Ok(Some(cluster))
+    }
+
+    /// Reads the `cluster.json` in `dir`, wherever it was written. Commands use [`Self::open`].
     pub fn load(dir: &Path) -> Result<Option<Self>> {
         let path = dir.join("cluster.json");
         let text = match fs::read(&path) {
@@ -222,6 +237,23 @@ mod tests {
         let names: Vec<&str> = a.hosts.iter().map(|h| h.name.as_str()).collect();
         assert_eq!(names, ["m1", "m2", "m3", "w1", "w2"]);
         assert_eq!(a.hosts[3].address, Ipv4Addr::new(10, 213, 7, 101));
+    }
+
+    #[test]
+    fn a_copied_or_moved_directory_is_refused_and_a_link_is_not() {
+        let parent = tempfile::tempdir().unwrap();
+        let [made, copy, moved, link] = ["made", "copy", "moved", "link"].map(|name| parent.path().join(name));
+        for dir in [&made, &copy] {
+            fs::create_dir(dir).unwrap();
+        }
+        Cluster::plan(made.clone(), 7, 40_000, 1, 0, true).save().unwrap();
+        fs::copy(made.join("cluster.json"), copy.join("cluster.json")).unwrap();
+        std::os::unix::fs::symlink(&made, &link).unwrap();
+        assert_eq!(Cluster::open(&link).unwrap().unwrap().dir, made);
+        let refusal = format!("was copied or moved from {}", made.display());
+        assert!(Cluster::open(&copy).unwrap_err().to_string().contains(&refusal));
+        fs::rename(&made, &moved).unwrap();
+        assert!(Cluster::open(&moved).unwrap_err().to_string().contains(&refusal));
     }
 
     #[test]

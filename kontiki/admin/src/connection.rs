@@ -112,7 +112,7 @@ impl Connection {
     }
 
     fn of_directory(dir: &Path) -> Result<Option<Self>> {
-        if let Some(cluster) = Cluster::load(dir)? {
+        if let Some(cluster) = Cluster::open(dir)? {
             let masters = cluster.masters().map(|host| (host.name.clone(), format!("https://{}:2379", host.address)));
             let target = Target { access: etcd::Access::load(&dir.join("etcd"))?, masters: masters.collect() };
             return Ok(Some(Self::Local(Box::new(cluster), target)));

@@ -84,7 +84,7 @@ fn nodes(given: Option<&Path>) -> Result<Vec<(String, Inventory)>> {
             .context("cannot read the node's images (this needs root)")
     };
     for dir in &candidates {
-        if let Some(cluster) = Cluster::load(dir)? {
+        if let Some(cluster) = Cluster::open(dir)? {
             let names = cluster.workers().map(|host| host.name.clone());
             return names
                 .map(|name| read(&cluster.host_dir(&name).join("agent"), dir).map(|one| (name, one)))

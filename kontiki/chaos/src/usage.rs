@@ -19,9 +19,9 @@ impl Usage {
 /// The cluster of a directory. If the default directory has none, it is the one whose own kubeconfig `KUBECONFIG` names.
 pub(crate) fn find(dir: &Path) -> Result<Option<Cluster>> {
     let kubeconfig = PathBuf::from(std::env::var_os("KUBECONFIG").unwrap_or_default());
-    match (Cluster::load(dir)?, kubeconfig.parent()) {
+    match (Cluster::open(dir)?, kubeconfig.parent()) {
         (None, Some(other)) if dir == Path::new(".kontiki") && kubeconfig.ends_with("kubeconfig") => {
-            Cluster::load(other)
+            Cluster::open(other)
         }
         (found, _) => Ok(found),
     }

@@ -66,7 +66,7 @@ pub(crate) fn close(cluster: &Cluster) -> Result<()> {
 /// The gateway process: runs until it is killed, or its cluster is gone.
 pub(crate) async fn run(dir: &Path, say: &mut dyn FnMut(&str)) -> Result<()> {
     tracing_subscriber::fmt().with_writer(std::io::stderr).json().init();
-    let cluster = Cluster::load(dir)?.with_context(|| format!("there is no cluster in {}", dir.display()))?;
+    let cluster = Cluster::open(dir)?.with_context(|| format!("there is no cluster in {}", dir.display()))?;
     let mut relays = Relays::default();
     relays.update(&cluster);
     say(READY);

@@ -60,7 +60,7 @@ async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> R
     apiserver::RuntimeConfig::parse(&args.runtime_config).context("--runtime-config")?;
     kontiki_preflight::check(args.single || args.machines.is_some() || args.hosts().1 > 0)?;
     let dir = absolute(&args.folder.dir)?;
-    let known = Cluster::load(&dir)?;
+    let known = Cluster::open(&dir)?;
     if args.dual_stack {
         network::check_dual_stack(known.as_ref())?;
     }
@@ -118,11 +118,18 @@ async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> R
     };
     let held_back = if fresh { Vec::new() } else { rejoin::without_identity(&cluster) };
     let mut up = Up { cluster, settings, children: BTreeMap::new(), held_back, start };
-    if let Err(error) = up.bring_up(fresh, &args, say).await {
+    if let Err(error) = up.bring_up(fresh || was_never_created(&up.cluster), &args, say).await {
         let error = up.explain(error);
         return Err(if fresh { abandon(&up.cluster, &prepared, error) } else { error });
     }
     finish_restore(&args, &up.cluster, say).await
+}
+
+/// Whether the first `kontiki up` was interrupted before its first master had an identity. A cluster that has lost its masters'
+/// directories has a kubeconfig, and must not be replaced by an empty one.
+fn was_never_created(cluster: &Cluster) -> bool {
+    let has = |file: &str| cluster.dir.join(file).exists();
+    !has("kubeconfig") && !has(RESTORING) && MasterDir::all_of(cluster).is_empty()
 }
 
 async fn finish_restore(args: &UpArgs, cluster: &Cluster, say: &mut dyn FnMut(&str)) -> Result<()> {
@@ -213,7 +220,7 @@ pub fn down(dir: &Path, say: &mut dyn FnMut(&str)) -> Result<()> {
         "kontiki down removes network namespaces, which needs root: use `sudo`"
     );
     let dir = absolute(dir)?;
-    match Cluster::load(&dir)? {
+    match Cluster::open(&dir)? {
         Some(cluster) => {
             down::remove_except(&cluster, &[])?;
             say(&format!(

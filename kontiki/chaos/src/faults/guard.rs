@@ -52,7 +52,7 @@ impl Drop for Guard {
 pub(crate) fn run(dir: &Path, owner: Option<u32>) -> Result<()> {
     let mut nothing = Vec::new();
     std::io::stdin().read_to_end(&mut nothing).context("the pipe broke")?;
-    let Some(cluster) = Cluster::load(dir)? else { return Ok(()) };
+    let Some(cluster) = Cluster::open(dir)? else { return Ok(()) };
     if let Some(pid) = owner {
         record::use_own(pid);
         return record::heal(&cluster).map(drop);
