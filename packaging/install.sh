@@ -12,7 +12,7 @@ fail() {
 # download NAME
 download() {
 	curl --fail --silent --show-error --location --proto-redir =https --connect-timeout 30 --speed-time 60 --output "$work/$1" "$url/$1" ||
-		fail "cannot download $url/$1: check the address and the network, and try again"
+		fail "cannot download $url/$1: check the address, the network and the free space in $directory, and try again"
 }
 
 # Leaves the verified program at $work/kontiki.
@@ -23,7 +23,7 @@ fetch_program() {
 	tarball=${line##* }
 	download "$tarball"
 	[ "$(cd "$work" && sha256sum "$tarball")" = "$line" ] || fail "$tarball does not match its checksum: try again, or use another copy of the release"
-	tar -xzOf "$work/$tarball" "${tarball%.tar.gz}/kontiki" >"$work/kontiki"
+	tar -xzOf "$work/$tarball" "${tarball%.tar.gz}/kontiki" >"$work/kontiki" || fail "cannot unpack $tarball: check that $directory has 200 MiB free"
 	chmod 755 "$work/kontiki"
 	version=$("$work/kontiki" --version) || fail "the program does not run in $directory: set INSTALL_DIR to a directory that allows programs"
 }
@@ -45,7 +45,7 @@ main() {
 
 	umask 022
 	# On the same file system, the program appears whole or not at all.
-	work=$(mkdir -p "$directory" && mktemp -d "$directory/.kontiki-XXXXXX") || fail "cannot write to $directory: run this as root"
+	work=$(mkdir -p "$directory" && mktemp -d "$directory/.kontiki-XXXXXX") || fail "cannot write to $directory: run this as root, or set INSTALL_DIR to a writable directory"
 	trap 'rm -rf "$work"' EXIT
 	trap 'exit 1' HUP INT TERM
 	fetch_program

@@ -60,6 +60,8 @@ fn the_install_script_leaves_nothing_when_it_refuses() {
     // Only the checksum covers the time in a gzip header.
     checkout.alter(&tarball, &tarball, |bytes| bytes[4] ^= 1);
     refuses(&url, "does not match its checksum");
+    checkout.sh("cd site && truncate -s 20 *.tar.gz && sha256sum *.tar.gz >SHA256SUMS");
+    refuses(&url, "cannot unpack");
     checkout.sh("sed -i /tar.gz/d site/SHA256SUMS");
     refuses(&url, "lists no tarball");
     checkout.sh("rm site/SHA256SUMS");
