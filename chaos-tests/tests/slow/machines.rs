@@ -1,6 +1,6 @@
 //! Three machines with default settings lose at most a second. Each test needs this machine's cores to itself.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, path::Path};
 
 use chaos_tests::{Cluster, chaos::is_whole, command::run};
 
@@ -9,10 +9,9 @@ use crate::{
     released::{released, restored_cluster},
 };
 
-/// A run of this build, with the default limits.
+/// A run of the cluster's own program, with the default limits.
 pub(crate) fn passes(cluster: &Cluster, flags: &str, upgrade_to: Option<&Path>) -> String {
-    let mut chaos = Command::new(program());
-    chaos.args(["chaos", "run", "--seed", "1", "--interval", "1s", "--dir"]).arg(cluster.dir());
+    let mut chaos = cluster.chaos(&["run", "--seed", "1", "--interval", "1s"]);
     if let Some(file) = upgrade_to {
         chaos.arg("--upgrade-to").arg(file);
     }
@@ -24,16 +23,22 @@ pub(crate) fn passes(cluster: &Cluster, flags: &str, upgrade_to: Option<&Path>) 
 }
 
 pub(crate) fn in_a_cloud() -> Cluster {
-    let cluster = Cluster::up(program(), &["--machines", "3"]);
+    in_a_cloud_with(program())
+}
+
+fn in_a_cloud_with(program: &Path) -> Cluster {
+    let cluster = Cluster::up(program, &["--machines", "3"]);
     cluster.use_cloud_network();
     cluster
 }
 
+/// The program is optimised, because three unoptimised machines and their clients would wait for each other's CPU time.
 #[test]
 fn no_loss_or_upgrade_of_a_machine_costs_more_than_a_second() {
-    let cluster = in_a_cloud();
+    let optimised = std::env::var_os("KONTIKI_OPTIMISED").expect("set KONTIKI_OPTIMISED to what `make build` builds");
+    let cluster = in_a_cloud_with(Path::new(&optimised));
     let new = cluster.dir().join("kontiki-new");
-    fs::copy(program(), &new).expect("another file");
+    fs::copy(optimised, &new).expect("another file");
     let said = passes(&cluster, "--faults machines --for 118s", Some(&new));
     assert!(said.matches("\nreturn of ").count() >= 10, "{said}");
 }

@@ -9,7 +9,7 @@ const COMMIT: &str =
 fn repository() -> (Checkout, String) {
     let checkout = Checkout::new();
     for tool in ["bootstrap", "run-tests", "vm-test", "systemd-test", "storage-test", "wireguard-test", "check-arm64"] {
-        let record = format!("echo {tool} \"$@\" $KONTIKI_RELEASED $KONTIKI_CASES_ON >>calls");
+        let record = format!("echo {tool} \"$@\" $KONTIKI_RELEASED $KONTIKI_OPTIMISED $KONTIKI_CASES_ON >>calls");
         checkout.script(tool, &format!("{record}\n[ ! -e bin/after-{tool} ] || after-{tool}"));
         checkout.sh(&format!("mv bin/{tool} tools"));
     }
@@ -37,6 +37,8 @@ fn a_run_goes_on_after_a_failure_and_the_next_repeats_only_that() {
     contains(&checkout.make(&["test-slow"]).unwrap_err(), &["== arm64", "FAILED", "STAGES='vm-runtime'"]);
     let calls = checkout.calls();
     contains(&calls, &["binary(simulation)", "binary(how_to)", "binary(node) stock", "vm-test", "check-arm64"]);
+    let optimised: Vec<_> = calls.lines().filter(|line| line.ends_with("/target/release/kontiki")).collect();
+    assert!(matches!(optimised[..], [call] if call.contains("^machines::")), "{calls}");
 
     // One stage excludes exactly the modules that the others run.
     let modules = |start: &str| {
