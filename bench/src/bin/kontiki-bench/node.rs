@@ -36,8 +36,8 @@ struct Arguments {
     /// Seconds that the node idles with all these pods before its memory is measured
     #[arg(long, default_value_t = 10)]
     rest: u64,
-    /// Real nodes, and simulated ones, whose cost to the masters is measured; 0 leaves that out
-    #[arg(long, default_value_t = 45, value_parser = clap::value_parser!(u32).range(..=45))]
+    /// Real nodes, and simulated ones, whose cost to the masters is measured; 0 leaves that out. With 45, two cores are saturated
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(..=45))]
     nodes_at_rest: u32,
 }
 
