@@ -28,7 +28,8 @@ async fn an_address_is_given_once_and_returns_with_its_service() {
     let headless = api.post(SERVICES, &service("headless", json!({ "clusterIP": "None" }))).await.expect(201);
     assert_eq!(headless["spec"]["clusterIPs"], json!(["None"]));
     assert_eq!(headless["spec"]["ipFamilies"], json!(["IPv4", "IPv6"]), "nobody but its maker gives it endpoints");
-    let moved = json!({ "spec": { "clusterIP": "10.96.0.250" } });
+    let other = if address == "10.96.0.250" { "10.96.0.251" } else { "10.96.0.250" };
+    let moved = json!({ "spec": { "clusterIP": other } });
     let message = api.merge(&format!("{SERVICES}/two"), &moved).await.refusal(422);
     assert!(message.ends_with("may not change once set"), "{message}");
 }
