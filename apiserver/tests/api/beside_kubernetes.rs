@@ -42,6 +42,7 @@ mod rules;
 mod webhooks;
 
 const OBJECTS: &str = include_str!("beside_kubernetes/objects.yaml");
+const KNOWN: &str = include_str!("beside_kubernetes/differences.txt");
 /// How long Kubernetes' programs may take on a machine that is busy with other tests.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 /// Objects that are compared at the same time.
@@ -106,13 +107,22 @@ async fn differences(ours: &Fixture, theirs: &KubeApiserver, object: &Value) -> 
             if ours == theirs {
                 break;
             }
-            tracing::info!("{name}\n  ours {ours}\n  theirs {theirs}");
             if last {
-                names.push(name.clone());
+                names.push(report(name.clone(), &ours, &theirs));
             }
         }
     }
     names
+}
+
+/// Logs both responses and returns the name. A new difference is logged as an error, which a failed run shows first.
+fn report(name: String, ours: &Value, theirs: &Value) -> String {
+    if KNOWN.lines().any(|known| known == name) {
+        tracing::info!("{name}\n  ours {ours}\n  theirs {theirs}");
+    } else {
+        tracing::error!("a new difference: {name}\n  ours {ours}\n  theirs {theirs}");
+    }
+    name
 }
 
 /// For an admission webhook's Service, kube-apiserver asks for the name when the namespace is missing, and the reverse.

@@ -19,8 +19,7 @@ pub(super) async fn differences(ours: &Fixture, theirs: &KubeApiserver) -> Vec<S
     for line in REQUESTS.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let (ours, theirs) = (answer(&mut ours.0, line).await, answer(&mut theirs.0, line).await);
         if ours != theirs {
-            tracing::info!("{line}\n  ours {ours}\n  theirs {theirs}");
-            names.push(line.to_owned());
+            names.push(super::report(line.to_owned(), &ours, &theirs));
         }
     }
     names

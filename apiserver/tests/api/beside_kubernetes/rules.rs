@@ -18,8 +18,7 @@ pub(super) async fn differences(ours: &Fixture, theirs: &KubeApiserver) -> Vec<S
     let different = ours.into_iter().zip(theirs).filter(|(ours, theirs)| ours != theirs);
     different
         .map(|((case, ours), (_, theirs))| {
-            tracing::info!("{case}\n  ours {ours}\n  theirs {theirs}");
-            format!("rules: {}", case.chars().take(200).collect::<String>())
+            super::report(format!("rules: {}", case.chars().take(200).collect::<String>()), &ours, &theirs)
         })
         .collect()
 }

@@ -88,8 +88,7 @@ pub(super) async fn differences(ours: &Fixture, theirs: &KubeApiserver) -> Vec<S
     let mut names = Vec::new();
     for ((name, ours), (_, theirs)) in ours.into_iter().zip(theirs) {
         if ours != theirs {
-            tracing::info!("{name}\n  ours {ours}\n  theirs {theirs}");
-            names.push(format!("webhooks: {name}"));
+            names.push(super::report(format!("webhooks: {name}"), &ours, &theirs));
         }
     }
     names
