@@ -122,7 +122,7 @@ volume_is_right() {
 }
 
 # interrupt NODE ARGUMENT...: soon after NODE has begun to work for this `kontiki volume`, it or the master loses power.
-# The command is then repeated once.
+# The command is then repeated.
 interrupt() {
 	local victims=("$1" "${master:-$1}")
 	touch begun
@@ -131,7 +131,13 @@ interrupt() {
 	POLL=0.02 eventually test "$CLUSTER/hosts/$1/agent/state/local-volumes" -nt begun
 	sleep "0.$((RANDOM % 6))$((RANDOM % 10))"
 	cut_power "${victims[RANDOM % 2]}"
-	kontiki volume "${@:2}"
+	# See docs/reference/known-issues.md: the backup is given up if the returning pod mounts the volume meanwhile.
+	if ! kontiki volume "${@:2}" 2>refusal; then
+		cat refusal >&2
+		grep -q 'a pod has begun to use the volume while it was read' refusal
+		volume_is_right
+		kontiki volume "${@:2}"
+	fi
 	volume_is_right
 }
 
