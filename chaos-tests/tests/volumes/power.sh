@@ -193,8 +193,10 @@ cut_during_a_pause() {
 	host=$(node)
 	agent=$(pid_on "$host")
 	inside db-0 "while :; do $(writer "$table" moved 3); sleep 0.01; done >/dev/null 2>&1 &"
-	until pgrep -P "$agent" -f kontiki-volume-pause && kill -STOP "$agent" && sleep 0.5 && pgrep -P "$agent" -f kontiki-volume-pause; do
+	# A pause can be shorter than one run of pgrep, so the agent runs only between the looks.
+	until kill -STOP "$agent" && pgrep -P "$agent" -f kontiki-volume-pause && sleep 0.5 && pgrep -P "$agent" -f kontiki-volume-pause; do
 		kill -CONT "$agent"
+		sleep 0.005
 		[ $SECONDS -lt $deadline ]
 		[ -n "$(jobs -rp)" ] || { "$KONTIKI" volume backup db --dir "$CLUSTER" & }
 	done
