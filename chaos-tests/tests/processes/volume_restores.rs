@@ -19,5 +19,5 @@ fn a_move_follows_the_scheduler_and_its_backups_fill_another_namespace() {
 
 #[test]
 fn flushed_writes_survive_power_cuts_in_the_volume_and_in_its_backups() {
-    with_power_cuts("power_cuts 0; known_damage_is_repaired");
+    with_power_cuts("power_cuts 0; cut_while_the_repository_is_locked; known_damage_is_repaired");
 }

@@ -131,12 +131,17 @@ interrupt() {
 	POLL=0.02 eventually test "$CLUSTER/hosts/$1/agent/state/local-volumes" -nt begun
 	sleep "0.$((RANDOM % 6))$((RANDOM % 10))"
 	cut_power "${victims[RANDOM % 2]}"
+	repeat "${@:2}"
+}
+
+# repeat ARGUMENT...: runs this `kontiki volume` right after a power cut.
+repeat() {
 	# See docs/reference/known-issues.md: the backup is given up if the returning pod mounts the volume meanwhile.
-	if ! kontiki volume "${@:2}" 2>refusal; then
+	if ! kontiki volume "$@" 2>refusal; then
 		cat refusal >&2
 		grep -q 'a pod has begun to use the volume while it was read' refusal
 		volume_is_right
-		kontiki volume "${@:2}"
+		kontiki volume "$@"
 	fi
 	volume_is_right
 }
@@ -187,23 +192,38 @@ power_cuts() {
 	test -e lost-a-write
 }
 
-# The agent is stopped while it has the volume paused. A backup whose pause was over too soon is followed by another.
-cut_during_a_pause() {
+# cut_a_backup_while COMMAND...: the node loses power while the command succeeds. A backup that misses the moment is followed by another.
+cut_a_backup_while() {
 	local host agent deadline=$((SECONDS + 150))
 	host=$(node)
 	agent=$(pid_on "$host")
-	inside db-0 "while :; do $(writer "$table" moved 3); sleep 0.01; done >/dev/null 2>&1 &"
-	# A pause can be shorter than one run of pgrep, so the agent runs only between the looks.
-	until kill -STOP "$agent" && pgrep -P "$agent" -f kontiki-volume-pause && sleep 0.5 && pgrep -P "$agent" -f kontiki-volume-pause; do
+	# The moment can be shorter than one run of the command, so the agent runs only between the looks.
+	until kill -STOP "$agent" && "$@" && sleep 0.5 && "$@"; do
 		kill -CONT "$agent"
 		sleep 0.005
 		[ $SECONDS -lt $deadline ]
 		[ -n "$(jobs -rp)" ] || { "$KONTIKI" volume backup db --dir "$CLUSTER" & }
 	done
 	cut_power "$host"
+}
+
+cut_during_a_pause() {
+	inside db-0 "while :; do $(writer "$table" moved 3); sleep 0.01; done >/dev/null 2>&1 &"
+	cut_a_backup_while pgrep -P "$(pid_on "$(node)")" -f kontiki-volume-pause
 	volume_is_right
 	kontiki volume backup db
 	backup_is_right
+}
+
+locks() { compgen -G "$RESTIC_REPOSITORY/locks/[0-9a-f]*"; }
+
+# A lock that stayed would shut out a repair by another node for 30 minutes.
+cut_while_the_repository_is_locked() {
+	same "$(locks || true)" ''
+	cut_a_backup_while locks
+	repeat backup db
+	backup_is_right
+	same "$(locks || true)" ''
 }
 
 # After power_cuts. The backup's parent shows that it has not read every file.

@@ -5,6 +5,7 @@
 //! for every version of restic, which only ever sees a repository that is slow.
 
 mod link;
+mod locks;
 mod parts;
 mod read;
 mod relay;

@@ -19,6 +19,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::link::{FILE_BYTES_MAX, Failure, Link, Range, is_pack};
+use super::locks::OwnLocks;
 use super::parts::Parts;
 use crate::volumes::VolumeError;
 use crate::volumes::plugin::sha256;
@@ -36,6 +37,7 @@ pub(super) struct Relay {
 
 struct Shared {
     link: Link,
+    own_locks: OwnLocks,
     secret_path: String,
     parts: Option<Arc<Parts>>,
     seen: Mutex<Seen>,
@@ -57,14 +59,15 @@ pub(super) struct Seen {
 }
 
 impl Relay {
-    pub(super) async fn start(link: Link, parts: Option<Arc<Parts>>) -> Result<Self, VolumeError> {
+    pub(super) async fn start(link: Link, own_locks: OwnLocks, parts: Option<Arc<Parts>>) -> Result<Self, VolumeError> {
         let failed = |error: std::io::Error| unmet(format!("cannot listen on 127.0.0.1: {error}"));
         let random = ring::rand::generate::<[u8; 32]>(&SystemRandom::new()).map_err(|_| unmet("no randomness"))?;
         let secret_path = format!("/{}/", sha256(&format!("{:?}", random.expose())));
         let listener = TcpListener::bind("127.0.0.1:0").await.map_err(failed)?;
         let url = format!("rest:http://{}{secret_path}", listener.local_addr().map_err(failed)?);
         let stopped = CancellationToken::new();
-        let shared = Arc::new(Shared { link, secret_path, parts, seen: Mutex::default(), stopped: stopped.clone() });
+        let shared =
+            Arc::new(Shared { link, own_locks, secret_path, parts, seen: Mutex::default(), stopped: stopped.clone() });
         let router = Router::new().fallback(serve).with_state(shared.clone());
         tokio::spawn(stopped.clone().run_until_cancelled_owned(axum::serve(listener, router).into_future()).boxed());
         Ok(Self { url, shared, _stop: stopped.drop_guard() })
@@ -117,6 +120,10 @@ impl Shared {
         let done = || Some(StatusCode::OK.into_response());
         if self.holds_back(&method, path, &body) {
             return Ok(done());
+        }
+        if let (&Method::POST, Some(id)) = (&method, path.strip_prefix("locks/")) {
+            let (own_locks, id) = (self.own_locks.clone(), id.to_owned());
+            tokio::task::spawn_blocking(move || own_locks.record(&id)).await.ok();
         }
         Ok(match method {
             Method::HEAD => {

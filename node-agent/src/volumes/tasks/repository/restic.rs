@@ -11,6 +11,7 @@ use kontiki_api::repository::{ACCESS, Repository, SESSION, Session};
 use kontiki_api::snapshot::Snapshot;
 
 use super::link::{Failure, Link};
+use super::locks::OwnLocks;
 use super::parts::Parts;
 use super::relay::{Relay, Seen};
 use crate::compat;
@@ -45,6 +46,13 @@ pub(in crate::volumes::tasks) struct Surroundings<'a> {
     pub(in crate::volumes::tasks) directory: &'a Path,
 }
 
+impl Surroundings<'_> {
+    /// Where the node keeps what it remembers of a repository.
+    pub(super) fn memory_of(&self, repository: &Repository) -> PathBuf {
+        self.state_dir.join("repositories").join(repository.to_string())
+    }
+}
+
 /// An open repository.
 pub(in crate::volumes::tasks) struct Restic<'a> {
     pub(super) attempt: &'a Attempt,
@@ -53,6 +61,7 @@ pub(in crate::volumes::tasks) struct Restic<'a> {
     pub(super) session: Session,
     pub(super) version: Version,
     pub(super) parts: Option<Arc<Parts>>,
+    pub(super) own_locks: OwnLocks,
     relay: Relay,
     cache: PathBuf,
     directory: PathBuf,
@@ -138,10 +147,12 @@ impl<'a> Restic<'a> {
             first.patience = BEGIN_PATIENCE;
         }
         let session = attempt.block_on(session(&first, method))?.map_err(|failure| unmet(failure.message))?;
-        let relay = attempt.block_on(Relay::start(link.clone(), parts.clone()))??;
+        let own_locks = OwnLocks(surroundings.memory_of(repository).join("locks"));
+        let relay = attempt.block_on(Relay::start(link.clone(), own_locks.clone(), parts.clone()))??;
         let absolute = |path: &Path| std::path::absolute(path).map_err(VolumeError::io(path));
         let (cache, directory) = (absolute(&state_dir.join("restic-cache"))?, absolute(directory)?);
-        Ok(Self { attempt, repository: repository.clone(), link, session, version, parts, relay, cache, directory })
+        let repository = repository.clone();
+        Ok(Self { attempt, repository, link, session, version, parts, own_locks, relay, cache, directory })
     }
 
     /// Waits for a request over the link.

@@ -208,8 +208,14 @@ impl Bench {
         std::mem::take(&mut self.master.lock().pack_bytes)
     }
 
-    /// Leaves the lock of a restic command, as if that had died.
+    /// Leaves the lock of an administrator's restic command, as if that had died.
     fn leave_lock(&self, command: &[&str]) {
+        self.leave_own_lock(command);
+        fs::remove_dir_all(self.path("repositories/ns/data/locks")).unwrap();
+    }
+
+    /// Leaves the lock of a restic command of this node, as a power cut does.
+    fn leave_own_lock(&self, command: &[&str]) {
         self.master.lock().keeps_locks = true;
         self.attempt(|it| Restic::open_to_write(it, &self.task.repository).unwrap().run(command).map(drop)).unwrap();
         self.master.lock().keeps_locks = false;
@@ -398,6 +404,28 @@ fn a_backup_waits_for_an_exclusive_lock_and_ignores_a_reader() {
     bench.master.lock().keeps_locks = true;
     bench.task.keep = 1;
     assert_eq!((bench.back_up().len(), bench.names("snapshots/").len()), (1, 1));
+}
+
+#[test]
+fn a_backup_removes_the_locks_that_its_node_has_left_and_no_others() {
+    let mut bench = Bench::new(0);
+    bench.task.keep = 9;
+    bench.write("file", 100);
+    bench.leave_lock(&["snapshots"]);
+    let others = bench.names("locks/");
+    bench.leave_own_lock(&["snapshots"]);
+    assert_eq!(bench.names("locks/").len(), 2);
+    bench.back_up();
+    assert_eq!(bench.names("locks/"), others);
+}
+
+#[test]
+fn a_backup_succeeds_if_its_locks_cannot_be_recorded() {
+    let mut bench = Bench::new(0);
+    bench.write("file", 100);
+    fs::write(bench.path("repositories"), "").unwrap();
+    let id = bench.back_up().pop().unwrap();
+    assert!(bench.restore(&id) == bench.data());
 }
 
 #[test]

@@ -73,7 +73,7 @@ impl<'a> Writer<'a> {
         if !task.repository.is_valid() {
             return Err(unmet("the task names no repository"));
         }
-        let directory = surroundings.state_dir.join("repositories").join(task.repository.to_string());
+        let directory = surroundings.memory_of(&task.repository);
         let notes = fs::read(directory.join("notes.json")).ok().and_then(|json| serde_json::from_slice(&json).ok());
         let restic = Restic::open_to_write(surroundings, &task.repository)?;
         let mut writer =
@@ -85,7 +85,7 @@ impl<'a> Writer<'a> {
     fn check(&mut self, now: Timestamp) -> Result<(), VolumeError> {
         let (restic, aside) = (&self.restic, self.directory.join("corrupt"));
         restic.attempt.report.set_activity("checking the repository");
-        if !restic.ask(restic.link.list("locks"))?.is_empty() {
+        if restic.own_locks.clear(restic)? {
             // Somebody's prune would look like damage. This command takes a shared lock.
             restic.run_when_unlocked(&["list", "keys"], &|| Ok(()))?.require_success()?;
         }
@@ -147,7 +147,7 @@ impl<'a> Writer<'a> {
                 .map(|()| id),
             _ => Err(run.error()),
         };
-        // One that stays is cleared as stale.
+        // One that stays is cleared by the next backup.
         run.seen.locks.iter().try_for_each(|lock| restic.ask(restic.link.delete(lock))).ok();
         let time = Timestamp::from_second(source.time.as_second()).unwrap_or(source.time);
         let new = build!(Snapshot { id: saved?, time, hostname: task.claim_uid.clone(), tags });
