@@ -16,7 +16,7 @@ use crate::volumes::VolumeError;
 pub(super) struct OwnLocks(pub(super) PathBuf);
 
 impl OwnLocks {
-    /// Call this before the lock is written. The record outlasts its removal, which a power cut at the location can undo.
+    /// Call this before the lock is written. The record outlasts the lock, whose removal a power cut at the location can undo.
     pub(super) fn record(&self, id: &str) {
         let write = || write_durably(&self.0.join(id), &self.0.join("new"), &[]);
         if id.bytes().all(|it| it.is_ascii_hexdigit()) {
@@ -24,7 +24,9 @@ impl OwnLocks {
         }
     }
 
-    /// Removes the locks of earlier attempts, which have all ended. Returns whether the repository has other locks.
+    /// Removes the locks of earlier attempts, and returns whether the repository has others.
+    ///
+    /// Those attempts have all ended, because the runner begins one backup of a namespace at a time, and counts withdrawn ones.
     pub(super) fn clear(&self, restic: &Restic<'_>) -> Result<bool, VolumeError> {
         let recorded = Vec::from_iter(fs::read_dir(&self.0).into_iter().flatten().flatten().map(|it| it.file_name()));
         let mut has_others = false;
@@ -42,7 +44,7 @@ impl OwnLocks {
     /// A full disk must not stop a backup.
     fn warn_of(&self, result: io::Result<()>) {
         if let Err(error) = result {
-            tracing::warn!(%error, path = %self.0.display(), "cannot record this node's locks of a repository");
+            tracing::warn!(%error, path = %self.0.display(), "cannot update the record of this node's locks");
         }
     }
 }
