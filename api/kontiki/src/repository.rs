@@ -108,9 +108,9 @@ pub struct Backup {
 }
 
 impl Snapshot {
-    /// Its short ID and its time.
+    /// Its short ID, and its time in whole seconds.
     pub fn summary(&self) -> Backup {
-        Backup { id: self.id.chars().take(SHORT_ID_CHARS).collect(), time: self.time }
+        Backup { id: self.id.chars().take(SHORT_ID_CHARS).collect(), time: Time::in_seconds(self.time).0 }
     }
 }
 

@@ -49,6 +49,8 @@ a_new_namespace_gets_old_data_only_from_an_administrator() {
 	eventually prints reader 'cat /v/note' 0
 	eventually has volumerestore/copy .status.step Succeeded
 	eventually told data-db-0 'ask an administrator'
+	# restic has fractions of a second, but the masters list whole ones.
+	same "$(kubectl get --raw /kontiki-volume-backups/v1 | grep -oP '"time": *"[-0-9]+T[:0-9]+\K[^"]*' | sort -u)" Z
 }
 
 # back_up_replicas NODE...: one on each.

@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use futures_util::{StreamExt as _, stream};
 use kontiki_api::{
     build,
+    condition::Time,
     repository::{Catalog, Listed, Repository},
     snapshot::Snapshot,
 };
@@ -149,6 +150,8 @@ impl Repositories {
                 Err(_) => listed.error = Some("it was not read in time: repeat the command".to_owned()),
             }
             listed.backups.sort_by_key(|snapshot| snapshot.time);
+            // The fractions only decide the order: clients get whole seconds, as everywhere in the API.
+            listed.backups.iter_mut().for_each(|snapshot| snapshot.time = Time::in_seconds(snapshot.time).0);
             Some(listed)
         };
         let items: Vec<_> = stream::iter(names).map(list).buffered(READS_AT_ONCE).collect().await;

@@ -33,7 +33,7 @@ pub(in crate::volumes::tasks) fn choose(
     let has_any = !all.is_empty();
     all.retain(|it| task.owner.as_ref().is_none_or(|owner| it.belongs_to(owner)));
     // One that is dated after now was made under a wrong clock.
-    all.sort_by_key(|it| it.time <= now);
+    all.sort_by_key(|it| it.time.as_second() <= now.as_second());
     let mut meant =
         Vec::from_iter(all.iter().filter(|it| it.hostname == task.version || it.id.starts_with(&task.version)));
     // A copy of this cluster has the same claims, and may have written here too.

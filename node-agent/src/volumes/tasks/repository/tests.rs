@@ -240,6 +240,29 @@ fn format_16_restores_only_in_the_namespace_that_owns_it() {
 }
 
 #[test]
+fn backups_within_one_second_keep_their_order() {
+    let mut bench = Bench::new(0);
+    bench.task.keep = 9;
+    let (second, mut ids, mut times) = (bench.now + SignedDuration::from_mins(1), Vec::new(), Vec::new());
+    for tenths in [1, 2, 3] {
+        bench.now = second + SignedDuration::from_millis(100 * tenths) - SignedDuration::from_mins(1);
+        bench.write("file", 100);
+        let listed = bench.back_up_checked(&|| Ok(())).unwrap().backups;
+        let new = listed.last().unwrap();
+        assert_eq!(new.time, second);
+        ids.push(new.id.clone());
+        times.push(bench.now);
+        assert_eq!(Vec::from_iter(listed.into_iter().skip(1).map(|it| it.id)), ids);
+    }
+    // Equal times would give the right order by chance.
+    let saved = bench.attempt(|it| Restic::open_to_write(it, &bench.task.repository)?.snapshots()).unwrap();
+    assert_eq!(Vec::from_iter(saved.iter().skip(1).map(|it| it.time)), times);
+    // The restoring node's clock is a little behind.
+    bench.now = second;
+    assert!(bench.restore("claim") == bench.data());
+}
+
+#[test]
 fn a_breaking_link_moves_no_byte_twice() {
     let mut bench = Bench::new(0);
     bench.write("file", 4 * MIB);

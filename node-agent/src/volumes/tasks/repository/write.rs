@@ -132,7 +132,8 @@ impl<'a> Writer<'a> {
         let (restic, task) = (&self.restic, self.task);
         restic.attempt.report.set_activity("uploading");
         let tags = snapshot::tags(task.form, &restic.session.cluster, &task.namespace_uid, task.capacity);
-        let time = source.time.strftime("%F %T").to_string();
+        // The fraction orders the backups of one second.
+        let time = source.time.strftime("%F %T%.f").to_string();
         let mut arguments = vec!["backup", "--host", &task.claim_uid, "--time", &time, DATA];
         arguments.extend(tags.iter().flat_map(|tag| ["--tag", tag]));
         let parent = self.notes.parent.as_ref();
@@ -149,8 +150,7 @@ impl<'a> Writer<'a> {
         };
         // One that stays is cleared by the next backup.
         run.seen.locks.iter().try_for_each(|lock| restic.ask(restic.link.delete(lock))).ok();
-        let time = Timestamp::from_second(source.time.as_second()).unwrap_or(source.time);
-        let new = build!(Snapshot { id: saved?, time, hostname: task.claim_uid.clone(), tags });
+        let new = build!(Snapshot { id: saved?, time: source.time, hostname: task.claim_uid.clone(), tags });
         self.notes.parent = source.epoch.map(|epoch| Parent { id: new.id.clone(), epoch: epoch.to_owned() });
         self.notes.is_unfinished = false;
         self.save_notes();
