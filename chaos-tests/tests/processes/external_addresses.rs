@@ -31,7 +31,7 @@ const SHOP: &str = "198.51.100.2";
 
 /// Packets for the private networks vanish, as on the Internet.
 const INTERNET: &str = "
-    ip link add routers type bridge
+    ip link add routers address 02:00:00:00:00:fe type bridge
     ip address add 198.51.100.254/24 dev routers
     ip link set routers up
     ip route add blackhole 10.0.0.0/24

@@ -33,7 +33,7 @@ pub(crate) const ROUTERS: [&str; 2] = ["198.51.100.1", "198.51.100.2"];
 
 /// Packets for the private network vanish, as on the Internet.
 const INTERNET: &str = "
-    ip link add homes type bridge
+    ip link add homes address 02:00:00:00:00:fe type bridge
     ip address add 198.51.100.254/24 dev homes
     ip link set homes up
     ip route add blackhole 10.0.9.0/24";

@@ -89,9 +89,11 @@ impl Host {
         BufReader::new(host.holder.stdout.take().expect("a pipe")).read_line(&mut said).expect("its output");
         assert_eq!(said, "booted\n", "{name}");
         let pid = host.holder.id();
+        // Without an Ethernet address of its own, a bridge takes the lowest of its ports. A boot or a crash would then cut other
+        // hosts off from their gateway until their ARP entries expire.
         succeed(Command::new("bash").arg("-ec").arg(format!(
             "if ! ip link show net{network}; then
-                 ip link add net{network} type bridge
+                 ip link add net{network} address 02:00:00:00:00:fe type bridge
                  ip address add 10.0.{network}.254/24 dev net{network}
                  ip link set net{network} up
              fi

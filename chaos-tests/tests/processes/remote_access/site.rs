@@ -67,7 +67,8 @@ impl Site {
                 succeed(Command::new("cp").arg(&original).arg(&copy));
             }
         }
-        sh(&format!("ip link add lan type bridge; ip address add {prefix}254{subnet} dev lan; ip link set lan up"));
+        sh("ip link add lan address 02:00:00:00:00:fe type bridge");
+        sh(&format!("ip address add {prefix}254{subnet} dev lan; ip link set lan up"));
         // The laptop never doubts a neighbour, so only an announcement can move the address for it.
         for (setting, value) in [("base_reachable_time_ms", "3600000"), ("delay_first_probe_time", "3600")] {
             fs::write(format!("/proc/sys/net/{name}/neigh/lan/{setting}"), value).expect("a setting of this namespace");

@@ -143,7 +143,7 @@ fn cluster(routing: [PodRouting; 3]) -> Cluster {
     let router = Namespace::new(dir.path().join("router"));
     router.sh("echo 1 >/proc/sys/net/ipv4/ip_forward; ip route add blackhole 10.244.0.0/16
         echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter
-        for n in 1 2; do ip link add net$n up type bridge; ip addr add 192.168.$n.1/24 dev net$n; done");
+        for n in 1 2; do ip link add net$n up address 02:00:00:00:00:fe type bridge; ip addr add 192.168.$n.1/24 dev net$n; done");
     let nodes = [0, 1, 2].map(|at| {
         let ((name, address, _), net) = (NODES[at], at / 2 + 1);
         let host = Namespace::new(dir.path().join(name));
