@@ -15,8 +15,9 @@ pub(crate) fn check(info: &RequestInfo, kind: &Kind) -> Result<()> {
     if !info.rest.is_empty() && !OPEN_ENDED.contains(&info.subresource.as_str()) {
         return nowhere();
     }
-    let is_namespace = kind.group.is_empty() && kind.plural == "namespaces";
-    if !kind.is_namespaced() && !info.namespace.is_empty() && !is_namespace {
+    // A request for a Namespace is authorized in that namespace, so it must not reach any other.
+    let is_own_namespace = kind.group.is_empty() && kind.plural == "namespaces" && info.name == info.namespace;
+    if !kind.is_namespaced() && !info.namespace.is_empty() && !is_own_namespace {
         return nowhere();
     }
     // A list may carry a name that its field selector gave it.

@@ -59,3 +59,28 @@ async fn what_has_no_namespace_forgets_the_one_it_names() {
     let made = api.post("/api/v1/namespaces", &namespace).await.expect(201);
     assert!(made["metadata"]["namespace"].is_null());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_cluster_wide_kind_is_reached_below_a_namespace() {
+    let api = Fixture::start().await;
+    api.post("/api/v1/namespaces", &serde_json::json!({ "metadata": { "name": "other" } })).await.expect(201);
+
+    for kind in api::kind::KINDS.iter().filter(|kind| !kind.is_namespaced()) {
+        let root = if kind.group.is_empty() { "/api" } else { "/apis" };
+        let collection = format!("namespaces/default/{}", kind.plural);
+        let mut paths = vec![collection.clone(), format!("{collection}?watch=1"), format!("{collection}/other")];
+        paths.extend(kind.subresources.iter().map(|part| format!("{collection}/other/{}", part.name)));
+
+        for path in paths {
+            let path = format!("{root}/{}/{path}", kind.api_version());
+            for method in [Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE] {
+                let answer = api.send(method.clone(), &path, "application/json", "{}").await;
+                assert_eq!(answer.code, 404, "{method} {path}");
+                assert!(!answer.text().contains("other"), "{method} {path} was looked up: {}", answer.text());
+            }
+        }
+    }
+
+    assert_eq!(api.get("/api/v1/namespaces/other").await.expect(200)["status"]["phase"], "Active");
+    api.get("/api/v1/namespaces/other/status").await.expect(200);
+}
