@@ -77,3 +77,25 @@ async fn others_act_as_whom_they_may() {
         assert!(message.starts_with(&format!("{resource} is forbidden: User \"bob\" cannot impersonate")), "{message}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn names_are_read_as_utf_8_or_refused() {
+    let api = Fixture::start().await;
+    let headers = [
+        ("Impersonate-User", "jörg"),
+        ("Impersonate-Uid", "№7"),
+        ("Impersonate-Group", "büro"),
+        ("Impersonate-Extra-Site", "Köln"),
+    ];
+    let review = who(&api, Fixture::admin(), &headers).await.expect(201);
+    let groups = ["büro", "system:authenticated"];
+    let expected = json!({ "username": "jörg", "uid": "№7", "groups": groups, "extra": { "site": ["Köln"] } });
+    assert_eq!(review["status"]["userInfo"], expected);
+
+    for (name, _) in headers {
+        let request = Request::get("/api/v1/secrets").extension(Fixture::admin());
+        let request = request.header(name, &b"j\xf6rg"[..]).header("Impersonate-User", "jane");
+        let refusal = api.call(request.body(axum::body::Body::empty()).unwrap()).await.refusal(400);
+        assert_eq!(refusal, format!("the header {} must be UTF-8", name.to_lowercase()));
+    }
+}

@@ -47,16 +47,15 @@ pub(crate) async fn impersonate(
 }
 
 fn wanted(headers: &HeaderMap) -> Result<Option<Wanted>> {
-    let texts = |name: &str| headers.get_all(name).iter().filter_map(|value| value.to_str().ok()).map(str::to_owned);
     let mut wanted = Wanted {
-        name: texts(USER).next().unwrap_or_default(),
-        uid: texts(UID).next().unwrap_or_default(),
-        groups: texts(GROUP).collect(),
+        name: texts(headers, USER)?.into_iter().next().unwrap_or_default(),
+        uid: texts(headers, UID)?.into_iter().next().unwrap_or_default(),
+        groups: texts(headers, GROUP)?,
         extra: BTreeMap::new(),
     };
     for name in headers.keys() {
         if let Some(key) = name.as_str().strip_prefix(EXTRA) {
-            wanted.extra.insert(percent::decode(key).to_lowercase(), texts(name.as_str()).collect());
+            wanted.extra.insert(percent::decode(key).to_lowercase(), texts(headers, name.as_str())?);
         }
     }
     if wanted == Wanted::default() {
@@ -66,6 +65,12 @@ fn wanted(headers: &HeaderMap) -> Result<Option<Wanted>> {
         return Err(Error::from(Status::internal("requested groups, extra or uid without impersonating a user")));
     }
     Ok(Some(wanted))
+}
+
+/// All values of a header. Skipping an unreadable one would serve the request with its sender's own rights.
+fn texts(headers: &HeaderMap, name: &str) -> Result<Vec<String>> {
+    let unreadable = |_| Error::from(Status::bad_request(format!("the header {name} must be UTF-8")));
+    headers.get_all(name).iter().map(|value| String::from_utf8(value.as_bytes().to_vec()).map_err(unreadable)).collect()
 }
 
 impl Wanted {
