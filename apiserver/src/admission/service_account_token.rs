@@ -1,6 +1,7 @@
-//! Signs the token of a service account token Secret, in the write that annotates it with the account's UID.
+//! Signs the token of a service account token Secret, when the token controller writes it.
 //!
-//! The token controller chooses the Secrets, but has no signing key.
+//! That controller chooses the Secrets, but has no signing key. Any other writer would find the token in its response,
+//! without the right to read Secrets.
 
 use api::{
     Object,
@@ -15,8 +16,12 @@ use crate::{
     error::Result,
 };
 
+/// The user of the controllers.
+const CONTROLLER_MANAGER: &str = "system:kube-controller-manager";
+
 pub(super) async fn admit(change: &Change<'_>, secret: &mut Object) -> Result<()> {
-    if !change.is("", "secrets") || Secret::of(&*secret).type_() != "kubernetes.io/service-account-token" {
+    let is_from_controller = change.is("", "secrets") && change.user.name == CONTROLLER_MANAGER;
+    if !is_from_controller || Secret::of(&*secret).type_() != "kubernetes.io/service-account-token" {
         return Ok(());
     }
     let annotation = |of: &str| secret.annotation(&format!("kubernetes.io/service-account.{of}")).map(str::to_owned);

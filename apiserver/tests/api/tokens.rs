@@ -1,10 +1,11 @@
 //! Service account tokens: subject, audience, expiry and binding.
 
+use apiserver::{MASTERS, UserInfo};
 use base64::{
     Engine,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
 };
-use http::{Request, header};
+use http::{Method, Request, header};
 use serde_json::{Value, json};
 
 use crate::harness::{Answer, Fixture, SOON};
@@ -143,17 +144,21 @@ async fn a_token_that_a_secret_holds_is_good_for_as_long_as_it_does() {
     let api = Fixture::start().await;
     account(&api, "bot").await;
     let uid = api.get(&format!("{ACCOUNTS}/bot")).await.expect(200)["metadata"]["uid"].clone();
-    let annotations = json!({ "kubernetes.io/service-account.name": "bot" });
+    let annotations = json!({ "kubernetes.io/service-account.name": "bot", "kubernetes.io/service-account.uid": uid });
     let secret = json!({
         "metadata": { "name": "s", "annotations": annotations }, "type": "kubernetes.io/service-account-token",
     });
     let made = api.post(SECRETS, &secret).await.expect(201);
-    assert!(made["data"].is_null(), "nobody said whose it is: {made}");
+    assert!(made["data"].is_null(), "the right to create a Secret shows no token: {made}");
 
     let path = format!("{SECRETS}/s");
-    let named = json!({ "metadata": { "annotations": { "kubernetes.io/service-account.uid": uid } } });
+    let changed = api.merge(&path, &json!({ "metadata": { "labels": { "a": "b" } } })).await.expect(200);
+    assert!(changed["data"].is_null(), "nor does the right to change one: {changed}");
+
+    let controller = UserInfo::new("system:kube-controller-manager", [MASTERS]);
     let held = async || {
-        let secret = api.merge(&path, &named).await.expect(200);
+        let merge = "application/merge-patch+json";
+        let secret = api.send_as(Some(controller.clone()), Method::PATCH, &path, merge, "{}").await.expect(200);
         let token = STANDARD.decode(secret["data"]["token"].as_str().unwrap()).unwrap();
         String::from_utf8(token).unwrap()
     };

@@ -157,7 +157,8 @@ fn the_service_account_key(cluster: &Cluster) {
     for (master, _) in cluster.masters() {
         assert!(!is_valid(&master, &old) && is_valid(&master, &new), "{master}");
     }
-    assert!(![old_stored, String::new()].contains(&stored()));
+    let new_stored = eventually_blocking(TIMEOUT, || Some(stored()).filter(|it| !it.is_empty()).ok_or("no token"));
+    assert_ne!(new_stored, old_stored);
 }
 
 fn the_cas(cluster: &Cluster) {

@@ -102,7 +102,7 @@ fn signer_of(secret: &Value) -> Option<String> {
     Some(serde_json::from_slice::<Header>(&header).ok()?.kid)
 }
 
-/// The API server signs a token for a Secret that is written without one.
+/// Removes a Secret's token, for which the token controller then adds a new one.
 async fn sign_again(api: &Api, secret: &Value) -> Result<()> {
     let secret = metadata(secret);
     let request = http::Request::patch(format!("/api/v1/namespaces/{}/secrets/{}", secret.namespace(), secret.name()))
