@@ -201,7 +201,11 @@ def loads(master: Master) -> dict[str, Load]:
         "update a ConfigMap": each(lambda name: master.ask("PUT", f"{maps}/{name}", config_map(name, 1))),
         "create a pod": each(create_pod),
         "update a pod": each(update_pod),
-        "bind a pod": each(lambda name: master.ask("POST", f"{pods}/{name}/binding", {"target": {"name": "n1"}})),
+        "bind a pod": each(
+            lambda name: master.ask(
+                "POST", f"{pods}/{name}/binding", {"metadata": {"name": name}, "target": {"name": "n1"}}
+            )
+        ),
         "create and schedule a replica": lambda names: schedule(master, names),
     }
 

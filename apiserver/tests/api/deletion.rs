@@ -130,7 +130,7 @@ async fn a_deletion_that_has_begun_can_only_be_hurried() {
     let accounts = "/api/v1/namespaces/default/serviceaccounts";
     api.post(accounts, &json!({ "metadata": { "name": "default" } })).await.expect(201);
     api.post(pods, &pod("p")).await.expect(201);
-    let binding = json!({ "target": { "kind": "Node", "name": "one" } });
+    let binding = json!({ "metadata": { "name": "p" }, "target": { "kind": "Node", "name": "one" } });
     api.post(&format!("{pods}/p/binding"), &binding).await.expect(201);
     let path = format!("{pods}/p");
     let delete = async |options: Value| api.send(Method::DELETE, &path, "application/json", options).await.expect(200);

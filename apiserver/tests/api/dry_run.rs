@@ -37,7 +37,7 @@ async fn every_write_can_be_tried() {
     });
     api.post(deployments, &deployment).await.expect(201);
 
-    let binding = json!({ "target": { "kind": "Node", "name": "n" } });
+    let binding = json!({ "metadata": { "name": "p" }, "target": { "kind": "Node", "name": "n" } });
     let eviction = json!({ "metadata": { "name": "p" } });
     let applied =
         json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "wet" }, "data": { "b": "2" } });

@@ -68,7 +68,7 @@ async fn a_gated_pod_gets_no_node() {
     });
     api.post("/api/v1/namespaces/default/pods", &gated).await.expect(201);
     let path = "/api/v1/namespaces/default/pods/gated";
-    let binding = json!({ "target": { "kind": "Node", "name": "n1" } });
+    let binding = json!({ "metadata": { "name": "gated" }, "target": { "kind": "Node", "name": "n1" } });
     let message = api.post(&format!("{path}/binding"), &binding).await.refusal(409);
     assert!(message.ends_with("pod gated has non-empty .spec.schedulingGates"), "{message}");
     api.merge(path, &json!({ "spec": { "schedulingGates": null } })).await.expect(200);
@@ -89,7 +89,8 @@ async fn a_pod_gets_the_zone_of_its_node_and_the_labels_of_its_binding_and_loses
     let (api, _) = start().await;
     node(&api).await;
     api.merge(&format!("{POD}/status"), &json!({ "status": { "nominatedNodeName": "n1" } })).await.expect(200);
-    let binding = |value: &str| json!({ "metadata": { "labels": { "a": value } }, "target": { "name": "n1" } });
+    let binding =
+        |value: &str| json!({ "metadata": { "name": "p", "labels": { "a": value } }, "target": { "name": "n1" } });
     assert!(api.post(&format!("{POD}/binding"), &binding("no value")).await.refusal(422).contains("metadata.labels"));
     api.post(&format!("{POD}/binding"), &binding("b")).await.expect(201);
     let bound = api.get(POD).await.expect(200);
@@ -107,11 +108,30 @@ async fn a_pod_gets_the_zone_of_its_node_and_the_labels_of_its_binding_and_loses
 async fn a_resize_beyond_the_node_is_refused() {
     let (api, _) = start().await;
     node(&api).await;
-    api.post(&format!("{POD}/binding"), &json!({ "target": { "name": "n1" } })).await.expect(201);
+    let binding = json!({ "metadata": { "name": "p" }, "target": { "name": "n1" } });
+    api.post(&format!("{POD}/binding"), &binding).await.expect(201);
     let cpu = |amount: &str| json!({ "containers": [{ "name": "c", "resources": { "requests": { "cpu": amount } } }] });
     let refused = strategic(&api, "resize", cpu("3")).await.expect(403);
     let why = "node didn't have enough allocatable resources: cpu, requested: 3000, allocatable: 2000";
     assert_eq!(refused["message"], format!("pods \"p\" is forbidden: {why}"));
     assert_eq!(refused["details"]["causes"][0]["reason"], "NodeCapacity");
     strategic(&api, "resize", cpu("2")).await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_binding_or_an_eviction_must_name_its_pod_and_a_binding_owns_no_field() {
+    let (api, made) = start().await;
+    let body = |metadata: Value| json!({ "metadata": metadata, "target": { "name": "n1" } });
+    for metadata in [json!({}), json!({ "name": "other" }), json!({ "name": "p", "namespace": "other" })] {
+        for subresource in ["binding", "eviction"] {
+            api.post(&format!("{POD}/{subresource}"), &body(metadata.clone())).await.expect(400);
+        }
+    }
+    api.post(&format!("{POD}/binding"), &body(json!({ "name": "p", "resourceVersion": "1" }))).await.expect(409);
+
+    let current = json!({ "name": "p", "resourceVersion": made["metadata"]["resourceVersion"] });
+    api.post(&format!("{POD}/binding"), &body(current)).await.expect(201);
+    let bound = api.get(POD).await.expect(200);
+    assert_eq!(bound["spec"]["nodeName"], "n1");
+    assert_eq!(bound["metadata"]["managedFields"], made["metadata"]["managedFields"]);
 }

@@ -124,6 +124,11 @@ async fn what_cannot_be_bound_says_why() {
             "cannot bind token for serviceaccount \"bot\" to pod running with different serviceaccount name."
         }),
         (bound("ConfigMap", "x", ""), 400, "cannot bind token to object of type /v1, Kind=ConfigMap"),
+        (bound("", "p", ""), 400, "cannot bind token to object of type /v1, Kind="),
+        (json!({ "boundObjectRef": {} }), 400, "cannot bind token to object of type /, Kind="),
+        (json!({ "boundObjectRef": { "apiVersion": "apps/v1", "kind": "Secret", "name": "s" } }), 400, {
+            "cannot bind token to object of type apps/v1, Kind=Secret"
+        }),
         (bound("Secret", "s", "old"), 409, {
             "Operation cannot be fulfilled on Secret \"s\": the UID in the bound object reference (old) does not match the UID in record. The object might have been deleted and then recreated"
         }),
@@ -136,6 +141,9 @@ async fn what_cannot_be_bound_says_why() {
     let other = json!({ "metadata": { "name": "other" }, "spec": {} });
     let message = api.post(&format!("{ACCOUNTS}/bot/token"), &other).await.refusal(422);
     assert!(message.ends_with("must match the service account name if specified"), "{message}");
+    for (metadata, code) in [(json!({ "namespace": "other" }), 400), (json!({ "uid": "earlier" }), 409)] {
+        api.post(&format!("{ACCOUNTS}/bot/token"), &json!({ "metadata": metadata, "spec": {} })).await.expect(code);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,7 +18,7 @@ use crate::{
     admission::pod_topology_labels,
     error::{Result, status_response},
     handlers::verbs,
-    request::options::{FieldValidation, WriteOptions},
+    request::options::{FieldValidation, WriteOptions, parse_revision},
     rest::{
         admit,
         call::{Call, Live},
@@ -30,10 +30,15 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     let options = WriteOptions::parse(call.query(), "CreateOptions")?;
     let Some(subresource) = call.subresource else { return Err(Status::no_such_resource().into()) };
     let mut binding = verbs::decode_as(call, body, &expected(subresource)?, FieldValidation::Ignore).await?;
+    verbs::check_namespace(call, &mut binding)?;
     let node = Binding::of(&binding).target().name().to_owned();
     pod_topology_labels::copy(&call.server.storage, &node, &mut binding);
     admit::create(call, &mut binding).await?;
+    if binding.name() != call.info.name {
+        return Err(Status::bad_request("name in URL does not match name in Binding object").into());
+    }
     check_labels(&binding, &call.info.name)?;
+    let revision = parse_revision(binding.resource_version())?;
     let target = Binding::of(&binding).target();
     if !matches!(target.kind(), "" | "Node") || target.name().is_empty() {
         return Err(Status::bad_request("a binding must have a target of kind Node with a name").into());
@@ -60,7 +65,8 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
         }
         let mut pod = live.object.clone();
         bind(&mut pod, &binding, call.surroundings().now());
-        Ok(Draft { object: pod, owned: false, revision: None })
+        // As in Kubernetes, a binding changes no field's owner.
+        Ok(Draft { object: pod, owned: true, revision })
     };
     write_as(call, &call.info.name, Presence::Present, &options, &draft, Subject::Admitted).await?;
     Ok(status_response(&Status::created()))

@@ -32,8 +32,9 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     // kubectl up to 1.21 drains nodes with it.
     let expected = Expected { older: "v1beta1", ..expected(subresource)? };
     let mut eviction = verbs::decode_as(call, body, &expected, FieldValidation::Ignore).await?;
+    verbs::check_namespace(call, &mut eviction)?;
     admit::create(call, &mut eviction).await?;
-    if !eviction.name().is_empty() && eviction.name() != call.info.name {
+    if eviction.name() != call.info.name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object").into());
     }
     let mut options = match Eviction::of(&eviction).delete_options().present() {

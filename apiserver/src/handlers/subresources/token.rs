@@ -39,10 +39,12 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     let options = WriteOptions::parse(call.query(), "CreateOptions")?;
     let Some(subresource) = call.subresource else { return Err(Status::no_such_resource().into()) };
     let mut request = verbs::decode_as(call, body, &expected(subresource)?, FieldValidation::Ignore).await?;
+    verbs::check_namespace(call, &mut request)?;
     admit::create(call, &mut request).await?;
     check_own("name", request.name(), &call.info.name)?;
     check_own("namespace", request.namespace(), call.namespace())?;
     let account = call.load(&call.info.name, true).await?.ok_or_else(|| call.not_found())?.object;
+    check_uid(&request, &account)?;
     credentials::admit_token(&call.change(&call.info.name, Operation::Create, None), &request)?;
     let spec = TokenRequest::of(&request).spec();
     let seconds = spec.expiration_seconds().unwrap_or(USUAL);
@@ -118,21 +120,34 @@ fn check_own(field: &str, given: &str, own: &str) -> Result<()> {
     Err(Status::invalid(kind, own, &errors).into())
 }
 
+/// A request that names a UID is not meant for a later account of the same name.
+fn check_uid(request: &Object, account: &Object) -> Result<()> {
+    let given = request.uid();
+    let own = account.uid();
+    if given.is_empty() || given == own {
+        return Ok(());
+    }
+
+    let why = format!("the UID in the token request ({given}) does not match the UID of the service account ({own})");
+    let kind = api::status::Grouped::new("authentication.k8s.io", "TokenRequest");
+    Err(Status::conflict(kind, account.name(), &why).into())
+}
+
 type Bound = (Option<Reference>, Option<Reference>, Option<Reference>);
 
 /// What the token is bound to: a pod (with the node it runs on), a secret or a node, if the request says so.
 async fn bound(call: &Call, target: BoundObjectReference<'_>, account: &str) -> Result<Bound> {
+    let Some(target) = target.present() else { return Ok((None, None, None)) };
     let kind = target.kind();
     let name = target.name();
     let storage = &call.server.storage;
-    let plural = match kind {
-        "" => return Ok((None, None, None)),
-        "Pod" => "pods",
-        "Secret" => "secrets",
-        "Node" => "nodes",
-        other => {
-            let (group, version) = api::schema::split_api_version(target.api_version());
-            let message = format!("cannot bind token to object of type {group}/{version}, Kind={other}");
+    let (group, version) = api::schema::split_api_version(target.api_version());
+    let plural = match (group, kind) {
+        ("", "Pod") => "pods",
+        ("", "Secret") => "secrets",
+        ("", "Node") => "nodes",
+        _ => {
+            let message = format!("cannot bind token to object of type {group}/{version}, Kind={kind}");
             return Err(Status::bad_request(message).into());
         }
     };
