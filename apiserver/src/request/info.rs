@@ -112,7 +112,8 @@ impl RequestInfo {
             self.verb = "watch";
         }
         // A list of exactly one name is authorized as access to that name.
-        if let (true, Some(name)) = (self.name.is_empty(), self.selected("metadata.name")) {
+        let may_be_named = self.name.is_empty() && self.verb != "deletecollection";
+        if let (true, Some(name)) = (may_be_named, self.selected("metadata.name")) {
             self.name = name.to_owned();
         }
     }
@@ -202,6 +203,7 @@ mod tests {
                 "get rbac.authorization.k8s.io v1  clusterroles  system:node"
             }),
             ("GET", "/api/v1/namespaces/ns/secrets?fieldSelector=metadata.name%3Dtls", "list  v1 ns secrets  tls"),
+            ("DELETE", "/api/v1/nodes?fieldSelector=metadata.name%3Dn", "deletecollection  v1  nodes  "),
         ];
         for (method, uri, expected) in cases {
             let method: Method = method.parse().unwrap();
