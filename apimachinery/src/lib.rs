@@ -11,6 +11,8 @@ pub mod collect;
 pub mod cron;
 pub mod duration;
 pub mod env;
+#[doc(hidden)]
+pub mod facts;
 pub mod fence;
 pub mod heartbeat;
 pub mod int_or_string;
