@@ -46,6 +46,7 @@ mod patching;
 mod pod_parts;
 mod pod_security;
 mod policies;
+mod profile_annotations;
 mod protobuf;
 mod refusals;
 mod resource_claims;

@@ -2,6 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use apimachinery::facts::security::{APP_ARMOR_PREFIX, Profile};
 use k8s_openapi::api::core::v1::{Container, Pod, SELinuxOptions, SeccompProfile, SecurityContext};
 use node_agent_runtime::runtime::{AppArmor, ContainerStatus, Runtime, Seccomp, Security, apparmor};
 
@@ -9,8 +10,6 @@ use super::{ConfigError, Rejection};
 
 /// The label of a container's record that holds the name of its stop signal.
 pub(crate) const STOP_SIGNAL_LABEL: &str = "kontiki.io/stop-signal";
-/// Followed by a container's name; the predecessor of `appArmorProfile`.
-const APPARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 /// The name of the signal that stops this container, for its status.
 pub(crate) fn stop_signal(container: &ContainerStatus) -> Option<&str> {
@@ -65,28 +64,38 @@ fn asks_for_selinux(pod: &Pod, container: &Container) -> bool {
     own.or_else(of_pod).is_some_and(|it| *it != SELinuxOptions::default() && it.type_.as_deref() != Some("spc_t"))
 }
 
-/// The container's field wins over its annotation, and that over the pod's field.
+/// The container's AppArmor profile, else the pod's.
 pub(crate) fn apparmor_profile(pod: &Pod, container: &Container) -> Result<AppArmor, ConfigError> {
     let own = container.security_context.as_ref().and_then(|own| own.app_armor_profile.as_ref());
     let of_pod = || pod.spec.as_ref()?.security_context.as_ref()?.app_armor_profile.as_ref();
-    let key = format!("{APPARMOR_ANNOTATION}{}", container.name);
-    let annotation = pod.metadata.annotations.as_ref().and_then(|all| all.get(&key)).filter(|_| own.is_none());
-    let (kind, name) = match (annotation.map(String::as_str), own.or_else(of_pod)) {
-        (Some("runtime/default"), _) => ("RuntimeDefault", None),
-        (Some("unconfined"), _) => ("Unconfined", None),
-        (Some(other), _) if !other.is_empty() => ("Localhost", other.strip_prefix("localhost/")),
-        (_, Some(profile)) => (profile.type_.as_str(), profile.localhost_profile.as_deref()),
-        (_, None) => return Ok(AppArmor::DefaultIfAvailable),
+    let profile = if let Some(field) = own.or_else(of_pod) {
+        Profile::from_fields(&field.type_, field.localhost_profile.as_deref())
+    } else if let Some(annotation) = uncopied_annotation(pod, container) {
+        Profile::from_app_armor_annotation(annotation)
+    } else {
+        return Ok(AppArmor::DefaultIfAvailable);
     };
-    match (kind, name) {
-        ("RuntimeDefault", _) => Ok(AppArmor::RuntimeDefault),
-        ("Unconfined", _) => Ok(AppArmor::Unconfined),
-        ("Localhost", Some(name)) if !name.trim().is_empty() => Ok(AppArmor::Localhost(name.to_owned())),
-        _ => Err(ConfigError(format!(
+
+    match profile {
+        Some(Profile::RuntimeDefault) => Ok(AppArmor::RuntimeDefault),
+        Some(Profile::Unconfined) => Ok(AppArmor::Unconfined),
+        Some(Profile::Localhost(name)) if !name.trim().is_empty() => Ok(AppArmor::Localhost(name.to_owned())),
+        Some(Profile::Localhost(_)) | None => Err(ConfigError(format!(
             "the profile of container {:?} is not RuntimeDefault, Unconfined or the name of a Localhost profile",
             container.name
         ))),
     }
+}
+
+/// The AppArmor annotation of a container to which no field applies.
+///
+/// The API copies a new pod's annotation into the field, but a pod of an earlier release may have only the annotation. It keeps that
+/// confinement. Only a static pod's annotation can switch AppArmor off, because any other may have been added after admission.
+fn uncopied_annotation<'a>(pod: &'a Pod, container: &Container) -> Option<&'a str> {
+    let value = client::storage::annotation(&pod.metadata, &format!("{APP_ARMOR_PREFIX}{}", container.name))?;
+    let is_unconfined = Profile::from_app_armor_annotation(value) == Some(Profile::Unconfined);
+    let is_ignored = value.is_empty() || (is_unconfined && !super::is_static(super::uid(pod)));
+    (!is_ignored).then_some(value)
 }
 
 /// The container's seccomp profile, else the pod's.
@@ -199,7 +208,7 @@ mod tests {
 
     fn pod(annotation: Option<&str>, of_pod: serde_json::Value, container: serde_json::Value) -> Pod {
         let annotations: serde_json::Map<_, _> =
-            annotation.map(|value| (format!("{APPARMOR_ANNOTATION}a"), json!(value))).into_iter().collect();
+            annotation.map(|value| (format!("{APP_ARMOR_PREFIX}a"), json!(value))).into_iter().collect();
         let spec = json!({ "securityContext": of_pod, "containers": [container] });
         serde_json::from_value(json!({ "metadata": { "annotations": annotations }, "spec": spec })).unwrap()
     }
@@ -213,12 +222,15 @@ mod tests {
     }
 
     #[test]
-    fn apparmor_comes_from_the_container_then_the_annotation_then_the_pod() {
+    fn an_annotation_neither_overrides_a_field_nor_switches_apparmor_off() {
         let field = |kind: &str| json!({ "appArmorProfile": { "type": kind } });
         for (own, annotation, of_pod, expected) in [
             (json!({}), None, json!({}), Some(AppArmor::DefaultIfAvailable)),
             (json!({}), Some(""), field("Unconfined"), Some(AppArmor::Unconfined)),
-            (json!({}), Some("localhost/web"), field("Unconfined"), Some(AppArmor::Localhost("web".to_owned()))),
+            (json!({}), Some("localhost/web"), json!({}), Some(AppArmor::Localhost("web".to_owned()))),
+            (json!({}), Some("localhost/web"), field("RuntimeDefault"), Some(AppArmor::RuntimeDefault)),
+            (json!({}), Some("unconfined"), field("RuntimeDefault"), Some(AppArmor::RuntimeDefault)),
+            (json!({}), Some("unconfined"), json!({}), Some(AppArmor::DefaultIfAvailable)),
             (field("RuntimeDefault"), Some("unconfined"), json!({}), Some(AppArmor::RuntimeDefault)),
             (json!({}), Some("web"), json!({}), None),
             (field("Localhost"), None, json!({}), None),
@@ -226,6 +238,13 @@ mod tests {
             let pod = pod(annotation, of_pod, json!({ "name": "a", "securityContext": own }));
             assert_eq!(apparmor_profile(&pod, &crate::pod::containers(&pod)[0]).ok(), expected, "{own} {annotation:?}");
         }
+    }
+
+    #[test]
+    fn the_annotation_of_a_static_pod_may_switch_apparmor_off() {
+        let mut pod = pod(Some("unconfined"), json!({}), json!({ "name": "a" }));
+        pod.metadata.uid = Some("a".repeat(32));
+        assert_eq!(apparmor_profile(&pod, &crate::pod::containers(&pod)[0]), Ok(AppArmor::Unconfined));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! `Pod`: containers that run together on one node.
 
+use apimachinery::facts::pod::{MIRROR, is_terminal};
+
 use crate::core::v1::{pod_spec, pod_template};
 use crate::object::Object;
 use crate::schema::types;
@@ -21,9 +23,6 @@ mod resize;
 mod update;
 
 pub use quality_of_service::class as quality_of_service_class;
-
-/// The mark of a pod that a node runs from a file of its own.
-pub(crate) const MIRROR: &str = "kubernetes.io/config.mirror";
 
 const FIELDS: [SelectableField; 10] = [
     SelectableField { label: "spec.host", ..SelectableField::text("spec.nodeName") },
@@ -259,9 +258,12 @@ fn check_create(pod: &Object, errors: &mut Errors) {
     if !spec.node_name().is_empty() && !spec.scheduling_gates().is_empty() {
         errors.forbidden(&path.field("nodeName"), "cannot be set until all schedulingGates have been cleared");
     }
+    pod_spec::profile_annotations::check_agreement(Pod::of(pod).metadata().annotations(), spec, &path, errors);
 }
 
 fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
+    update::check_annotations_in_status(new, old, errors);
+
     let status = Pod::of(new).status();
     let old = Pod::of(old);
     let old_status = old.status();
@@ -297,8 +299,7 @@ fn grace(pod: &Object, requested: Option<i64>) -> i64 {
     let pod = Pod::of(pod);
     let spec = pod.spec();
     let seconds = requested.or_else(|| spec.termination_grace_period_seconds()).unwrap_or(0);
-    let is_over = matches!(pod.status().phase(), "Failed" | "Succeeded");
-    if spec.node_name().is_empty() || is_over {
+    if spec.node_name().is_empty() || is_terminal(pod.status().phase()) {
         return 0;
     }
     // Upstream's answer to a negative period: as soon as the node notices.

@@ -12,6 +12,7 @@ mod environment;
 mod files;
 mod mount;
 mod probe;
+pub(crate) mod profile_annotations;
 mod resources;
 mod restart;
 mod scheduling;

@@ -1,9 +1,9 @@
 //! `PodTemplate`, and the `PodTemplateSpec` that workloads embed.
 
+use apimachinery::facts::pod::MIRROR;
 use jiff::Timestamp;
 
-use crate::core::v1::pod::MIRROR;
-use crate::core::v1::pod_spec;
+use crate::core::v1::pod_spec::{self, profile_annotations};
 use crate::meta;
 use crate::object::Object;
 use crate::schema::types;
@@ -115,6 +115,7 @@ pub(crate) fn check_template(template: PodTemplateSpec<'_>, path: &Path<'_>, err
     match pod.present() {
         Some(pod) => {
             pod_spec::check(pod, "", &spec_path, errors);
+            profile_annotations::check_agreement(annotations, pod, &spec_path, errors);
             if !pod.ephemeral_containers().is_empty() {
                 let detail = "ephemeral containers not allowed in pod template";
                 errors.forbidden(&spec_path.field("ephemeralContainers"), detail);
@@ -149,6 +150,7 @@ pub(crate) fn check_annotations(all: Entries<'_, &str>, pod: PodSpec<'_>, path: 
     if let Some(cost) = all.get(DELETION_COST).filter(|cost| !is_number(cost)) {
         errors.invalid(&path.key(DELETION_COST), cost, "must be a 32bit integer");
     }
+    profile_annotations::check_values(all, pod, path, errors);
 }
 
 /// Checks that the pods of a template are meant to run for ever.

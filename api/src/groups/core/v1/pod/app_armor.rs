@@ -1,12 +1,11 @@
-//! The deprecated AppArmor annotations of a new pod are copied into the field that replaced them, which is all that nodes and Pod
-//! Security admission look at.
+//! Copies the deprecated AppArmor annotations of a new pod into the field that replaced them, which is what nodes apply.
 
 use std::collections::HashMap;
 
+use apimachinery::facts::security::{APP_ARMOR_PREFIX, Profile};
+
 use crate::core::v1::pod_spec::each_container;
 use crate::view::core::v1::PodMut;
-
-const PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 /// A container's own field wins over its annotation, and a profile that it inherits from the pod is not repeated.
 pub(super) fn copy_annotations(pod: &mut PodMut<'_>) {
@@ -15,44 +14,38 @@ pub(super) fn copy_annotations(pod: &mut PodMut<'_>) {
         return;
     }
     let inherited = spec.security_context().app_armor_profile();
-    let inherited = (inherited.type_(), inherited.localhost_profile().unwrap_or_default());
-    let mut profiles = HashMap::new();
-    for (key, annotation) in pod.view().metadata().annotations().iter() {
-        if let Some(container) = key.strip_prefix(PREFIX)
-            && let Some((kind, name)) = profile(annotation).filter(|profile| *profile != inherited)
+    let inherited = Profile::from_fields(inherited.type_(), inherited.localhost_profile());
+
+    let mut annotations = HashMap::new();
+    for (key, value) in pod.view().metadata().annotations().iter() {
+        if let Some(container) = key.strip_prefix(APP_ARMOR_PREFIX)
+            && Profile::from_app_armor_annotation(value) != inherited
         {
-            profiles.insert(container.to_owned(), (kind, name.to_owned()));
+            annotations.insert(container.to_owned(), value.to_owned());
         }
     }
-    if profiles.is_empty() {
+    if annotations.is_empty() {
         return;
     }
+
     each_container(&mut pod.spec(), |mut container| {
-        let Some((kind, name)) = profiles.get(container.view().name()) else { return };
+        let value = annotations.get(container.view().name());
+        let Some(profile) = value.and_then(|value| Profile::from_app_armor_annotation(value)) else { return };
         let mut context = container.security_context();
         if !context.view().app_armor_profile().is_set() {
-            context.app_armor_profile().type_().set(*kind);
-            if !name.is_empty() {
-                context.app_armor_profile().localhost_profile().set(name.as_str());
+            context.app_armor_profile().type_().set(profile.kind());
+            if let Profile::Localhost(name) = profile {
+                context.app_armor_profile().localhost_profile().set(name);
             }
         }
     });
-}
-
-/// The type and the name of the profile that an annotation asks for.
-fn profile(annotation: &str) -> Option<(&'static str, &str)> {
-    match annotation {
-        "runtime/default" => Some(("RuntimeDefault", "")),
-        "unconfined" => Some(("Unconfined", "")),
-        _ => Some(("Localhost", annotation.strip_prefix("localhost/")?)),
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::core::v1::pod::KIND;
-    use crate::groups::kinds::testing::{advice, created};
+    use crate::groups::kinds::testing::{advice, created, update_errors};
 
     #[test]
     fn an_annotation_fills_in_the_field_unless_the_pod_says_the_same() {
@@ -63,7 +56,7 @@ mod tests {
             ("localhost/mine", "{appArmorProfile: {type: Unconfined}}", ("Unconfined", "")),
         ] {
             let yaml = format!(
-                "metadata: {{name: p, annotations: {{{PREFIX}c: {annotation}}}}}
+                "metadata: {{name: p, annotations: {{{APP_ARMOR_PREFIX}c: {annotation}}}}}
 spec:
   securityContext: {{appArmorProfile: {{type: RuntimeDefault}}}}
   containers: [{{name: c, image: 'web:1', securityContext: {own}}}]"
@@ -73,5 +66,14 @@ spec:
             assert_eq!((field("type"), field("localhostProfile")), expected, "{yaml}");
             assert!(advice(&KIND, &yaml).iter().any(|warning| warning.contains("deprecated since v1.30")), "{yaml}");
         }
+    }
+
+    #[test]
+    fn a_stored_pod_with_an_invalid_annotation_can_still_be_updated() {
+        let pod = |label: &str| {
+            let metadata = format!("{{labels: {{a: {label}}}, annotations: {{{APP_ARMOR_PREFIX}absent: invalid}}}}");
+            format!("metadata: {metadata}\nspec: {{containers: [{{name: c, image: i}}]}}")
+        };
+        assert_eq!(update_errors(&KIND, &pod("old"), &pod("new")), [""; 0]);
     }
 }

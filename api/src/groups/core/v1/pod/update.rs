@@ -1,7 +1,10 @@
 //! Pod update validation. Images and the active deadline may change, tolerations may be added and scheduling gates
 //! removed. While a pod is gated, its choice of nodes may be narrowed.
 
+use apimachinery::facts::{pod::MIRROR, security::APP_ARMOR_PREFIX};
+
 use crate::core::v1::pod_spec::copy_node_affinity;
+use crate::core::v1::pod_template;
 use crate::meta::shown;
 use crate::object::Object;
 use crate::validation::{Errors, Path, Value};
@@ -12,7 +15,7 @@ use crate::view::core::v1::{Container, ContainerMut, NodeSelectorTerm, Pod, PodS
 const ONLY: &str = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
 pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
-    check_mirror(new, old, errors);
+    check_immutable_annotations(new, old, errors);
     let path = Path::Root.field("spec");
     let new = Pod::of(new).spec();
     let old = Pod::of(old).spec();
@@ -66,14 +69,47 @@ fn undo_mutable(spec: &mut PodSpecMut<'_>, old: PodSpec<'_>) {
     spec.init_containers().iter_mut().zip(old.init_containers()).for_each(undo_image);
 }
 
-/// The annotation decides whether a node runs the pod.
-fn check_mirror(new: &Object, old: &Object, errors: &mut Errors) {
-    let detail = match (old.annotation(super::MIRROR), new.annotation(super::MIRROR)) {
-        (old, new) if old == new => return,
-        (None, _) => "may not add mirror pod annotation",
-        (Some(_), _) => "may not remove or update mirror pod annotation",
+/// A write to the status can change annotations too, so the same rules apply.
+pub(super) fn check_annotations_in_status(new: &Object, old: &Object, errors: &mut Errors) {
+    if new.annotations() == old.annotations() {
+        return;
+    }
+    check_immutable_annotations(new, old, errors);
+
+    let errors_of = |pod: &Object| {
+        let pod = Pod::of(pod);
+        let mut found = Errors::new();
+        let metadata = Path::Root.field("metadata");
+        let path = metadata.field("annotations");
+        pod_template::check_annotations(pod.metadata().annotations(), pod.spec(), &path, &mut found);
+        found
     };
-    errors.forbidden(&Path::Root.field("metadata").field("annotations").key(super::MIRROR), detail);
+    let mut added = errors_of(new);
+    added.forget(&errors_of(old));
+    errors.extend(added);
+}
+
+/// These annotations decide whether a node runs the pod and how it confines it. Admission checks them only in a new pod.
+fn check_immutable_annotations(new: &Object, old: &Object, errors: &mut Errors) {
+    let new = Pod::of(new).metadata().annotations();
+    let old = Pod::of(old).metadata().annotations();
+    let metadata = Path::Root.field("metadata");
+    let path = metadata.field("annotations");
+    let immutable = |key: &str| match key {
+        MIRROR => Some("mirror pod annotation"),
+        _ => key.starts_with(APP_ARMOR_PREFIX).then_some("AppArmor annotations"),
+    };
+
+    for (key, value) in old.iter() {
+        if let Some(what) = immutable(key).filter(|_| new.get(key) != Some(value)) {
+            errors.forbidden(&path.key(key), format!("may not remove or update {what}"));
+        }
+    }
+    for key in new.keys() {
+        if let Some(what) = immutable(key).filter(|_| !old.contains_key(key)) {
+            errors.forbidden(&path.key(key), format!("may not add {what}"));
+        }
+    }
 }
 
 fn changed(new: PodSpec<'_>, old: PodSpec<'_>) -> Vec<String> {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use apimachinery::facts::security::{APP_ARMOR_PREFIX, SECCOMP_OF_POD, SECCOMP_PREFIX};
+
 use crate::core::v1::persistent_volume_claim;
 use crate::names;
 use crate::validation::{Path, quoted};
@@ -74,7 +76,7 @@ pub(crate) fn warnings(pod: PodTemplateSpec<'_>, path: &Path<'_>, warnings: &mut
 }
 
 /// Every container, with the name of its list and its index there.
-fn containers(spec: PodSpec<'_>) -> impl Iterator<Item = (&'static str, usize, Container<'_>)> {
+pub(super) fn containers(spec: PodSpec<'_>) -> impl Iterator<Item = (&'static str, usize, Container<'_>)> {
     let lists = [
         ("initContainers", spec.init_containers()),
         ("containers", spec.containers()),
@@ -98,17 +100,17 @@ fn profiles(spec: PodSpec<'_>, annotations: &Map, is_pod: bool, metadata: &Path<
         }
     };
     if !spec.security_context().seccomp_profile().is_set() {
-        tell("seccomp.security.alpha.kubernetes.io/pod", SECCOMP);
+        tell(SECCOMP_OF_POD, SECCOMP);
     }
     for (.., container) in containers(spec) {
         if !container.security_context().seccomp_profile().is_set() {
-            tell(&format!("container.seccomp.security.alpha.kubernetes.io/{}", container.name()), SECCOMP);
+            tell(&format!("{SECCOMP_PREFIX}{}", container.name()), SECCOMP);
         }
     }
     for (.., container) in containers(spec) {
         // By now a pod has this field from the annotation.
         if is_pod || !container.security_context().app_armor_profile().is_set() {
-            tell(&format!("container.apparmor.security.beta.kubernetes.io/{}", container.name()), APP_ARMOR);
+            tell(&format!("{APP_ARMOR_PREFIX}{}", container.name()), APP_ARMOR);
         }
     }
 }
