@@ -22,6 +22,8 @@ mod round_trip;
 mod strategy;
 mod validation_rules;
 
+#[doc(hidden)]
+pub use apimachinery::facts;
 pub use apimachinery::{
     Map, Node, Object, Struct, clock,
     codec::{json, protobuf, yaml},

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::facts::{class::storage_class, pod::ephemeral_claim_name};
 use apimachinery::quantity::Quantity;
 use apimachinery::selector::LabelSelector;
 use k8s_openapi::api::core::v1::{self as core, NodeSelectorTerm, PersistentVolume, PersistentVolumeClaim};
@@ -32,8 +33,6 @@ pub const ISCSI_ATTACHER: &str = "iscsi.kontiki.io";
 pub const FENCED_VOLUMES: &str = "kontiki.io/fenced-volumes";
 /// On a Node that had attached volumes in the backup that the cluster was restored from.
 pub const RESTORED: &str = "kontiki.io/restored";
-/// The older way to name a class, which wins over the field.
-const BETA_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 
 /// A set of access modes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -134,7 +133,7 @@ impl Claim {
     pub fn new(claim: &PersistentVolumeClaim) -> Self {
         let (metadata, none) = (&claim.metadata, core::PersistentVolumeClaimSpec::default());
         let spec = claim.spec.as_ref().unwrap_or(&none);
-        let class = annotation(metadata, BETA_CLASS).or(spec.storage_class_name.as_deref());
+        let class = storage_class(spec.storage_class_name.as_deref(), |key| annotation(metadata, key));
         let owner = metadata.owner_references.iter().flatten().find(|owner| owner.controller == Some(true));
         Self {
             key: Key::new(text(metadata.namespace.as_ref()), text(metadata.name.as_ref())),
@@ -270,7 +269,7 @@ impl Volume {
         let [spec, effective_spec] = [volume, effective].map(|volume| volume.spec.as_ref().unwrap_or(&none));
         let modes =
             |spec: &core::PersistentVolumeSpec| AccessModes::of(spec.access_modes.as_deref().unwrap_or_default());
-        let class = annotation(metadata, BETA_CLASS).or(spec.storage_class_name.as_deref());
+        let class = storage_class(spec.storage_class_name.as_deref(), |key| annotation(metadata, key));
         let required = effective_spec.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref());
         Self {
             name: text(metadata.name.as_ref()),
@@ -331,8 +330,15 @@ impl Volume {
 pub fn claim_name(pod: &str, volume: &core::Volume) -> Option<String> {
     match &volume.persistent_volume_claim {
         Some(source) => Some(source.claim_name.clone()),
-        None => volume.ephemeral.as_ref().map(|_| format!("{pod}-{}", volume.name)),
+        None => volume.ephemeral.as_ref().map(|_| ephemeral_claim_name(pod, &volume.name)),
     }
+}
+
+/// The name of a claim's class; empty if it has none.
+#[doc(hidden)]
+pub fn class_of_claim(claim: &PersistentVolumeClaim) -> &str {
+    let field = claim.spec.as_ref().and_then(|spec| spec.storage_class_name.as_deref());
+    storage_class(field, |key| annotation(&claim.metadata, key)).unwrap_or_default()
 }
 
 /// The value of an annotation.

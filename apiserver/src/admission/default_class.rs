@@ -1,26 +1,28 @@
-//! Finds the default class: the newest one marked as default, with ties broken by name.
+//! Finds the default StorageClass or IngressClass.
 
-use api::{schema::Type, stored::Part, view};
+use api::{Object, schema::Type, stored::Part, view};
+use apimachinery::facts::class::default_among;
 
 use super::Change;
 use crate::{error::Result, registry::storage::object_of};
 
-/// The name of the default class, where there is one. `marks` are the annotations that say so.
-pub(super) fn find(change: &Change<'_>, ty: Type, group: &str, plural: &str, marks: &[&str]) -> Result<Option<String>> {
-    let mut found: Option<(String, String)> = None;
+/// The name of the default class, if there is one. `is_marked` tells whether a class's annotations mark it as a default.
+pub(super) fn find(
+    change: &Change<'_>,
+    ty: Type,
+    group: &str,
+    plural: &str,
+    is_marked: fn(&Object) -> bool,
+) -> Result<Option<String>> {
+    let mut marked = Vec::new();
     for class in change.storage.lookup_all(group, plural, "")? {
         if class.part(Part::Annotations) == b"null" {
             continue;
         }
         let class = object_of(&class, ty)?;
-        let metadata = view::metadata(&class);
-        if marks.iter().any(|mark| metadata.annotations().get(mark) == Some("true")) {
-            let made = metadata.creation_timestamp().text().to_owned();
-            // They come in the order of their names, so a later one has to be newer.
-            if found.as_ref().is_none_or(|(best, _)| made > *best) {
-                found = Some((made, metadata.name().to_owned()));
-            }
+        if is_marked(&class) {
+            marked.push((view::metadata(&class).creation_timestamp().as_time(), class.name().to_owned()));
         }
     }
-    Ok(found.map(|(_, name)| name))
+    Ok(default_among(marked))
 }

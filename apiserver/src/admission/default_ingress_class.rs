@@ -7,14 +7,12 @@ use api::{
         networking::v1::{Ingress, IngressClass},
     },
 };
+use apimachinery::facts::class::{ingress_class, is_default_ingress_class};
 
 use super::{Change, Operation, default_class};
 use crate::error::Result;
 
 const GROUP: &str = "networking.k8s.io";
-/// How Ingresses named their class before there was a field for it.
-const OLD: &str = "kubernetes.io/ingress.class";
-const MARK: &str = "ingressclass.kubernetes.io/is-default-class";
 
 pub(super) fn admit(change: &Change<'_>, ingress: &mut Object) -> Result<()> {
     if !change.is(GROUP, "ingresses") || change.operation != Operation::Create {
@@ -30,10 +28,11 @@ pub(super) fn admit(change: &Change<'_>, ingress: &mut Object) -> Result<()> {
 
 /// The class that an Ingress names.
 pub(super) fn named(ingress: Ingress<'_>) -> Option<&str> {
-    ingress.spec().ingress_class_name().or_else(|| ingress.metadata().annotations().get(OLD))
+    ingress_class(ingress.spec().ingress_class_name(), |key| ingress.metadata().annotations().get(key))
 }
 
 /// The name of the default class.
 pub(super) fn find(change: &Change<'_>) -> Result<Option<String>> {
-    default_class::find(change, IngressClass::TYPE, GROUP, "ingressclasses", &[MARK])
+    let is_marked = |class: &Object| is_default_ingress_class(|key| class.annotation(key));
+    default_class::find(change, IngressClass::TYPE, GROUP, "ingressclasses", is_marked)
 }

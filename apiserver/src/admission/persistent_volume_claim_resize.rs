@@ -5,6 +5,7 @@ use api::{
     status::{Grouped, Status},
     view::{View as _, core::v1::PersistentVolumeClaim, storage::v1::StorageClass},
 };
+use apimachinery::facts::class::storage_class_of;
 
 use super::{Change, Operation};
 use crate::{error::Result, registry::storage::object_of};
@@ -25,8 +26,8 @@ pub(super) async fn admit(change: &Change<'_>, claim: &Object) -> Result<()> {
     if old.status().phase() != "Bound" {
         return refuse("Only bound persistent volume claims can be expanded");
     }
-    if let Some(name) = new.spec().storage_class_name().filter(|name| !name.is_empty())
-        && old.spec().storage_class_name() == Some(name)
+    if let Some(name) = storage_class_of(new).filter(|name| !name.is_empty())
+        && storage_class_of(old) == Some(name)
         && let Some(class) = change.find("storage.k8s.io", "storageclasses", "", name).await?
         && StorageClass::of(&object_of(&class, StorageClass::TYPE)?).allow_volume_expansion() == Some(true)
     {

@@ -67,7 +67,7 @@ pub(super) async fn admit(change: &Change<'_>, class: &Object) -> Result<()> {
 /// A class that was filled in by default would keep an Ingress public when it is moved by the annotation.
 fn warn_of_two_classes(change: &Change<'_>, ingress: &Object) {
     let field = Ingress::like(ingress).spec().ingress_class_name().unwrap_or_default();
-    let annotation = "kubernetes.io/ingress.class";
+    let annotation = apimachinery::facts::class::INGRESS_CLASS_ANNOTATION;
     if !field.is_empty() && ingress.annotation(annotation).is_some_and(|class| class != field) {
         change.warnings.add(format!("the class stays {field} in spite of {annotation}: change spec.ingressClassName"));
     }

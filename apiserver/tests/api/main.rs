@@ -9,6 +9,7 @@ mod answers;
 mod audit;
 mod beside_kubernetes;
 mod bootstrap;
+mod claim_class;
 mod classes;
 mod cluster_dns;
 mod cluster_kinds;

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use ::ingress::SEPARATE_CONTROLLER;
 use ::ingress::translation::Metadata;
 use ::ingress::translation::ingress::{Ingress, Warning};
+use apimachinery::facts::class::{DEFAULT_INGRESS_CLASS as DEFAULT_MARK, is_default_ingress_class};
 use client::Key;
 use client::built_in::Component;
 use serde::Deserialize;
@@ -26,7 +27,6 @@ use crate::meta::at_revision;
 /// The name of the built-in IngressClass and GatewayClass.
 pub(crate) const NAME: &str = "kontiki";
 const CONTROLLER_NAME: &str = "kontiki.io/ingress-controller";
-const DEFAULT_MARK: &str = "ingressclass.kubernetes.io/is-default-class";
 /// On a class that is meant to share the proxy.
 const SHARED_MARK: &str = "kontiki.io/shared-address";
 
@@ -58,7 +58,7 @@ impl Class {
     }
 
     fn is_default(&self) -> bool {
-        self.metadata.annotations.get(DEFAULT_MARK).is_some_and(|mark| mark == "true")
+        is_default_ingress_class(|key| self.metadata.annotations.get(key).map(String::as_str))
     }
 }
 

@@ -31,7 +31,7 @@ impl BackupSettings {
     pub(super) fn of(caches: &Caches, claim: Claim) -> Self {
         let key = Key::new(claim.namespace().unwrap_or_default(), claim.name_any());
         let policy = caches.typed::<VolumeBackupPolicy>(&VOLUME_BACKUP_POLICIES, &key).unwrap_or_default().spec;
-        let class = claim.spec.as_ref().and_then(|spec| spec.storage_class_name.as_deref()).unwrap_or_default();
+        let class = client::storage::class_of_claim(&claim);
         Self { policy, class: caches.typed(&STORAGE_CLASSES, &Key::new("", class)).unwrap_or_default(), claim }
     }
 

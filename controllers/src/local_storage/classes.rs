@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use apimachinery::facts::class::{DEFAULT_STORAGE_CLASS as IS_DEFAULT, is_default_storage_class};
 use apimachinery::view::storage::v1::StorageClass;
 use apimachinery::view::{self, View as _};
 use client::Key;
@@ -23,8 +24,6 @@ pub(super) const DEFAULT: &str = "local";
 pub(super) const DIRECTORIES: &str = "local-path";
 /// A deleted class stays away for so long, so that an administrator can replace it without racing the controller.
 const RESTORE_AFTER: Duration = Duration::from_secs(10);
-const IS_DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
-const IS_DEFAULT_BETA: &str = "storageclass.beta.kubernetes.io/is-default-class";
 /// On the built-in default class, while another class is the default.
 const YIELDED: &str = "local.kontiki.io/yielded-default";
 /// The label of the classes that this controller has created.
@@ -64,7 +63,7 @@ fn is_wanted(caches: &Caches) -> bool {
 }
 
 fn is_default(class: &Value) -> bool {
-    [IS_DEFAULT, IS_DEFAULT_BETA].iter().any(|mark| annotation(class, mark) == "true")
+    is_default_storage_class(|key| view::metadata(class).annotations().get(key))
 }
 
 fn has_other_default(caches: &Caches) -> bool {

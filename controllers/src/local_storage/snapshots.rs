@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use apimachinery::facts::class::storage_class_of;
 use apimachinery::view::core::v1::{PersistentVolume, PersistentVolumeClaim as Claim};
 use apimachinery::view::storage::v1::StorageClass;
 use apimachinery::view::{self, View as _};
@@ -108,7 +109,7 @@ fn provisioner(caches: &Caches, namespace: &str, claim: &str) -> Option<String> 
     if let Some(volume) = get(caches, &PERSISTENT_VOLUMES, "", spec.volume_name()) {
         return Some(PersistentVolume::of(&volume).spec().csi().present()?.driver().to_owned());
     }
-    let class = get(caches, &STORAGE_CLASSES, "", spec.storage_class_name()?)?;
+    let class = get(caches, &STORAGE_CLASSES, "", storage_class_of(&claim)?)?;
     Some(StorageClass::of(&class).provisioner().to_owned())
 }
 

@@ -301,3 +301,32 @@ fn a_volume_gets_a_wrapper_if_its_class_asks_or_else_if_it_has_a_schedule() {
         assert_eq!(volume["spec"]["csi"]["volumeAttributes"]["wrap"].as_str(), attribute, "{every}");
     }
 }
+
+#[test]
+fn the_class_annotation_wins_over_the_field_even_if_it_is_empty() {
+    for (annotation, field, is_provisioned) in
+        [("", "local", false), ("other", "local", false), ("local", "other", true)]
+    {
+        let caches = cluster();
+        let mut claim = claim("data", "1Gi");
+        claim["metadata"]["annotations"]["volume.beta.kubernetes.io/storage-class"] = annotation.into();
+        claim["spec"]["storageClassName"] = field.into();
+        see(&caches, claim);
+
+        let plan = run(&caches, "nodes n1");
+        assert_eq!(plan.contains("pvc-data"), is_provisioned, "{annotation:?}: {plan}");
+    }
+}
+
+#[test]
+fn a_claim_has_the_backup_schedule_of_the_class_in_its_annotation() {
+    let caches = cluster();
+    let mut class = object(&caches, &crate::framework::caches::resources::STORAGE_CLASSES, "local");
+    class["metadata"]["annotations"][kontiki_api::volume_backup::annotation::EVERY] = "1h".into();
+    update(&caches, class);
+
+    let mut claim = claim("data", "1Gi");
+    claim["metadata"]["annotations"]["volume.beta.kubernetes.io/storage-class"] = "local".into();
+    claim["spec"]["storageClassName"] = Value::Null;
+    assert_eq!(backup_settings::BackupSettings::of_json(&caches, &claim).every(), "1h");
+}

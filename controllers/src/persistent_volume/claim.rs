@@ -1,8 +1,8 @@
 //! What the binder does for a claim: binds it, has a volume provisioned for it, or says why it waits or is lost.
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
+use apimachinery::facts::class::{default_among, is_default_storage_class};
 use client::event_recorder::Note;
 use client::storage::{Claim, NO_PROVISIONER, annotation, size_text};
 use client::{Key, csi_translation};
@@ -21,8 +21,6 @@ use crate::framework::plan::{Act, Action, Confirm, Plan, normal, warning};
 /// On a claim: the provisioner that is to create its volume. Provisioners read one or the other.
 const PROVISIONER: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
-const DEFAULT_CLASS: [&str; 2] =
-    ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 /// A waiting claim's Event is repeated this often, so that it does not expire.
 const REPEAT: Duration = Duration::from_secs(60);
 /// A volume that suits the claim may go to an older claim.
@@ -185,9 +183,8 @@ fn other_classes(context: &Context<'_>) -> String {
 fn default_class(context: &Context<'_>) -> Option<String> {
     let entries = context.caches.of(&STORAGE_CLASSES).list();
     let classes = entries.iter().filter_map(|entry| decode::<StorageClass>(&STORAGE_CLASSES, entry));
-    let marked =
-        classes.filter(|class| DEFAULT_CLASS.iter().any(|key| annotation(&class.metadata, key) == Some("true")));
-    marked.min_by_key(|class| Reverse(class.metadata.creation_timestamp.as_ref().map(|time| time.0)))?.metadata.name
+    let marked = classes.filter(|class| is_default_storage_class(|key| annotation(&class.metadata, key)));
+    default_among(marked.filter_map(|class| Some((class.metadata.creation_timestamp, class.metadata.name?))))
 }
 
 fn waiting_for_pod(context: &Context<'_>, claim: &ClaimView) -> Note {

@@ -1,5 +1,6 @@
 //! How the built-in provisioners read claims, volumes and nodes, which they keep as JSON, and what they have in common.
 
+use apimachinery::facts::class::storage_class_of;
 use apimachinery::quantity::Quantity;
 use apimachinery::view::core::v1::{PersistentVolume, PersistentVolumeClaim as Claim};
 use apimachinery::view::storage::v1::StorageClass;
@@ -110,8 +111,7 @@ pub(crate) fn class_of_pending(caches: &Caches, claim: &Value, provisioner: &str
     if !Claim::of(claim).spec().volume_name().is_empty() || is_deleting(claim) {
         return None;
     }
-    let old_name = Some(annotation(claim, "volume.beta.kubernetes.io/storage-class")).filter(|name| !name.is_empty());
-    let name = old_name.or(Claim::of(claim).spec().storage_class_name())?;
+    let name = storage_class_of(claim)?;
     get(caches, &STORAGE_CLASSES, "", name).filter(|class| StorageClass::of(class).provisioner() == provisioner)
 }
 

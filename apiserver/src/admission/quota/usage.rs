@@ -8,6 +8,7 @@ use api::{
         core::v1::{Container, PersistentVolumeClaim, Pod, ResourceRequirements, Service, ServiceSpec},
     },
 };
+use apimachinery::facts::{class::storage_class_of, pod::is_terminal};
 use jiff::SignedDuration;
 
 use crate::admission::quota::devices;
@@ -58,7 +59,7 @@ pub(crate) fn concerns(kind: &Kind, name: &str) -> bool {
 
 /// A pod that is over, or should be gone, uses nothing any more but its place among the objects.
 fn pod(pod: &Object, used: &mut Amounts) {
-    if matches!(Pod::of(pod).status().phase(), "Succeeded" | "Failed") || is_overdue(Pod::of(pod)) {
+    if is_terminal(Pod::of(pod).status().phase()) || is_overdue(Pod::of(pod)) {
         return;
     }
     used.insert("pods".into(), count(1));
@@ -104,8 +105,7 @@ fn service(spec: ServiceSpec<'_>, used: &mut Amounts) {
 }
 
 fn claim(claim: PersistentVolumeClaim<'_>, used: &mut Amounts) {
-    let annotated = claim.metadata().annotations().get("volume.beta.kubernetes.io/storage-class");
-    let class = annotated.or(claim.spec().storage_class_name()).unwrap_or_default();
+    let class = storage_class_of(claim).unwrap_or_default();
     let own = |name: &str| format!("{class}.storageclass.storage.k8s.io/{name}");
     used.insert("persistentvolumeclaims".into(), count(1));
     if !class.is_empty() {

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use apimachinery::facts::class::ingress_class;
 use serde::Deserialize;
 
 use super::host;
 use crate::route_table::Host;
 use crate::translation::{Metadata, Reference};
-
-/// How an Ingress named its class before there was a field for it.
-const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 
 /// A `networking.k8s.io/v1` Ingress.
 #[derive(Debug, Default, Deserialize)]
@@ -90,7 +88,7 @@ impl HostRule {
 impl Ingress {
     /// The class that it names, by the field or the older annotation.
     pub fn class(&self) -> Option<&str> {
-        self.class_field().or_else(|| self.metadata.annotations.get(CLASS_ANNOTATION).map(String::as_str))
+        ingress_class(self.class_field(), |key| self.metadata.annotations.get(key).map(String::as_str))
     }
 
     /// `spec.ingressClassName`.

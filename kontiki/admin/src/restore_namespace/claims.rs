@@ -1,6 +1,7 @@
 //! Decides where each claim gets its data.
 
 use anyhow::{Context as _, anyhow, ensure};
+use api::facts::class::storage_class_of;
 use api::view::{Any, View as _, metadata, storage::v1::StorageClass};
 use client::storage::size_text;
 use jiff::Timestamp;
@@ -14,7 +15,7 @@ use kontiki_host::text::{age, printable};
 use serde_json::Value;
 
 use super::object::Names;
-use crate::volume_objects::{Claim, Volume, annotation, capacity_of, is_local, node_of, origin_of};
+use crate::volume_objects::{Claim, Volume, capacity_of, is_local, node_of, origin_of};
 
 /// What the cluster has for claims.
 pub(super) struct Storage {
@@ -160,11 +161,11 @@ impl Storage {
 
     /// A free volume to which this new claim could be bound instead of being filled.
     pub(super) fn free_volume_for(&self, claim: Claim<'_>) -> Option<&str> {
-        let class = claim.spec().storage_class_name().unwrap_or_default();
+        let class = storage_class_of(claim).unwrap_or_default();
         let found = self.volumes().find(|&volume| {
-            let spec = volume.spec();
+            let is_of_class = storage_class_of(volume).unwrap_or_default() == class;
             volume.status().phase() == "Available"
-                && (refers_to(volume, claim) || (!spec.claim_ref().is_set() && spec.storage_class_name() == class))
+                && (refers_to(volume, claim) || (!volume.spec().claim_ref().is_set() && is_of_class))
                 && bytes(capacity_of(volume)) >= bytes(request_of(claim))
         });
         found.map(|volume| volume.metadata().name())
@@ -191,7 +192,7 @@ impl Storage {
             return Ok(Data::Volume(volume.to_json()));
         }
         let spec = claim.spec();
-        let class = spec.storage_class_name().unwrap_or(annotation(claim, "volume.beta.kubernetes.io/storage-class"));
+        let class = storage_class_of(claim).unwrap_or_default();
         let mut classes = self.classes.iter().map(StorageClass::of);
         let provisioner = classes.find(|it| it.metadata().name() == class).map(StorageClass::provisioner);
         let is_local = provisioner == Some(DRIVER);

@@ -7,6 +7,7 @@ use ::ingress::translation::{
     Cluster, Reference, does_not_exist,
     ingress::{Claims, Ingress as Routes, translate},
 };
+use api::facts::class::is_default_ingress_class;
 use bytes::Bytes;
 use jiff::Timestamp;
 use k8s_openapi::api::{
@@ -26,7 +27,6 @@ use crate::any_kind::{Subject, Type};
 
 static HOST_CLAIMS: Type = Type::new(kontiki_api::API_VERSION, "HostClaim", "hostclaims", false);
 const CONTROLLER: &str = "kontiki.io/ingress-controller";
-const DEFAULT_MARK: &str = "ingressclass.kubernetes.io/is-default-class";
 /// A controller gives an address well within this time.
 const CONTROLLER_SECONDS: i64 = 60;
 
@@ -81,7 +81,7 @@ pub(super) fn diagnose(world: &World, object: &Ingress) -> Finding {
     let classes = world.list::<IngressClass>("");
     let is_wanted = |class: &&IngressClass| match ingress.class() {
         Some(wanted) => name(&class.metadata) == wanted,
-        None => annotation(&class.metadata, DEFAULT_MARK) == Some("true"),
+        None => is_default_ingress_class(|key| annotation(&class.metadata, key)),
     };
     let class = classes.iter().flatten().copied().find(is_wanted);
     let separate = class.filter(|class| class.spec.or_empty().controller.or_empty() == ::ingress::SEPARATE_CONTROLLER);

@@ -1,7 +1,7 @@
 //! Why a claim is not bound, or does not go.
 
 use api::view::{View as _, core::v1::PersistentVolumeSpec};
-use client::storage::{NODE_LOST, SELECTED_NODE};
+use client::storage::{NODE_LOST, SELECTED_NODE, claim_name, class_of_claim};
 use k8s_openapi::api::{
     core::v1::{Event, Node, PersistentVolumeClaim as Claim, Pod},
     storage::v1::StorageClass,
@@ -38,10 +38,7 @@ const BACKUP_EVENTS: [&str; 2] = ["VolumeBackupFailed", BACKED_UP];
 
 /// The names of the claims that a pod mounts.
 fn claims_of(pod: &Pod) -> impl Iterator<Item = String> {
-    pod.spec.or_empty().volumes.or_empty().iter().filter_map(move |volume| match volume.ephemeral {
-        Some(_) => Some(format!("{}-{}", name(&pod.metadata), volume.name)),
-        None => Some(volume.persistent_volume_claim.as_ref()?.claim_name.clone()),
-    })
+    pod.spec.or_empty().volumes.or_empty().iter().filter_map(move |volume| claim_name(name(&pod.metadata), volume))
 }
 
 /// Those of a pod's claims that keep it from being scheduled.
@@ -100,7 +97,7 @@ pub(super) fn claim(world: &World, claim: &Claim) -> Finding {
             .find(|event| reasons.contains(&event.reason.or_empty()))
             .map_or("", |event| event.message.or_empty())
     };
-    let class_name = claim.spec.or_empty().storage_class_name.or_empty();
+    let class_name = class_of_claim(claim);
     let no_volume = |message: String| {
         let finding = Finding::new(&it, Cause::NoVolume, message).detail(said(&[
             "FailedBinding",

@@ -1,5 +1,6 @@
 //! `PersistentVolumeClaim`: a request for storage, and the volume bound to it.
 
+use apimachinery::facts::class::{STORAGE_CLASS_ANNOTATION as CLASS, storage_class_of};
 use jiff::Timestamp;
 
 use super::resource_name::{check_amount, check_positive, entries, read};
@@ -14,15 +15,12 @@ use crate::table::{Cell, Row, age_column, column, name_column, wide};
 use crate::validation::{Errors, Path, Value};
 use crate::value::{Node, Struct};
 use crate::view::core::v1::{
-    PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimSpecMut,
-    TypedObjectReference,
+    PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimSpecMut, TypedObjectReference,
 };
 use crate::view::{Any, Entries, List, View as _};
 use crate::warnings::Warnings;
 
-/// Where the class was named before there was a field for it.
-const CLASS: &str = "volume.beta.kubernetes.io/storage-class";
-/// What to tell those who still do.
+/// The warning for the annotation that preceded `storageClassName`.
 pub(super) const OLD_CLASS: (&str, &str) = (CLASS, "deprecated since v1.8; use \"storageClassName\" attribute instead");
 const MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 const ALONE: &str = "ReadWriteOncePod";
@@ -162,7 +160,7 @@ pub(super) fn access_modes(modes: List<'_, &str>) -> Cell {
 
 /// The storage class of a volume or a claim.
 pub(super) fn class(object: &Object) -> &str {
-    object.annotation(CLASS).unwrap_or_else(|| PersistentVolume::like(object).spec().storage_class_name())
+    storage_class_of(object).unwrap_or_default()
 }
 
 /// The cell of a text that may be missing.
@@ -273,7 +271,8 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     }
     let (was, is) = (old_spec.storage_class_name(), spec.storage_class_name().unwrap_or_default());
     let named = spec.storage_class_name().is_some() && was.is_none();
-    let upgraded = named && old.annotation(CLASS) == Some(is);
+    // The class may move from the annotation to the field, but it stays the same class.
+    let upgraded = named && old.annotation(CLASS) == Some(is) && class(new) == is;
     if named && old.annotation(CLASS).is_none_or(|class| class == is) {
         kept.storage_class_name().unset();
     }

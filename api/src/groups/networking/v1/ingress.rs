@@ -1,5 +1,6 @@
 //! `Ingress`: routes external HTTP requests to Services by host and path.
 
+use apimachinery::facts::class::INGRESS_CLASS_ANNOTATION as CLASS_ANNOTATION;
 use jiff::Timestamp;
 
 use crate::names;
@@ -14,8 +15,6 @@ use crate::warnings::Warnings;
 
 mod rules;
 
-/// The older way of naming a class.
-const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 /// Hosts that are shown before the rest is counted.
 const SHOWN_MAX: usize = 3;
 

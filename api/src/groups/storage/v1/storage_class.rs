@@ -15,10 +15,6 @@ use crate::view::storage::v1::StorageClass;
 use crate::view::{List, View as _};
 use crate::warnings::Warnings;
 
-/// Annotations that make a class the one of claims that name none.
-const DEFAULT_ANNOTATIONS: [&str; 2] =
-    ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
-
 /// The kind.
 pub static KIND: Kind = Kind {
     group: "storage.k8s.io",
@@ -59,7 +55,7 @@ fn warnings(class: &Object, warnings: &mut Warnings) {
 
 /// Whether claims that name no class are of this one.
 pub fn is_default(class: &Object) -> bool {
-    DEFAULT_ANNOTATIONS.iter().any(|key| class.annotation(key) == Some("true"))
+    apimachinery::facts::class::is_default_storage_class(|key| class.annotation(key))
 }
 
 fn row(object: &Object, now: Timestamp) -> Row {
