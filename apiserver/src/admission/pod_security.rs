@@ -12,10 +12,9 @@ use api::{
         View as _,
         apps::v1::Deployment,
         batch::v1::CronJob,
-        core::v1::{Pod, PodSpec, PodTemplate, PodTemplateSpec},
+        core::v1::{Pod, PodTemplate, PodTemplateSpec},
     },
 };
-use apimachinery::stored::Part;
 
 use super::{Change, Operation};
 use crate::{access::authorization::node::references::containers, error::Result};
@@ -75,10 +74,17 @@ impl Mode {
     }
 }
 
+/// The `N` of a version label `v1.N`, if it is written without a sign or leading zeros.
+fn minor_version(version: &str) -> Option<u16> {
+    let digits = version.strip_prefix("v1.")?;
+    let minor: u16 = digits.parse().ok()?;
+    (minor.to_string() == digits).then_some(minor)
+}
+
 /// Refuses pods that dare more than their namespace allows, and warns of those that dare more than it likes.
 pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     if change.is("", "namespaces") {
-        labels(object)?;
+        labels(object, change.old)?;
         return warn_about_existing_pods(change, object);
     }
     let is_pod = change.is("", "pods") || change.is_part("pods", "ephemeralcontainers");
@@ -103,22 +109,21 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
         change.annotations.add(|| (format!("{PREFIX}enforce-policy"), format!("{}:{version}", level.name())));
     }
     let audit = if change.annotations.is_audited() { wanted(AUDIT) } else { None };
-    let spec = pod.spec();
     if let Some((level, version)) = audit
-        && let Some(violations) = checks::violations(level, version, spec)
+        && let Some(violations) = checks::violations(level, version, pod)
     {
         let text = format!("would violate PodSecurity \"{}:{version}\": {violations}", level.name());
         change.annotations.add(|| (format!("{PREFIX}audit-violations"), text));
     }
     if let Some((level, version)) = enforce
-        && let Some(violations) = checks::violations(level, version, spec)
+        && let Some(violations) = checks::violations(level, version, pod)
     {
         let why = format!("violates PodSecurity \"{}:{version}\": {violations}", level.name());
         return Err(Status::forbidden(Grouped::new("", "pods"), object.name(), &why).into());
     }
     // The pod has just passed what is enforced.
     if let Some((level, version)) = warn.filter(|_| warn != enforce)
-        && let Some(violations) = checks::violations(level, version, spec)
+        && let Some(violations) = checks::violations(level, version, pod)
     {
         change.warnings.add(format!("would violate PodSecurity \"{}:{version}\": {violations}", level.name()));
     }
@@ -142,8 +147,8 @@ fn warn_about_existing_pods(change: &Change<'_>, namespace: &Object) -> Result<(
     let mut pods = BTreeMap::<String, (String, usize)>::new();
     let existing = change.storage.lookup_all("", "pods", namespace.name())?;
     for pod in existing.iter().take(EXISTING_PODS_MAX) {
-        let violations = match pod.decode_part(Part::Spec, PodSpec::TYPE) {
-            Ok(spec) => checks::violations(level, version, PodSpec::of(&spec)),
+        let violations = match pod.to_object(Pod::TYPE) {
+            Ok(pod) => checks::violations(level, version, PodTemplateSpec::like(&pod)),
             // A refusal would keep the namespace at its old level.
             Err(_) => Some("the spec cannot be read".to_owned()),
         };
@@ -190,8 +195,8 @@ fn matters(new: &Object, old: Option<&Object>) -> bool {
     old.is_none_or(|old| images(old).ne(images(new)))
 }
 
-/// The labels of a namespace must be readable.
-fn labels(namespace: &Object) -> Result<()> {
+/// The labels of a namespace must be readable. A version that is already stored blocks no update, and counts as `latest`.
+fn labels(namespace: &Object, old: Option<&Object>) -> Result<()> {
     let mut errors = Errors::default();
     let path = Path::Root.field("metadata");
     let path = path.field("labels");
@@ -200,9 +205,11 @@ fn labels(namespace: &Object) -> Result<()> {
             errors.invalid(&path.key(mode.0), level, "must be one of privileged, baseline, restricted");
         }
         let key = mode.version_key();
-        let is_version =
-            |text: &str| text == "latest" || text.strip_prefix("v1.").is_some_and(|minor| minor.parse::<u16>().is_ok());
-        if let Some(version) = namespace.label(&key).filter(|version| !is_version(version)) {
+        if let Some(version) = namespace.label(&key)
+            && version != "latest"
+            && minor_version(version).is_none()
+            && old.and_then(|old| old.label(&key)) != Some(version)
+        {
             errors.invalid(&path.key(&key), version, "must be \"latest\" or \"v1.x\"");
         }
     }

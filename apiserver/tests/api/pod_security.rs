@@ -150,3 +150,94 @@ async fn a_confined_pod_cannot_mount_the_export_of_a_shared_class() {
     api.merge(&format!("{CLASSES}/files"), &allowed).await.expect(200);
     post("base", &nfs).await.expect(201);
 }
+
+/// The refusal of a dry run of `pod` under a level and version, or `None` if it is admitted.
+async fn verdict(api: &Fixture, level: &str, minor: u16, pod: &Value) -> Option<String> {
+    let labels = json!({
+        "pod-security.kubernetes.io/enforce": level,
+        "pod-security.kubernetes.io/enforce-version": format!("v1.{minor}"),
+    });
+    api.merge("/api/v1/namespaces/pinned", &json!({ "metadata": { "labels": labels } })).await.expect(200);
+    let response = api.post("/api/v1/namespaces/pinned/pods?dryRun=All", pod).await;
+    (response.code != 201).then(|| response.refusal(403))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_rule_applies_from_the_version_that_introduced_it() {
+    let api = Fixture::start().await;
+    namespace(&api, "pinned", json!({})).await;
+    let compliant = json!({
+        "runAsNonRoot": true, "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] },
+        "seccompProfile": { "type": "RuntimeDefault" },
+    });
+
+    for (level, since, field, value) in [
+        ("restricted", 8, "allowPrivilegeEscalation", Value::Null),
+        ("baseline", 19, "seccompProfile", json!({ "type": "Unconfined" })),
+        ("restricted", 19, "seccompProfile", Value::Null),
+        ("restricted", 22, "capabilities", json!({ "add": ["CHOWN"] })),
+        ("restricted", 23, "runAsUser", json!(0)),
+    ] {
+        let mut context = compliant.clone();
+        context[field] = value;
+        let pod = pod("p", context);
+        assert_eq!(verdict(&api, level, since - 1, &pod).await, None, "{field}");
+        assert!(verdict(&api, level, since, &pod).await.is_some(), "{field}");
+    }
+
+    // Until `restricted` has its own check, that of `baseline` applies.
+    let mut context = compliant;
+    context["capabilities"] = json!({ "add": ["SYS_ADMIN"] });
+    assert!(verdict(&api, "restricted", 21, &pod("p", context)).await.unwrap().contains("non-default capabilities"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_exception_applies_from_the_version_that_introduced_it() {
+    let api = Fixture::start().await;
+    namespace(&api, "pinned", json!({})).await;
+    let with = |field: &str, value: Value| {
+        let mut pod = pod("p", json!({ "runAsNonRoot": true }));
+        pod["spec"][field] = value;
+        pod
+    };
+    let sysctl = |name: &str| with("securityContext", json!({ "sysctls": [{ "name": name, "value": "1" }] }));
+    let mut annotated = pod("p", json!({}));
+    annotated["metadata"]["annotations"] = json!({ "seccomp.security.alpha.kubernetes.io/pod": "unconfined" });
+
+    for (level, since, pod) in [
+        ("baseline", 19, annotated),
+        ("restricted", 25, with("os", json!({ "name": "windows" }))),
+        ("baseline", 27, sysctl("net.ipv4.ip_local_reserved_ports")),
+        ("baseline", 29, sysctl("net.ipv4.tcp_keepalive_time")),
+        ("baseline", 31, pod("p", json!({ "seLinuxOptions": { "type": "container_engine_t" } }))),
+        ("baseline", 32, sysctl("net.ipv4.tcp_rmem")),
+        ("baseline", 37, sysctl("net.ipv4.tcp_slow_start_after_idle")),
+        ("baseline", 37, sysctl("net.ipv4.tcp_notsent_lowat")),
+    ] {
+        assert!(verdict(&api, level, since - 1, &pod).await.is_some(), "{pod}");
+        assert_eq!(verdict(&api, level, since, &pod).await, None, "{pod}");
+    }
+
+    for version in ["v1.07", "v1.", "v2.1"] {
+        let patch = json!({ "metadata": { "labels": { "pod-security.kubernetes.io/enforce-version": version } } });
+        api.merge("/api/v1/namespaces/pinned", &patch).await.expect(422);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unconfined_apparmor_annotation_violates_baseline() {
+    let api = Fixture::start().await;
+    namespace(&api, "team", json!({})).await;
+    let mut pod = pod("p", json!({}));
+    pod["metadata"]["annotations"] = json!({ "container.apparmor.security.beta.kubernetes.io/c": "unconfined" });
+    api.post("/api/v1/namespaces/team/pods", &pod).await.expect(201);
+
+    let labels = json!({ "metadata": { "labels": { "pod-security.kubernetes.io/enforce": "baseline" } } });
+    let warnings = api.merge("/api/v1/namespaces/team", &labels).await.warnings;
+    assert!(warnings.iter().any(|warning| warning.contains("and annotation must not set AppArmor")), "{warnings:?}");
+
+    // A template has only the annotation, because the field is filled in when a pod is created.
+    let template = json!({ "metadata": { "name": "t" }, "template": pod });
+    let warnings = api.post("/api/v1/namespaces/team/podtemplates", &template).await.warnings;
+    assert!(warnings.iter().any(|warning| warning.contains("(annotation must not set AppArmor")), "{warnings:?}");
+}

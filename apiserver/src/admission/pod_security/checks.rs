@@ -3,41 +3,41 @@
 use std::collections::BTreeSet;
 
 use api::view::{
-    View as _,
-    core::v1::{Container, PodSpec, Probe, SecurityContext, Volume},
+    Entries, View as _,
+    core::v1::{Container, PodSpec, PodTemplateSpec, Probe, SecurityContext, Volume},
 };
+use apimachinery::facts::security::{APP_ARMOR_PREFIX, Profile, SAFE_SYSCTLS, SECCOMP_OF_POD, SECCOMP_PREFIX};
 
-use super::Level;
+use super::{Level, minor_version};
 
 /// A check: the headline, and what in the pod violates it; nothing if nothing does.
 type Check = fn(&Pod<'_>) -> Option<(&'static str, String)>;
 
-/// What even a pod of average trust may not dare.
-const BASELINE: [Check; 12] = [
-    app_armor,
-    capabilities,
-    host_namespaces,
-    host_path_volumes,
-    host_ports,
-    host_probes,
-    privileged,
-    baseline_proc_mount,
-    se_linux,
-    seccomp,
-    sysctls,
-    host_process,
+/// The checks of `baseline`. Where `restricted` replaces one with a stricter check, the minor version from which it does.
+const BASELINE: [(Check, Option<u16>); 12] = [
+    (app_armor, None),
+    (capabilities, Some(22)),
+    (host_namespaces, None),
+    (host_path_volumes, Some(0)),
+    (host_ports, None),
+    (host_probes, None),
+    (privileged, None),
+    (baseline_proc_mount, Some(35)),
+    (se_linux, None),
+    (seccomp, Some(19)),
+    (sysctls, None),
+    (host_process, None),
 ];
-/// What a pod of no trust may not dare besides; where it says more of the same, it says it alone.
-const RESTRICTED: [Check; 6] = [
-    privilege_escalation,
-    restricted_capabilities,
-    restricted_volumes,
-    run_as_non_root,
-    run_as_user,
-    restricted_seccomp,
+/// The checks that `restricted` adds, each with the minor version that introduced it.
+const RESTRICTED: [(Check, u16); 7] = [
+    (privilege_escalation, 8),
+    (restricted_capabilities, 22),
+    (proc_mount, 35),
+    (restricted_volumes, 0),
+    (run_as_non_root, 0),
+    (run_as_user, 23),
+    (restricted_seccomp, 19),
 ];
-const RESTRICTED_BASELINE: [Check; 9] =
-    [app_armor, host_namespaces, host_ports, host_probes, privileged, proc_mount, se_linux, sysctls, host_process];
 
 const DEFAULT_CAPABILITIES: [&str; 13] = [
     "AUDIT_WRITE",
@@ -54,20 +54,6 @@ const DEFAULT_CAPABILITIES: [&str; 13] = [
     "SETUID",
     "SYS_CHROOT",
 ];
-const SAFE_SYSCTLS: [&str; 12] = [
-    "kernel.shm_rmid_forced",
-    "net.ipv4.ip_local_port_range",
-    "net.ipv4.ip_local_reserved_ports",
-    "net.ipv4.ip_unprivileged_port_start",
-    "net.ipv4.ping_group_range",
-    "net.ipv4.tcp_fin_timeout",
-    "net.ipv4.tcp_keepalive_intvl",
-    "net.ipv4.tcp_keepalive_probes",
-    "net.ipv4.tcp_keepalive_time",
-    "net.ipv4.tcp_rmem",
-    "net.ipv4.tcp_syncookies",
-    "net.ipv4.tcp_wmem",
-];
 const SAFE_VOLUMES: [&str; 9] = [
     "configMap",
     "csi",
@@ -81,16 +67,18 @@ const SAFE_VOLUMES: [&str; 9] = [
 ];
 
 /// The violations of a level in a version of the standards, which is `latest` or `v1.N`.
-pub(super) fn violations(level: Level, version: &str, spec: PodSpec<'_>) -> Option<String> {
-    let minor = version.strip_prefix("v1.").and_then(|minor| minor.parse().ok()).unwrap_or(u16::MAX);
-    let pod = Pod { spec, minor };
-    let checks: Vec<Check> = match level {
-        Level::Privileged => return None,
-        Level::Baseline => BASELINE.to_vec(),
-        Level::Restricted => RESTRICTED_BASELINE.into_iter().chain(RESTRICTED).collect(),
-    };
+pub(super) fn violations(level: Level, version: &str, pod: PodTemplateSpec<'_>) -> Option<String> {
+    if level == Level::Privileged {
+        return None;
+    }
+    let minor = minor_version(version).unwrap_or(u16::MAX);
+    let pod = Pod { spec: pod.spec(), annotations: pod.metadata().annotations(), minor };
+
+    let is_restricted_since = |since: u16| level == Level::Restricted && minor >= since;
+    let baseline = BASELINE.into_iter().filter(|(_, replaced)| !replaced.is_some_and(is_restricted_since));
+    let restricted = RESTRICTED.into_iter().filter(|(_, since)| is_restricted_since(*since));
+    let checks = baseline.map(|(check, _)| check).chain(restricted.map(|(check, _)| check));
     let found: Vec<String> = checks
-        .iter()
         .filter_map(|check| check(&pod))
         .map(
             |(headline, detail)| if detail.is_empty() { headline.to_owned() } else { format!("{headline} ({detail})") },
@@ -101,6 +89,7 @@ pub(super) fn violations(level: Level, version: &str, spec: PodSpec<'_>) -> Opti
 
 struct Pod<'a> {
     spec: PodSpec<'a>,
+    annotations: Entries<'a, &'a str>,
     /// The Kubernetes minor version whose standards apply.
     minor: u16,
 }
@@ -127,8 +116,9 @@ impl<'a> Pod<'a> {
         self.minor >= 35 && self.spec.host_users() == Some(false)
     }
 
-    fn is_windows(&self) -> bool {
-        self.spec.os().name() == "windows"
+    /// From 1.25, a Windows pod is exempt from the checks of fields that only Linux has.
+    fn is_exempt_on_windows(&self) -> bool {
+        self.minor >= 25 && self.spec.os().name() == "windows"
     }
 }
 
@@ -201,7 +191,7 @@ fn capabilities(pod: &Pod<'_>) -> Option<(&'static str, String)> {
 }
 
 fn restricted_capabilities(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    if pod.is_windows() {
+    if pod.is_exempt_on_windows() {
         return None;
     }
     let keeps = pod.bad(|context| !context.capabilities().drop().contains("ALL"));
@@ -249,10 +239,14 @@ fn proc_mount(pod: &Pod<'_>) -> Option<(&'static str, String)> {
 }
 
 fn se_linux(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    const TYPES: [&str; 5] = ["", "container_t", "container_init_t", "container_kvm_t", "container_engine_t"];
+    let is_allowed = |kind: &str| match kind {
+        "" | "container_t" | "container_init_t" | "container_kvm_t" => true,
+        "container_engine_t" => pod.minor >= 31,
+        _ => false,
+    };
     let odd = |context: SecurityContext<'_>| {
         let options = context.se_linux_options();
-        !TYPES.contains(&options.type_()) || !options.user().is_empty() || !options.role().is_empty()
+        !is_allowed(options.type_()) || !options.user().is_empty() || !options.role().is_empty()
     };
     let whole = odd(pod.context()).then(|| "pod".to_owned());
     let who = match (whole, pod.bad(odd)) {
@@ -261,7 +255,7 @@ fn se_linux(pod: &Pod<'_>) -> Option<(&'static str, String)> {
     };
     let contexts = pod.containers().map(Container::security_context).chain([pod.context()]);
     let options: Vec<_> = contexts.map(SecurityContext::se_linux_options).collect();
-    let types: BTreeSet<&str> = options.iter().map(|it| it.type_()).filter(|kind| !TYPES.contains(kind)).collect();
+    let types: BTreeSet<&str> = options.iter().map(|it| it.type_()).filter(|kind| !is_allowed(kind)).collect();
     let mut what = Vec::new();
     if !types.is_empty() {
         let plural = if types.len() > 1 { "s" } else { "" };
@@ -276,23 +270,71 @@ fn se_linux(pod: &Pod<'_>) -> Option<(&'static str, String)> {
     Some(("seLinuxOptions", format!("{who} set forbidden securityContext.seLinuxOptions: {}", what.join("; "))))
 }
 
-fn unconfined(pod: &Pod<'_>, field: &str, profile: fn(SecurityContext<'_>) -> &str) -> Option<String> {
-    let odd = |context: SecurityContext<'_>| profile(context) == "Unconfined";
-    let complaint = |who: String| format!("{who} must not set securityContext.{field}.type to \"Unconfined\"");
-    let whole = odd(pod.context()).then(|| complaint("pod".to_owned()));
-    both(whole, pod.bad(odd).map(complaint))
+/// The pod and the containers whose profile is `Unconfined`, as a message names them.
+fn unconfined(pod: &Pod<'_>, profile: fn(SecurityContext<'_>) -> &str) -> Vec<String> {
+    let is_unconfined = |context: SecurityContext<'_>| profile(context) == Profile::Unconfined.kind();
+    is_unconfined(pod.context()).then(|| "pod".to_owned()).into_iter().chain(pod.bad(is_unconfined)).collect()
+}
+
+fn confines(profile: Option<Profile<'_>>) -> bool {
+    matches!(profile, Some(Profile::RuntimeDefault | Profile::Localhost(_)))
+}
+
+fn annotation_noun(count: usize) -> &'static str {
+    if count > 1 { "annotations" } else { "annotation" }
 }
 
 fn app_armor(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    Some(("forbidden AppArmor profile", unconfined(pod, "appArmorProfile", |it| it.app_armor_profile().type_())?))
+    let mut setters = unconfined(pod, |context| context.app_armor_profile().type_());
+    let mut values = Vec::new();
+    if !setters.is_empty() {
+        values.push(Profile::Unconfined.kind().to_owned());
+    }
+
+    let is_forbidden = |(key, value): &(&str, &str)| {
+        key.starts_with(APP_ARMOR_PREFIX) && !value.is_empty() && !confines(Profile::from_app_armor_annotation(value))
+    };
+    let annotations: BTreeSet<String> =
+        pod.annotations.iter().filter(is_forbidden).map(|(key, value)| format!("{key}={value:?}")).collect();
+    if !annotations.is_empty() {
+        setters.push(annotation_noun(annotations.len()).to_owned());
+        values.extend(annotations);
+    }
+
+    let headline = match values.len() {
+        0 => return None,
+        1 => "forbidden AppArmor profile",
+        _ => "forbidden AppArmor profiles",
+    };
+    let values = quoted(values.iter().map(String::as_str));
+    Some((headline, format!("{} must not set AppArmor profile type to {values}", setters.join(" and "))))
 }
 
 fn seccomp(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    Some(("seccompProfile", unconfined(pod, "seccompProfile", |it| it.seccomp_profile().type_())?))
+    if pod.minor < 19 {
+        return seccomp_annotations(pod);
+    }
+    let setters = unconfined(pod, |context| context.seccomp_profile().type_());
+    let rule = "must not set securityContext.seccompProfile.type to \"Unconfined\"";
+    (!setters.is_empty()).then(|| ("seccompProfile", format!("{} {rule}", setters.join(" and "))))
+}
+
+/// Before 1.19, the standards check the annotations instead of the field.
+fn seccomp_annotations(pod: &Pod<'_>) -> Option<(&'static str, String)> {
+    let keys = pod.containers().map(|container| format!("{SECCOMP_PREFIX}{}", container.name()));
+    let forbidden = |key: String| {
+        let value = pod.annotations.get(&key)?;
+        (!confines(Profile::from_seccomp_annotation(value))).then(|| format!("{key}={value:?}"))
+    };
+    let mut found: Vec<String> = keys.chain([SECCOMP_OF_POD.to_owned()]).filter_map(forbidden).collect();
+    found.sort_unstable();
+
+    let noun = annotation_noun(found.len());
+    (!found.is_empty()).then(|| ("seccompProfile", format!("forbidden {noun} {}", found.join(", "))))
 }
 
 fn restricted_seccomp(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    if pod.is_windows() {
+    if pod.is_exempt_on_windows() {
         return None;
     }
     if let Some(violation) = seccomp(pod) {
@@ -310,12 +352,13 @@ fn restricted_seccomp(pod: &Pod<'_>) -> Option<(&'static str, String)> {
 
 fn sysctls(pod: &Pod<'_>) -> Option<(&'static str, String)> {
     let set = pod.spec.security_context().sysctls().iter().map(|sysctl| sysctl.name());
-    let odd: Vec<&str> = set.filter(|sysctl| !SAFE_SYSCTLS.contains(sysctl)).collect();
+    let is_safe = |name: &str| SAFE_SYSCTLS.iter().any(|&(safe, since)| safe == name && pod.minor >= since);
+    let odd: Vec<&str> = set.filter(|name| !is_safe(name)).collect();
     (!odd.is_empty()).then(|| ("forbidden sysctls", odd.join(", ")))
 }
 
 fn privilege_escalation(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    if pod.is_windows() {
+    if pod.is_exempt_on_windows() {
         return None;
     }
     let bad = pod.bad(|context| context.allow_privilege_escalation() != Some(false))?;
@@ -372,8 +415,9 @@ mod tests {
 
     /// Checks the spec as a tree, as admission does.
     fn violations(level: Level, version: &str, spec: &Value) -> Option<String> {
-        let spec = api::json::decode(PodSpec::TYPE, spec.to_string().as_bytes(), api::json::Options::LENIENT);
-        super::violations(level, version, PodSpec::of(&spec.unwrap().object))
+        let pod = json!({ "spec": spec }).to_string();
+        let pod = api::json::decode(PodTemplateSpec::TYPE, pod.as_bytes(), api::json::Options::LENIENT);
+        super::violations(level, version, PodTemplateSpec::of(&pod.unwrap().object))
     }
 
     #[test]

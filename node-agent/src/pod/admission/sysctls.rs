@@ -1,24 +1,9 @@
 //! The sysctl allow list: Kubernetes' safe set and the operator's additions, only in the pod's own namespaces.
 
+use apimachinery::facts::security::SAFE_SYSCTLS;
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::pod::{Rejection, is_host_network};
-
-/// These affect no other pod.
-const SAFE: [&str; 12] = [
-    "kernel.shm_rmid_forced",
-    "net.ipv4.ip_local_port_range",
-    "net.ipv4.ip_local_reserved_ports",
-    "net.ipv4.ip_unprivileged_port_start",
-    "net.ipv4.ping_group_range",
-    "net.ipv4.tcp_fin_timeout",
-    "net.ipv4.tcp_keepalive_intvl",
-    "net.ipv4.tcp_keepalive_probes",
-    "net.ipv4.tcp_keepalive_time",
-    "net.ipv4.tcp_rmem",
-    "net.ipv4.tcp_syncookies",
-    "net.ipv4.tcp_wmem",
-];
 
 #[derive(Debug, Clone, Copy)]
 enum Namespace {
@@ -41,7 +26,7 @@ impl Allowlist {
                 ));
             }
         }
-        Ok(Self(SAFE.into_iter().map(str::to_owned).chain(unsafe_ones).collect()))
+        Ok(Self(SAFE_SYSCTLS.into_iter().map(|(name, _)| name.to_owned()).chain(unsafe_ones).collect()))
     }
 
     pub(super) fn rejection(&self, pod: &Pod) -> Option<Rejection> {
@@ -83,4 +68,17 @@ fn dotted(name: &str) -> String {
         other => other,
     };
     name.chars().map(exchange).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sysctls_that_became_safe_in_1_37_need_no_flag() {
+        let allowlist = Allowlist::new(&[]).unwrap();
+        assert!(allowlist.allows("net.ipv4.tcp_slow_start_after_idle"));
+        assert!(allowlist.allows("net.ipv4.tcp_notsent_lowat"));
+        assert!(!allowlist.allows("net.core.somaxconn"));
+    }
 }
