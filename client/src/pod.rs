@@ -1,6 +1,6 @@
 //! The fields of a Pod that everything reads, with their defaults.
 
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, ContainerPort, Pod, PodSpec};
 
 /// The pod's UID.
 pub fn uid(pod: &Pod) -> &str {
@@ -35,4 +35,18 @@ pub fn is_sidecar(container: &Container) -> bool {
 /// Whether the pod uses the node's network namespace.
 pub fn is_host_network(pod: &Pod) -> bool {
     pod.spec.as_ref().and_then(|spec| spec.host_network).unwrap_or(false)
+}
+
+/// The ports that a pod opens on its node: those of its containers and sidecars that have a `hostPort`.
+#[doc(hidden)]
+pub fn host_ports(spec: &PodSpec) -> impl Iterator<Item = &ContainerPort> {
+    let sidecars = spec.init_containers.iter().flatten().filter(|container| is_sidecar(container));
+    let ports = spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten());
+    ports.filter(|port| port.host_port.is_some_and(|number| number > 0))
+}
+
+/// Whether the pod has ended for good.
+#[doc(hidden)]
+pub fn is_terminal(pod: &Pod) -> bool {
+    pod.status.as_ref().and_then(|status| status.phase.as_deref()).is_some_and(apimachinery::facts::pod::is_terminal)
 }

@@ -155,6 +155,11 @@ fn total(spec: &PodSpec, measure: impl Fn(&Quantities) -> Resources) -> Resource
         if requests.contains_key("memory") {
             total.memory = whole.memory;
         }
+        // The only other resources that a pod may state are huge pages.
+        if !whole.others.is_empty() {
+            let others: BTreeMap<Box<str>, i64> = total.others.into_iter().chain(whole.others).collect_map();
+            total.others = others.into_iter().collect();
+        }
     }
     if let Some(overhead) = &spec.overhead {
         total.add(&Resources::of(overhead));
@@ -185,5 +190,25 @@ mod tests {
         check(&format!("{{containers: [{a}], initContainers: [{s}, {b}]}}"), (1500, mebi));
         check(&format!("{{containers: [{a}], initContainers: [{b}, {s}]}}"), (1000, mebi));
         check(&format!("{{containers: [{a}], overhead: {{cpu: 50m}}}}"), (150, mebi));
+    }
+
+    #[test]
+    fn requests_are_those_that_quota_and_the_node_count() {
+        use apimachinery::facts::resources::{Amounts, total};
+        use k8s_openapi::api::core::v1::ResourceRequirements;
+
+        let parse = |resources: &Option<ResourceRequirements>| -> Amounts {
+            let requests = resources.iter().flat_map(|resources| &resources.requests).flatten();
+            requests.map(|(name, amount)| (name.clone(), amount.0.parse().unwrap())).collect()
+        };
+        let container = "{name: c, resources: {requests: {cpu: 1, hugepages-2Mi: 2Mi, example.com/gpu: 1}}}";
+        for pod_level in ["{}", "{cpu: 3}", "{memory: 1Gi, hugepages-2Mi: 8Mi}", "{cpu: 2, hugepages-1Gi: 1Gi}"] {
+            let spec = format!("{{containers: [{container}, {container}], resources: {{requests: {pod_level}}}}}");
+            let spec: PodSpec = serde_saphyr::from_str(&spec).unwrap();
+
+            let counted = total([], spec.containers.iter().map(|it| parse(&it.resources)), parse(&spec.resources));
+            let counted = counted.into_iter().map(|(name, amount)| (name, Quantity(amount.to_string()))).collect();
+            assert_eq!(requests(&spec), Resources::of(&counted), "{pod_level}");
+        }
     }
 }

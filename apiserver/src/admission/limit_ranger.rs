@@ -13,7 +13,7 @@ use api::{
 
 use super::{Change, Operation};
 use crate::{
-    admission::quota::resource_list::{Amounts, Side, amounts, of_pod},
+    admission::quota::resource_list::{Amounts, Side, amounts, without_overhead},
     error::Result,
     registry::storage::part_of,
 };
@@ -91,7 +91,8 @@ fn fill<'a>(mut present: EntriesMut<'a, Any<'a>>, amounts: &Amounts) -> Vec<Stri
 
 /// Refuses what lies outside the limits.
 pub(super) fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
-    if !concerns(change) {
+    // A claim that is older than a range must be able to lose its finalizers.
+    if !concerns(change) || change.old.is_some_and(Object::is_deleting) {
         return Ok(());
     }
     let ranges = ranges(change)?;
@@ -117,7 +118,10 @@ fn pod(limits: &[LimitRangeItem<'_>], pod: &Object) -> Vec<String> {
                     check(limit, &amounts(resources.requests()), &amounts(resources.limits()), &mut complaints);
                 }
             }
-            "Pod" => check(limit, &of_pod(pod, Side::Requests), &of_pod(pod, Side::Limits), &mut complaints),
+            "Pod" => {
+                let requests = without_overhead(pod, Side::Requests);
+                check(limit, &requests, &without_overhead(pod, Side::Limits), &mut complaints);
+            }
             _ => {}
         }
     }
@@ -132,12 +136,11 @@ fn claim(limits: &[LimitRangeItem<'_>], claim: &Object) -> Vec<String> {
             at_least(&name, "PersistentVolumeClaim", least, requests.get(&name), None, &mut complaints);
         }
         for (name, most) in amounts(limit.max()) {
-            let asked = requests.get(&name);
-            if asked.is_some_and(|asked| *asked > most) {
-                complaints.push(format!(
-                    "maximum {name} usage per PersistentVolumeClaim is {most}, but request is {}",
-                    asked.copied().unwrap_or_default()
-                ));
+            let maximum = format!("maximum {name} usage per PersistentVolumeClaim is {most}");
+            match requests.get(&name) {
+                None => complaints.push(format!("{maximum}.  No request is specified")),
+                Some(asked) if *asked > most => complaints.push(format!("{maximum}, but request is {asked}")),
+                Some(_) => {}
             }
         }
     }

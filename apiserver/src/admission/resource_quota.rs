@@ -3,10 +3,11 @@
 use api::{
     Object,
     status::{Grouped, Status},
+    view::{View as _, core::v1::Pod},
 };
 use apimachinery::collect::CollectMap as _;
 
-use super::{Change, Operation};
+use super::Change;
 use crate::{
     admission::quota::{
         self, Quota, Turn, Turns, object_bytes,
@@ -27,7 +28,10 @@ pub(crate) struct Charges {
 
 /// Refuses an object that uses too much, or books what it uses. `growth` is how many bytes larger it gets.
 pub(crate) async fn charge(change: &Change<'_>, turns: &Turns, object: &Object, growth: u64) -> Result<Charges> {
-    let part = change.subresource.is_empty() || change.is_part("pods", "resize");
+    // The status of a claim has its allocated size, which counts if it exceeds the request.
+    let part = change.subresource.is_empty()
+        || change.is_part("pods", "resize")
+        || change.is_part("persistentvolumeclaims", "status");
     if change.namespace.is_empty() || !part || !quota::counts(change.kind.storage()) {
         return Ok(Charges::default());
     }
@@ -97,7 +101,10 @@ fn increase(change: &Change<'_>, object: &Object, quota: &Quota, hard: &Amounts)
 
 /// Refuses a pod that does not say how much it needs of what a quota limits.
 pub(super) fn constraints(change: &Change<'_>, object: &Object) -> Result<()> {
-    if !change.is("", "pods") || change.operation != Operation::Create || !has_quotas(change) {
+    // A pod that gets a deadline enters the quotas of the scope `Terminating`.
+    let has_deadline = |pod: &Object| Pod::of(pod).spec().active_deadline_seconds().is_some();
+    let enters_quota = change.is("", "pods") && change.old.is_none_or(|old| has_deadline(old) != has_deadline(object));
+    if !(enters_quota || change.is_part("pods", "resize")) || !has_quotas(change) {
         return Ok(());
     }
     for quota in quota::all(change.storage, &change.storage.view(), change.namespace)? {

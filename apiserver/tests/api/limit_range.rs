@@ -73,3 +73,35 @@ async fn a_pod_that_got_more_than_it_asked_for_can_be_changed() {
     let labelled = json!({ "metadata": { "labels": { "a": "b" } } });
     api.merge(&format!("{PODS}/p"), &labelled).await.expect(200);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_overhead_of_a_runtime_class_does_not_count_towards_a_range() {
+    let api = start(json!([{ "type": "Pod", "min": { "cpu": "500m" }, "max": { "cpu": "1" } }])).await;
+    let class = json!({ "metadata": { "name": "vm" }, "handler": "vm", "overhead": { "podFixed": { "cpu": "250m" } } });
+    api.post("/apis/node.k8s.io/v1/runtimeclasses", &class).await.expect(201);
+
+    for (cpu, code) in [("300m", 403), ("1", 201)] {
+        let mut pod = pod("p", json!({ "limits": { "cpu": cpu } }));
+        pod["spec"]["runtimeClassName"] = "vm".into();
+        api.post(PODS, &pod).await.expect(code);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_outside_a_later_range_can_be_deleted() {
+    const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
+    let range = |name: &str, most: &str| json!([{ "type": "PersistentVolumeClaim", "max": { name: most } }]);
+    let api = start(range("storage", "10Gi")).await;
+    let spec = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "5Gi" } } });
+    let claim = json!({ "metadata": { "name": "data", "finalizers": ["example.com/keep"] }, "spec": spec });
+    api.post(CLAIMS, &claim).await.expect(201);
+    let smaller = json!({ "spec": { "limits": range("storage", "1Gi") } });
+    api.merge("/api/v1/namespaces/default/limitranges/l", &smaller).await.expect(200);
+
+    let path = format!("{CLAIMS}/data");
+    let release = json!({ "metadata": { "finalizers": null } });
+    api.merge(&path, &release).await.expect(403);
+    assert!(api.delete(&path).await.code.is_success());
+    api.merge(&path, &release).await.expect(200);
+    api.get(&path).await.expect(404);
+}

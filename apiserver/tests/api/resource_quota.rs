@@ -159,3 +159,46 @@ async fn a_claim_counts_for_each_attributes_class_that_it_names() {
     api.merge(&format!("{CLAIMS}/b/status"), &has("silver")).await.expect(200);
     used(&api, hard).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn empty_pod_level_resources_do_not_make_a_pod_best_effort() {
+    let api = Fixture::start().await;
+    account(&api).await;
+    quota(&api, json!({ "hard": { "cpu": "1" }, "scopes": ["NotBestEffort"] })).await;
+    let with_empty_resources = |cpu: &str| {
+        let mut pod = pod("p", json!({ "cpu": cpu }));
+        pod["spec"]["resources"] = json!({});
+        pod
+    };
+
+    assert!(api.post(PODS, &with_empty_resources("2")).await.refusal(403).contains("exceeded quota"));
+    assert_eq!(api.post(PODS, &with_empty_resources("1")).await.expect(201)["status"]["qosClass"], "Burstable");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pod_that_enters_a_quota_by_a_deadline_must_state_what_that_limits() {
+    let api = Fixture::start().await;
+    account(&api).await;
+    quota(&api, json!({ "hard": { "cpu": "1" }, "scopes": ["Terminating"] })).await;
+    api.post(PODS, &pod("silent", json!({}))).await.expect(201);
+    api.post(PODS, &pod("stated", json!({ "cpu": "1" }))).await.expect(201);
+
+    let deadline = json!({ "spec": { "activeDeadlineSeconds": 5 } });
+    assert!(api.merge(&format!("{PODS}/silent"), &deadline).await.refusal(403).contains("must specify cpu"));
+    api.merge(&format!("{PODS}/stated"), &deadline).await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_size_allocated_in_a_claims_status_is_charged() {
+    const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
+    let api = Fixture::start().await;
+    quota(&api, json!({ "hard": { "requests.storage": "2Gi" } })).await;
+    let spec = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } });
+    api.post(CLAIMS, &json!({ "metadata": { "name": "data" }, "spec": spec })).await.expect(201);
+
+    for (size, code) in [("3Gi", 403), ("2Gi", 200)] {
+        let status = json!({ "status": { "allocatedResources": { "storage": size } } });
+        api.merge(&format!("{CLAIMS}/data/status"), &status).await.expect(code);
+    }
+    used(&api, json!({ "requests.storage": "2Gi" })).await;
+}

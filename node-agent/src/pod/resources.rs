@@ -1,9 +1,9 @@
 //! Converts requests and limits to the runtime's values, according to the pod's QoS class.
 
 use std::collections::BTreeMap;
-use std::ops::Add;
 
 use apimachinery::collect::CollectMap as _;
+use apimachinery::facts::resources::{self as facts, Stated};
 use apimachinery::pod_resources::{Qos, at_most};
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Container, ContainerExtendedResourceRequest, Pod, ResourceRequirements};
@@ -69,17 +69,12 @@ fn pod_request(pod: &Pod, name: &str) -> u64 {
 
 /// The pod's class, by upstream's rules over cpu and memory.
 pub(crate) fn qos(pod: &Pod) -> Qos {
-    let mut pairs = Vec::new();
-    for name in ["cpu", "memory"] {
-        match pod_level(pod) {
-            Some(own) => pairs.push((pod_request(pod, name), limit(Some(own), name))),
-            None => pairs.extend(all_containers(pod).map(|container| {
-                let own = container.resources.as_ref();
-                (request(own, name).unwrap_or(0), limit(own, name))
-            })),
-        }
-    }
-    Qos::of(pairs.into_iter().map(|(request, limit)| (request, limit.unwrap_or(0))))
+    let own = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
+    let containers = all_containers(pod).map(|container| container.resources.as_ref());
+    facts::qos(own, containers, |resources, name| Stated {
+        request: resources.and_then(|resources| amount(resources.requests.as_ref(), name)),
+        limit: resources.and_then(|resources| amount(resources.limits.as_ref(), name)),
+    })
 }
 
 /// The pod's class, as the runtime names it.
@@ -179,36 +174,27 @@ pub(crate) fn of_pod(pod: &Pod) -> Resources {
     }
 }
 
-/// What the node sets aside for the pod, as in `status.allocatedResources`: its own requests, else those of its
-/// containers, and its overhead.
-pub(crate) fn allocated(pod: &Pod) -> Option<Amounts> {
-    type Parsed<'a> = BTreeMap<&'a str, Quantity>;
-    fn parsed(amounts: Option<&Amounts>) -> Parsed<'_> {
-        amounts
-            .into_iter()
-            .flatten()
-            .filter_map(|(name, text)| Some((name.as_str(), text.0.parse().ok()?)))
-            .collect_map()
-    }
-    fn requests(resources: Option<&ResourceRequirements>) -> Parsed<'_> {
-        parsed(resources.and_then(|own| own.requests.as_ref()))
-    }
-    fn merge<'a>(all: &mut Parsed<'a>, more: &Parsed<'a>, with: fn(Quantity, Quantity) -> Quantity) {
-        for (name, amount) in more {
-            all.entry(name).and_modify(|present| *present = with(*present, *amount)).or_insert(*amount);
-        }
-    }
-    let spec = pod.spec.as_ref()?;
+/// Parses a resource list. An amount that does not parse counts as absent, since validation has refused it before.
+pub(crate) fn parse(amounts: Option<&Amounts>) -> facts::Amounts {
+    amounts.into_iter().flatten().filter_map(|(name, text)| Some((name.clone(), text.0.parse().ok()?))).collect_map()
+}
+
+/// What the node sets aside for the pod: its own requests, else those of its containers, and its overhead.
+pub(crate) fn total_requests(pod: &Pod) -> facts::Amounts {
+    let Some(spec) = &pod.spec else { return facts::Amounts::new() };
+    let requests = |resources: Option<&ResourceRequirements>| parse(resources.and_then(|own| own.requests.as_ref()));
     let init = super::init_containers(pod).iter().map(|it| (super::is_sidecar(it), requests(it.resources.as_ref())));
-    let mut all = at_most(
-        init,
-        spec.containers.iter().map(|it| requests(it.resources.as_ref())),
-        |all, more| merge(all, more, Quantity::add),
-        |all, other| merge(all, other, Quantity::max),
-    );
-    all.extend(requests(spec.resources.as_ref()));
-    merge(&mut all, &parsed(spec.overhead.as_ref()), Quantity::add);
-    (!all.is_empty()).then(|| all.into_iter().map(|(name, sum)| (name.to_owned(), Text(sum.to_string()))).collect_map())
+    let containers = spec.containers.iter().map(|it| requests(it.resources.as_ref()));
+
+    let mut all = facts::total(init, containers, requests(spec.resources.as_ref()));
+    facts::add(&mut all, &parse(spec.overhead.as_ref()));
+    all
+}
+
+/// [`total_requests`], as in `status.allocatedResources`.
+pub(crate) fn allocated(pod: &Pod) -> Option<Amounts> {
+    let all = total_requests(pod);
+    (!all.is_empty()).then(|| all.into_iter().map(|(name, sum)| (name, Text(sum.to_string()))).collect_map())
 }
 
 /// The pod's limit, if it applies to a container because that has none.

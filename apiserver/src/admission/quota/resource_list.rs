@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use api::{
     Map, Node, Object,
-    pod_resources::at_most,
     quantity::Quantity,
     view::{
         Any, Entries, View as _,
@@ -12,9 +11,8 @@ use api::{
     },
 };
 use apimachinery::collect::CollectMap as _;
-
-/// Quantities by resource name, in the order of the names.
-pub(crate) type Amounts = BTreeMap<String, Quantity>;
+use apimachinery::facts::resources::{self, raise};
+pub(crate) use apimachinery::facts::resources::{Amounts, add};
 
 /// The quantities of a map; what cannot be read counts as nothing, validation reports it.
 pub(crate) fn amounts(map: Entries<'_, Any<'_>>) -> Amounts {
@@ -37,21 +35,6 @@ pub(crate) fn count(number: usize) -> Quantity {
     Quantity::from(u32::try_from(number).unwrap_or(u32::MAX))
 }
 
-/// Adds amounts to others.
-pub(crate) fn add(all: &mut Amounts, more: &Amounts) {
-    for (name, amount) in more {
-        let present = all.entry(name.clone()).or_default();
-        *present = *present + *amount;
-    }
-}
-
-fn raise(all: &mut Amounts, other: &Amounts) {
-    for (name, amount) in other {
-        let present = all.entry(name.clone()).or_insert(*amount);
-        *present = (*present).max(*amount);
-    }
-}
-
 /// One of the two lists of a pod's or a container's resources.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Side {
@@ -65,14 +48,19 @@ impl Side {
     }
 }
 
-/// What a pod asks for or may use at most, with its overhead. What the pod says for itself counts instead of what its containers say.
+/// What a pod asks for or may use at most, with its overhead.
 pub(crate) fn of_pod(pod: &Object, side: Side) -> Amounts {
+    with_overhead(without_overhead(pod, side), pod, side)
+}
+
+/// What a pod's spec states, which is what a LimitRange bounds.
+pub(crate) fn without_overhead(pod: &Object, side: Side) -> Amounts {
     total(Pod::of(pod).spec(), PodStatus::default(), side)
 }
 
-/// The same, but a pod that shrinks holds its old amounts until its node reports the new ones.
+/// Like [`of_pod`], but a pod that shrinks holds its old amounts until its node reports the new ones.
 pub(crate) fn held_by_pod(pod: &Object, side: Side) -> Amounts {
-    total(Pod::of(pod).spec(), Pod::of(pod).status(), side)
+    with_overhead(total(Pod::of(pod).spec(), Pod::of(pod).status(), side), pod, side)
 }
 
 fn total(spec: PodSpec<'_>, status: PodStatus<'_>, side: Side) -> Amounts {
@@ -85,21 +73,20 @@ fn total(spec: PodSpec<'_>, status: PodStatus<'_>, side: Side) -> Amounts {
     };
     let init =
         spec.init_containers().iter().map(|container| (container.restart_policy() == Some("Always"), of(container)));
-    let mut all = at_most(init, spec.containers().iter().map(of), add, raise);
-    let actual = side.of(status.resources());
-    for (name, amount) in side.of(spec.resources()) {
-        let amount = actual.get(&name).map_or(amount, |actual| amount.max(*actual));
-        all.insert(name, amount);
-    }
-    let overhead = amounts(spec.overhead());
-    if side == Side::Requests {
-        add(&mut all, &overhead);
-    } else {
-        // What has no limit gets none by the overhead.
-        for (name, amount) in &mut all {
-            *amount = *amount + overhead.get(name).copied().unwrap_or_default();
-        }
-    }
+
+    let mut pod_level = side.of(spec.resources());
+    let mut actual = side.of(status.resources());
+    actual.retain(|name, _| pod_level.contains_key(name));
+    raise(&mut pod_level, &actual);
+
+    resources::total(init, spec.containers().iter().map(of), pod_level)
+}
+
+fn with_overhead(mut all: Amounts, pod: &Object, side: Side) -> Amounts {
+    let mut overhead = amounts(Pod::of(pod).spec().overhead());
+    // A resource without a limit does not get one through the overhead.
+    overhead.retain(|name, _| side == Side::Requests || all.contains_key(name));
+    add(&mut all, &overhead);
     all
 }
 

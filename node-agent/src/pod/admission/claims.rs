@@ -3,14 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::collect::CollectMap as _;
-use apimachinery::pod_resources::at_most;
 use apimachinery::quantity::Quantity;
-use k8s_openapi::api::core::v1::{Container, Node, Pod, ResourceRequirements};
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
+use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::predicate;
-use crate::pod::resources::claimed_extended;
-use crate::pod::{Rejection, containers, init_containers, is_sidecar};
+use crate::pod::Rejection;
+use crate::pod::resources::{claimed_extended, parse, total_requests};
 
 /// By resource name: CPU in thousandths of a core, everything else in units.
 type Amounts = BTreeMap<String, i64>;
@@ -34,22 +32,13 @@ struct HostPort {
 
 impl Claim {
     pub(super) fn of(pod: &Pod) -> Self {
-        let of = |resources: Option<&ResourceRequirements>| amounts(resources.and_then(|own| own.requests.as_ref()));
-        let of_container = |container: &Container| of(container.resources.as_ref());
-        let init = init_containers(pod).iter().map(|container| (is_sidecar(container), of_container(container)));
-        let add = |all: &mut Amounts, more: &Amounts| combine(all, more, i64::saturating_add);
-        let max = |all: &mut Amounts, other: &Amounts| combine(all, other, i64::max);
-        let mut requests = at_most(init, containers(pod).iter().map(of_container), add, max);
-        let spec = pod.spec.as_ref();
-        requests.extend(of(spec.and_then(|spec| spec.resources.as_ref())));
-        add(&mut requests, &amounts(spec.and_then(|spec| spec.overhead.as_ref())));
+        let mut requests = amounts(total_requests(pod));
         requests.retain(|name, _| claimed_extended(pod).iter().all(|mapping| mapping.resource_name != *name));
         requests.insert("pods".to_owned(), 1);
 
-        let serving = init_containers(pod).iter().filter(|container| is_sidecar(container)).chain(containers(pod));
-        let ports = serving.flat_map(|container| container.ports.iter().flatten()).filter_map(|port| {
+        let ports = pod.spec.iter().flat_map(client::pod::host_ports).filter_map(|port| {
             Some(HostPort {
-                port: port.host_port.filter(|port| *port > 0)?,
+                port: port.host_port?,
                 protocol: port.protocol.clone().unwrap_or_else(|| "TCP".to_owned()),
                 address: port.host_ip.clone().filter(|address| !matches!(address.as_str(), "" | "0.0.0.0")),
             })
@@ -119,21 +108,13 @@ impl HostPort {
 }
 
 fn allocatable(node: &Node) -> Amounts {
-    amounts(node.status.as_ref().and_then(|status| status.allocatable.as_ref()))
+    amounts(parse(node.status.as_ref().and_then(|status| status.allocatable.as_ref())))
 }
 
-/// A quantity that does not parse counts as absent: validation has refused it before.
-fn amounts(quantities: Option<&BTreeMap<String, Text>>) -> Amounts {
-    let amount = |(name, text): (&String, &Text)| {
-        let quantity: Quantity = text.0.parse().ok()?;
-        Some((name.clone(), if name == "cpu" { quantity.milli_value() } else { quantity.value() }))
+fn amounts(quantities: BTreeMap<String, Quantity>) -> Amounts {
+    let amount = |(name, quantity): (String, Quantity)| {
+        let number = if name == "cpu" { quantity.milli_value() } else { quantity.value() };
+        (name, number)
     };
-    quantities.into_iter().flatten().filter_map(amount).collect_map()
-}
-
-fn combine(all: &mut Amounts, other: &Amounts, with: fn(i64, i64) -> i64) {
-    for (name, amount) in other {
-        let present = all.entry(name.clone()).or_default();
-        *present = with(*present, *amount);
-    }
+    quantities.into_iter().map(amount).collect_map()
 }
