@@ -1,5 +1,7 @@
 //! ServiceAccount: gives every pod a service account, and mounts its token and the CA certificate.
 
+use std::collections::HashSet;
+
 use api::{
     Object,
     status::{Grouped, Status},
@@ -72,13 +74,14 @@ pub(super) async fn limit_secrets(change: &Change<'_>, pod: &Object) -> Result<(
         return Ok(());
     }
     let account = ServiceAccount::of(&account);
-    let before = references::mounted_secrets(Pod::of(change.old));
-    let may_mount = |secret: &str| before.contains(&secret) || account.secrets().iter().any(|it| it.name() == secret);
-    let may_pull = |secret: &str| {
-        !is_new || secret.is_empty() || account.image_pull_secrets().iter().any(|it| it.name() == secret)
-    };
-    let mounted = references::mounted_secrets(pod).into_iter().find(|secret| !may_mount(secret));
-    let pulled = pod.spec().image_pull_secrets().iter().map(|it| it.name()).find(|secret| !may_pull(secret));
+    let listed = account.secrets().iter().map(|it| it.name());
+    let mountable = listed.chain(references::mounted_secrets(Pod::of(change.old)));
+    let mounted = first_unlisted(references::mounted_secrets(pod), mountable);
+
+    // Ephemeral containers add no pull secrets.
+    let pull_secrets = pod.spec().image_pull_secrets().iter().map(|it| it.name()).filter(|_| is_new);
+    let pulled = first_unlisted(pull_secrets, account.image_pull_secrets().iter().map(|it| it.name()));
+
     let (list, secret) = match (mounted, pulled) {
         (Some(secret), _) => ("secrets", secret),
         (None, Some(secret)) => ("imagePullSecrets", secret),
@@ -87,6 +90,15 @@ pub(super) async fn limit_secrets(change: &Change<'_>, pod: &Object) -> Result<(
     let why =
         format!("service account {name} has {LIMIT} and does not list the secret {secret:?}: add it to its {list}");
     Err(Status::forbidden(Grouped::new("", "pods"), change.name, &why).into())
+}
+
+/// The first of the `used` names that is neither empty nor `listed`. A tenant can make both lists very long.
+fn first_unlisted<'a, 'b>(
+    used: impl IntoIterator<Item = &'a str>,
+    listed: impl Iterator<Item = &'b str>,
+) -> Option<&'a str> {
+    let listed: HashSet<&str> = listed.collect();
+    used.into_iter().find(|name| !name.is_empty() && !listed.contains(*name))
 }
 
 /// A mirror pod runs as no account and has no credentials, whoever creates it.
@@ -179,5 +191,13 @@ mod tests {
         let volumes = pod.body.items_at("spec.volumes");
         assert_eq!(volumes.len(), 1);
         assert_eq!(volumes[0].items_at("projected.sources").len(), 3);
+    }
+
+    /// Comparing each name with each would not finish.
+    #[test]
+    fn long_lists_of_secrets_are_compared_in_linear_time() {
+        let names: Vec<String> = (0..500_000).map(|number| format!("s{number:06}")).collect();
+        let names = || names.iter().map(String::as_str);
+        assert_eq!(first_unlisted(names().chain(["", "other"]), names()), Some("other"));
     }
 }
