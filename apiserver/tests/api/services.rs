@@ -127,3 +127,20 @@ async fn a_service_cidr_adds_addresses() {
     api.merge(&format!("{SERVICES}/chosen"), &json!({ "spec": { "sessionAffinity": "ClientIP" } })).await.expect(200);
     api.post(SERVICES, &service("late", json!({ "clusterIP": "10.97.0.1" }))).await.refusal(422);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_annotation_with_source_ranges_is_validated_like_the_field() {
+    let api = Fixture::start().await;
+    for (kind, annotation, field, code) in [
+        ("LoadBalancer", " 10.0.0.0/8, 192.0.2.0/24", json!([]), 201),
+        ("LoadBalancer", " ", json!([]), 201),
+        ("LoadBalancer", "ignored", json!(["10.0.0.0/8"]), 201),
+        ("LoadBalancer", "10.0.0.0/8,10.0.0.1", json!([]), 422),
+        ("NodePort", "10.0.0.0/8", json!([]), 422),
+    ] {
+        let annotations = json!({ "service.beta.kubernetes.io/load-balancer-source-ranges": annotation });
+        let spec = json!({ "type": kind, "ports": [{ "port": 80 }], "loadBalancerSourceRanges": field });
+        let service = json!({ "metadata": { "name": "s", "annotations": annotations }, "spec": spec });
+        api.post("/api/v1/namespaces/default/services?dryRun=All", &service).await.expect(code);
+    }
+}

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use apimachinery::cidr::Cidr;
+use apimachinery::facts::service::{self as facts, SOURCE_RANGES_ANNOTATION as SOURCE_RANGES};
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -16,9 +17,6 @@ use super::limits::{ENDPOINTS_MAX, Excess, FRONTENDS_MAX, RANGE_USES_MAX, RANGES
 use crate::dns;
 use crate::load_balancer::Exposure;
 use crate::network::netfilter::Family;
-
-/// The older way to write `loadBalancerSourceRanges`.
-const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 
 /// The node as a place of endpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -254,13 +252,12 @@ fn external(addresses: impl Iterator<Item = IpAddr>, family: Family) -> Vec<IpAd
 
 /// Who may connect to the load balancer's addresses of a family, unless everybody may.
 fn source_ranges(service: &Service, spec: &ServiceSpec, family: Family) -> Option<Vec<Cidr>> {
-    let mut texts: Vec<&str> = spec.load_balancer_source_ranges.iter().flatten().map(String::as_str).collect();
+    let field = spec.load_balancer_source_ranges.iter().flatten().map(String::as_str);
+    let texts = facts::source_ranges(field, client::storage::annotation(&service.metadata, SOURCE_RANGES));
     if texts.is_empty() {
-        let listed =
-            service.metadata.annotations.as_ref()?.get(SOURCE_RANGES).filter(|text| !text.trim().is_empty())?;
-        texts = listed.split(',').collect();
+        return None;
     }
-    let ranges = texts.into_iter().filter_map(|text| text.trim().parse::<Cidr>().ok());
+    let ranges = texts.into_iter().filter_map(|text| text.parse::<Cidr>().ok());
     let ranges: BTreeSet<Cidr> = ranges.filter(|range| Family::of(range.address()) == family).collect();
     ranges.iter().all(|range| range.prefix() > 0).then(|| ranges.iter().copied().collect())
 }

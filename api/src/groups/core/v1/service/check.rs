@@ -2,6 +2,8 @@
 
 use std::collections::HashSet;
 
+use apimachinery::facts::service::{SOURCE_RANGES_ANNOTATION, source_ranges};
+
 use super::addresses::check_addresses;
 use super::{EXTERNAL, is_reached_from_outside, needs_health_check};
 use crate::core::v1::pod_spec::check_choice;
@@ -42,7 +44,7 @@ pub(super) fn service(service: &Object, errors: &mut Errors) {
         }
     }
     check_repeated(ports, &path.field("ports"), errors);
-    check_load_balancer(spec, kind, &path, errors);
+    check_load_balancer(service, kind, &path, errors);
     check_external(service, &path, errors);
     check_policies(spec, kind, &path, errors);
 }
@@ -97,16 +99,32 @@ fn check_external(service: &Object, path: &Path<'_>, errors: &mut Errors) {
 }
 
 /// Checks what only a load balancer reads.
-fn check_load_balancer(spec: ServiceSpec<'_>, kind: &str, path: &Path<'_>, errors: &mut Errors) {
+fn check_load_balancer(service: &Object, kind: &str, path: &Path<'_>, errors: &mut Errors) {
     const ONLY: &str = "may only be used when `type` is 'LoadBalancer'";
     let balanced = kind == "LoadBalancer";
-    let ranges = spec.load_balancer_source_ranges();
-    // Kubernetes spells the path like this.
-    let ranges_path = path.field("LoadBalancerSourceRanges");
-    if !balanced && !ranges.is_empty() {
-        errors.forbidden(&ranges_path, ONLY);
+    let spec = Service::of(service).spec();
+
+    let field = spec.load_balancer_source_ranges();
+    let annotation = service.annotation(SOURCE_RANGES_ANNOTATION);
+    let ranges = source_ranges(field, annotation);
+    if !field.is_empty() {
+        // Kubernetes spells the path like this.
+        let path = path.field("LoadBalancerSourceRanges");
+        if !balanced {
+            errors.forbidden(&path, ONLY);
+        }
+        errors.check_each(&path, ranges.into_iter(), names::cidr);
+    } else if annotation.is_some() {
+        let annotations = Path::Root.field("metadata.annotations");
+        let path = annotations.key(SOURCE_RANGES_ANNOTATION);
+        if !balanced {
+            errors.forbidden(&path, ONLY);
+        }
+        for range in ranges {
+            errors.invalid_each(&path, range, names::cidr(range));
+        }
     }
-    errors.check_each(&ranges_path, ranges.iter().map(str::trim), names::cidr);
+
     for (field, is_set) in [
         ("allocateLoadBalancerNodePorts", spec.allocate_load_balancer_node_ports().is_some()),
         ("loadBalancerClass", spec.load_balancer_class().is_some()),
