@@ -1,5 +1,6 @@
 //! PVC protection: a claim is not deleted while a scheduled pod, in any phase, uses it.
 
+use apimachinery::facts::pod::ephemeral_claim_name;
 use apimachinery::view::View as _;
 use apimachinery::view::core::v1::{Pod, Volume};
 use client::Key;
@@ -40,7 +41,7 @@ fn names(pod: &Value) -> Vec<String> {
     let claim = |volume: Volume<'_>| match volume.persistent_volume_claim().present() {
         Some(source) => Some(source.claim_name().to_owned()),
         None if !volume.ephemeral().is_set() || has_ended => None,
-        None => Some(format!("{}-{}", metadata.name(), volume.name())),
+        None => Some(ephemeral_claim_name(metadata.name(), volume.name())),
     };
     volumes.filter_map(claim).collect()
 }

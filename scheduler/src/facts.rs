@@ -157,7 +157,7 @@ pub(crate) fn pod(object: &StoredObject) -> Option<Arc<PodInfo>> {
         requests: requests(spec),
         assumed_use: assumed_use(spec),
         host_ports: host_ports(spec),
-        finished: matches!(status.and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed")),
+        finished: client::pod::is_terminal(&pod),
         deleting: header.deleting,
         gated: spec.scheduling_gates.as_ref().is_some_and(|gates| !gates.is_empty()),
         ours: scheduler == DEFAULT_SCHEDULER,
@@ -270,18 +270,15 @@ fn affinity_term(namespace: &str, term: &PodAffinityTerm, kind: TermKind) -> Aff
 
 /// The ports of its node that a pod takes.
 pub fn host_ports(spec: &PodSpec) -> Box<[HostPort]> {
-    let init = spec.init_containers.iter().flatten();
-    let sidecars = init.filter(|container| container.restart_policy.as_deref() == Some("Always"));
-    let ports = spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten());
     let host_port = |port: &k8s_openapi::api::core::v1::ContainerPort| {
-        let number = u16::try_from(port.host_port?).ok().filter(|number| *number > 0)?;
+        let number = u16::try_from(port.host_port?).ok()?;
         Some(HostPort {
             port: number,
             protocol: port.protocol.as_deref().unwrap_or("TCP").into(),
             address: port.host_ip.as_deref().filter(|address| *address != "0.0.0.0").unwrap_or_default().into(),
         })
     };
-    ports.filter_map(host_port).collect()
+    client::pod::host_ports(spec).filter_map(host_port).collect()
 }
 
 /// A node, or nothing when it cannot be read.

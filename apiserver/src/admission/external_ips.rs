@@ -17,6 +17,7 @@ use api::{
         core::v1::{Container, Node, NodeStatus, Pod, Service, ServiceSpec},
     },
 };
+use apimachinery::facts::pod::is_terminal;
 use apimachinery::node_network::{DEFAULT_PORT, RECORD, Record};
 
 use super::Change;
@@ -158,7 +159,7 @@ fn check_machines(change: &Change<'_>, findings: &mut Findings<'_>) -> Result<()
     }
     visit_others(change, Pod::TYPE, "pods", "\"hostPort\"", |name, pod| {
         let spec = Pod::of(pod).spec();
-        let has_ended = matches!(Pod::of(pod).status().phase(), "Succeeded" | "Failed");
+        let has_ended = is_terminal(Pod::of(pod).status().phase());
         if let Some(addresses) = nodes.get(spec.node_name()).filter(|_| !has_ended) {
             let ports = spec.containers().iter().chain(spec.init_containers()).flat_map(Container::ports);
             let ports = ports.filter(|port| port.host_port() != 0).map(|port| (port.protocol(), port.host_port()));

@@ -1,5 +1,6 @@
 //! What the endpoint controllers read of a pod.
 
+use apimachinery::facts::pod::is_terminal;
 use apimachinery::stored::{Part, StoredObject};
 use apimachinery::view::View as _;
 use apimachinery::view::core::v1::{PodSpec, PodStatus};
@@ -72,7 +73,7 @@ impl Backend {
             ports: ports.collect(),
             is_ready: ready_condition(status).is_some(),
             is_terminating,
-            is_finished: matches!(status.phase(), "Succeeded" | "Failed"),
+            is_finished: is_terminal(status.phase()),
         }
     }
 

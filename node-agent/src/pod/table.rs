@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use apimachinery::facts::pod::is_terminal;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodStatus};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
@@ -42,7 +43,7 @@ pub(crate) struct Entry {
 impl Entry {
     /// Whether the pod has reached a final phase.
     pub(crate) fn is_finished(&self) -> bool {
-        matches!(self.status.phase.as_deref(), Some("Succeeded" | "Failed"))
+        self.status.phase.as_deref().is_some_and(is_terminal)
     }
 
     /// The status of one container.

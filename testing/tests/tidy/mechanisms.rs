@@ -31,3 +31,21 @@ fn kubeconfigs_are_parsed_in_one_place() {
     let found = uses(&["Kubeconfig::from_yaml", "[\"current-context\"]"], &["client/base"]);
     complain("parse the file with `kubeconfig::parse` of client/base", &found);
 }
+
+#[test]
+fn facts_that_guards_check_are_read_in_one_place() {
+    let keys = [
+        "\"volume.beta.kubernetes.io/storage-class",
+        "\"kubernetes.io/ingress.class",
+        "\"storageclass.kubernetes.io/is-default-class",
+        "\"storageclass.beta.kubernetes.io/is-default-class",
+        "\"ingressclass.kubernetes.io/is-default-class",
+        "\"kubernetes.io/config.mirror",
+        "\"container.apparmor.security",
+        "\"container.seccomp.security",
+        "\"seccomp.security",
+        "\"service.beta.kubernetes.io/load-balancer-source-ranges",
+        "\"net.ipv4.tcp_syncookies",
+    ];
+    complain("call the function in apimachinery/src/facts", &uses(&keys, &["apimachinery/src/facts"]));
+}

@@ -55,10 +55,7 @@ pub(super) fn unserved(pod: &Pod, network: &Network, is_built_in: bool) -> Optio
 }
 
 fn port_mappings(pod: &Pod) -> Vec<Value> {
-    let sidecars = client::pod::init_containers(pod).iter().filter(|container| client::pod::is_sidecar(container));
-    let containers = client::pod::containers(pod).iter().chain(sidecars);
-    let ports = containers.flat_map(|container| container.ports.iter().flatten());
-    let mappings = ports.filter(|port| port.host_port.is_some_and(|number| number > 0)).map(|port| {
+    let mappings = pod.spec.iter().flat_map(client::pod::host_ports).map(|port| {
         json!({
             "hostPort": port.host_port,
             "containerPort": port.container_port,

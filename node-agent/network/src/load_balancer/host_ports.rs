@@ -27,8 +27,7 @@ pub(super) fn text((protocol, port): Port) -> String {
 
 /// The `hostPort`s of a pod that has not ended. No socket listens on them.
 pub(super) fn of_pod(pod: &Pod) -> Vec<Port> {
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    let spec = pod.spec.iter().filter(|_| !matches!(phase, Some("Succeeded" | "Failed")));
+    let spec = pod.spec.iter().filter(|_| !client::pod::is_terminal(pod));
     let containers = spec.flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
     let ports = containers.flat_map(|container| container.ports.iter().flatten());
     ports.filter_map(|port| parse((port.protocol.as_deref().unwrap_or("TCP"), port.host_port?))).collect()

@@ -35,10 +35,7 @@ pub(super) type Targets = BTreeMap<Listener, (IpAddr, u16)>;
 /// The host ports of the containers and sidecars of a pod with these addresses; for one that cannot be opened, the reason.
 pub fn of(pod: &Pod, addresses: &[IpAddr]) -> Vec<Result<HostPort, String>> {
     let Some(spec) = &pod.spec else { return Vec::new() };
-    let sidecars =
-        spec.init_containers.iter().flatten().filter(|init| init.restart_policy.as_deref() == Some("Always"));
-    let ports = spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten());
-    let asked = ports.filter_map(|port| Some((port, port.host_port.filter(|number| *number != 0)?)));
+    let asked = client::pod::host_ports(spec).filter_map(|port| Some((port, port.host_port?)));
     let mut found = Vec::new();
     for (port, number) in asked {
         let explain = |why: String| format!("hostPort {number} is not opened: {why}");

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use apimachinery::facts::pod::is_terminal;
 use client::pod;
 use k8s_openapi::api::core::v1::Pod;
 
@@ -32,9 +33,10 @@ impl Peer {
             let protocol = protocol_number(port.protocol.as_deref())?;
             Some((port.name.clone()?, protocol, u16::try_from(port.container_port).ok()?))
         });
-        let status = pod.status.as_ref().filter(|status| {
-            !pod::is_host_network(pod) && !matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"))
-        });
+        let status = pod
+            .status
+            .as_ref()
+            .filter(|status| !pod::is_host_network(pod) && !status.phase.as_deref().is_some_and(is_terminal));
         let addresses = status.into_iter().flat_map(|status| status.pod_ips.iter().flatten());
         Self {
             uid: pod::uid(pod).to_owned(),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use apimachinery::facts::pod::MIRROR;
 use apimachinery::view::{View as _, core::v1 as view};
 use client::manifests::{Directory, File, Object, Problem};
 use k8s_openapi::api::core::v1::{Pod, Toleration};
@@ -12,8 +13,6 @@ use super::{Pods, same_name};
 use crate::base::options::PodValidator;
 use crate::pod::{name, uid};
 
-/// On a mirror pod: the UID of its static pod.
-pub(super) const MIRROR: &str = "kubernetes.io/config.mirror";
 const FILE: &str = "kontiki.io/static-pod-file";
 /// The fields of the metadata that are taken from the file.
 const METADATA: [&str; 4] = ["name", "namespace", "labels", "annotations"];

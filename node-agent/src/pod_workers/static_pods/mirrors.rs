@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::collect::CollectMap as _;
+use apimachinery::facts::pod::MIRROR;
 use client::changes::Change;
 use client::manifests::Problem;
 use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
@@ -14,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::files::{MIRROR, file_of};
+use super::files::file_of;
 use super::{Inputs, Pods, StaticPods, same_name};
 use crate::base::api_errors::{Unavailable as _, is_unauthorized};
 use crate::pod::api::PodApi;

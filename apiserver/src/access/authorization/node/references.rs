@@ -6,9 +6,8 @@ use api::view::{
         Container, LocalObjectReference, PersistentVolumeSpec, Pod, PodSpec, SecretReference, Volume, VolumeProjection,
     },
 };
-
-/// The annotation of a pod that stands for one which an agent runs from a file.
-pub(crate) const MIRROR: &str = "kubernetes.io/config.mirror";
+pub(crate) use apimachinery::facts::pod::MIRROR;
+use apimachinery::facts::pod::ephemeral_claim_name;
 
 /// The containers, then the init containers and the ephemeral ones.
 pub(crate) fn containers(spec: PodSpec<'_>) -> impl Iterator<Item = Container<'_>> {
@@ -88,7 +87,7 @@ fn secret_refs(volume: Volume<'_>) -> [LocalObjectReference<'_>; 7] {
 pub(crate) fn claim_of(pod: Pod<'_>, volume: Volume<'_>) -> Option<String> {
     if volume.ephemeral().is_set() {
         let name = pod.metadata().name();
-        return (!name.is_empty()).then(|| format!("{name}-{}", volume.name()));
+        return (!name.is_empty()).then(|| ephemeral_claim_name(name, volume.name()));
     }
     Some(volume.persistent_volume_claim().present()?.claim_name().to_owned())
 }

@@ -68,7 +68,7 @@ pub(super) fn check_all<'a>(
 
 /// The name of the claim that an ephemeral volume gets.
 fn made_claim(volume: Volume<'_>, pod: &str) -> String {
-    format!("{pod}-{}", volume.name())
+    apimachinery::facts::pod::ephemeral_claim_name(pod, volume.name())
 }
 
 /// No other volume may use the claim that is made for an ephemeral one.
