@@ -55,7 +55,7 @@ pub(crate) const REGISTRY: [(Plugin, &str, &str, i64); 19] = [
     (Plugin::NodeResourcesFit, "NodeResourcesFit", "preFilter filter preScore score", 1),
     (Plugin::VolumeRestrictions, "VolumeRestrictions", "preFilter filter", 1),
     (Plugin::NodeVolumeLimits, "NodeVolumeLimits", "preFilter filter", 1),
-    (Plugin::VolumeBinding, "VolumeBinding", "preFilter filter reserve preBind", 1),
+    (Plugin::VolumeBinding, "VolumeBinding", "preFilter filter preScore score reserve preBind", 1),
     (Plugin::VolumeZone, "VolumeZone", "preFilter filter", 1),
     (Plugin::PodTopologySpread, "PodTopologySpread", "preFilter filter preScore score", 2),
     (Plugin::InterPodAffinity, "InterPodAffinity", "preFilter filter preScore score", 2),

@@ -165,6 +165,17 @@ rejections! {
     }
 }
 
+/// The reason for a node on which a required CSI driver has not registered. [`Rejection`] is exhaustive and released, so it
+/// cannot get this as a variant.
+pub(crate) fn driver_missing(driver: &str) -> String {
+    format!("{driver} CSI driver is not installed on the node")
+}
+
+/// What follows [`PREEMPTION`] when a node has suitable victims.
+pub(crate) fn placement_found(node: &str, victims: usize) -> String {
+    format!("found a potential placement for pod on node {node}, preempting {victims} victims")
+}
+
 /// The texts between the pieces of a sentence, if it consists of these pieces.
 fn fields<'a, const N: usize>(sentence: &'a str, start: &str, after: [&str; N]) -> Option<[&'a str; N]> {
     let (mut rest, mut found) = (sentence.strip_prefix(start)?, [""; N]);

@@ -18,7 +18,7 @@ use crate::plugins::dynamic_resources::{DevicePlan, Release};
 use crate::plugins::volume_binding::Advice;
 use crate::preemption::{Preemption, Victim, preempt};
 use crate::queue::{Event, Interest, Queue};
-use crate::rejection::PREEMPTION;
+use crate::rejection::{PREEMPTION, placement_found};
 use crate::selectors::Labels;
 use crate::snapshot::{Choice, NodeFacts, Snapshot};
 
@@ -306,7 +306,10 @@ impl State {
     fn refuse(&mut self, uid: &str, pod: &Arc<PodInfo>, refused: Refused, now: Instant) -> Waiting {
         let Refused { message, interest, preemption, advice, releases } = refused;
         let (message, victims) = match preemption {
-            Some(Preemption::Possible { node, victims }) => (message, self.reserve(uid, pod, &node, victims, now)),
+            Some(Preemption::Possible { node, victims }) => {
+                let found = placement_found(&node, victims.len());
+                (format!("{message}{PREEMPTION}{found}"), self.reserve(uid, pod, &node, victims, now))
+            }
             Some(Preemption::NotEligible(why)) => (format!("{message}{PREEMPTION}{why}"), Vec::new()),
             Some(Preemption::Impossible(why)) => {
                 self.nominate(uid, None, now);

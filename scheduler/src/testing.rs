@@ -265,7 +265,7 @@ impl Cluster {
         nodes.iter().map(|node| node.facts.name.to_string()).zip(attempt.scores(&nodes)).collect()
     }
 
-    fn decoded(&self, pod: &Value) -> (Arc<crate::facts::PodInfo>, PodSpec) {
+    pub(crate) fn decoded(&self, pod: &Value) -> (Arc<crate::facts::PodInfo>, PodSpec) {
         let entry = self.caches.pods.get(&Key::new(naive::text(&pod["metadata"]["namespace"]), naive::name(pod)));
         (entry.unwrap().projection.clone().unwrap(), serde_json::from_value(pod["spec"].clone()).unwrap())
     }

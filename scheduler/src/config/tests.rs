@@ -43,7 +43,7 @@ fn a_single_extension_point_overrides_multi_point() {
     let scores: Vec<String> = profile.scores.iter().map(|(plugin, weight)| format!("{plugin:?}={weight}")).collect();
     assert_eq!(
         scores.join(" "),
-        "ImageLocality=5 NodeAffinity=7 NodeResourcesFit=1 InterPodAffinity=2 DynamicResources=2 \
+        "ImageLocality=5 NodeAffinity=7 NodeResourcesFit=1 VolumeBinding=1 InterPodAffinity=2 DynamicResources=2 \
          NodeResourcesBalancedAllocation=1"
     );
     assert!(

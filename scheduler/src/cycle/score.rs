@@ -43,6 +43,8 @@ impl Attempt<'_> {
             Plugin::NodeResourcesFit => Some(targets.map(|target| profile.fit.score(facts, target)).collect()),
             Plugin::NodeResourcesBalancedAllocation => balanced_allocation::applies(&profile.balanced, facts)
                 .then(|| targets.map(|target| balanced_allocation::score(&profile.balanced, facts, target)).collect()),
+            Plugin::VolumeBinding => (!pod.volumes.claims.is_empty())
+                .then(|| targets.map(|target| self.claims.score(target.facts)).collect()),
             Plugin::PodTopologySpread => cycle.spread.score(nodes),
             Plugin::InterPodAffinity => {
                 inter_pod_affinity::score(pod, cycle.snapshot, placed_terms, profile.pod_affinity, nodes)

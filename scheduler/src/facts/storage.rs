@@ -87,6 +87,8 @@ pub(crate) struct Capacity {
     pub(crate) nodes: Selector,
     /// The largest volume that can be created.
     pub(crate) bytes: i64,
+    /// The room for all new volumes together.
+    pub(crate) free: i64,
 }
 
 /// A VolumeAttachment of a PersistentVolume.
@@ -96,8 +98,16 @@ pub(crate) struct Attachment {
     pub(crate) volume: String,
 }
 
-/// How many volumes of each driver a node can have attached.
-pub(crate) type Limits = BTreeMap<String, usize>;
+/// A CSIDriver.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Driver {
+    pub(crate) publishes_capacity: bool,
+    /// `preventPodSchedulingIfMissing`: its volumes go only to nodes on which it has registered.
+    pub(crate) must_be_registered: bool,
+}
+
+/// The drivers that have registered on a node, each with the most volumes that it can attach there.
+pub(crate) type Limits = BTreeMap<String, Option<usize>>;
 
 pub(crate) fn claim(object: &StoredObject) -> Option<Arc<Claim>> {
     Some(Arc::new(Claim::new(&decode(object, decoders::persistent_volume_claim)?)))
@@ -132,9 +142,12 @@ fn topology(term: &TopologySelectorTerm) -> LabelSelector {
     all.map(|one| Requirement { key: one.key.clone(), operator: Operator::In(one.values.clone()) }).collect()
 }
 
-/// Whether a CSIDriver publishes its capacity.
-pub(crate) fn driver(object: &StoredObject) -> bool {
-    decode(object, decoders::csi_driver).is_some_and(|driver| driver.spec.storage_capacity == Some(true))
+pub(crate) fn driver(object: &StoredObject) -> Option<Driver> {
+    let spec = decode(object, decoders::csi_driver)?.spec;
+    Some(Driver {
+        publishes_capacity: spec.storage_capacity == Some(true),
+        must_be_registered: spec.prevent_pod_scheduling_if_missing == Some(true),
+    })
 }
 
 /// Nothing if no node can use it.
@@ -143,15 +156,16 @@ pub(crate) fn capacity(object: &StoredObject) -> Option<Capacity> {
     Some(Capacity {
         nodes: Selector::parse(capacity.node_topology.as_ref()?)?,
         bytes: storage::bytes(capacity.maximum_volume_size.as_ref().or(capacity.capacity.as_ref())?),
+        free: storage::bytes(capacity.capacity.as_ref().or(capacity.maximum_volume_size.as_ref())?),
         class: capacity.storage_class_name,
     })
 }
 
-/// Nothing if no driver of the CSINode has a limit.
+/// Nothing if the CSINode has no driver.
 pub(crate) fn limits(object: &StoredObject) -> Option<Limits> {
     let drivers = decode(object, decoders::csi_node)?.spec.drivers.into_iter();
     let limits: Limits = drivers
-        .filter_map(|driver| Some((driver.name, usize::try_from(driver.allocatable?.count?).ok()?)))
+        .map(|driver| (driver.name, driver.allocatable.and_then(|limit| usize::try_from(limit.count?).ok())))
         .collect_map();
     (!limits.is_empty()).then_some(limits)
 }

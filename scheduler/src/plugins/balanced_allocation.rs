@@ -1,4 +1,4 @@
-//! NodeResourcesBalancedAllocation: prefers nodes whose resource usage stays balanced.
+//! NodeResourcesBalancedAllocation: prefers nodes whose balance of resource usage the pod improves most.
 
 use crate::plugin::{Cycle, SCORE_MAX, Score, Target};
 use crate::resources::Resource;
@@ -29,13 +29,27 @@ pub(crate) fn applies(resources: &[Resource], pod: &PodFacts) -> bool {
     resources.iter().any(|resource| resource.of(&pod.requests) > 0)
 }
 
-/// 100 less the standard deviation of the requested shares, in percent.
+/// From 50 to 100, and 75 if the pod leaves the node's balance as it is.
 pub(crate) fn score(resources: &[Resource], pod: &PodFacts, target: Target<'_>) -> i64 {
+    let before = balance(resources, pod, target, Moment::BeforePod);
+    let after = balance(resources, pod, target, Moment::WithPod);
+    SCORE_MAX / 2 + (SCORE_MAX / 2 + after - before) / 2
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Moment {
+    BeforePod,
+    WithPod,
+}
+
+/// 100 less the standard deviation of the requested shares, in percent.
+pub(crate) fn balance(resources: &[Resource], pod: &PodFacts, target: Target<'_>, moment: Moment) -> i64 {
     let (mut count, mut sum, mut squares) = (0, 0, 0);
     for resource in resources {
         let (wanted, all) = (resource.of(&pod.requests), resource.of(&target.facts.allocatable));
         if resource.is_scored(wanted, all) {
-            let share = share(resource.of(&target.info.requested).saturating_add(wanted), all, WHOLE);
+            let added = if moment == Moment::WithPod { wanted } else { 0 };
+            let share = share(resource.of(&target.info.requested).saturating_add(added), all, WHOLE);
             (count, sum, squares) = (count + 1, sum + share, squares + share * share);
         }
     }

@@ -14,7 +14,9 @@ const BYTES_MAX: i64 = 1000 << 20;
 /// The scores of the nodes; `None` if no node has any of the images.
 pub(crate) fn score(spec: &PodSpec, snapshot: &Snapshot, nodes: &[NodeRef<'_>]) -> Option<Vec<i64>> {
     let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
-    let names: Vec<&str> = containers.map(|container| container.image.as_deref().unwrap_or_default()).collect();
+    let of_containers = containers.map(|container| container.image.as_deref().unwrap_or_default());
+    let of_volumes = spec.volumes.iter().flatten().filter_map(|volume| volume.image.as_ref()?.reference.as_deref());
+    let names: Vec<&str> = of_containers.chain(of_volumes).collect();
     let present: Vec<_> = names.iter().filter_map(|name| snapshot.image(&with_tag(name))).collect();
     if present.is_empty() {
         return None;

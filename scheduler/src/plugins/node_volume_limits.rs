@@ -1,4 +1,5 @@
-//! NodeVolumeLimits: a node gets no more volumes of a CSI driver than its CSINode allows.
+//! NodeVolumeLimits: a node gets no more volumes of a CSI driver than its CSINode allows, and none of a driver that
+//! must have registered there first.
 
 use std::collections::BTreeSet;
 
@@ -6,8 +7,8 @@ use client::Key;
 use client::storage::CsiVolume;
 
 use crate::facts::PodInfo;
-use crate::plugin::Refusal;
-use crate::rejection::Rejection;
+use crate::plugin::{Reason, Refusal};
+use crate::rejection::{Rejection, driver_missing};
 use crate::snapshot::{NodeInfo, Snapshot, Storage};
 
 /// A volume of a driver. One that is still to be created is known by its claim.
@@ -38,16 +39,26 @@ pub(crate) fn filter(pod: &PodInfo, snapshot: &Snapshot, node: &str, info: &Node
         return None;
     }
     let storage = &snapshot.storage;
-    let limits = storage.limits.get(node)?;
-    let wanted: Vec<_> = volumes(pod, storage).filter(|(driver, _)| limits.contains_key(*driver)).collect();
+    let registered = storage.limits.get(node);
+    let is_missing = |name: &str| {
+        storage.drivers.get(name).is_some_and(|driver| driver.must_be_registered)
+            && !registered.is_some_and(|drivers| drivers.contains_key(name))
+    };
+    if let Some((driver, _)) = volumes(pod, storage).find(|(driver, _)| is_missing(driver)) {
+        return Some(Refusal { reasons: vec![Reason(driver_missing(driver))], resolvable: false });
+    }
+
+    let limits = registered?;
+    let limited = volumes(pod, storage).filter_map(|(driver, volume)| Some((driver, volume, (*limits.get(driver)?)?)));
+    let wanted: Vec<_> = limited.collect();
     if wanted.is_empty() {
         return None;
     }
     // A volume whose pod is gone counts until it is detached.
     let attached = storage.attached_to(node).into_iter().filter_map(|volume| volume.csi.as_ref().map(counted));
     let mut all: BTreeSet<_> = snapshot.pods_of(info).flat_map(|pod| volumes(pod, storage)).chain(attached).collect();
-    let exceeds = wanted.into_iter().any(|(driver, volume)| {
-        all.insert((driver, volume)) && all.iter().filter(|(other, _)| *other == driver).count() > limits[driver]
+    let exceeds = wanted.into_iter().any(|(driver, volume, limit)| {
+        all.insert((driver, volume)) && all.iter().filter(|(other, _)| *other == driver).count() > limit
     });
     exceeds.then(|| Refusal::resolvable(Rejection::VolumeLimit))
 }

@@ -1,12 +1,15 @@
 //! VolumeBinding: a node must reach the pod's bound volumes, and have or be able to get a volume for each claim that waits for it.
+//! Among such nodes, it prefers those whose storage the claims fill least.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use client::storage::{Claim, Volume, size_text};
 
+use super::balanced_allocation::share;
 use crate::facts::PodInfo;
 use crate::facts::storage::Class;
-use crate::plugin::{Reason, Refusal};
+use crate::plugin::{Reason, Refusal, SCORE_MAX};
 use crate::rejection::{ADVICE, Rejection, escaped};
 use crate::snapshot::{Choice, NodeFacts, Storage};
 
@@ -29,6 +32,13 @@ struct Delayed<'a> {
     claim: &'a Arc<Claim>,
     class: &'a Class,
     source: Source<'a>,
+}
+
+/// The bytes that a pod's claims of one class request, and those that a node offers for them.
+#[derive(Clone, Copy, Default)]
+struct Demand {
+    requested: i64,
+    offered: i64,
 }
 
 enum Source<'a> {
@@ -114,12 +124,40 @@ impl<'a> Claims<'a> {
         Ok(choices)
     }
 
+    /// The percentage of the offered storage that the claims leave free, averaged over their classes. As in Kubernetes, the
+    /// offer is that of the existing volumes if any is chosen, and otherwise the capacity for new ones.
+    pub(crate) fn score(&self, node: &NodeFacts) -> i64 {
+        let choices = self.choose(node).unwrap_or_default();
+        let has_existing = choices.iter().any(|choice| choice.volume.is_some());
+
+        let mut classes: BTreeMap<&str, Demand> = BTreeMap::new();
+        for (Choice { claim, volume }, delayed) in choices.iter().zip(&self.delayed) {
+            let request = &claim.request;
+            let known = classes.get(&*request.class).copied().unwrap_or_default();
+            let offered = match volume {
+                Some(volume) => Some(known.offered.saturating_add(volume.offer.bytes)),
+                None if has_existing || !self.is_tracked(delayed.class) => None,
+                None => self.storage.room_for(&request.class, request.bytes, &node.labels).map(|room| room.free),
+            };
+            if let Some(offered) = offered {
+                let requested = known.requested.saturating_add(request.bytes);
+                classes.insert(&request.class, Demand { requested, offered });
+            }
+        }
+
+        let offers = classes.values().filter(|demand| demand.offered > 0);
+        let sum: i64 = offers.map(|demand| SCORE_MAX - share(demand.requested, demand.offered, SCORE_MAX)).sum();
+        sum / i64::try_from(classes.len().max(1)).unwrap_or(i64::MAX)
+    }
+
     fn is_tracked(&self, class: &Class) -> bool {
-        class.provisioner.as_ref().is_some_and(|driver| self.storage.tracked.contains(driver))
+        let driver = class.provisioner.as_ref().and_then(|name| self.storage.drivers.get(name));
+        driver.is_some_and(|driver| driver.publishes_capacity)
     }
 
     fn has_room(&self, claim: &Claim, class: &Class, node: &NodeFacts) -> bool {
-        !self.is_tracked(class) || self.storage.has_room(&claim.request.class, claim.request.bytes, &node.labels)
+        !self.is_tracked(class)
+            || self.storage.room_for(&claim.request.class, claim.request.bytes, &node.labels).is_some()
     }
 
     /// What to do about the claims that no node at all can serve.

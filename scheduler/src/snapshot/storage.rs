@@ -1,13 +1,13 @@
 //! The claims, volumes and storage classes of a snapshot, with what the scheduler has chosen for claims that are not bound yet.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use apimachinery::selector::Operator;
 use client::Key;
 use client::storage::{AccessModes, Claim, Volume};
 
-use crate::facts::storage::{Attachment, Capacity, Class, Limits, PodVolumes};
+use crate::facts::storage::{Attachment, Capacity, Class, Driver, Limits, PodVolumes};
 use crate::selectors::stable_hash;
 
 /// How a claim gets its volume on a node.
@@ -35,8 +35,7 @@ type Capacities = BTreeMap<Option<u64>, BTreeMap<Key, Capacity>>;
 pub(crate) struct Storage {
     pub(crate) claims: HashMap<Key, Arc<Claim>>,
     pub(crate) classes: HashMap<String, Arc<Class>>,
-    /// The drivers that publish their capacity.
-    pub(crate) tracked: HashSet<String>,
+    pub(crate) drivers: HashMap<String, Driver>,
     /// By node.
     pub(crate) limits: HashMap<String, Limits>,
     volumes: HashMap<String, Arc<Volume>>,
@@ -124,12 +123,12 @@ impl Storage {
         }
     }
 
-    /// Whether a volume of this class and size can be created for a node with these labels.
-    pub(crate) fn has_room(&self, class: &str, bytes: i64, labels: &BTreeMap<String, String>) -> bool {
-        let Some(capacities) = self.capacities.get(class) else { return false };
+    /// A capacity from which a volume of this class and size can be created for a node with these labels.
+    pub(crate) fn room_for(&self, class: &str, bytes: i64, labels: &BTreeMap<String, String>) -> Option<&Capacity> {
+        let capacities = self.capacities.get(class)?;
         let anchors = labels.iter().map(|label| Some(stable_hash(&label))).chain([None]);
         let mut candidates = anchors.filter_map(|anchor| capacities.get(&anchor)).flat_map(BTreeMap::values);
-        candidates.any(|capacity| {
+        candidates.find(|capacity| {
             capacity.bytes >= bytes && capacity.nodes.value.matches(|key| labels.get(key).map(String::as_str))
         })
     }

@@ -247,3 +247,32 @@ fn a_large_cluster_scores_a_sample_of_its_nodes_and_still_keeps_replicas_apart()
         }
     }
 }
+
+fn only_score(plugin: &str) -> String {
+    format!("profiles: [{{plugins: {{score: {{disabled: [{{name: '*'}}], enabled: [{{name: {plugin}}}]}}}}}}]")
+}
+
+#[test]
+fn the_balance_score_is_that_of_the_change_which_the_pod_makes() {
+    let memory = pod("memory", "2Gi", "nodeName: a").replace("cpu", "memory");
+    let given = [nodes("a b c"), memory, pod("busy", "1", "nodeName: c"), pod("p", "1", "")];
+    let cluster = cluster(&only_score("NodeResourcesBalancedAllocation"), &given);
+    assert_eq!(Vec::from_iter(cluster.ranking("p").into_values()), [87, 62, 62]);
+}
+
+#[test]
+fn an_image_volume_draws_its_pod_to_the_node_that_has_the_image() {
+    let user = pod("p", "0", "volumes: [{name: v, image: {reference: 'model:1'}}]");
+    let mut cluster = cluster(&only_score("ImageLocality"), &[nodes("a b"), user]);
+    let images = json!([{"names": ["model:1"], "sizeBytes": 2000 << 20}]);
+    cluster.edit("Node", "b", |node| node["status"]["images"] = images);
+    assert_eq!(Vec::from_iter(cluster.ranking("p").into_values()), [0, 49]);
+}
+
+#[test]
+fn a_preemptor_is_told_where_it_is_to_run() {
+    let mut cluster = cluster("", &[nodes("a"), pod("low", "2", "nodeName: a"), pod("high", "1", "priority: 1")]);
+    let Some((_, Verdict::Wait(waiting))) = cluster.cycle() else { panic!("the pod does not wait") };
+    let found = "1 Insufficient cpu. preemption: found a potential placement for pod on node a, preempting 1 victims";
+    assert!(waiting.message.ends_with(found), "{}", waiting.message);
+}

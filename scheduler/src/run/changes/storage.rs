@@ -11,14 +11,14 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::{Sink, after, forward};
-use crate::facts::storage::{self as facts, Attachment, CLAIMS, Capacity, Class, Limits, VOLUMES};
+use crate::facts::storage::{self as facts, Attachment, CLAIMS, Capacity, Class, Driver, Limits, VOLUMES};
 
 #[derive(Clone)]
 pub(crate) struct StorageCaches {
     pub(crate) claims: Cache<Option<Arc<Claim>>>,
     pub(crate) volumes: Cache<Option<Arc<Volume>>>,
     pub(crate) classes: Cache<Option<Arc<Class>>>,
-    pub(crate) drivers: Cache<bool>,
+    pub(crate) drivers: Cache<Option<Driver>>,
     pub(crate) capacities: Cache<Option<Capacity>>,
     pub(crate) limits: Cache<Option<Limits>>,
     pub(crate) attachments: Cache<Option<Attachment>>,
@@ -62,11 +62,7 @@ impl StorageCaches {
                 state.storage_changed(true, now, |storage| set(&mut storage.classes, &change.key.name, after(change)));
             }),
             forward(&self.drivers, sink, |state, change, now| {
-                state.storage_changed(true, now, |storage| {
-                    storage.tracked.remove(&*change.key.name);
-                    let is_tracked = change.after.as_ref().is_some_and(|driver| driver.projection);
-                    storage.tracked.extend(is_tracked.then(|| change.key.name.to_string()));
-                });
+                state.storage_changed(true, now, |storage| set(&mut storage.drivers, &change.key.name, after(change)));
             }),
             forward(&self.capacities, sink, |state, change, now| {
                 let (before, after) = (before(change), after(change));

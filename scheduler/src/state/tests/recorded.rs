@@ -1,10 +1,15 @@
 //! Generated clusters beside kube-scheduler 1.34, whose decisions `tools/record-scheduler` recorded.
 //!
 //! Each pod is tried alone. It must get the same message, the same victims on the same node, or a node that is among the
-//! best here: that compares the scores too.
+//! best here: that compares the scores too. The one score that has changed since for these pods is converted back.
+
+use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use crate::plugin::Target;
+use crate::plugins::balanced_allocation::{self, Moment};
+use crate::resources::Resource;
 use crate::state::Verdict;
 use crate::testing::generate::Generator;
 use crate::testing::naive::name;
@@ -20,6 +25,21 @@ fn case(seed: u64) -> (Vec<Value>, Vec<Value>) {
     (random.cluster(), (0..PODS).map(|_| random.pod(100)).collect())
 }
 
+/// Before 1.36, NodeResourcesBalancedAllocation scored the balance with the pod, and not how much the pod changes it.
+fn ranking_of_1_34(cluster: &Cluster, pod: &Value) -> BTreeMap<String, i64> {
+    let resources = [Resource::Cpu, Resource::Memory];
+    let (info, _) = cluster.decoded(pod);
+    let facts = &info.placed.facts;
+    let mut ranking = cluster.ranking(name(pod));
+    let state = cluster.state();
+    for (node, total) in ranking.iter_mut().filter(|_| balanced_allocation::applies(&resources, facts)) {
+        let target = Target::of(state.snapshot.nodes.named(node).unwrap());
+        *total -= balanced_allocation::score(&resources, facts, target);
+        *total += balanced_allocation::balance(&resources, facts, target, Moment::WithPod);
+    }
+    ranking
+}
+
 #[test]
 fn decisions_are_those_of_kube_scheduler() {
     if let Some(path) = std::env::var_os("KONTIKI_SCHEDULER_CASES") {
@@ -33,7 +53,7 @@ fn decisions_are_those_of_kube_scheduler() {
             for object in objects.iter().chain([&pod]) {
                 cluster.apply(object.clone());
             }
-            let ranking = cluster.ranking(name(&pod));
+            let ranking = ranking_of_1_34(&cluster, &pod);
             let best = ranking.iter().filter(|(_, score)| Some(*score) == ranking.values().max());
             let accepted: Vec<String> = match cluster.cycle().unwrap().1 {
                 Verdict::Bind(_) => best.map(|(node, _)| format!(" -> {node}")).collect(),

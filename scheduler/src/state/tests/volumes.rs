@@ -190,3 +190,36 @@ fn zone_labels_and_inline_disks_restrict_the_nodes() {
     cluster.add(&[disk("q", true), disk("r", true), disk("s", false)].concat());
     assert_eq!(settle(&mut cluster), "q -> a\nr -> a\ns: 0/1 nodes are available: 1 node(s) had no available disk.");
 }
+
+#[test]
+fn a_pod_waits_for_its_driver_only_if_the_driver_asks_for_that() {
+    let given = |spec: &str| {
+        let driver = object("CSIDriver", "d", &format!("spec: {{{spec}}}"));
+        let other = object("CSINode", "a", "spec: {drivers: [{name: other, nodeID: a}]}");
+        cluster(
+            "",
+            &[nodes("a b"), class("d", LATE), driver, other, claim("c", "1Gi", "ReadWriteOnce"), user("p", "c", "")],
+        )
+    };
+    assert!(settle(&mut given("preventPodSchedulingIfMissing: false")).starts_with("p reserves"));
+
+    let mut cluster = given("preventPodSchedulingIfMissing: true");
+    assert_eq!(settle(&mut cluster), "p: 0/2 nodes are available: 2 d CSI driver is not installed on the node.");
+    cluster.add(&object("CSINode", "b", "spec: {drivers: [{name: d, nodeID: b}]}"));
+    assert_eq!(settle(&mut cluster), "p reserves [c=b]");
+}
+
+#[test]
+fn nodes_score_by_the_storage_that_the_claims_leave_free() {
+    let scores = |is_published: bool, volumes: String| {
+        let driver = object("CSIDriver", "d", &format!("spec: {{storageCapacity: {is_published}}}"));
+        let room =
+            [("a", "4Gi"), ("b", "20Gi")].map(|(node, free)| capacity(node, "2Gi").replace("1Pi", free)).concat();
+        let claims = ["c", "e"].map(|name| claim(name, "1Gi", "ReadWriteOnce")).concat();
+        let given = [nodes("a b"), class("d", LATE), driver, room, claims, volumes, user("p", "c e", "")];
+        Vec::from_iter(cluster(&only_score("VolumeBinding"), &given).ranking("p").into_values())
+    };
+    assert_eq!(scores(true, String::new()), [50, 90]);
+    assert_eq!(scores(false, String::new()), [0, 0]);
+    assert_eq!(scores(true, volume("v", "4Gi", "a")), [75, 90]);
+}
