@@ -47,8 +47,7 @@ fn status(set: &Set<'_>, before: &StatefulSetStatus) -> StatefulSetStatus {
         conditions: before.conditions.clone(),
     };
     let wanted = set.spec().replicas.unwrap_or(1);
-    let rolls = set.strategy().and_then(|strategy| strategy.type_.as_deref()) != Some("OnDelete");
-    if rolls && [updated, status.replicas, status.ready_replicas.unwrap_or_default()] == [wanted; 3] {
+    if [updated, status.replicas, status.ready_replicas.unwrap_or_default()] == [wanted; 3] {
         status.current_revision = status.update_revision.clone();
         status.current_replicas = status.updated_replicas;
     }

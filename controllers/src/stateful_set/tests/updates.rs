@@ -137,6 +137,18 @@ fn pods_are_updated_when_somebody_deletes_them() {
 }
 
 #[test]
+fn an_update_by_deletion_ends_with_the_last_old_pod() {
+    let pods: String = (0..3).map(|ordinal| running(ordinal, "v2")).collect();
+    let given = rolling("updateStrategy: {type: OnDelete}") + &pods;
+    crate::testing::check_lines(
+        &CONTROLLER,
+        SET,
+        &[given],
+        &[r#"statefulsets.apps/status…"currentRevision":"web-v2""#],
+    );
+}
+
+#[test]
 fn as_many_as_may_be_unavailable_are_updated_at_once() {
     let set = rolling("updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0, maxUnavailable: 70%}}");
     let all = running(0, "v1") + &running(1, "v1") + &running(2, "v1");
