@@ -23,7 +23,6 @@ use axum::body::Body;
 use axum::response::Response;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256, Sha512};
@@ -156,29 +155,34 @@ impl Documents {
 }
 
 /// Answers the root and everything below `/api` and `/apis` that is no resource; nothing for any other path.
-pub(crate) fn path(catalog: &Catalog, advertised: SocketAddr, info: &RequestInfo, parts: &Parts) -> Option<Response> {
-    let path = info.path.trim_end_matches('/');
+pub(crate) fn path(
+    catalog: &Catalog,
+    advertised: SocketAddr,
+    info: &RequestInfo,
+    headers: &HeaderMap,
+) -> Option<Response> {
+    let path = info.path().trim_end_matches('/');
     let documents = catalog.discovery.get_or_init(|| Documents::new(catalog));
-    for accepted in accepted(&parts.headers) {
+    for accepted in accepted(headers) {
         for (version, content_type) in AGGREGATED_VERSIONS {
             if accepted == content_type
                 && let Some(document) = documents.aggregated.get(&(path, version))
             {
-                return Some(document.answer(content_type, &parts.headers));
+                return Some(document.answer(content_type, headers));
             }
         }
     }
     if path == "/api" {
         let address = json!({ "clientCIDR": "0.0.0.0/0", "serverAddress": advertised });
         let versions = json!({ "kind": "APIVersions", "versions": ["v1"], "serverAddressByClientCIDRs": [address] });
-        return Some(Document::new(versions.to_string()).answer("application/json", &parts.headers));
+        return Some(Document::new(versions.to_string()).answer("application/json", headers));
     }
     let document = documents.plain.get(path)?;
-    if accepted(&parts.headers).next().is_some_and(|first| first == "application/yaml") {
+    if accepted(headers).next().is_some_and(|first| first == "application/yaml") {
         let yaml = Document::new(api::yaml::from_json(document.body.to_vec()));
-        return Some(yaml.answer("application/yaml", &parts.headers));
+        return Some(yaml.answer("application/yaml", headers));
     }
-    Some(document.answer("application/json", &parts.headers))
+    Some(document.answer("application/json", headers))
 }
 
 /// What the client accepts, in its own order, without spaces and weights.
@@ -338,7 +342,7 @@ mod tests {
             request = request.header(*name, *value);
         }
         let (parts, ()) = request.body(()).unwrap().into_parts();
-        path(&BY_DEFAULT, ([10, 0, 0, 1], 6443).into(), &RequestInfo::new(&Method::GET, &parts.uri), &parts)
+        path(&BY_DEFAULT, ([10, 0, 0, 1], 6443).into(), &RequestInfo::new(&Method::GET, &parts.uri), &parts.headers)
     }
 
     fn content_type(response: &Response) -> &str {

@@ -6,6 +6,7 @@ pub(crate) mod flow_control;
 pub(crate) mod info;
 pub(crate) mod negotiation;
 pub(crate) mod options;
+pub(crate) mod query;
 pub(crate) mod route;
 pub(crate) mod timeout;
 pub(crate) mod upgrade;

@@ -6,4 +6,5 @@ pub(crate) mod convert;
 pub(crate) mod field_manager;
 pub(crate) mod heartbeat;
 pub(crate) mod prepare;
+pub(crate) mod target;
 pub(crate) mod write;

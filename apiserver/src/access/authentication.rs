@@ -126,23 +126,25 @@ impl Authenticator {
     }
 
     /// The caller, if that is known without waiting. After a 401, [`Self::retry`] may still find it.
-    fn authenticate(&self, parts: &mut Parts) -> Result<Arc<UserInfo>> {
+    fn authenticate(&self, info: &RequestInfo, parts: &mut Parts) -> Result<Arc<UserInfo>> {
         // Taken out whoever calls: a connection to an agent passes on what is left.
         let offered = websocket::take_token(&mut parts.headers);
         // A revoked client has to find a ready master, to be told by it.
-        if let Some(peer) = parts.extensions.get::<Arc<Peer>>().filter(|_| !is_health_path(parts.uri.path())) {
+        if let Some(peer) = parts.extensions.get::<Arc<Peer>>().filter(|_| !is_health(info)) {
             self.peers.check(peer).map_err(|refusal| Status::failure(Reason::Unauthorized, refusal))?;
         }
         if let Some(user) = parts.extensions.get::<Arc<UserInfo>>() {
             return Ok(user.clone());
         }
-        let token = match bearer(&parts.headers) {
+        if let Some(unreadable) = parts.extensions.get::<x509::UnreadableSubject>() {
+            return Err(Status::failure(Reason::Unauthorized, unreadable.to_string()).into());
+        }
+        let token = match bearer(&parts.headers)? {
             Some(token) => Some(token.to_owned()),
             None => offered?,
         };
         let Some(token) = token else {
-            let path = parts.uri.path();
-            if !is_health_path(path) && self.issuers.load().as_ref().is_some_and(|it| !it.allows_anonymous(path)) {
+            if !is_health(info) && self.issuers.load().as_ref().is_some_and(|it| !it.allows_anonymous(info.path())) {
                 return Err(Status::unauthorized().into());
             }
             let groups = vec![UNAUTHENTICATED.to_owned()];
@@ -173,8 +175,8 @@ impl Authenticator {
     }
 
     /// The caller of a request, or 401.
-    pub(crate) async fn identify(&self, parts: &mut Parts) -> Result<Arc<UserInfo>> {
-        match self.authenticate(parts) {
+    pub(crate) async fn identify(&self, info: &RequestInfo, parts: &mut Parts) -> Result<Arc<UserInfo>> {
+        match self.authenticate(info, parts) {
             Err(error) => Box::pin(self.retry(parts, error)).await,
             user => user,
         }
@@ -315,19 +317,17 @@ fn is_over(object: &StoredObject, now: Timestamp) -> bool {
     end.is_some_and(|end| end.checked_add(AFTER_END).is_ok_and(|end| end < now))
 }
 
-fn bearer(headers: &HeaderMap) -> Option<&str> {
-    let value = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
-    let (scheme, token) = value.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
+/// The token of the `Authorization` header. As in Kubernetes, a header of another scheme is no credential.
+fn bearer(headers: &HeaderMap) -> Result<Option<&str>> {
+    let Some(value) = headers.get(header::AUTHORIZATION) else { return Ok(None) };
+    let value = std::str::from_utf8(value.as_bytes()).map_err(|_| Status::unauthorized())?;
+    let credential = value.trim().split_once(' ');
+    Ok(credential.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token))
 }
 
 /// The paths that answer everybody, whatever roles there are: probes must not depend on them.
 pub(crate) fn is_health(info: &RequestInfo) -> bool {
-    !info.is_resource && is_health_path(&info.path)
-}
-
-fn is_health_path(path: &str) -> bool {
-    matches!(path, "/healthz" | "/livez" | "/readyz")
+    !info.is_resource() && matches!(info.path(), "/healthz" | "/livez" | "/readyz")
 }
 
 #[cfg(test)]
@@ -348,8 +348,8 @@ mod tests {
     fn the_scheme_of_a_token_is_read_in_any_case() {
         let mut headers = HeaderMap::new();
         headers.insert(header::AUTHORIZATION, http::HeaderValue::from_static("bearer abc"));
-        assert_eq!(bearer(&headers), Some("abc"));
+        assert_eq!(bearer(&headers).unwrap(), Some("abc"));
         headers.insert(header::AUTHORIZATION, http::HeaderValue::from_static("Basic abc"));
-        assert_eq!(bearer(&headers), None);
+        assert_eq!(bearer(&headers).unwrap(), None);
     }
 }

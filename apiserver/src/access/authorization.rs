@@ -7,7 +7,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use api::status::Status;
+use api::status::{Grouped, Status};
 use parking_lot::RwLock;
 
 use crate::{
@@ -19,6 +19,7 @@ use crate::{
     },
 };
 
+pub(crate) mod authorized;
 pub(crate) mod node;
 pub(crate) mod rbac;
 pub(crate) mod webhook;
@@ -60,23 +61,28 @@ pub(crate) struct Attributes<'a> {
 impl<'a> From<&'a RequestInfo> for Attributes<'a> {
     fn from(info: &'a RequestInfo) -> Self {
         Self {
-            verb: info.verb,
-            is_resource: info.is_resource,
-            group: &info.group,
-            namespace: &info.namespace,
-            resource: &info.resource,
-            subresource: &info.subresource,
-            name: &info.name,
-            path: &info.path,
-            selected_node: info.selected("spec.nodeName"),
-            version: &info.version,
-            field_selector: if info.is_narrowed { info.field_selector.as_str() } else { "" },
-            label_selector: if info.is_narrowed { info.label_selector.as_str() } else { "" },
+            verb: info.verb(),
+            is_resource: info.is_resource(),
+            group: info.group(),
+            namespace: info.scope(),
+            resource: info.resource(),
+            subresource: info.subresource(),
+            name: info.name(),
+            path: info.path(),
+            selected_node: info.selected_node(),
+            version: info.version(),
+            field_selector: info.selector("fieldSelector"),
+            label_selector: info.selector("labelSelector"),
         }
     }
 }
 
 impl Attributes<'_> {
+    /// The status that a refused caller gets.
+    pub(crate) fn forbidden(&self, user: &UserInfo) -> Status {
+        Status::forbidden(Grouped::new(self.group, self.resource), self.name, &self.refusal(user))
+    }
+
     /// The sentence a refused caller reads, without the object's name in front.
     pub(crate) fn refusal(&self, user: &UserInfo) -> String {
         if !self.is_resource {

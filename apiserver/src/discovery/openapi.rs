@@ -10,7 +10,6 @@ use api::kind::Kind;
 use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
-use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use jiff::SignedDuration;
 use serde_json::{Value, json};
@@ -130,12 +129,12 @@ fn v2_document(catalog: &Catalog) -> Value {
 }
 
 /// Answers `/openapi/v2`, `/openapi/v3` and what is below it; nothing for any other path.
-pub(crate) fn path(catalog: &Catalog, info: &RequestInfo, parts: &Parts) -> Option<Response> {
-    match info.path.trim_end_matches('/') {
-        "/openapi/v2" => Some(v2(catalog, &parts.headers)),
+pub(crate) fn path(catalog: &Catalog, info: &RequestInfo, headers: &HeaderMap) -> Option<Response> {
+    match info.path().trim_end_matches('/') {
+        "/openapi/v2" => Some(v2(catalog, headers)),
         "/openapi/v3" => {
             let index = catalog.v3_index.get_or_init(|| v3_index(catalog));
-            Some(index.answer("text/plain; charset=utf-8", &parts.headers))
+            Some(index.answer("text/plain; charset=utf-8", headers))
         }
         path => {
             let path = path.strip_prefix("/openapi/v3/")?;
@@ -145,7 +144,7 @@ pub(crate) fn path(catalog: &Catalog, info: &RequestInfo, parts: &Parts) -> Opti
                 _ => return None,
             };
             let (document, hash) = version(catalog, group, own)?;
-            Some(v3(path, document, hash, parts))
+            Some(v3(path, document, hash, info.query().get("hash"), headers))
         }
     }
 }
@@ -161,11 +160,10 @@ fn v2(catalog: &Catalog, headers: &HeaderMap) -> Response {
 }
 
 /// A URL with the right hash never changes its content; one with a wrong hash leads to the right one.
-fn v3(path: &str, document: &Document, hash: &str, parts: &Parts) -> Response {
-    let query = parts.uri.query().unwrap_or_default();
-    match query.split('&').find_map(|pair| pair.strip_prefix("hash=")) {
+fn v3(path: &str, document: &Document, hash: &str, given: Option<&str>, headers: &HeaderMap) -> Response {
+    match given {
         Some(given) if given == hash => {
-            let mut response = document.answer("application/json", &parts.headers);
+            let mut response = document.answer("application/json", headers);
             let expires = (api::clock::now() + IMMUTABLE_FOR).strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
             set(&mut response, header::CACHE_CONTROL, "public, immutable");
             set(&mut response, header::EXPIRES, &expires);
@@ -177,7 +175,7 @@ fn v3(path: &str, document: &Document, hash: &str, parts: &Parts) -> Response {
             set(&mut response, header::LOCATION, &format!("/openapi/v3/{path}?hash={hash}"));
             response
         }
-        None => document.answer("application/json", &parts.headers),
+        None => document.answer("application/json", headers),
     }
 }
 

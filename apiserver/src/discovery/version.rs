@@ -17,7 +17,7 @@ pub(crate) fn git_version() -> String {
 
 /// Answers `/version` and `/version/`; nothing for any other path.
 pub(crate) fn path(info: &RequestInfo) -> Option<Response> {
-    if info.path.trim_end_matches('/') != "/version" {
+    if info.path().trim_end_matches('/') != "/version" {
         return None;
     }
     let body = json!({

@@ -5,32 +5,26 @@
 use std::future::ready;
 
 use api::status::Status;
-use apimachinery::percent;
 use axum::{body::Body, response::Response};
 use futures_util::StreamExt;
-use http::{HeaderMap, HeaderValue, Method, Request, Uri, header, request::Parts};
+use http::{HeaderMap, HeaderValue, Method, Request, Uri, header};
 use hyper::body::Incoming;
 
 use crate::{
+    access::{authentication::impersonation, authorization::authorized::Authorized},
     error::{Error, Result},
     handlers::subresources::relay,
     remote::aggregation::{Backend, Verdict, front_proxy},
     remote::service_dialer::DialError,
-    request::{info::RequestInfo, upgrade, user::UserInfo},
+    request::upgrade,
     server::Server,
 };
 
 /// The client's credentials, and what concerns only its connection to this server.
 const PRIVATE: [&str; 4] = ["authorization", "proxy-authorization", "expect", "host"];
 
-pub(crate) async fn serve(
-    server: &Server,
-    backend: &Backend,
-    info: &RequestInfo,
-    (parts, body): (Parts, Body),
-    user: &UserInfo,
-) -> Result<Response> {
-    check_path(info)?;
+pub(crate) async fn serve(server: &Server, backend: &Backend, received: &Authorized, body: Body) -> Result<Response> {
+    check_path(received)?;
     let (refusal, given_up) = {
         let state = backend.state.lock();
         // Either is enough: the leader may have seen the server first, or may be gone.
@@ -41,13 +35,13 @@ pub(crate) async fn serve(
     if let Some(refusal) = refusal {
         return Err(refusal);
     }
-    let answer = match given_up.run_until_cancelled(send(backend, &parts, body, user)).await {
+    let answer = match given_up.run_until_cancelled(send(backend, received, body)).await {
         Some(answer) => answer?,
         None => return Err(unavailable(backend, "it stopped being available during the request")),
     };
     relay::refuse_redirect(&answer)?;
-    let mut response = relay::answer_to(server, &parts, answer)?;
-    if info.verb == "watch" && response.status().is_success() {
+    let mut response = relay::answer_to(server, received, answer)?;
+    if received.info().verb() == "watch" && response.status().is_success() {
         // Clients open a watch again that has ended, but report one that has broken.
         response.headers_mut().remove(header::CONTENT_LENGTH);
         response = response.map(|body| {
@@ -58,13 +52,13 @@ pub(crate) async fn serve(
     Ok(response)
 }
 
-async fn send(backend: &Backend, parts: &Parts, body: Body, user: &UserInfo) -> Result<http::Response<Incoming>> {
-    let is_read = [Method::GET, Method::HEAD].contains(&parts.method);
-    let first = request(parts, user, (!is_read).then_some(body))?;
+async fn send(backend: &Backend, received: &Authorized, body: Body) -> Result<http::Response<Incoming>> {
+    let is_read = [Method::GET, Method::HEAD].contains(received.method());
+    let first = request(received, (!is_read).then_some(body))?;
     let mut answer = backend.client.send(first).await;
     // A pooled connection may have led to a pod that has just died.
-    if is_read && !upgrade::is_upgrade(&parts.headers) && matches!(answer, Err(DialError::Failed(_))) {
-        let second = request(parts, user, None)?;
+    if is_read && !upgrade::is_upgrade(received.headers()) && matches!(answer, Err(DialError::Failed(_))) {
+        let second = request(received, None)?;
         answer = backend.client.send(second).await;
     }
     answer.map_err(|error| unavailable(backend, &error.to_string()))
@@ -76,12 +70,11 @@ fn unavailable(backend: &Backend, why: &str) -> Error {
 }
 
 /// Refuses a path that the server could read as another one than was authorized.
-fn check_path(info: &RequestInfo) -> Result<()> {
-    let has_dots = percent::decode(&info.path).split('/').any(|segment| matches!(segment, "." | ".."));
-    // A list's name comes from its field selector.
-    let name = if matches!(info.verb, "list" | "watch" | "deletecollection") { "" } else { info.name.as_str() };
-    let authorized = [info.namespace.as_str(), info.resource.as_str(), name, info.subresource.as_str()];
-    if has_dots || authorized.iter().any(|part| part.contains('/')) {
+fn check_path(received: &Authorized) -> Result<()> {
+    let has_dots = received.info().path().split('/').any(|segment| matches!(segment, "." | ".."));
+    let path = received.uri_to_forward().path();
+    let target = path.strip_suffix(received.info().rest()).unwrap_or(path);
+    if has_dots || target.contains("%2F") || target.contains("%2f") {
         let message = "the path of an aggregated API may not have the segments \".\" and \"..\", or an encoded \"/\"";
         return Err(Status::bad_request(message).into());
     }
@@ -89,15 +82,15 @@ fn check_path(info: &RequestInfo) -> Result<()> {
 }
 
 /// The request as the server gets it.
-fn request(parts: &Parts, user: &UserInfo, body: Option<Body>) -> Result<Request<Body>> {
-    let mut headers = forwarded(&parts.headers);
+fn request(received: &Authorized, body: Option<Body>) -> Result<Request<Body>> {
+    let mut headers = forwarded(received.headers());
     if body.is_none() {
         headers.remove(header::CONTENT_LENGTH);
     }
-    front_proxy::identify(&mut headers, user)?;
+    front_proxy::identify(&mut headers, received.user())?;
     let mut request = Request::new(body.unwrap_or_default());
-    *request.method_mut() = parts.method.clone();
-    *request.uri_mut() = parts.uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
+    *request.method_mut() = received.method().clone();
+    *request.uri_mut() = received.uri_to_forward().path_and_query().cloned().map(Uri::from).unwrap_or_default();
     *request.headers_mut() = headers;
     Ok(request)
 }
@@ -107,7 +100,8 @@ fn forwarded(received: &HeaderMap) -> HeaderMap {
     for (name, value) in received {
         // Some servers read an underscore as a dash.
         let text = name.as_str().replace('_', "-");
-        let names_a_user = text.starts_with(front_proxy::HEADER_PREFIX) || text.starts_with("impersonate-");
+        let names_a_user =
+            text.starts_with(front_proxy::HEADER_PREFIX) || text.starts_with(impersonation::HEADER_PREFIX);
         if !names_a_user && !PRIVATE.contains(&text.as_str()) && !relay::HOP_BY_HOP.contains(&text.as_str()) {
             headers.append(name, value.clone());
         }

@@ -32,7 +32,7 @@ pub(crate) fn get(call: &Call) -> Result<Response> {
     let options = ListOptions::parse(call.query(), false)?;
     let show = Show::parse(&options.include_object, call.encoding)?;
     let (revision, objects) = all(call)?;
-    let found = objects.into_iter().find(|object| *object.header().name == *call.info.name);
+    let found = objects.into_iter().find(|object| *object.header().name == *call.name());
     let found = found.ok_or_else(|| call.not_found())?;
     let body = encode::one(&call.resource, &found, revision, call.encoding, show)?;
     Ok(respond(StatusCode::OK, call.encoding, body.into()))

@@ -27,38 +27,38 @@ const CHEAP: Cost = Cost { bytes: 0, response_bytes: 0, load: Load::Unknown };
 pub(crate) fn of_path(info: &RequestInfo, is_health: bool) -> Cost {
     match is_health {
         true => Cost { load: Load::Trivial, ..CHEAP },
-        false if info.path.starts_with("/openapi/") => Cost { load: Load::Heavy, ..CHEAP },
+        false if info.path().starts_with("/openapi/") => Cost { load: Load::Heavy, ..CHEAP },
         false => CHEAP,
     }
 }
 
 /// Of a request for a resource with this body.
 pub(crate) fn of(call: &Call, body: &[u8]) -> Cost {
-    match call.info.verb {
+    match call.verb() {
         "list" | "deletecollection" => {
             ListOptions::parse(call.query(), false).map_or(CHEAP, |options| of_list(call, &options))
         }
         "get" if history::is_requested(call) => Cost { response_bytes: history::BYTES_MAX, load: Load::Heavy, ..CHEAP },
-        _ if call.info.is_mutating() => {
+        _ if call.info().is_mutating() => {
             let bytes = body.len().max(stored_bytes(call));
             let heavy = bytes > HEAVY_WRITE || may_have_aliases(call, body) || checks_schema(call);
             let load = match heavy {
                 true => Load::Heavy,
                 // The small writes of this master's own controllers.
                 false if call.fence().is_some() => Load::Trivial,
-                false => ordinary_load(&call.info),
+                false => ordinary_load(call.info()),
             };
             // The response is the object, and cannot be refused once the write has taken effect.
             Cost { bytes, response_bytes: bytes, load }
         }
-        _ => Cost { load: ordinary_load(&call.info), ..CHEAP },
+        _ => Cost { load: ordinary_load(call.info()), ..CHEAP },
     }
 }
 
 /// Sets apart the requests by which a node or a leader keeps its Lease: a late one makes the node NotReady, or ends the leadership.
 fn ordinary_load(info: &RequestInfo) -> Load {
-    let is_lease = info.resource == heartbeat::PLURAL && info.group == heartbeat::GROUP;
-    if is_lease && matches!(info.verb, "get" | "update" | "patch") { Load::Lease } else { Load::Unknown }
+    let is_lease = info.resource() == heartbeat::PLURAL && info.group() == heartbeat::GROUP;
+    if is_lease && matches!(info.verb(), "get" | "update" | "patch") { Load::Lease } else { Load::Unknown }
 }
 
 /// Of one page of a list, or of a watch's initial events.
@@ -68,7 +68,7 @@ pub(crate) fn of_list(call: &Call, options: &ListOptions) -> Cost {
     let selects = !options.label_selector.is_empty() || !options.field_selector.is_empty();
     let returned = if options.limit == 0 { count } else { count.min(options.limit) };
     let scanned = if selects { count } else { returned };
-    let copies = call.info.verb == "list"
+    let copies = call.verb() == "list"
         && !selects
         && !call.resource.encrypted
         && encode::is_copied(&call.resource, call.encoding);
@@ -90,7 +90,7 @@ fn pods_of_node(call: &Call, options: &ListOptions) -> Option<usize> {
 /// How many objects a list goes through, and their average size.
 pub(crate) fn collection(call: &Call) -> (usize, usize) {
     let kind = call.resource.kind;
-    let is_one = !call.info.name.is_empty() && (!kind.is_namespaced() || !call.namespace().is_empty());
+    let is_one = !call.name().is_empty() && (!kind.is_namespaced() || !call.namespace().is_empty());
     if is_one || !kind.stored {
         return (0, 0);
     }
@@ -103,10 +103,10 @@ pub(crate) fn collection(call: &Call) -> (usize, usize) {
 
 /// A small patch of a large object costs as much as writing all of it.
 fn stored_bytes(call: &Call) -> usize {
-    if call.info.name.is_empty() || call.info.verb == "update" && call.subresource.is_none() {
+    if call.name().is_empty() || call.verb() == "update" && call.subresource.is_none() {
         return 0;
     }
-    let key = call.resource.key(call.namespace(), &call.info.name);
+    let key = call.target().key();
     call.server.storage.view().get(key.as_bytes()).map_or(0, |row| row.value.len())
 }
 
@@ -118,7 +118,7 @@ fn checks_schema(call: &Call) -> bool {
 fn may_have_aliases(call: &Call, body: &[u8]) -> bool {
     body.contains(&b'&')
         && body.contains(&b'*')
-        && (call.info.applies || negotiation::body_media(&call.parts.headers) == Some(MediaType::Yaml))
+        && (call.info().applies() || negotiation::body_media(call.headers()) == Some(MediaType::Yaml))
 }
 
 #[cfg(test)]

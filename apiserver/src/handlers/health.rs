@@ -10,11 +10,11 @@ use axum::{
     body::Body,
     response::{IntoResponse as _, Response},
 };
-use http::{HeaderValue, StatusCode, header, request::Parts};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
 
 use crate::{
     registry::memory::report::MemoryReport,
-    request::info::{RequestInfo, query_pairs},
+    request::info::RequestInfo,
     request::withdrawal::{impairment, reason},
     server::Server,
     server::metrics,
@@ -29,19 +29,19 @@ const ENDPOINTS: [&str; 3] = ["healthz", "livez", "readyz"];
 type Check = (&'static str, Result<(), &'static str>);
 
 /// Answers a health, metrics or key path.
-pub(crate) fn path(server: &Arc<Server>, info: &RequestInfo, parts: &Parts) -> Option<Response> {
-    let path = info.path.trim_end_matches('/');
+pub(crate) fn path(server: &Arc<Server>, info: &RequestInfo, headers: &HeaderMap) -> Option<Response> {
+    let path = info.path().trim_end_matches('/');
     match path {
         "/metrics" => {
             server.metrics.look(server.flow_control.observe(), &server.storage);
-            return Some(metrics::answer(&server.registry.read(), &parts.headers));
+            return Some(metrics::answer(&server.registry.read(), headers));
         }
         "/metrics/slis" => {
             for endpoint in ENDPOINTS {
                 let checks = server.checks(endpoint).into_iter().map(|(name, passed)| (name, passed.is_ok()));
                 server.metrics.checked(endpoint, &Vec::from_iter(checks));
             }
-            return Some(metrics::answer(&server.indicators, &parts.headers));
+            return Some(metrics::answer(&server.indicators, headers));
         }
         "/openid/v1/jwks" => return Some(json("application/jwk-set+json", &server.keys.jwks())),
         "/.well-known/openid-configuration" => {
@@ -52,8 +52,8 @@ pub(crate) fn path(server: &Arc<Server>, info: &RequestInfo, parts: &Parts) -> O
             return Some(axum::Json(server.memory.report(server.storage.store())?).into_response());
         }
         _ if path.starts_with("/debug/") => {
-            let (query, now) = (parts.uri.query().unwrap_or_default(), server.config.surroundings.now());
-            let table = crate::request::flow_control::debug::dump(&server.flow_control, path, query, now)?;
+            let now = server.config.surroundings.now();
+            let table = crate::request::flow_control::debug::dump(&server.flow_control, path, info.query(), now)?;
             return Some(plain(StatusCode::OK, table));
         }
         _ => {}
@@ -68,9 +68,8 @@ pub(crate) fn path(server: &Arc<Server>, info: &RequestInfo, parts: &Parts) -> O
             Err(why) => plain(StatusCode::INTERNAL_SERVER_ERROR, format!("internal server error: {why}\n")),
         });
     }
-    let query = parts.uri.query().unwrap_or_default();
-    let excluded = query_pairs(query).filter(|(key, _)| key == "exclude").map(|(_, value)| value).collect();
-    let verbose = query_pairs(query).any(|(key, _)| key == "verbose");
+    let excluded = info.query().all("exclude").map(str::to_owned).collect();
+    let verbose = info.query().get("verbose").is_some();
     let (healthy, lines) = report(&checks, excluded);
     Some(match (healthy, verbose) {
         (true, false) => plain(StatusCode::OK, "ok"),

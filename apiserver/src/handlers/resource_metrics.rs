@@ -13,10 +13,11 @@ use api::{
 };
 use axum::response::Response;
 use futures_util::{StreamExt as _, stream};
-use http::{StatusCode, request::Parts};
+use http::StatusCode;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
+    access::authorization::authorized::Authorized,
     discovery::resource_metrics::{GROUP, VERSIONS},
     error::Result,
     registry::{resource::Resource, storage::read::Selection},
@@ -43,13 +44,14 @@ pub(crate) const COST: Cost = Cost { bytes: 0, response_bytes: 0, load: Load::Un
 
 /// Whether the request is for this API, and no APIService replaces it.
 pub(crate) fn is_requested(server: &Server, info: &RequestInfo) -> bool {
-    info.group == GROUP && VERSIONS.contains(&info.version.as_str()) && server.custom.catalog().has_built_in_metrics()
+    info.group() == GROUP && VERSIONS.contains(&info.version()) && server.custom.catalog().has_built_in_metrics()
 }
 
-pub(crate) async fn serve(server: &Server, info: &RequestInfo, parts: &Parts) -> Result<Response> {
+pub(crate) async fn serve(server: &Server, request: &Authorized) -> Result<Response> {
+    let info = request.info();
     let resource = route(server, info)?;
-    let query = parts.uri.query().unwrap_or_default();
-    let encoding = Encoding::choose(&parts.headers, query, false, Forms { protobuf: false, table: true });
+    let query = info.query();
+    let encoding = Encoding::choose(request.headers(), query, false, Forms { protobuf: false, table: true });
     let mut encoding = encoding.ok_or_else(|| Status::not_acceptable(&["application/json", "application/yaml"]))?;
     if encoding.media == MediaType::Protobuf {
         encoding.media = MediaType::Json;
@@ -61,17 +63,18 @@ pub(crate) async fn serve(server: &Server, info: &RequestInfo, parts: &Parts) ->
     options.continue_token.clear();
     "0".clone_into(&mut options.resource_version);
     options.version_match = VersionMatch::Unset;
-    let is_get = info.verb == "get";
+    let is_get = info.verb() == "get";
     if is_get {
-        options.only(&info.name);
+        options.only(info.name());
     }
     let selection = Selection::parse(&resource, &options)?;
-    let objects = server.list(&resource, &info.namespace, &options, &selection).await?.objects;
+    let objects = server.list(&resource, info.namespace(), &options, &selection).await?.objects;
     let items = measure(server, &resource, &objects).await;
-    let form = render::Form { version: &info.version, of_pods: info.resource == "pods", target: encoding.target, show };
+    let form =
+        render::Form { version: info.version(), of_pods: info.resource() == "pods", target: encoding.target, show };
     let body = match items.first() {
         Some(item) if is_get => form.one(item),
-        None if is_get => return Err(Status::not_found(Grouped::new(GROUP, &info.resource), &info.name).into()),
+        None if is_get => return Err(Status::not_found(Grouped::new(GROUP, info.resource()), info.name()).into()),
         _ => form.list(&items),
     };
     Ok(respond(StatusCode::OK, encoding, encode::finish(body, encoding).into()))
@@ -80,16 +83,16 @@ pub(crate) async fn serve(server: &Server, info: &RequestInfo, parts: &Parts) ->
 /// The core resource that the request asks about.
 fn route(server: &Server, info: &RequestInfo) -> Result<Arc<Resource>> {
     server.storage.store().check_sound()?;
-    let is_known = match info.resource.as_str() {
-        "nodes" => info.namespace.is_empty(),
-        "pods" => info.verb != "get" || !info.namespace.is_empty(),
+    let is_known = match info.resource() {
+        "nodes" => info.namespace().is_empty(),
+        "pods" => info.verb() != "get" || !info.namespace().is_empty(),
         _ => false,
     };
     let resource =
-        server.storage.resources().get("", &info.resource).filter(|_| is_known && info.subresource.is_empty());
+        server.storage.resources().get("", info.resource()).filter(|_| is_known && info.subresource().is_empty());
     let resource = resource.ok_or_else(Status::no_such_resource)?;
-    if !matches!(info.verb, "get" | "list") {
-        return Err(Status::method_not_supported(Grouped::new(GROUP, &info.resource), info.verb).into());
+    if !matches!(info.verb(), "get" | "list") {
+        return Err(Status::method_not_supported(Grouped::new(GROUP, info.resource()), info.verb()).into());
     }
     Ok(resource)
 }

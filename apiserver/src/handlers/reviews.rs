@@ -41,11 +41,11 @@ pub(crate) async fn create(call: &Call, body: Body) -> Result<Response> {
         ("authentication.k8s.io", "selfsubjectreviews") => {
             let mut review = SelfSubjectReview::edit(&mut review);
             review.metadata().creation_timestamp().set(api::time::format(call.surroundings().now()));
-            set_user(&mut review.status().user_info(), &call.user);
+            set_user(&mut review.status().user_info(), call.user());
         }
         ("authentication.k8s.io", "tokenreviews") => Box::pin(token(call, &mut review)).await?,
         ("authorization.k8s.io", "selfsubjectrulesreviews") => rules(call, &mut review)?,
-        ("authorization.k8s.io", "selfsubjectaccessreviews") => access(call, &mut review, &call.user).await,
+        ("authorization.k8s.io", "selfsubjectaccessreviews") => access(call, &mut review, call.user()).await,
         ("authorization.k8s.io", "subjectaccessreviews" | "localsubjectaccessreviews") => {
             let subject = subject(SubjectAccessReview::like(&review).spec());
             access(call, &mut review, &subject).await;
@@ -188,7 +188,7 @@ fn rules(call: &Call, review: &mut Object) -> Result<()> {
     let mut status = review.status();
     status.resource_rules().set(Node::List(Vec::new()));
     status.non_resource_rules().set(Node::List(Vec::new()));
-    call.server.authorizer.roles.read().visit(&call.user, &namespace, |rule| {
+    call.server.authorizer.roles.read().visit(call.user(), &namespace, |rule| {
         if rule.non_resource_urls.is_empty() {
             status.resource_rules().push_with(|item| {
                 item.verbs().set(rule.verbs.clone());
@@ -206,7 +206,7 @@ fn rules(call: &Call, review: &mut Object) -> Result<()> {
         }
         false
     });
-    let is_incomplete = call.server.authorizer.webhook_for(&call.user).is_some();
+    let is_incomplete = call.server.authorizer.webhook_for(call.user()).is_some();
     status.incomplete().set(is_incomplete);
     if is_incomplete {
         status.evaluation_error().set("the authorization webhook cannot list what it allows or denies");

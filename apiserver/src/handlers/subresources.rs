@@ -23,7 +23,7 @@ mod token;
 
 /// Serves a request for a part of an object.
 pub(crate) async fn serve(call: &Call, subresource: &'static Subresource, body: Body) -> Result<Response> {
-    match (subresource.name, call.info.verb) {
+    match (subresource.name, call.verb()) {
         ("scale", _) => scale::serve(call, body).await,
         ("log", "get") => log::get(call).await,
         ("binding", "create") => binding::create(call, body).await,

@@ -10,19 +10,17 @@ use axum::{
     body::Body,
     response::{IntoResponse, Response},
 };
-use http::{HeaderValue, Method, StatusCode, header, request::Parts};
+use http::{HeaderValue, Method, StatusCode, header};
 
 use crate::{
-    access::authorization::node::view,
+    access::authorization::{authorized::Authorized, node::view},
     discovery::version,
     discovery::{self, openapi},
     error::Result,
     handlers::{component_statuses, health, reviews, subresources},
     request::{
         body::{self, Expected},
-        info::RequestInfo,
         options::{FieldValidation, WriteOptions},
-        user::UserInfo,
     },
     rest::{call::Call, heartbeat},
     server::Server,
@@ -43,35 +41,36 @@ mod watch;
 pub(crate) async fn serve(call: &Call, body: Body) -> Result<Response> {
     let kind = call.resource.kind;
     // It is authorized as a get, and only whom a proxy leads to may answer it.
-    if call.parts.method == Method::HEAD && call.info.subresource != "proxy" {
+    let is_head = call.method() == Method::HEAD && call.info().subresource() != "proxy";
+    // A path with the prefix `/watch/` is authorized as a watch, whatever the method.
+    if is_head || call.verb() == "watch" && call.method() != Method::GET {
         return Err(Status::method_not_allowed().into());
     }
     if let Some(subresource) = call.subresource {
         // OPTIONS has no verb, so only a rule for all verbs has authorized it.
-        let is_proxied = subresource.name == "proxy" && call.parts.method == Method::OPTIONS;
-        if !subresource.verbs.contains(&call.info.verb) && !is_proxied {
+        let is_proxied = subresource.name == "proxy" && call.method() == Method::OPTIONS;
+        if !subresource.verbs.contains(&call.verb()) && !is_proxied {
             return Err(Status::method_not_allowed().into());
         }
         return Box::pin(subresources::serve(call, subresource, body)).await;
     }
-    let on_object = call.info.verb == "create" && !call.info.name.is_empty();
+    let on_object = call.verb() == "create" && !call.name().is_empty();
     // A custom resource lacks a verb only while its CRD is deleted, and the write says so.
-    if on_object || kind.custom.is_none() && !kind.verbs.contains(&call.info.verb) {
+    if on_object || kind.custom.is_none() && !kind.verbs.contains(&call.verb()) {
         return Err(Status::method_not_allowed().into());
     }
     if heartbeat::needs_stored(call) {
         Box::pin(heartbeat::store_for(call)).await;
     }
-    let is_view = || view::is_requested(&call.user, &call.info, &call.parts);
-    match call.info.verb {
+    match call.verb() {
         "create" if !kind.stored => Box::pin(reviews::create(call, body)).await,
         "get" if !kind.stored => component_statuses::get(call),
         "list" if !kind.stored => Box::pin(component_statuses::list(call)).await,
         "create" => Box::pin(create::create(call, body)).await,
         "get" if history::is_requested(call) => Box::pin(history::history(call)).await,
         "get" => get::get(call).await,
-        "list" if is_view() => view::list(Box::pin(list::list(call)).await?, &call.user, &call.info).await,
-        "watch" if is_view() => Ok(view::watch(Box::pin(watch::watch(call)).await?, &call.user, &call.info)),
+        "list" if call.is_view() => view::list(Box::pin(list::list(call)).await?, call.user(), call.info()).await,
+        "watch" if call.is_view() => Ok(view::watch(Box::pin(watch::watch(call)).await?, call.user(), call.info())),
         "list" => Box::pin(list::list(call)).await,
         "watch" => Box::pin(watch::watch(call)).await,
         "update" => Box::pin(update::update(call, body)).await,
@@ -83,15 +82,16 @@ pub(crate) async fn serve(call: &Call, body: Body) -> Result<Response> {
 }
 
 /// Serves a path that is no resource.
-pub(crate) async fn path(server: &Arc<Server>, info: &RequestInfo, parts: &Parts, _user: &UserInfo) -> Response {
-    if !matches!(info.verb, "get" | "head") {
+pub(crate) fn path(server: &Arc<Server>, request: &Authorized) -> Response {
+    let info = request.info();
+    if !matches!(info.verb(), "get" | "head") {
         return crate::error::Error::from(Status::method_not_allowed()).into_response();
     }
     let catalog = server.custom.catalog();
-    let answer = health::path(server, info, parts)
+    let answer = health::path(server, info, request.headers())
         .or_else(|| version::path(info))
-        .or_else(|| discovery::path(&catalog, server.config.advertised(), info, parts))
-        .or_else(|| openapi::path(&catalog, info, parts));
+        .or_else(|| discovery::path(&catalog, server.config.advertised(), info, request.headers()))
+        .or_else(|| openapi::path(&catalog, info, request.headers()));
     match answer {
         Some(answer) => answer,
         None => page_not_found(),
@@ -122,14 +122,14 @@ pub(crate) async fn decode_as(
     validation: FieldValidation,
 ) -> Result<api::Object> {
     let bytes = body::read(body).await?;
-    let (object, problems) = body::decode(&bytes, &call.parts.headers, expected, validation)?;
+    let (object, problems) = body::decode(&bytes, call.headers(), expected, validation)?;
     problems.into_iter().for_each(|problem| call.warn(problem));
     Ok(object)
 }
 
 /// A body names the object that the URL names: one without a name was hardly meant to take an object's place.
 pub(crate) fn check_name(call: &Call, object: &api::Object) -> Result<()> {
-    let (own, url) = (object.name(), call.info.name.as_str());
+    let (own, url) = (object.name(), call.name());
     if own == url {
         return Ok(());
     }

@@ -42,8 +42,8 @@ pub(crate) fn answer(
     kind: Kind,
     messages: impl Stream<Item = Bytes> + Send + 'static,
 ) -> Result<Response> {
-    let headers = &call.parts.headers;
-    let client = call.parts.extensions.get::<OnUpgrade>().cloned();
+    let headers = call.headers();
+    let client = call.extensions().get::<OnUpgrade>().cloned();
     let (Some(client), Some(key)) = (client, headers.get(header::SEC_WEBSOCKET_KEY)) else {
         return Err(Status::bad_request("Upgrade request required").into());
     };

@@ -107,13 +107,13 @@ impl Aggregation {
     /// The server of a request for a resource, or for the discovery document of a version.
     pub(crate) fn backend_of(&self, info: &RequestInfo) -> Option<Arc<Backend>> {
         // The core group and paths outside the API are never aggregated.
-        let rest = info.path.strip_prefix("/apis/")?;
+        let rest = info.path().strip_prefix("/apis/")?;
         let backends = self.backends.load();
         if backends.is_empty() {
             return None;
         }
-        let (group, version) = match info.is_resource {
-            true => (info.group.as_str(), info.version.as_str()),
+        let (group, version) = match info.is_resource() {
+            true => (info.group(), info.version()),
             false => rest.trim_end_matches('/').split_once('/')?,
         };
         backends.values().find(|backend| backend.spec.group == group && backend.spec.version == version).cloned()

@@ -1,156 +1,241 @@
-//! Parses a request's verb and resource from its method, path and query (upstream's `RequestInfo`).
+//! Reads a request's verb, target and parameters from its method, path and query (upstream's `RequestInfo`).
 //!
-//! Authorization and routing both use this value, so they cannot interpret a path differently. It does not know which
-//! resources exist.
+//! That happens once, and the result cannot be changed. Authorization, audit, admission and the handlers all use it, so
+//! they cannot interpret a request differently. It does not know which resources exist.
 
-use apimachinery::percent;
-use http::{Method, Uri};
+use api::{names, selector::FieldSelector, status::Status};
+use http::{HeaderMap, HeaderName, Method, header, request::Parts};
 
-/// What a request asks for.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+use crate::{
+    error::Result,
+    request::{
+        negotiation,
+        query::{self, Query},
+    },
+};
+
+/// The headers that this server splits into words. Their readers can rely on ASCII.
+static STREAM_HEADERS: [HeaderName; 3] = [header::CONNECTION, header::UPGRADE, header::SEC_WEBSOCKET_PROTOCOL];
+static MEDIA_HEADERS: [HeaderName; 3] = [header::ACCEPT, header::ACCEPT_ENCODING, header::CONTENT_TYPE];
+
+/// What a request asks for. A part that it does not have is the empty text.
+#[derive(Debug, Default)]
 pub(crate) struct RequestInfo {
-    /// True for `/api/v1/...` and `/apis/<group>/<version>/...` with a resource in it.
-    pub is_resource: bool,
-    /// The Kubernetes verb for a resource, the lower-case HTTP method otherwise.
-    pub verb: &'static str,
-    /// The path as sent, without the query.
-    pub path: String,
-    /// The API group, empty for the core group.
-    pub group: String,
-    /// The version of the group.
-    pub version: String,
-    /// The namespace, empty when the request has none.
-    pub namespace: String,
-    /// The plural name of the resource.
-    pub resource: String,
-    /// The subresource, empty when there is none.
-    pub subresource: String,
-    /// The object's name, empty for a collection.
-    pub name: String,
-    /// What follows the subresource.
-    pub rest: Vec<String>,
-    /// The field selector of a list, watch or deletecollection.
-    pub field_selector: String,
-    /// Its label selector.
-    pub label_selector: String,
-    /// True when the selectors narrow a collection, and none is given twice: an aggregated server would take the other one.
-    pub is_narrowed: bool,
-    /// True when nothing of the request is to last.
-    pub dry_run: bool,
-    /// True for server-side apply, which only the body's media type tells.
-    pub applies: bool,
+    is_resource: bool,
+    verb: &'static str,
+    path: String,
+    group: String,
+    version: String,
+    /// The segment after `namespaces`.
+    scope: String,
+    /// True when the path is that of a Namespace, and not of something in it.
+    is_namespace: bool,
+    resource: String,
+    subresource: String,
+    name: String,
+    rest: String,
+    has_empty_segment: bool,
+    query: Query,
+    /// True when the query's selectors narrow what is authorized.
+    is_narrowed: bool,
+    selected_node: Option<String>,
+    applies: bool,
 }
 
 impl RequestInfo {
-    /// Reads a request's method and address.
-    pub(crate) fn new(method: &Method, uri: &Uri) -> Self {
-        let mut info = Self { verb: method_verb(method), path: uri.path().to_owned(), ..Self::default() };
-        let mut parts: Vec<String> =
-            uri.path().split('/').filter(|part| !part.is_empty()).map(percent::decode).collect();
-        let skip = match parts.first().map(String::as_str) {
-            Some("api") if parts.len() > 2 => 2,
-            Some("apis") if parts.len() > 3 => {
-                info.group = std::mem::take(&mut parts[1]);
-                3
-            }
-            _ => return info,
+    /// Reads a request's head, and refuses a path, parameter or header that cannot be read.
+    pub(crate) fn read(parts: &Parts) -> Result<Self> {
+        let Some(path) = query::decode(parts.uri.path()) else {
+            return Err(Status::bad_request("the path cannot be read: percent-encode it as UTF-8").into());
         };
-        info.version = std::mem::take(&mut parts[skip - 1]);
-        parts.drain(..skip);
-        info.is_resource = true;
-        info.verb = resource_verb(method);
-        let mut legacy_watch = false;
-        if parts.len() > 1 && parts[0] == "watch" {
-            legacy_watch = true;
-            parts.remove(0);
+        let mut info = Self { verb: method_verb(&parts.method), ..Self::default() };
+        info.locate(&path, parts);
+        info.path = path;
+
+        check_ascii(&parts.headers, &STREAM_HEADERS)?;
+        // The query and the media types of a proxied request are for its destination.
+        if info.subresource == "proxy" {
+            return Ok(info);
         }
-        info.place(parts);
-        info.refine(uri.query().unwrap_or_default(), legacy_watch);
-        info
+        check_ascii(&parts.headers, &MEDIA_HEADERS)?;
+
+        info.query = Query::parse(parts.uri.query().unwrap_or_default())?;
+        info.applies = info.verb == "patch" && negotiation::body_type(&parts.headers) == negotiation::APPLY;
+        if info.is_resource && info.name.is_empty() {
+            info.select();
+        }
+        Ok(info)
     }
 
-    /// Sorts the path's remaining parts into namespace, resource, name and subresource.
-    fn place(&mut self, mut parts: Vec<String>) {
-        if parts[0] == "namespaces" && parts.len() > 1 {
-            self.namespace.clone_from(&parts[1]);
-            // `status` and `finalize` are parts of a Namespace; anything else after its name is a resource within it.
-            if parts.len() > 2 && !matches!(parts[2].as_str(), "status" | "finalize") {
-                parts.drain(..2);
-            }
-        }
-        let mut parts = parts.into_iter();
-        self.resource = parts.next().unwrap_or_default();
-        self.name = parts.next().unwrap_or_default();
-        self.subresource = parts.next().unwrap_or_default();
-        self.rest = parts.collect();
+    /// What the audit log and the metrics record of a request that [`Self::read`] has refused.
+    pub(crate) fn unreadable(parts: &Parts) -> Self {
+        Self { verb: method_verb(&parts.method), path: parts.uri.path().to_owned(), ..Self::default() }
     }
 
-    /// Tells list from get, watch from list, and the collection from the object.
-    fn refine(&mut self, query: &str, legacy_watch: bool) {
-        self.dry_run = query_pairs(query).any(|(key, value)| key == "dryRun" && value == "All");
-        if self.name.is_empty() {
-            match self.verb {
-                "get" => self.verb = "list",
-                "delete" => self.verb = "deletecollection",
-                _ => {}
+    /// Sorts the segments of a resource's path. As in Kubernetes, it is decoded before it is split.
+    fn locate(&mut self, path: &str, parts: &Parts) {
+        let all: Vec<&str> = path.trim_matches('/').split('/').collect();
+        let (group, version, segments) = match all.as_slice() {
+            ["api", version, rest @ ..] if !rest.is_empty() => ("", *version, rest),
+            ["apis", group, version, rest @ ..] if !rest.is_empty() => (*group, *version, rest),
+            _ => return,
+        };
+        let (verb, segments) = match segments {
+            ["watch", rest @ ..] if !rest.is_empty() => ("watch", rest),
+            ["proxy", rest @ ..] if !rest.is_empty() => ("proxy", rest),
+            _ => (resource_verb(&parts.method), segments),
+        };
+        let (scope, segments) = match segments {
+            ["namespaces", name] | ["namespaces", name, "status" | "finalize", ..] => {
+                self.is_namespace = group.is_empty();
+                (*name, segments)
             }
-        }
-        if !matches!(self.verb, "list" | "deletecollection" | "get") || !self.subresource.is_empty() {
-            return;
-        }
-        let (mut watch, mut fields, mut labels) = (legacy_watch, 0, 0);
-        for (key, value) in query_pairs(query) {
-            match key.as_ref() {
-                "watch" => watch |= is_true(&value),
-                "fieldSelector" => (self.field_selector, fields) = (value, fields + 1),
-                "labelSelector" => (self.label_selector, labels) = (value, labels + 1),
-                _ => {}
-            }
-        }
-        self.is_narrowed = self.name.is_empty() && fields <= 1 && labels <= 1;
-        if watch && (self.verb == "list" || (self.verb == "get" && legacy_watch)) {
-            self.verb = "watch";
-        }
-        // A list of exactly one name is authorized as access to that name.
-        let may_be_named = self.name.is_empty() && self.verb != "deletecollection";
-        if let (true, Some(name)) = (may_be_named, self.selected("metadata.name")) {
-            self.name = name.to_owned();
+            ["namespaces", name, within @ ..] => (*name, within),
+            _ => ("", segments),
+        };
+        let (own, rest) = segments.split_at(segments.len().min(if verb == "proxy" { 2 } else { 3 }));
+        let segment = |index: usize| own.get(index).copied().unwrap_or_default().to_owned();
+
+        self.is_resource = true;
+        self.verb = verb;
+        self.group = group.to_owned();
+        self.version = version.to_owned();
+        self.scope = scope.to_owned();
+        self.resource = segment(0);
+        self.name = segment(1);
+        self.subresource = segment(2);
+
+        let target = &all[..all.len() - rest.len()];
+        self.has_empty_segment = path.starts_with("//") || target.contains(&"");
+        let length: usize = target.iter().map(|segment| 1 + segment.len()).sum();
+        if length < path.len() {
+            self.rest = format!("/{}", skip_decoded(parts.uri.path(), length + 1));
         }
     }
 
-    /// The one value the field selector admits for a field, if it says so.
-    pub(crate) fn selected(&self, field: &str) -> Option<&str> {
-        self.field_selector.split(',').find_map(|term| {
-            let value = term.strip_prefix(field)?.strip_prefix('=')?;
-            let value = value.strip_prefix('=').unwrap_or(value);
-            (!value.is_empty()).then_some(value)
-        })
+    /// Finds the verb of a request for a collection, and what its field selector narrows it to.
+    fn select(&mut self) {
+        self.verb = match self.verb {
+            "get" if self.query.is_true("watch") => "watch",
+            "get" => "list",
+            "delete" => "deletecollection",
+            _ => return,
+        };
+        self.is_narrowed = true;
+
+        // A selector that cannot be parsed narrows nothing here, and the handler refuses it.
+        let Some(Ok(selector)) = self.query.get("fieldSelector").map(FieldSelector::parse) else { return };
+        // Two values for one field select nothing. Kubernetes then asks about the smaller one.
+        let required = |field: &str| {
+            let terms = selector.terms().iter().filter(|term| term.equal && term.field == field);
+            terms.map(|term| &term.value).min().cloned()
+        };
+        self.selected_node = required("spec.nodeName");
+        if self.verb != "deletecollection" {
+            self.name =
+                required("metadata.name").filter(|name| names::path_segment(name).is_empty()).unwrap_or_default();
+        }
+    }
+
+    /// True for `/api/v1/...` and `/apis/<group>/<version>/...` with a resource in it.
+    pub(crate) fn is_resource(&self) -> bool {
+        self.is_resource
+    }
+
+    /// The Kubernetes verb for a resource, the lower-case HTTP method otherwise.
+    pub(crate) fn verb(&self) -> &'static str {
+        self.verb
+    }
+
+    /// The decoded path.
+    pub(crate) fn path(&self) -> &str {
+        &self.path
+    }
+
+    pub(crate) fn group(&self) -> &str {
+        &self.group
+    }
+
+    pub(crate) fn version(&self) -> &str {
+        &self.version
+    }
+
+    /// The namespace that holds the objects.
+    pub(crate) fn namespace(&self) -> &str {
+        if self.is_namespace { "" } else { &self.scope }
+    }
+
+    /// The namespace for roles, audit policies and flow schemas: [`Self::namespace`], or the name of a Namespace.
+    pub(crate) fn scope(&self) -> &str {
+        &self.scope
+    }
+
+    pub(crate) fn resource(&self) -> &str {
+        &self.resource
+    }
+
+    pub(crate) fn subresource(&self) -> &str {
+        &self.subresource
+    }
+
+    /// The object's name: from the path, or the one name that the field selector of a list or watch admits.
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// What follows the name and subresource, with its slash and not decoded.
+    pub(crate) fn rest(&self) -> &str {
+        &self.rest
+    }
+
+    /// Whether the path has two slashes in a row before [`Self::rest`]. Servers disagree on what that means.
+    pub(crate) fn has_empty_segment(&self) -> bool {
+        self.has_empty_segment
+    }
+
+    pub(crate) fn query(&self) -> &Query {
+        &self.query
+    }
+
+    /// The parameter `fieldSelector` or `labelSelector`, if it narrows what is authorized.
+    pub(crate) fn selector(&self, parameter: &'static str) -> &str {
+        if self.is_narrowed { self.query.text(parameter) } else { "" }
+    }
+
+    /// The one node whose objects the field selector admits.
+    pub(crate) fn selected_node(&self) -> Option<&str> {
+        self.selected_node.as_deref()
+    }
+
+    /// True for server-side apply.
+    pub(crate) fn applies(&self) -> bool {
+        self.applies
     }
 
     /// True for a write to a resource. Its body is read before its handler runs.
     pub(crate) fn is_mutating(&self) -> bool {
-        self.is_resource && !matches!(self.verb, "get" | "list" | "watch") && !self.is_long_running()
+        self.is_resource && !matches!(self.verb, "get" | "list") && !self.is_long_running()
     }
 
     /// True for requests that may stay open as long as both sides like.
     pub(crate) fn is_long_running(&self) -> bool {
         self.is_resource
-            && (self.verb == "watch"
+            && (matches!(self.verb, "watch" | "proxy")
                 || matches!(self.subresource.as_str(), "log" | "exec" | "attach" | "portforward" | "proxy"))
     }
 }
 
-/// A truth value of a query: whatever does not say no, and so a key alone, says yes.
-pub(crate) fn is_true(value: &str) -> bool {
-    !value.eq_ignore_ascii_case("false") && value != "0"
+fn check_ascii(headers: &HeaderMap, names: &[HeaderName]) -> Result<()> {
+    match headers.iter().find(|(name, value)| names.contains(name) && !value.as_bytes().is_ascii()) {
+        Some((name, _)) => Err(Status::bad_request(format!("the header {name} must be ASCII")).into()),
+        None => Ok(()),
+    }
 }
 
-/// The pairs of a query string, decoded; keys without a value read as empty.
-pub(crate) fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)> + '_ {
-    query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
-        let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-        (decode_query(key), decode_query(value))
-    })
+/// What is left of a percent-encoded text after the part that decodes to `count` bytes.
+fn skip_decoded(text: &str, count: usize) -> &str {
+    let end = (0..count).fold(0, |at, _| at + if text.as_bytes().get(at) == Some(&b'%') { 3 } else { 1 });
+    text.get(end..).unwrap_or_default()
 }
 
 fn method_verb(method: &Method) -> &'static str {
@@ -177,13 +262,21 @@ fn resource_verb(method: &Method) -> &'static str {
     }
 }
 
-fn decode_query(text: &str) -> String {
-    if text.contains('+') { percent::decode(&text.replace('+', " ")) } else { percent::decode(text) }
-}
-
 #[cfg(test)]
 mod tests {
+    use http::{Request, Uri};
+
     use super::*;
+
+    impl RequestInfo {
+        pub(crate) fn new(method: &Method, uri: &Uri) -> Self {
+            Self::read(&Request::builder().method(method).uri(uri).body(()).unwrap().into_parts().0).unwrap()
+        }
+    }
+
+    fn get(uri: &str) -> RequestInfo {
+        RequestInfo::new(&Method::GET, &uri.parse().unwrap())
+    }
 
     #[test]
     fn paths_are_read_as_upstream_reads_them() {
@@ -204,31 +297,58 @@ mod tests {
             }),
             ("GET", "/api/v1/namespaces/ns/secrets?fieldSelector=metadata.name%3Dtls", "list  v1 ns secrets  tls"),
             ("DELETE", "/api/v1/nodes?fieldSelector=metadata.name%3Dn", "deletecollection  v1  nodes  "),
+            ("GET", "/api/v1/pods?watch=0&watch=1", "list  v1  pods  "),
+            ("GET", "/api/v1/pods/", "list  v1  pods  "),
+            ("GET", "/%61pi/v1/namespaces/ns/pods/p%2Flog", "get  v1 ns pods log p"),
+            ("GET", "/api/v1/namespaces//pods", "list  v1  pods  "),
+            ("DELETE", "/api/v1/watch/nodes/n", "watch  v1  nodes  n"),
+            ("POST", "/api/v1/proxy/nodes/n/logs", "proxy  v1  nodes  n"),
+            ("GET", "/api/v1/watch/nodes?fieldSelector=metadata.name=a", "watch  v1  nodes  "),
+            ("GET", "/api/v1/nodes?fieldSelector=metadata.name=a&fieldSelector=metadata.name=b", "list  v1  nodes  a"),
+            ("GET", "/api/v1/nodes?fieldSelector=metadata.name=a%5C,b", "list  v1  nodes  a,b"),
+            ("GET", "/api/v1/nodes?fieldSelector=metadata.name=b,metadata.name=a", "list  v1  nodes  a"),
+            ("GET", "/api/v1/nodes?fieldSelector=metadata.name=a,nonsense", "list  v1  nodes  "),
+            ("GET", "/api/v1/nodes?fieldSelector=metadata.name=a/b", "list  v1  nodes  "),
+            ("GET", "/api/v1/namespaces?fieldSelector=metadata.name=a", "list  v1  namespaces  a"),
         ];
         for (method, uri, expected) in cases {
-            let method: Method = method.parse().unwrap();
-            let info = RequestInfo::new(&method, &uri.parse().unwrap());
+            let info = RequestInfo::new(&method.parse().unwrap(), &uri.parse().unwrap());
             assert!(info.is_resource, "{uri}");
-            let got = [info.verb, &info.group, &info.version, &info.namespace, &info.resource, &info.subresource, {
-                &info.name
-            }];
+            let got =
+                [info.verb, &info.group, &info.version, &info.scope, &info.resource, &info.subresource, &info.name];
             assert_eq!(got.join(" "), expected, "{uri}");
         }
     }
 
     #[test]
-    fn an_encoded_value_reads_back() {
-        for value in ["plain-1.2_3~", "a b+c&d=e%", "ünï/\n\"'"] {
-            let query = format!("command={}", percent::encode(value));
-            assert_eq!(query_pairs(&query).next().unwrap().1, value);
-            assert!(query.is_ascii());
+    fn only_a_namespaces_own_path_is_authorized_in_a_namespace_that_does_not_hold_it() {
+        for (uri, namespace) in [
+            ("/api/v1/namespaces/a", ""),
+            ("/api/v1/namespaces/a/status", ""),
+            ("/api/v1/namespaces/a/namespaces/a", "a"),
+            ("/apis/example.com/v1/namespaces/a", "a"),
+        ] {
+            assert_eq!([get(uri).scope(), get(uri).namespace()], ["a", namespace], "{uri}");
+        }
+    }
+
+    #[test]
+    fn what_follows_a_proxy_is_kept_as_it_was_sent() {
+        for (uri, expected) in [
+            ("/api/v1/namespaces/a/pods/b/proxy", ""),
+            ("/api/v1/namespaces/a/pods/b/proxy/", "/"),
+            ("/api/v1/namespaces/a/pods/b%3A80/proxy/x%2Fy//z/?a=%zz;b", "/x%2Fy//z/"),
+            ("/api/v1/nodes/n/proxy%2Fpods", "/pods"),
+        ] {
+            assert_eq!(get(uri).rest(), expected, "{uri}");
+            assert!(!get(uri).has_empty_segment(), "{uri}");
         }
     }
 
     #[test]
     fn other_paths_keep_the_method_as_verb() {
         for path in ["/api", "/api/v1", "/apis/apps/v1", "/healthz", "/", "/version"] {
-            let info = RequestInfo::new(&Method::GET, &path.parse().unwrap());
+            let info = get(path);
             assert_eq!((info.is_resource, info.verb, info.path.as_str()), (false, "get", path));
         }
     }

@@ -2,6 +2,11 @@
 
 use http::{HeaderMap, header};
 
+use crate::request::query::Query;
+
+/// The media type of server-side apply.
+pub(crate) const APPLY: &str = "application/apply-patch+yaml";
+
 /// How an object stands in a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum MediaType {
@@ -90,7 +95,7 @@ impl Encoding {
     pub(crate) const JSON: Self = Self { media: MediaType::Json, target: Target::Object, pretty: false };
 
     /// Chooses the answer's form. `None` means that nothing the client accepts can be produced.
-    pub(crate) fn choose(headers: &HeaderMap, query: &str, watch: bool, forms: Forms) -> Option<Self> {
+    pub(crate) fn choose(headers: &HeaderMap, query: &Query, watch: bool, forms: Forms) -> Option<Self> {
         // Lines are what the events of a watch are told apart by.
         let pretty = wants_pretty(headers, query) && !watch;
         let accept = header_text(headers, header::ACCEPT);
@@ -160,12 +165,8 @@ fn quality(clause: &str) -> f32 {
 }
 
 /// `?pretty=` decides; otherwise people's tools get indented JSON.
-fn wants_pretty(headers: &HeaderMap, query: &str) -> bool {
-    let asked = query.split('&').find_map(|pair| match pair.split_once('=').unwrap_or((pair, "true")) {
-        ("pretty", value) => Some(!matches!(value, "false" | "0")),
-        _ => None,
-    });
-    asked.unwrap_or_else(|| {
+fn wants_pretty(headers: &HeaderMap, query: &Query) -> bool {
+    query.flag("pretty").unwrap_or_else(|| {
         let agent = header_text(headers, header::USER_AGENT);
         ["curl", "Wget", "Mozilla/5.0"].iter().any(|prefix| agent.starts_with(prefix))
     })
@@ -185,7 +186,7 @@ mod tests {
     fn choose(accept: &str, watch: bool) -> Option<(MediaType, Target)> {
         let mut headers = HeaderMap::new();
         headers.insert(header::ACCEPT, HeaderValue::from_str(accept).unwrap());
-        Encoding::choose(&headers, "", watch, Forms::ALL).map(|chosen| (chosen.media, chosen.target))
+        Encoding::choose(&headers, &Query::default(), watch, Forms::ALL).map(|chosen| (chosen.media, chosen.target))
     }
 
     #[test]
@@ -209,7 +210,7 @@ mod tests {
         let accept = "application/vnd.kubernetes.protobuf, application/json";
         let mut headers = HeaderMap::new();
         headers.insert(header::ACCEPT, HeaderValue::from_static(accept));
-        let chosen = Encoding::choose(&headers, "", false, Forms { protobuf: false, ..Forms::ALL });
+        let chosen = Encoding::choose(&headers, &Query::default(), false, Forms { protobuf: false, ..Forms::ALL });
         assert_eq!(chosen.map(|chosen| chosen.media), Some(MediaType::Json), "custom resources have no protobuf form");
         for (accept, watch, expected) in cases {
             assert_eq!(choose(accept, watch), expected, "{accept}");
@@ -221,7 +222,7 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.insert(header::USER_AGENT, HeaderValue::from_static("curl/8.0"));
         for (query, watch, pretty) in [("", false, true), ("pretty=false", false, false), ("", true, false)] {
-            let chosen = Encoding::choose(&headers, query, watch, Forms::ALL);
+            let chosen = Encoding::choose(&headers, &Query::parse(query).unwrap(), watch, Forms::ALL);
             assert_eq!(chosen.map(|chosen| chosen.pretty), Some(pretty), "{query} {watch}");
         }
     }

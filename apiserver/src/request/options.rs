@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use crate::{
     error::{Error, Result},
-    request::info::{is_true, query_pairs},
+    request::query::Query,
 };
 
 /// Notes on an object that its deletion has begun, and when.
@@ -48,30 +48,29 @@ pub(crate) struct WriteOptions {
 
 impl WriteOptions {
     /// Reads the query; `kind` names the options in errors (`CreateOptions`, ...).
-    pub(crate) fn parse(query: &str, kind: &str) -> Result<Self> {
-        let (mut options, mut errors, mut dry_run) = (Self::default(), Errors::default(), Vec::new());
-        for (key, value) in query_pairs(query) {
-            match key.as_str() {
-                "dryRun" => dry_run.push(value),
-                "fieldManager" => options.field_manager = value,
-                "fieldValidation" => match value.as_str() {
-                    "" | "Warn" => {}
-                    "Strict" => options.field_validation = FieldValidation::Strict,
-                    "Ignore" => options.field_validation = FieldValidation::Ignore,
-                    _ => {
-                        let known = ["", "Ignore", "Strict", "Warn"];
-                        errors.not_supported(&Path::Root.field("fieldValidation"), value, &known);
-                    }
-                },
-                "force" => options.force = Some(is_true(&value)),
-                "heartbeat" => options.heartbeat = kind == "PatchOptions" && is_true(&value),
-                _ => {}
+    pub(crate) fn parse(query: &Query, kind: &str) -> Result<Self> {
+        let mut errors = Errors::default();
+        let field_validation = match query.text("fieldValidation") {
+            "" | "Warn" => FieldValidation::Warn,
+            "Strict" => FieldValidation::Strict,
+            "Ignore" => FieldValidation::Ignore,
+            other => {
+                errors.not_supported(&Path::Root.field("fieldValidation"), other, &["", "Ignore", "Strict", "Warn"]);
+                FieldValidation::Warn
             }
-        }
-        options.dry_run = parse_dry_run(&dry_run, &mut errors);
-        check_manager(&options.field_manager, &mut errors);
+        };
+        check_dry_run(&Vec::from_iter(query.all("dryRun")), &mut errors);
+        let field_manager = query.text("fieldManager");
+        check_manager(field_manager, &mut errors);
         check(kind, &errors)?;
-        Ok(options)
+
+        Ok(Self {
+            dry_run: query.is_dry_run(),
+            field_manager: field_manager.to_owned(),
+            field_validation,
+            force: query.flag("force"),
+            heartbeat: kind == "PatchOptions" && query.is_true("heartbeat"),
+        })
     }
 }
 
@@ -114,30 +113,24 @@ pub(crate) struct ListOptions {
 
 impl ListOptions {
     /// Reads and checks the query.
-    pub(crate) fn parse(query: &str, watch: bool) -> Result<Self> {
-        let mut options = Self::default();
-        for (key, value) in query_pairs(query) {
-            match key.as_str() {
-                "labelSelector" => options.label_selector = value,
-                "fieldSelector" => options.field_selector = value,
-                "limit" => options.limit = usize::try_from(number::<i64>(&key, &value)?).unwrap_or_default(),
-                "continue" => options.continue_token = value,
-                "resourceVersion" => options.resource_version = value,
-                "resourceVersionMatch" => {
-                    options.version_match = match value.as_str() {
-                        "" => VersionMatch::Unset,
-                        "Exact" => VersionMatch::Exact,
-                        "NotOlderThan" => VersionMatch::NotOlderThan,
-                        _ => return Err(unsupported_match(value)),
-                    }
-                }
-                "timeoutSeconds" => options.timeout_seconds = u64::try_from(number::<i64>(&key, &value)?).ok(),
-                "allowWatchBookmarks" => options.bookmarks = is_true(&value),
-                "sendInitialEvents" => options.send_initial_events = Some(is_true(&value)),
-                "includeObject" => options.include_object = value,
-                _ => {}
-            }
-        }
+    pub(crate) fn parse(query: &Query, watch: bool) -> Result<Self> {
+        let options = Self {
+            label_selector: query.text("labelSelector").to_owned(),
+            field_selector: query.text("fieldSelector").to_owned(),
+            limit: query.number("limit")?.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(0),
+            continue_token: query.text("continue").to_owned(),
+            resource_version: query.text("resourceVersion").to_owned(),
+            version_match: match query.text("resourceVersionMatch") {
+                "" => VersionMatch::Unset,
+                "Exact" => VersionMatch::Exact,
+                "NotOlderThan" => VersionMatch::NotOlderThan,
+                other => return Err(unsupported_match(other)),
+            },
+            timeout_seconds: query.number("timeoutSeconds")?.and_then(|seconds| u64::try_from(seconds).ok()),
+            bookmarks: query.is_true("allowWatchBookmarks"),
+            send_initial_events: query.flag("sendInitialEvents"),
+            include_object: query.text("includeObject").to_owned(),
+        };
         options.check(watch)?;
         Ok(options)
     }
@@ -146,7 +139,8 @@ impl ListOptions {
     pub(crate) fn only(&mut self, name: &str) {
         if !name.is_empty() {
             let comma = if self.field_selector.is_empty() { "" } else { "," };
-            self.field_selector.push_str(&format!("{comma}metadata.name={name}"));
+            let name = name.replace('\\', "\\\\").replace(',', "\\,").replace('=', "\\=");
+            self.field_selector.insert_str(0, &format!("metadata.name={name}{comma}"));
         }
     }
 
@@ -235,14 +229,15 @@ struct DeleteBody {
 
 impl DeleteOptions {
     /// Reads the query, or the body (as JSON) when there is one.
-    pub(crate) fn parse(query: &str, body: Option<&serde_json::Value>) -> Result<Self> {
+    pub(crate) fn parse(query: &Query, body: Option<&serde_json::Value>) -> Result<Self> {
         let body = match body {
             Some(json) => DeleteBody::deserialize(json)
                 .map_err(|error| Error::from(Status::bad_request(format!("DeleteOptions: {error}"))))?,
             None => Self::from_query(query)?,
         };
         let mut errors = Errors::default();
-        let dry_run = parse_dry_run(&body.dry_run, &mut errors);
+        check_dry_run(&Vec::from_iter(body.dry_run.iter().map(String::as_str)), &mut errors);
+        let dry_run = !body.dry_run.is_empty();
         let path = Path::Root.field("propagationPolicy");
         let propagation = match (body.propagation_policy.as_deref(), body.orphan_dependents) {
             (Some(policy), Some(_)) => {
@@ -265,18 +260,18 @@ impl DeleteOptions {
         Ok(Self { dry_run, grace_period_seconds, preconditions, propagation, note: None })
     }
 
-    fn from_query(query: &str) -> Result<DeleteBody> {
-        let mut body = DeleteBody::default();
-        for (key, value) in query_pairs(query) {
-            match key.as_str() {
-                "dryRun" => body.dry_run.push(value),
-                "gracePeriodSeconds" => body.grace_period_seconds = Some(number(&key, &value)?),
-                "propagationPolicy" => body.propagation_policy = Some(value),
-                "orphanDependents" => body.orphan_dependents = Some(is_true(&value)),
-                _ => {}
-            }
-        }
-        Ok(body)
+    fn from_query(query: &Query) -> Result<DeleteBody> {
+        let precondition = |key| query.get(key).filter(|value| !value.is_empty()).map(str::to_owned);
+        Ok(DeleteBody {
+            dry_run: query.all("dryRun").map(str::to_owned).collect(),
+            grace_period_seconds: query.number("gracePeriodSeconds")?,
+            preconditions: Some(Preconditions {
+                uid: precondition("uid"),
+                resource_version: precondition("resourceVersion"),
+            }),
+            propagation_policy: query.get("propagationPolicy").map(str::to_owned),
+            orphan_dependents: query.flag("orphanDependents"),
+        })
     }
 }
 
@@ -295,13 +290,12 @@ pub(crate) fn parse_revision(text: &str) -> Result<Option<i64>> {
 }
 
 /// The only thing that can be left out is everything that lasts.
-fn parse_dry_run(values: &[String], errors: &mut Errors) -> bool {
-    if values.iter().any(|value| value != "All") {
+fn check_dry_run(values: &[&str], errors: &mut Errors) {
+    if values.iter().any(|value| *value != "All") {
         let quoted: Vec<String> = values.iter().map(|value| api::validation::quoted(value)).collect();
         let value = Value::text(format!("[{}]", quoted.join(",")));
         errors.not_supported(&Path::Root.field("dryRun"), value, &["All"]);
     }
-    values.iter().any(|value| value == "All")
 }
 
 fn check_manager(manager: &str, errors: &mut Errors) {
@@ -319,17 +313,11 @@ fn check(kind: &str, errors: &Errors) -> Result<()> {
     Err(Status::invalid(Grouped::new("meta.k8s.io", kind), "", errors).into())
 }
 
-fn unsupported_match(value: String) -> Error {
+fn unsupported_match(value: &str) -> Error {
     let mut errors = Errors::default();
     let supported = ["Exact", "NotOlderThan", ""];
     errors.not_supported(&Path::Root.field("resourceVersionMatch"), value, &supported);
     Status::invalid(Grouped::new("meta.k8s.io", "ListOptions"), "", &errors).into()
-}
-
-fn number<T: std::str::FromStr>(key: &str, value: &str) -> Result<T> {
-    value.parse().map_err(|_| {
-        Status::bad_request(format!("{key}: strconv.ParseInt: parsing \"{value}\": invalid syntax")).into()
-    })
 }
 
 #[cfg(test)]
@@ -353,10 +341,10 @@ mod tests {
             ("limit=x", false, false),
         ];
         for (query, watch, fine) in cases {
-            assert_eq!(ListOptions::parse(query, watch).is_ok(), fine, "{query}");
+            assert_eq!(ListOptions::parse(&Query::parse(query).unwrap(), watch).is_ok(), fine, "{query}");
         }
         assert_eq!(
-            ListOptions::parse("resourceVersionMatch=Exact", false).unwrap_err().to_string(),
+            ListOptions::parse(&Query::parse("resourceVersionMatch=Exact").unwrap(), false).unwrap_err().to_string(),
             "ListOptions.meta.k8s.io \"\" is invalid: resourceVersionMatch: Forbidden: resourceVersionMatch is \
              forbidden unless resourceVersion is provided"
         );
@@ -364,14 +352,16 @@ mod tests {
 
     #[test]
     fn deletions_say_what_becomes_of_dependents() {
-        let options = DeleteOptions::parse("propagationPolicy=Foreground&gracePeriodSeconds=0", None).unwrap();
+        let options =
+            DeleteOptions::parse(&Query::parse("propagationPolicy=Foreground&gracePeriodSeconds=0").unwrap(), None)
+                .unwrap();
         assert_eq!((options.propagation, options.grace_period_seconds), (Some(Propagation::Foreground), Some(0)));
         let body = serde_json::json!({"propagationPolicy": "Background", "preconditions": {"uid": "a"}});
-        let options = DeleteOptions::parse("", Some(&body)).unwrap();
+        let options = DeleteOptions::parse(&Query::parse("").unwrap(), Some(&body)).unwrap();
         assert_eq!(options.propagation, Some(Propagation::Background));
         assert_eq!(options.preconditions.uid.as_deref(), Some("a"));
         let both = serde_json::json!({"propagationPolicy": "Orphan", "orphanDependents": true});
-        assert!(DeleteOptions::parse("", Some(&both)).is_err());
-        assert!(DeleteOptions::parse("dryRun=Some", None).is_err());
+        assert!(DeleteOptions::parse(&Query::parse("").unwrap(), Some(&both)).is_err());
+        assert!(DeleteOptions::parse(&Query::parse("dryRun=Some").unwrap(), None).is_err());
     }
 }

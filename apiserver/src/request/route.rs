@@ -1,7 +1,7 @@
 //! Checks that a path is valid for its resource's scope. One parser reads all paths, so this rejects those that
 //! upstream would have no route for.
 
-use api::{kind::Kind, status::Status};
+use api::{kind::Kind, names, status::Status};
 
 use crate::{error::Result, request::info::RequestInfo};
 
@@ -12,24 +12,29 @@ const OPEN_ENDED: [&str; 1] = ["proxy"];
 pub(crate) fn check(info: &RequestInfo, kind: &Kind) -> Result<()> {
     let nowhere = || Err(Status::no_such_resource().into());
     let not_allowed = || Err(Status::method_not_allowed().into());
-    if !info.rest.is_empty() && !OPEN_ENDED.contains(&info.subresource.as_str()) {
+    let has_more = !info.rest().trim_matches('/').is_empty() && !OPEN_ENDED.contains(&info.subresource());
+    let has_no_route = info.verb() == "proxy" || info.verb() == "watch" && !info.subresource().is_empty();
+    if has_more || has_no_route || !kind.is_namespaced() && !info.namespace().is_empty() {
         return nowhere();
     }
-    // A request for a Namespace is authorized in that namespace, so it must not reach any other.
-    let is_own_namespace = kind.group.is_empty() && kind.plural == "namespaces" && info.name == info.namespace;
-    if !kind.is_namespaced() && !info.namespace.is_empty() && !is_own_namespace {
-        return nowhere();
+
+    // Both become a part of the storage key.
+    for (what, text) in [("Namespace", info.namespace()), ("Name", info.name())] {
+        if let Some(why) = names::path_segment(text).first() {
+            return Err(Status::bad_request(format!("{what} parameter invalid: {text:?}: {why}")).into());
+        }
     }
+
     // A list may carry a name that its field selector gave it.
-    let collection = matches!(info.verb, "list" | "watch" | "deletecollection") || info.name.is_empty();
-    if kind.is_namespaced() && info.namespace.is_empty() {
-        return match (collection, info.verb) {
+    let collection = matches!(info.verb(), "list" | "watch" | "deletecollection") || info.name().is_empty();
+    if kind.is_namespaced() && info.namespace().is_empty() {
+        return match (collection, info.verb()) {
             (true, "list" | "watch") => Ok(()),
             (true, _) if kind.custom.is_none() => not_allowed(),
             _ => nowhere(),
         };
     }
-    if collection && matches!(info.verb, "update" | "patch") {
+    if collection && matches!(info.verb(), "update" | "patch") {
         return not_allowed();
     }
     Ok(())
@@ -59,10 +64,17 @@ mod tests {
             ("GET", "/api/v1/nodes/x", 200),
             ("GET", "/api/v1/namespaces/a", 200),
             ("PUT", "/api/v1/namespaces", 405),
+            ("GET", "/api/v1/namespaces/a/namespaces/a", 404),
+            ("GET", "/api/v1/namespaces/a/status/", 200),
+            ("GET", "/api/v1/watch/nodes/x/status", 404),
+            ("GET", "/api/v1/proxy/nodes/x", 404),
+            ("GET", "/api/v1/nodes/..", 400),
+            ("GET", "/api/v1/nodes/a%25b", 400),
+            ("GET", "/api/v1/namespaces/../pods", 400),
         ];
         for (method, path, expected) in cases {
             let info = RequestInfo::new(&method.parse::<Method>().unwrap(), &path.parse().unwrap());
-            let kind = api::kind::lookup("", "v1", &info.resource).unwrap();
+            let kind = api::kind::lookup("", "v1", info.resource()).unwrap();
             let code = check(&info, kind).map_or_else(|error| error.0.http_code(), |()| 200);
             assert_eq!(code, expected, "{method} {path}");
         }

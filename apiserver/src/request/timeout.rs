@@ -6,19 +6,19 @@ use api::status::Status;
 
 use crate::{
     error::{Error, Result},
-    request::info::query_pairs,
+    request::query::Query,
 };
 
 pub(crate) const LONGEST: Duration = Duration::from_secs(60);
 
 /// The time the query allows. Zero, less than zero and too much all mean the usual time.
-pub(crate) fn of(query: &str) -> Result<Duration> {
-    let Some((_, text)) = query_pairs(query).find(|(key, _)| key == "timeout") else { return Ok(LONGEST) };
+pub(crate) fn of(query: &Query) -> Result<Duration> {
+    let text = query.text("timeout");
     if text.is_empty() {
         return Ok(LONGEST);
     }
-    let nanos = apimachinery::time::parse_duration(&text).ok_or_else(|| {
-        let quoted = api::validation::quoted(&text);
+    let nanos = apimachinery::time::parse_duration(text).ok_or_else(|| {
+        let quoted = api::validation::quoted(text);
         Error::from(Status::bad_request(format!(
             "invalid timeout specified in the request URL - time: invalid duration {quoted}"
         )))
@@ -34,6 +34,10 @@ pub(crate) fn exceeded() -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn of(query: &str) -> Result<Duration> {
+        super::of(&Query::parse(query).unwrap())
+    }
 
     #[test]
     fn times_are_read_as_go_writes_them() {

@@ -33,8 +33,8 @@ pub(crate) fn reason(symptom: Symptom) -> &'static str {
 /// Refuses a watch, which would be silent; a 401, which may come of the clock or a stale replica; and a write, token or review
 /// that would use a wrong time. The connection ends gracefully, so that the client's retry reaches another master.
 pub(crate) fn check(store: &Store, info: &RequestInfo, parts: &Parts, is_authenticated: bool) -> Result<()> {
-    let is_unreliable = !is_authenticated || info.verb == "watch";
-    let uses_clock = info.is_mutating() && info.namespace != heartbeat::NAMESPACE;
+    let is_unreliable = !is_authenticated || info.verb() == "watch";
+    let uses_clock = info.is_mutating() && info.namespace() != heartbeat::NAMESPACE;
     let symptom = (is_unreliable || uses_clock).then(|| impairment(store)).flatten();
     let Some(symptom) = symptom.filter(|it| is_unreliable || matches!(it, Symptom::Clock { .. })) else {
         return Ok(());

@@ -3,11 +3,12 @@
 use api::{env::Surroundings, status::Status};
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header, request::Parts};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 
 use crate::{
     registry::random,
     request::negotiation::{self, Encoding, Forms, MediaType},
+    request::query::Query,
     response::encode,
 };
 
@@ -33,13 +34,13 @@ pub(crate) struct Wishes {
 
 impl Wishes {
     /// Reads them from a request's head.
-    pub(crate) fn new(parts: &Parts, chance: &Surroundings) -> Self {
-        let audit_id = parts.headers.get("audit-id").map(HeaderValue::as_bytes).filter(|id| !id.is_empty());
+    pub(crate) fn new(headers: &HeaderMap, query: &Query, chance: &Surroundings) -> Self {
+        let audit_id = headers.get("audit-id").map(HeaderValue::as_bytes).filter(|id| !id.is_empty());
         let audit_id = audit_id.and_then(|id| HeaderValue::from_bytes(&id[..id.len().min(AUDIT_ID)]).ok());
         let audit_id = audit_id.or_else(|| HeaderValue::from_str(&random::uuid(chance)).ok());
         Self {
             audit_id: audit_id.unwrap_or(HeaderValue::from_static("")),
-            encoding: Encoding::choose(&parts.headers, parts.uri.query().unwrap_or_default(), false, Forms::ALL),
+            encoding: Encoding::choose(headers, query, false, Forms::ALL),
         }
     }
 

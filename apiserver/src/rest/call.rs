@@ -1,26 +1,28 @@
 //! An authorized request for a resource, with everything that its handler needs.
 
-use std::sync::Arc;
+use std::{ops::Deref, sync::Arc};
 
 use api::{
     Object,
     env::{Planted, Surroundings},
-    kind::Subresource,
+    kind::{CREATE_ONLY, Subresource},
     status::Status,
 };
 use axum::response::Response;
 use bytes::Bytes;
-use http::{StatusCode, request::Parts};
+use http::StatusCode;
 
 use crate::{
-    access::authorization::Attributes,
-    admission::{Change, Operation, dynamic::hooks::Hooks},
+    access::authorization::{Attributes, authorized::Authorized},
+    admission::{Change, dynamic::hooks::Hooks},
     error::{Error, Result},
-    registry::resource::Resource,
+    registry::resource::{Resource, Resources},
     request::{
-        info::RequestInfo,
-        negotiation::Encoding,
-        user::{API_SERVER, Fence, UserInfo},
+        annotations::Annotations,
+        negotiation::{Encoding, Forms},
+        query::Query,
+        route,
+        user::{API_SERVER, Fence},
     },
     response::{
         encode::{self, Raw, Show},
@@ -30,39 +32,105 @@ use crate::{
     server::Server,
 };
 
-/// A request on its way.
+const REPRESENTATIONS: [&str; 5] = [
+    "application/json",
+    "application/yaml",
+    "application/vnd.kubernetes.protobuf",
+    "application/json;stream=watch",
+    "application/vnd.kubernetes.protobuf;stream=watch",
+];
+
+/// A request on its way. It reaches stored objects through a [`super::target::Target`].
+///
+/// What a handler reads from `server.storage` itself, such as the node of a pod, it reads by the server's own authority.
 pub(crate) struct Call {
+    request: Authorized,
     pub(crate) server: Arc<Server>,
-    pub(crate) info: RequestInfo,
-    pub(crate) parts: Parts,
-    pub(crate) user: Arc<UserInfo>,
     pub(crate) resource: Arc<Resource>,
     pub(crate) subresource: Option<&'static Subresource>,
     pub(crate) encoding: Encoding,
     pub(crate) warnings: Warnings,
+    /// The options of a connection, if admission has changed them.
+    pub(super) admitted: Option<Admitted>,
+}
+
+/// What admission may replace in a request for a connection. Neither can lead to another object.
+pub(super) enum Admitted {
+    Query(Query),
+    ProxyPath(String),
+}
+
+impl Deref for Call {
+    type Target = Authorized;
+
+    fn deref(&self) -> &Authorized {
+        &self.request
+    }
 }
 
 impl Call {
-    /// The query's text.
-    pub(crate) fn query(&self) -> &str {
-        self.parts.uri.query().unwrap_or_default()
+    /// Finds the resource and the encoding; `None` when no such API group is served.
+    pub(crate) fn route(server: &Arc<Server>, request: Authorized) -> Result<Option<Self>> {
+        server.storage.store().check_sound()?;
+        let info = request.info();
+        let resources = server.storage.resources();
+
+        // The control plane's own writes, which alone are fenced, reach what is switched off for everybody else.
+        let own = request.extensions().get::<Fence>().is_some();
+        let find = if own { Resources::known } else { Resources::served };
+        let Some(resource) = find(resources, info.group(), info.version(), info.resource()) else {
+            let has_group = resources.has_group(info.group(), info.version());
+            return if has_group { Err(Status::no_such_resource().into()) } else { Ok(None) };
+        };
+        route::check(info, resource.kind)?;
+
+        let resource = super::convert::resource(server, &request, resource)?;
+        let subresource = resource.kind.subresource(info.subresource());
+        if !info.subresource().is_empty() && subresource.is_none() {
+            return Err(Status::no_such_resource().into());
+        }
+
+        let forms = Forms {
+            protobuf: resource.kind.custom.is_none() || !matches!(info.subresource(), "" | "status"),
+            // Questions are answered, not listed.
+            table: resource.kind.verbs != CREATE_ONLY,
+        };
+        let encoding = Encoding::choose(request.headers(), info.query(), info.verb() == "watch", forms)
+            .ok_or_else(|| Status::not_acceptable(&REPRESENTATIONS))?;
+
+        let warnings = Warnings::default();
+        if !resource.kind.deprecation.is_empty() {
+            warnings.add(resource.kind.deprecation);
+            Annotations::of(request.extensions()).add(|| ("k8s.io/deprecated", "true"));
+        }
+        Ok(Some(Self { request, server: server.clone(), resource, subresource, encoding, warnings, admitted: None }))
     }
 
-    /// The namespace of the objects; empty for cluster-scoped ones, whatever the URL says.
+    pub(crate) fn verb(&self) -> &'static str {
+        self.info().verb()
+    }
+
+    /// The namespace of the objects; empty for cluster-scoped ones, and for a list or watch of all namespaces.
     pub(crate) fn namespace(&self) -> &str {
-        if self.resource.kind.is_namespaced() { &self.info.namespace } else { "" }
+        self.info().namespace()
     }
 
-    /// A write of this request, as the memory budget sees it.
-    pub(crate) fn write_of<'a>(&'a self, namespace: &'a str, name: &'a str) -> crate::registry::memory::Write<'a> {
-        let (user, resource, subresource) = (&*self.user, &*self.resource, self.info.subresource.as_str());
-        crate::registry::memory::Write {
-            user,
-            is_control_plane: self.fence().is_some(),
-            resource,
-            subresource,
-            namespace,
-            name,
+    pub(crate) fn name(&self) -> &str {
+        self.info().name()
+    }
+
+    pub(crate) fn query(&self) -> &Query {
+        match &self.admitted {
+            Some(Admitted::Query(query)) => query,
+            _ => self.info().query(),
+        }
+    }
+
+    /// What follows `proxy` in the path, percent-encoded; empty without a slash.
+    pub(crate) fn proxy_path(&self) -> &str {
+        match &self.admitted {
+            Some(Admitted::ProxyPath(path)) => path,
+            _ => self.info().rest(),
         }
     }
 
@@ -72,61 +140,20 @@ impl Call {
     }
 
     pub(crate) fn not_found(&self) -> Error {
-        Status::not_found(self.resource.kind.resource(), &self.info.name).into()
-    }
-
-    /// The object's present state; the latest one when `fresh`.
-    pub(crate) async fn load(&self, name: &str, fresh: bool) -> Result<Option<Live>> {
-        self.load_in(self.namespace(), name, fresh).await
-    }
-
-    /// The same of an object in another namespace.
-    pub(crate) async fn load_in(&self, namespace: &str, name: &str, fresh: bool) -> Result<Option<Live>> {
-        let storage = &self.server.storage;
-        if fresh {
-            storage.barrier().await?;
-        }
-        let Some(row) = storage.view().get(self.resource.key(namespace, name).as_bytes()) else {
-            return Ok(None);
-        };
-        let (json, revision) = (storage.text(&row)?, row.mod_revision);
-        Ok(Some(Live { object: self.decode_stored(&json, revision).await?, revision, json }))
+        Status::not_found(self.resource.kind.resource(), self.name()).into()
     }
 
     /// An object as the answer.
     pub(crate) fn answer(&self, code: StatusCode, object: Object) -> Response {
         let body = encode::object_as(&self.resource, object, self.encoding, Show::default());
-        headers::whole(code, self.encoding, body, &self.parts.headers)
+        headers::whole(code, self.encoding, body, self.headers())
     }
 
     /// What a write left as the answer: the very bytes that are stored, where that is the form that was asked for.
     pub(crate) fn answer_written(&self, code: StatusCode, written: Written) -> Response {
         match written.raw.and_then(|raw| encode::copy(&self.resource, &raw, self.encoding)) {
-            Some(body) => headers::whole(code, self.encoding, body, &self.parts.headers),
+            Some(body) => headers::whole(code, self.encoding, body, self.headers()),
             None => self.answer(code, written.object),
-        }
-    }
-
-    /// The circumstances of a change, for admission.
-    pub(crate) fn change<'a>(&'a self, name: &'a str, operation: Operation, old: Option<&'a Object>) -> Change<'a> {
-        Change {
-            storage: &self.server.storage,
-            config: &self.server.config,
-            options: self.server.admission_options(),
-            authorizer: &self.server.authorizer,
-            keys: &self.server.keys,
-            webhooks: &self.server.webhooks,
-            policy_metrics: &self.server.policy_metrics,
-            conversions: &self.server.conversions,
-            user: &self.user,
-            kind: self.resource.kind,
-            subresource: &self.info.subresource,
-            namespace: self.namespace(),
-            name,
-            operation,
-            old,
-            warnings: &self.warnings,
-            annotations: crate::request::annotations::Annotations::of(&self.parts.extensions),
         }
     }
 
@@ -134,8 +161,8 @@ impl Call {
     /// must not keep a master from becoming ready, or a CRD from being deleted. So are a node's writes of its Lease: a hook that
     /// hangs for a few seconds would make every node NotReady, and end the fenced pods.
     pub(crate) async fn hooks(&self, change: &Change<'_>) -> Result<Option<Arc<Hooks>>> {
-        let is_own = self.user.name == API_SERVER && self.parts.extensions.get::<Fence>().is_some();
-        if is_own || (super::heartbeat::concerns_node_leases(self) && self.user.node_name() == Some(change.name)) {
+        let is_own = self.user().name == API_SERVER && self.extensions().get::<Fence>().is_some();
+        if is_own || (super::heartbeat::concerns_node_leases(self) && self.user().node_name() == Some(change.name)) {
             return Ok(None);
         }
         self.server.admission.select(change).await
@@ -143,12 +170,12 @@ impl Call {
 
     /// Refuses a caller who may do what the method says, but not this.
     pub(crate) async fn authorize_also(&self, verb: &str) -> Result<()> {
-        let attributes = Attributes { verb, ..Attributes::from(&self.info) };
-        let verdict = self.server.authorizer.decide(&self.user, &attributes).await;
+        let attributes = Attributes { verb, ..Attributes::from(self.info()) };
+        let verdict = self.server.authorizer.decide(self.user(), &attributes).await;
         if verdict.allowed {
             return Ok(());
         }
-        Err(verdict.refusal(forbidden(&self.user, &self.info, &attributes)))
+        Err(verdict.refusal(attributes.forbidden(self.user())))
     }
 
     /// The time of day and chance.
@@ -157,7 +184,7 @@ impl Call {
     }
 
     pub(crate) fn fence(&self) -> Option<Fence> {
-        let fence = self.parts.extensions.get::<Fence>().copied();
+        let fence = self.extensions().get::<Fence>().copied();
         fence.filter(|_| !self.surroundings().has(Planted::ActUnfenced))
     }
 }
@@ -175,11 +202,4 @@ pub(crate) struct Written {
     pub(crate) created: bool,
     /// The object as it is stored, with its revision.
     pub(super) raw: Option<Raw>,
-}
-
-/// The refusal of a caller who may not do this.
-pub(crate) fn forbidden(user: &UserInfo, info: &RequestInfo, attributes: &Attributes<'_>) -> Status {
-    let resource = api::status::Grouped::new(&info.group, &info.resource);
-    let name = if info.is_resource { info.name.as_str() } else { "" };
-    Status::forbidden(resource, name, &attributes.refusal(user))
 }

@@ -7,38 +7,35 @@ use std::sync::Arc;
 
 use api::{Object, stored::StoredObject};
 use bytes::Bytes;
-use http::request::Parts;
 
 use super::call::Call;
 use crate::{
+    access::authorization::authorized::Authorized,
     error::Result,
     registry::{
         resource::Resource,
         storage::read::{Page, Selection},
     },
     remote::conversion::{self, Converter},
-    request::{info::RequestInfo, negotiation::Target, options::ListOptions, user::Fence},
+    request::{negotiation::Target, options::ListOptions, user::Fence},
     response::encode,
     server::Server,
 };
 
 /// True for a controller's deletion or patch of an object, which stays in the version that it is stored in.
-fn keeps_version(info: &RequestInfo, parts: &Parts) -> bool {
-    matches!(info.verb, "delete" | "patch") && info.subresource.is_empty() && parts.extensions.get::<Fence>().is_some()
+fn keeps_version(request: &Authorized) -> bool {
+    let info = request.info();
+    matches!(info.verb(), "delete" | "patch")
+        && info.subresource().is_empty()
+        && request.extensions().get::<Fence>().is_some()
 }
 
 /// The resource that serves a request: the one in its URL, unless the request keeps the object's stored version.
-pub(crate) fn resource(
-    server: &Server,
-    info: &RequestInfo,
-    parts: &Parts,
-    asked: Arc<Resource>,
-) -> Result<Arc<Resource>> {
-    let Some(converter) = server.conversions.of(asked.kind)?.filter(|_| keeps_version(info, parts)) else {
+pub(crate) fn resource(server: &Server, request: &Authorized, asked: Arc<Resource>) -> Result<Arc<Resource>> {
+    let Some(converter) = server.conversions.of(asked.kind)?.filter(|_| keeps_version(request)) else {
         return Ok(asked);
     };
-    let namespace = if asked.kind.is_namespaced() { info.namespace.as_str() } else { "" };
-    match server.storage.view().get(asked.key(namespace, &info.name).as_bytes()) {
+    match server.storage.view().get(asked.key(request.info().namespace(), request.info().name()).as_bytes()) {
         Some(row) => Ok(converter.version_of(&server.storage.text(&row)?)?.clone()),
         None => Ok(asked),
     }
@@ -49,7 +46,7 @@ impl Call {
     pub(crate) fn converter_for_reading(&self) -> Result<Option<Arc<Converter>>> {
         let converter = self.server.conversions.of(self.resource.kind)?;
         let is_metadata = self.encoding.target == Target::PartialMetadata;
-        Ok(converter.filter(|_| !is_metadata || self.parts.extensions.get::<Fence>().is_none()))
+        Ok(converter.filter(|_| !is_metadata || self.extensions().get::<Fence>().is_none()))
     }
 
     /// Decodes a stored object in the request's version.
@@ -82,7 +79,7 @@ impl Call {
     pub(crate) async fn stored_value(&self, object: &mut Object) -> Result<Bytes> {
         let kind = self.resource.kind;
         let Some(converter) = self.server.conversions.of(kind)? else { return Ok(encode::value(kind, object)) };
-        if kind.stored_as.is_none() || keeps_version(&self.info, &self.parts) {
+        if kind.stored_as.is_none() || keeps_version(self) {
             return Ok(api::stored::value(object));
         }
         let value = api::stored::value(&mut Box::pin(converter.convert(object.clone(), kind.storage())).await?);

@@ -5,7 +5,7 @@ use api::{
     managed_fields::{self, ApplyError, Writer},
     status::Status,
 };
-use http::header;
+use http::{HeaderValue, header};
 
 use crate::{
     error::{Error, Result},
@@ -36,7 +36,7 @@ fn with_writer<T>(call: &Call, options: &WriteOptions, act: impl FnOnce(&Writer<
     let kind = call.resource.kind;
     let manager = manager(call, options);
     let (api_version, now) = (kind.api_version(), api::time::format(call.surroundings().now()));
-    let subresource = call.info.subresource.as_str();
+    let subresource = call.info().subresource();
     act(&Writer {
         manager: &manager,
         api_version: &api_version,
@@ -51,8 +51,11 @@ fn manager(call: &Call, options: &WriteOptions) -> String {
     if !options.field_manager.is_empty() {
         return options.field_manager.clone();
     }
-    let agent = call.parts.headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
-    let name: String = agent.split('/').next().unwrap_or_default().chars().take(NAME).collect();
+    let agent = call.headers().get(header::USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default();
+    let agent = String::from_utf8_lossy(agent);
+    let program = agent.split('/').next().unwrap_or_default();
+    let mut name: String = program.chars().filter(|letter| !letter.is_control()).collect();
+    name.truncate(name.floor_char_boundary(NAME));
     if name.is_empty() { "unknown".to_owned() } else { name }
 }
 

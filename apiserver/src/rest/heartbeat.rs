@@ -57,15 +57,14 @@ fn without_times(lease: &Object) -> Object {
 
 /// Whether the request reads or changes Leases whose last heartbeats may not be stored.
 pub(crate) fn needs_stored(call: &Call) -> bool {
-    let is_heartbeat =
-        || call.info.verb == "patch" && WriteOptions::parse(call.query(), "PatchOptions").is_ok_and(|it| it.heartbeat);
-    concerns_node_leases(call) && call.info.verb != "create" && !is_heartbeat()
+    let is_heartbeat = || call.verb() == "patch" && call.query().is_true("heartbeat");
+    concerns_node_leases(call) && call.verb() != "create" && !is_heartbeat()
 }
 
 /// Has those heartbeats stored. If that fails the request is still served, as it would be after a change of leader.
 pub(crate) async fn store_for(call: &Call) {
-    let is_one = !call.namespace().is_empty() && !call.info.name.is_empty();
-    let key = is_one.then(|| call.resource.key(NAMESPACE, &call.info.name));
+    let is_one = !call.namespace().is_empty() && !call.name().is_empty();
+    let key = is_one.then(|| call.target().key());
     flush(call.server.storage.store(), key.as_deref()).await;
 }
 

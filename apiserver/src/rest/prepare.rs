@@ -77,7 +77,7 @@ pub(crate) fn update(call: &Call, object: &mut Object, old: &Object) {
             None => drop(object.metadata_mut().remove(field)),
         }
     }
-    match call.info.subresource.as_str() {
+    match call.info().subresource() {
         "" | "scale" => call.resource.kind.prepare_for_update(object, old),
         "status" => call.resource.kind.prepare_for_status_update(object, old),
         part => call.resource.kind.prepare_for_part_update(part, object, old),
@@ -87,7 +87,7 @@ pub(crate) fn update(call: &Call, object: &mut Object, old: &Object) {
 /// Checks an object, and the step from the old one.
 pub(crate) fn validate(call: &Call, object: &Object, old: Option<&Object>) -> Result<()> {
     let kind = call.resource.kind;
-    let errors = match (old, call.info.subresource.as_str()) {
+    let errors = match (old, call.info().subresource()) {
         _ if kind.custom.is_some() => kind.validate_custom(object, old, call).unwrap_or_default(),
         (None, _) => kind.validate(object),
         (Some(old), "" | "scale") => kind.validate_update(object, old),

@@ -17,7 +17,10 @@ use crate::{
     rest::{field_manager, heartbeat, prepare},
 };
 
-use super::call::{Call, Live, Written};
+use super::{
+    call::{Call, Live, Written},
+    target::Target,
+};
 
 mod dynamic;
 
@@ -65,45 +68,44 @@ pub(crate) enum Attempt<T> {
 
 /// [`write_as`] for a request whose body is the object.
 pub(crate) async fn write(
-    call: &Call,
-    name: &str,
+    target: Target<'_>,
     presence: Presence,
     options: &WriteOptions,
     draft: Drafter<'_>,
 ) -> Result<Written> {
-    write_as(call, name, presence, options, draft, Subject::Object).await
+    write_as(target, presence, options, draft, Subject::Object).await
 }
 
 /// Writes what `draft` makes of the present state. Starts from what the local replica has; whatever that leads to, be it
 /// a conflict, a refusal or nothing to do, is believed only after a barrier.
 pub(crate) async fn write_as(
-    call: &Call,
-    name: &str,
+    target: Target<'_>,
     presence: Presence,
     options: &WriteOptions,
     draft: Drafter<'_>,
     subject: Subject<'_>,
 ) -> Result<Written> {
+    let call = target.call();
     let (mut fresh, mut round) = (false, 1);
     loop {
         let live = match presence {
             Presence::Absent if fresh => call.server.storage.barrier().await.map(|_| None)?,
             Presence::Absent => None,
-            Presence::Present | Presence::Either => call.load(name, fresh).await?,
+            Presence::Present | Presence::Either => target.load(fresh).await?,
         };
         let permitted = match (&live, presence) {
-            (None, Presence::Present) => Err(call.not_found()),
+            (None, Presence::Present) => Err(target.not_found()),
             // An update or apply that finds nothing creates, which is a right of its own.
             (None, Presence::Either) => call.authorize_also("create").await,
             _ => Ok(()),
         };
         let attempt = match permitted {
-            Ok(()) => attempt(call, name, live, options, draft, subject, &mut fresh).await,
+            Ok(()) => attempt(target, live, options, draft, subject, &mut fresh).await,
             Err(error) => Err(error),
         };
         match attempt {
             Ok(Attempt::Done(written)) if !written.created && call.surroundings().has(Planted::RefuseWhatIsDone) => {
-                return Err(Status::modified(call.resource.kind.resource(), name).into());
+                return Err(Status::modified(call.resource.kind.resource(), target.name()).into());
             }
             Ok(Attempt::Done(written)) => return Ok(written),
             // A name that is taken stays taken. An address that was picked and is taken by now is picked again.
@@ -122,11 +124,9 @@ pub(crate) async fn write_as(
 }
 
 /// The refusal of a name that is taken. It says so if the name will soon be free.
-fn already_exists(call: &Call, name: &str) -> Error {
-    let (storage, resource) = (&call.server.storage, &call.resource);
-    let mut status = Status::already_exists(resource.kind.resource(), name);
-    let holder = storage.get_in(&storage.view(), resource, call.namespace(), name);
-    if holder.is_ok_and(|holder| holder.is_some_and(|holder| holder.header().deleting)) {
+fn already_exists(target: Target<'_>) -> Error {
+    let mut status = Status::already_exists(target.call().resource.kind.resource(), target.name());
+    if target.stored().is_ok_and(|holder| holder.is_some_and(|holder| holder.header().deleting)) {
         status.message.insert_str(0, "object is being deleted: ");
     }
     status.into()
@@ -163,7 +163,7 @@ fn definition(call: &Call) -> Result<Within> {
     };
     if is_deleting {
         let why = "create not allowed while custom resource definition is terminating";
-        return Err(Status::forbidden(kind.resource(), &call.info.name, why).into());
+        return Err(Status::forbidden(kind.resource(), call.name(), why).into());
     }
     Ok(Within { key, revision: row.mod_revision })
 }
@@ -179,14 +179,14 @@ fn prepare_admitted(call: &Call, name: &str, object: &mut Object, old: Option<&O
 }
 
 async fn attempt(
-    call: &Call,
-    name: &str,
+    target: Target<'_>,
     live: Option<Live>,
     options: &WriteOptions,
     draft: Drafter<'_>,
     subject: Subject<'_>,
     fresh: &mut bool,
 ) -> Result<Attempt<Written>> {
+    let call = target.call();
     let kind = call.resource.kind;
     if live.is_none() && kind.custom.is_none() && !kind.verbs.contains(&"create") {
         return Err(Status::method_not_allowed().into());
@@ -194,7 +194,7 @@ async fn attempt(
     let Draft { mut object, owned, revision } = draft(live.as_ref())?;
     let overwrites = call.surroundings().has(Planted::OverwriteOthers);
     if live.as_ref().is_some_and(|live| revision.is_some_and(|revision| revision != live.revision)) && !overwrites {
-        return Err(Status::modified(kind.resource(), name).into());
+        return Err(Status::modified(kind.resource(), target.name()).into());
     }
     let old = live.as_ref().map(|live| &live.object);
     api::limits::check(kind.storage().grouped_kind(), &object, old).map_err(Error)?;
@@ -204,7 +204,7 @@ async fn attempt(
         field_manager::update(call, live.as_ref(), &mut object, options);
     }
     let operation = if old.is_some() { Operation::Update } else { Operation::Create };
-    let change = call.change(name, operation, old);
+    let change = target.change(operation, old);
     let within = within(call, old).await?;
     admission::mutate(&change, &mut object).await?;
     let dynamic = Dynamic::select(call, &change, subject).await?;
@@ -212,13 +212,13 @@ async fn attempt(
         Some(dynamic) => Box::pin(dynamic.mutate(&change, &mut object, fresh)).await?,
         None => None,
     };
-    let name = renamed.as_deref().unwrap_or(name);
-    let change = Change { name, ..change };
+    let target = renamed.as_deref().map_or(Ok(target), |name| call.new_object(name))?;
+    let change = Change { name: target.name(), ..change };
     admission::complete(&change, &mut object).await?;
-    let is_copy = old.is_none() && call.info.verb == "create" && !matches!(object.resource_version(), "" | "0");
-    prepare_admitted(call, name, &mut object, old, owned);
+    let is_copy = old.is_none() && call.verb() == "create" && !matches!(object.resource_version(), "" | "0");
+    prepare_admitted(call, target.name(), &mut object, old, owned);
     prepare::validate(call, &object, old)?;
-    if call.info.subresource.is_empty() {
+    if call.info().subresource().is_empty() {
         kind.advise(&object, old).into_iter().for_each(|warning| call.warn(warning));
     }
     admission::validate(&change, &object).await?;
@@ -230,7 +230,7 @@ async fn attempt(
     if is_copy && !options.dry_run {
         return Err(Status::bad_request("resourceVersion should not be set on objects to be created").into());
     }
-    commit(call, &change, live.as_ref(), object, within, options, *fresh).await
+    commit(target, &change, live.as_ref(), object, within, options, *fresh).await
 }
 
 /// The result of an update that has made no new revision.
@@ -258,7 +258,7 @@ fn budget<'a>(
 
 /// Books quota for an admitted object and commits it.
 async fn commit(
-    call: &Call,
+    target: Target<'_>,
     change: &Change<'_>,
     live: Option<&Live>,
     mut object: Object,
@@ -266,14 +266,16 @@ async fn commit(
     options: &WriteOptions,
     fresh: bool,
 ) -> Result<Attempt<Written>> {
-    let (kind, name, old) = (call.resource.kind, change.name, change.old);
+    let call = target.call();
+    let kind = call.resource.kind;
+    let old = change.old;
     // A conversion webhook is called before the quota's turn is taken, and only once if it fails.
     let stored = match call.stored_value(&mut object).await {
         Ok(stored) => stored,
         Err(error) => return Ok(Attempt::Unknown(error)),
     };
     let json = stored.slice(1..);
-    let (write, old_bytes) = (call.write_of(call.namespace(), name), live.map(|live| live.json.len()));
+    let (write, old_bytes) = (target.write(), live.map(|live| live.json.len()));
     let growth = write.refusable_growth(old_bytes, json.len());
     let charges = resource_quota::charge(change, &call.server.turns, &object, growth).await?;
     if let Some(live) = live
@@ -284,7 +286,7 @@ async fn commit(
     }
     let gone = old.is_some() && prepare::is_released(call, &object);
     let (claim, release) = allocator::difference(kind, old, (!gone).then_some(&object));
-    let key = call.resource.key(call.namespace(), name);
+    let key = target.key();
     if let Some(live) = live.filter(|live| heartbeat::is_heartbeat(call, options, &live.object, &object)) {
         match Box::pin(call.server.storage.defer(&key, live.revision, stored.clone())).await {
             Ok(true) => return Ok(at_revision(object, &stored, live.revision)),
@@ -314,8 +316,8 @@ async fn commit(
         }
         Ok(Committed::Claimed) => Ok(Attempt::Overtaken(allocator::taken(kind, &object, &claim, &call.server.storage))),
         // Whose turn comes next sees what this one has booked.
-        Ok(Committed::Outdated) => Ok(Attempt::Overtaken(Status::modified(kind.resource(), name).into())),
-        Ok(Committed::Changed) if live.is_none() => Ok(Attempt::Overtaken(already_exists(call, name))),
+        Ok(Committed::Outdated) => Ok(Attempt::Overtaken(Status::modified(kind.resource(), target.name()).into())),
+        Ok(Committed::Changed) if live.is_none() => Ok(Attempt::Overtaken(already_exists(target))),
         Ok(Committed::Changed) => Ok(Attempt::Stale),
         Err(error) => Ok(Attempt::Unknown(error)),
     }

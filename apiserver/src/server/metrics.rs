@@ -175,7 +175,7 @@ impl Metrics {
 
     /// Counts a finished request. Only what exists is counted by name, so that nobody can make up labels.
     pub(crate) fn finished(&self, info: &RequestInfo, known: bool, code: u16, took: Duration) {
-        let timed = Timed { target: target(info, known), dry_run: if info.dry_run { "All" } else { "" } };
+        let timed = Timed { target: target(info, known), dry_run: if info.query().is_dry_run() { "All" } else { "" } };
         if !info.is_long_running() {
             self.durations.with(&timed, |histogram| histogram.observe(took.as_secs_f64()));
         }
@@ -250,9 +250,9 @@ impl Metrics {
 }
 
 fn target(info: &RequestInfo, known: bool) -> Target {
-    let exists = known && info.is_resource && has_subresource(info);
+    let exists = known && info.is_resource() && has_subresource(info);
     let own = |text: &str| if exists { text.to_owned() } else { String::new() };
-    let scope = match (info.is_resource, info.name.is_empty(), info.namespace.is_empty()) {
+    let scope = match (info.is_resource(), info.name().is_empty(), info.namespace().is_empty()) {
         (false, ..) => "",
         (true, false, _) => "resource",
         (true, true, false) => "namespace",
@@ -261,31 +261,31 @@ fn target(info: &RequestInfo, known: bool) -> Target {
     Target {
         component: COMPONENT,
         verb: verb(info),
-        group: own(&info.group),
-        version: own(&info.version),
-        resource: own(&info.resource),
-        subresource: own(&info.subresource),
+        group: own(info.group()),
+        version: own(info.version()),
+        resource: own(info.resource()),
+        subresource: own(info.subresource()),
         scope,
     }
 }
 
 /// Whether the request names no subresource, or one that its resource can have.
 fn has_subresource(info: &RequestInfo) -> bool {
-    let built_in = KINDS.iter().filter(|kind| kind.plural == info.resource && kind.group == info.group);
+    let built_in = KINDS.iter().filter(|kind| kind.plural == info.resource() && kind.group == info.group());
     let names = built_in.flat_map(|kind| kind.subresources).map(|subresource| subresource.name);
     // Custom resources have no others than these.
-    ["", "status", "scale"].into_iter().chain(names).any(|name| name == info.subresource)
+    ["", "status", "scale"].into_iter().chain(names).any(|name| name == info.subresource())
 }
 
 /// Writes are counted under HTTP's names, reads under Kubernetes'.
 fn verb(info: &RequestInfo) -> &'static str {
-    match info.verb {
+    match info.verb() {
         "list" => "LIST",
         "watch" => "WATCH",
         "get" | "head" => "GET",
         "create" | "post" => "POST",
         "update" | "put" => "PUT",
-        "patch" if info.applies => "APPLY",
+        "patch" if info.applies() => "APPLY",
         "patch" => "PATCH",
         "delete" => "DELETE",
         "deletecollection" => "DELETECOLLECTION",

@@ -174,7 +174,11 @@ async fn connection(
         Err(_) => return tracing::debug!("TLS handshake timed out"),
     };
     let certificate = tls.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-    let identity = certificate.and_then(|der| x509::identity(der).zip(Peer::new(der)));
+    let (user, router) = match certificate.map_or(Ok(None), |der| x509::identity(der)) {
+        Ok(user) => (user, router),
+        Err(unreadable) => (None, router.layer(axum::Extension(unreadable))),
+    };
+    let identity = user.zip(certificate.and_then(|der| Peer::new(der)));
     let tls = Revocable::new(tls, identity.as_ref().map(|(_, peer)| peer.clone()));
     if let Some((user, _)) = &identity {
         handle.authenticate(Owner::of(user));

@@ -88,7 +88,7 @@ async fn a_node_reads_what_concerns_it() {
         ("/api/v1/nodes/two", 403),
         ("/api/v1/nodes", 403),
         ("/api/v1/nodes?watch=1", 403),
-        ("/api/v1/nodes?fieldSelector=metadata.name!%3Dx%5C,metadata.name%3Done", 400),
+        ("/api/v1/nodes?fieldSelector=metadata.name!%3Dx%5C,metadata.name%3Done", 403),
         ("/api/v1/namespaces", 403),
         ("/api/v1/namespaces/default", 403),
         ("/api/v1/namespaces/default/serviceaccounts/mine", 200),

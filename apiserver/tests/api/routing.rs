@@ -1,6 +1,8 @@
 //! Routing of valid and invalid paths.
 
-use http::Method;
+use axum::body::Body;
+use http::{Method, Request};
+use serde_json::json;
 
 use crate::harness::{CONFIG_MAPS, Fixture, config_map, config_map_path};
 
@@ -21,6 +23,14 @@ async fn addresses_that_lead_nowhere() {
         (Method::GET, "/api/v1/namespaces/default/nodes", 404, missing),
         (Method::GET, &format!("{x}/nothing"), 404, missing),
         (Method::GET, &format!("{x}/status/more"), 404, missing),
+        (Method::GET, "/api/v1/namespaces/default/namespaces/default", 404, missing),
+        (Method::GET, "//api/v1/configmaps", 404, missing),
+        (Method::GET, "/apis//v1/configmaps", 404, missing),
+        (Method::GET, "/api/v1/namespaces//configmaps", 404, missing),
+        (Method::DELETE, "/api/v1/namespaces/default/configmaps//x", 404, missing),
+        (Method::DELETE, "/api/v1/proxy/namespaces/default/configmaps/x", 404, missing),
+        (Method::DELETE, "/api/v1/watch/namespaces/default/configmaps/x", 405, not_allowed),
+        (Method::OPTIONS, &x, 405, not_allowed),
         (Method::POST, "/api/v1/configmaps", 405, not_allowed),
         (Method::DELETE, "/api/v1/configmaps", 405, not_allowed),
         (Method::POST, &x, 405, not_allowed),
@@ -55,7 +65,7 @@ async fn a_name_alone_can_be_watched() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_has_no_namespace_forgets_the_one_it_names() {
     let api = Fixture::start().await;
-    let namespace = serde_json::json!({ "metadata": { "name": "a", "namespace": "b" } });
+    let namespace = json!({ "metadata": { "name": "a", "namespace": "b" } });
     let made = api.post("/api/v1/namespaces", &namespace).await.expect(201);
     assert!(made["metadata"]["namespace"].is_null());
 }
@@ -63,7 +73,7 @@ async fn what_has_no_namespace_forgets_the_one_it_names() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_cluster_wide_kind_is_reached_below_a_namespace() {
     let api = Fixture::start().await;
-    api.post("/api/v1/namespaces", &serde_json::json!({ "metadata": { "name": "other" } })).await.expect(201);
+    api.post("/api/v1/namespaces", &json!({ "metadata": { "name": "other" } })).await.expect(201);
 
     for kind in api::kind::KINDS.iter().filter(|kind| !kind.is_namespaced()) {
         let root = if kind.group.is_empty() { "/api" } else { "/apis" };
@@ -83,4 +93,56 @@ async fn no_cluster_wide_kind_is_reached_below_a_namespace() {
 
     assert_eq!(api.get("/api/v1/namespaces/other").await.expect(200)["status"]["phase"], "Active");
     api.get("/api/v1/namespaces/other/status").await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_path_parameter_or_header_that_cannot_be_read_is_refused() {
+    let api = Fixture::start().await;
+    api.post(CONFIG_MAPS, &config_map("x", "1")).await.expect(201);
+    let x = config_map_path("x");
+
+    for suffix in ["%ff", "%zz", "%25", "?pretty=1;dryRun=All", "?dryRun%=All", "?a=%ff"] {
+        api.delete(&format!("{x}{suffix}")).await.expect(400);
+    }
+    for (name, code) in [
+        ("accept", 400),
+        ("content-type", 400),
+        ("connection", 400),
+        ("sec-websocket-protocol", 400),
+        ("authorization", 401),
+    ] {
+        let request = Request::get("/version").header(name, &b"Bearer \xff"[..]);
+        api.call(request.body(Body::empty()).unwrap()).await.expect(code);
+    }
+
+    api.delete(&format!("{x}?uid=another")).await.expect(409);
+    api.get(&format!("{x}/")).await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_selector_selects_what_it_was_authorized_for() {
+    const ROLES: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles";
+    let api = Fixture::start().await;
+    for name in ["x", "y"] {
+        api.post(CONFIG_MAPS, &config_map(name, "1")).await.expect(201);
+    }
+    let rules = json!([{
+        "apiGroups": [""], "resources": ["configmaps"], "verbs": ["list", "deletecollection"], "resourceNames": ["x"],
+    }]);
+    let bob = crate::impersonation::user_with(&api, "bob", rules).await;
+
+    let both = |first: &str, second: &str| {
+        format!("{CONFIG_MAPS}?fieldSelector=metadata.name%3D{first}&fieldSelector=metadata.name%3D{second}")
+    };
+    let send = async |method, path: String| api.send_as(Some(bob.clone()), method, &path, "application/json", "").await;
+    let list = send(Method::GET, both("x", "y")).await.expect(200);
+    assert_eq!(list["items"], json!([api.get(&both("x", "x")).await.expect(200)["items"][0]]));
+    send(Method::GET, both("y", "x")).await.expect(403);
+    send(Method::DELETE, both("x", "x")).await.expect(403);
+
+    // The name in a watch's path is no selector.
+    let name = "view,metadata.namespace=";
+    api.post(ROLES, &json!({ "metadata": { "name": name } })).await.expect(201);
+    let mut events = api.watch(&format!("/apis/rbac.authorization.k8s.io/v1/watch/clusterroles/{name}")).await;
+    assert_eq!(events.summary().await, format!("ADDED {name} "));
 }

@@ -29,6 +29,8 @@ pub(super) struct Event {
     user: Value,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) impersonated_user: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) authentication_metadata: Option<AuthenticationMetadata>,
     #[serde(rename = "sourceIPs", skip_serializing_if = "Vec::is_empty")]
     source_ips: Vec<IpAddr>,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -45,6 +47,12 @@ pub(super) struct Event {
     pub(super) stage_timestamp: String,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) annotations: BTreeMap<String, String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct AuthenticationMetadata {
+    pub(super) impersonation_constraint: String,
 }
 
 impl Event {
@@ -69,12 +77,13 @@ impl Event {
             audit_id: text(super::ID_HEADER).unwrap_or_default().into_owned(),
             stage: Stage::RequestReceived,
             request_uri: parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default(),
-            verb: info.verb,
+            verb: info.verb(),
             user: user(caller),
             impersonated_user: None,
+            authentication_metadata: None,
             source_ips: source_ips(&parts.headers, peer),
             user_agent,
-            object_ref: info.is_resource.then(|| object_ref(info)),
+            object_ref: info.is_resource().then(|| object_ref(info)),
             response_status: None,
             request_object: None,
             response_object: None,
@@ -114,14 +123,18 @@ pub(super) fn status(code: u16, status: Option<&Status>) -> Value {
 
 fn object_ref(info: &RequestInfo) -> BTreeMap<&'static str, String> {
     let fields = [
-        ("resource", &info.resource),
-        ("namespace", &info.namespace),
-        ("name", &info.name),
-        ("apiGroup", &info.group),
-        ("apiVersion", &info.version),
-        ("subresource", &info.subresource),
+        ("resource", info.resource()),
+        ("namespace", info.scope()),
+        ("name", info.name()),
+        ("apiGroup", info.group()),
+        ("apiVersion", info.version()),
+        ("subresource", info.subresource()),
     ];
-    fields.into_iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (name, value.clone())).collect_map()
+    fields
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(name, value)| (name, value.to_owned()))
+        .collect_map()
 }
 
 /// The connection's address is last: the client may have made up the others.

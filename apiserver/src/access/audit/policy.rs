@@ -119,36 +119,39 @@ impl Rule {
 
     fn matches(&self, user: &UserInfo, info: &RequestInfo) -> bool {
         let in_group = self.user_groups.is_empty() || self.user_groups.iter().any(|group| user.in_group(group));
-        if !in_group || !is_any_or(&self.users, &user.name) || !is_any_or(&self.verbs, info.verb) {
+        if !in_group || !is_any_or(&self.users, &user.name) || !is_any_or(&self.verbs, info.verb()) {
             return false;
         }
         if self.is_for_resources() {
-            return info.is_resource
-                && is_any_or(&self.namespaces, &info.namespace)
+            return info.is_resource()
+                && is_any_or(&self.namespaces, info.scope())
                 && (self.resources.is_empty() || self.resources.iter().any(|resources| resources.matches(info)));
         }
-        let has_path = |url: &String| url.strip_suffix('*').map_or(*url == info.path, |it| info.path.starts_with(it));
-        self.non_resource_urls.is_empty() || (!info.is_resource && self.non_resource_urls.iter().any(has_path))
+        let has_path =
+            |url: &String| url.strip_suffix('*').map_or(*url == info.path(), |it| info.path().starts_with(it));
+        self.non_resource_urls.is_empty() || (!info.is_resource() && self.non_resource_urls.iter().any(has_path))
     }
 }
 
 impl GroupResources {
     fn matches(&self, info: &RequestInfo) -> bool {
         // Policies written for Kubernetes do not name this removed group, and it must be no way around them.
-        let successor = match (info.group.as_str(), info.resource.as_str()) {
+        let successor = match (info.group(), info.resource()) {
             ("extensions", "ingresses") => "networking.k8s.io",
             ("extensions", _) => "apps",
             (group, _) => group,
         };
         let has_resource = |pattern: &String| match pattern.split_once('/') {
-            None => pattern == "*" || (*pattern == info.resource && info.subresource.is_empty()),
-            Some((resource, "*")) if resource == info.resource => true,
+            None => pattern == "*" || (*pattern == info.resource() && info.subresource().is_empty()),
+            Some((resource, "*")) if resource == info.resource() => true,
             Some((resource, subresource)) => {
-                !subresource.is_empty() && subresource == info.subresource && [&*info.resource, "*"].contains(&resource)
+                !subresource.is_empty()
+                    && subresource == info.subresource()
+                    && [info.resource(), "*"].contains(&resource)
             }
         };
-        ["*", info.group.as_str(), successor].contains(&self.group.as_str())
-            && is_any_or(&self.resource_names, &info.name)
+        ["*", info.group(), successor].contains(&self.group.as_str())
+            && is_any_or(&self.resource_names, info.name())
             && (self.resources.is_empty() || self.resources.iter().any(has_resource))
     }
 }

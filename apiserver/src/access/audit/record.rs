@@ -15,10 +15,11 @@ use serde_json::Value;
 use super::{
     AuditMode, Auditor,
     body::{Captured, Metadata},
-    event::{self, Event},
+    event::{self, AuthenticationMetadata, Event},
     policy::{Decision, Level, Stage},
 };
 use crate::{
+    access::authentication::impersonation::Impersonated,
     access::authentication::is_health,
     access::authorization::{Attributes, Authorizer, Verdict},
     error::Result,
@@ -72,7 +73,7 @@ impl Record {
             response: None,
             is_authenticated: user.is_some(),
             is_long_running: info.is_long_running(),
-            is_secret: info.group.is_empty() && info.resource == "secrets",
+            is_secret: info.group().is_empty() && info.resource() == "secrets",
             is_complete: false,
             waits_for_webhook: auditor.webhook.is_some()
                 && !auditor.authorizer.is_essential(user.unwrap_or(&nobody))
@@ -89,8 +90,10 @@ impl Record {
         Err(Status::internal("failed to store audit event").into())
     }
 
-    pub(crate) fn impersonates(&mut self, user: &UserInfo) {
-        self.event.impersonated_user = Some(event::user(user));
+    pub(crate) fn impersonates(&mut self, impersonated: &Impersonated) {
+        self.event.impersonated_user = Some(event::user(&impersonated.user));
+        self.event.authentication_metadata =
+            impersonated.constraint.clone().map(|verb| AuthenticationMetadata { impersonation_constraint: verb });
     }
 
     pub(crate) fn authorized(&self, authorizer: &Authorizer, user: &UserInfo, info: &RequestInfo, verdict: &Verdict) {

@@ -2,22 +2,32 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use api::status::{Grouped, Status};
-use apimachinery::percent;
+use api::{names, status::Status};
 use http::HeaderMap;
 
 use super::{ANONYMOUS, UNAUTHENTICATED};
 use crate::{
     access::authorization::{Attributes, Authorizer},
     error::{Error, Result},
-    request::user::{AUTHENTICATED, SERVICE_ACCOUNT_PREFIX, UserInfo},
+    request::{
+        info::RequestInfo,
+        query,
+        user::{AUTHENTICATED, SERVICE_ACCOUNT_PREFIX, UserInfo},
+    },
 };
 
-const USER: &str = "impersonate-user";
-const UID: &str = "impersonate-uid";
-const GROUP: &str = "impersonate-group";
-const EXTRA: &str = "impersonate-extra-";
+mod constrained;
+
+/// What the names of the headers begin with. They are for this server, and must not be passed on.
+pub(crate) const HEADER_PREFIX: &str = "impersonate-";
 const AUTHENTICATION: &str = "authentication.k8s.io";
+
+/// Whom a request is served as in place of its sender.
+pub(crate) struct Impersonated {
+    pub(crate) user: Arc<UserInfo>,
+    /// The verb that has allowed it, unless that is `impersonate`.
+    pub(crate) constraint: Option<String>,
+}
 
 /// Whom the headers name.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -28,61 +38,76 @@ struct Wanted {
     extra: BTreeMap<String, Vec<String>>,
 }
 
-/// The caller a request is served as: the one that `user` asks to be, if it may, or `user` itself.
+/// Whom `sender` asks to be for this request, if it may. `None` if it does not ask.
 pub(crate) async fn impersonate(
     authorizer: &Authorizer,
-    user: Arc<UserInfo>,
+    sender: &UserInfo,
+    info: &RequestInfo,
     headers: &HeaderMap,
-) -> Result<Arc<UserInfo>> {
-    let Some(wanted) = wanted(headers)? else { return Ok(user) };
-    for asked in wanted.questions() {
-        let verdict = Box::pin(authorizer.decide(&user, &asked)).await;
-        if !verdict.allowed {
-            let resource = Grouped::new(asked.group, asked.resource);
-            return Err(verdict.refusal(Status::forbidden(resource, asked.name, &asked.refusal(&user))));
-        }
-    }
-    tracing::debug!(user = user.name, acting_as = wanted.name, "impersonation");
-    Ok(Arc::new(wanted.user()))
+) -> Result<Option<Impersonated>> {
+    let Some(wanted) = wanted(headers)? else { return Ok(None) };
+    tracing::debug!(user = sender.name, acting_as = wanted.name, "impersonation");
+
+    let Err(refusal) = Box::pin(require(authorizer, sender, &wanted.questions())).await else {
+        return Ok(Some(Impersonated { user: Arc::new(wanted.user()), constraint: None }));
+    };
+    Box::pin(constrained::impersonate(authorizer, sender, info, wanted)).await.map(Some).ok_or(refusal)
 }
 
-fn wanted(headers: &HeaderMap) -> Result<Option<Wanted>> {
-    let mut wanted = Wanted {
-        name: texts(headers, USER)?.into_iter().next().unwrap_or_default(),
-        uid: texts(headers, UID)?.into_iter().next().unwrap_or_default(),
-        groups: texts(headers, GROUP)?,
-        extra: BTreeMap::new(),
-    };
-    for name in headers.keys() {
-        if let Some(key) = name.as_str().strip_prefix(EXTRA) {
-            wanted.extra.insert(percent::decode(key).to_lowercase(), texts(headers, name.as_str())?);
+/// Returns the first refusal.
+async fn require(authorizer: &Authorizer, sender: &UserInfo, questions: &[Attributes<'_>]) -> Result<()> {
+    for asked in questions {
+        let verdict = authorizer.decide(sender, asked).await;
+        if !verdict.allowed {
+            return Err(verdict.refusal(asked.forbidden(sender)));
         }
     }
+    Ok(())
+}
+
+/// Refuses an unreadable header. Skipping it would serve the request with its sender's own rights.
+fn wanted(headers: &HeaderMap) -> Result<Option<Wanted>> {
+    let mut wanted = Wanted::default();
+    let mut name = None;
+    let mut uid = None;
+    for (header, value) in headers {
+        let Some(field) = header.as_str().strip_prefix(HEADER_PREFIX) else { continue };
+        let unreadable = || Error::from(Status::bad_request(format!("the header {header} must be UTF-8")));
+        let value = std::str::from_utf8(value.as_bytes()).map_err(|_| unreadable())?.to_owned();
+        match (field, field.strip_prefix("extra-")) {
+            ("user", _) => name = name.or(Some(value)),
+            ("uid", _) => uid = uid.or(Some(value)),
+            ("group", _) => wanted.groups.push(value),
+            (_, Some(key)) => wanted.extra.entry(query::decode(key).ok_or_else(unreadable)?).or_default().push(value),
+            _ => {}
+        }
+    }
+    wanted.name = name.unwrap_or_default();
+    wanted.uid = uid.unwrap_or_default();
+
     if wanted == Wanted::default() {
         return Ok(None);
     }
     if wanted.name.is_empty() {
-        return Err(Error::from(Status::internal("requested groups, extra or uid without impersonating a user")));
+        return Err(Status::bad_request("requested groups, extra or uid without impersonating a user").into());
     }
     Ok(Some(wanted))
 }
 
-/// All values of a header. Skipping an unreadable one would serve the request with its sender's own rights.
-fn texts(headers: &HeaderMap, name: &str) -> Result<Vec<String>> {
-    let unreadable = |_| Error::from(Status::bad_request(format!("the header {name} must be UTF-8")));
-    headers.get_all(name).iter().map(|value| String::from_utf8(value.as_bytes().to_vec()).map_err(unreadable)).collect()
+/// The namespace and name of the service account with this user name. With an invalid one, it is an ordinary user.
+fn account_of(user: &str) -> Option<(&str, &str)> {
+    let (namespace, name) = user.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')?;
+    let is_valid = names::dns1123_label(namespace).is_empty() && names::dns1123_subdomain(name).is_empty();
+    is_valid.then_some((namespace, name))
 }
 
 impl Wanted {
-    fn account(&self) -> Option<(&str, &str)> {
-        self.name.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')
-    }
-
     /// Everything the caller must be allowed to impersonate.
     fn questions(&self) -> Vec<Attributes<'_>> {
         let ask = |group, namespace, resource, subresource, name| Attributes {
             verb: "impersonate",
             is_resource: true,
+            version: "v1",
             group,
             namespace,
             resource,
@@ -90,7 +115,7 @@ impl Wanted {
             name,
             ..Attributes::default()
         };
-        let mut questions = vec![match self.account() {
+        let mut questions = vec![match account_of(&self.name) {
             Some((namespace, name)) => ask("", namespace, "serviceaccounts", "", name),
             None => ask("", "", "users", "", &*self.name),
         }];
@@ -106,12 +131,13 @@ impl Wanted {
 
     fn user(self) -> UserInfo {
         let mut groups = self.groups.clone();
-        if let (true, Some((namespace, _))) = (groups.is_empty(), self.account()) {
+        if let (true, Some((namespace, _))) = (groups.is_empty(), account_of(&self.name)) {
             groups = vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")];
         }
-        // Who names one of the two groups that everybody is in one of has decided.
-        if !groups.iter().any(|group| group == AUTHENTICATED || group == UNAUTHENTICATED) {
-            groups.push(if self.name == ANONYMOUS { UNAUTHENTICATED } else { AUTHENTICATED }.to_owned());
+        let is_anonymous = self.name == ANONYMOUS;
+        let implied = if is_anonymous { UNAUTHENTICATED } else { AUTHENTICATED };
+        if !groups.iter().any(|group| group == implied || group == UNAUTHENTICATED) {
+            groups.push(implied.to_owned());
         }
         UserInfo { name: self.name, uid: self.uid, groups, extra: self.extra }
     }
@@ -156,6 +182,9 @@ mod tests {
         for (name, groups, expected) in [
             ("jane", vec![], vec![AUTHENTICATED]),
             (ANONYMOUS, vec![], vec![UNAUTHENTICATED]),
+            (ANONYMOUS, vec![AUTHENTICATED], vec![AUTHENTICATED, UNAUTHENTICATED]),
+            ("system:serviceaccount:ns:bot:x", vec![], vec![AUTHENTICATED]),
+            ("system:serviceaccount:ns:", vec![], vec![AUTHENTICATED]),
             ("jane", vec![UNAUTHENTICATED], vec![UNAUTHENTICATED]),
             ("system:serviceaccount:ns:bot", vec![], {
                 vec!["system:serviceaccounts", "system:serviceaccounts:ns", AUTHENTICATED]

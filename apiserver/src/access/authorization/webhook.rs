@@ -230,7 +230,7 @@ mod tests {
         for uri in [
             "/api/v1/nodes/n?labelSelector=a",
             "/api/v1/watch/nodes/n?labelSelector=a",
-            "/api/v1/nodes?labelSelector=a&labelSelector=b",
+            "/api/v1/watch/nodes?labelSelector=a",
             "/api/v1/nodes?labelSelector=(",
         ] {
             assert_eq!(asked(uri)["labelSelector"], Value::Null, "{uri}");

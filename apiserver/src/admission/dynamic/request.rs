@@ -22,16 +22,16 @@ use crate::{
     admission::{Change, Operation},
     error::Result,
     request::{
-        info::query_pairs,
         options::{DeleteOptions, Propagation},
+        query::Query,
     },
 };
 
 /// The options of the operation.
 #[derive(Clone, Copy)]
 pub(crate) enum Options<'a> {
-    /// Of a create, update or patch: its query string.
-    Write(&'a str),
+    /// Of a create, update or patch: its query.
+    Write(&'a Query),
     /// Of a deletion.
     Delete(&'a DeleteOptions),
     /// A connection has none: its parameters are the object.
@@ -86,7 +86,7 @@ impl Request<'_> {
     /// Whether nothing will be stored.
     pub(crate) fn is_dry_run(&self) -> bool {
         match self.options {
-            Options::Write(query) => query_pairs(query).any(|(key, _)| key == "dryRun"),
+            Options::Write(query) => query.is_dry_run(),
             Options::Delete(options) => options.dry_run,
             Options::Connect => false,
         }
@@ -208,9 +208,9 @@ impl Request<'_> {
         let (kind, mut options) = match self.options {
             Options::Connect => return Value::Null,
             Options::Write(query) => {
-                let named = query_pairs(query).filter(|(key, _)| matches!(&**key, "fieldManager" | "fieldValidation"));
+                let named = ["fieldManager", "fieldValidation"].map(|key| (key, json!(query.text(key))));
                 let kind = if self.change.operation == Operation::Create { "CreateOptions" } else { "UpdateOptions" };
-                (kind, named.map(|(key, value)| (key, Value::String(value))).collect())
+                (kind, present(named))
             }
             Options::Delete(options) => ("DeleteOptions", delete_options(options)),
         };

@@ -8,7 +8,7 @@ fn get(path_and_query: &str, headers: &[(&str, &str)]) -> Option<Response> {
         request = request.header(*name, *value);
     }
     let (parts, ()) = request.body(()).unwrap().into_parts();
-    path(&BY_DEFAULT, &RequestInfo::new(&Method::GET, &parts.uri), &parts)
+    path(&BY_DEFAULT, &RequestInfo::new(&Method::GET, &parts.uri), &parts.headers)
 }
 
 /// Every `$ref` of a document.

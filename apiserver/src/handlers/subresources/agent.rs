@@ -17,7 +17,6 @@ use hyper::body::Incoming;
 use crate::{
     config::dialer::Connection,
     error::{Error, Result},
-    request::info::query_pairs,
     rest::call::Call,
 };
 
@@ -75,7 +74,7 @@ pub(super) async fn send(
 
 /// The container that is meant: the only one, or the one that is named.
 pub(super) fn container(call: &Call, pod: &Object) -> Result<String> {
-    let asked = query_pairs(call.query()).find(|(key, _)| key == "container").map(|(_, name)| name);
+    let asked = call.query().get("container");
     let spec = Pod::of(pod).spec();
     let regular: Vec<&str> = spec.containers().iter().map(Container::name).collect();
     let init: Vec<&str> = spec.init_containers().iter().map(Container::name).collect();
@@ -84,7 +83,7 @@ pub(super) fn container(call: &Call, pod: &Object) -> Result<String> {
     if let Some(asked) = asked.filter(|name| !name.is_empty()) {
         let known = regular.iter().chain(&init).chain(&ephemeral).any(|name| *name == asked);
         let unknown = || Status::bad_request(format!("container {asked} is not valid for pod {name}"));
-        return if known { Ok(asked) } else { Err(unknown().into()) };
+        return if known { Ok(asked.to_owned()) } else { Err(unknown().into()) };
     }
     if let [only] = regular[..] {
         return Ok(only.to_owned());

@@ -34,10 +34,10 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     let node = Binding::of(&binding).target().name().to_owned();
     pod_topology_labels::copy(&call.server.storage, &node, &mut binding);
     admit::create(call, &mut binding).await?;
-    if binding.name() != call.info.name {
+    if binding.name() != call.name() {
         return Err(Status::bad_request("name in URL does not match name in Binding object").into());
     }
-    check_labels(&binding, &call.info.name)?;
+    check_labels(&binding, call.name())?;
     let revision = parse_revision(binding.resource_version())?;
     let target = Binding::of(&binding).target();
     if !matches!(target.kind(), "" | "Node") || target.name().is_empty() {
@@ -45,22 +45,22 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     }
     let draft = |live: Option<&Live>| {
         let live = live.ok_or_else(|| call.not_found())?;
-        let refuse = |why: &str| Status::conflict(call.resource.kind.resource(), &call.info.name, why);
+        let refuse = |why: &str| Status::conflict(call.resource.kind.resource(), call.name(), why);
         if !binding.uid().is_empty() && binding.uid() != live.object.uid() {
             return Err(refuse("the pod in the binding is not the pod of this name").into());
         }
         if live.object.is_deleting() {
-            let why = format!("pod {} is being deleted, cannot be assigned to a host", call.info.name);
+            let why = format!("pod {} is being deleted, cannot be assigned to a host", call.name());
             return Err(refuse(&why).into());
         }
         let spec = Pod::of(&live.object).spec();
         let bound = spec.node_name();
         if !bound.is_empty() && !call.surroundings().has(Planted::BindAgain) {
-            let why = format!("pod {} is already assigned to node {bound:?}", call.info.name);
+            let why = format!("pod {} is already assigned to node {bound:?}", call.name());
             return Err(refuse(&why).into());
         }
         if !spec.scheduling_gates().is_empty() {
-            let why = format!("pod {} has non-empty .spec.schedulingGates", call.info.name);
+            let why = format!("pod {} has non-empty .spec.schedulingGates", call.name());
             return Err(refuse(&why).into());
         }
         let mut pod = live.object.clone();
@@ -68,7 +68,7 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
         // As in Kubernetes, a binding changes no field's owner.
         Ok(Draft { object: pod, owned: true, revision })
     };
-    write_as(call, &call.info.name, Presence::Present, &options, &draft, Subject::Admitted).await?;
+    write_as(call.target(), Presence::Present, &options, &draft, Subject::Admitted).await?;
     Ok(status_response(&Status::created()))
 }
 

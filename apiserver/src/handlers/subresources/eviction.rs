@@ -34,25 +34,25 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     let mut eviction = verbs::decode_as(call, body, &expected, FieldValidation::Ignore).await?;
     verbs::check_namespace(call, &mut eviction)?;
     admit::create(call, &mut eviction).await?;
-    if eviction.name() != call.info.name {
+    if eviction.name() != call.name() {
         return Err(Status::bad_request("name in URL does not match name in Eviction object").into());
     }
     let mut options = match Eviction::of(&eviction).delete_options().present() {
-        Some(options) => DeleteOptions::parse("", Some(&options.to_json()))?,
+        Some(options) => DeleteOptions::parse(call.query(), Some(&options.to_json()))?,
         None => DeleteOptions::default(),
     };
     options.dry_run |= write.dry_run;
     let now = call.surroundings().now();
     options.note = Some((note, now));
-    let pod = call.load(&call.info.name, true).await?.ok_or_else(|| call.not_found())?.object;
+    let pod = call.target().latest().await?.object;
     if budget::protects(&pod) {
         // A refusal must not use up the budget.
-        admission::delete(&call.change(&call.info.name, Operation::Delete, Some(&pod))).await?;
+        admission::delete(&call.target().change(Operation::Delete, Some(&pod))).await?;
         budget::spend(call, &pod, options.dry_run).await?;
         // What was spent was spent for this pod, not for the next one of its name.
         options.preconditions.uid.get_or_insert_with(|| pod.uid().to_owned());
     }
-    delete::one(call, &call.info.name, &options).await?;
+    delete::one(call.target(), &options).await?;
     Ok(status_response(&Status::created()))
 }
 

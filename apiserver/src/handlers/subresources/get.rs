@@ -6,7 +6,7 @@ use http::StatusCode;
 use crate::{error::Result, rest::call::Call};
 
 pub(super) async fn get(call: &Call) -> Result<Response> {
-    let mut live = call.load(&call.info.name, true).await?.ok_or_else(|| call.not_found())?;
+    let mut live = call.target().latest().await?;
     live.object.set_resource_version(live.revision);
     Ok(call.answer(StatusCode::OK, live.object))
 }

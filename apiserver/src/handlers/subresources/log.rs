@@ -5,6 +5,7 @@ use api::{
     validation::{Errors, Path},
     view::{View as _, core::v1::Pod},
 };
+use apimachinery::percent;
 use axum::{body::Body, response::Response};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -19,24 +20,27 @@ use super::{
 use crate::{
     error::{Error, Result},
     handlers::websocket::{self, Kind},
-    request::{info::query_pairs, upgrade},
+    request::upgrade,
     rest::call::Call,
 };
 
 /// The WebSocket protocols of a log: its bytes in binary messages, or in text messages that are each in base64.
 const BINARY: &str = "binary.k8s.io";
 const BASE64: &str = "base64.binary.k8s.io";
+/// The parameters that the agent reads.
+const AGENT_OPTIONS: [&str; 8] =
+    ["follow", "previous", "sinceSeconds", "sinceTime", "tailLines", "limitBytes", "timestamps", "stream"];
 
 pub(super) async fn get(call: &Call) -> Result<Response> {
     check(call)?;
-    let pod = call.load(&call.info.name, true).await?.ok_or_else(|| call.not_found())?.object;
+    let pod = call.target().latest().await?.object;
     let container = agent::container(call, &pod)?;
     let node = Pod::of(&pod).spec().node_name().to_owned();
     if node.is_empty() {
         return respond(call, Body::empty());
     }
-    let query: Vec<&str> =
-        call.query().split('&').filter(|pair| !pair.starts_with("container=") && !pair.is_empty()).collect();
+    let given = AGENT_OPTIONS.into_iter().filter_map(|key| Some((key, call.query().get(key)?)));
+    let query: Vec<String> = given.map(|(key, value)| format!("{key}={}", percent::encode(value))).collect();
     let (namespace, name) = (call.namespace(), pod.name());
     let uri = format!("/containerLogs/{namespace}/{name}/{container}?{}", query.join("&"));
     let agent = Agent::of(call, &node)?;
@@ -51,10 +55,7 @@ pub(super) async fn get(call: &Call) -> Result<Response> {
 /// Refuses options that leave nothing to show, or contradict each other. What is no number is the agent's to refuse.
 fn check(call: &Call) -> Result<()> {
     let mut errors = Errors::default();
-    let said = |wanted: &str| {
-        let mut pairs = query_pairs(call.query()).filter(|(_, value)| !value.is_empty());
-        pairs.find(|(key, _)| key == wanted).map(|(_, value)| value)
-    };
+    let said = |key| call.query().get(key).filter(|value| !value.is_empty());
     for (field, least, why) in [
         ("tailLines", 0, "must be greater than or equal to 0"),
         ("limitBytes", 1, "must be greater than 0"),
@@ -70,7 +71,7 @@ fn check(call: &Call) -> Result<()> {
     if errors.is_empty() {
         return Ok(());
     }
-    Err(Status::invalid(Grouped::new("", "PodLogOptions"), &call.info.name, &errors).into())
+    Err(Status::invalid(Grouped::new("", "PodLogOptions"), call.name(), &errors).into())
 }
 
 /// An agent's refusal, in the agent's words.
@@ -87,7 +88,7 @@ async fn refusal(answer: http::Response<Incoming>) -> Error {
 
 /// The log as a response body, or over a WebSocket if the client asks for one.
 fn respond(call: &Call, log: Body) -> Result<Response> {
-    let headers = &call.parts.headers;
+    let headers = call.headers();
     if !upgrade::is_websocket(headers) {
         return Ok(plain(log));
     }

@@ -15,10 +15,11 @@ use super::{
     relay,
 };
 use crate::{
+    access::authentication::impersonation,
     config::dialer::Connection,
     error::{Error, Result},
     request::upgrade,
-    rest::{admit, call::Call},
+    rest::call::Call,
 };
 
 mod links;
@@ -33,11 +34,11 @@ const TLS: &str = "kontiki-tls";
 const CONNECT: std::time::Duration = std::time::Duration::from_secs(10);
 
 pub(super) async fn serve(call: &Call, body: Body) -> Result<Response> {
-    let path = admit::proxy_path(call);
+    let path = call.proxy_path();
     // A client that follows a redirect repeats neither its method nor its body.
-    let may_redirect = [Method::GET, Method::HEAD].contains(&call.parts.method);
-    if path.is_empty() && may_redirect && !upgrade::is_upgrade(&call.parts.headers) {
-        return redirect(&call.parts.uri);
+    let may_redirect = [Method::GET, Method::HEAD].contains(call.method());
+    if path.is_empty() && may_redirect && !upgrade::is_upgrade(call.headers()) {
+        return redirect(call.uri_to_forward());
     }
     let path = if path.is_empty() { "/" } else { path };
     match call.resource.kind.plural {
@@ -65,7 +66,7 @@ fn redirect(uri: &Uri) -> Result<Response> {
 }
 
 async fn node(call: &Call, path: &str, body: Body) -> Result<Response> {
-    let name = target::Name::parse(&call.info.name)?;
+    let name = target::Name::parse(call.name())?;
     let agent = Agent::of(call, name.object)?;
     let port = name.number()?;
     match port {
@@ -118,7 +119,7 @@ async fn to(call: &Call, target: &Target, path: &str, body: Body) -> Result<Resp
 
 /// The path up to and including `proxy`.
 fn prefix(call: &Call) -> String {
-    let (resource, name) = (&call.info.resource, &call.info.name);
+    let (resource, name) = (call.info().resource(), call.name());
     match call.namespace() {
         "" => format!("/api/v1/{resource}/{name}/proxy"),
         namespace => format!("/api/v1/namespaces/{namespace}/{resource}/{name}/proxy"),
@@ -132,14 +133,16 @@ async fn direct(address: IpAddr, port: u16) -> std::io::Result<impl Connection +
 /// The client's request as the other side gets it: without what concerns this server alone.
 fn request(call: &Call, path: &str, host: &str, body: Body) -> Result<Request<Body>> {
     let bad = |error: &dyn std::fmt::Display| Status::bad_request(error.to_string());
-    let query = call.parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let query = call.uri_to_forward().query().map(|query| format!("?{query}")).unwrap_or_default();
     let uri: PathAndQuery = format!("{path}{query}").parse().map_err(|error| bad(&error))?;
     let mut request = Request::new(body);
-    *request.method_mut() = call.parts.method.clone();
+    *request.method_mut() = call.method().clone();
     *request.uri_mut() = Uri::from(uri);
-    let upgrade = upgrade::is_upgrade(&call.parts.headers);
-    for (name, value) in &call.parts.headers {
-        let for_us = [header::AUTHORIZATION, header::HOST].contains(name) || relay::HOP_BY_HOP.contains(&name.as_str());
+    let upgrade = upgrade::is_upgrade(call.headers());
+    for (name, value) in call.headers() {
+        let for_us = [header::AUTHORIZATION, header::HOST].contains(name)
+            || relay::HOP_BY_HOP.contains(&name.as_str())
+            || name.as_str().starts_with(impersonation::HEADER_PREFIX);
         let changes = upgrade && [header::CONNECTION, header::UPGRADE].contains(name);
         if !for_us || changes {
             request.headers_mut().append(name, value.clone());
@@ -147,8 +150,7 @@ fn request(call: &Call, path: &str, host: &str, body: Body) -> Result<Request<Bo
     }
     // Links in a compressed page could not be rewritten.
     if call
-        .parts
-        .headers
+        .headers()
         .get(header::ACCEPT)
         .and_then(|value| value.to_str().ok())
         .is_some_and(|it| it.contains("text/html"))

@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::status::Status;
 use axum::{body::Body, response::Response};
 use futures_util::FutureExt;
-use http::{StatusCode, header, request::Parts};
+use http::{StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::{
     body::Incoming,
@@ -17,7 +17,9 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{error::Result, request::upgrade, rest::call::Call, server::Server};
+use crate::{
+    access::authorization::authorized::Authorized, error::Result, request::upgrade, rest::call::Call, server::Server,
+};
 
 /// Headers that concern one connection only.
 pub(crate) const HOP_BY_HOP: [&str; 7] =
@@ -30,13 +32,13 @@ const MESSAGE: usize = 64 * 1024;
 
 /// Passes the answer on. If the other side has changed the protocol, both connections become one.
 pub(super) fn answer(call: &Call, answer: http::Response<Incoming>) -> Result<Response> {
-    answer_to(&call.server, &call.parts, answer)
+    answer_to(&call.server, call, answer)
 }
 
 /// The same for a request that is not for one of this server's resources.
-pub(crate) fn answer_to(server: &Server, request: &Parts, answer: http::Response<Incoming>) -> Result<Response> {
+pub(crate) fn answer_to(server: &Server, request: &Authorized, answer: http::Response<Incoming>) -> Result<Response> {
     if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-        if upgrade::is_upgrade(&request.headers) {
+        if upgrade::is_upgrade(request.headers()) {
             refuse_redirect(&answer)?;
         }
         let mut answer = answer.map(Body::new);
@@ -46,7 +48,7 @@ pub(crate) fn answer_to(server: &Server, request: &Parts, answer: http::Response
         return Ok(answer);
     }
     // HTTP/2 has no such change, nor has a call within this process.
-    let client = request.extensions.get::<OnUpgrade>().cloned();
+    let client = request.extensions().get::<OnUpgrade>().cloned();
     let client = client.ok_or_else(|| Status::bad_request("Upgrade request required"))?;
     let mut switched = Response::new(Body::empty());
     *switched.status_mut() = answer.status();

@@ -16,7 +16,6 @@ use crate::{
     handlers::verbs::{self, patch},
     request::{
         body::{self, Expected},
-        negotiation,
         options::{WriteOptions, parse_revision},
     },
     response::{encode, headers::respond},
@@ -32,9 +31,9 @@ pub(super) async fn serve(call: &Call, body: Body) -> Result<Response> {
         return Err(Status::no_such_resource().into());
     };
     let expected = expected(subresource)?;
-    match call.info.verb {
+    match call.verb() {
         "get" => {
-            let live = call.load(&call.info.name, true).await?.ok_or_else(|| call.not_found())?;
+            let live = call.target().latest().await?;
             Ok(answer(call, &scale(&live.object, live.revision, &expected, fields)))
         }
         "update" => {
@@ -42,9 +41,7 @@ pub(super) async fn serve(call: &Call, body: Body) -> Result<Response> {
             let wanted = verbs::decode_as(call, body, &expected, options.field_validation).await?;
             save(call, &options, &expected, fields, &|_| Ok(wanted.clone())).await
         }
-        _ if negotiation::body_type(&call.parts.headers) == patch::APPLY => {
-            server_side_apply(call, body, &expected, fields).await
-        }
+        _ if call.info().applies() => server_side_apply(call, body, &expected, fields).await,
         _ => {
             let options = WriteOptions::parse(call.query(), "PatchOptions")?;
             let apply = patch::form(call)?;
@@ -103,7 +100,7 @@ async fn write_scaled(
     draft: Drafter<'_>,
 ) -> Result<Response> {
     let subject = Subject::Projected(&ScaleOf { expected, fields });
-    let written = write_as(call, &call.info.name, Presence::Present, options, draft, subject).await?;
+    let written = write_as(call.target(), Presence::Present, options, draft, subject).await?;
     let revision = written.object.resource_version().parse().unwrap_or_default();
     Ok(answer(call, &scale(&written.object, revision, expected, fields)))
 }

@@ -16,11 +16,7 @@ use super::{
     agent::{self, Agent},
     relay,
 };
-use crate::{
-    error::Result,
-    request::{info::query_pairs, upgrade},
-    rest::call::Call,
-};
+use crate::{error::Result, request::upgrade, rest::call::Call};
 
 /// Names of the API's parameters and of the agent's.
 const STREAMS: [(&str, &str); 4] = [("stdin", "input"), ("stdout", "output"), ("stderr", "error"), ("tty", "tty")];
@@ -38,16 +34,9 @@ const FORWARDED: [&str; 6] = [
 pub(super) async fn command(call: &Call, what: &str) -> Result<Response> {
     let pod = begin(call).await?;
     let container = agent::container(call, &pod)?;
-    let mut query = Vec::new();
-    for (key, value) in query_pairs(call.query()) {
-        if key == "command" {
-            query.push(format!("command={}", percent::encode(&value)));
-        } else if let Some((_, name)) = STREAMS.iter().find(|(own, _)| *own == key)
-            && matches!(value.as_str(), "1" | "t" | "T" | "true" | "True" | "TRUE")
-        {
-            query.push(format!("{name}=1"));
-        }
-    }
+    let words = call.query().all("command").map(|word| format!("command={}", percent::encode(word)));
+    let streams = STREAMS.iter().filter(|(own, _)| call.query().is_true(own)).map(|(_, name)| format!("{name}=1"));
+    let query: Vec<String> = words.chain(streams).collect();
     let (namespace, name) = (call.namespace(), pod.name());
     connect(call, &pod, &format!("/{what}/{namespace}/{name}/{container}?{}", query.join("&"))).await
 }
@@ -55,18 +44,17 @@ pub(super) async fn command(call: &Call, what: &str) -> Result<Response> {
 /// Opens connections to ports of a pod.
 pub(super) async fn port_forward(call: &Call) -> Result<Response> {
     let pod = begin(call).await?;
-    let ports = query_pairs(call.query()).filter(|(key, _)| key == "ports");
-    let ports: Vec<String> = ports.map(|(_, value)| format!("port={}", percent::encode(&value))).collect();
+    let ports: Vec<String> = call.query().all("ports").map(|port| format!("port={}", percent::encode(port))).collect();
     let (namespace, name) = (call.namespace(), pod.name());
     connect(call, &pod, &format!("/portForward/{namespace}/{name}?{}", ports.join("&"))).await
 }
 
 /// Whoever may only look must not act, though a WebSocket begins with a GET.
 async fn begin(call: &Call) -> Result<Object> {
-    if call.info.verb == "get" {
+    if call.verb() == "get" {
         call.authorize_also("create").await?;
     }
-    Ok(call.load(&call.info.name, true).await?.ok_or_else(|| call.not_found())?.object)
+    Ok(call.target().latest().await?.object)
 }
 
 async fn connect(call: &Call, pod: &Object, uri: &str) -> Result<Response> {
@@ -74,11 +62,11 @@ async fn connect(call: &Call, pod: &Object, uri: &str) -> Result<Response> {
     if node.is_empty() {
         return Err(Status::bad_request(format!("pod {} does not have a host assigned", pod.name())).into());
     }
-    let headers = &call.parts.headers;
+    let headers = call.headers();
     if !upgrade::is_upgrade(headers) {
         return Err(Status::bad_request("Upgrade request required").into());
     }
-    let request = Request::builder().method(&call.parts.method).uri(uri).header(header::HOST, node);
+    let request = Request::builder().method(call.method()).uri(uri).header(header::HOST, node);
     let mut request = request.body(Body::empty()).map_err(|error| Status::bad_request(error.to_string()))?;
     *request.headers_mut() = forwarded(headers, request.headers());
     let answer = Agent::of(call, node)?.ask(request).await?;

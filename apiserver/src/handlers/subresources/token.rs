@@ -41,11 +41,11 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     let mut request = verbs::decode_as(call, body, &expected(subresource)?, FieldValidation::Ignore).await?;
     verbs::check_namespace(call, &mut request)?;
     admit::create(call, &mut request).await?;
-    check_own("name", request.name(), &call.info.name)?;
+    check_own("name", request.name(), call.name())?;
     check_own("namespace", request.namespace(), call.namespace())?;
-    let account = call.load(&call.info.name, true).await?.ok_or_else(|| call.not_found())?.object;
+    let account = call.target().latest().await?.object;
     check_uid(&request, &account)?;
-    credentials::admit_token(&call.change(&call.info.name, Operation::Create, None), &request)?;
+    credentials::admit_token(&call.target().change(Operation::Create, None), &request)?;
     let spec = TokenRequest::of(&request).spec();
     let seconds = spec.expiration_seconds().unwrap_or(USUAL);
     check(&request, seconds)?;

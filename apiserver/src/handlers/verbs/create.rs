@@ -44,7 +44,7 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
         };
         tries += 1;
         let subject = if generated { Subject::Unnamed } else { Subject::Object };
-        match write_as(call, &name, Presence::Absent, &options, &draft, subject).await {
+        match write_as(call.new_object(&name)?, Presence::Absent, &options, &draft, subject).await {
             Err(error) if generated && error.0.reason == Some(Reason::AlreadyExists) => {
                 if tries == NAMES {
                     return Err(Status::no_unique_name(call.resource.kind.resource(), &name).into());

@@ -11,7 +11,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::{
     admission::{
-        self, Change, Operation,
+        self, Operation,
         dynamic::request::{Freshness, Options, Request},
     },
     error::{Error, Result, status_response},
@@ -27,6 +27,7 @@ use crate::{
     rest::{
         call::{Call, Live},
         prepare,
+        target::Target,
         write::Attempt,
     },
 };
@@ -41,7 +42,7 @@ pub(crate) enum Deleted {
 
 pub(super) async fn delete(call: &Call, body: Body) -> Result<Response> {
     let options = options(call, body).await?;
-    match one(call, &call.info.name, &options).await? {
+    match one(call.target(), &options).await? {
         Deleted::Pending(object) => Ok(call.answer(StatusCode::OK, object)),
         Deleted::Gone(object) if call.resource.kind.returns_deleted => Ok(call.answer(StatusCode::OK, object)),
         Deleted::Gone(object) => {
@@ -57,7 +58,7 @@ pub(crate) async fn options(call: &Call, body: Body) -> Result<DeleteOptions> {
     if bytes.is_empty() {
         return DeleteOptions::parse(call.query(), None);
     }
-    let media = negotiation::body_media(&call.parts.headers);
+    let media = negotiation::body_media(call.headers());
     let json = match media.ok_or_else(|| Status::unsupported_media_type(&body::ACCEPTED))? {
         MediaType::Json => body::check_size(&bytes).map(|()| bytes.to_vec())?,
         MediaType::Yaml => body::yaml(&bytes)?,
@@ -80,21 +81,17 @@ pub(crate) async fn options(call: &Call, body: Body) -> Result<DeleteOptions> {
     DeleteOptions::parse(call.query(), Some(&value))
 }
 
-/// Deletes one object of the request's namespace.
-pub(crate) async fn one(call: &Call, name: &str, options: &DeleteOptions) -> Result<Deleted> {
-    one_in(call, call.namespace(), name, options).await
-}
-
 /// Deletes one object; starts again from the latest state when what the local replica has does not hold.
-pub(crate) async fn one_in(call: &Call, namespace: &str, name: &str, options: &DeleteOptions) -> Result<Deleted> {
-    if let Some(why) = (call.resource.kind.undeletable)(name) {
-        return Err(Status::forbidden(call.resource.kind.resource(), name, why).into());
+pub(crate) async fn one(target: Target<'_>, options: &DeleteOptions) -> Result<Deleted> {
+    let kind = target.call().resource.kind;
+    if let Some(why) = (kind.undeletable)(target.name()) {
+        return Err(Status::forbidden(kind.resource(), target.name(), why).into());
     }
     let mut fresh = false;
     loop {
-        let attempt = match call.load_in(namespace, name, fresh).await? {
-            Some(live) => attempt(call, namespace, name, live, options, &mut fresh).await,
-            None => Err(Status::not_found(call.resource.kind.resource(), name).into()),
+        let attempt = match target.load(fresh).await? {
+            Some(live) => attempt(target, live, options, &mut fresh).await,
+            None => Err(target.not_found()),
         };
         match attempt {
             Ok(Attempt::Done(deleted)) => return Ok(deleted),
@@ -107,22 +104,21 @@ pub(crate) async fn one_in(call: &Call, namespace: &str, name: &str, options: &D
 }
 
 async fn attempt(
-    call: &Call,
-    namespace: &str,
-    name: &str,
+    target: Target<'_>,
     live: Live,
     options: &DeleteOptions,
     fresh: &mut bool,
 ) -> Result<Attempt<Deleted>> {
+    let call = target.call();
     let kind = call.resource.kind;
     check(call, &live, &options.preconditions)?;
-    let change = Change { namespace, ..call.change(name, Operation::Delete, Some(&live.object)) };
+    let change = target.change(Operation::Delete, Some(&live.object));
     admission::delete(&change).await?;
     // An eviction has been admitted as the creation of an Eviction.
     if call.subresource.is_none()
         && let Some(hooks) = call.hooks(&change).await?
     {
-        let freshness = &Freshness::new(*fresh, Some((call.resource.key(namespace, name), live.revision)));
+        let freshness = &Freshness::new(*fresh, Some((target.key(), live.revision)));
         let admitted =
             Box::pin(Request { change, hooks, options: Options::Delete(options), freshness }.admit(None)).await;
         *fresh = freshness.is_fresh();
@@ -141,7 +137,7 @@ async fn attempt(
         return Ok(Attempt::Done(Deleted::Pending(object)));
     }
     let (claim, release) = allocator::difference(kind, Some(&live.object), (!gone).then_some(&object));
-    let key = call.resource.key(namespace, name);
+    let key = target.key();
     let commit = Commit {
         resource: &call.resource,
         key: &key,
@@ -156,7 +152,7 @@ async fn attempt(
     Ok(match call.server.storage.commit_or_rehearse(commit, options.dry_run).await {
         Ok(Committed::Done(revision)) => {
             if !options.dry_run {
-                count_churn(call, &live);
+                count_churn(target, &live);
                 call.server.admission.wait_for_effect(kind.group, kind.plural, revision).await;
             }
             // What goes at once never was an object that is to go.
@@ -168,7 +164,7 @@ async fn attempt(
         }
         Ok(Committed::Changed) => Attempt::Stale,
         Ok(Committed::Claimed | Committed::Outdated) => {
-            Attempt::Overtaken(Status::modified(kind.resource(), name).into())
+            Attempt::Overtaken(Status::modified(kind.resource(), target.name()).into())
         }
         Err(error) => Attempt::Unknown(error),
     })
@@ -253,10 +249,11 @@ fn check(call: &Call, live: &Live, preconditions: &Preconditions) -> Result<()> 
 }
 
 /// Counts the deletion of a young object against the memory budget: it is a part of a loop, and not of a clean-up.
-fn count_churn(call: &Call, live: &crate::rest::call::Live) {
+fn count_churn(target: Target<'_>, live: &Live) {
+    let call = target.call();
     let created = view::metadata(&live.object).creation_timestamp().as_time();
     if created.is_some_and(|created| call.surroundings().now().duration_since(created).as_secs() < 60) {
-        call.server.memory.replace(&call.write_of(live.object.namespace(), live.object.name()), live.json.len());
+        call.server.memory.replace(&target.write(), live.json.len());
     }
 }
 

@@ -33,8 +33,7 @@ pub(super) async fn delete_collection(call: &Call, body: Body) -> Result<Respons
 }
 
 async fn one(call: &Call, object: &StoredObject, options: &DeleteOptions) -> Result<()> {
-    let header = object.header();
-    match delete::one_in(call, &header.namespace, &header.name, options).await {
+    match delete::one(call.member(object)?, options).await {
         // Somebody else deleted it meanwhile.
         Err(error) if error.0.reason == Some(Reason::NotFound) => Ok(()),
         deleted => deleted.map(drop),

@@ -6,7 +6,7 @@ use http::StatusCode;
 use super::stale::{self, Freshness};
 use crate::{
     error::Result,
-    request::{info::query_pairs, options::parse_revision},
+    request::options::parse_revision,
     response::{
         encode::{self, Raw, Show},
         headers,
@@ -19,13 +19,12 @@ pub(super) async fn get(call: &Call) -> Result<Response> {
 }
 
 async fn read(call: &Call, freshness: Freshness) -> Result<Response> {
-    let asked = |option: &str| query_pairs(call.query()).find(|(key, _)| key == option).map(|(_, value)| value);
-    let show = Show::parse(&asked("includeObject").unwrap_or_default(), call.encoding)?;
+    let show = Show::parse(call.query().text("includeObject"), call.encoding)?;
     let storage = &call.server.storage;
-    let revision = parse_revision(&asked("resourceVersion").unwrap_or_default())?;
+    let revision = parse_revision(call.query().text("resourceVersion"))?;
     let view = storage.view_at_least(revision.or((freshness == Freshness::Local).then_some(0))).await?;
     let resource = &call.resource;
-    let row = view.get(resource.key(call.namespace(), &call.info.name).as_bytes());
+    let row = view.get(call.target().key().as_bytes());
     let row = row.ok_or_else(|| call.not_found())?;
     let raw = Raw::of(&row.value, row.mod_revision).filter(|_| !resource.encrypted);
     let body = match raw.and_then(|raw| encode::copy(resource, &raw, call.encoding)) {
@@ -35,5 +34,5 @@ async fn read(call: &Call, freshness: Freshness) -> Result<Response> {
             encode::one(resource, &stored, stored.revision(), call.encoding, show)?
         }
     };
-    Ok(headers::whole(StatusCode::OK, call.encoding, body, &call.parts.headers))
+    Ok(headers::whole(StatusCode::OK, call.encoding, body, call.headers()))
 }

@@ -12,7 +12,7 @@ use store::mvccpb::KeyValue;
 
 use crate::{
     error::Result,
-    request::{info::query_pairs, negotiation::Encoding},
+    request::{negotiation::Encoding, query::Query},
     response::headers,
     rest::call::Call,
 };
@@ -50,14 +50,14 @@ struct Version {
 }
 
 pub(crate) fn is_requested(call: &Call) -> bool {
-    call.subresource.is_none() && call.query().split('&').any(|pair| pair.split('=').next() == Some("history"))
+    call.subresource.is_none() && call.query().get("history").is_some()
 }
 
 pub(super) async fn history(call: &Call) -> Result<Response> {
     call.authorize_also("watch").await?;
     let (count, before) = options(call.query())?;
     let view = call.server.storage.view_at_least(None).await?;
-    let key = call.resource.key(call.namespace(), &call.info.name);
+    let key = call.target().key();
     let now = call.surroundings().now();
     let time_of = |revision| call.server.timeline.time_of(revision, now).map(api::time::format);
     let mut history = History {
@@ -89,15 +89,15 @@ pub(super) async fn history(call: &Call) -> Result<Response> {
         history.versions.push(Version { revision, r#type, observed_time: time_of(revision), object });
     }
     let body = serde_json::to_vec(&history).map_err(Status::internal)?;
-    Ok(headers::whole(StatusCode::OK, Encoding::JSON, body, &call.parts.headers))
+    Ok(headers::whole(StatusCode::OK, Encoding::JSON, body, call.headers()))
 }
 
 /// The most versions to return, and the revision that all of them precede.
-fn options(query: &str) -> Result<(usize, i64)> {
-    let asked = |option: &str| query_pairs(query).find(|(key, _)| key == option).map(|(_, value)| value);
-    let count = asked("history").and_then(|text| text.parse().ok()).filter(|count| (1..=COUNT_MAX).contains(count));
+fn options(query: &Query) -> Result<(usize, i64)> {
+    let count = query.get("history").and_then(|text| text.parse().ok()).filter(|count| (1..=COUNT_MAX).contains(count));
     let count = count.ok_or_else(|| Status::bad_request(format!("history must be a count from 1 to {COUNT_MAX}")))?;
-    let before = asked("historyBefore").map_or(Some(i64::MAX), |text| text.parse().ok().filter(|before| *before > 0));
+    let before =
+        query.get("historyBefore").map_or(Some(i64::MAX), |text| text.parse().ok().filter(|before| *before > 0));
     Ok((count, before.ok_or_else(|| Status::bad_request("historyBefore must be a revision"))?))
 }
 

@@ -27,7 +27,7 @@ async fn read(call: &Call, freshness: Freshness) -> Result<Response> {
     let show = Show::parse(&options.include_object, call.encoding)?;
     let selection = Selection::parse(&call.resource, &options)?;
     let (storage, resource) = (&call.server.storage, &call.resource);
-    let gzip = negotiation::accepts_gzip(&call.parts.headers);
+    let gzip = negotiation::accepts_gzip(call.headers());
     let size;
     let (body, compressed) =
         if selection.is_everything() && !resource.encrypted && encode::is_copied(resource, call.encoding) {

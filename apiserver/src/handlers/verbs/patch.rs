@@ -16,7 +16,7 @@ use crate::{
     error::{Error, Result},
     request::{
         body::{self, Expected},
-        negotiation,
+        negotiation::{self, APPLY},
         options::{FieldValidation, WriteOptions, parse_revision},
     },
     rest::{
@@ -29,8 +29,6 @@ use crate::{
 const JSON: &str = "application/json-patch+json";
 const MERGE: &str = "application/merge-patch+json";
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
-/// The media type of server-side apply.
-pub(crate) const APPLY: &str = "application/apply-patch+yaml";
 
 type Apply = fn(&Object, &[u8]) -> Result<Decoded, patch::Error>;
 
@@ -42,7 +40,7 @@ pub(crate) async fn patch(call: &Call, body: Body) -> Result<Response> {
 
 async fn patched(call: &Call, body: Body) -> Result<Written> {
     let options = WriteOptions::parse(call.query(), "PatchOptions")?;
-    if negotiation::body_type(&call.parts.headers) == APPLY {
+    if call.info().applies() {
         return server_side_apply(call, body, &options).await;
     }
     let apply = form(call)?;
@@ -56,7 +54,7 @@ async fn patched(call: &Call, body: Body) -> Result<Written> {
         let revision = parse_revision(object.resource_version())?;
         Ok(Draft { object, owned: false, revision })
     };
-    write(call, &call.info.name, Presence::Present, &options, &draft).await
+    write(call.target(), Presence::Present, &options, &draft).await
 }
 
 /// The object a patch makes of another one, with defaults.
@@ -90,7 +88,7 @@ pub(crate) fn apply_to(
 
 /// The patch function for the request's content type.
 pub(crate) fn form(call: &Call) -> Result<Apply> {
-    match negotiation::body_type(&call.parts.headers).as_str() {
+    match negotiation::body_type(call.headers()).as_str() {
         JSON => Ok(patch::json_patch),
         MERGE => Ok(patch::merge_patch),
         _ if call.resource.kind.custom.is_some() => Err(Status::unsupported_media_type(&[JSON, MERGE, APPLY]).into()),
@@ -201,13 +199,13 @@ pub(crate) async fn configuration(
     if view::metadata(&applied).managed_fields().as_node().is_some() {
         return Err(Status::bad_request("metadata.managedFields must be nil").into());
     }
-    ObjectMeta::edit(applied.metadata_mut()).name().set(call.info.name.as_str());
+    ObjectMeta::edit(applied.metadata_mut()).name().set(call.name());
     Ok((applied, json))
 }
 
 async fn server_side_apply(call: &Call, body: Body, options: &WriteOptions) -> Result<Written> {
     let kind = call.resource.kind;
-    let name = call.info.name.as_str();
+    let name = call.name();
     let (applied, json) = configuration(call, body, &Expected::of(kind), options).await?;
     let revision = parse_revision(applied.resource_version())?.filter(|revision| *revision > 0);
     let draft = |live: Option<&Live>| {
@@ -228,5 +226,5 @@ async fn server_side_apply(call: &Call, body: Body, options: &WriteOptions) -> R
         Ok(Draft { object, owned: true, revision })
     };
     let presence = if call.subresource.is_some() { Presence::Present } else { Presence::Either };
-    write(call, name, presence, options, &draft).await
+    write(call.target(), presence, options, &draft).await
 }

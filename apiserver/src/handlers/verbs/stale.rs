@@ -33,5 +33,5 @@ where
 /// A table is what `kubectl get` prints. `kubectl describe` reads whole objects, and names itself in a header.
 fn is_for_display(call: &Call) -> bool {
     matches!(call.encoding.target, Target::Table(_))
-        || call.parts.headers.get("kubectl-command").is_some_and(|command| command == "kubectl describe")
+        || call.headers().get("kubectl-command").is_some_and(|command| command == "kubectl describe")
 }

@@ -36,7 +36,7 @@ pub(crate) async fn update(call: &Call, body: Body) -> Result<Response> {
     };
     let may_create = call.resource.kind.create_on_update && call.subresource.is_none();
     let presence = if may_create { Presence::Either } else { Presence::Present };
-    let written = write(call, &call.info.name, presence, &options, &draft).await?;
+    let written = write(call.target(), presence, &options, &draft).await?;
     let code = if written.created { StatusCode::CREATED } else { StatusCode::OK };
     Ok(call.answer_written(code, written))
 }
@@ -48,12 +48,12 @@ pub(super) fn check_identity(call: &Call, object: &Object, live: &Live) -> Resul
         return Ok(());
     }
     let why = format!("Precondition failed: UID in precondition: {own}, UID in object meta: {actual}");
-    Err(Status::conflict(call.resource.kind.resource(), &call.info.name, &why).into())
+    Err(Status::conflict(call.resource.kind.resource(), call.name(), &why).into())
 }
 
 fn revision_required(call: &Call) -> crate::error::Error {
     let mut errors = Errors::default();
     let path = Path::Root.field("metadata");
     errors.invalid(&path.field("resourceVersion"), Value::text("0x0"), "must be specified for an update");
-    Status::invalid(call.resource.kind.grouped_kind(), &call.info.name, &errors).into()
+    Status::invalid(call.resource.kind.grouped_kind(), call.name(), &errors).into()
 }

@@ -52,7 +52,7 @@ const INITIAL_PAGE_BYTES: usize = 1 << 20;
 
 pub(super) async fn watch(call: &Call) -> Result<Response> {
     let mut options = ListOptions::parse(call.query(), true)?;
-    options.only(&call.info.name);
+    options.only(call.name());
     let show = Show::parse(&options.include_object, call.encoding)?;
     let (selection, converting) = select(call, &options)?;
     let asked = options.revision()?;
@@ -97,10 +97,10 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
         end,
         ended,
         backlog: Backlog::new(Reader {
-            owner: Owner::of(&call.user),
-            connection: call.parts.extensions.get::<Arc<Connection>>().cloned(),
+            owner: Owner::of(call.user()),
+            connection: call.extensions().get::<Arc<Connection>>().cloned(),
         }),
-        _open: call.server.metrics.open(&call.info),
+        _open: call.server.metrics.open(call.info()),
         _heartbeats: Watched::by(call),
     };
     let pieces = stream::unfold(watcher, |mut watcher| async move { Some((watcher.next().await?, watcher)) });
@@ -109,7 +109,7 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
 
 /// What selects stored objects and, if a webhook converts them, what selects the results.
 fn select(call: &Call, options: &ListOptions) -> Result<(Arc<Selection>, Option<Arc<Converting>>)> {
-    if let Some(narrowed) = view::selection(&call.user, &call.info, &call.parts) {
+    if let Some(narrowed) = view::selection(call) {
         return Ok((Arc::new(narrowed), None));
     }
     let selection = Selection::parse(&call.resource, options)?;
@@ -131,7 +131,7 @@ struct Converting {
 /// A stream of lines or frames, or a WebSocket with a message for each event.
 fn answer(call: &Call, pieces: impl Stream<Item = Bytes> + Send + 'static) -> Result<Response> {
     let media = call.encoding.media;
-    if upgrade::is_websocket(&call.parts.headers) {
+    if upgrade::is_websocket(call.headers()) {
         let kind = if media == MediaType::Protobuf { websocket::Kind::Binary } else { websocket::Kind::Text };
         return websocket::answer(call, kind, pieces.flat_map(move |piece| stream::iter(frame::apart(piece, media))));
     }
@@ -164,9 +164,9 @@ struct Pages {
 impl Pages {
     fn of(call: &Call, options: ListOptions) -> Self {
         let objects = (INITIAL_PAGE_BYTES / cost::collection(call).1.max(1)).clamp(1, INITIAL_PAGE);
-        let connection = call.parts.extensions.get::<Arc<Connection>>().cloned();
+        let connection = call.extensions().get::<Arc<Connection>>().cloned();
         let cost = cost::of_list(call, &ListOptions { limit: objects, ..options });
-        Self { objects, cost, reader: Reader { owner: Owner::of(&call.user), connection } }
+        Self { objects, cost, reader: Reader { owner: Owner::of(call.user()), connection } }
     }
 }
 

@@ -6,7 +6,7 @@ use super::{
     FlowControl,
     level::{Rejection, Snapshot},
 };
-use crate::request::info::query_pairs;
+use crate::request::query::Query;
 
 const PREFIX: &str = "/debug/api_priority_and_fairness/";
 const LEVEL_COLUMNS: &str = "PriorityLevelName ActiveQueues IsIdle IsQuiescing WaitingRequests ExecutingRequests \
@@ -21,10 +21,10 @@ const DETAIL_COLUMNS: &str = "UserName Verb APIPath Namespace Name APIVersion Re
 type Row = Vec<String>;
 
 /// The table at this path, if there is one.
-pub(crate) fn dump(flow_control: &FlowControl, path: &str, query: &str, now: Timestamp) -> Option<String> {
+pub(crate) fn dump(flow_control: &FlowControl, path: &str, query: &Query, now: Timestamp) -> Option<String> {
     let table = path.strip_prefix(PREFIX)?;
     let levels: Vec<Snapshot> = flow_control.table.load().levels.values().map(|level| level.snapshot()).collect();
-    let details = query_pairs(query).any(|(key, value)| key == "includeRequestDetails" && !value.is_empty());
+    let details = !query.text("includeRequestDetails").is_empty();
     let (columns, rows): (String, Vec<Row>) = match table {
         "dump_priority_levels" => (LEVEL_COLUMNS.to_owned(), levels.iter().map(level_row).collect()),
         "dump_queues" => (QUEUE_COLUMNS.to_owned(), levels.iter().flat_map(queue_rows).collect()),

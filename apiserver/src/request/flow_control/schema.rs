@@ -114,7 +114,7 @@ impl Schema {
     pub(super) fn matches(&self, user: &UserInfo, info: &RequestInfo) -> bool {
         self.rules.iter().any(|rule| {
             rule.subjects.iter().any(|subject| subject.matches(user))
-                && if info.is_resource {
+                && if info.is_resource() {
                     rule.resource_rules.iter().any(|rule| rule.matches(info))
                 } else {
                     rule.non_resource_rules.iter().any(|rule| rule.matches(info))
@@ -127,7 +127,7 @@ impl Schema {
         match self.method {
             Method::OneFlow => "",
             Method::ByUser => &user.name,
-            Method::ByNamespace => &info.namespace,
+            Method::ByNamespace => info.scope(),
         }
     }
 
@@ -157,15 +157,15 @@ impl ResourceRule {
     fn matches(&self, info: &RequestInfo) -> bool {
         let names_resource = |wanted: &String| {
             let (resource, subresource) = wanted.split_once('/').unwrap_or((wanted, ""));
-            wanted == "*" || resource == info.resource && subresource == info.subresource
+            wanted == "*" || resource == info.resource() && subresource == info.subresource()
         };
-        let in_scope = match info.namespace.as_str() {
+        let in_scope = match info.scope() {
             "" => self.cluster_scope,
             namespace => self.namespaces.as_ref().is_some_and(|wanted| any_covers(wanted, namespace)),
         };
         in_scope
-            && any_covers(&self.verbs, info.verb)
-            && any_covers(&self.api_groups, &info.group)
+            && any_covers(&self.verbs, info.verb())
+            && any_covers(&self.api_groups, info.group())
             && self.resources.iter().any(names_resource)
     }
 }
@@ -175,9 +175,9 @@ impl PathRule {
     fn matches(&self, info: &RequestInfo) -> bool {
         let covers_path = |url: &String| {
             let directory = url.trim_end_matches('*').trim_end_matches('/');
-            covers(url, &info.path) || info.path.strip_prefix(directory).is_some_and(|rest| rest.starts_with('/'))
+            covers(url, info.path()) || info.path().strip_prefix(directory).is_some_and(|rest| rest.starts_with('/'))
         };
-        any_covers(&self.verbs, info.verb) && self.urls.iter().any(covers_path)
+        any_covers(&self.verbs, info.verb()) && self.urls.iter().any(covers_path)
     }
 }
 

@@ -127,7 +127,8 @@ async fn a_waiting_request_is_listed_until_its_client_goes_away() {
     let flow_control = with_one_seat(&queuing(5));
     let dump = |table: &str| {
         let path = format!("/debug/api_priority_and_fairness/{table}");
-        let text = debug::dump(&flow_control, &path, "includeRequestDetails=1", jiff::Timestamp::UNIX_EPOCH).unwrap();
+        let query = crate::request::query::Query::parse("includeRequestDetails=1").unwrap();
+        let text = debug::dump(&flow_control, &path, &query, jiff::Timestamp::UNIX_EPOCH).unwrap();
         text.lines().filter(|line| line.starts_with("small")).map(|line| line.replace(' ', "")).collect::<String>()
     };
     let (mut running, mut waiting) =

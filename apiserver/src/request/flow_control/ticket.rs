@@ -11,7 +11,7 @@ use api::status::Status;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use futures_util::{FutureExt, stream};
-use http::{StatusCode, Uri};
+use http::StatusCode;
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Frame, SizeHint};
 use tokio::{
@@ -160,16 +160,16 @@ impl FlowControl {
 }
 
 /// How many watches one counts as. Every event is matched against its selectors, whose terms are separated by commas.
-fn watch_weight(query: &str) -> usize {
+fn watch_weight(info: &RequestInfo) -> usize {
     const TERMS_PER_WATCH: usize = 4;
-    1 + [",", "%2C", "%2c"].iter().map(|comma| query.matches(comma).count()).sum::<usize>() / TERMS_PER_WATCH
+    1 + info.query().pairs().map(|(_, value)| value.matches(',').count()).sum::<usize>() / TERMS_PER_WATCH
 }
 
 impl Ticket<'_> {
     /// Counts the request against its user.
-    pub(crate) fn open(&mut self, info: &RequestInfo, uri: &Uri) -> Result<()> {
-        let (item, amount) = match (info.is_long_running(), info.verb) {
-            (true, "watch") => (Item::Watches, watch_weight(uri.query().unwrap_or_default())),
+    pub(crate) fn open(&mut self, info: &RequestInfo) -> Result<()> {
+        let (item, amount) = match (info.is_long_running(), info.verb()) {
+            (true, "watch") => (Item::Watches, watch_weight(info)),
             (true, _) => (Item::Streams, 1),
             (false, _) => (Item::Requests, 1),
         };
@@ -253,8 +253,16 @@ impl Ticket<'_> {
             return Ok(place);
         }
         let distinguisher = schema.distinguisher(user, info);
-        let RequestInfo { verb, path, namespace, name, version, resource, subresource, .. } = info;
-        let details = [user.name.as_str(), verb, path, namespace, name, version, resource, subresource];
+        let details = [
+            user.name.as_str(),
+            info.verb(),
+            info.path(),
+            info.scope(),
+            info.name(),
+            info.version(),
+            info.resource(),
+            info.subresource(),
+        ];
         let description = Description {
             schema: schema.name.clone(),
             distinguisher: distinguisher.chars().take(256).collect(),

@@ -63,8 +63,8 @@ impl<'a> Dynamic<'a> {
     fn freshness(&self, change: &Change<'_>, fresh: bool) -> Freshness {
         let revision = change.old.map_or(0, |old| old.resource_version().parse().unwrap_or_default());
         // A POST has read nothing.
-        let has_read = !fresh && self.call.info.verb != "create";
-        Freshness::new(fresh, has_read.then(|| (self.call.resource.key(change.namespace, change.name), revision)))
+        let has_read = !fresh && self.call.verb() != "create";
+        Freshness::new(fresh, has_read.then(|| (self.call.target().key(), revision)))
     }
 
     fn request<'r>(&'r self, change: Change<'r>, freshness: &'r Freshness) -> Request<'r> {
@@ -93,7 +93,7 @@ impl<'a> Dynamic<'a> {
         if object.name().is_empty() || object.name() == change.name {
             return Ok(None);
         }
-        if self.call.info.verb != "create" {
+        if self.call.verb() != "create" {
             let (own, url) = (object.name(), change.name);
             let message = format!("the name of the object ({own}) does not match the name on the URL ({url})");
             return Err(Status::bad_request(message).into());

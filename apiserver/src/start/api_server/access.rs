@@ -101,14 +101,14 @@ async fn record(State(server): State<Arc<Server>>, request: Request, next: Next)
     let Some(auditor) = server.auditor.get() else { return next.run(request).await };
     let (mut parts, body) = request.into_parts();
     // The route decides whom it serves.
-    let (mut copy, info) = (parts.clone(), RequestInfo::new(&parts.method, &parts.uri));
+    let mut copy = parts.clone();
+    let info = RequestInfo::read(&parts).unwrap_or_else(|_| RequestInfo::unreadable(&parts));
     let id = HeaderValue::from_str(&random::uuid(&server.config.surroundings));
     parts.headers.insert(audit::ID_HEADER, id.unwrap_or(HeaderValue::from_static("")));
-    let (user, mut record) = (server.authenticator.identify(&mut copy).await.unwrap_or_default(), None);
+    let (user, mut record) = (server.authenticator.identify(&info, &mut copy).await.unwrap_or_default(), None);
     let opened = auditor.open(&mut record, Some(&*user), &info, &mut parts).await;
     if let Some(record) = &mut record
-        && let Ok(acting) = impersonation::impersonate(&server.authorizer, user.clone(), &parts.headers).await
-        && !Arc::ptr_eq(&acting, &user)
+        && let Ok(Some(acting)) = impersonation::impersonate(&server.authorizer, &user, &info, &parts.headers).await
     {
         record.impersonates(&acting);
     }

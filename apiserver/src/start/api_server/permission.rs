@@ -8,7 +8,7 @@ use super::ApiServer;
 use crate::{
     access::authentication::impersonation,
     access::authorization::{Attributes, Verdict},
-    request::user::AUTHENTICATED,
+    request::{info::RequestInfo, user::AUTHENTICATED},
 };
 
 /// What a caller needs for a route.
@@ -28,12 +28,15 @@ impl ApiServer {
     /// no quorum.
     ///
     /// # Errors
-    /// The status of a 401 or a 403, or of a 500 if the authorization webhook failed.
+    /// The status of a 400, a 401 or a 403, or of a 500 if the authorization webhook failed.
     pub async fn permit(&self, request: &mut Parts, needed: Permission) -> Result<(), Box<Status>> {
         let (authenticator, authorizer) = (&self.0.authenticator, &self.0.authorizer);
-        let user = authenticator.identify(request).await.map_err(|error| error.0)?;
-        let user = impersonation::impersonate(authorizer, user, &request.headers).await.map_err(|error| error.0)?;
-        let path = request.uri.path();
+        let info = RequestInfo::read(request).map_err(|error| error.0)?;
+        let sender = authenticator.identify(&info, request).await.map_err(|error| error.0)?;
+        let impersonated = impersonation::impersonate(authorizer, &sender, &info, &request.headers).await;
+        let user = impersonated.map_err(|error| error.0)?.map_or(sender, |impersonated| impersonated.user);
+
+        let path = info.path();
         let get = Attributes { verb: "get", path, ..Attributes::default() };
         let all = Attributes { verb: "*", is_resource: true, group: "*", resource: "*", ..Attributes::default() };
         let (verdict, fix) = match needed {

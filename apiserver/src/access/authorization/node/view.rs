@@ -5,42 +5,39 @@
 use api::status::Status;
 use axum::{body::Body, response::Response};
 use futures_util::StreamExt;
-use http::{header, request::Parts};
+use http::{HeaderMap, header};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{policy_view, routes_view};
 use crate::{
+    access::authorization::authorized::Authorized,
     error::Result,
     registry::storage::read::{Narrowed, Selection},
-    request::{
-        info::{RequestInfo, query_pairs},
-        user::UserInfo,
-    },
+    request::{info::RequestInfo, user::UserInfo},
 };
 
 /// Whether this is an agent's request for a view. It is plain JSON, and has no selector, which could probe the hidden fields.
-pub(crate) fn is_requested(user: &UserInfo, info: &RequestInfo, parts: &Parts) -> bool {
-    let headers = &parts.headers;
+pub(crate) fn is_requested(user: &UserInfo, info: &RequestInfo, headers: &HeaderMap) -> bool {
     let has = |name: &str, value: &str| headers.get(name).is_some_and(|own| own == value);
-    let is_named = || match &*info.resource {
+    let is_named = || match info.resource() {
         "nodes" => has("kontiki-view", "routes") || has("user-agent", "kontiki-agent"),
         "pods" | "namespaces" => has("kontiki-view", "policy"),
         _ => false,
     };
-    matches!(info.verb, "list" | "watch")
-        && [&info.group, &info.namespace, &info.name, &info.subresource].iter().all(|part| part.is_empty())
+    matches!(info.verb(), "list" | "watch")
+        && [info.group(), info.namespace(), info.name(), info.subresource()].iter().all(|part| part.is_empty())
         && user.node_name().is_some_and(|node| !node.is_empty())
         && is_named()
         && headers.get_all(header::ACCEPT).iter().all(|accept| accept == "application/json" || accept == "*/*")
         && headers.get_all(header::ACCEPT_ENCODING).iter().all(|encoding| encoding == "identity")
         && !headers.contains_key(header::UPGRADE)
-        && query_pairs(parts.uri.query().unwrap_or_default()).all(|(key, _)| !key.ends_with("Selector"))
+        && info.query().pairs().all(|(key, _)| !key.ends_with("Selector"))
 }
 
 /// What a watch of the routes view selects. Without it, each status that a node posts would be sent to all nodes.
-pub(crate) fn selection(user: &UserInfo, info: &RequestInfo, parts: &Parts) -> Option<Selection> {
-    let own = user.node_name().filter(|_| info.resource == "nodes" && is_requested(user, info, parts))?;
+pub(crate) fn selection(request: &Authorized) -> Option<Selection> {
+    let own = request.user().node_name().filter(|_| request.is_view() && request.info().resource() == "nodes")?;
     Some(Selection::narrowed(Narrowed { own: own.into(), look_alike: routes_view::look_alike }))
 }
 
@@ -48,7 +45,7 @@ pub(crate) fn selection(user: &UserInfo, info: &RequestInfo, parts: &Parts) -> O
 type Narrow = fn(&mut Box<RawValue>, &str) -> serde_json::Result<()>;
 
 fn narrowing(info: &RequestInfo) -> Narrow {
-    if info.resource == "nodes" {
+    if info.resource() == "nodes" {
         return routes_view::narrow;
     }
     |object, _| policy_view::narrow(object)

@@ -94,9 +94,8 @@ pub(super) fn check_address(address: IpAddr) -> Result<()> {
 
 /// A pod, by default at the first port that it names.
 pub(super) async fn pod(call: &Call) -> Result<Target> {
-    let name = Name::parse(&call.info.name)?;
-    let missing = || Status::not_found(call.resource.kind.resource(), name.object);
-    let pod = call.load(name.object, true).await?.ok_or_else(missing)?.object;
+    let name = Name::parse(call.name())?;
+    let pod = call.proxied(name.object)?.latest().await?.object;
     let ports = Pod::of(&pod).spec().containers().iter().flat_map(Container::ports);
     let mut ports = ports.filter_map(|port| u16::try_from(port.container_port()).ok());
     let port = name.number()?.or_else(|| ports.next()).unwrap_or(80);
@@ -113,10 +112,9 @@ fn in_pod(pod: &Object, namespace: &str, port: u16, tls: bool) -> Result<Target>
 
 /// One of the ready endpoints of a service, chosen by `random`.
 pub(super) async fn service(call: &Call, random: u64) -> Result<Target> {
-    let name = Name::parse(&call.info.name)?;
+    let name = Name::parse(call.name())?;
     let namespace = call.namespace();
-    let missing = || Status::not_found(call.resource.kind.resource(), name.object);
-    let service = call.load(name.object, true).await?.ok_or_else(missing)?.object;
+    let service = call.proxied(name.object)?.latest().await?.object;
     let unavailable = || Status::unavailable(format!("no endpoints available for service \"{}\"", name.object));
     let port_name = port_name(Service::of(&service), name.port).ok_or_else(unavailable)?;
     let slices = slices(call, namespace, name.object);
