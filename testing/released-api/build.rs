@@ -3,7 +3,7 @@
 
 use std::{collections::HashSet, env, error::Error, fs, path::PathBuf};
 
-const RELEASES: [&str; 3] = ["63ce3151", "8b1dca0d", "c56ce3ae"];
+const RELEASES: [&str; 4] = ["63ce3151", "8b1dca0d", "c56ce3ae", "2e538b19"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(env::var("OUT_DIR")?);

@@ -14,3 +14,7 @@ mod release_0_2_0 {
 mod release_0_3_0 {
     include!(concat!(env!("OUT_DIR"), "/c56ce3ae.rs"));
 }
+
+mod release_0_4_0 {
+    include!(concat!(env!("OUT_DIR"), "/2e538b19.rs"));
+}
