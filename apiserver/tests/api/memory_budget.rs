@@ -8,6 +8,7 @@ use futures_util::{FutureExt as _, StreamExt as _, future::join_all};
 use http::{Method, Request};
 use serde_json::{Value, json};
 use store::{Proposal, etcdserverpb::PutRequest};
+use testing::fixtures::Release;
 use tokio::time::timeout;
 
 use crate::harness::{Answer, CONFIG_MAPS, Fixture, SOON, config_map, config_map_path};
@@ -113,6 +114,34 @@ async fn objects_grow_only_as_far_as_the_node_has_reserved() {
     std::fs::remove_file(reserved).unwrap();
     testing::eventually(SOON, async || has_limit(240).await).await;
     api.post(CONFIG_MAPS, &large("more")).await.expect(201);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_master_keeps_to_the_reservation_of_a_released_agent_and_asks_in_the_same_form() {
+    for release in Release::WITH_FORMAT_21 {
+        let api = Fixture::start().await;
+        let dir = tempfile::tempdir().unwrap();
+        let wanted = dir.path().join("memory-wanted");
+        let reserved = dir.path().join("memory-reserved");
+        std::fs::copy(release.dir().join("memory-reserved"), &reserved).unwrap();
+
+        api.server.set_reservation_files([wanted.clone(), reserved]);
+        api.server.set_memory_budget(1024 * MIB);
+
+        // Without the reservation of 448 MiB, objects could take 240 MiB.
+        let has_limit = async || {
+            let limit = report(&api).await.objects_limit;
+            (limit == 80 * MIB).then_some(()).ok_or(limit)
+        };
+        testing::eventually(SOON, has_limit).await;
+
+        let expected = std::fs::read_to_string(release.dir().join("memory-wanted")).unwrap();
+        let has_asked = async || {
+            let request = std::fs::read_to_string(&wanted).unwrap_or_default();
+            (request == expected).then_some(()).ok_or(request)
+        };
+        testing::eventually(SOON, has_asked).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -110,3 +110,28 @@ fn write(path: &Path, bytes: Option<i64>) -> io::Result<()> {
     std::fs::rename(temporary, path)?;
     path.parent().map_or(Ok(()), |dir| std::fs::File::open(dir)?.sync_all())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use testing::fixtures::Release;
+
+    use super::*;
+
+    #[test]
+    fn the_released_files_are_read_and_written_in_the_same_form() {
+        let dir = tempfile::tempdir().unwrap();
+        for release in Release::WITH_FORMAT_21 {
+            for name in ["memory-wanted", "memory-reserved", RECORD] {
+                let released = release.dir().join(name);
+                let bytes = read(&released);
+                assert_eq!(bytes, Some(448 << 20), "{name}");
+
+                let copy = dir.path().join(name);
+                write(&copy, bytes).unwrap();
+                assert_eq!(fs::read(copy).unwrap(), fs::read(released).unwrap(), "{name}");
+            }
+        }
+    }
+}
