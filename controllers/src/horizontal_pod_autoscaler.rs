@@ -26,6 +26,7 @@ use replicas::Calculator;
 const ABLE_TO_SCALE: &str = "AbleToScale";
 const SCALING_ACTIVE: &str = "ScalingActive";
 const SCALING_LIMITED: &str = "ScalingLimited";
+const SCALED_TO_ZERO: &str = "ScaledToZero";
 
 /// What the runtime has collected about one autoscaler.
 pub(crate) struct View<'a> {
@@ -101,6 +102,7 @@ impl Outcome {
         self.note(Severity::Normal, "SuccessfulRescale", event);
         let message = format!("the HPA controller was able to update the target scale to {replicas}");
         self.set(ABLE_TO_SCALE, true, "SucceededRescale", message);
+        self.set_scaled_to_zero(replicas == 0);
         self.status.desired_replicas = replicas;
         self.status.last_scale_time = Some(Time(self.now));
     }
@@ -109,12 +111,24 @@ impl Outcome {
         self.notes.push(Note { about: self.about.clone(), severity, reason: reason.to_owned(), message });
     }
 
+    fn set_scaled_to_zero(&mut self, holds: bool) {
+        if holds {
+            self.set(SCALED_TO_ZERO, true, "ScaledToZero", "the HPA controller scaled the workload to zero");
+        } else {
+            self.set(SCALED_TO_ZERO, false, "NotScaledToZero", "the HPA controller did not scale the workload to zero");
+        }
+    }
+
     fn set(&mut self, kind: &str, holds: bool, reason: &str, message: impl Into<String>) {
+        self.set_status(kind, if holds { "True" } else { "False" }, reason, message.into());
+    }
+
+    fn set_status(&mut self, kind: &str, status: &str, reason: &str, message: String) {
         let mut new = HorizontalPodAutoscalerCondition {
             type_: kind.to_owned(),
-            status: if holds { "True" } else { "False" }.to_owned(),
+            status: status.to_owned(),
             reason: Some(reason.to_owned()),
-            message: Some(message.into()),
+            message: Some(message),
             last_transition_time: Some(Time(self.now)),
             observed_generation: self.status.observed_generation,
         };
@@ -127,16 +141,52 @@ impl Outcome {
     }
 }
 
+/// Whether someone other than the autoscaler has scaled the target to zero, which turns autoscaling off.
+pub(crate) fn is_paused(autoscaler: &HorizontalPodAutoscaler, replicas: i32) -> bool {
+    replicas == 0 && !has_chosen_zero(autoscaler)
+}
+
+/// Whether the stored status says that the autoscaler has scaled to zero, or is about to.
+fn has_chosen_zero(autoscaler: &HorizontalPodAutoscaler) -> bool {
+    let mut conditions = autoscaler.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == SCALED_TO_ZERO && condition.status != "False")
+}
+
 /// Decides on the replicas, and adds its recommendation to the history.
 pub(crate) fn reconcile(view: &View<'_>, history: &mut History) -> Outcome {
-    let (spec, current) = (&view.autoscaler.spec, view.replicas);
-    let min_replicas = spec.min_replicas.unwrap_or(1);
+    let current = view.replicas;
     let mut outcome = Outcome::new(view.autoscaler, view.now);
     outcome.status.current_replicas = Some(current).filter(|current| *current != 0);
     outcome.status.current_metrics = None;
     let message = "the HPA controller was able to get the target's current scale";
     outcome.set(ABLE_TO_SCALE, true, "SucceededGetScale", message);
-    let (replicas, reason) = if current == 0 && min_replicas != 0 {
+
+    let mut desired = desired_scale(view, history, &mut outcome);
+
+    // The intent is stored one sync before the last replica goes. If the status were written only afterwards, a change of
+    // leader between the two writes would leave the workload paused for good.
+    let is_recorded = has_chosen_zero(view.autoscaler);
+    if current > 0 && desired.as_ref().is_some_and(|desired| desired.replicas == 0) {
+        let message = "the HPA controller is about to scale the workload to zero".to_owned();
+        outcome.set_status(SCALED_TO_ZERO, "Unknown", "ScalingToZero", message);
+        desired = desired.filter(|_| is_recorded);
+    } else if is_recorded {
+        outcome.set_scaled_to_zero(current == 0);
+    }
+
+    match desired {
+        Some(desired) if desired.replicas == current => outcome.status.desired_replicas = current,
+        desired => outcome.rescale = desired,
+    }
+    outcome
+}
+
+/// The replicas that the target should have now; `None` if the metrics do not tell.
+fn desired_scale(view: &View<'_>, history: &mut History, outcome: &mut Outcome) -> Option<Rescale> {
+    let spec = &view.autoscaler.spec;
+    let current = view.replicas;
+    let min_replicas = spec.min_replicas.unwrap_or(1);
+    let (replicas, reason) = if is_paused(view.autoscaler, current) {
         let message = "scaling is disabled since the replica count of the target is zero";
         outcome.set(SCALING_ACTIVE, false, "ScalingDisabled", message);
         (0, String::new())
@@ -145,20 +195,15 @@ pub(crate) fn reconcile(view: &View<'_>, history: &mut History) -> Outcome {
     } else if current < min_replicas {
         (min_replicas, "Current number of replicas below Spec.MinReplicas".to_owned())
     } else {
-        let Some((recommended, metric)) = recommend(view, &mut outcome) else { return outcome };
+        let (recommended, metric) = recommend(view, outcome)?;
         let reason = if recommended > current {
             format!("{metric} above target")
         } else {
             "All metrics below target".to_owned()
         };
-        (moderate(view, history, recommended, &mut outcome), reason)
+        (moderate(view, history, recommended, outcome), reason)
     };
-    if replicas == current {
-        outcome.status.desired_replicas = current;
-    } else {
-        outcome.rescale = Some(Rescale { replicas, reason });
-    }
-    outcome
+    Some(Rescale { replicas, reason })
 }
 
 /// The most replicas that any metric asks for, and that metric's name. While a metric is missing, never fewer than there are.

@@ -96,6 +96,8 @@ impl Calculator<'_> {
 
     /// For one value of the whole workload.
     fn by_total(&self, total: i128, target: &MetricTarget) -> Result<(i32, MetricValueStatus), String> {
+        // Zero replicas handle no load at all, so no tolerance applies to them.
+        let is_tolerated = |ratio| self.current > 0 && self.tolerances.contain(ratio);
         let mut current = MetricValueStatus::default();
         let value = positive(target.value.as_ref());
         let average = positive(target.average_value.as_ref()).filter(|_| value.is_none() || target.type_ != "Value");
@@ -109,12 +111,14 @@ impl Calculator<'_> {
                 value.ok_or("invalid metric source: neither a value target nor an average value target was set")?;
             current.value = Some(quantity(total));
             let ratio = total as f64 / value as f64;
-            if self.pods.is_empty() && !self.tolerances.contain(ratio) {
+            if self.pods.is_empty() && self.current > 0 && !is_tolerated(ratio) {
                 return Err("unable to calculate ready pods: no pods returned by selector".to_owned());
             }
-            (ratio, ratio * self.pods.iter().filter(|pod| pod.is_ready).count() as f64)
+            // While there is load and no pod is ready, the result must not be zero.
+            let ready = self.pods.iter().filter(|pod| pod.is_ready).count().max(1);
+            (ratio, ratio * ready as f64)
         };
-        Ok((if self.tolerances.contain(ratio) { self.current } else { whole(pods.ceil()) }, current))
+        Ok((if is_tolerated(ratio) { self.current } else { whole(pods.ceil()) }, current))
     }
 }
 

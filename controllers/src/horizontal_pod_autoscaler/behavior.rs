@@ -152,7 +152,8 @@ impl History {
                 (self.replicas_before(policy.period_seconds, current, now), policy.value.saturating_mul(direction));
             let scaled = f64::from(before) * (1.0 + f64::from(value) / 100.0);
             let reach = match policy.type_.as_str() {
-                "Percent" if direction > 0 => whole(scaled.ceil()),
+                // No percentage of zero replicas would ever allow the first.
+                "Percent" if direction > 0 => whole(scaled.ceil()).max(1),
                 "Percent" => whole(scaled),
                 _ => before.saturating_add(value),
             };

@@ -315,3 +315,82 @@ fn windows_and_policies_moderate_changes_over_time() {
         }
     }
 }
+
+/// A workload without ready pods, whose autoscaler has `minReplicas: 0` and follows the length of a queue.
+struct Consumer {
+    autoscaler: HorizontalPodAutoscaler,
+    replicas: i32,
+}
+
+impl Consumer {
+    fn new(target: &Value) -> Self {
+        let metric = json!({ "type": "External", "external": { "metric": { "name": "queue" }, "target": target } });
+        let doubling = json!({ "policies": [{ "type": "Percent", "value": 100, "periodSeconds": 15 }] });
+        let mut autoscaler = autoscaler(&[metric], &json!({ "scaleUp": doubling }));
+        autoscaler.spec.min_replicas = Some(0);
+        Self { autoscaler, replicas: 1 }
+    }
+
+    fn decide(&self, queue: i64) -> Outcome {
+        let pods = if self.replicas == 0 { &[][..] } else { &[Pending] };
+        let samples = vec![Ok(vec![(String::new(), queue * 1000)])];
+        reconcile(&View { samples, ..view(&self.autoscaler, self.replicas, pods) }, &mut History::default())
+    }
+
+    /// Carries out one sync, and returns the replicas and the status of the condition ScaledToZero.
+    fn sync(&mut self, queue: i64) -> String {
+        let mut outcome = self.decide(queue);
+        if let Some(rescale) = outcome.rescale.clone() {
+            self.replicas = rescale.replicas;
+            outcome.rescaled(&rescale, Ok(()));
+        }
+        let result = format!("{} {}", self.replicas, condition(&outcome, SCALED_TO_ZERO).0);
+        self.autoscaler.status = Some(outcome.status);
+        result
+    }
+}
+
+fn ten_per_pod() -> Value {
+    json!({ "type": "AverageValue", "averageValue": "10" })
+}
+
+#[test]
+fn a_workload_goes_to_zero_and_returns_with_any_load() {
+    for target in [ten_per_pod(), json!({ "type": "Value", "value": "10" })] {
+        // A queue of 10 is within the tolerance.
+        for load in [1, 10] {
+            let mut consumer = Consumer::new(&target);
+            let steps = [0, 0, 0, load, load].map(|queue| consumer.sync(queue));
+            assert_eq!(steps, ["1 Unknown", "0 True", "0 True", "1 False", "1 False"], "{target} {load}");
+        }
+    }
+}
+
+#[test]
+fn a_users_zero_stays_and_the_autoscalers_own_follows_the_minimum() {
+    let mut consumer = Consumer::new(&ten_per_pod());
+    assert_eq!([0, 0].map(|queue| consumer.sync(queue)), ["1 Unknown", "0 True"]);
+    consumer.autoscaler.spec.min_replicas = Some(2);
+    assert_eq!(consumer.sync(0), "2 False");
+    consumer.replicas = 0;
+    assert_eq!(consumer.sync(50), "0 False");
+
+    // The user starts the workload that the autoscaler had stopped, and then stops it.
+    let mut consumer = Consumer::new(&ten_per_pod());
+    assert_eq!([0, 0].map(|queue| consumer.sync(queue)), ["1 Unknown", "0 True"]);
+    consumer.replicas = 1;
+    assert_eq!(consumer.sync(10), "1 False");
+    consumer.replicas = 0;
+    assert_eq!(consumer.sync(50), "0 False");
+
+    consumer.autoscaler.status = None;
+    assert_eq!(condition(&consumer.decide(50), SCALING_ACTIVE).1, "ScalingDisabled");
+}
+
+#[test]
+fn a_workload_returns_from_zero_although_the_status_after_the_rescale_was_lost() {
+    let mut consumer = Consumer::new(&ten_per_pod());
+    assert_eq!(consumer.sync(0), "1 Unknown");
+    consumer.replicas = consumer.decide(0).rescale.unwrap().replicas;
+    assert_eq!([0, 5].map(|queue| consumer.sync(queue)), ["0 True", "1 False"]);
+}

@@ -32,7 +32,7 @@ use crate::framework::Failure;
 use crate::framework::caches::resources::{HORIZONTAL_POD_AUTOSCALERS, PODS};
 use crate::framework::caches::{Cached, Caches, decode};
 use crate::horizontal_pod_autoscaler::{
-    History, Metrics, Outcome, PodFacts, SelectorProblem, View, read_metrics, reconcile,
+    History, Metrics, Outcome, PodFacts, SelectorProblem, View, is_paused, read_metrics, reconcile,
 };
 use crate::meta::selects;
 use crate::proxy_daemon_set::is_per_node;
@@ -192,7 +192,8 @@ impl Autoscalers {
         let selector = Scale::of(&scale).status().selector().to_owned();
         let pods = self.select(key, &selector);
         let running = i32::try_from(Scale::of(&scale).status().replicas()).unwrap_or(0);
-        let wanted = autoscaler.spec.metrics.as_deref().filter(|_| pods.is_ok() && replicas > 0).unwrap_or_default();
+        let needs_metrics = pods.is_ok() && !is_paused(autoscaler, replicas);
+        let wanted = autoscaler.spec.metrics.as_deref().filter(|_| needs_metrics).unwrap_or_default();
         let has_resources =
             wanted.iter().any(|metric| metric.resource.is_some() || metric.container_resource.is_some());
         let metrics = if has_resources { self.get_metrics(key, &selector).await } else { Ok(Metrics::new()) };

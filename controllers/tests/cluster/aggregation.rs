@@ -261,6 +261,33 @@ async fn an_unavailable_api_blocks_only_the_namespaces_that_it_has_objects_in() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_autoscaler_scales_to_zero_and_back_but_leaves_a_users_zero() {
+    const AUTOSCALERS: &str = "/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers";
+    let (cluster, _server) = start("v1beta1.external.metrics.k8s.io", &["n1"]).await;
+    cluster.deploy("web", 1, "image:1").await;
+    let metrics = |name: &str| {
+        let external =
+            json!({ "metric": { "name": name }, "target": { "type": "AverageValue", "averageValue": "10" } });
+        json!([{ "type": "External", "external": external }])
+    };
+    let spec = json!({
+        "scaleTargetRef": { "apiVersion": "apps/v1", "kind": "Deployment", "name": "web" }, "minReplicas": 0, "maxReplicas": 9,
+        "metrics": metrics("idle"), "behavior": { "scaleDown": { "stabilizationWindowSeconds": 0 } },
+    });
+    cluster.post(AUTOSCALERS, &json!({ "metadata": { "name": "web" }, "spec": spec })).await;
+    let autoscaler = format!("{AUTOSCALERS}/web");
+    shows(&cluster, &autoscaler, r#""reason":"ScaledToZero""#).await;
+    cluster.none_left("/api/v1/namespaces/default/pods").await;
+
+    cluster.patch(&autoscaler, &json!({ "spec": { "metrics": metrics("queue") } })).await;
+    cluster.rolled_out("web", 3, "image:1").await;
+    shows(&cluster, &autoscaler, "NotScaledToZero").await;
+
+    cluster.scale("web", 0).await;
+    shows(&cluster, &autoscaler, "ScalingDisabled").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn adapters_feed_the_autoscaler_and_replace_the_built_in_metrics() {
     let (cluster, server) = start("v1beta1.external.metrics.k8s.io", &["n1"]).await;
     cluster.deploy("web", 1, "image:1").await;

@@ -90,6 +90,7 @@ async fn respond(request: Request<Incoming>, log: Log) -> Result<Response<Body>,
         }),
         ["openapi", "v3", "apis", "wardle.example.com", "v1"] => json!({ "info": { "title": "Wardle" } }),
         ["apis", "external.metrics.k8s.io", .., "queue"] => json!({ "items": [{ "value": "25" }, { "value": "5" }] }),
+        ["apis", "external.metrics.k8s.io", .., "idle"] => json!({ "items": [{ "value": "0" }] }),
         ["apis", "metrics.k8s.io", _, "nodes"] => json!({ "items": [{ "metadata": { "name": "theirs" } }] }),
         [.., "headers"] => {
             let line =

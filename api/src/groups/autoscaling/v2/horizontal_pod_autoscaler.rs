@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use crate::core::v1::pod_spec::check_not_negative;
 use crate::object::Object;
 use crate::schema::types;
-use crate::strategy::{Kind, Subresource};
+use crate::strategy::{Generation, Kind, Subresource};
 use crate::table::{Cell, Column, Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Struct;
@@ -33,6 +33,7 @@ pub static KIND: Kind = Kind {
     ty: &types::AUTOSCALING_V2_HORIZONTAL_POD_AUTOSCALER,
     columns: COLUMNS,
     row,
+    generation: Generation::Spec,
     defaults,
     check: check::autoscaler,
     check_create: |autoscaler, errors| check::group_of_target(autoscaler, None, errors),

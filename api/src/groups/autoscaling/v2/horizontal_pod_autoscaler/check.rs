@@ -19,8 +19,8 @@ pub(super) fn autoscaler(autoscaler: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
     let spec = HorizontalPodAutoscaler::of(autoscaler).spec();
     let (min, max) = (spec.min_replicas(), spec.max_replicas());
-    if let Some(min) = min.filter(|min| *min < 1) {
-        errors.invalid(&path.field("minReplicas"), min, "must be greater than or equal to 1");
+    if let Some(min) = min.filter(|min| *min < 0) {
+        errors.invalid(&path.field("minReplicas"), min, "must be greater than or equal to 0");
     }
     if max < 1 {
         errors.invalid(&path.field("maxReplicas"), max, "must be greater than 0");

@@ -56,7 +56,6 @@ fn autoscalers_have_upstreams_defaults_and_rules() {
             kind,
             "spec: {minReplicas: 0, scaleTargetRef: {name: a/b}}",
             &[
-                "spec.minReplicas: Invalid value: 0: must be greater than or equal to 1",
                 "spec.maxReplicas: Invalid value: 0: must be greater than 0",
                 "spec.scaleTargetRef.kind: Required value",
                 "spec.scaleTargetRef.name: Invalid value: \"a/b\": may not contain '/'",
