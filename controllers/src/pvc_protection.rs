@@ -1,4 +1,7 @@
-//! PVC protection: a claim is not deleted while a scheduled pod, in any phase, uses it.
+//! PVC protection: a claim is not deleted while a scheduled pod, in any phase, uses it. It also keeps the claim's
+//! condition `Unused`.
+
+mod unused;
 
 use apimachinery::facts::pod::ephemeral_claim_name;
 use apimachinery::view::View as _;
@@ -18,8 +21,15 @@ pub static CONTROLLER: Controller = Controller {
     watches: &[
         Watch { resource: Some(PERSISTENT_VOLUME_CLAIMS), keys: itself },
         Watch { resource: Some(PODS), keys: of_going_pod },
+        Watch { resource: Some(PODS), keys: unused::of_pod },
     ],
-    reconcile: |context, item| protect(&PROTECTION, context, item),
+    reconcile: |context, item| {
+        let mut plan = protect(&PROTECTION, context, item);
+        if let Some(update) = unused::update(context, &item.key) {
+            plan.act(update);
+        }
+        plan
+    },
 };
 
 const PROTECTION: Protection = Protection {

@@ -170,7 +170,7 @@ impl Scene<'_> {
         self.kill_when_trapped();
         self.restart();
         let status = "get pvc data -o jsonpath={.status.capacity.storage}{.status.conditions[*].type}";
-        until(&self.kubectl, status, |status| status == "2Gi");
+        until(&self.kubectl, status, |status| status == "2GiUnused");
         assert_eq!(self.calls(), "Stage Publish Expand Stage Publish Expand");
         assert_eq!(self.driver.seen().requests["Expand"].inner(3).number(1), 2 << 30);
     }

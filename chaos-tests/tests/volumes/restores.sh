@@ -81,11 +81,11 @@ a_cancelled_move_is_undone() {
 lost_replicas_wait_for_machines() {
 	kubectl label node "$1" db=here
 	kubectl delete node "${@:2}"
-	eventually has pvc/data-db-0 '.status.conditions[0].type' VolumeNodeLost
+	eventually has pvc/data-db-0 '.status.conditions[?(@.type=="VolumeNodeLost")].status' True
 	setsid kontiki volume restore --lost >restored 2>&1 &
 	has_notes 0
 	eventually grep 'anti-affinity' restored
-	has pvc/data-db-0 .status.conditions ''
+	has pvc/data-db-0 '.status.conditions[?(@.type=="VolumeNodeLost")]' ''
 }
 
 # the_last_replica_gets_a_machine NODE

@@ -134,7 +134,8 @@ fn bound_status(claim: &ClaimView, volume: &VolumeView) -> Option<Value> {
 /// A driver's resizer expands the volume. This says so until it has begun, or says that there is none.
 fn expand(plan: &mut Plan, claim: &ClaimView, volume: &VolumeView) {
     let status = claim.object.status.clone().unwrap_or_default();
-    let has_begun = status.conditions.is_some_and(|all| !all.is_empty())
+    // These are `Resizing`, `FileSystemResizePending`, `ControllerResizeError` and `NodeResizeError`.
+    let has_begun = status.conditions.iter().flatten().any(|condition| condition.type_.contains("Resiz"))
         || status.allocated_resource_statuses.is_some_and(|all| !all.is_empty());
     if has_begun || claim.facts.request.bytes <= storage_bytes(status.capacity.as_ref()).max(volume.facts.offer.bytes) {
         return;

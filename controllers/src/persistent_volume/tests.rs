@@ -144,6 +144,12 @@ fn a_claim_that_grows_is_left_to_its_driver() {
     plans(CLAIM, &given("csi: {driver: d, volumeHandle: h}"), &["ExternalExpanding"]);
     plans(CLAIM, &given("awsElasticBlockStore: {volumeID: vol-1}"), &[r#"storage-resizer":"ebs.csi.aws.com""#]);
     plans(CLAIM, &given("hostPath: {path: /data}"), &["Warning VolumeResizeFailed"]);
+
+    let [_, disk] = given("csi: {driver: d, volumeHandle: h}");
+    for (condition, expected) in [("Unused", "ExternalExpanding"), ("Resizing", "nothing to do")] {
+        let status = format!("{status}, conditions: [{{type: {condition}, status: 'True'}}]");
+        plans(CLAIM, &[claim("c", COMPLETED, "volumeName: v", &status), disk.clone()], &[expected]);
+    }
 }
 
 #[test]

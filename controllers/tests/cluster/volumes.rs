@@ -40,8 +40,9 @@ async fn a_claim_waits_for_its_pod_and_a_bound_volume_for_its_claim() {
     cluster.post(PODS, &pod("p", &json!({"name": "v", "persistentVolumeClaim": {"claimName": "used"}}))).await;
     cluster.on_a_node("p").await;
 
-    for name in ["used", "unused"] {
+    for (name, reason) in [("used", "PodUsingPVC"), ("unused", "NoPodsUsingPVC")] {
         until(&cluster, &format!("{CLAIMS}/{name}"), "/status/phase", |phase| phase == "Bound").await;
+        until(&cluster, &format!("{CLAIMS}/{name}"), "/status/conditions/0/reason", |found| found == reason).await;
         cluster.delete(&format!("{CLAIMS}/{name}")).await;
         cluster.delete(&format!("{VOLUMES}/{name}")).await;
     }

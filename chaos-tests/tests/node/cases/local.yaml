@@ -78,7 +78,7 @@
     claim second 8Mi "volumeName: $volume"
     within 60 of pvc/second '{.status.phase}' Bound || echo not bound
     k patch pvc second -p '{"spec": {"resources": {"requests": {"storage": "40Mi"}}}}' >/dev/null
-    within 60 of pvc/second '{.status.conditions[0].type}' FileSystemResizePending || echo no resize is pending
+    within 60 of pvc/second '{.status.conditions[?(@.type=="FileSystemResizePending")].status}' True || echo no resize is pending
     user reader second 'cat /v/f; dd if=/dev/zero of=/v/large bs=1M count=39 2>/dev/null && echo grown; sleep 300'
     within 90 logged reader grown; k logs reader
     within 60 of pvc/second '{.status.capacity.storage}' 40Mi && echo reported

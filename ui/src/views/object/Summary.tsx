@@ -27,6 +27,8 @@ import { Related } from "./Related";
 
 /** Conditions that are good when they are false. */
 const NEGATIVE = /Pressure|Unavailable|Fail|Disruption|Limited|Remaining|Degraded|Denied|Terminating|Conflicted|Error/;
+/** Conditions that are neither good nor bad. */
+const NEUTRAL = ["ScaledToZero", "Unused"];
 
 const CONTENT_MAX = 20_000;
 
@@ -102,7 +104,7 @@ function Conditions({ object }: { object: KubeObject }) {
     isMap(it) && typeof it.type === "string" && typeof it.status === "string";
   const conditions = Array.isArray(listed) ? listed.filter(isCondition) : [];
   const toneOf = ({ type, status, reason }: Condition): Tone =>
-    reason === "PodCompleted"
+    reason === "PodCompleted" || NEUTRAL.includes(type)
       ? "idle"
       : status === "Unknown"
         ? "warn"
