@@ -1,38 +1,53 @@
 //! Deletes a CertificateSigningRequest an hour after it was issued, denied or failed, and after a day without such an outcome.
-//! One whose certificate expires sooner goes then.
+//! One whose certificate expires sooner goes then. A PodCertificateRequest is deleted 15 minutes after its creation.
 
 use std::time::Duration;
 
 use apimachinery::env::Defect;
+use apimachinery::view;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 
-use crate::framework::caches::resources::CERTIFICATE_SIGNING_REQUESTS;
+use crate::framework::caches::resources::{CERTIFICATE_SIGNING_REQUESTS, POD_CERTIFICATE_REQUESTS};
 use crate::framework::plan::{Action, Plan};
 use crate::framework::{Context, Controller, Item, Watch, itself};
+use crate::shared::storage_objects::{is_deleting, json_of};
 use crate::shared::wall_clock;
 
 const AFTER_OUTCOME: SignedDuration = SignedDuration::from_hours(1);
 const WITHOUT_OUTCOME: SignedDuration = SignedDuration::from_hours(24);
+const POD_REQUEST_LIFETIME: SignedDuration = SignedDuration::from_mins(15);
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
     name: "csr_cleaner",
     component: "certificatesigningrequest-cleaner-controller",
     workers: 1,
-    watches: &[Watch { resource: Some(CERTIFICATE_SIGNING_REQUESTS), keys: itself }],
+    watches: &[
+        Watch { resource: Some(CERTIFICATE_SIGNING_REQUESTS), keys: itself },
+        Watch { resource: Some(POD_CERTIFICATE_REQUESTS), keys: itself },
+    ],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
-    let request: CertificateSigningRequest = context.caches.typed(&CERTIFICATE_SIGNING_REQUESTS, &item.key)?;
+    let entry = context.caches.get(&item.resource, &item.key)?;
+    let request = Some(json_of(&entry)).filter(|request| !is_deleting(request))?;
+    let created = view::metadata(&request).creation_timestamp().as_time()?;
+    let end = if item.resource == POD_CERTIFICATE_REQUESTS {
+        created.checked_add(POD_REQUEST_LIFETIME).ok()?
+    } else {
+        expiry(&context.caches.typed(&CERTIFICATE_SIGNING_REQUESTS, &item.key)?)?
+    };
+
     let is_hasty = context.surroundings.has_defect(Defect::CleanPendingRequests);
-    let end = expiry(&request).filter(|_| request.metadata.deletion_timestamp.is_none())?;
     let mut plan = Plan::default();
-    let skew = wall_clock::skew(context, item, request.metadata.creation_timestamp.as_ref()?.0);
+    let skew = wall_clock::skew(context, item, created);
     match Duration::try_from(end.duration_since(context.now) - skew) {
         Ok(left) if !left.is_zero() && !is_hasty => plan.wake(left),
-        _ => plan.act(Action::delete(CERTIFICATE_SIGNING_REQUESTS, item.key.clone(), request.metadata.uid?)),
+        _ => {
+            plan.act(Action::delete(item.resource.clone(), item.key.clone(), view::metadata(&request).uid().to_owned()))
+        }
     }
     Some(plan)
 }
@@ -66,6 +81,19 @@ fn not_after(pem: &[u8]) -> Option<Timestamp> {
 mod tests {
     use super::CONTROLLER;
     use crate::testing::{caches, plan_for};
+
+    #[test]
+    fn a_pods_request_is_kept_for_a_quarter_of_an_hour() {
+        for (created, expected) in
+            [("23:56", "wake after 60s\n"), ("23:55", "delete podcertificaterequests.certificates.k8s.io a/r\n")]
+        {
+            let given = format!(
+                "{{apiVersion: certificates.k8s.io/v1, kind: PodCertificateRequest, \
+                 metadata: {{name: r, namespace: a, uid: r1, creationTimestamp: '2025-12-31T{created}:00Z'}}}}"
+            );
+            assert_eq!(plan_for(&caches(&given), &CONTROLLER, "podcertificaterequests a/r").to_string(), expected);
+        }
+    }
 
     #[test]
     fn a_request_is_kept_for_an_hour_after_its_outcome_and_for_a_day_without_one() {

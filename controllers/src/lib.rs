@@ -8,7 +8,7 @@
 //! | [`attach_detach`] | pods with CSI volumes, attachments, what nodes use | attachments, `volumesAttached` of nodes |
 //! | [`cluster_role_aggregation`] | cluster roles | the rules of those that select others |
 //! | [`cron_job`] | cron jobs, their jobs | jobs, cron job status |
-//! | [`csr_cleaner`] | certificate signing requests | deletes old ones |
+//! | [`csr_cleaner`] | certificate signing requests, pod certificate requests | deletes old ones |
 //! | [`daemon_set`] | daemon sets, their pods and revisions, nodes | pods, revisions, daemon set status |
 //! | [`deployment`] | deployments, their replica sets, pods | replica sets, deployment status |
 //! | [`device_taint_eviction`] | allocated claims, slices, taint rules | evicts the pods of tainted devices; the rules' condition |
@@ -34,7 +34,7 @@
 //! | [`pod_gc::terminated`] | a timer | deletes the oldest terminated pods beyond a threshold |
 //! | [`proxy_daemon_set`] | the proxies' deployments and services, nodes | a daemon set for each proxy that is published at the nodes' addresses |
 //! | [`pv_protection`] | volumes | the finalizer of those that are bound |
-//! | [`pvc_protection`] | claims, Terminating pods | the finalizer of those that pods use |
+//! | [`pvc_protection`] | claims, their pods | the finalizer of those that pods use, the condition `Unused` |
 //! | [`replica_set`] | replica sets, pods | pods, replica set status |
 //! | [`replication_controller`] | replication controllers, pods | pods, replication controller status |
 //! | [`resource_claim`] | pods with resource claims, those claims, their templates | claims, their reservations and finalizer, their names in pod status |

@@ -134,6 +134,7 @@ pub(crate) fn parse_item(item: &str) -> Item {
 fn table() -> Vec<(Resource, &'static str)> {
     vec![
         (known::CERTIFICATE_SIGNING_REQUESTS, "CertificateSigningRequest"),
+        (known::POD_CERTIFICATE_REQUESTS, "PodCertificateRequest"),
         (known::CLUSTER_ROLES, "ClusterRole"),
         (known::CONFIG_MAPS, "ConfigMap"),
         (known::CONTROLLER_REVISIONS, "ControllerRevision"),

@@ -74,6 +74,9 @@ pub mod resources {
     /// certificates.k8s.io/v1
     pub const CERTIFICATE_SIGNING_REQUESTS: Resource =
         Resource::new("certificates.k8s.io", "v1", "certificatesigningrequests");
+    /// certificates.k8s.io/v1
+    pub(crate) const POD_CERTIFICATE_REQUESTS: Resource =
+        Resource::new("certificates.k8s.io", "v1", "podcertificaterequests");
     /// rbac.authorization.k8s.io/v1
     pub const CLUSTER_ROLES: Resource = Resource::new("rbac.authorization.k8s.io", "v1", "clusterroles");
     /// rbac.authorization.k8s.io/v1
@@ -252,6 +255,7 @@ impl Caches {
         for resource in [
             resources::API_SERVICES,
             resources::CERTIFICATE_SIGNING_REQUESTS,
+            resources::POD_CERTIFICATE_REQUESTS,
             CLUSTER_ROLES,
             CONFIG_MAPS,
             CONTROLLER_REVISIONS,

@@ -153,6 +153,7 @@ fn every_object_that_the_api_accepts_can_be_read() {
         is_readable::<batch::v1::CronJob>(),
         is_readable::<batch::v1::Job>(),
         is_readable::<k8s_openapi::api::certificates::v1::CertificateSigningRequest>(),
+        is_readable_as::<k8s_openapi::api::certificates::v1::PodCertificateRequest, serde_json::Value>(),
         is_readable::<coordination::v1::Lease>(),
         is_readable::<core::v1::ConfigMap>(),
         is_readable::<core::v1::Endpoints>(),
