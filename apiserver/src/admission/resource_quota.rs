@@ -28,10 +28,7 @@ pub(crate) struct Charges {
 
 /// Refuses an object that uses too much, or books what it uses. `growth` is how many bytes larger it gets.
 pub(crate) async fn charge(change: &Change<'_>, turns: &Turns, object: &Object, growth: u64) -> Result<Charges> {
-    // The status of a claim has its allocated size, which counts if it exceeds the request.
-    let part = change.subresource.is_empty()
-        || change.is_part("pods", "resize")
-        || change.is_part("persistentvolumeclaims", "status");
+    let part = change.subresource.is_empty() || change.is_part("pods", "resize");
     if change.namespace.is_empty() || !part || !quota::counts(change.kind.storage()) {
         return Ok(Charges::default());
     }

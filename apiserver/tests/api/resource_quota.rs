@@ -187,18 +187,3 @@ async fn a_pod_that_enters_a_quota_by_a_deadline_must_state_what_that_limits() {
     assert!(api.merge(&format!("{PODS}/silent"), &deadline).await.refusal(403).contains("must specify cpu"));
     api.merge(&format!("{PODS}/stated"), &deadline).await.expect(200);
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_size_allocated_in_a_claims_status_is_charged() {
-    const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
-    let api = Fixture::start().await;
-    quota(&api, json!({ "hard": { "requests.storage": "2Gi" } })).await;
-    let spec = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } });
-    api.post(CLAIMS, &json!({ "metadata": { "name": "data" }, "spec": spec })).await.expect(201);
-
-    for (size, code) in [("3Gi", 403), ("2Gi", 200)] {
-        let status = json!({ "status": { "allocatedResources": { "storage": size } } });
-        api.merge(&format!("{CLAIMS}/data/status"), &status).await.expect(code);
-    }
-    used(&api, json!({ "requests.storage": "2Gi" })).await;
-}
