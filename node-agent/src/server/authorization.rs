@@ -55,12 +55,14 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Common name and organizations of a verified certificate.
+    /// Common name and organizations of a verified certificate. With a second name or an unreadable group it names nobody.
     pub(crate) fn of_certificate(der: &[u8]) -> Option<Self> {
         let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
         let subject = certificate.subject();
-        let user = subject.iter_common_name().next()?.as_str().ok()?.to_owned();
-        let groups = subject.iter_organization().filter_map(|name| name.as_str().ok().map(str::to_owned)).collect();
+        let [name] = Vec::from_iter(subject.iter_common_name())[..] else { return None };
+        let user = name.as_str().ok()?.to_owned();
+        let groups = subject.iter_organization().map(|group| group.as_str().ok().map(str::to_owned));
+        let groups = groups.collect::<Option<_>>()?;
         Some(Self { user, groups })
     }
 
@@ -129,7 +131,7 @@ pub(super) async fn authorize(State(authorizer): State<Arc<Authorizer>>, request
 
 fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
+    scheme.eq_ignore_ascii_case("bearer").then_some(token)
 }
 
 fn subresource(path: &str) -> &'static str {
@@ -173,6 +175,8 @@ async fn review(config: &Config, identity: &Identity, verb: &str, subresource: &
 
 #[cfg(test)]
 mod tests {
+    use rcgen::{CertificateParams, DnType, DnValue, KeyPair};
+
     use super::*;
 
     #[test]
@@ -181,6 +185,20 @@ mod tests {
             ["/metrics", "/metrics/cadvisor", "/stats/summary", "/pods", "/exec/metrics/a/b", "/podConnect/a/b"];
         assert_eq!(paths.map(subresource), ["metrics", "metrics", "stats", "pods", "proxy", "proxy"]);
         assert_eq!(subresource("/healthz"), "healthz");
+    }
+
+    #[test]
+    fn a_certificate_with_an_unreadable_group_or_a_second_name_names_nobody() {
+        for (attribute, value, is_read) in [
+            (DnType::OrganizationName, DnValue::from("büro"), true),
+            (DnType::OrganizationName, DnValue::BmpString("büro".try_into().unwrap()), false),
+            (DnType::CustomDnType(vec![2, 5, 4, 3]), DnValue::from("admin"), false),
+        ] {
+            let mut params = CertificateParams::default();
+            params.distinguished_name.push(attribute, value);
+            let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+            assert_eq!(Identity::of_certificate(certificate.der()).is_some(), is_read);
+        }
     }
 
     #[test]
