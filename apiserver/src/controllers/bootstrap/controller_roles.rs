@@ -54,7 +54,8 @@ const ROLES: &[(&str, &[Rule])] = &[
     ("device-taint-eviction-controller", &[
         ("core", "pods", "delete get list watch"),
         ("core", "pods/status", "patch update"),
-        ("resource.k8s.io", "deviceclasses resourceclaims resourceslices", READ),
+        ("resource.k8s.io", "deviceclasses devicetaintrules resourceclaims resourceslices", READ),
+        ("resource.k8s.io", "devicetaintrules/status", "patch update"),
         EVENTS,
     ]),
     ("disruption-controller", &[
@@ -140,6 +141,7 @@ const ROLES: &[(&str, &[Rule])] = &[
         ("core", "pods/status", "patch"),
         ("core", "nodes", READ),
     ]),
+    ("podcertificaterequestcleaner", &[("certificates.k8s.io", "podcertificaterequests", "delete get list watch")]),
     ("pv-protection-controller", &[("core", "persistentvolumes", "get list update watch"), EVENTS]),
     ("pvc-protection-controller", &[
         ("core", "persistentvolumeclaims", "get list update watch"),
@@ -201,6 +203,11 @@ const ROLES: &[(&str, &[Rule])] = &[
         ("core", "persistentvolumeclaims", "create delete get list update watch"),
         EVENTS,
     ]),
+    ("storage-version-migrator-controller", &[
+        ("*", "*", "list patch"),
+        ("apiextensions.k8s.io", "customresourcedefinitions", "get"),
+        ("storagemigration.k8s.io", "storageversionmigrations/status", "update"),
+    ]),
     ("ttl-after-finished-controller", &[("batch", "jobs", "delete get list watch"), EVENTS]),
     ("ttl-controller", &[("core", "nodes", "list patch update watch"), EVENTS]),
     ("validatingadmissionpolicy-status-controller", &[
@@ -216,7 +223,7 @@ const ROLES: &[(&str, &[Rule])] = &[
 ];
 
 /// Those with rules on objects of certain names.
-fn named() -> [(&'static str, Vec<Value>); 2] {
+fn named() -> [(&'static str, Vec<Value>); 3] {
     let of = |what: Rule, names: &str| {
         let mut rule = rule(&what);
         PolicyRule::edit(&mut rule).resource_names().set(words(names));
@@ -240,6 +247,14 @@ fn named() -> [(&'static str, Vec<Value>); 2] {
                      kubernetes.io/kubelet-serving kubernetes.io/legacy-unknown",
                 ),
                 rule(&("authorization.k8s.io", "subjectaccessreviews", "create")),
+                rule(&EVENTS),
+            ],
+        ),
+        (
+            "kube-apiserver-serving-clustertrustbundle-publisher",
+            vec![
+                signers("attest", "kubernetes.io/kube-apiserver-serving"),
+                rule(&("certificates.k8s.io", "clustertrustbundles", "create delete list update watch")),
                 rule(&EVENTS),
             ],
         ),

@@ -11,8 +11,6 @@ use super::policy::{AUTHENTICATION, READ, Rule, metadata, rule};
 const SYSTEM: &str = "kube-system";
 const EVENTS: Rule = ("core events.k8s.io", "events", "create patch update");
 const LOCKS: Rule = ("coordination.k8s.io", "leasecandidates leases", "create get list update watch");
-/// Before there were leases, leaders held a ConfigMap; its name is the component's.
-const OLD_LOCKS: Rule = ("core", "configmaps", "watch");
 
 /// Rules for objects of one name.
 type Named = (Rule, &'static str);
@@ -24,17 +22,11 @@ const ROLES: &[Role] = &[
     (
         SYSTEM,
         "system::leader-locking-kube-controller-manager",
-        &[OLD_LOCKS, LOCKS],
-        &[(("core", "configmaps", "get update"), "kube-controller-manager")],
+        &[LOCKS],
+        &[],
         &["u:system:kube-controller-manager", "s:kube-controller-manager", "s:leader-election-controller"],
     ),
-    (
-        SYSTEM,
-        "system::leader-locking-kube-scheduler",
-        &[OLD_LOCKS, LOCKS],
-        &[(("core", "configmaps", "get update"), "kube-scheduler")],
-        &["u:system:kube-scheduler", "s:kube-scheduler"],
-    ),
+    (SYSTEM, "system::leader-locking-kube-scheduler", &[LOCKS], &[], &["u:system:kube-scheduler", "s:kube-scheduler"]),
     (SYSTEM, "system:controller:bootstrap-signer", &[("core", "secrets", READ)], &[], &["s:bootstrap-signer"]),
     (
         SYSTEM,

@@ -22,10 +22,11 @@ const VIEW: &[Rule] = &[
     ),
     (
         "core",
-        "bindings events limitranges namespaces/status pods/log pods/status replicationcontrollers/status \
+        "bindings limitranges namespaces/status pods/log pods/status replicationcontrollers/status \
       resourcequotas resourcequotas/status namespaces",
         READ,
     ),
+    ("core events.k8s.io", "events", READ),
     ("discovery.k8s.io", "endpointslices", READ),
     (
         "apps",
@@ -53,11 +54,12 @@ const EDIT: &[Rule] = &[
     ("core", "pods/eviction", "create"),
     (
         "core",
-        "configmaps events persistentvolumeclaims replicationcontrollers replicationcontrollers/scale secrets \
+        "configmaps persistentvolumeclaims replicationcontrollers replicationcontrollers/scale secrets \
       serviceaccounts services services/proxy",
         WRITE,
     ),
     ("core", "serviceaccounts/token", "create"),
+    ("core events.k8s.io", "events", WRITE),
     (
         "apps",
         "daemonsets deployments deployments/rollback deployments/scale replicasets replicasets/scale \
@@ -104,6 +106,7 @@ const SCHEDULER: &[Rule] = &[
     ("core", "pods/eviction", "create"),
     ("core", "pods/status", "patch update"),
     ("apps", "replicasets statefulsets", READ),
+    ("extensions", "replicasets", READ),
     ("policy", "poddisruptionbudgets", READ),
     ("storage.k8s.io", "csidrivers csinodes csistoragecapacities storageclasses volumeattachments", READ),
     ("resource.k8s.io", "deviceclasses devicetaintrules resourceclaims resourceclaims/status resourceslices", READ),
@@ -267,7 +270,7 @@ const ROLES: &[Role] = &[
     Role(
         "system:monitoring",
         &[MONITORING],
-        "/healthz /healthz/* /livez /livez/* /metrics /metrics/slis /readyz /readyz/*",
+        "/flagz /healthz /healthz/* /livez /livez/* /metrics /metrics/slis /readyz /readyz/* /statusz",
     ),
     Role("system:service-account-issuer-discovery", &[], ISSUER),
     Role("system:auth-delegator", &[AUTH_DELEGATOR], ""),
@@ -425,5 +428,14 @@ mod tests {
             view["metadata"]["labels"].get(format!("{AGGREGATE}view")),
             selected.get(format!("{AGGREGATE}view"))
         );
+    }
+
+    #[test]
+    fn view_and_edit_cover_events_in_both_groups() {
+        for (rules, verbs) in [(VIEW, READ), (EDIT, WRITE)] {
+            let events: Vec<_> =
+                rules.iter().filter(|(_, resources, _)| words(resources).contains(&"events")).collect();
+            assert_eq!(events, [&("core events.k8s.io", "events", verbs)]);
+        }
     }
 }
