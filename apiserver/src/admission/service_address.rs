@@ -1,6 +1,6 @@
 //! Chooses the ClusterIPs and node ports of Services. They are allocated in the transaction that writes the Service.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::{
     Object,
@@ -123,7 +123,10 @@ fn ports(change: &Change<'_>, service: &mut Object, internal: bool) -> Result<()
     let keeps = internal && matches!(kind, "NodePort" | "LoadBalancer");
     let old = node_ports(Service::of(change.old));
     let view = change.storage.view();
-    let mut used = BTreeSet::new();
+    let mut used = node_ports(Service::of(&*service));
+    // In a new Service, the protocols of one port share a node port.
+    let chosen = spec.ports().iter().rev().filter(|port| port.node_port() != 0);
+    let mut by_port: BTreeMap<i64, i64> = chosen.map(|port| (port.port(), port.node_port())).collect();
     let mut errors = Errors::default();
     let list = Path::Root.field("spec");
     let list = list.field("ports");
@@ -135,7 +138,9 @@ fn ports(change: &Change<'_>, service: &mut Object, internal: bool) -> Result<()
         if wanted && number == 0 {
             let taken = |port: &i64| used.contains(port) || view.get(allocator::node_port(*port).as_bytes()).is_some();
             let full = || Status::internal("failed to allocate a nodePort: range is full");
-            number = free_port(change, taken).ok_or_else(full)?;
+            let shared = by_port.get(&port.view().port()).copied().filter(|_| change.old.is_none());
+            number = shared.or_else(|| free_port(change, taken)).ok_or_else(full)?;
+            by_port.insert(port.view().port(), number);
         }
         if keeps {
             check_port(change, number, &list.index(at).field("nodePort"), &mut errors);

@@ -144,3 +144,21 @@ async fn the_annotation_with_source_ranges_is_validated_like_the_field() {
         api.post("/api/v1/namespaces/default/services?dryRun=All", &service).await.expect(code);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_protocols_of_one_port_share_a_node_port() {
+    let api = Fixture::start().await;
+    let ports = json!([
+        { "name": "a", "port": 53, "protocol": "TCP" },
+        { "name": "b", "port": 53, "protocol": "UDP" },
+        { "name": "c", "port": 443, "protocol": "TCP" },
+        { "name": "d", "port": 443, "protocol": "UDP", "nodePort": 30443 },
+        { "name": "e", "port": 80, "protocol": "TCP" },
+    ]);
+    let service = json!({ "metadata": { "name": "dns" }, "spec": { "type": "NodePort", "ports": ports } });
+    let created = api.post(SERVICES, &service).await.expect(201);
+
+    let [a, b, c, d, e] = [0, 1, 2, 3, 4].map(|index| created["spec"]["ports"][index]["nodePort"].as_i64().unwrap());
+    assert_eq!([b, c, d], [a, 30443, 30443]);
+    assert!(a != c && e != a && e != c, "{created}");
+}
