@@ -102,6 +102,16 @@ enum Subject<'a> {
 }
 
 impl Subject<'_> {
+    /// The value for an error message, unless it is an object or a list.
+    fn shown(self) -> Option<Shown> {
+        match self {
+            Self::Node(node @ (Node::Str(_) | Node::Int(_) | Node::Float(_) | Node::Bool(_))) => {
+                Some(crate::meta::shown(Some(node)))
+            }
+            _ => None,
+        }
+    }
+
     /// What it takes to read a string that has a format.
     fn decoding_cost(self) -> u64 {
         if let Self::Node(Node::Str(text)) = self { text.len() as u64 / 64 } else { 0 }
@@ -304,11 +314,12 @@ impl Run {
             };
             let field = scope.path.field(&rule.field_path);
             let path = if rule.field_path.is_empty() { scope.shown_path() } else { &field };
+            let value = scope.new.shown();
             match &*rule.reason {
                 "FieldValueForbidden" => errors.forbidden(path, detail),
                 "FieldValueRequired" => errors.required(path, detail),
-                "FieldValueDuplicate" => errors.duplicate(path, &*scope.level.json_type),
-                _ => errors.invalid(path, &*scope.level.json_type, detail),
+                "FieldValueDuplicate" => errors.push(ErrorType::Duplicate, path, value, ""),
+                _ => errors.push(ErrorType::Invalid, path, value, detail),
             }
         });
         Ok(())

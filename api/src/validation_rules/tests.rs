@@ -137,3 +137,24 @@ fn no_rule_keeps_a_deleted_object_from_losing_its_finalizers() {
     assert_eq!(kind.validate_update(&stored, &stored), Errors::new());
     assert_eq!(kind.validate_update(&changed, &stored).len(), 1);
 }
+
+#[test]
+fn the_estimate_knows_the_length_of_a_name_but_not_of_an_embedded_one() {
+    let rule = "self.metadata.name.contains(self.metadata.generateName)";
+    assert_eq!(check(&json!({ "type": "object", "x-kubernetes-validations": [{ "rule": rule }] })), Errors::new());
+
+    let embedded = json!({ "type": "object", "x-kubernetes-embedded-resource": true, "x-kubernetes-preserve-unknown-fields": true });
+    assert!(check(&schema(embedded, &[rule])).to_string().contains("estimated rule cost exceeds budget"));
+}
+
+#[test]
+fn a_failed_rule_shows_a_scalar_value() {
+    for (spec, value, want) in [
+        (json!({ "type": "string" }), json!("a"), "spec: Invalid value: \"a\": failed rule: self != self"),
+        (json!({ "type": "integer" }), json!(7), "spec: Invalid value: 7: failed rule: self != self"),
+        (integers(1), json!([7]), "spec: Invalid value: failed rule: self != self"),
+    ] {
+        let kind = kind(&schema(spec, &["self != self"]));
+        assert_eq!(kind.validate(&object(kind, &value)).to_string(), want);
+    }
+}

@@ -83,7 +83,7 @@ impl Reader {
             }
             "object" => {
                 if is_root || schema["x-kubernetes-embedded-resource"] == true {
-                    self.add_envelope(schema, name, &mut fields);
+                    self.add_envelope(schema, name, is_root, &mut fields);
                 }
                 Some(object(schema, name, fields))
             }
@@ -109,14 +109,16 @@ impl Reader {
 
     /// Every resource has `apiVersion`, `kind`, `metadata.name` and `metadata.generateName`. The schema's own declarations
     /// of them count only if it has all four.
-    fn add_envelope(&mut self, schema: &Value, name: &str, fields: &mut Vec<(&str, Declared)>) {
+    fn add_envelope(&mut self, schema: &Value, name: &str, is_root: bool, fields: &mut Vec<(&str, Declared)>) {
         let (own, metadata) = (&schema["properties"], &schema["properties"]["metadata"]["properties"]);
         let all = [&own["apiVersion"], &own["kind"], &metadata["name"], &metadata["generateName"]];
         if all.iter().all(|property| property["type"] == "string") {
             return;
         }
         let string = json!({"type": "string"});
-        let metadata = json!({"type": "object", "properties": {"name": string, "generateName": string}});
+        // Only the name of the custom resource itself has to be a DNS subdomain.
+        let object_name = json!({"type": "string", "maxLength": is_root.then_some(crate::names::SUBDOMAIN_MAX)});
+        let metadata = json!({"type": "object", "properties": {"name": object_name, "generateName": object_name}});
         for (property, schema) in [("apiVersion", &string), ("kind", &string), ("metadata", &metadata)] {
             fields.retain(|(own, _)| *own != property);
             fields.extend(self.child(schema, Some(name), Some(property)).declared.map(|declared| (property, declared)));

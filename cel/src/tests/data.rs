@@ -60,6 +60,7 @@ fn sets_and_map_lists_ignore_order() {
             "bc": [{"name": "b", "port": 5}, {"name": "c", "port": 3}]}}"#,
         "
         self.set == [2, 1] && [2, 1] != self.set && self.set != [1, 3]
+        self.set != [1, 1] && self.ports.ab != [self.ports.ab[0], self.ports.ab[0]]
         [1, 2, 3] == self.set + [3, 2, 3] && self.set + [3] == [3, 2, 1]
         self.ports.ab == self.ports.ba && self.ports.ab != self.ports.bc && self.ports.ab != self.ports.kept
         (self.ports.ab + self.ports.bc).map(p, p.port) == [1, 5, 3]

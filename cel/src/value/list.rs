@@ -120,10 +120,12 @@ impl<'a> List<'a> {
         kind: &'a ListKind,
         depth: usize,
     ) -> Result<bool, Error> {
-        let index = Index::new(cx, self, kind)?;
+        let mut index = Index::new(cx, self, kind)?;
         for element in other.iter(cx) {
             let element = element?;
             let Some(position) = index.find(cx, element, depth)? else { return Ok(false) };
+            // Each element matches once, so that `[1, 2]` differs from `[1, 1]`.
+            index.positions.remove(&(index.hash(cx, element)?, position));
             if matches!(kind, ListKind::Map(_)) && !index.elements[position].equals_at(cx, element, depth)? {
                 return Ok(false);
             }

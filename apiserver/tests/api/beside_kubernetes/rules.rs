@@ -1,5 +1,8 @@
 //! Compares CRD validation rules: the CEL libraries (`expressions.txt`), and the cases of `rules.yaml`.
 
+use std::sync::LazyLock;
+
+use regex::Regex;
 use serde_json::{Value, json};
 
 use super::requests::{ask, merge};
@@ -31,6 +34,7 @@ async fn responses(Connection(mut server): Connection) -> Vec<(String, Value)> {
         let mut response = ask(&mut server, method, path, media, body.to_string()).await;
         // Kubernetes visits the properties of an object in random order.
         response["warnings"].as_array_mut().unwrap().sort_by_key(Value::to_string);
+        without_values(&mut response);
         response
     };
     let mut responses = Vec::new();
@@ -74,6 +78,22 @@ async fn responses(Connection(mut server): Connection) -> Vec<(String, Value)> {
         responses.push((patch.to_string(), send("PATCH", &path, &patch[1]).await));
     }
     responses
+}
+
+/// Since 1.35, a failed rule shows the value instead of its type.
+fn without_values(response: &mut Value) {
+    static SHOWN: LazyLock<Regex> = LazyLock::new(|| {
+        // The quotes are escaped in a warning.
+        let value = r#"(?:\\?"[^"]*"|-?[\d.]+|true|false)"#;
+        Regex::new(&format!("(Invalid value: ){value}: |(Duplicate value): {value}")).unwrap()
+    });
+
+    match response {
+        Value::String(text) => *text = SHOWN.replace_all(text, "$1$2").into_owned(),
+        Value::Array(items) => items.iter_mut().for_each(without_values),
+        Value::Object(fields) => fields.values_mut().for_each(without_values),
+        _ => {}
+    }
 }
 
 /// A CRD whose errors show the value of an expression in its first version, and the estimate in its second.
