@@ -67,9 +67,9 @@ async fn what_lies_outside_the_limits_is_refused() {
 async fn a_pod_that_got_more_than_it_asked_for_can_be_changed() {
     let api = start(json!([{ "type": "Container", "defaultRequest": { "cpu": "100m" } }])).await;
     let mut limited = pod("p", json!({}));
-    // What the pod as a whole asks for is made up before its containers are given theirs.
     limited["spec"]["resources"] = json!({ "limits": { "cpu": "1", "memory": "1Gi" } });
-    api.post(PODS, &limited).await.expect(201);
+    let created = api.post(PODS, &limited).await.expect(201);
+    assert_eq!(created["spec"]["resources"]["requests"]["cpu"], "100m", "it follows what the container was given");
     let labelled = json!({ "metadata": { "labels": { "a": "b" } } });
     api.merge(&format!("{PODS}/p"), &labelled).await.expect(200);
 }

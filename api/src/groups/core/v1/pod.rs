@@ -12,11 +12,12 @@ use crate::table::{age_column, column, name_column, wide};
 use crate::validation::{Errors, Path};
 use crate::value::Struct;
 use crate::view::View as _;
-use crate::view::core::v1::{ContainerMut, Pod, PodSpecMut, PodStatusMut, PodTemplateSpec, ResourceRequirementsMut};
+use crate::view::core::v1::{ContainerMut, Pod, PodStatusMut, PodTemplateSpec, ResourceRequirementsMut};
 
 mod app_armor;
 mod ephemeral_containers;
 mod label_keys;
+mod pod_level_resources;
 mod print;
 mod quality_of_service;
 mod resize;
@@ -85,7 +86,7 @@ pub static KIND: Kind = Kind {
     on_create,
     on_update: |new, old| {
         pod_spec::sync_service_account(&mut Pod::edit(&mut *new).spec());
-        keep_resources(new, old);
+        pod_level_resources::keep(new, old);
     },
     on_status_update,
     check,
@@ -108,7 +109,6 @@ fn defaults(pod: &mut Struct) {
     pod_spec::defaults(&mut spec);
     spec.containers().iter_mut().for_each(request_what_is_limited);
     spec.init_containers().iter_mut().for_each(request_what_is_limited);
-    request_as_a_whole(&mut spec);
     if spec.view().termination_grace_period_seconds().is_some_and(|seconds| seconds < 0) {
         spec.termination_grace_period_seconds().set(1_i64);
     }
@@ -123,33 +123,6 @@ fn defaults(pod: &mut Struct) {
 /// A container that is limited in something and asks for nothing of it asks for as much.
 fn request_what_is_limited(mut container: ContainerMut<'_>) {
     requests_from_limits(&mut container.resources());
-}
-
-/// A pod that is limited as a whole asks for as much as its containers do, or else for as much as it may have.
-fn request_as_a_whole(spec: &mut PodSpecMut<'_>) {
-    if !spec.view().resources().limits().is_set() {
-        return;
-    }
-    for name in ["cpu", "memory"] {
-        if let Some(asked) = pod_spec::asked_together(spec.view(), name) {
-            spec.resources().requests().entry(name).set_default(asked.to_string());
-        }
-    }
-    requests_from_limits(&mut spec.resources());
-}
-
-/// What a pod as a whole asks for is made up once. Its containers may have been given more since, by a limit range.
-fn keep_resources(new: &mut Object, old: &Object) {
-    let before = Pod::of(old).spec().resources();
-    let now = Pod::of(&*new).spec().resources();
-    if !before.is_set() || before == now {
-        return;
-    }
-    let mut again = old.clone();
-    request_as_a_whole(&mut Pod::edit(&mut again).spec());
-    if Pod::of(&again).spec().resources() == now {
-        Pod::edit(new).spec().resources().copy_from(*before);
-    }
 }
 
 fn requests_from_limits(resources: &mut ResourceRequirementsMut<'_>) {
@@ -194,6 +167,7 @@ fn address_to_copy(first: &str, single: &str) -> Option<String> {
 }
 
 fn on_create(object: &mut Object) {
+    pod_level_resources::complete(object);
     let class = quality_of_service_class(object);
     let mut pod = Pod::edit(object);
     pod_spec::sync_service_account(&mut pod.spec());
@@ -231,6 +205,16 @@ fn on_status_update(new: &mut Object, old: &Object) {
         new.status().qos_class().set(class);
     }
     sync_addresses(&mut new.status());
+
+    // A client that does not know these fields drops them, and the pod's claims could then never be released.
+    let stored = Pod::of(old).status();
+    let mut status = new.status();
+    if let Some(claims) = stored.resource_claim_statuses().as_node() {
+        status.resource_claim_statuses().set_default(claims.clone());
+    }
+    if let Some(claim) = stored.extended_resource_claim_status().as_node() {
+        status.extended_resource_claim_status().set_default(claim.clone());
+    }
 }
 
 fn check(pod: &Object, errors: &mut Errors) {
@@ -289,8 +273,9 @@ fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
         errors.invalid(&path.field("observedGeneration"), generation, "must be a non-negative integer");
     }
     for (index, address) in status.pod_ips().iter().enumerate() {
-        let problems = crate::names::ip(address.ip());
-        errors.invalid_each(&path.field("podIPs").index(index), address.ip(), problems);
+        if !old_status.pod_ips().iter().any(|stored| stored.ip() == address.ip()) {
+            errors.invalid_each(&path.field("podIPs").index(index), address.ip(), crate::names::ip(address.ip()));
+        }
     }
 }
 

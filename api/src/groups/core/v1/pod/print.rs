@@ -156,6 +156,7 @@ fn summarize_init(pod: Pod<'_>, init: List<'_, Container<'_>>, summary: &mut Sum
 
 fn summarize_containers(pod: Pod<'_>, summary: &mut Summary) {
     let mut has_running = false;
+    let mut failure = None;
     for status in pod.status().container_statuses().iter().rev() {
         summary.restarts.add(status);
         let waiting = status.state().waiting().reason();
@@ -163,12 +164,22 @@ fn summarize_containers(pod: Pod<'_>, summary: &mut Summary) {
             waiting.clone_into(&mut summary.reason);
         } else if let Some(terminated) = status.state().terminated().present() {
             summary.reason = ending(terminated);
+            if terminated.exit_code() != 0 {
+                failure = Some(ending(terminated));
+            }
         } else if status.ready() && status.state().running().is_set() {
             has_running = true;
             summary.ready += 1;
         }
     }
-    if summary.reason == "Completed" && has_running {
-        summary.reason = if condition_is_true(pod, "Ready") { "Running" } else { "NotReady" }.to_owned();
+
+    // One container's success must not hide that another still runs, or has failed.
+    if summary.reason == "Completed" {
+        summary.reason = match failure {
+            _ if has_running && condition_is_true(pod, "Ready") => "Running".to_owned(),
+            Some(failure) => failure,
+            None if has_running => "NotReady".to_owned(),
+            None => return,
+        };
     }
 }

@@ -1,5 +1,6 @@
 //! `pods/resize`: in-place changes of CPU and memory requests and limits.
 
+use super::pod_level_resources;
 use crate::object::Object;
 use crate::validation::{Errors, Path};
 use crate::view::core::v1::{Container, ContainerResizePolicy, Pod, PodSpec, ResourceRequirements};
@@ -19,6 +20,12 @@ pub(super) fn prepare(new: &mut Object, old: &Object) {
     take_sizes(&mut spec.containers(), before.containers(), draft.containers());
     take_sizes(&mut spec.init_containers(), before.init_containers(), draft.init_containers());
     super::keep_all_but_spec(new, old);
+
+    // Unchanged ones stay incomplete, or a pod of an earlier release could get another QoS class.
+    pod_level_resources::keep(new, old);
+    if Pod::of(&*new).spec().resources() != Pod::of(old).spec().resources() {
+        pod_level_resources::complete(new);
+    }
 }
 
 fn take_sizes<'a>(

@@ -432,6 +432,11 @@ fn rows_say_what_matters_most() {
             "phase: Failed, containerStatuses: [{name: c, restartCount: 0, state: {terminated: {exitCode: 137, signal: 9}}}]",
             "web | 0/1 | Signal:9 | 0 | 5m | <none> | <none> | <none> | <none>",
         ),
+        (
+            "containers: [{name: c}, {name: d}]",
+            "phase: Failed, containerStatuses: [{name: c, state: {terminated: {reason: Completed}}}, {name: d, state: {terminated: {exitCode: 1, reason: Error}}}]",
+            "web | 0/2 | Error | 0 | 5m | <none> | <none> | <none> | <none>",
+        ),
     ] {
         assert_eq!(row(&KIND, &format!("{base}spec: {{{spec}}}\nstatus: {{{status}}}")), want);
     }
@@ -477,5 +482,23 @@ fn only_a_pod_without_a_node_is_nominated() {
         let mut new = old.clone();
         new.set(field, value);
         assert_eq!(KIND.validate_status_update(&new, &old).len(), errors, "{node} {field}");
+    }
+}
+
+#[test]
+fn a_status_update_that_omits_the_claims_keeps_them() {
+    use crate::groups::kinds::testing::defaulted;
+
+    let status = |claim: &str| {
+        let claims = format!("resourceClaimStatuses: [{{name: a, resourceClaimName: {claim}}}]");
+        format!("status: {{{claims}, extendedResourceClaimStatus: {{resourceClaimName: {claim}}}}}")
+    };
+    let old = defaulted(&KIND, &status("old"));
+
+    for (given, want) in [("status: {phase: Running}", "old"), (&status("new"), "new")] {
+        let mut new = defaulted(&KIND, given);
+        KIND.prepare_for_status_update(&mut new, &old);
+        assert_eq!(new.str_at("status.resourceClaimStatuses.0.resourceClaimName"), want);
+        assert_eq!(new.str_at("status.extendedResourceClaimStatus.resourceClaimName"), want);
     }
 }

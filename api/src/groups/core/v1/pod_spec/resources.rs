@@ -146,7 +146,15 @@ pub(super) fn check_pod(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors)
 
 /// What the containers of a pod ask for of a resource when that is most; nothing if none does.
 pub(crate) fn asked_together(spec: PodSpec<'_>, name: &str) -> Option<Quantity> {
-    let asked = |container: Container<'_>| container.resources().requests().get(name)?.as_quantity();
+    together(spec, |container| container.resources().requests().get(name)?.as_quantity())
+}
+
+/// The sum of the limits on a resource, over the containers that run at one time; nothing if none has a limit.
+pub(crate) fn limited_together(spec: PodSpec<'_>, name: &str) -> Option<Quantity> {
+    together(spec, |container| container.resources().limits().get(name)?.as_quantity())
+}
+
+fn together(spec: PodSpec<'_>, asked: impl Fn(Container<'_>) -> Option<Quantity> + Copy) -> Option<Quantity> {
     let init = spec.init_containers().iter();
     let init = init.map(|container| (container.restart_policy() == Some("Always"), asked(container)));
     let add = |all: &mut Option<Quantity>, more: &Option<Quantity>| {
@@ -208,7 +216,7 @@ mod tests {
         let whole = created(&KIND, &pod("{limits: {cpu: 4, memory: 1Gi}}"));
         let requests = ["cpu", "memory"].map(|name| whole.str_at(&format!("spec.resources.requests.{name}")));
         assert_eq!(requests, ["1500m", "1Gi"], "what the containers ask for, or else the limit");
-        assert_eq!(created(&KIND, &pod("{}")).str_at("status.qosClass"), "BestEffort", "containers do not count");
+        assert_eq!(created(&KIND, &pod("{}")).str_at("status.qosClass"), "Burstable", "the containers count");
         for (whole, want) in [
             (
                 "{requests: {cpu: 1}}",
