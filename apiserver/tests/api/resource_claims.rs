@@ -89,3 +89,18 @@ async fn a_driver_writes_the_status_of_its_devices_on_its_node_and_no_allocation
         assert!(refused.contains(why) && refused.contains("is forbidden"), "{refused}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slices_are_selected_by_pool() {
+    const SLICES: &str = "/apis/resource.k8s.io/v1/resourceslices";
+    let api = Fixture::start().await;
+    for pool in ["one", "two"] {
+        let spec = json!({ "driver": "a.b", "allNodes": true, "pool": { "name": pool, "resourceSliceCount": 1 } });
+        api.post(SLICES, &json!({ "metadata": { "name": pool }, "spec": spec })).await.expect(201);
+    }
+
+    let found = api.get(&format!("{SLICES}?fieldSelector=spec.pool.name%3Dtwo")).await.expect(200);
+    let names: Vec<&Value> =
+        found["items"].as_array().unwrap().iter().map(|slice| &slice["metadata"]["name"]).collect();
+    assert_eq!(names, ["two"]);
+}

@@ -9,4 +9,5 @@ pub mod resource_slice;
 mod configuration;
 mod device;
 pub(super) mod device_claim;
+mod request_policy;
 mod sharing;

@@ -1,6 +1,6 @@
 //! Devices: names, attributes, taints, tolerations.
 
-use super::sharing;
+use super::{request_policy, sharing};
 use crate::core::v1::pod_spec::check_choice;
 use crate::names;
 use crate::validation::{Errors, Path};
@@ -89,7 +89,9 @@ pub(super) fn check(device: Device<'_>, path: &Path<'_>, errors: &mut Errors) {
         let path = path.field("capacity");
         let path = path.key(key);
         check_qualified_name(key, false, &path, errors);
-        if capacity.request_policy().is_set() && !shared {
+        if shared {
+            request_policy::check(capacity, &path.field("requestPolicy"), errors);
+        } else if capacity.request_policy().is_set() {
             errors.forbidden(&path.field("requestPolicy"), "allowMultipleAllocations must be true");
         }
     }

@@ -20,7 +20,11 @@ const DEVICES_MAX: usize = 128;
 const COUNTER_SETS_MAX: usize = 8;
 const POOL_NAME_MAX: usize = 253;
 
-const FIELDS: [SelectableField; 2] = [SelectableField::text("spec.driver"), SelectableField::text("spec.nodeName")];
+const FIELDS: [SelectableField; 3] = [
+    SelectableField::text("spec.driver"),
+    SelectableField::text("spec.nodeName"),
+    SelectableField::text("spec.pool.name"),
+];
 
 /// The kind.
 pub static KIND: Kind = Kind {
