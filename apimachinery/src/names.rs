@@ -5,6 +5,7 @@
 
 use std::{cmp::Ordering, net::IpAddr};
 
+use crate::cidr::Cidr;
 use crate::validation::{Errors, Path};
 
 /// The longest DNS label.
@@ -189,12 +190,14 @@ impl Errors {
     }
 }
 
-/// An IP address of either family, without leading zeros.
+/// An IP address of either family. Programs disagree about leading zeros and IPv4-mapped addresses, so both are refused.
 pub fn ip(address: &str) -> Vec<String> {
-    if address.parse::<IpAddr>().is_ok() {
-        return Vec::new();
-    }
-    vec!["must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)".to_owned()]
+    let problem = match address.parse::<IpAddr>() {
+        Err(_) => "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)",
+        Ok(parsed) if parsed != parsed.to_canonical() => "must not be an IPv4-mapped IPv6 address",
+        Ok(_) => return Vec::new(),
+    };
+    vec![problem.to_owned()]
 }
 
 /// An IP address that traffic can be led to: none that means the host itself or only its neighbours.
@@ -214,15 +217,15 @@ pub fn endpoint_ip(address: &str) -> Vec<String> {
     problems.into_iter().filter_map(|(found, problem)| found.then_some(problem)).collect()
 }
 
-/// A range of IP addresses of either family.
+/// A range of IP addresses of either family, without host bits: `10.0.0.5/24` could mean one address or 256.
 pub fn cidr(range: &str) -> Vec<String> {
-    let width = |address: IpAddr| if address.is_ipv4() { 32 } else { 128 };
-    let parts = range.split_once('/');
-    let parsed = parts.and_then(|(address, bits)| Some((address.parse().ok()?, bits.parse::<u8>().ok()?)));
-    if parsed.is_some_and(|(address, bits)| bits <= width(address)) {
-        return Vec::new();
-    }
-    vec!["must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)".to_owned()]
+    let problem = match Cidr::parse(range) {
+        None => "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)",
+        Some(cidr) if cidr.address() != cidr.address().to_canonical() => "must not have an IPv4-mapped IPv6 address",
+        Some(cidr) if cidr != cidr.network() => "must not have bits set beyond the prefix length",
+        Some(_) => return Vec::new(),
+    };
+    vec![problem.to_owned()]
 }
 
 /// Checks a name that has to be there and is safe as one segment of a URL path.
@@ -358,13 +361,14 @@ mod tests {
             (environment_variable, &["A", "a.b-c", "1 2"], &["", "A=B", "Ä"]),
             (port_name, &["http", "h-2"], &["", "-a", "a--b", "80", "Http", "0123456789abcdef"]),
             (percent, &["0%", "100%"], &["", "%", "1", "-1%", "a%"]),
-            (ip, &["10.0.0.1", "2001:db8::1"], &["", "10.0.0", "010.0.0.1", "::g"]),
+            (ip, &["10.0.0.1", "2001:db8::1"], &["", "10.0.0", "010.0.0.1", "::g", "::ffff:10.0.0.1"]),
             (
                 endpoint_ip,
                 &["10.0.0.1", "224.0.1.1", "2001:db8::1"],
                 &["", "0.0.0.0", "127.0.0.1", "169.254.1.1", "224.0.0.1", "::", "::1", "::ffff:127.0.0.1", "ff02::1"],
             ),
             (cidr, &["10.0.0.0/8", "fd00::/108"], &["", "x", "10.0.0.0", "10.0.0.0/33", "10.0.0/8", "fd00::/129"]),
+            (cidr, &["10.0.0.5/32", "FD00::/8"], &["10.0.0.5/24", "10.0.0.0/08", "10.0.0.0/+8", "::ffff:10.0.0.0/104"]),
         ];
         for (check, good, bad) in table {
             for name in *good {

@@ -215,7 +215,9 @@ fn others(value: &Value) -> Vec<Value> {
 
 /// An answer without what differs from run to run, from server to server, or between Kubernetes' versions.
 fn comparable(code: u16, body: Value, mut warnings: Vec<String>) -> Value {
-    warnings.retain(|warning| !warning.contains("but does not act on it"));
+    // The first is Kontiki's own, and the others are newer than the compared version.
+    let unknown = ["but does not act on it", "externalIPs is deprecated", "PreferSameZone", "TokenInSecrets is unset"];
+    warnings.retain(|warning| !unknown.iter().any(|part| warning.contains(part)));
     let mut answer = json!({ "code": code, "body": body, "warnings": warnings });
     make_comparable(&mut answer);
     answer

@@ -12,3 +12,14 @@ pub(crate) mod client_config;
 mod match_resources;
 mod policy;
 mod webhook;
+
+use crate::object::Object;
+use crate::validation::{Errors, Path};
+
+/// Kubernetes keeps this suffix for the policies and webhooks that an API server loads from files.
+fn check_not_static(object: &Object, errors: &mut Errors) {
+    if object.name().ends_with(".static.k8s.io") {
+        let detail = "names ending with \".static.k8s.io\" are reserved for static manifests";
+        errors.invalid(&Path::Root.field("metadata").field("name"), object.name(), detail);
+    }
+}

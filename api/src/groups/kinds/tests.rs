@@ -4,6 +4,7 @@ use crate::object::Object;
 use crate::schema;
 
 mod advice;
+mod ratchets;
 mod rules;
 mod workloads;
 

@@ -18,6 +18,7 @@ pub(super) const BASE: Kind = Kind {
     scope: Scope::Cluster,
     generation: Generation::Spec,
     unconditional_update: false,
+    check_create: super::check_not_static,
     ..Kind::BASE
 };
 

@@ -28,6 +28,7 @@ pub(super) const BASE: Kind = Kind {
     unconditional_update: false,
     defaults,
     check,
+    check_create: super::check_not_static,
     ..Kind::BASE
 };
 

@@ -26,5 +26,5 @@ fn check(binding: &Object, errors: &mut Errors) {
     if !matches!(kind, "" | "Node") {
         errors.not_supported(&target.field("kind"), kind, &["Node", "<empty>"]);
     }
-    errors.check_not_empty(&target.field("name"), binding.target().name());
+    errors.check_required(&target.field("name"), binding.target().name(), crate::names::dns1123_subdomain);
 }

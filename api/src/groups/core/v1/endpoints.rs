@@ -100,9 +100,8 @@ fn check(endpoints: &Object, errors: &mut Errors) {
 
 fn check_address(address: EndpointAddress<'_>, path: &Path<'_>, errors: &mut Errors) {
     let (ip, host) = (address.ip(), address.hostname());
-    let problems = names::ip(ip);
-    let is_ip = problems.is_empty();
-    errors.invalid_each(&path.field("ip"), ip, problems);
+    let is_ip = ip.parse::<std::net::IpAddr>().is_ok();
+    errors.invalid_each(&path.field("ip"), ip, names::ip(ip));
     errors.check_unless_empty(&path.field("hostname"), host, names::dns1123_label);
     errors.check_if_set(&path.field("nodeName"), address.node_name(), names::dns1123_subdomain);
     // Kubernetes says once more that it is none.

@@ -45,7 +45,7 @@ pub static KIND: Kind = Kind {
         wide("Internal-IP", "The node's internal IP address."),
         wide("External-IP", "The node's external IP address."),
         wide("OS-Image", "The operating system of the node."),
-        wide("Kernel-Version", "The kernel of the node."),
+        wide("Kernel-Version", "The kernel and the architecture of the node."),
         wide("Container-Runtime", "The container runtime and its version."),
     ],
     row,
@@ -54,7 +54,12 @@ pub static KIND: Kind = Kind {
     defaults,
     check,
     check_update,
-    check_status_update: |new, _, errors| check_resources(new, errors),
+    check_status_update: |new, old, errors| {
+        check_resources(new, errors);
+        if Node::of(new).status().declared_features() != Node::of(old).status().declared_features() {
+            check_declared_features(new, errors);
+        }
+    },
     warnings,
     ..Kind::BASE
 };
@@ -101,6 +106,10 @@ fn row(node: &Object, now: Timestamp) -> Row {
         let found = addresses.iter().find(|address| address.type_() == kind);
         found.map_or("<none>", |address| address.address()).into()
     };
+    let kernel = match info.architecture() {
+        "" => text(info.kernel_version()),
+        architecture => format!("{} ({architecture})", text(info.kernel_version())).into(),
+    };
     Row::of([
         node.name().into(),
         status(node).into(),
@@ -110,7 +119,7 @@ fn row(node: &Object, now: Timestamp) -> Row {
         address("InternalIP"),
         address("ExternalIP"),
         text(info.os_image()),
-        text(info.kernel_version()),
+        kernel,
         text(info.container_runtime_version()),
     ])
 }
@@ -153,6 +162,7 @@ fn check(node: &Object, errors: &mut Errors) {
     // Kubernetes spells the path like this.
     check_taints(spec.taints(), &Path::Root.field("metadata").field("taints"), errors);
     check_resources(node, errors);
+    check_declared_features(node, errors);
     let path = Path::Root.field("spec");
     let path = path.field("podCIDRs");
     let ranges = spec.pod_cidrs().to_vec();
@@ -172,6 +182,27 @@ fn check_resources(node: &Object, errors: &mut Errors) {
         for (name, amount) in amounts.iter() {
             check_amount(name, amount, &path.field(list).field(name), errors);
         }
+    }
+}
+
+fn check_declared_features(node: &Object, errors: &mut Errors) {
+    let is_segment = |segment: &str| {
+        segment.starts_with(char::is_alphabetic) && segment.bytes().all(|byte| byte.is_ascii_alphanumeric())
+    };
+    let status = Path::Root.field("status");
+    let list = status.field("declaredFeatures");
+
+    let mut previous = None;
+    for (index, name) in Node::of(node).status().declared_features().iter().enumerate() {
+        let path = list.index(index);
+        errors.check_length(&path, name.len(), names::SUBDOMAIN_MAX);
+        if !name.starts_with(char::is_uppercase) || !name.split('/').all(is_segment) {
+            errors.invalid(&path, name, "must have the form MyFeature or MyFeature/mySubFeature");
+        }
+        if previous >= Some(name) {
+            errors.invalid(&path, name, "list must be sorted alphabetically, without duplicates");
+        }
+        previous = Some(name);
     }
 }
 

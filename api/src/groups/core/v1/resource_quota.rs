@@ -11,6 +11,7 @@ use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::view::core::v1::{ResourceQuota, ResourceQuotaSpec};
 use crate::view::{Any, Entries, View as _};
+use crate::warnings::Warnings;
 
 const UNSUPPORTED: &str = "unsupported scope";
 const UNSUPPORTED_FOR_RESOURCE: &str = "unsupported scope applied to resource";
@@ -36,8 +37,26 @@ pub static KIND: Kind = Kind {
     check,
     check_update,
     check_status_update,
+    warnings,
     ..Kind::BASE
 };
+
+/// Requests never exceed limits, so a quota on requests above that on limits is probably a mistake.
+fn warnings(quota: &Object, warnings: &mut Warnings) {
+    let hard = ResourceQuota::of(quota).spec().hard();
+    let amount = |name: &str| hard.get(name)?.as_quantity();
+
+    for resource in ["cpu", "memory", "ephemeral-storage"] {
+        let requests = amount(&format!("requests.{resource}")).or_else(|| amount(resource));
+        if let (Some(requests), Some(limits)) = (requests, amount(&format!("limits.{resource}")))
+            && requests > limits
+        {
+            warnings.say(format!(
+                "ResourceQuota requests.{resource} ({requests}) should be less than limits.{resource} ({limits})"
+            ));
+        }
+    }
+}
 
 fn row(quota: &Object, now: Timestamp) -> Row {
     let status = ResourceQuota::of(quota).status();

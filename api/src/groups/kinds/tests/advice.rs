@@ -9,6 +9,36 @@ static CASES: &[(&Kind, &str, &[&str])] = &[
     (&core::v1::service::KIND, "spec: {ports: [{port: 80}]}", &[]),
     (
         &core::v1::service::KIND,
+        "spec: {externalIPs: [192.0.2.1], trafficDistribution: PreferClose}",
+        &[
+            "spec.externalIPs is deprecated and may no longer be implemented in some clusters",
+            "spec.trafficDistribution: \"PreferClose\" is deprecated; use \"PreferSameZone\"",
+        ],
+    ),
+    (
+        &core::v1::service::KIND,
+        "spec: {clusterIP: None, externalIPs: [192.0.2.1], trafficDistribution: PreferSameZone}",
+        &["spec.externalIPs is ignored for headless services"],
+    ),
+    (
+        &core::v1::resource_quota::KIND,
+        "spec: {hard: {cpu: 2, limits.cpu: 1, requests.memory: 1Gi, limits.memory: 1Gi}}",
+        &["ResourceQuota requests.cpu (2) should be less than limits.cpu (1)"],
+    ),
+    (
+        &storage::v1::csi_driver::KIND,
+        "spec: {tokenRequests: [{audience: a}]}",
+        &[
+            "spec.serviceAccountTokenInSecrets is unset, so tokens are passed in volume attributes, which may be logged; set it if the driver supports it",
+        ],
+    ),
+    (
+        &storage::v1::csi_driver::KIND,
+        "spec: {tokenRequests: [{audience: a}], serviceAccountTokenInSecrets: false}",
+        &[],
+    ),
+    (
+        &core::v1::service::KIND,
         "spec: {clusterIP: None, sessionAffinity: ClientIP, externalName: a, loadBalancerSourceRanges: [10.1.1.1/8]}",
         &[
             "spec.SessionAffinity is ignored for headless services",

@@ -2,15 +2,13 @@
 
 use apimachinery::cidr::Cidr;
 
+use crate::names;
 use crate::validation::{Errors, Path};
 
-/// Reads a range, and reports one that cannot be read.
+/// Reads a range, and reports one that is malformed or ambiguous.
 pub(super) fn check(text: &str, path: &Path<'_>, errors: &mut Errors) -> Option<Cidr> {
-    let cidr = Cidr::parse(text);
-    if cidr.is_none() {
-        errors.invalid(path, text, "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)");
-    }
-    cidr
+    errors.invalid_each(path, text, names::cidr(text));
+    Cidr::parse(text)
 }
 
 #[cfg(test)]

@@ -113,14 +113,17 @@ fn check_create(ingress: &Object, errors: &mut Errors) {
     }
 }
 
-fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
+fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
+    let stored = Ingress::like(old).status().load_balancer().ingress();
     let path = Path::Root.field("status");
     let path = path.field("loadBalancer");
     let path = path.field("ingress");
     for (index, point) in Ingress::like(new).status().load_balancer().ingress().iter().enumerate() {
         let path = path.index(index);
         let (ip, host) = (point.ip(), point.hostname());
-        errors.check_unless_empty(&path.field("ip"), ip, names::ip);
+        if !stored.iter().any(|stored| stored.ip() == ip) {
+            errors.check_unless_empty(&path.field("ip"), ip, names::ip);
+        }
         if !host.is_empty() {
             errors.invalid_each(&path.field("hostname"), host, names::dns1123_subdomain(host));
             rules::check_no_address(host, &path.field("hostname"), errors);

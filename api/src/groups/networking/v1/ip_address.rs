@@ -39,15 +39,11 @@ pub static KIND: Kind = Kind {
 /// What is wrong with an address that may be written in one way only.
 pub(crate) fn canonical_address(text: &str) -> Vec<String> {
     match text.parse::<IpAddr>() {
-        Ok(IpAddr::V6(address)) if address.to_ipv4_mapped().is_some() => {
-            vec!["must not be an IPv4-mapped IPv6 address".to_owned()]
-        }
-        Ok(address) if address.to_string() != text => {
+        Ok(address) if address == address.to_canonical() && address.to_string() != text => {
             vec![format!("must be in canonical form ({})", quoted(&address.to_string()))]
         }
-        Ok(_) => Vec::new(),
         Err(_) if without_zeros(text).is_some() => vec!["must not have leading 0s".to_owned()],
-        Err(_) => names::ip(text),
+        _ => names::ip(text),
     }
 }
 

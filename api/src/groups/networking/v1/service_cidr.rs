@@ -54,9 +54,7 @@ fn check(range: &Object, errors: &mut Errors) {
     for (index, text) in given.iter().enumerate() {
         let path = path.index(index);
         let Some(cidr) = cidr::check(text, &path, errors) else { continue };
-        if cidr != cidr.network() {
-            errors.invalid(&path, text, "must not have bits set beyond the prefix length");
-        } else if cidr.to_string() != text {
+        if cidr == cidr.network() && cidr.to_string() != text {
             errors.invalid(&path, text, format!("must be in canonical form ({})", quoted(&cidr.to_string())));
         }
         read.push(cidr);

@@ -11,6 +11,7 @@ use crate::validation::{Errors, Path};
 use crate::value::Struct;
 use crate::view::storage::v1::{CSIDriver, TokenRequest};
 use crate::view::{List, View as _};
+use crate::warnings::Warnings;
 
 const SECONDS_MIN: i64 = 10 * 60;
 const SECONDS_MAX: i64 = 1 << 32;
@@ -49,8 +50,17 @@ pub static KIND: Kind = Kind {
         let path = path.field("volumeLifecycleModes");
         check_immutable(new.volume_lifecycle_modes().as_node(), old.volume_lifecycle_modes().as_node(), &path, errors);
     },
+    warnings,
     ..Kind::BASE
 };
+
+fn warnings(driver: &Object, warnings: &mut Warnings) {
+    let spec = CSIDriver::of(driver).spec();
+    if !spec.token_requests().is_empty() && spec.service_account_token_in_secrets().is_none() {
+        let risk = "so tokens are passed in volume attributes, which may be logged";
+        warnings.say(format!("spec.serviceAccountTokenInSecrets is unset, {risk}; set it if the driver supports it"));
+    }
+}
 
 fn defaults(driver: &mut Struct) {
     let mut driver = CSIDriver::edit(driver);
@@ -92,6 +102,12 @@ fn check(driver: &Object, errors: &mut Errors) {
     let policies = ["File", "None", "ReadWriteOnceWithFSType"];
     errors.check_one_of(&path.field("fsGroupPolicy"), policy, &policies);
     check_tokens(spec.token_requests(), &path.field("tokenRequests"), errors);
+    if let Some(in_secrets) = spec.service_account_token_in_secrets()
+        && spec.token_requests().is_empty()
+    {
+        let detail = "serviceAccountTokenInSecrets is set but no tokenRequests are specified";
+        errors.invalid(&path.field("serviceAccountTokenInSecrets"), in_secrets, detail);
+    }
     for mode in spec.volume_lifecycle_modes() {
         errors.check_one_of(&path.field("volumeLifecycleModes"), mode, &["Persistent", "Ephemeral"]);
     }

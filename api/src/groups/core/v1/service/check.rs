@@ -35,7 +35,7 @@ pub(super) fn service(service: &Object, errors: &mut Errors) {
     check_ports(ports, &path.field("ports"), errors);
     crate::meta::check_labels(spec.selector().as_map(), &path.field("selector"), errors);
     check_affinity(spec, &path, errors);
-    errors.check_each(&path.field("externalIPs"), spec.external_ips().iter(), names::endpoint_ip);
+    errors.check_each(&path.field("externalIPs"), spec.external_ips().iter(), external_ip);
     check_choice(kind, &TYPES, &path.field("type"), errors);
     if kind == "ClusterIP" {
         for (index, _) in ports.iter().enumerate().filter(|(_, port)| port.node_port() != 0) {
@@ -96,6 +96,11 @@ fn check_external(service: &Object, path: &Path<'_>, errors: &mut Errors) {
             errors.invalid(&port_path, port, detail);
         }
     }
+}
+
+fn external_ip(address: &str) -> Vec<String> {
+    let problems = names::ip(address);
+    if problems.is_empty() { names::endpoint_ip(address) } else { problems }
 }
 
 /// Checks what only a load balancer reads.
@@ -225,14 +230,17 @@ pub(super) fn update(new: &Object, old: &Object, errors: &mut Errors) {
 }
 
 /// What a load balancer reports. The nodes program their rules from it.
-pub(super) fn status(new: &Object, _: &Object, errors: &mut Errors) {
+pub(super) fn status(new: &Object, old: &Object, errors: &mut Errors) {
+    let stored = Service::of(old).status().load_balancer().ingress();
     let path = Path::Root.field("status");
     let path = path.field("loadBalancer");
     let path = path.field("ingress");
     for (index, point) in Service::of(new).status().load_balancer().ingress().iter().enumerate() {
         let path = path.index(index);
         let (ip, mode, host) = (point.ip(), point.ip_mode().unwrap_or_default(), point.hostname());
-        errors.check_unless_empty(&path.field("ip"), ip, names::ip);
+        if !stored.iter().any(|stored| stored.ip() == ip) {
+            errors.check_unless_empty(&path.field("ip"), ip, names::ip);
+        }
         match (ip, mode) {
             (_, "") => {}
             ("", _) => errors.forbidden(&path.field("ipMode"), "may not be specified when `ip` is not set"),

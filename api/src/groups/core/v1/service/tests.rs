@@ -174,7 +174,7 @@ fn the_addresses_of_a_load_balancer_are_checked() {
     ] {
         let service = defaulted(&KIND, &format!("status: {{loadBalancer: {{ingress: [{point}]}}}}"));
         let mut found = Errors::default();
-        (KIND.check_status_update)(&service, &service, &mut found);
+        (KIND.check_status_update)(&service, &defaulted(&KIND, "{}"), &mut found);
         assert_eq!(found.is_empty(), is_valid, "{point}");
     }
 }

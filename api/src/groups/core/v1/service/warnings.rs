@@ -15,6 +15,12 @@ pub(super) fn warnings(service: &Object, warnings: &mut Warnings) {
     }
     let spec = Service::of(service).spec();
     ignored(spec, warnings);
+    if !spec.external_ips().is_empty() && spec.cluster_ip() != "None" && spec.type_() != "ExternalName" {
+        warnings.say("spec.externalIPs is deprecated and may no longer be implemented in some clusters");
+    }
+    if spec.traffic_distribution() == Some("PreferClose") {
+        warnings.say("spec.trafficDistribution: \"PreferClose\" is deprecated; use \"PreferSameZone\"");
+    }
     let path = Path::Root.field("spec");
     for (list, addresses) in [("clusterIPs", spec.cluster_ips()), ("externalIPs", spec.external_ips())] {
         for (index, address) in addresses.iter().enumerate() {
