@@ -37,7 +37,7 @@ pub(super) const CASES: &[Case] = &[
         path: "storagemigration.k8s.io/v1/storageversionmigrations",
         object: "spec: {resource: {group: apps, resource: deployments}}",
         filled: &[],
-        columns: "Name Age",
+        columns: "Name Resource Status",
         status: "{resourceVersion: '7'}",
         bad: (
             "spec: {resource: {group: apps, resource: ''}}",

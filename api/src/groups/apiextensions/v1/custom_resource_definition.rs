@@ -7,7 +7,7 @@ use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope, Subresource};
 use crate::structural::{is_known_format, visit};
-use crate::table::{Column, Row, column, name_column};
+use crate::table::{Column, Row, column, name_column, wide};
 use crate::validation::quoted;
 use crate::value::Struct;
 use crate::view::View as _;
@@ -33,7 +33,13 @@ pub static KIND: Kind = Kind {
     ty: &types::APIEXTENSIONS_V1_CUSTOM_RESOURCE_DEFINITION,
     columns: &[
         name_column(),
+        column("Scope", "Whether the objects are namespaced."),
+        column("Versions", "The served versions."),
         Column { kind: "date", ..column("Created At", "When the server created the definition.") },
+        wide("Group", "The API group."),
+        wide("Kind", "The kind of the objects."),
+        wide("ShortNames", "The short names of the resource."),
+        Column { kind: "boolean", ..wide("Established", "Whether the resource is served.") },
     ],
     row,
     generation: Generation::Spec,
@@ -50,7 +56,24 @@ pub static KIND: Kind = Kind {
 
 fn row(definition: &Object, _now: Timestamp) -> Row {
     let metadata = CustomResourceDefinition::of(definition).metadata();
-    Row::of([metadata.name().into(), metadata.creation_timestamp().text().into()])
+    let spec = CustomResourceDefinition::of(definition).spec();
+
+    let served = spec.versions().iter().filter(|version| version.served());
+    let mut versions: Vec<String> = served
+        .map(|version| format!("{}{}", version.name(), if version.storage() { "(storage)" } else { "" }))
+        .collect();
+    versions.sort_unstable();
+
+    Row::of([
+        metadata.name().into(),
+        spec.scope().into(),
+        versions.join(",").into(),
+        metadata.creation_timestamp().text().into(),
+        spec.group().into(),
+        spec.names().kind().into(),
+        spec.names().short_names().to_vec().join(",").into(),
+        conditions_true(definition, "Established").into(),
+    ])
 }
 
 fn defaults(definition: &mut Struct) {

@@ -312,6 +312,21 @@ fn rows_are_those_of_kubectl() {
             "web | 10.0.0.1:80,10.0.0.1:81 | <unknown>",
         ),
         (
+            &core::v1::node::KIND,
+            "status: {nodeInfo: {kernelVersion: '6.1', architecture: arm64}}",
+            "web | Unknown | <none> | <unknown> | <unknown> | <none> | <none> | <unknown> | 6.1 (arm64) | <unknown>",
+        ),
+        (
+            &crate::networking::v1::ingress_class::KIND,
+            "{metadata: {annotations: {ingressclass.kubernetes.io/is-default-class: 'true'}}, spec: {controller: a/b}}",
+            "web (default) | a/b | <none> | <unknown>",
+        ),
+        (
+            &crate::groups::storagemigration::v1::storage_version_migration::KIND,
+            "{spec: {resource: {resource: secrets}}, status: {conditions: [{type: Running, status: 'True'}]}}",
+            "web | secrets | Running",
+        ),
+        (
             &rbac::v1::role_binding::KIND,
             "roleRef: {kind: ClusterRole, name: view}\nsubjects: [{kind: User, name: a}, {kind: ServiceAccount, name: b, namespace: c}, {kind: User, name: d}]",
             "web | ClusterRole/view | <unknown> | a, d |  | c/b",
@@ -320,7 +335,7 @@ fn rows_are_those_of_kubectl() {
     for (kind, yaml, want) in table {
         assert_eq!(row(kind, yaml), *want);
     }
-    assert_eq!(row(&core::v1::service_account::KIND, &format!("metadata: {{{time}}}")), "web | 0 | 120m");
+    assert_eq!(row(&core::v1::service_account::KIND, &format!("metadata: {{{time}}}")), "web | 120m");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! `IngressClass`: which controller serves an Ingress, and with what parameters.
 
+use apimachinery::facts::class::is_default_ingress_class;
 use jiff::Timestamp;
 
 use crate::groups::immutable;
@@ -59,7 +60,13 @@ fn row(class: &Object, now: Timestamp) -> Row {
             format!("{}{group}/{}", parameters.kind(), parameters.name())
         },
     );
-    Row::of([class.name().into(), spec.controller().into(), parameters.into(), Row::age(class, now)])
+    let suffix = if is_default_ingress_class(|key| class.annotation(key)) { " (default)" } else { "" };
+    Row::of([
+        format!("{}{suffix}", class.name()).into(),
+        spec.controller().into(),
+        parameters.into(),
+        Row::age(class, now),
+    ])
 }
 
 fn check(class: &Object, errors: &mut Errors) {

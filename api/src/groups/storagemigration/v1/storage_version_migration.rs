@@ -5,6 +5,7 @@ use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Kind, Scope, Subresource};
+use crate::table::{Row, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::view::View as _;
 use crate::view::storagemigration::v1::StorageVersionMigration;
@@ -21,11 +22,20 @@ pub static KIND: Kind = Kind {
     scope: Scope::Cluster,
     subresources: &[Subresource::status("StorageVersionMigration")],
     ty: &types::STORAGEMIGRATION_V1_STORAGE_VERSION_MIGRATION,
+    columns: &[name_column(), column("Resource", "The resource to migrate."), column("Status", "How far it has come.")],
+    row,
     check,
     check_update: immutable::check_spec,
     check_status_update,
     ..Kind::BASE
 };
+
+fn row(migration: &Object, _now: jiff::Timestamp) -> Row {
+    let resource = StorageVersionMigration::of(migration).spec().resource();
+    let name = format!("{}.{}", resource.resource(), resource.group());
+    let status = ENDS.into_iter().chain(["Running"]).find(|condition| is_true(migration, condition));
+    Row::of([migration.name().into(), name.trim_end_matches('.').into(), status.unwrap_or("Unknown").into()])
+}
 
 fn check(migration: &Object, errors: &mut Errors) {
     let spec = StorageVersionMigration::of(migration).spec();

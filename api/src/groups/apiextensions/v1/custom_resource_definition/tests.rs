@@ -26,9 +26,17 @@ fn names_and_conversion_have_defaults() {
     assert_eq!(definition.str_at("spec.names.listKind"), "TabList");
     assert_eq!(definition.str_at("spec.conversion.strategy"), "None");
     assert_eq!(definition.body.items_at("status.storedVersions")[0].as_str(), Some("v1"));
+
+    let listed = "
+        metadata: {name: tabs.a.b, creationTimestamp: '2026-01-01T00:00:00Z'}
+        spec:
+          group: a.b
+          scope: Cluster
+          names: {kind: Tab, shortNames: [t, tb]}
+          versions: [{name: v2, served: true}, {name: v1, served: true, storage: true}, {name: v3, served: false}]";
     assert_eq!(
-        row(&KIND, "metadata: {name: a.b, creationTimestamp: '2026-01-01T00:00:00Z'}"),
-        "a.b | 2026-01-01T00:00:00Z"
+        row(&KIND, listed),
+        "tabs.a.b | Cluster | v1(storage),v2 | 2026-01-01T00:00:00Z | a.b | Tab | t,tb | false"
     );
 }
 
