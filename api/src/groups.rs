@@ -25,4 +25,5 @@ pub mod scheduling;
 pub mod storage;
 pub mod storagemigration;
 
+mod conditions;
 mod immutable;

@@ -6,6 +6,7 @@ pub mod resource_claim;
 pub mod resource_claim_template;
 pub mod resource_slice;
 
+mod allocation;
 mod configuration;
 mod device;
 pub(super) mod device_claim;

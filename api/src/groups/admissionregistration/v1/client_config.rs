@@ -28,6 +28,15 @@ fn check_url(url: &str, path: &Path<'_>, errors: &mut Errors) {
     if host.is_empty() || scheme.is_empty() {
         errors.invalid(path, "", format!("host must be specified{FORM}"));
     }
+    let port = host.rsplit_once(':').filter(|_| !host.ends_with(']')).map_or("", |(_, port)| port);
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if url.contains(|c: char| c.is_ascii_control())
+        || host.contains(' ')
+        || !port.bytes().all(|byte| byte.is_ascii_digit())
+        || !rest.split('%').skip(1).all(is_escape)
+    {
+        errors.required(path, format!("url must be a valid URL{FORM}"));
+    }
     if let Some(user) = user {
         errors.invalid(path, user, "user information is not permitted in the URL");
     }

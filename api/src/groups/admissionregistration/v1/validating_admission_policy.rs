@@ -4,6 +4,8 @@ use jiff::Timestamp;
 
 use super::policy;
 use crate::admissionregistration::expressions::{Compiler, Usage};
+use crate::groups::conditions;
+use crate::meta::check_ratcheted;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
@@ -33,6 +35,7 @@ pub static KIND: Kind = Kind {
     row,
     defaults: policy::defaults,
     check,
+    check_status_update: |new, old, errors| check_ratcheted(new, old, check_status, errors),
     ..policy::BASE
 };
 
@@ -110,6 +113,30 @@ fn check_annotation(
     } else {
         compiler.check(expression, Usage::Annotation, &path.field("valueExpression"), errors);
     }
+}
+
+fn check_status(object: &Object, errors: &mut Errors) {
+    let path = Path::Root.field("status");
+    let path = path.field("typeChecking");
+    let path = path.field("expressionWarnings");
+    let warnings = ValidatingAdmissionPolicy::of(object).status().type_checking().expression_warnings();
+    for (index, warning) in warnings.iter().enumerate() {
+        let path = path.index(index);
+        errors.check_not_empty(&path.field("warning"), warning.warning());
+        errors.check_required(&path.field("fieldRef"), warning.field_ref().trim(), field_ref_problems);
+    }
+
+    conditions::check(object, errors);
+}
+
+/// Kubernetes takes any JSONPath. Only field names and indexes are needed to refer to an expression.
+fn field_ref_problems(reference: &str) -> Vec<String> {
+    let is_step = |step: &str| {
+        let (name, index) = step.strip_suffix(']').and_then(|step| step.split_once('[')).unwrap_or((step, "0"));
+        names::c_identifier(name).is_empty() && index.bytes().all(|byte| byte.is_ascii_digit())
+    };
+    let is_path = reference.strip_prefix('.').unwrap_or(reference).split('.').all(is_step);
+    if is_path { Vec::new() } else { vec!["must be a path such as spec.validations[0].expression".to_owned()] }
 }
 
 #[cfg(test)]

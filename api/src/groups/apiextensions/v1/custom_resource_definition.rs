@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use serde_json::Value;
 
+use crate::meta::check_ratcheted;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope, Subresource};
@@ -47,8 +48,10 @@ pub static KIND: Kind = Kind {
     defaults,
     on_create,
     on_update,
+    on_status_update,
     check: check::check,
     check_update: check::check_update,
+    check_status_update: |new, old, errors| check_ratcheted(new, old, check::check_status, errors),
     on_delete,
     warnings,
     ..Kind::BASE
@@ -115,6 +118,13 @@ fn on_update(new: &mut Object, _old: &Object) {
     let mut new = CustomResourceDefinition::edit(new);
     if !new.view().status().stored_versions().contains(&version) {
         new.status().stored_versions().push(version);
+    }
+}
+
+/// An empty list of stored versions defaults to the storage version.
+fn on_status_update(new: &mut Object, _old: &Object) {
+    if CustomResourceDefinition::of(&*new).status().stored_versions().is_empty() {
+        on_create(new);
     }
 }
 

@@ -50,8 +50,11 @@ fn row(revision: &Object, now: Timestamp) -> Row {
 }
 
 fn check(revision: &Object, errors: &mut Errors) {
-    if ControllerRevision::of(revision).data().as_node().is_none() {
-        errors.required(&Path::Root.field("data"), "data is mandatory");
+    let path = Path::Root.field("data");
+    match ControllerRevision::of(revision).data().as_node().map(|data| data.as_raw().unwrap_or("{}")) {
+        None => errors.required(&path, "data is mandatory"),
+        Some(raw) if !raw.trim_start().starts_with('{') => errors.required(&path, "data must be a valid JSON object"),
+        Some(_) => {}
     }
     check_not_negative(ControllerRevision::of(revision).revision(), &Path::Root.field("revision"), errors);
 }

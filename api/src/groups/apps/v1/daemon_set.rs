@@ -46,6 +46,7 @@ pub static KIND: Kind = Kind {
     defaults,
     on_create,
     on_update,
+    on_status_update: on_update,
     check,
     check_update: workload::check_update,
     check_status_update,

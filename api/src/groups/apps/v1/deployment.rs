@@ -4,7 +4,7 @@ use jiff::Timestamp;
 
 use super::workload;
 use crate::core::v1::{pod_spec::check_not_negative, pod_template};
-use crate::meta::shown_in_full;
+use crate::meta::{check_ratcheted, shown_in_full};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
@@ -129,7 +129,15 @@ fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
     workload::check_counts(&counts, errors);
     workload::check_counts(&parts, errors);
     workload::check_parts(&parts, status.replicas(), errors);
+    check_ratcheted(new, old, workload::check_available, errors);
     workload::check_collisions(new, old, errors);
+    check_ratcheted(new, old, check_optional_counts, errors);
+}
+
+fn check_optional_counts(deployment: &Object, errors: &mut Errors) {
+    let status = Deployment::of(deployment).status();
+    workload::check_counts(&[("terminatingReplicas", status.terminating_replicas().unwrap_or(0))], errors);
+    workload::check_counts(&[("collisionCount", status.collision_count().unwrap_or(0))], errors);
 }
 
 fn row(deployment: &Object, now: Timestamp) -> Row {

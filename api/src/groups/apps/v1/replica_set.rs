@@ -4,6 +4,7 @@ use jiff::Timestamp;
 
 use super::workload;
 use crate::core::v1::{pod_spec::check_not_negative, pod_template};
+use crate::meta::check_ratcheted;
 use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
@@ -63,7 +64,7 @@ fn check(set: &Object, errors: &mut Errors) {
     workload::check_pods(set, errors);
 }
 
-fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
+fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
     let status = ReplicaSet::of(new).status();
     let parts = [
         ("fullyLabeledReplicas", status.fully_labeled_replicas()),
@@ -75,6 +76,7 @@ fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
     workload::check_counts(&parts, errors);
     workload::check_counts(&[("terminatingReplicas", status.terminating_replicas().unwrap_or(0))], errors);
     workload::check_parts(&parts, status.replicas(), errors);
+    check_ratcheted(new, old, workload::check_available, errors);
 }
 
 fn row(set: &Object, now: Timestamp) -> Row {

@@ -90,6 +90,7 @@ fn defaults(set: &mut Struct) {
     }
     if strategy.view().type_() == "RollingUpdate" && strategy.view().rolling_update().is_set() {
         strategy.rolling_update().partition().set_default(0_i64);
+        strategy.rolling_update().max_unavailable().set_default(1_i64);
     }
     spec.persistent_volume_claim_retention_policy().when_deleted().set_default("Retain");
     spec.persistent_volume_claim_retention_policy().when_scaled().set_default("Retain");

@@ -91,14 +91,22 @@ pub(super) fn check_parts(parts: &[(&str, i64)], total: i64, errors: &mut Errors
     }
 }
 
+/// Only a pod that is ready can be available.
+pub(super) fn check_available(object: &Object, errors: &mut Errors) {
+    let status = Deployment::like(object).status();
+    if status.available_replicas() > status.ready_replicas() {
+        let path = Path::Root.field("status");
+        let detail = "cannot be greater than readyReplicas";
+        errors.invalid(&path.field("availableReplicas"), status.available_replicas(), detail);
+    }
+}
+
 /// The count of collisions of names only grows.
 pub(super) fn check_collisions(new: &Object, old: &Object, errors: &mut Errors) {
     let collisions = |object: &Object| Deployment::like(object).status().collision_count();
-    if let (Some(before), now) = (collisions(old), collisions(new).unwrap_or(0))
-        && now < before
-    {
+    if collisions(old).is_some() && collisions(new) < collisions(old) {
         let path = Path::Root.field("status");
-        errors.invalid(&path.field("collisionCount"), now, "cannot be decremented");
+        errors.invalid(&path.field("collisionCount"), collisions(new).unwrap_or(0), "cannot be decremented");
     }
 }
 

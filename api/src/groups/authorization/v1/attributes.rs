@@ -104,7 +104,7 @@ fn check_selector(
 /// Nothing is kept of a review, so it has no metadata but who wrote it, and its place.
 fn check_metadata(review: &Object, detail: &str, errors: &mut Errors) {
     let metadata = view::metadata(review);
-    if metadata.members().any(|(field, _)| !matches!(field, "managedFields" | "namespace")) {
+    if metadata.members().any(|(field, _)| !matches!(field, "managedFields" | "namespace" | "selfLink")) {
         errors.invalid(&Path::Root.field("metadata"), metadata.shown(), detail);
     }
 }

@@ -123,12 +123,11 @@ fn generate_selector(job: &mut Object) {
     let (name, uid) = (job.name().to_owned(), job.uid().to_owned());
     let mut job = Job::edit(job);
     let mut spec = job.spec();
-    for (legacy, present, value) in [(LEGACY_JOB_NAME, JOB_NAME, &name), (LEGACY_CONTROLLER_UID, CONTROLLER_UID, &uid)]
+    for (key, value) in
+        [(LEGACY_JOB_NAME, &name), (JOB_NAME, &name), (LEGACY_CONTROLLER_UID, &uid), (CONTROLLER_UID, &uid)]
     {
         // Whoever sets a label already is told by validation if it is wrong.
-        if spec.template().metadata().labels().entry(legacy).set_default(value.as_str()) {
-            spec.template().metadata().labels().insert(present, value.as_str());
-        }
+        spec.template().metadata().labels().entry(key).set_default(value.as_str());
     }
     spec.selector().match_labels().entry(CONTROLLER_UID).set_default(uid);
 }

@@ -5,8 +5,9 @@ use std::ops::RangeInclusive;
 use jiff::Timestamp;
 
 use super::{pem, signer_name};
+use crate::groups::conditions;
 use crate::groups::immutable;
-use crate::meta::check_immutable;
+use crate::meta::{check_immutable, check_ratcheted};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
@@ -163,6 +164,8 @@ fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
             errors.invalid(&path.field("type"), kind, detail);
         }
     }
+    check_ratcheted(new, old, conditions::check, errors);
+
     let issued = answer(new) == Some("Issued");
     for (field, given) in [
         ("certificateChain", status.certificate_chain()),
@@ -216,17 +219,18 @@ mod tests {
         let told = |new: &Object, old: &Object| -> Vec<String> {
             KIND.validate_status_update(new, old).iter().map(ToString::to_string).collect()
         };
-        let denied = with("{conditions: [{type: Denied, status: 'True'}]}");
+        let rest = "status: 'True', reason: R, lastTransitionTime: '2026-01-01T00:00:00Z'";
+        let denied = with(&format!("{{conditions: [{{type: Denied, {rest}}}]}}"));
         assert_eq!(told(&denied, &old), Vec::<String>::new());
         assert!(told(&old, &denied)[0].ends_with("field is immutable"));
         assert_eq!(
-            told(&with("{conditions: [{type: Odd, status: 'True'}], notAfter: '2026-01-01T00:00:00Z'}"), &old),
+            told(&with(&format!("{{conditions: [{{type: Odd, {rest}}}], notAfter: '2026-01-01T00:00:00Z'}}")), &old),
             [
                 "status.conditions[0].type: Unsupported value: \"Odd\": supported values: \"Denied\", \"Failed\", \"Issued\"",
                 "status.notAfter: Forbidden: must not be set unless the request is issued",
             ]
         );
-        assert_eq!(told(&with("{conditions: [{type: Issued, status: 'True'}]}"), &old).len(), 4);
+        assert_eq!(told(&with(&format!("{{conditions: [{{type: Issued, {rest}}}]}}")), &old).len(), 4);
         assert_eq!(row(&KIND, WHOLE), "web | p | s | n1 | a.b/c | Pending | <unknown>");
     }
 }

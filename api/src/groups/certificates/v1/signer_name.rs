@@ -5,6 +5,7 @@ use crate::validation::{Errors, Path};
 
 /// A subdomain, a slash, and a path of labels no longer than another subdomain.
 const LENGTH_MAX: usize = 571;
+const LABEL_MAX: usize = 63;
 
 /// Checks the name of a signer.
 pub(crate) fn check(name: &str, path: &Path<'_>, errors: &mut Errors) {
@@ -17,6 +18,7 @@ pub(crate) fn check(name: &str, path: &Path<'_>, errors: &mut Errors) {
         return;
     };
     errors.invalid_each(path, domain, names::dns1123_subdomain(domain));
+    errors.check_length(path, domain.split('.').map(str::len).max().unwrap_or(0), LABEL_MAX);
     if !domain.contains('.') {
         errors.invalid(path, domain, "should be a domain with at least two segments separated by dots");
     }

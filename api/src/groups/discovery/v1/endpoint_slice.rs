@@ -40,6 +40,12 @@ pub static KIND: Kind = Kind {
     row,
     generation: Generation::Content,
     defaults,
+    on_create: drop_topology,
+    on_update: |new, old| {
+        if EndpointSlice::of(&*new).endpoints() != EndpointSlice::of(old).endpoints() {
+            drop_topology(new);
+        }
+    },
     check,
     check_update: |new, old, errors| {
         let [new, old] = [new, old].map(|slice| EndpointSlice::of(slice).address_type());
@@ -72,6 +78,13 @@ fn defaults(slice: &mut Struct) {
     for mut port in EndpointSlice::edit(slice).ports().iter_mut() {
         port.name().set_default("");
         port.protocol().set_default("TCP");
+    }
+}
+
+/// Only `v1beta1` could write `deprecatedTopology`.
+fn drop_topology(slice: &mut Object) {
+    for mut endpoint in EndpointSlice::edit(slice).endpoints().iter_mut() {
+        endpoint.deprecated_topology().unset();
     }
 }
 

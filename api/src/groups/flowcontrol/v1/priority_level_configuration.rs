@@ -15,6 +15,7 @@ use crate::view::flowcontrol::v1::{
 };
 
 const EXEMPT: &str = "exempt";
+const V1BETA3_ANNOTATION: &str = "flowcontrol.k8s.io/v1beta3-preserve-zero-concurrency-shares";
 const QUEUES_MAX: i64 = 10_000_000;
 /// Bits of a hash that queues are dealt from.
 const HASH_BITS_MAX: u32 = 60;
@@ -87,6 +88,11 @@ fn row(level: &Object, now: Timestamp) -> Row {
 }
 
 fn check(level: &Object, errors: &mut Errors) {
+    if level.annotation(V1BETA3_ANNOTATION).is_some() {
+        let detail = format!("annotation '{V1BETA3_ANNOTATION}' is forbidden");
+        errors.forbidden(&Path::Root.field("metadata").field("annotations"), detail);
+    }
+
     let spec = PriorityLevelConfiguration::of(level).spec();
     let path = Path::Root.field("spec");
     let kind = spec.type_();
@@ -174,7 +180,7 @@ fn check_queuing(queuing: QueuingConfiguration<'_>, path: &Path<'_>, errors: &mu
     } else if hand > queues {
         let detail = format!("should not be greater than queues ({queues})");
         errors.invalid(&path.field("handSize"), hand, detail);
-    } else if entropy_bits(queues, hand) > HASH_BITS_MAX {
+    } else if !fits_hash(queues, hand) {
         let detail = format!(
             "required entropy bits of deckSize {queues} and handSize {hand} should not be greater than {HASH_BITS_MAX}"
         );
@@ -182,17 +188,10 @@ fn check_queuing(queuing: QueuingConfiguration<'_>, path: &Path<'_>, errors: &mu
     }
 }
 
-/// Bits that it takes to deal a hand of so many queues.
-fn entropy_bits(queues: i64, hand: i64) -> u32 {
-    let mut hands: u128 = 1;
-    for dealt in 0..hand {
-        hands = hands.saturating_mul(u128::try_from(queues - dealt).unwrap_or(1));
-        if hands == u128::MAX {
-            break;
-        }
-    }
-    // The number of bits in which every hand can be told from the others.
-    u128::BITS - hands.saturating_sub(1).leading_zeros()
+/// Whether a hash has enough bits to choose among all queues, once for each card of a hand.
+fn fits_hash(queues: i64, hand: i64) -> bool {
+    let hands = u32::try_from(hand).ok().and_then(|hand| queues.checked_pow(hand));
+    hands.is_some_and(|hands| hands <= 1 << HASH_BITS_MAX)
 }
 
 #[cfg(test)]
@@ -249,7 +248,7 @@ mod tests {
                 ],
             ),
         ]);
-        assert_eq!((entropy_bits(128, 6), entropy_bits(64, 8)), (42, 48));
+        assert!(fits_hash(1024, 6) && !fits_hash(16, 16));
     }
 
     #[test]

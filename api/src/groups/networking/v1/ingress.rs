@@ -124,7 +124,7 @@ fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
         if !stored.iter().any(|stored| stored.ip() == ip) {
             errors.check_unless_empty(&path.field("ip"), ip, names::ip);
         }
-        if !host.is_empty() {
+        if !host.is_empty() && !stored.iter().any(|stored| stored.hostname() == host) {
             errors.invalid_each(&path.field("hostname"), host, names::dns1123_subdomain(host));
             rules::check_no_address(host, &path.field("hostname"), errors);
         }

@@ -48,7 +48,7 @@ pub(crate) fn canonical_address(text: &str) -> Vec<String> {
 }
 
 /// The IPv4 address that a text means whose numbers have zeros in front.
-fn without_zeros(text: &str) -> Option<Ipv4Addr> {
+pub(super) fn without_zeros(text: &str) -> Option<Ipv4Addr> {
     let numbers = text.split('.').map(|number| number.parse::<u8>().ok().map(|number| number.to_string()));
     numbers.collect::<Option<Vec<String>>>()?.join(".").parse().ok()
 }

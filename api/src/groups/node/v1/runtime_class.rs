@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use crate::core::v1::pod_spec::{check_quantities, check_tolerations};
+use crate::core::v1::pod_spec::{check_overhead, check_tolerations};
 use crate::meta::{check_labels, check_unchanged, shown_in_full};
 use crate::names;
 use crate::object::Object;
@@ -11,6 +11,7 @@ use crate::strategy::{Kind, Scope};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::view::View as _;
+use crate::view::core::v1::Toleration;
 use crate::view::node::v1::RuntimeClass;
 
 /// The kind.
@@ -47,17 +48,22 @@ fn check(class: &Object, errors: &mut Errors) {
     let handler = class.handler();
     errors.invalid_each(&root.field("handler"), handler, names::dns1123_label(handler));
     let path = root.field("overhead");
-    check_quantities(class.overhead().pod_fixed(), &path.field("limits"), errors);
+    check_overhead(class.overhead().pod_fixed(), &path, errors);
     let path = root.field("scheduling");
     check_labels(class.scheduling().node_selector().as_map(), &path.field("nodeSelector"), errors);
     let (tolerations, path) = (class.scheduling().tolerations(), path.field("tolerations"));
     // Kubernetes names the field twice here.
     check_tolerations(tolerations, &path.field("tolerations"), errors);
     for (index, toleration) in tolerations.iter().enumerate() {
-        if tolerations.iter().take(index).any(|before| before == toleration) {
+        if tolerations.iter().take(index).any(|before| identity(before) == identity(toleration)) {
             errors.duplicate(&path.index(index), shown_in_full(toleration.as_node()));
         }
     }
+}
+
+/// Tolerations that differ only in their seconds are duplicates.
+fn identity(toleration: Toleration<'_>) -> [&str; 4] {
+    [toleration.key(), toleration.operator(), toleration.value(), toleration.effect()]
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@ use jiff::Timestamp;
 
 use crate::apps::v1::check_count_or_percent;
 use crate::core::v1::pod_spec::check_not_negative;
-use crate::meta::shown_in_full;
+use crate::groups::conditions;
+use crate::meta::{check_ratcheted, shown_in_full};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
@@ -72,7 +73,9 @@ fn check(budget: &Object, errors: &mut Errors) {
     errors.check_one_of(&path.field("unhealthyPodEvictionPolicy"), policy, &["AlwaysAllow", "IfHealthyBudget"]);
 }
 
-fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
+fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
+    check_ratcheted(new, old, conditions::check, errors);
+
     let status = PodDisruptionBudget::of(new).status();
     let path = Path::Root.field("status");
     for (field, count) in [

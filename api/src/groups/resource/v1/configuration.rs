@@ -9,7 +9,7 @@ use crate::view::resource::v1::{DeviceClaimConfiguration, DeviceSelector};
 use crate::view::{List, View as _};
 
 const SELECTORS_MAX: usize = 32;
-const CONFIGURATIONS_MAX: usize = 32;
+pub(super) const CONFIGURATIONS_MAX: usize = 32;
 const EXPRESSION_MAX: usize = 10 * 1024;
 const PARAMETERS_MAX: usize = 10 * 1024;
 
@@ -42,12 +42,13 @@ fn check_expression(source: &str, path: &Path<'_>, errors: &mut Errors) {
 /// Checks configurations; `own` checks what a claim's have besides.
 pub(super) fn check_all(
     configurations: List<'_, DeviceClaimConfiguration<'_>>,
+    max: usize,
     path: &Path<'_>,
     errors: &mut Errors,
     own: impl Fn(DeviceClaimConfiguration<'_>, &Path<'_>, &mut Errors),
 ) {
-    if configurations.len() > CONFIGURATIONS_MAX {
-        errors.too_many(path, configurations.len(), CONFIGURATIONS_MAX);
+    if configurations.len() > max {
+        errors.too_many(path, configurations.len(), max);
         return;
     }
     for (index, configuration) in configurations.iter().enumerate() {
@@ -59,14 +60,18 @@ pub(super) fn check_all(
             continue;
         };
         names::check_csi_driver_name(opaque.driver(), &path.field("driver"), errors);
-        let path = path.field("parameters");
-        match opaque.parameters().as_node().and_then(Node::as_raw) {
-            None | Some("" | "null") => errors.required(&path, ""),
-            Some(raw) if raw.len() > PARAMETERS_MAX => errors.too_long(&path, PARAMETERS_MAX),
-            Some(raw) if !raw.trim_start().starts_with('{') => {
-                errors.invalid(&path, "<value omitted>", "must be a valid JSON object");
-            }
-            Some(_) => {}
+        check_opaque(opaque.parameters().as_node(), &path.field("parameters"), errors);
+    }
+}
+
+/// Checks JSON that only a driver reads.
+pub(super) fn check_opaque(value: Option<&Node>, path: &Path<'_>, errors: &mut Errors) {
+    match value.and_then(Node::as_raw) {
+        None | Some("" | "null") => errors.required(path, ""),
+        Some(raw) if raw.len() > PARAMETERS_MAX => errors.too_long(path, PARAMETERS_MAX),
+        Some(raw) if !raw.trim_start().starts_with('{') => {
+            errors.invalid(path, "<value omitted>", "must be a valid JSON object");
         }
+        Some(_) => {}
     }
 }

@@ -12,6 +12,7 @@ const VALUE_MAX: usize = 64;
 const TAINTS_MAX: usize = 16;
 const ATTRIBUTES_MAX: usize = 32;
 const CONSUMED_MAX: usize = 2;
+const POOL_NAME_MAX: usize = 253;
 
 /// Checks the name of an attribute or a capacity: a C identifier, with the domain of who defines it before it.
 pub(super) fn check_qualified_name(name: &str, with_domain: bool, path: &Path<'_>, errors: &mut Errors) {
@@ -35,6 +36,17 @@ pub(super) fn check_qualified_name(name: &str, with_domain: bool, path: &Path<'_
     errors.invalid_each(path, identifier, names::c_identifier(identifier));
     if with_domain && domain.is_none() {
         errors.invalid(path, name, "a fully qualified name must be a domain and a name separated by a slash");
+    }
+}
+
+/// Checks the name of a pool: DNS subdomains, separated by slashes.
+pub(super) fn check_pool_name(name: &str, path: &Path<'_>, errors: &mut Errors) {
+    if name.is_empty() {
+        return errors.required(path, "");
+    }
+    errors.check_length(path, name.len(), POOL_NAME_MAX);
+    for part in name.split('/') {
+        errors.invalid_each(path, part, names::dns1123_subdomain(part));
     }
 }
 

@@ -1,6 +1,7 @@
 //! `DeviceClaim`: the device requests of a claim or a claim template.
 
-use super::{configuration, device};
+use super::configuration::{self, CONFIGURATIONS_MAX};
+use super::device;
 use crate::names;
 use crate::validation::{Errors, Path};
 use crate::view::resource::v1::{
@@ -61,9 +62,15 @@ pub(super) fn check(spec: ResourceClaimSpec<'_>, path: &Path<'_>, errors: &mut E
         }
     }
     let configurations = spec.devices().config();
-    configuration::check_all(configurations, &path.field("config"), errors, |configuration, path, errors| {
-        check_references(configuration.requests(), requests, path, errors);
-    });
+    configuration::check_all(
+        configurations,
+        CONFIGURATIONS_MAX,
+        &path.field("config"),
+        errors,
+        |configuration, path, errors| {
+            check_references(configuration.requests(), requests, path, errors);
+        },
+    );
 }
 
 /// Checks a list of things with names of their own.
@@ -135,7 +142,7 @@ fn check_devices(request: ExactDeviceRequest<'_>, path: &Path<'_>, errors: &mut 
 }
 
 /// Checks that `requests` names requests of the claim, or alternatives of one: `gpu`, `gpu/large`.
-fn check_references(
+pub(super) fn check_references(
     references: List<'_, &str>,
     requests: List<'_, DeviceRequest<'_>>,
     path: &Path<'_>,

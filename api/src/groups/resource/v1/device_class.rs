@@ -1,6 +1,6 @@
 //! `DeviceClass`: a category of devices that claims request by name.
 
-use super::configuration;
+use super::configuration::{self, CONFIGURATIONS_MAX};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
@@ -26,7 +26,13 @@ fn check(class: &Object, errors: &mut Errors) {
     let spec = DeviceClass::of(class).spec();
     let path = Path::Root.field("spec");
     configuration::check_selectors(spec.selectors(), &path.field("selectors"), errors);
-    configuration::check_all(List::like(spec.config()), &path.field("config"), errors, |_, _, _| {});
+    configuration::check_all(
+        List::like(spec.config()),
+        CONFIGURATIONS_MAX,
+        &path.field("config"),
+        errors,
+        |_, _, _| {},
+    );
     let name = spec.extended_resource_name();
     if let Some(name) = name.filter(|name| !is_extended(name)) {
         errors.invalid(&path.field("extendedResourceName"), name, "must be a valid extended resource name");

@@ -1,6 +1,8 @@
 //! `DeviceTaintRule`: puts a taint on all devices it selects.
 
 use super::device;
+use crate::groups::conditions;
+use crate::meta::check_ratcheted;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
@@ -8,6 +10,8 @@ use crate::strategy::{Generation, Kind, Scope, Subresource};
 use crate::validation::{Errors, Path};
 use crate::view::View as _;
 use crate::view::resource::v1::DeviceTaintRule;
+
+const CONDITIONS_MAX: usize = 8;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -20,6 +24,7 @@ pub static KIND: Kind = Kind {
     ty: &types::RESOURCE_V1_DEVICE_TAINT_RULE,
     generation: Generation::Spec,
     check,
+    check_status_update: |new, old, errors| check_ratcheted(new, old, check_status, errors),
     ..Kind::BASE
 };
 
@@ -32,9 +37,7 @@ fn check(rule: &Object, errors: &mut Errors) {
             names::check_csi_driver_name(driver, &path.field("driver"), errors);
         }
         if let Some(pool) = selector.pool() {
-            for part in pool.split('/') {
-                errors.invalid_each(&path.field("pool"), part, names::dns1123_subdomain(part));
-            }
+            device::check_pool_name(pool, &path.field("pool"), errors);
         }
         errors.check_if_set(&path.field("device"), selector.device(), names::dns1123_label);
     }
@@ -42,6 +45,12 @@ fn check(rule: &Object, errors: &mut Errors) {
         Some(taint) => device::check_taint(taint, &path.field("taint"), errors),
         None => errors.required(&path.field("taint"), ""),
     }
+}
+
+fn check_status(rule: &Object, errors: &mut Errors) {
+    let count = DeviceTaintRule::of(rule).status().conditions().len();
+    errors.check_count(&Path::Root.field("status").field("conditions"), count, CONDITIONS_MAX);
+    conditions::check(rule, errors);
 }
 
 #[cfg(test)]

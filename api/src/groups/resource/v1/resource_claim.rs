@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use super::device_claim;
+use super::{allocation, device_claim};
 use crate::groups::immutable;
 use crate::meta::check_immutable;
 use crate::object::Object;
@@ -10,7 +10,7 @@ use crate::schema::types;
 use crate::strategy::{Kind, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
-use crate::view::resource::v1::{AllocationResult, ResourceClaim, ResourceClaimConsumerReference, ResourceClaimSpec};
+use crate::view::resource::v1::{ResourceClaim, ResourceClaimConsumerReference};
 use crate::view::{List, View as _};
 
 const CONSUMERS_MAX: usize = 256;
@@ -30,6 +30,7 @@ pub static KIND: Kind = Kind {
         device_claim::check(ResourceClaim::of(claim).spec(), &Path::Root.field("spec"), errors)
     },
     check_update: immutable::check_spec,
+    on_status_update: allocation::drop_released,
     check_status_update,
     ..Kind::BASE
 };
@@ -76,34 +77,13 @@ fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
         let detail = "new entries may not be added while `deallocationRequested` or `deletionTimestamp` are set";
         errors.forbidden(&list, detail);
     }
+    allocation::check_device_statuses(new, old, errors);
+
     let path = path.field("allocation");
     match (allocation, ResourceClaim::like(old).status().allocation().present()) {
         (Some(now), Some(before)) => check_immutable(now.as_node(), before.as_node(), &path, errors),
-        (Some(now), None) => check_allocation(ResourceClaim::like(new).spec(), now, &path, errors),
+        (Some(now), None) => allocation::check(ResourceClaim::like(new).spec(), now, &path, errors),
         (None, _) => {}
-    }
-}
-
-fn check_allocation(
-    spec: ResourceClaimSpec<'_>,
-    allocation: AllocationResult<'_>,
-    path: &Path<'_>,
-    errors: &mut Errors,
-) {
-    let path = path.field("devices");
-    let path = path.field("results");
-    for (index, result) in allocation.devices().results().iter().enumerate() {
-        let path = path.index(index);
-        let request = result.request();
-        if !device_claim::is_request(request, spec.devices().requests()) {
-            let detail =
-                "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
-            errors.invalid(&path.field("request"), request, detail);
-        }
-        crate::names::check_csi_driver_name(result.driver(), &path.field("driver"), errors);
-        let device = result.device();
-        errors.invalid_each(&path.field("device"), device, crate::names::dns1123_label(device));
-        errors.check_not_empty(&path.field("pool"), result.pool());
     }
 }
 

@@ -18,7 +18,6 @@ use crate::view::{List, View as _};
 /// Half as many if there is more to them.
 const DEVICES_MAX: usize = 128;
 const COUNTER_SETS_MAX: usize = 8;
-const POOL_NAME_MAX: usize = 253;
 
 const FIELDS: [SelectableField; 3] = [
     SelectableField::text("spec.driver"),
@@ -94,15 +93,7 @@ fn check_devices(spec: ResourceSliceSpec<'_>, devices: List<'_, Device<'_>>, pat
 }
 
 fn check_pool(spec: ResourceSliceSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
-    let name = spec.pool().name();
-    if name.is_empty() {
-        errors.required(&path.field("name"), "");
-    } else {
-        errors.check_length(&path.field("name"), name.len(), POOL_NAME_MAX);
-        for part in name.split('/') {
-            errors.invalid_each(&path.field("name"), part, names::dns1123_subdomain(part));
-        }
-    }
+    device::check_pool_name(spec.pool().name(), &path.field("name"), errors);
     let count = spec.pool().resource_slice_count();
     if count <= 0 {
         errors.invalid(&path.field("resourceSliceCount"), count, "must be greater than zero");

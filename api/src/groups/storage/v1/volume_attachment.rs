@@ -2,7 +2,8 @@
 
 use jiff::Timestamp;
 
-use crate::meta::shown_in_full;
+use crate::core::v1::{persistent_volume, persistent_volume_claim};
+use crate::meta::{check_ratcheted, shown_in_full};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
@@ -10,6 +11,7 @@ use crate::strategy::{Kind, Scope, Subresource};
 use crate::table::{Column, Row, age_column, boolean, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::view::View as _;
+use crate::view::core::v1::PersistentVolumeSpec;
 use crate::view::storage::v1::VolumeAttachment;
 
 const ERROR_MAX: usize = 1024;
@@ -42,7 +44,7 @@ pub static KIND: Kind = Kind {
             errors.invalid(&Path::Root.field("spec"), shown_in_full(spec.as_node()), "field is immutable");
         }
     },
-    check_status_update,
+    check_status_update: |new, old, errors| check_ratcheted(new, old, check_status, errors),
     ..Kind::BASE
 };
 
@@ -75,7 +77,8 @@ fn check(attachment: &Object, errors: &mut Errors) {
             errors.forbidden(&source, "must specify exactly one of inlineVolumeSpec and persistentVolumeName");
         }
         (Some(""), None) => errors.required(&volume_path, "must specify non empty persistentVolumeName"),
-        _ => {}
+        (Some(_), None) => {}
+        (None, Some(inline)) => check_inline(inline, &source.field("inlineVolumeSpec"), errors),
     }
     let node = spec.node_name();
     errors.invalid_each(&path.field("nodeName"), node, names::dns1123_subdomain(node));
@@ -83,13 +86,43 @@ fn check(attachment: &Object, errors: &mut Errors) {
     errors.check_if_set(&volume_path, volume, names::dns1123_subdomain);
 }
 
-fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
+/// An inline volume is a pod's in-tree volume, translated for a CSI driver. Nothing binds or reclaims it.
+fn check_inline(spec: PersistentVolumeSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+    if !spec.csi().is_set() {
+        errors.required(&path.field("csi"), "has to be specified in the context of inline volumes");
+    }
+    if spec.access_modes().is_empty() {
+        errors.required(&path.field("accessModes"), "");
+    }
+    persistent_volume_claim::check_access_modes(spec.access_modes(), &path.field("accessModes"), errors);
+    persistent_volume::check_sources(spec, path, errors);
+    let class = spec.volume_attributes_class_name();
+    errors.check_if_set(&path.field("volumeAttributesClassName"), class, names::dns1123_subdomain);
+
+    for (field, is_set) in [
+        ("claimRef", spec.claim_ref().is_set()),
+        ("capacity", !spec.capacity().is_empty()),
+        ("persistentVolumeReclaimPolicy", !matches!(spec.persistent_volume_reclaim_policy(), "" | "Retain")),
+        ("nodeAffinity", spec.node_affinity().is_set()),
+        ("storageClassName", !spec.storage_class_name().is_empty()),
+        ("volumeMode", spec.volume_mode().is_some_and(|mode| mode != "Filesystem")),
+    ] {
+        if is_set {
+            errors.forbidden(&path.field(field), "may not be specified in the context of inline volumes");
+        }
+    }
+}
+
+fn check_status(attachment: &Object, errors: &mut Errors) {
     let path = Path::Root.field("status");
-    let status = VolumeAttachment::of(new).status();
+    let status = VolumeAttachment::of(attachment).status();
     let size: usize = status.attachment_metadata().iter().map(|(key, value)| key.len() + value.len()).sum();
     errors.check_length(&path.field("attachmentMetadata"), size, METADATA_MAX);
     for (field, error) in [("attachError", status.attach_error()), ("detachError", status.detach_error())] {
         errors.check_length(&path.field(field).field("message"), error.message().len(), ERROR_MAX);
+        if let Some(code) = error.error_code().filter(|code| *code < 0) {
+            errors.invalid(&path.field(field).field("errorCode"), code, "must be between 0 and 2147483647, inclusive");
+        }
     }
 }
 

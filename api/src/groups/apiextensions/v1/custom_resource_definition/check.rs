@@ -3,6 +3,7 @@
 //! Kubernetes validates fields that all versions share at their v1beta1 location, so those errors have paths such as
 //! `spec.validation`, and come last.
 
+use super::naming::has_valid_ca;
 use crate::core::v1::pod_spec::check_choice;
 use crate::custom::{Definition, Version};
 use crate::groups::admissionregistration::v1::client_config;
@@ -38,7 +39,7 @@ pub(super) fn check(definition: &Object, errors: &mut Errors) {
     check_choice(spec.scope(), &["Cluster", "Namespaced"], &path.field("scope"), errors);
     let versions = spec.versions();
     check_versions(versions, &path, errors);
-    check_names(spec.names(), &path.field("names"), errors);
+    check_names(spec.names(), true, &path.field("names"), errors);
     if let Some(first) = versions.first() {
         version::check_parts(
             first,
@@ -67,9 +68,22 @@ pub(super) fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     if Definition::new(old).is_established() {
         immutable::check_text(spec.scope(), old_spec.scope(), &path.field("scope"), errors);
         immutable::check_text(spec.names().kind(), old_spec.names().kind(), &names.field("kind"), errors);
+        if !has_valid_ca(new) && has_valid_ca(old) {
+            let path = path.field("conversion");
+            let detail = "must hold a PEM certificate, since the definition is established";
+            errors.invalid(&path.field("webhookClientConfig").field("caBundle"), "<value omitted>", detail);
+        }
     }
     immutable::check_text(spec.group(), old_spec.group(), &path.field("group"), errors);
     immutable::check_text(spec.names().plural(), old_spec.names().plural(), &names.field("plural"), errors);
+}
+
+/// Kubernetes takes any stored versions here, and then refuses every update of the definition.
+pub(super) fn check_status(definition: &Object, errors: &mut Errors) {
+    let path = Path::Root.field("status");
+    let accepted = CustomResourceDefinition::of(definition).status().accepted_names();
+    check_names(accepted, false, &path.field("acceptedNames"), errors);
+    check_stored(definition, &path.field("storedVersions"), errors);
 }
 
 /// The approval annotation, or an empty text, if the group is one of Kubernetes' own.
@@ -133,14 +147,14 @@ fn check_group(group: &str, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_names(names: CustomResourceDefinitionNames<'_>, path: &Path<'_>, errors: &mut Errors) {
+fn check_names(names: CustomResourceDefinitionNames<'_>, are_required: bool, path: &Path<'_>, errors: &mut Errors) {
     let fields = [
         ("plural", names.plural()),
         ("singular", names.singular()),
         ("kind", names.kind()),
         ("listKind", names.list_kind()),
     ];
-    for (field, _) in fields.iter().filter(|(_, name)| name.is_empty()) {
+    for (field, _) in fields.iter().filter(|(_, name)| are_required && name.is_empty()) {
         errors.required(&path.field(field), "");
     }
     for (field, name) in fields.iter().filter(|(_, name)| !name.is_empty()) {

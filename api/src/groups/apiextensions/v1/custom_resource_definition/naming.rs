@@ -83,7 +83,7 @@ pub fn conditions_true(definition: &Object, ty: &str) -> bool {
     crate::custom::Definition::new(definition).condition(ty)
 }
 
-fn has_valid_ca(definition: &Object) -> bool {
+pub(super) fn has_valid_ca(definition: &Object) -> bool {
     let bundle = CustomResourceDefinition::of(definition).spec().conversion().webhook().client_config().ca_bundle();
     let text = BASE64_STANDARD.decode(bundle).unwrap_or_default();
     text.is_empty() || pem::blocks(&String::from_utf8_lossy(&text)).iter().any(pem::Block::is_certificate)

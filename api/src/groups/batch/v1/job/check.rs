@@ -22,6 +22,7 @@ const MAX_RULES: usize = 20;
 const MAX_EXIT_CODES: usize = 255;
 const MAX_CONDITIONS: usize = 20;
 const MAX_MANAGER: usize = 63;
+const MAX_INDEXES_BYTES: usize = 64 * 1024;
 const ACTIONS: [&str; 4] = ["Count", "FailIndex", "FailJob", "Ignore"];
 
 pub(super) fn job(job: &Object, errors: &mut Errors) {
@@ -185,6 +186,7 @@ fn check_success_policy(spec: JobSpec<'_>, policy: SuccessPolicy<'_>, path: &Pat
         if count.is_none() && indexes.is_none() {
             errors.required(&path, "at least one of succeededCount or succeededIndexes must be specified");
         }
+        errors.check_length(&path.field("succeededIndexes"), indexes.map_or(0, str::len), MAX_INDEXES_BYTES);
         let total = indexes.map(|text| {
             indexes::count(text, completions).unwrap_or_else(|problem| {
                 let detail = format!("error parsing succeededIndexes: {problem}");

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use crate::groups::networking::v1::ip_address::without_zeros;
 use crate::names;
 use crate::networking::v1::ingress_class::check_reference;
 use crate::validation::{Errors, Path};
@@ -13,7 +14,7 @@ const BAD_SEQUENCES: [&str; 5] = ["//", "/./", "/../", "%2f", "%2F"];
 const BAD_ENDS: [&str; 2] = ["/..", "/."];
 
 pub(super) fn check_no_address(host: &str, path: &Path<'_>, errors: &mut Errors) {
-    if host.parse::<IpAddr>().is_ok() {
+    if host.parse::<IpAddr>().is_ok() || without_zeros(host).is_some() {
         errors.invalid(path, host, "must be a DNS name, not an IP address");
     }
 }
