@@ -16,7 +16,9 @@ use super::{Devices, State, claims};
 use crate::base::grpc::{describe, unix};
 use crate::pod::uid;
 
-const METHOD: &str = "/v1alpha1.DRAResourceHealth/NodeWatchResources";
+/// The preferred version comes first. Both have the same messages.
+const METHODS: [&str; 2] =
+    ["/v1.DRAResourceHealth/NodeWatchResources", "/v1alpha1.DRAResourceHealth/NodeWatchResources"];
 const HEALTHY: &str = "Healthy";
 const UNHEALTHY: &str = "Unhealthy";
 const UNKNOWN: &str = "Unknown";
@@ -72,9 +74,13 @@ impl Reports {
 
 /// Keeps `reports` up to date. Returns only if the driver lacks the service, which is optional.
 pub(super) async fn follow(endpoint: &Path, reports: &Mutex<Reports>, changes: &watch::Sender<()>) {
-    loop {
-        match read_stream(endpoint, reports, changes).await {
-            Err(status) if status.code() == Code::Unimplemented => return,
+    let mut methods = &METHODS[..];
+    while let [method, older @ ..] = methods {
+        match read_stream(endpoint, method, reports, changes).await {
+            Err(status) if status.code() == Code::Unimplemented => {
+                methods = older;
+                continue;
+            }
             Err(status) => tracing::debug!(?endpoint, error = describe(&status), "cannot read the health of devices"),
             Ok(()) => {}
         }
@@ -85,8 +91,13 @@ pub(super) async fn follow(endpoint: &Path, reports: &Mutex<Reports>, changes: &
     }
 }
 
-async fn read_stream(endpoint: &Path, reports: &Mutex<Reports>, changes: &watch::Sender<()>) -> Result<(), Status> {
-    let mut lists = unix::watch::<HealthList>(endpoint, METHOD).await?;
+async fn read_stream(
+    endpoint: &Path,
+    method: &str,
+    reports: &Mutex<Reports>,
+    changes: &watch::Sender<()>,
+) -> Result<(), Status> {
+    let mut lists = unix::watch::<HealthList>(endpoint, method).await?;
     loop {
         let expiry = reports.lock().0.values().map(|report| report.expires_at).min();
         let next = timeout_at(expiry.unwrap_or_else(|| Instant::now() + TIMEOUT_MAX), lists.message()).await;
@@ -259,18 +270,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_driver_without_the_service_is_asked_once() {
+    async fn a_driver_without_the_service_is_asked_once_for_each_version() {
         let directory = tempfile::tempdir().unwrap();
         let socket = directory.path().join("dra.sock");
         let listener = UnixListener::bind(&socket).unwrap();
+        let paths = Arc::new(Mutex::new(Vec::new()));
+        let requested = paths.clone();
+        let driver = axum::Router::new().fallback(async move |uri: axum::http::Uri| {
+            requested.lock().push(uri.path().to_owned());
+            [("grpc-status", "12")]
+        });
         tokio::spawn(async move {
-            let driver = axum::Router::new().fallback(|| async { [("grpc-status", "12")] });
-            let (stream, _) = listener.accept().await.unwrap();
-            let connection = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-            connection.serve_connection(TokioIo::new(stream), TowerToHyperService::new(driver)).await.ok();
+            while let Ok((stream, _)) = listener.accept().await {
+                let service = TowerToHyperService::new(driver.clone());
+                let connection = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+                tokio::spawn(async move { connection.serve_connection(TokioIo::new(stream), service).await.ok() });
+            }
         });
         let (reports, (changes, receiver)) = (Mutex::new(Reports::default()), watch::channel(()));
         tokio::time::timeout(RETRY, follow(&socket, &reports, &changes)).await.unwrap();
         assert!(!receiver.has_changed().unwrap());
+        assert_eq!(*paths.lock(), METHODS);
     }
 }
