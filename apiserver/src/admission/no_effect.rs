@@ -4,26 +4,69 @@ use api::{
     Object,
     view::{
         View as _,
+        batch::v1::{CronJob, Job},
+        core::v1::Pod,
         resource::{
             v1::{Device, ResourceSlice},
             v1beta1,
         },
+        storage::v1::CSIDriver,
     },
 };
 
 use super::Change;
 
 pub(super) fn warn(change: &Change<'_>, object: &Object) {
+    if !change.subresource.is_empty() {
+        return;
+    }
+
     let kind = change.kind.storage();
-    if let Some(reason) = reason(kind.group, kind.plural).filter(|_| change.subresource.is_empty()) {
+    if let Some(reason) = reason(kind.group, kind.plural) {
         change.warnings.add(format!("Kontiki stores this {} but does not act on it: {reason}", kind.kind));
     }
-    if change.is("resource.k8s.io", "resourceslices")
-        && ResourceSlice::like(object).spec().devices().iter().any(maps_to_node)
-    {
-        let reason = "an allocated device takes nothing from its node's CPU or memory";
-        change.warnings.add(format!("Kontiki stores nodeAllocatableResources but does not act on it: {reason}"));
+    if let Some(Unsupported { field, reason }) = unsupported_field(kind.group, kind.plural, object) {
+        change.warnings.add(format!("Kontiki stores {field} but does not act on it: {reason}"));
     }
+}
+
+/// A field without its effect, in a kind that otherwise has one.
+struct Unsupported {
+    field: &'static str,
+    reason: &'static str,
+}
+
+fn unsupported_field(group: &str, plural: &str, object: &Object) -> Option<Unsupported> {
+    let job_scheduling =
+        Unsupported { field: "a Job's spec.scheduling", reason: "the scheduler places pods one by one" };
+    match (group, plural) {
+        ("", "pods") => projects_serving_bundle(Pod::like(object)).then_some(Unsupported {
+            field: "a projection of the signer kubernetes.io/kube-apiserver-serving",
+            reason: "that ClusterTrustBundle is not published; project the ConfigMap kube-root-ca.crt instead",
+        }),
+        ("batch", "jobs") => Job::like(object).spec().scheduling().is_set().then_some(job_scheduling),
+        ("batch", "cronjobs") => {
+            CronJob::like(object).spec().job_template().spec().scheduling().is_set().then_some(job_scheduling)
+        }
+        ("resource.k8s.io", "resourceslices") => {
+            ResourceSlice::like(object).spec().devices().iter().any(maps_to_node).then_some(Unsupported {
+                field: "nodeAllocatableResources",
+                reason: "an allocated device takes nothing from its node's CPU or memory",
+            })
+        }
+        ("storage.k8s.io", "csidrivers") => {
+            CSIDriver::like(object).spec().node_allocatable_update_period_seconds().and(Some(Unsupported {
+                field: "an attachment's error ResourceExhausted",
+                reason: "nodeAllocatableUpdatePeriodSeconds refreshes the limits, but such a pod waits until you delete it",
+            }))
+        }
+        _ => None,
+    }
+}
+
+fn projects_serving_bundle(pod: Pod<'_>) -> bool {
+    let mut sources = pod.spec().volumes().iter().flat_map(|volume| volume.projected().sources());
+    sources.any(|source| source.cluster_trust_bundle().signer_name() == Some("kubernetes.io/kube-apiserver-serving"))
 }
 
 fn maps_to_node(device: Device<'_>) -> bool {

@@ -208,8 +208,8 @@ fn batch_and_limits() -> Vec<Case> {
             columns: "Name Reference Targets MinPods MaxPods Replicas Age",
             status: Some(json!({ "status": { "currentReplicas": 2 } })),
             mistake: (
-                json!({ "spec": { "minReplicas": 0 } }),
-                "spec.minReplicas: Invalid value: 0: must be greater than or equal to 1",
+                json!({ "spec": { "minReplicas": -1 } }),
+                "spec.minReplicas: Invalid value: -1: must be greater than or equal to 0",
             ),
         },
     ]
@@ -451,4 +451,55 @@ async fn components_are_as_healthy_as_the_server_sees_them() {
     api.get("/api/v1/componentstatuses/none").await.expect(404);
     let refusal = api.post("/api/v1/componentstatuses", &json!({ "metadata": { "name": "x" } })).await;
     assert_eq!(refusal.code, 405);
+}
+
+#[tokio::test]
+async fn an_autoscaler_of_a_queue_may_scale_to_zero_and_has_a_generation() {
+    let api = Fixture::start().await;
+    let path = "/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers";
+    let queue = json!({ "metric": { "name": "queue" }, "target": { "type": "Value", "value": "1" } });
+    let autoscaler = json!({ "metadata": { "name": "web" }, "spec": {
+        "minReplicas": 0, "maxReplicas": 3, "metrics": [{ "type": "External", "external": queue }],
+        "scaleTargetRef": { "apiVersion": "apps/v1", "kind": "Deployment", "name": "web" },
+    } });
+    let mut stored = api.post(path, &autoscaler).await.expect(201);
+    assert_eq!([&stored["spec"]["minReplicas"], &stored["metadata"]["generation"]], [0, 1]);
+
+    stored["spec"]["maxReplicas"] = json!(4);
+    assert_eq!(api.put(&format!("{path}/web"), &stored).await.expect(200)["metadata"]["generation"], 2);
+}
+
+#[tokio::test]
+async fn a_field_without_its_effect_gets_a_warning() {
+    let api = Fixture::start().await;
+    let account = json!({ "metadata": { "name": "user" } });
+    api.post("/api/v1/namespaces/default/serviceaccounts", &account).await.expect(201);
+
+    for is_asked in [false, true] {
+        let signer = if is_asked { "kubernetes.io/kube-apiserver-serving" } else { "example.com/own" };
+        let bundle = json!({ "clusterTrustBundle": { "signerName": signer, "path": "ca" } });
+        let pod = json!({
+            "containers": [{ "name": "c", "image": "i" }], "restartPolicy": "Never", "serviceAccountName": "user",
+            "volumes": [{ "name": "v", "projected": { "sources": [bundle] } }],
+        });
+        let scheduling = is_asked.then(|| json!({ "schedulingPolicy": { "basic": {} } }));
+        let job = json!({ "template": { "spec": pod }, "scheduling": scheduling });
+        for (path, spec) in [
+            (
+                "/apis/batch/v1/namespaces/default/cronjobs",
+                json!({ "schedule": "@daily", "jobTemplate": { "spec": job } }),
+            ),
+            ("/apis/batch/v1/namespaces/default/jobs", job),
+            ("/api/v1/namespaces/default/pods", pod),
+            (
+                "/apis/storage.k8s.io/v1/csidrivers",
+                json!({ "nodeAllocatableUpdatePeriodSeconds": is_asked.then_some(60) }),
+            ),
+        ] {
+            let object = json!({ "metadata": { "name": "a" }, "spec": spec });
+            let response = api.post(&format!("{path}?dryRun=All"), &object).await;
+            assert_eq!(response.warnings.concat().contains("but does not act on it"), is_asked, "{response:?}");
+            response.expect(201);
+        }
+    }
 }
