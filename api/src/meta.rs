@@ -3,10 +3,11 @@
 use apimachinery::meta::json;
 pub(crate) use apimachinery::meta::{annotations_fit, check_annotations, check_labels, shown};
 
+use crate::json::{self, Options};
 use crate::object::Object;
-use crate::schema::{FieldDef, FieldKind};
+use crate::schema::{FieldDef, FieldKind, Type};
 use crate::validation::{Errors, Path, Value, quoted};
-use crate::value::Node;
+use crate::value::{Node, Struct};
 use crate::warnings::Warnings;
 
 /// Holds a CustomResourceDefinition back until its objects are gone.
@@ -42,7 +43,7 @@ pub(crate) fn finalizer_warnings(new: &Object, old: Option<&Object>, warnings: &
 
 /// Only Kubernetes' own finalizers have no domain.
 fn is_distinct(finalizer: &str) -> bool {
-    finalizer.contains('/') || matches!(finalizer, "kubernetes" | "orphan" | "foregroundDeletion" | CLEANUP_FINALIZER)
+    finalizer.contains('/') || matches!(finalizer, "kubernetes" | "orphan" | "foregroundDeletion")
 }
 
 /// A finalizer that is not Kubernetes' own has a domain.
@@ -50,6 +51,27 @@ pub(crate) fn check_distinct(finalizer: &str, path: &Path<'_>, errors: &mut Erro
     if !is_distinct(finalizer) {
         errors.invalid(path, finalizer, "name is neither a standard finalizer name nor is it fully qualified");
     }
+}
+
+/// Reports what `check` finds in `new` but not in `old`. An object that was stored before there was a rule can then still be
+/// scaled, labelled and finalized.
+pub(crate) fn check_ratcheted(new: &Object, old: &Object, check: impl Fn(&Object, &mut Errors), errors: &mut Errors) {
+    let mut found = Errors::new();
+    check(new, &mut found);
+    if !found.is_empty() {
+        let mut known = Errors::new();
+        check(old, &mut known);
+        found.forget(&known);
+        errors.extend(found);
+    }
+}
+
+/// Decodes an annotation that holds, as JSON, the `field` of type `ty` that later replaced it.
+pub(crate) fn decode_annotation(ty: Type, field: &str, value: &str) -> Result<Struct, json::Error> {
+    // Only a single JSON value may be put into the object below.
+    json::to_value(value.as_bytes())?;
+    let holder = format!("{{{}:{value}}}", quoted(field));
+    Ok(json::decode(ty, holder.as_bytes(), Options::LENIENT)?.object.body)
 }
 
 /// Whether a field of the body changed, in which case it is reported as immutable.

@@ -430,7 +430,8 @@ impl Kind {
             "VolumeAttachment" => ALL,
             "Deployment" => &["spec", "metadata.labels"],
             // A node writes these, and could have them deleted through an owner that does not exist.
-            "Node" | "Pod" => &["spec", "metadata.ownerReferences"],
+            "Node" => &["spec", "metadata.ownerReferences"],
+            "Pod" => &["spec", "metadata.ownerReferences", "metadata.deletionTimestamp"],
             _ => &["spec"],
         }
     }
@@ -452,10 +453,8 @@ impl Kind {
                 custom.default(&mut object.body);
             }
         }
-        let mut metadata = ObjectMeta::edit(object.metadata_mut());
-        match self.generation {
-            Generation::Untracked | Generation::SpecChanges => metadata.generation().unset(),
-            _ => metadata.generation().set(1),
+        if !matches!(self.generation, Generation::Untracked | Generation::SpecChanges) {
+            ObjectMeta::edit(object.metadata_mut()).generation().set(1);
         }
         (self.on_create)(object);
     }
@@ -485,12 +484,25 @@ impl Kind {
         meta::copy(new, old, "generation");
         for path in self.reset_by_status() {
             if *path == "metadata" {
-                meta::keep_all(new, old);
+                self.keep_metadata(new, old);
             } else if let Some(field) = path.strip_prefix("metadata.") {
                 meta::copy(new, old, field);
             }
         }
         (self.on_status_update)(new, old);
+    }
+
+    /// Undoes what a status update changes in the metadata. What is not undone is left to validation, as in Kubernetes.
+    fn keep_metadata(&self, new: &mut Object, old: &Object) {
+        if self.custom.is_some() || matches!(self.kind, "FlowSchema" | "PriorityLevelConfiguration") {
+            return meta::keep_all(new, old);
+        }
+        for field in ["labels", "annotations", "finalizers", "ownerReferences"] {
+            meta::copy(new, old, field);
+        }
+        if self.kind != "APIService" {
+            meta::copy(new, old, "deletionTimestamp");
+        }
     }
 
     /// Keeps everything of `old` but a part.

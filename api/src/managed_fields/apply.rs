@@ -167,10 +167,11 @@ fn entries_before(writer: &Writer<'_>, live: Option<&Object>, base: &mut Object)
 /// The configuration without what this endpoint ignores and what only the server sets.
 fn relevant(config: &Object, writer: &Writer<'_>, exists: bool) -> Struct {
     let mut body = config.body.clone();
-    for path in writer.ignored {
-        body.remove(path);
-    }
+    // The kind decides what a new object keeps: a Node is created with its status.
     if exists {
+        for path in writer.ignored {
+            body.remove(path);
+        }
         for path in UNOWNED_METADATA {
             body.remove(path);
         }

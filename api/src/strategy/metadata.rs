@@ -1,7 +1,7 @@
 //! The checks of `metadata` that run on every create and update.
 
 use super::Kind;
-use crate::meta::{IMMUTABLE, check_annotations, check_distinct, check_labels};
+use crate::meta::{IMMUTABLE, check_annotations, check_distinct, check_labels, check_ratcheted};
 use crate::names;
 use crate::object::Object;
 use crate::validation::{Errors, Path, Value, quoted};
@@ -11,12 +11,6 @@ use crate::view::{meta::v1::OwnerReference, metadata};
 /// The names and sizes of an object's metadata.
 pub(super) fn check(kind: &Kind, object: &Object, errors: &mut Errors) {
     let path = Path::Root.field("metadata");
-    let base = metadata(object).generate_name();
-    if !base.is_empty() {
-        // The base may end where a suffix goes on.
-        let problems = (kind.name_rule)(&format!("{}a", base.trim_end_matches('-')));
-        errors.invalid_each(&path.field("generateName"), base, problems);
-    }
     if object.name().is_empty() {
         errors.required(&path.field("name"), "name or generateName is required");
     } else {
@@ -33,7 +27,32 @@ pub(super) fn check(kind: &Kind, object: &Object, errors: &mut Errors) {
     check_common(kind, object, &path, errors);
 }
 
+/// What is wrong with a `generateName`, which may end with a dash where a name may not.
+fn prefix_problems(kind: &Kind, prefix: &str) -> Vec<String> {
+    let name = match prefix.strip_suffix('-') {
+        None | Some("") => prefix.to_owned(),
+        Some(start) => format!("{start}a"),
+    };
+    let problems = (kind.name_rule)(&name);
+    if problems.is_empty() { names::path_segment(&name) } else { problems }
+}
+
+/// Whether a finalizer that is not Kubernetes' own needs a domain. Kubernetes decides that for each group.
+fn needs_qualified_finalizers(kind: &Kind) -> bool {
+    const LENIENT_GROUPS: [&str; 6] = [
+        "admissionregistration.k8s.io",
+        "apiextensions.k8s.io",
+        "apiregistration.k8s.io",
+        "coordination.k8s.io",
+        "node.k8s.io",
+        "policy",
+    ];
+    kind.custom.is_none() && kind.kind != "Event" && !LENIENT_GROUPS.contains(&kind.group)
+}
+
 fn check_common(kind: &Kind, object: &Object, path: &Path<'_>, errors: &mut Errors) {
+    let prefix = metadata(object).generate_name();
+    errors.check_unless_empty(&path.field("generateName"), prefix, |prefix| prefix_problems(kind, prefix));
     if object.generation() < 0 {
         errors.invalid(&path.field("generation"), object.generation(), "must be greater than or equal to 0");
     }
@@ -44,8 +63,7 @@ fn check_common(kind: &Kind, object: &Object, path: &Path<'_>, errors: &mut Erro
     for finalizer in object.finalizers() {
         errors.invalid_each(&path, finalizer, names::qualified_name(finalizer));
     }
-    // Custom resources have always had names of all sorts.
-    if kind.custom.is_none() {
+    if object.finalizers().next().is_some() && needs_qualified_finalizers(kind) {
         let finalizers = object.finalizers().enumerate();
         finalizers.for_each(|(index, finalizer)| check_distinct(finalizer, &path.index(index), errors));
     }
@@ -61,7 +79,8 @@ fn check_common(kind: &Kind, object: &Object, path: &Path<'_>, errors: &mut Erro
 fn check_owners(object: &Object, path: &Path<'_>, errors: &mut Errors) {
     let owners = metadata(object).owner_references();
     for owner in owners {
-        if crate::schema::split_api_version(owner.api_version()).1.is_empty() {
+        let (group, version) = crate::schema::split_api_version(owner.api_version());
+        if version.is_empty() || version.contains('/') {
             errors.invalid(&path.field("apiVersion"), owner.api_version(), "version must not be empty");
         }
         for (field, value) in [("kind", owner.kind()), ("name", owner.name()), ("uid", owner.uid())] {
@@ -69,7 +88,7 @@ fn check_owners(object: &Object, path: &Path<'_>, errors: &mut Errors) {
                 errors.invalid(&path.field(field), "", "must not be empty");
             }
         }
-        if (owner.api_version(), owner.kind()) == ("v1", "Event") {
+        if (group, version, owner.kind()) == ("", "v1", "Event") {
             errors.invalid(path, owner.shown(), "/v1, Kind=Event is disallowed from being an owner");
         }
     }
@@ -117,5 +136,5 @@ pub(super) fn check_update(kind: &Kind, new: &Object, old: &Object, errors: &mut
             errors.forbidden(&path.field("finalizers"), detail);
         }
     }
-    check_common(kind, new, &path, errors);
+    check_ratcheted(new, old, |object, errors| check_common(kind, object, &path, errors), errors);
 }

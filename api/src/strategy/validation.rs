@@ -1,6 +1,7 @@
 //! Create and update validation of any kind.
 
 use super::{Kind, metadata};
+use crate::meta::check_ratcheted;
 use crate::object::Object;
 use crate::validation::{Errors, Path};
 use crate::validation_rules::RuleHost;
@@ -19,6 +20,14 @@ fn check_replicas(path: &str, new: &Object, old: Option<&Object>, errors: &mut E
 }
 
 impl Kind {
+    /// Everything wrong with the metadata of a subresource's body, such as a Scale, that is about an object of this kind.
+    #[doc(hidden)]
+    pub fn validate_metadata(&self, body: &Object) -> Errors {
+        let mut errors = Errors::new();
+        metadata::check(self, body, &mut errors);
+        errors
+    }
+
     /// Everything wrong with a new object.
     pub fn validate(&self, object: &Object) -> Errors {
         let mut errors = Errors::new();
@@ -37,7 +46,7 @@ impl Kind {
     pub fn validate_update(&self, new: &Object, old: &Object) -> Errors {
         let mut errors = Errors::new();
         metadata::check_update(self, new, old, &mut errors);
-        errors.extend(self.check_anew(new, old));
+        check_ratcheted(new, old, self.check, &mut errors);
         (self.check_update)(new, old, &mut errors);
         if let Some(custom) = self.custom {
             custom.check(new, Some(old), &mut errors);
@@ -60,19 +69,6 @@ impl Kind {
         Some(errors)
     }
 
-    /// What is wrong with the new object but was not with the old one. An object that was stored before there was a rule can be
-    /// scaled, labelled and finalized all the same.
-    fn check_anew(&self, new: &Object, old: &Object) -> Errors {
-        let mut errors = Errors::new();
-        (self.check)(new, &mut errors);
-        if !errors.is_empty() {
-            let mut known = Errors::new();
-            (self.check)(old, &mut known);
-            errors.forget(&known);
-        }
-        errors
-    }
-
     /// Everything wrong with an update of the status.
     pub fn validate_status_update(&self, new: &Object, old: &Object) -> Errors {
         let mut errors = Errors::new();
@@ -88,7 +84,7 @@ impl Kind {
     pub fn validate_part_update(&self, part: &str, new: &Object, old: &Object) -> Errors {
         let mut errors = Errors::new();
         metadata::check_update(self, new, old, &mut errors);
-        errors.extend(self.check_anew(new, old));
+        check_ratcheted(new, old, self.check, &mut errors);
         if let Some(part) = self.part(part) {
             (part.check)(new, old, &mut errors);
         }

@@ -62,10 +62,10 @@ pub(crate) fn create(call: &Call, name: &str, object: &mut Object) {
 /// resource, the rest for the status) does too.
 pub(crate) fn update(call: &Call, object: &mut Object, old: &Object) {
     for field in SERVER_SET {
-        // A client may leave these out. Another uid is an error that validation reports, as is a deletion that nobody began.
+        // A client may leave these out. Another uid or grace period is an error that validation reports, as is a deletion that nobody began.
         let reported = match field {
-            "uid" => true,
-            "deletionTimestamp" | "deletionGracePeriodSeconds" => !old.is_deleting(),
+            "uid" | "deletionGracePeriodSeconds" => true,
+            "deletionTimestamp" => !old.is_deleting(),
             _ => false,
         };
         let given = object.metadata().and_then(|metadata| metadata.get(field));

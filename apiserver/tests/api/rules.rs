@@ -24,7 +24,7 @@ const REVISION_REQUIRED: [&str; 13] = [
     "validatingwebhookconfigurations",
 ];
 /// So have some more, whose name alone would not tell.
-const REVISION_REQUIRED_TOO: [&str; 2] = ["customresourcedefinitions", "volumeattachments"];
+const REVISION_REQUIRED_TOO: [&str; 3] = ["apiservices", "customresourcedefinitions", "volumeattachments"];
 /// A PUT to an absent one of these creates it.
 const CREATED_BY_PUT: [&str; 10] = [
     "clusterrolebindings",

@@ -34,6 +34,7 @@ pub static KIND: Kind = Kind {
     row,
     // What the name must be follows from the group and the version.
     name_rule: |_| Vec::new(),
+    unconditional_update: false,
     defaults: |service: &mut Struct| {
         let mut service = APIService::edit(service);
         if service.view().spec().service().is_set() {

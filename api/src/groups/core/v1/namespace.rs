@@ -58,6 +58,7 @@ fn on_delete(namespace: &mut Object) {
 }
 
 fn defaults(namespace: &mut Struct) {
+    Namespace::edit(&mut *namespace).status().phase().set_default("Active");
     let name = Namespace::of(&*namespace).metadata().name().to_owned();
     if !name.is_empty() {
         Namespace::edit(namespace).metadata().labels().insert(NAME_LABEL, name);

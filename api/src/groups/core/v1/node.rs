@@ -1,10 +1,12 @@
 //! `Node`: a machine that runs pods.
 
+use std::collections::HashSet;
+
 use jiff::Timestamp;
 
 use super::resource_name::check_amount;
 use crate::core::v1::pod_spec::check_choice;
-use crate::meta::shown_in_full;
+use crate::meta::{check_ratcheted, decode_annotation, shown_in_full};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
@@ -12,12 +14,16 @@ use crate::strategy::{Kind, PROXY_VERBS, Scope, SelectableField, Subresource, fi
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
 use crate::validation::{ErrorType, Errors, Path};
 use crate::value::Struct;
-use crate::view::core::v1::{Node, NodeSpecMut, Taint};
+use crate::view::core::v1::{Node, NodeSpec, NodeSpecMut, Taint};
 use crate::view::{List, View as _};
 use crate::warnings::Warnings;
 
 const ROLE_PREFIX: &str = "node-role.kubernetes.io/";
 const ROLE_LABEL: &str = "kubernetes.io/role";
+/// The annotation that preceded `spec.taints`. It has no effect.
+const TAINTS: &str = "scheduler.alpha.kubernetes.io/taints";
+/// An annotation that no scheduler reads any more.
+const AVOID_PODS: &str = "scheduler.alpha.kubernetes.io/preferAvoidPods";
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
 const FIELDS: [SelectableField; 1] = [SelectableField::bool("spec.unschedulable")];
@@ -54,12 +60,7 @@ pub static KIND: Kind = Kind {
     defaults,
     check,
     check_update,
-    check_status_update: |new, old, errors| {
-        check_resources(new, errors);
-        if Node::of(new).status().declared_features() != Node::of(old).status().declared_features() {
-            check_declared_features(new, errors);
-        }
-    },
+    check_status_update: |new, old, errors| check_ratcheted(new, old, check, errors),
     warnings,
     ..Kind::BASE
 };
@@ -161,7 +162,9 @@ fn check(node: &Object, errors: &mut Errors) {
     let spec = Node::of(node).spec();
     // Kubernetes spells the path like this.
     check_taints(spec.taints(), &Path::Root.field("metadata").field("taints"), errors);
+    check_annotations(node, errors);
     check_resources(node, errors);
+    check_addresses(node, errors);
     check_declared_features(node, errors);
     let path = Path::Root.field("spec");
     let path = path.field("podCIDRs");
@@ -174,6 +177,30 @@ fn check(node: &Object, errors: &mut Errors) {
     }
 }
 
+fn check_annotations(node: &Object, errors: &mut Errors) {
+    let metadata = Path::Root.field("metadata");
+    let path = metadata.field("annotations");
+    if let Some(value) = node.annotation(TAINTS).filter(|value| !value.is_empty()) {
+        match decode_annotation(NodeSpec::TYPE, "taints", value) {
+            Ok(spec) => check_taints(NodeSpec::of(&spec).taints(), &path.field(TAINTS), errors),
+            Err(error) => errors.invalid(&path, TAINTS, error.to_string()),
+        }
+    }
+    if node.annotation(AVOID_PODS).is_some_and(|value| !value.is_empty()) {
+        errors.forbidden(&path.key(AVOID_PODS), "has no effect; use a taint with the effect PreferNoSchedule");
+    }
+}
+
+/// The path has no index, or a stored duplicate would count as new once it moves in the list.
+fn check_addresses(node: &Object, errors: &mut Errors) {
+    let mut seen = HashSet::new();
+    for address in Node::of(node).status().addresses() {
+        if !seen.insert((address.type_(), address.address())) {
+            errors.duplicate(&Path::Root.field("status").field("addresses"), address.shown());
+        }
+    }
+}
+
 /// Checks what the node has, and what of it pods can have.
 fn check_resources(node: &Object, errors: &mut Errors) {
     let status = Node::of(node).status();
@@ -182,6 +209,9 @@ fn check_resources(node: &Object, errors: &mut Errors) {
         for (name, amount) in amounts.iter() {
             check_amount(name, amount, &path.field(list).field(name), errors);
         }
+    }
+    if let Some(swap @ ..=0) = status.node_info().swap().capacity() {
+        errors.invalid(&path.field("nodeInfo").field("swap").field("capacity"), swap, "must be greater than zero");
     }
 }
 
@@ -238,5 +268,8 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     if !provider.is_empty() && new.provider_id() != provider {
         let detail = "node updates may not change providerID except from \"\" to valid";
         errors.forbidden(&path.field("providerID"), detail);
+    }
+    if new.external_id() != old.external_id() {
+        errors.forbidden(&path.field("externalID"), "may not be updated");
     }
 }

@@ -19,6 +19,12 @@ use crate::view::core::v1::{CSIPersistentVolumeSource, PersistentVolume, Persist
 use crate::view::{Any, View as _};
 use crate::warnings::Warnings;
 
+/// The annotation that preceded `spec.mountOptions`.
+const MOUNT_OPTIONS: &str = "volume.beta.kubernetes.io/mount-options";
+/// The sources for which that annotation was never available.
+const WITHOUT_MOUNT_OPTIONS: [&str; 9] =
+    ["csi", "fc", "flexVolume", "flocker", "hostPath", "local", "portworxVolume", "scaleIO", "storageos"];
+
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "persistentvolumes",
@@ -45,6 +51,7 @@ pub static KIND: Kind = Kind {
     row,
     defaults,
     on_create,
+    on_status_update,
     check,
     check_update,
     warnings,
@@ -61,10 +68,8 @@ fn defaults(volume: &mut Struct) {
 }
 
 fn warnings(volume: &Object, warnings: &mut Warnings) {
-    const OLD_ANNOTATIONS: [(&str, &str); 2] = [
-        OLD_CLASS,
-        ("volume.beta.kubernetes.io/mount-options", "deprecated since v1.31; use \"mountOptions\" attribute instead"),
-    ];
+    const OLD_ANNOTATIONS: [(&str, &str); 2] =
+        [OLD_CLASS, (MOUNT_OPTIONS, "deprecated since v1.31; use \"mountOptions\" attribute instead")];
     warnings.annotations(volume.annotations(), &OLD_ANNOTATIONS, &Path::Root.field("metadata"));
     let Some(spec) = PersistentVolume::of(volume).spec().present() else { return };
     let path = Path::Root.field("spec");
@@ -90,6 +95,15 @@ fn on_create(volume: &mut Object) {
     let now = volume.view().metadata().creation_timestamp().text().to_owned();
     if !now.is_empty() {
         volume.status().last_phase_transition_time().set(now);
+    }
+}
+
+/// The time of the last transition stays while the phase does.
+fn on_status_update(new: &mut Object, old: &Object) {
+    let old = PersistentVolume::of(old).status();
+    let mut new = PersistentVolume::edit(new);
+    if new.view().status().phase() == old.phase() && !new.view().status().last_phase_transition_time().is_set() {
+        new.status().last_phase_transition_time().copy_from(old.last_phase_transition_time());
     }
 }
 
@@ -143,6 +157,12 @@ fn check(volume: &Object, errors: &mut Errors) {
         }
     }
     check_sources(spec, &path, errors);
+    if volume.annotation(MOUNT_OPTIONS).is_some()
+        && sources(spec).any(|(name, _)| WITHOUT_MOUNT_OPTIONS.contains(&name))
+    {
+        let detail = "may not specify mount options for this volume type; use spec.mountOptions";
+        errors.forbidden(&Path::Root.field("metadata").field("annotations").field(MOUNT_OPTIONS), detail);
+    }
     check_class(spec.storage_class_name(), &path.field("storageClassName"), errors);
     errors.check_one_of(&path.field("volumeMode"), spec.volume_mode(), &["Block", "Filesystem"]);
     if let Some(name) = spec.volume_attributes_class_name() {
@@ -171,7 +191,7 @@ fn check_capacity(capacity: Option<&Node>, path: &Path<'_>, errors: &mut Errors)
     }
 }
 
-fn check_sources(spec: PersistentVolumeSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
+pub(crate) fn check_sources(spec: PersistentVolumeSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     let mut sources = sources(spec);
     let Some((name, source)) = sources.next() else {
         errors.required(path, "must specify a volume type");
@@ -183,11 +203,8 @@ fn check_sources(spec: PersistentVolumeSpec<'_>, path: &Path<'_>, errors: &mut E
     let source_path = path.field(name);
     check_volume_source(name, source, &source_path, errors);
     match name {
-        "local" => {
-            errors.check_not_empty(&source_path.field("path"), spec.local().path());
-            if !spec.node_affinity().is_set() {
-                errors.required(&path.field("nodeAffinity"), "Local volume requires node affinity");
-            }
+        "local" if !spec.node_affinity().is_set() => {
+            errors.required(&path.field("nodeAffinity"), "Local volume requires node affinity");
         }
         "csi" => check_csi(spec.csi(), &source_path, errors),
         "hostPath" => {

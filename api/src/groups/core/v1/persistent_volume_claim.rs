@@ -201,7 +201,7 @@ pub(crate) fn check_spec(spec: PersistentVolumeClaimSpec<'_>, path: &Path<'_>, e
 }
 
 /// Checks access modes: known ones, and what stands alone alone.
-pub(super) fn check_access_modes(modes: List<'_, &str>, path: &Path<'_>, errors: &mut Errors) {
+pub(crate) fn check_access_modes(modes: List<'_, &str>, path: &Path<'_>, errors: &mut Errors) {
     for mode in modes.iter().filter(|mode| !MODES.contains(mode)) {
         errors.not_supported(path, mode, &MODES);
     }
@@ -299,9 +299,10 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     check_size(PersistentVolumeClaim::of(new), PersistentVolumeClaim::of(old), errors);
     check_unchanged(spec.volume_mode(), old_spec.volume_mode(), &Path::Root.field("volumeMode"), errors);
     let attributes = path.field("volumeAttributesClassName");
+    let has_attributes = PersistentVolumeClaim::of(old).status().current_volume_attributes_class_name().is_some();
     match (old_spec.volume_attributes_class_name(), spec.volume_attributes_class_name()) {
         (Some(_), None) => errors.forbidden(&attributes, "update from non-nil value to nil is forbidden"),
-        (Some(was), Some(is)) if was != is && is.is_empty() => {
+        (was, Some("")) if was != Some("") && (was.is_some() || has_attributes) => {
             errors.forbidden(&attributes, "update from non-nil value to an empty string is forbidden");
         }
         _ => {}

@@ -11,8 +11,8 @@ use crate::strategy::{
 use crate::table::{age_column, column, name_column, wide};
 use crate::validation::{Errors, Path};
 use crate::value::Struct;
-use crate::view::View as _;
 use crate::view::core::v1::{ContainerMut, Pod, PodStatusMut, PodTemplateSpec, ResourceRequirementsMut};
+use crate::view::{List, View as _};
 
 mod app_armor;
 mod ephemeral_containers;
@@ -21,6 +21,7 @@ mod pod_level_resources;
 mod print;
 mod quality_of_service;
 mod resize;
+mod status;
 mod update;
 
 pub use quality_of_service::class as quality_of_service_class;
@@ -92,7 +93,7 @@ pub static KIND: Kind = Kind {
     check,
     check_create,
     check_update: update::check,
-    check_status_update,
+    check_status_update: status::check_update,
     grace: Some(grace),
     host_names: "the Pod's hostname",
     warnings: |pod, warnings| pod_spec::warnings(PodTemplateSpec::like(pod), &Path::Root, warnings),
@@ -144,26 +145,22 @@ fn open_ports_on_host(mut container: ContainerMut<'_>) {
     }
 }
 
-/// `podIP` and `hostIP` are the first of `podIPs` and `hostIPs`.
+/// `podIP` is the first of `podIPs`, and counts where they differ: clients that know only the one write it.
 fn sync_addresses(status: &mut PodStatusMut<'_>) {
+    let single = status.view().pod_ip();
     let first = status.view().pod_ips().first().unwrap_or_default().ip();
-    match address_to_copy(first, status.view().pod_ip()) {
-        Some(single) if first.is_empty() => status.pod_ips().push_with(|address| address.ip().set(single)),
-        Some(first) => status.pod_ip().set(first),
-        None => {}
+    if single == first {
+        return;
     }
-    let first = status.view().host_ips().first().unwrap_or_default().ip();
-    match address_to_copy(first, status.view().host_ip()) {
-        Some(single) if first.is_empty() => status.host_ips().push_with(|address| address.ip().set(single)),
-        Some(first) => status.host_ip().set(first),
-        None => {}
-    }
-}
 
-/// The address that counts, unless the first of the list and the single field agree already.
-fn address_to_copy(first: &str, single: &str) -> Option<String> {
-    let address = if first.is_empty() { single } else { first };
-    (first != single).then(|| address.to_owned())
+    if single.is_empty() {
+        let first = first.to_owned();
+        status.pod_ip().set(first);
+    } else {
+        let single = single.to_owned();
+        status.pod_ips().unset();
+        status.pod_ips().push_with(|address| address.ip().set(single));
+    }
 }
 
 fn on_create(object: &mut Object) {
@@ -192,6 +189,7 @@ fn keep_all_but_spec(new: &mut Object, old: &Object) {
     let mut new = Pod::edit(new);
     let old = Pod::of(old);
     new.status().copy_from(*old.status());
+    new.metadata().deletion_timestamp().copy_from(old.metadata().deletion_timestamp());
     new.metadata().labels().copy_from(*old.metadata().labels());
     new.metadata().annotations().copy_from(*old.metadata().annotations());
     new.metadata().finalizers().copy_from(*old.metadata().finalizers());
@@ -215,6 +213,9 @@ fn on_status_update(new: &mut Object, old: &Object) {
     if let Some(claim) = stored.extended_resource_claim_status().as_node() {
         status.extended_resource_claim_status().set_default(claim.clone());
     }
+    if stored.observed_generation() != 0 {
+        status.observed_generation().set_default(stored.observed_generation());
+    }
 }
 
 fn check(pod: &Object, errors: &mut Errors) {
@@ -230,6 +231,10 @@ fn check(pod: &Object, errors: &mut Errors) {
     for (list, containers) in [("containers", spec.containers()), ("initContainers", spec.init_containers())] {
         pod_spec::check_images(containers, &path.field(list), errors);
     }
+    pod_spec::check_images(List::like(spec.ephemeral_containers()), &path.field("ephemeralContainers"), errors);
+    if annotations.contains_key(MIRROR) && !spec.resource_claims().is_empty() {
+        errors.forbidden(&Path::Root, "static pods do not support resource claims");
+    }
 }
 
 /// A pod begins with no node while gates hold it back, and with nobody looking into it.
@@ -243,40 +248,6 @@ fn check_create(pod: &Object, errors: &mut Errors) {
         errors.forbidden(&path.field("nodeName"), "cannot be set until all schedulingGates have been cleared");
     }
     pod_spec::profile_annotations::check_agreement(Pod::of(pod).metadata().annotations(), spec, &path, errors);
-}
-
-fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
-    update::check_annotations_in_status(new, old, errors);
-
-    let status = Pod::of(new).status();
-    let old = Pod::of(old);
-    let old_status = old.status();
-    let path = Path::Root.field("status");
-    let phase = status.phase();
-    if !matches!(phase, "" | "Pending" | "Running" | "Succeeded" | "Failed" | "Unknown") {
-        let phases = &["Failed", "Pending", "Running", "Succeeded", "Unknown"];
-        errors.not_supported(&path.field("phase"), phase, phases);
-    }
-    if !old_status.qos_class().is_empty() && status.qos_class() != old_status.qos_class() {
-        errors.invalid(&path.field("qosClass"), status.qos_class(), "field is immutable");
-    }
-    let nominated = status.nominated_node_name();
-    if !nominated.is_empty() && nominated != old_status.nominated_node_name() {
-        let path = path.field("nominatedNodeName");
-        errors.invalid_each(&path, nominated, crate::names::dns1123_subdomain(nominated));
-        if !old.spec().node_name().is_empty() {
-            errors.forbidden(&path, "may not be set on pods that are already bound to a node");
-        }
-    }
-    let generation = status.observed_generation();
-    if generation < 0 {
-        errors.invalid(&path.field("observedGeneration"), generation, "must be a non-negative integer");
-    }
-    for (index, address) in status.pod_ips().iter().enumerate() {
-        if !old_status.pod_ips().iter().any(|stored| stored.ip() == address.ip()) {
-            errors.invalid_each(&path.field("podIPs").index(index), address.ip(), crate::names::ip(address.ip()));
-        }
-    }
 }
 
 /// A pod that no node knows, or that is over, needs no time to end.

@@ -24,7 +24,7 @@ pub(crate) use container::check_images;
 pub(crate) use defaults::volume_source as volume_source_defaults;
 pub(crate) use defaults::{defaults, each_container, sync_service_account};
 pub(crate) use resources::check_name as check_container_resource_name;
-pub(crate) use resources::check_quantities;
+pub(crate) use resources::check_overhead;
 pub(crate) use resources::{asked_together, limited_together};
 pub(crate) use scheduling::check_node_selector;
 pub(crate) use scheduling::{check_tolerations, copy_node_affinity};
@@ -99,23 +99,23 @@ pub(crate) fn check(spec: PodSpec<'_>, name: &str, path: &Path<'_>, errors: &mut
     if let Some(policy) = spec.preemption_policy() {
         check_choice(policy, &["PreemptLowerPriority", "Never"], &path.field("preemptionPolicy"), errors);
     }
-    check_quantities(spec.overhead(), &path.field("overhead").field("limits"), errors);
+    check_overhead(spec.overhead(), &path.field("overhead"), errors);
     security::check_os(spec, path, errors);
 }
 
 fn check_names(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     type Rule = fn(&str) -> Vec<String>;
-    let rules: [(&str, &str, Rule); 6] = [
+    let rules: [(&str, &str, Rule); 5] = [
         ("serviceAccountName", spec.service_account_name(), names::dns1123_subdomain),
         ("nodeName", spec.node_name(), names::dns1123_subdomain),
         ("hostname", spec.hostname(), names::dns1123_label),
         ("subdomain", spec.subdomain(), names::dns1123_label),
         ("priorityClassName", spec.priority_class_name(), names::dns1123_subdomain),
-        ("runtimeClassName", spec.runtime_class_name().unwrap_or_default(), names::dns1123_subdomain),
     ];
     for (field, value, rule) in rules {
         errors.check_unless_empty(&path.field(field), value, rule);
     }
+    errors.check_if_set(&path.field("runtimeClassName"), spec.runtime_class_name(), names::dns1123_subdomain);
 }
 
 fn check_hostname_override(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {

@@ -24,6 +24,9 @@ pub(crate) const HOST_NAMES: &str = "Pod names and hostnames";
 /// Which pod goes first when there are too many.
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
+/// The annotation that preceded `spec.tolerations`. It has no effect.
+const TOLERATIONS: &str = "scheduler.alpha.kubernetes.io/tolerations";
+
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "podtemplates",
@@ -149,6 +152,12 @@ pub(crate) fn check_annotations(all: Entries<'_, &str>, pod: PodSpec<'_>, path: 
     let is_number = |text: &str| text.parse::<i32>().is_ok_and(|number| number.to_string() == text);
     if let Some(cost) = all.get(DELETION_COST).filter(|cost| !is_number(cost)) {
         errors.invalid(&path.key(DELETION_COST), cost, "must be a 32bit integer");
+    }
+    if let Some(value) = all.get(TOLERATIONS).filter(|value| !value.is_empty()) {
+        match meta::decode_annotation(PodSpec::TYPE, "tolerations", value) {
+            Ok(spec) => pod_spec::check_tolerations(PodSpec::of(&spec).tolerations(), &path.field(TOLERATIONS), errors),
+            Err(error) => errors.invalid(path, TOLERATIONS, error.to_string()),
+        }
     }
     profile_annotations::check_values(all, pod, path, errors);
 }

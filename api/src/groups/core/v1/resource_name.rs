@@ -45,7 +45,7 @@ fn is_standard(name: &str) -> bool {
 }
 
 /// Whether Kubernetes itself gives the name its meaning.
-fn is_native(name: &str) -> bool {
+pub(super) fn is_native(name: &str) -> bool {
     !name.contains('/') || name.contains("kubernetes.io/")
 }
 
@@ -54,12 +54,14 @@ pub(super) fn is_overcommit_allowed(name: &str) -> bool {
     is_native(name) && !name.starts_with("hugepages-")
 }
 
+/// Whether it is a resource of a third party, which a quota can name with `requests.` in front.
+pub(super) fn is_extended(name: &str) -> bool {
+    !is_native(name) && !name.starts_with("requests.") && names::qualified_name(&format!("requests.{name}")).is_empty()
+}
+
 /// Whether halves of it mean nothing.
 fn is_integer(name: &str) -> bool {
-    let extended = !is_native(name)
-        && !name.starts_with("requests.")
-        && names::qualified_name(&format!("requests.{name}")).is_empty();
-    extended || COUNTED.contains(&name)
+    is_extended(name) || COUNTED.contains(&name)
 }
 
 /// Checks the name of any resource.

@@ -85,9 +85,16 @@ fn defaults(service: &mut Struct) {
     }
     if kind != EXTERNAL {
         spec.internal_traffic_policy().set_default("Cluster");
+    } else if matches!(spec.view().internal_traffic_policy(), Some("Cluster" | "Local")) {
+        spec.internal_traffic_policy().unset();
     }
     if kind == "LoadBalancer" {
         spec.allocate_load_balancer_node_ports().set_default(true);
+        for mut point in service.status().load_balancer().ingress().iter_mut() {
+            if !point.view().ip().is_empty() {
+                point.ip_mode().set_default("VIP");
+            }
+        }
     }
 }
 

@@ -1,8 +1,10 @@
 //! `ServiceAccount`: the identity of a pod.
 
+use crate::object::Object;
 use crate::schema::types;
 use crate::strategy::{Kind, Subresource};
 use crate::validation::Path;
+use crate::view::{View as _, core::v1::ServiceAccount};
 
 /// What kept the pods of an account to the secrets that it names.
 const OLD_LIMIT: (&str, &str) = (
@@ -25,8 +27,19 @@ pub static KIND: Kind = Kind {
     }],
     ty: &types::CORE_V1_SERVICE_ACCOUNT,
     returns_deleted: true,
+    on_create: keep_only_secret_names,
+    on_update: |new, _| keep_only_secret_names(new),
     warnings: |account, warnings| {
         warnings.annotations(account.annotations(), &[OLD_LIMIT], &Path::Root.field("metadata"));
     },
     ..Kind::BASE
 };
+
+/// A reference to a Secret is only a name. Anything else, such as a namespace, would mislead.
+fn keep_only_secret_names(account: &mut Object) {
+    for mut secret in ServiceAccount::edit(account).secrets().iter_mut() {
+        for field in types::CORE_V1_OBJECT_REFERENCE.fields.iter().filter(|field| field.name != "name") {
+            secret.member(field.name).unset();
+        }
+    }
+}

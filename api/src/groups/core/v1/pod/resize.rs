@@ -77,6 +77,9 @@ pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
                 let detail = "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
                 errors.forbidden(&path, detail);
             }
+            if now.resize_policy() != then.resize_policy() {
+                errors.forbidden(&path.field("resizePolicy"), ONLY);
+            }
             check_resources(now.resources(), then.resources(), Level::Container, &path.field("resources"), errors);
         }
     }

@@ -5,7 +5,7 @@ use apimachinery::facts::{pod::MIRROR, security::APP_ARMOR_PREFIX};
 
 use crate::core::v1::pod_spec::copy_node_affinity;
 use crate::core::v1::pod_template;
-use crate::meta::shown;
+use crate::meta::{check_ratcheted, shown};
 use crate::object::Object;
 use crate::validation::{Errors, Path, Value};
 use crate::value::Node;
@@ -76,17 +76,17 @@ pub(super) fn check_annotations_in_status(new: &Object, old: &Object, errors: &m
     }
     check_immutable_annotations(new, old, errors);
 
-    let errors_of = |pod: &Object| {
+    let check = |pod: &Object, errors: &mut Errors| {
         let pod = Pod::of(pod);
-        let mut found = Errors::new();
         let metadata = Path::Root.field("metadata");
-        let path = metadata.field("annotations");
-        pod_template::check_annotations(pod.metadata().annotations(), pod.spec(), &path, &mut found);
-        found
+        pod_template::check_annotations(
+            pod.metadata().annotations(),
+            pod.spec(),
+            &metadata.field("annotations"),
+            errors,
+        );
     };
-    let mut added = errors_of(new);
-    added.forget(&errors_of(old));
-    errors.extend(added);
+    check_ratcheted(new, old, check, errors);
 }
 
 /// These annotations decide whether a node runs the pod and how it confines it. Admission checks them only in a new pod.

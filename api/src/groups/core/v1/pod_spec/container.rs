@@ -135,11 +135,18 @@ fn check_life(container: Container<'_>, role: Role, pod: &Pod<'_>, path: &Path<'
                 ("ports", !container.ports().is_empty()),
                 ("resources", container.resources().members().next().is_some()),
                 ("resizePolicy", !container.resize_policy().is_empty()),
-                ("restartPolicy", container.restart_policy().is_some_and(|policy| !policy.is_empty())),
+                ("restartPolicy", container.restart_policy().is_some()),
                 ("restartPolicyRules", !container.restart_policy_rules().is_empty()),
             ] {
                 if is_set {
                     errors.forbidden(&path.field(field), EPHEMERAL);
+                }
+            }
+            for (index, mount) in container.volume_mounts().iter().enumerate() {
+                for (field, value) in [("subPath", mount.sub_path()), ("subPathExpr", mount.sub_path_expr())] {
+                    if !value.is_empty() {
+                        errors.forbidden(&path.field("volumeMounts").index(index).field(field), EPHEMERAL);
+                    }
                 }
             }
         }

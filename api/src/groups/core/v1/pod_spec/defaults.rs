@@ -58,6 +58,7 @@ fn is_latest(image: &str) -> bool {
 /// Whether it could be the name of a repository: its steps are lowercase, only the registry before them need not be.
 fn is_repository(name: &str) -> bool {
     let path = match name.split_once('/') {
+        Some(_) if name.starts_with(['.', '-']) => return false,
         Some((host, path)) if host.contains(['.', ':']) || host == "localhost" || host.to_lowercase() != host => path,
         _ => name,
     };

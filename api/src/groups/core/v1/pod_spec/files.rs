@@ -9,6 +9,7 @@ use crate::view::core::v1::{
     ClusterTrustBundleProjection, ConfigMapVolumeSource, DownwardAPIVolumeSource, PodCertificateProjection,
     ProjectedVolumeSource, ServiceAccountTokenProjection,
 };
+use crate::{names, selector};
 
 /// The longest life of a token in seconds.
 const TOKEN_MAX: i64 = 1 << 32;
@@ -125,7 +126,18 @@ fn check_trust_bundle(source: ClusterTrustBundleProjection<'_>, path: &Path<'_>,
     match (source.name(), source.signer_name()) {
         (Some(_), Some(_)) => errors.invalid(path, source.shown(), "only one of name and signerName may be used"),
         (None, None) => errors.required(path, "either name or signerName must be specified"),
-        _ => {}
+        (Some(name), None) => {
+            // The name of a signer's bundle starts with the signer's, with colons for slashes.
+            let own = name.rsplit_once(':').filter(|(signer, _)| !signer.is_empty()).map_or(name, |(_, own)| own);
+            errors.check_required(&path.field("name"), own, names::dns1123_subdomain);
+            if source.label_selector().is_set() {
+                errors.forbidden(&path.field("labelSelector"), "must be unset if name is specified");
+            }
+        }
+        (None, Some(signer)) => {
+            signer_name::check(signer, &path.field("signerName"), errors);
+            selector::check_object(source.label_selector().as_node(), &path.field("labelSelector"), errors);
+        }
     }
     errors.check_not_empty(&path.field("path"), source.path());
     check_file_path(source.path(), &path.field("path"), errors);

@@ -1,6 +1,6 @@
 //! Validation of resource requests, limits and claims.
 
-use crate::core::v1::resource_name::is_overcommit_allowed;
+use crate::core::v1::resource_name::{is_extended, is_native, is_overcommit_allowed};
 use crate::meta::shown_in_full;
 use crate::names;
 use crate::pod_resources::at_most;
@@ -34,11 +34,21 @@ pub(super) fn check(resources: ResourceRequirements<'_>, claims: &[&str], path: 
             errors.invalid(&requests_path, request.to_string(), detail);
         }
     }
-    let asks = |wanted: fn(&str) -> bool| limits.keys().chain(requests.keys()).any(wanted);
-    if asks(|resource| resource.starts_with("hugepages-")) && !asks(|resource| matches!(resource, "cpu" | "memory")) {
+    check_huge_pages(|wanted| limits.keys().chain(requests.keys()).any(wanted), path, errors);
+    check_claims(resources.claims(), claims, &path.field("claims"), errors);
+}
+
+/// Checks what a pod costs beside its containers.
+pub(crate) fn check_overhead(overhead: Entries<'_, Any<'_>>, path: &Path<'_>, errors: &mut Errors) {
+    check_quantities(overhead, &path.field("limits"), errors);
+    check_huge_pages(|wanted| overhead.keys().any(wanted), path, errors);
+}
+
+/// `has` tells whether any of the resources has a matching name.
+fn check_huge_pages(has: impl Fn(fn(&str) -> bool) -> bool, path: &Path<'_>, errors: &mut Errors) {
+    if has(|name| name.starts_with("hugepages-")) && !has(|name| matches!(name, "cpu" | "memory")) {
         errors.forbidden(path, "HugePages require cpu or memory");
     }
-    check_claims(resources.claims(), claims, &path.field("claims"), errors);
 }
 
 /// What a container uses of the pod's claims: each once, and only what is there.
@@ -112,6 +122,9 @@ pub(super) fn check_pod_claims<'a>(
 /// Checks what a pod may use as a whole: it asks for no less than its containers together, and none of them may have more.
 pub(super) fn check_pod(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     let Some(resources) = spec.resources().present() else { return };
+    if spec.os().name() == "windows" {
+        return errors.forbidden(path, "may not be set for a windows pod");
+    }
     if !resources.claims().is_empty() {
         errors.forbidden(&path.field("claims"), "claims may not be set for Resources at pod-level");
     }
@@ -128,6 +141,12 @@ pub(super) fn check_pod(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors)
         if together > own {
             let detail = format!("must be greater than or equal to aggregate container requests of {together}");
             errors.invalid(&path.field("requests").key(name), own.to_string(), detail);
+        }
+    }
+    for (name, amount) in resources.limits().iter().filter(|(name, _)| name.starts_with("hugepages-")) {
+        if let Some(together) = limited_together(spec, name).filter(|together| Some(*together) > amount.as_quantity()) {
+            let detail = format!("must be greater than or equal to aggregate container limits of {together}");
+            errors.invalid(&path.field("limits").key(name), amount.text(), detail);
         }
     }
     for (index, container) in spec.containers().iter().enumerate() {
@@ -166,7 +185,7 @@ fn together(spec: PodSpec<'_>, asked: impl Fn(Container<'_>) -> Option<Quantity>
 }
 
 /// Checks amounts of resources.
-pub(crate) fn check_quantities(quantities: Entries<'_, Any<'_>>, path: &Path<'_>, errors: &mut Errors) {
+fn check_quantities(quantities: Entries<'_, Any<'_>>, path: &Path<'_>, errors: &mut Errors) {
     for (resource, quantity) in quantities.iter() {
         check_name(resource, &path.key(resource), errors);
         check_quantity(resource, quantity.text(), &path.key(resource), errors);
@@ -180,6 +199,9 @@ pub(crate) fn check_name(name: &str, path: &Path<'_>, errors: &mut Errors) {
     {
         errors.invalid(path, name, "must be a standard resource for containers");
     }
+    if !is_native(name) && !is_extended(name) {
+        errors.invalid(path, name, "doesn't follow extended resource name standard");
+    }
 }
 
 fn check_quantity(name: &str, text: &str, path: &Path<'_>, errors: &mut Errors) {
@@ -190,7 +212,7 @@ fn check_quantity(name: &str, text: &str, path: &Path<'_>, errors: &mut Errors) 
     if quantity.sign() < 0 {
         errors.invalid(path, text, "must be greater than or equal to 0");
     }
-    if !quantity.is_integer() && (name.contains('/') || name.starts_with("hugepages-")) {
+    if !quantity.is_integer() && (is_extended(name) || name.starts_with("hugepages-")) {
         errors.invalid(path, text, "must be an integer");
     }
     if let Some(size) = name.strip_prefix("hugepages-") {

@@ -9,13 +9,13 @@ use crate::validation::{Errors, Path, quoted};
 use crate::value::Node;
 use crate::view::core::v1::{
     CSIVolumeSource, ConfigMapVolumeSource, DownwardAPIVolumeSource, EmptyDirVolumeSource, EphemeralVolumeSource,
-    GitRepoVolumeSource, HostPathVolumeSource, ISCSIVolumeSource, ImageVolumeSource, NFSVolumeSource,
-    ProjectedVolumeSource, Volume,
+    GitRepoVolumeSource, HostPathVolumeSource, ISCSIVolumeSource, ImageVolumeSource, LocalVolumeSource,
+    NFSVolumeSource, ProjectedVolumeSource, Volume,
 };
 use crate::view::{Any, List, View as _};
 
 /// What a source must say.
-const REQUIRED: [(&str, &[&str]); 20] = [
+const REQUIRED: [(&str, &[&str]); 24] = [
     ("awsElasticBlockStore", &["volumeID"]),
     ("azureDisk", &["diskName", "diskURI"]),
     ("azureFile", &["secretName", "shareName"]),
@@ -23,18 +23,22 @@ const REQUIRED: [(&str, &[&str]); 20] = [
     ("cinder", &["volumeID"]),
     ("configMap", &["name"]),
     ("flexVolume", &["driver"]),
+    ("gcePersistentDisk", &["pdName"]),
     ("gitRepo", &["repository"]),
     ("glusterfs", &["endpoints", "path"]),
     ("hostPath", &["path"]),
     ("image", &["reference"]),
     ("iscsi", &["targetPortal", "iqn"]),
+    ("local", &["path"]),
     ("nfs", &["server", "path"]),
     ("persistentVolumeClaim", &["claimName"]),
     ("photonPersistentDisk", &["pdID"]),
     ("portworxVolume", &["volumeID"]),
+    ("quobyte", &["registry", "volume"]),
     ("rbd", &["monitors", "image"]),
     ("scaleIO", &["gateway", "system", "volumeName"]),
     ("secret", &["secretName"]),
+    ("storageos", &["volumeName"]),
     ("vsphereVolume", &["volumePath"]),
 ];
 
@@ -133,6 +137,7 @@ pub(crate) fn check_named_source(name: &str, source: Any<'_>, path: &Path<'_>, e
                 errors.forbidden(&path.field("sizeLimit"), "SizeLimit field must be a valid resource quantity");
             }
         }
+        "local" => check_no_parent(LocalVolumeSource::of(source).path(), &path.field("path"), errors),
         "hostPath" => {
             let source = HostPathVolumeSource::of(source);
             check_no_parent(source.path(), &path.field("path"), errors);

@@ -7,13 +7,16 @@ use apimachinery::facts::service::{SOURCE_RANGES_ANNOTATION, source_ranges};
 use super::addresses::check_addresses;
 use super::{EXTERNAL, is_reached_from_outside, needs_health_check};
 use crate::core::v1::pod_spec::check_choice;
-use crate::meta::shown;
+use crate::meta::{check_ratcheted, shown};
 use crate::names;
 use crate::object::Object;
 use crate::validation::{Errors, Path, Value};
 use crate::view::core::v1::{Service, ServicePort, ServiceSpec};
 use crate::view::{List, View as _};
 
+const TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-mode";
+/// The older name of [`TOPOLOGY_MODE`].
+const TOPOLOGY_HINTS: &str = "service.kubernetes.io/topology-aware-hints";
 const TYPES: [&str; 4] = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
 
 pub(super) fn service(service: &Object, errors: &mut Errors) {
@@ -47,6 +50,13 @@ pub(super) fn service(service: &Object, errors: &mut Errors) {
     check_load_balancer(service, kind, &path, errors);
     check_external(service, &path, errors);
     check_policies(spec, kind, &path, errors);
+
+    if let (Some(mode), Some(hints)) = (service.annotation(TOPOLOGY_MODE), service.annotation(TOPOLOGY_HINTS))
+        && mode != hints
+    {
+        let detail = format!("must match annotations[{TOPOLOGY_HINTS}] when both are specified");
+        errors.invalid(&Path::Root.field("metadata").field("annotations").key(TOPOLOGY_MODE), mode, detail);
+    }
 }
 
 /// A Service that is a mere name has no addresses.
@@ -60,7 +70,7 @@ fn check_external_name(spec: ServiceSpec<'_>, path: &Path<'_>, errors: &mut Erro
             errors.forbidden(&path.field(field), "may not be set for ExternalName services");
         }
     }
-    let name = spec.external_name().trim_end_matches('.');
+    let name = spec.external_name().strip_suffix('.').unwrap_or(spec.external_name());
     errors.check_required(&path.field("externalName"), name, names::dns1123_subdomain);
 }
 
@@ -235,20 +245,29 @@ pub(super) fn status(new: &Object, old: &Object, errors: &mut Errors) {
     let path = Path::Root.field("status");
     let path = path.field("loadBalancer");
     let path = path.field("ingress");
+    let check_type = |service: &Object, errors: &mut Errors| {
+        let service = Service::of(service);
+        if service.spec().type_() != "LoadBalancer" && !service.status().load_balancer().ingress().is_empty() {
+            errors.forbidden(&path, "may only be used when `spec.type` is 'LoadBalancer'");
+        }
+    };
+    check_ratcheted(new, old, check_type, errors);
+
     for (index, point) in Service::of(new).status().load_balancer().ingress().iter().enumerate() {
         let path = path.index(index);
-        let (ip, mode, host) = (point.ip(), point.ip_mode().unwrap_or_default(), point.hostname());
+        let (ip, mode, host) = (point.ip(), point.ip_mode(), point.hostname());
         if !stored.iter().any(|stored| stored.ip() == ip) {
             errors.check_unless_empty(&path.field("ip"), ip, names::ip);
         }
         match (ip, mode) {
-            (_, "") => {}
+            (_, None) => {}
             ("", _) => errors.forbidden(&path.field("ipMode"), "may not be specified when `ip` is not set"),
-            _ => check_choice(mode, &["Proxy", "VIP"], &path.field("ipMode"), errors),
+            (_, Some(mode)) => check_choice(mode, &["Proxy", "VIP"], &path.field("ipMode"), errors),
         }
         if !host.is_empty() {
             errors.invalid_each(&path.field("hostname"), host, names::dns1123_subdomain(host));
-            if host.parse::<std::net::IpAddr>().is_ok() {
+            // Some resolvers accept an address with leading zeros.
+            if host.split('.').count() == 4 && host.split('.').all(|octet| octet.parse::<u8>().is_ok()) {
                 errors.invalid(&path.field("hostname"), host, "must be a DNS name, not an IP address");
             }
         }

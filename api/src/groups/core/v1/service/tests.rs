@@ -172,7 +172,10 @@ fn the_addresses_of_a_load_balancer_are_checked() {
         ("{hostname: lb.example.com, ipMode: VIP}", false),
         ("{hostname: 192.0.2.1}", false),
     ] {
-        let service = defaulted(&KIND, &format!("status: {{loadBalancer: {{ingress: [{point}]}}}}"));
+        let service = defaulted(
+            &KIND,
+            &format!("spec: {{type: LoadBalancer}}\nstatus: {{loadBalancer: {{ingress: [{point}]}}}}"),
+        );
         let mut found = Errors::default();
         (KIND.check_status_update)(&service, &defaulted(&KIND, "{}"), &mut found);
         assert_eq!(found.is_empty(), is_valid, "{point}");
