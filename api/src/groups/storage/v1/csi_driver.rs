@@ -70,6 +70,7 @@ fn defaults(driver: &mut Struct) {
     spec.storage_capacity().set_default(false);
     spec.requires_republish().set_default(false);
     spec.se_linux_mount().set_default(false);
+    spec.prevent_pod_scheduling_if_missing().set_default(false);
     spec.fs_group_policy().set_default("ReadWriteOnceWithFSType");
     if spec.view().volume_lifecycle_modes().is_empty() {
         spec.volume_lifecycle_modes().set(vec!["Persistent"]);
