@@ -225,7 +225,11 @@ struct DeleteBody {
     preconditions: Option<Preconditions>,
     propagation_policy: Option<String>,
     orphan_dependents: Option<bool>,
+    ignore_store_read_error_with_cluster_breaking_potential: Option<bool>,
 }
+
+/// Kubernetes deletes only unreadable objects with this option, so it must not cause an ordinary deletion.
+const UNSAFE_DELETION: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 
 impl DeleteOptions {
     /// Reads the query, or the body (as JSON) when there is one.
@@ -237,6 +241,10 @@ impl DeleteOptions {
         };
         let mut errors = Errors::default();
         check_dry_run(&Vec::from_iter(body.dry_run.iter().map(String::as_str)), &mut errors);
+        if body.ignore_store_read_error_with_cluster_breaking_potential == Some(true) {
+            let detail = "is not supported; delete an unreadable object with etcdctl";
+            errors.forbidden(&Path::Root.field(UNSAFE_DELETION), detail);
+        }
         let dry_run = !body.dry_run.is_empty();
         let path = Path::Root.field("propagationPolicy");
         let propagation = match (body.propagation_policy.as_deref(), body.orphan_dependents) {
@@ -271,6 +279,7 @@ impl DeleteOptions {
             }),
             propagation_policy: query.get("propagationPolicy").map(str::to_owned),
             orphan_dependents: query.flag("orphanDependents"),
+            ignore_store_read_error_with_cluster_breaking_potential: query.flag(UNSAFE_DELETION),
         })
     }
 }

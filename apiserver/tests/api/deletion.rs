@@ -223,3 +223,17 @@ async fn a_replica_that_no_quorum_confirms_does_not_say_that_an_object_is_on_its
     let again = api.delete(&config_map_path("x")).await;
     assert!(again.code.is_server_error(), "another one may have its name by now: {}", again.text());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_option_for_unreadable_objects_deletes_no_readable_one() {
+    const OPTION: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
+    let api = Fixture::start().await;
+    api.post(CONFIG_MAPS, &config_map("sound", "1")).await.expect(201);
+    let path = config_map_path("sound");
+
+    let message = api.send(Method::DELETE, &path, "application/json", json!({ OPTION: true })).await.refusal(422);
+    assert!(message.contains("etcdctl"), "{message}");
+    api.delete(&format!("{path}?{OPTION}=true")).await.refusal(422);
+
+    api.send(Method::DELETE, &path, "application/json", json!({ OPTION: false })).await.expect(200);
+}
