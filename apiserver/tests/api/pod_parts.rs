@@ -135,3 +135,12 @@ async fn a_binding_or_an_eviction_must_name_its_pod_and_a_binding_owns_no_field(
     assert_eq!(bound["spec"]["nodeName"], "n1");
     assert_eq!(bound["metadata"]["managedFields"], made["metadata"]["managedFields"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_binding_needs_a_name_that_a_node_can_have() {
+    let (api, _) = start().await;
+    for (node, code) in [("", 400), ("Not_A/Node", 400), ("n1.example.com", 201)] {
+        let binding = json!({ "metadata": { "name": "p" }, "target": { "name": node } });
+        api.post(&format!("{POD}/binding"), &binding).await.expect(code);
+    }
+}

@@ -40,8 +40,8 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     check_labels(&binding, call.name())?;
     let revision = parse_revision(binding.resource_version())?;
     let target = Binding::of(&binding).target();
-    if !matches!(target.kind(), "" | "Node") || target.name().is_empty() {
-        return Err(Status::bad_request("a binding must have a target of kind Node with a name").into());
+    if !matches!(target.kind(), "" | "Node") || !api::names::dns1123_subdomain(target.name()).is_empty() {
+        return Err(Status::bad_request("a binding must have a target of kind Node with a valid name").into());
     }
     let draft = |live: Option<&Live>| {
         let live = live.ok_or_else(|| call.not_found())?;
