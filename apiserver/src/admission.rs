@@ -108,6 +108,8 @@ pub(crate) struct Change<'a> {
     pub namespace: &'a str,
     /// The object's name; empty when it is still to be generated.
     pub name: &'a str,
+    /// The name for which the request was authorized. It is empty for a POST to a collection.
+    pub authorized_name: &'a str,
     /// What is done.
     pub operation: Operation,
     /// The object as it was.

@@ -33,6 +33,9 @@ fn prefix_problems(kind: &Kind, prefix: &str) -> Vec<String> {
         None | Some("") => prefix.to_owned(),
         Some(start) => format!("{start}a"),
     };
+    if matches!(kind.group, "apiextensions.k8s.io" | "apiregistration.k8s.io") {
+        return vec!["may not be set, because the name follows from the spec".to_owned()];
+    }
     let problems = (kind.name_rule)(&name);
     if problems.is_empty() { names::path_segment(&name) } else { problems }
 }

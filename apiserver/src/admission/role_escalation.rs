@@ -2,10 +2,10 @@
 //! or `bind` (bindings). An aggregated role can come to allow anything, so writing one needs all permissions.
 
 use api::{
-    Object,
+    Object, Struct,
     status::{Grouped, Status},
     view::{
-        Any, View as _,
+        View as _,
         rbac::v1::{ClusterRole, Role, RoleBinding},
     },
 };
@@ -23,27 +23,20 @@ use crate::{
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 
-/// What of a role or binding can give something to somebody. A label can, since roles are selected by it; finalizers and
-/// owners cannot, and the garbage collector changes them without holding what the role allows.
-fn giving(object: &Object) -> [Any<'_>; 6] {
-    let role = ClusterRole::like(object);
-    let binding = RoleBinding::like(object);
-    let metadata = role.metadata();
-    [
-        *metadata.annotations(),
-        *metadata.labels(),
-        *role.aggregation_rule(),
-        *role.rules(),
-        *binding.role_ref(),
-        *binding.subjects(),
-    ]
+/// The object without what the garbage collector changes, which it does without holding what the role allows.
+fn without_collector_fields(object: &Object) -> Struct {
+    let mut body = object.body.clone();
+    for field in ["finalizers", "managedFields", "ownerReferences", "resourceVersion"] {
+        body.remove(&format!("metadata.{field}"));
+    }
+    body
 }
 
 pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     if change.kind.group != GROUP || change.operation == Operation::Delete || change.user.in_group(MASTERS) {
         return Ok(());
     }
-    if change.old.is_some_and(|old| giving(old) == giving(object)) {
+    if change.old.is_some_and(|old| without_collector_fields(old) == without_collector_fields(object)) {
         return Ok(());
     }
     match change.kind.plural {
@@ -53,7 +46,8 @@ pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
 }
 
 fn role(change: &Change<'_>, object: &Object) -> Result<()> {
-    if may(change, "escalate", change.kind.plural, object.name()) {
+    // As for every other verb, a rule with `resourceNames` does not cover a name that only the body has.
+    if may(change, "escalate", change.kind.plural, change.authorized_name) {
         return Ok(());
     }
     holds(change, object, &PolicyRule::of_role(object))?;

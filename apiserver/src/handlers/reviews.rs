@@ -2,6 +2,7 @@
 
 use api::{
     Map, Node, Object,
+    selector::FieldSelector,
     status::{Grouped, Status},
     view::{
         View as _,
@@ -37,6 +38,9 @@ pub(crate) async fn create(call: &Call, body: Body) -> Result<Response> {
         // Kubernetes names neither the kind nor the object here.
         return Err(Status::invalid(Grouped::new(kind.group, ""), "", &errors).into());
     }
+
+    // No part of a result that the client has sent may pass for the server's.
+    review.body.remove("status");
     match (kind.group, kind.plural) {
         ("authentication.k8s.io", "selfsubjectreviews") => {
             let mut review = SelfSubjectReview::edit(&mut review);
@@ -59,7 +63,9 @@ async fn access(call: &Call, review: &mut Object, user: &UserInfo) {
     let spec = SubjectAccessReview::like(&*review).spec();
     let fields = field_selector(spec.resource_attributes().field_selector());
     let labels = label_selector(spec.resource_attributes().label_selector());
-    let attributes = attributes(spec, &fields, &labels);
+    let selector = FieldSelector::parse(&fields).unwrap_or_default();
+    let selected_node = selector.required("spec.nodeName");
+    let attributes = Attributes { selected_node, ..attributes(spec, &fields, &labels) };
     let verdict = call.server.authorizer.decide(user, &attributes).await;
     let mut review = SubjectAccessReview::edit(review);
     review.status().allowed().set(verdict.allowed);

@@ -111,10 +111,14 @@ impl Encoding {
     }
 }
 
-/// The media type of a request's body, without parameters; a missing header reads as JSON.
+/// The media type of a request's body, without parameters. A missing header reads as JSON, and a malformed one as no known type.
 pub(crate) fn body_type(headers: &HeaderMap) -> String {
     let text = header_text(headers, header::CONTENT_TYPE);
-    let name = text.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    let mut parts = text.split_terminator(';');
+    let name = parts.next().unwrap_or_default().trim().to_ascii_lowercase();
+    if parts.any(|parameter| !parameter.contains('=')) {
+        return text.to_owned();
+    }
     if name.is_empty() { "application/json".to_owned() } else { name }
 }
 

@@ -120,6 +120,7 @@ impl<'a> Target<'a> {
             subresource: call.info().subresource(),
             namespace: call.namespace(),
             name: self.name,
+            authorized_name: call.name(),
             operation,
             old,
             warnings: &call.warnings,

@@ -67,7 +67,7 @@ async fn an_update_or_apply_that_creates_takes_the_right_to_create() {
         Method::PATCH,
         format!("{}?fieldManager=jane", config_map_path("new")),
         "application/apply-patch+yaml",
-        json!({ "apiVersion": "v1", "kind": "ConfigMap" }),
+        json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "new" } }),
     );
     let lease = "/apis/coordination.k8s.io/v1/namespaces/default/leases/new".to_owned();
     let update = (Method::PUT, lease, "application/json", json!({ "metadata": { "name": "new" } }));

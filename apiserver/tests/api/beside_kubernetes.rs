@@ -252,6 +252,17 @@ fn make_comparable(value: &mut Value) {
             for drawn in ["uid", "creationTimestamp", "resourceVersion", "managedFields", "username"] {
                 fields.remove(drawn);
             }
+            // Since 1.37, this field of a CSIDriver has a default, and an autoscaler has a generation.
+            fields.remove("preventPodSchedulingIfMissing");
+            if fields.get("kind").is_some_and(|kind| kind == "HorizontalPodAutoscaler")
+                && let Some(Value::Object(metadata)) = fields.get_mut("metadata")
+            {
+                metadata.remove("generation");
+            }
+            // Since 1.37, a StatefulSet's rolling update has `maxUnavailable`.
+            if fields.contains_key("partition") {
+                fields.remove("maxUnavailable");
+            }
             if let Some(time) = fields.get_mut("lastPhaseTransitionTime") {
                 *time = "now".into();
             }

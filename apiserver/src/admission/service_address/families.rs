@@ -67,7 +67,7 @@ pub(super) fn fill(service: &mut Object, old: Option<&Object>, ranges: &[Cidr]) 
     if is_reduced(service, old, ServiceSpec::ip_families) {
         families.truncate(1);
     }
-    let mut errors = Errors::default();
+    let mut errors = old.map(|old| check_release(service, old)).unwrap_or_default();
     if families.len() > 1 && policy_of(service) == "SingleStack" {
         errors.invalid(&Path::Root.field("spec").field("ipFamilyPolicy"), "SingleStack", TWO_FAMILIES);
     }

@@ -6,7 +6,7 @@
 use api::view::{View as _, meta::v1::ObjectMeta};
 use serde_json::{Value, json};
 
-/// Groups, resources, verbs.
+/// Groups, resources, verbs. `RESOURCE=NAME` stands for one object.
 pub(super) type Rule = (&'static str, &'static str, &'static str);
 
 pub(super) const READ: &str = "get list watch";
@@ -96,7 +96,8 @@ const BASIC_USER: &[Rule] = &[
 
 const SCHEDULER: &[Rule] = &[
     ("core events.k8s.io", "events", "create patch update"),
-    ("coordination.k8s.io", "leases", "create get list update watch"),
+    ("coordination.k8s.io", "leases", "create"),
+    ("coordination.k8s.io", "leases=kube-scheduler", "get list update watch"),
     ("coordination.k8s.io", "leasecandidates", ALL),
     ("core", "nodes namespaces replicationcontrollers services persistentvolumeclaims persistentvolumes", READ),
     ("core", "pods", "delete get list watch"),
@@ -327,7 +328,12 @@ pub(super) fn metadata(name: &str) -> Value {
 
 pub(super) fn rule((groups, resources, verbs): &Rule) -> Value {
     let groups: Vec<&str> = words(groups).into_iter().map(|group| if group == "core" { "" } else { group }).collect();
-    json!({ "apiGroups": groups, "resources": words(resources), "verbs": words(verbs) })
+    match resources.split_once('=') {
+        Some((resource, name)) => {
+            json!({ "apiGroups": groups, "resources": [resource], "resourceNames": [name], "verbs": words(verbs) })
+        }
+        None => json!({ "apiGroups": groups, "resources": words(resources), "verbs": words(verbs) }),
+    }
 }
 
 /// The ClusterRoles that select others; their rules are a controller's matter once they are there.

@@ -4,7 +4,6 @@ use api::{
     Object,
     env::Planted,
     status::{Grouped, Status},
-    validation::{Errors, Path},
     view::{
         View as _,
         core::v1::{Binding, Pod, PodCondition},
@@ -37,7 +36,13 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     if binding.name() != call.name() {
         return Err(Status::bad_request("name in URL does not match name in Binding object").into());
     }
-    check_labels(&binding, call.name())?;
+
+    // Its labels and annotations become the pod's, which is not validated again.
+    let errors = call.resource.kind.validate_metadata(&binding);
+    if !errors.is_empty() {
+        return Err(Status::invalid(Grouped::new("", "Binding"), call.name(), &errors).into());
+    }
+
     let revision = parse_revision(binding.resource_version())?;
     let target = Binding::of(&binding).target();
     if !matches!(target.kind(), "" | "Node") || !api::names::dns1123_subdomain(target.name()).is_empty() {
@@ -70,13 +75,6 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     };
     write_as(call.target(), Presence::Present, &options, &draft, Subject::Admitted).await?;
     Ok(status_response(&Status::created()))
-}
-
-/// They become the pod's, which is not validated again.
-fn check_labels(binding: &Object, name: &str) -> Result<()> {
-    let mut errors = Errors::default();
-    apimachinery::meta::check_labels(binding.labels(), &Path::Root.field("metadata").field("labels"), &mut errors);
-    if errors.is_empty() { Ok(()) } else { Err(Status::invalid(Grouped::new("", "Binding"), name, &errors).into()) }
 }
 
 fn bind(pod: &mut Object, binding: &Object, now: Timestamp) {

@@ -3,7 +3,7 @@
 use api::{
     Map, Node, Object,
     kind::ScaleFields,
-    status::Status,
+    status::{Grouped, Status},
     validation::{Errors, Path},
     view::{self, View as _, autoscaling::v1::Scale},
 };
@@ -33,6 +33,7 @@ pub(super) async fn serve(call: &Call, body: Body) -> Result<Response> {
     let expected = expected(subresource)?;
     match call.verb() {
         "get" => {
+            parse_revision(call.query().text("resourceVersion"))?;
             let live = call.target().latest().await?;
             Ok(answer(call, &scale(&live.object, live.revision, &expected, fields)))
         }
@@ -67,6 +68,7 @@ async fn save(
         let mut wanted = wanted(&scale(&live.object, live.revision, expected, fields))?;
         verbs::check_namespace(call, &mut wanted)?;
         verbs::check_name(call, &wanted)?;
+        check_metadata(call, &wanted, expected, live)?;
         let mut object = live.object.clone();
         set_replicas(&mut object, fields, replicas(&wanted, expected)?.unwrap_or_default());
         let revision = parse_revision(wanted.resource_version())?.filter(|revision| *revision > 0);
@@ -78,7 +80,8 @@ async fn save(
 /// Applies the count as a configuration of the object itself, so that whoever applies either owns the same field.
 async fn server_side_apply(call: &Call, body: Body, expected: &Expected<'_>, fields: &ScaleFields) -> Result<Response> {
     let options = WriteOptions::parse(call.query(), "PatchOptions")?;
-    let (wanted, _) = patch::configuration(call, body, expected, &options).await?;
+    let (mut wanted, _) = patch::configuration(call, body, expected, &options).await?;
+    Scale::edit(&mut wanted).metadata().name().set(call.name());
     let revision = parse_revision(wanted.resource_version())?.filter(|revision| *revision > 0);
     let kind = call.resource.kind;
     let mut applied = Object::new(&kind.api_version(), kind.kind, kind.ty);
@@ -86,10 +89,21 @@ async fn server_side_apply(call: &Call, body: Body, expected: &Expected<'_>, fie
         set_replicas(&mut applied, fields, replicas);
     }
     let draft = |live: Option<&Live>| {
+        check_metadata(call, &wanted, expected, live.ok_or_else(|| call.not_found())?)?;
         let object = field_manager::apply(call, live, &applied, &options)?;
         Ok(Draft { object, owned: true, revision })
     };
     write_scaled(call, &options, expected, fields, &draft).await
+}
+
+/// None of a Scale's metadata is stored, but its UID is a precondition.
+fn check_metadata(call: &Call, wanted: &Object, expected: &Expected<'_>, live: &Live) -> Result<()> {
+    verbs::update::check_identity(call, wanted, Some(live))?;
+    let errors = call.resource.kind.validate_metadata(wanted);
+    if errors.is_empty() {
+        return Ok(());
+    }
+    Err(Status::invalid(Grouped::new(expected.group, expected.kind), wanted.name(), &errors).into())
 }
 
 async fn write_scaled(
@@ -140,7 +154,7 @@ fn negative(wanted: &Object, replicas: i64, expected: &Expected<'_>) -> Error {
     let mut errors = Errors::default();
     let path = Path::Root.field("spec");
     errors.invalid(&path.field("replicas"), replicas, "must be greater than or equal to 0");
-    let kind = api::status::Grouped::new(expected.group, expected.kind);
+    let kind = Grouped::new(expected.group, expected.kind);
     Status::invalid(kind, wanted.name(), &errors).into()
 }
 

@@ -44,14 +44,12 @@ async fn patched(call: &Call, body: Body) -> Result<Written> {
         return server_side_apply(call, body, &options).await;
     }
     let apply = form(call)?;
-    if options.force.is_some() {
-        return Err(invalid_options("force", "may not be specified for non-apply patch", false));
-    }
     let bytes = body::read(body).await?;
     let draft = |live: Option<&Live>| {
         let live = live.ok_or_else(|| call.not_found())?;
         let object = apply_to(call, &live.object, &bytes, apply, &options)?;
         let revision = parse_revision(object.resource_version())?;
+        super::update::check_revision(call, revision)?;
         Ok(Draft { object, owned: false, revision })
     };
     write(call.target(), Presence::Present, &options, &draft).await
@@ -88,6 +86,9 @@ pub(crate) fn apply_to(
 
 /// The patch function for the request's content type.
 pub(crate) fn form(call: &Call) -> Result<Apply> {
+    if call.query().flag("force").is_some() {
+        return Err(invalid_options("force", "may not be specified for non-apply patch", false));
+    }
     match negotiation::body_type(call.headers()).as_str() {
         JSON => Ok(patch::json_patch),
         MERGE => Ok(patch::merge_patch),
@@ -193,31 +194,33 @@ pub(crate) async fn configuration(
     let json = body::yaml(&yaml)?;
     let mut applied = applied_object(call, (&yaml[..], &json[..]), expected, options.field_validation)?;
     super::check_namespace(call, &mut applied)?;
-    if !applied.name().is_empty() {
+    if applied.metadata().is_some_and(|metadata| metadata.get("name").is_some_and(|name| name.as_str().is_some())) {
         super::check_name(call, &applied)?;
     }
     if view::metadata(&applied).managed_fields().as_node().is_some() {
         return Err(Status::bad_request("metadata.managedFields must be nil").into());
     }
-    ObjectMeta::edit(applied.metadata_mut()).name().set(call.name());
     Ok((applied, json))
 }
 
 async fn server_side_apply(call: &Call, body: Body, options: &WriteOptions) -> Result<Written> {
     let kind = call.resource.kind;
     let name = call.name();
-    let (applied, json) = configuration(call, body, &Expected::of(kind), options).await?;
+    let (mut applied, json) = configuration(call, body, &Expected::of(kind), options).await?;
+    let is_named = !applied.name().is_empty();
+    ObjectMeta::edit(applied.metadata_mut()).name().set(name);
     let revision = parse_revision(applied.resource_version())?.filter(|revision| *revision > 0);
     let draft = |live: Option<&Live>| {
+        if live.is_none() && !is_named {
+            return Err(Status::bad_request("metadata.name must be given to create an object").into());
+        }
         if live.is_none() && !applied.uid().is_empty() {
             let uid = applied.uid();
             let why =
                 format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
             return Err(Status::conflict(kind.resource(), name, &why).into());
         }
-        if let Some(live) = live {
-            super::update::check_identity(call, &applied, live)?;
-        }
+        super::update::check_identity(call, &applied, live)?;
         let mut object = field_manager::apply(call, live, &applied, options)?;
         // A status is no configuration that a client could go on from.
         if call.subresource.is_none() {

@@ -26,11 +26,9 @@ pub(crate) async fn update(call: &Call, body: Body) -> Result<Response> {
     call.resource.kind.default(&mut object);
     let revision = parse_revision(object.resource_version())?.filter(|revision| *revision > 0);
     let draft = |live: Option<&Live>| {
-        if let Some(live) = live {
-            check_identity(call, &object, live)?;
-            if revision.is_none() && !call.resource.kind.unconditional_update {
-                return Err(revision_required(call));
-            }
+        check_identity(call, &object, live)?;
+        if live.is_some() {
+            check_revision(call, revision)?;
         }
         Ok(Draft { object: object.clone(), owned: false, revision })
     };
@@ -41,9 +39,10 @@ pub(crate) async fn update(call: &Call, body: Body) -> Result<Response> {
     Ok(call.answer_written(code, written))
 }
 
-/// A body that carries another object's identity is meant for another object.
-pub(super) fn check_identity(call: &Call, object: &Object, live: &Live) -> Result<()> {
-    let (own, actual) = (object.uid(), live.object.uid());
+/// A body with a UID is meant for that very object: it neither changes another one, nor creates one.
+pub(crate) fn check_identity(call: &Call, object: &Object, live: Option<&Live>) -> Result<()> {
+    let own = object.uid();
+    let actual = live.map_or("", |live| live.object.uid());
     if own.is_empty() || own == actual {
         return Ok(());
     }
@@ -51,9 +50,14 @@ pub(super) fn check_identity(call: &Call, object: &Object, live: &Live) -> Resul
     Err(Status::conflict(call.resource.kind.resource(), call.name(), &why).into())
 }
 
-fn revision_required(call: &Call) -> crate::error::Error {
+/// Some kinds can only be updated from a known revision.
+pub(super) fn check_revision(call: &Call, revision: Option<i64>) -> Result<()> {
+    if revision.is_some() || call.resource.kind.unconditional_update {
+        return Ok(());
+    }
+
     let mut errors = Errors::default();
     let path = Path::Root.field("metadata");
     errors.invalid(&path.field("resourceVersion"), Value::text("0x0"), "must be specified for an update");
-    Status::invalid(call.resource.kind.grouped_kind(), call.name(), &errors).into()
+    Err(Status::invalid(call.resource.kind.grouped_kind(), call.name(), &errors).into())
 }
