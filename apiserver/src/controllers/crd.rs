@@ -100,19 +100,16 @@ fn path(definition: &Object) -> String {
 /// The definition as it was written; `None` when it was not.
 async fn write_status(writer: &Writer, settled: &Object) -> Option<Arc<Object>> {
     let object = json::to_value(&json::encode(settled)).unwrap_or_default();
-    let status = CustomResourceDefinition::of(&object).status();
-    let patch = json!({
-        "metadata": { "resourceVersion": settled.resource_version() },
-        "status": { "acceptedNames": status.accepted_names().to_json(), "conditions": status.conditions().to_json() },
-    });
-    let body = send(writer, &format!("{}/status", path(settled)), &patch).await?;
+    // A merge patch would keep the short names and categories that the definition has given up.
+    let body = send(writer, Method::PUT, &format!("{}/status", path(settled)), &object).await?;
     let decoded = json::decode(KIND.ty, body.as_bytes(), json::Options::LENIENT).ok()?;
     Some(Arc::new(decoded.object))
 }
 
 /// The answer; `None` to a write that did not take place.
-async fn send(writer: &Writer, path: &str, patch: &Value) -> Option<String> {
-    match writer.send(Method::PATCH, path, MERGE, patch).await {
+async fn send(writer: &Writer, method: Method, path: &str, body: &Value) -> Option<String> {
+    let content_type = if method == Method::PATCH { MERGE } else { "application/json" };
+    match writer.send(method, path, content_type, body).await {
         (code, body) if code.is_success() => Some(body),
         // Somebody else wrote it, or it is gone: what this replica has is old.
         (StatusCode::CONFLICT | StatusCode::NOT_FOUND, _) => None,
@@ -136,7 +133,7 @@ async fn clean_up(server: &Server, writer: &Writer, definition: &Object) -> bool
     }
     let rest: Vec<&str> = definition.finalizers().filter(|finalizer| *finalizer != CLEANUP_FINALIZER).collect();
     let patch = json!({ "metadata": { "resourceVersion": definition.resource_version(), "finalizers": rest } });
-    send(writer, &path(definition), &patch).await.is_some()
+    send(writer, Method::PATCH, &path(definition), &patch).await.is_some()
 }
 
 /// Deletes every object that is not on its way out yet; says how many there were.

@@ -386,6 +386,16 @@ async fn objects_go_before_their_definition() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_definition_that_has_given_up_its_short_names_can_be_deleted() {
+    let api = defined().await;
+    assert!(api.get(DEFINITION).await.expect(200)["status"]["acceptedNames"]["shortNames"].is_array());
+    api.merge(DEFINITION, &json!({ "spec": { "names": { "shortNames": null } } })).await.expect(200);
+
+    api.delete(DEFINITION).await.expect(200);
+    until(&api, DEFINITION, 404).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn roles_name_custom_resources_by_plural_and_group() {
     let api = defined().await;
     let eve = || Some(UserInfo::new("eve", ["system:authenticated"]));
