@@ -201,7 +201,10 @@ fn labels(namespace: &Object, old: Option<&Object>) -> Result<()> {
     let path = Path::Root.field("metadata");
     let path = path.field("labels");
     for mode in [ENFORCE, AUDIT, WARN] {
-        if let Some(level) = namespace.label(mode.0).filter(|level| !LEVELS.contains(level)) {
+        if let Some(level) = namespace.label(mode.0)
+            && !LEVELS.contains(&level)
+            && old.and_then(|old| old.label(mode.0)) != Some(level)
+        {
             errors.invalid(&path.key(mode.0), level, "must be one of privileged, baseline, restricted");
         }
         let key = mode.version_key();

@@ -63,7 +63,10 @@ async fn a_driver_writes_the_status_of_its_devices_on_its_node_and_no_allocation
     api.post(&format!("{RBAC}/clusterrolebindings"), &binding).await.expect(201);
     api.post(CLAIMS, &claim("c", 1)).await.expect(201);
     let allocation = json!({
-        "devices": { "results": [{ "request": "gpu", "driver": "a.b", "pool": "p", "device": "d" }] },
+        "devices": { "results": [
+            { "request": "gpu", "driver": "a.b", "pool": "p", "device": "d" },
+            { "request": "gpu", "driver": "c.d", "pool": "p", "device": "d" },
+        ] },
         "nodeSelector": { "nodeSelectorTerms": [{ "matchFields": [{ "key": "metadata.name", "operator": "In", "values": ["n1"] }] }] },
     });
     api.merge(&status, &json!({ "status": { "allocation": allocation } })).await.expect(200);

@@ -211,14 +211,14 @@ async fn server_side_apply(call: &Call, body: Body, options: &WriteOptions) -> R
     ObjectMeta::edit(applied.metadata_mut()).name().set(name);
     let revision = parse_revision(applied.resource_version())?.filter(|revision| *revision > 0);
     let draft = |live: Option<&Live>| {
-        if live.is_none() && !is_named {
-            return Err(Status::bad_request("metadata.name must be given to create an object").into());
-        }
         if live.is_none() && !applied.uid().is_empty() {
             let uid = applied.uid();
             let why =
                 format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
             return Err(Status::conflict(kind.resource(), name, &why).into());
+        }
+        if live.is_none() && !is_named {
+            return Err(Status::bad_request("metadata.name must be given to create an object").into());
         }
         super::update::check_identity(call, &applied, live)?;
         let mut object = field_manager::apply(call, live, &applied, options)?;
