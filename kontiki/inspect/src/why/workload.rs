@@ -268,9 +268,23 @@ pub(super) fn cron_job(world: &World, cron_job: &CronJob) -> Finding {
     let Some(jobs) = world.owned_by::<Job>(&cron_job.metadata) else {
         return Finding::new(&it, Cause::Unknown, "has Jobs that you may not read");
     };
-    let latest = jobs.into_iter().max_by_key(|job| &job.metadata.creation_timestamp).map(|latest| job(world, latest));
-    match latest {
-        _ if cron_job.spec.suspend == Some(true) => Finding::new(&it, Cause::Healthy, "is suspended"),
+    if cron_job.spec.suspend == Some(true) {
+        return Finding::new(&it, Cause::Healthy, "is suspended");
+    }
+
+    // A refusal counts until a Job has been created after it.
+    let latest = jobs.into_iter().max_by_key(|job| &job.metadata.creation_timestamp);
+    let latest_age = latest.map_or(i64::MAX, |job| world.age(&job.metadata.creation_timestamp));
+    let mut warnings = world.events(&cron_job.metadata, WARNINGS).into_iter();
+    if let Some(refusal) = warnings.find(|event| event.reason.or_empty() == "FailedCreate")
+        && world.event_age(refusal) < latest_age
+    {
+        let finding =
+            Finding::new(&it, Cause::CreateRefused, "may not create a Job").detail(refusal.message.or_empty());
+        return finding.fix("correct the Job template, or the quota or policy that refuses it");
+    }
+
+    match latest.map(|latest| job(world, latest)) {
         None => Finding::new(&it, Cause::Healthy, "has no Job at present"),
         Some(latest) if latest.is_healthy() => {
             Finding::new(&it, Cause::Healthy, format!("its latest Job {}", latest.message))
