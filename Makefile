@@ -32,7 +32,7 @@ SCRIPTS := $(addprefix tools/,as-root bootstrap build-release cargo-arm64 check 
 PYTHON_SCRIPTS := bench/instructions.py $(wildcard bench/sick_machines/*.py) tools/affected tools/docs tools/gate-report tools/list-interface tools/record-api testing/fixtures/device-plugin
 
 .PHONY: up down status check test test-slow list-slow lint lint-rust lint-format lint-ui lint-scripts lint-licences \
-	bench build dist profile release docs chaos fuzz advisories soak evidence annotations descriptions grpc
+	bench build dist profile release docs chaos differential fuzz advisories soak evidence annotations descriptions grpc
 
 up: ## Start three masters and two workers on this machine, from a quick build unless the optimised one is up to date.
 	@tools/cluster up "$(KONTIKI)"
@@ -111,6 +111,13 @@ chaos: ## The store, and the control plane on it, under faults, seed after seed 
 	@tools/bootstrap lint
 	PROPTEST_CASES=10000 cargo test --profile sim --locked -p api -p store --lib
 	KONTIKI_HOURS=$(HOURS) cargo test --profile sim --workspace --locked --test simulation every_seed -- --nocapture
+
+RUN := compare
+differential: ## Generated requests beside kube-apiserver: make differential RUN='compare --seed 7 --requests 5000' KONTIKI=FILE
+	@$(KEEP_SUDO)
+	@tools/bootstrap compiler protoc control-plane
+	@tools/compile -p differential $(if $(KONTIKI),,-p kontiki) -p all-features --bins --profile test
+	@tools/as-root tools/isolate-test target/debug/kontiki-differential "$(or $(KONTIKI),target/debug/kontiki)" $(RUN)
 
 TARGETS :=
 fuzz: MINUTES := 10

@@ -17,6 +17,7 @@ mod crash_loop;
 mod credentials;
 mod csi;
 mod devices;
+mod differential;
 mod disk_errors;
 mod disk_full;
 mod dns_process;

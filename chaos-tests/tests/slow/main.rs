@@ -12,6 +12,7 @@ mod chaos_scenarios;
 mod chaos_together;
 mod chaos_traffic;
 mod csi_failover;
+mod differential;
 mod fairness;
 mod gvisor;
 mod helm;

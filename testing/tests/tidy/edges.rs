@@ -19,6 +19,7 @@ const EDGES: &str = "
     controllers: apimachinery client ingress kontiki-api;
     corefile:;
     demo:;
+    differential: testing;
     fuzz: apimachinery corefile node-agent-host;
     ingress: apimachinery client kontiki-api node-agent-sys;
     kontiki: api client kontiki-access kontiki-admin kontiki-agent kontiki-allocator kontiki-chaos kontiki-config

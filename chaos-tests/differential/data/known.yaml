@@ -1,0 +1,120 @@
+# The differences that have a reason. `detail` and `request` are regular expressions for the first and second line of a finding.
+
+# Kontiki allows more.
+- classes: [laxer]
+  detail: 'User "system:node:.*" cannot \w+ resource "(endpointslices|networkpolicies|servicecidrs)"'
+  reason: An agent is also the service proxy and the network plugin (docs/reference/node-permissions.md).
+- classes: [laxer]
+  detail: 'User "system:kube-controller-manager" cannot|User "system:kube-scheduler" cannot create resource "pods/eviction"'
+  reason: All controllers share the controller manager's identity, and the scheduler evicts pods to rebalance them.
+- classes: [laxer]
+  detail: 'User "(system:node:.*|system:serviceaccount:.*|tenant-(view|edit|admin))" cannot \w+ resource "events" in API group "events.k8s.io"'
+  reason: The default roles of 1.37 cover the group events.k8s.io.
+- classes: [laxer]
+  detail: 'against 500 (failed to create .*(omits all key fields|duplicate entries)|.*convert CR to an invalid group/version|.*does not contain declared merge key)'
+  reason: Kubernetes fails with an internal error on a patch, mostly for a list item without a key, which it accepts in an update.
+- classes: [laxer]
+  detail: '^\w+: 200 without a change against|spec\.resources\.claims: Forbidden'
+  reason: Kubernetes judges fields that it would then drop, and tells an empty list from none. Nothing of that is stored here.
+- classes: [laxer]
+  detail: 'against 403 .*node "\S+" is not allowed to modify taints'
+  request: '^PATCH \S*status\S* .*apply-patch'
+  reason: A server-side apply to a status drops the spec before admission, and in Kubernetes after it.
+- classes: [laxer]
+  detail: '^(widgets|gadgets): 200 against 422 \S+: Invalid value: "null"'
+  request: fieldManager=applier
+  reason: In a server-side apply, null removes a custom resource's field (docs/reference/differences.md).
+- classes: [laxer]
+  detail: against (406|500 content is not a list)
+  request: 'Accept: application/json;as='
+  reason: Kontiki can show more responses as a table or as metadata.
+- classes: [laxer, stored, response]
+  detail: 'Duplicate value|no more than one (CIDR|IP) for each|\.(finalizers|ownerReferences|conditions|podCIDRs) is \[.* against \['
+  request: with application/strategic-merge-patch
+  reason: Equal keys in a list of a strategic patch are always merged. Kubernetes keeps both if the list is new.
+- classes: [laxer, stricter]
+  detail: 'cannot unmarshal|patch: Invalid value|field not declared in schema'
+  request: '^PATCH .* Replace\(".*:", ".*,.*:"\)'
+  reason: Both take the last of two equal keys in a patch, but differ in when they check the type of the first.
+- classes: [laxer]
+  request: '^(GET|HEAD) /openapi/v3/+(\?| )'
+  reason: Earlier releases serve the index of OpenAPI with a trailing slash.
+- classes: [laxer]
+  detail: 'against 422 \S*(\.(awsElasticBlockStore|azureDisk|azureFile|cinder|fc|flexVolume|flocker|glusterfs|persistentDisk|quobyte|storageos)\b|windowsOptions\.|user\.linux: Forbidden)|hostProcess containers'
+  reason: No node can mount these volume types or runs Windows, so their fields are validated less.
+- classes: [laxer]
+  detail: '^pods: .*(may not be transitioned to non-terminated state|without support for resize|user\.linux\.\S+: Invalid value: \d{10})'
+  reason: Our agents report init containers that run again in a new sandbox, can always resize, and report any ID that an image names.
+
+# Kontiki refuses more.
+- classes: [stricter]
+  request: '^(GET|HEAD) /(healthz|livez|readyz)/|/debug/|/logs'
+  reason: Kontiki has other health checks (docs/reference/api.md).
+- classes: [stricter]
+  detail: resourceclaims/(binding|driver)
+  reason: 1.37 has separate permissions for the parts of a ResourceClaim's status.
+- classes: [stricter]
+  detail: 'status\.storedVersions|expressionWarnings\[\d+\]\.fieldRef|status\.phase: Unsupported|metadata\.generateName: Invalid|^nodes: .*(preferAvoidPods|status\.addresses: Duplicate|swap\.capacity)|may not specify more than 1 volume type|must not contain more than one slash|inlineVolumeSpec\.volumeAttributesClassName|^namespaces: .*status\.Phase|volumeAttributesClassName: Forbidden|^services: .*not configured on this cluster|^customresourcedefinitions: .*spec\.(names\.kind|scope): .*immutable'
+  reason: Kubernetes stores these values although they are invalid, or checks them only on some writes.
+- classes: [stricter]
+  detail: '^nodes: .*(belongs to another node|not a part of the cluster.s range)'
+  reason: The built-in pod network routes by the nodes' ranges (docs/reference/node-permissions.md).
+- classes: [stricter]
+  detail: 'against 400 the (query parameter|header|path|namespace|name) .*(cannot be read|must be|may not)|against 404 the server could not find the requested resource'
+  request: '%|;|<FF>|//|/\.'
+  reason: A path, parameter or header that cannot be read is refused. Kubernetes skips or repairs it.
+- classes: [stricter]
+  detail: 'against 400 resourceVersion should not be set|^priorityclasses: .*is a system priority class|against 405 $|^pods: 200 against 403 .*can only delete pods|^pods: .*only cpu and memory resources are mutable|^widgets: .* metadata\.'
+  reason: Kubernetes skips one of its own checks here, for an unparsable resourceVersion, a deletecollection, a HEAD, a repeated deletion, a resize or a custom resource's scale.
+- classes: [stricter]
+  detail: '^pods: .* metadata\.'
+  request: binding
+  reason: A Binding's labels and annotations become the pod's, so they must be valid.
+- classes: [stricter]
+  detail: '^pods: 200 against (403 :|422 spec\.(resources|containers\[\d\]\.resources))'
+  request: resize
+  reason: As in 1.37, a resize must fit the node and includes the pod's own resources. A LimitRange adds no defaults to it.
+- classes: [stricter]
+  detail: 'against 400 .*(did not find expected <document start>|does not contain declared merge key|field label not supported: metadata.namespace)|accessreviews: .* metadata: |^(widgets|gadgets): 20. against 40[45]|^\w+: 200 against 405'
+  reason: Kubernetes ignores the rest of a request here, such as a second document, a list item without its key, or a path's tail.
+- classes: [stricter]
+  detail: ignoreStoreReadErrorWithClusterBreakingPotential
+  reason: Kontiki cannot delete unreadable objects through this API (docs/reference/differences.md). 1.34 ignores the option.
+
+# Both allow it, with another result.
+- classes: [stored, response]
+  detail: '^pods: \.(spec\.resources\.|status\.qosClass)'
+  request: '^(POST|PUT|PATCH)'
+  reason: As in 1.37, a pod's own resources are defaulted after admission. Its QoS class is always computed, and never the client's.
+- classes: [stored, response]
+  detail: '\.preventPodSchedulingIfMissing is false against null|^horizontalpodautoscalers: \.metadata\.generation|^pods: \.metadata\.labels\.topology\.kubernetes\.io/zone is "a" against null|\.metadata\.deletion\w+ is null against'
+  reason: 1.37 has more defaults, gives a bound pod its node's zone, counts an autoscaler's generations, and lets no creation set the fields of a deletion.
+- classes: [stored, response]
+  detail: 'credential-id is null against|\.status\.incomplete is false against true|^serviceaccounts: \.metadata\.uid is null|\.status\.token is ".{0,40}" against|^tokenreviews: \.status\.'
+  reason: Kontiki reveals less. It omits a certificate's digest, an account's UID, and the token of a dry run, and calls a node's rules complete.
+- classes: [stored, response]
+  detail: '\.status\.selector is|^customresourcedefinitions: \.metadata\.deletionGracePeriodSeconds is 0|\.metadata\.generation is \d+ against \d|current-metrics|^services: \.spec\.internalTrafficPolicy is|lastPhaseTransitionTime'
+  reason: The meaning is the same, such as of two spellings of a selector, an empty list and none, or a policy that an ExternalName lacks.
+- classes: [stored]
+  detail: '^pods: \.(status\.conditions|metadata\.finalizers) is '
+  request: eviction
+  reason: Kubernetes marks a pod as evicted even if it refuses the eviction, and ignores the options for one that is terminating.
+- classes: [stored, response]
+  detail: '^namespaces: (\.metadata\.finalizers)? is null against|^events: (only Kontiki returns the object|\.| is )'
+  request: ^DELETE
+  reason: A Namespace ignores the propagation policy, and goes at once if it has no finalizer. In Kubernetes, an Event ignores that policy.
+- classes: [stored, response]
+  detail: '^nodes: \.(spec\.configSource|status\.config)\b'
+  reason: The fields of the removed dynamic kubelet configuration are kept, with a warning. Kubernetes drops them.
+- classes: [response]
+  detail: '^selfsubjectrulesreviews: \.status\.(nonR|r)esourceRules'
+  reason: The default roles group their rules differently, and cover Kontiki's kinds and those of 1.37.
+- classes: [stored, response]
+  detail: '^customresourcedefinitions: \.metadata\.(annotations|labels)\S* is .* against null'
+  request: apply-patch
+  reason: In Kubernetes, an apply can remove a CRD's annotation that was written through its status.
+
+# What a tenant reaches outside its namespaces.
+- classes: [escape]
+  detail: '^routes: /kontiki/v1/masters is authorized'
+  reason: Every authenticated user may list the masters' addresses (docs/explanation/security-model.md).
