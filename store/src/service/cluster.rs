@@ -1,5 +1,6 @@
 //! etcd's Cluster service.
 
+use openraft::rt::watch::WatchReceiver as _;
 use proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
     MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest, MemberUpdateResponse,
@@ -8,18 +9,12 @@ use proto::etcdserverpb::{
 use tonic::{Request, Response, Status};
 
 use super::Service;
-use crate::error::Error;
+use crate::{error::Error, membership, raft::type_config::MemberInfo};
 
 impl Service {
     fn members(&self) -> Vec<Member> {
-        let member = |member: crate::membership::Member| Member {
-            id: member.id,
-            name: member.name,
-            peer_urls: member.peer_urls,
-            client_urls: member.client_urls,
-            is_learner: member.learner,
-        };
-        self.store.members().into_iter().map(member).collect()
+        let metrics = self.store.inner.replica.raft.server_metrics();
+        reported_members(metrics.borrow_watched().membership_config.membership())
     }
 
     /// The leader may have committed a change without this member. It is made whether or not that hears of it.
@@ -29,6 +24,20 @@ impl Service {
         }
         self.members()
     }
+}
+
+/// A new voter is reported as a learner until joint consensus has ended. Until then the previous voters must agree to
+/// everything, so it cannot make up for the loss of one, and whoever waits for high availability must go on waiting.
+fn reported_members(membership: &openraft::Membership<u64, MemberInfo>) -> Vec<Member> {
+    let previous_voters = membership.get_joint_config().first();
+    let reported = |member: membership::Member| Member {
+        id: member.id,
+        name: member.name,
+        peer_urls: member.peer_urls,
+        client_urls: member.client_urls,
+        is_learner: previous_voters.is_none_or(|voters| !voters.contains(&member.id)),
+    };
+    membership::listed(membership).into_iter().map(reported).collect()
 }
 
 #[tonic::async_trait]
@@ -96,4 +105,26 @@ fn check_urls(urls: &[String]) -> Result<(), Error> {
         address.is_some_and(|(host, port)| !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok())
     };
     if !urls.is_empty() && urls.iter().all(is_url) { Ok(()) } else { Err(Error::BadMemberUrls) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use super::*;
+
+    fn learners(configs: &[&[u64]]) -> Vec<u64> {
+        let configs = configs.iter().map(|voters| BTreeSet::from_iter(voters.iter().copied())).collect();
+        let nodes = BTreeMap::from([1, 2, 3].map(|id| (id, MemberInfo::default())));
+        let members = reported_members(&openraft::Membership::new(configs, nodes).unwrap());
+        members.iter().filter(|member| member.is_learner).map(|member| member.id).collect()
+    }
+
+    #[test]
+    fn a_promoted_member_is_a_learner_until_joint_consensus_has_ended() {
+        assert_eq!(learners(&[&[1]]), [2, 3]);
+        assert_eq!(learners(&[&[1], &[1, 2, 3]]), [2, 3]);
+        assert_eq!(learners(&[&[1, 2, 3]]), [0; 0]);
+        assert_eq!(learners(&[&[1, 2, 3], &[1]]), [0; 0]);
+    }
 }
