@@ -50,7 +50,8 @@ fn needs_qualified_finalizers(kind: &Kind) -> bool {
         "node.k8s.io",
         "policy",
     ];
-    kind.custom.is_none() && kind.kind != "Event" && !LENIENT_GROUPS.contains(&kind.group)
+    let is_core_event = kind.group.is_empty() && kind.kind == "Event";
+    kind.custom.is_none() && !is_core_event && !LENIENT_GROUPS.contains(&kind.group)
 }
 
 fn check_common(kind: &Kind, object: &Object, path: &Path<'_>, errors: &mut Errors) {
