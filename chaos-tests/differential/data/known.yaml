@@ -14,7 +14,7 @@
   detail: 'against 500 (failed to create .*(omits all key fields|duplicate entries)|.*convert CR to an invalid group/version|.*does not contain declared merge key)'
   reason: Kubernetes fails with an internal error on a patch, mostly for a list item without a key, which it accepts in an update.
 - classes: [laxer]
-  detail: '^\w+: 200 without a change against|spec\.resources\.claims: Forbidden'
+  detail: '^\w+: 200 without a change against|spec\.resources\.claims: Forbidden|^resourceclaimtemplates: .*spec\.metadata\.(finalizers|ownerReferences): Forbidden'
   reason: Kubernetes judges fields that it would then drop, and tells an empty list from none. Nothing of that is stored here.
 - classes: [laxer]
   detail: 'against 403 .*node "\S+" is not allowed to modify taints'
@@ -34,8 +34,15 @@
   reason: Equal keys in a list of a strategic patch are always merged. Kubernetes keeps both if the list is new.
 - classes: [laxer, stricter]
   detail: 'cannot unmarshal|patch: Invalid value|field not declared in schema'
-  request: '^PATCH .* Replace\(".*:", ".*,.*:"\)'
-  reason: Both take the last of two equal keys in a patch, but differ in when they check the type of the first.
+  request: ' Replace\(".*:", ".*,.*:"\)'
+  reason: Both take the last of two equal keys in a body, but differ in when they check the type of the first.
+- classes: [laxer]
+  detail: '^(widgets|gadgets): 20. against 400 .*(name must be provided|API version in the data \(\)|Kind. is missing)|against 400 fieldSelector metadata\.name doesn'
+  reason: A custom resource may omit the name, version and kind that its path has. A watch of one name may have a selector too.
+- classes: [laxer]
+  detail: ': 200 against 415|: 400 against 403'
+  request: '^(GET|HEAD) .*(\[Content-Type|fieldSelector=metadata\.name.*(limit|timeoutSeconds)=a|(limit|timeoutSeconds)=a.*fieldSelector=metadata\.name)'
+  reason: A read ignores a Content-Type. A list of one name with a malformed option gets 400, whereas Kubernetes forgets the name and denies it.
 - classes: [laxer]
   request: '^(GET|HEAD) /openapi/v3/+(\?| )'
   reason: Earlier releases serve the index of OpenAPI with a trailing slash.
@@ -48,16 +55,16 @@
 
 # Kontiki refuses more.
 - classes: [stricter]
-  request: '^(GET|HEAD) /(healthz|livez|readyz)/|/debug/|/logs'
+  request: '^(GET|HEAD) /(healthz|livez|readyz|[%0-9a-f]+%7a)[/%]|/debug/|/logs'
   reason: Kontiki has other health checks (docs/reference/api.md).
 - classes: [stricter]
   detail: resourceclaims/(binding|driver)
   reason: 1.37 has separate permissions for the parts of a ResourceClaim's status.
 - classes: [stricter]
-  detail: 'status\.storedVersions|expressionWarnings\[\d+\]\.fieldRef|status\.phase: Unsupported|metadata\.generateName: Invalid|^nodes: .*(preferAvoidPods|status\.addresses: Duplicate|swap\.capacity)|may not specify more than 1 volume type|must not contain more than one slash|inlineVolumeSpec\.volumeAttributesClassName|^namespaces: .*status\.Phase|volumeAttributesClassName: Forbidden|^services: .*not configured on this cluster|^customresourcedefinitions: .*spec\.(names\.kind|scope): .*immutable'
+  detail: 'status\.storedVersions|expressionWarnings\[\d+\]\.fieldRef|status\.phase: Unsupported|metadata\.generateName: Invalid|^nodes: .*(preferAvoidPods|status\.addresses: Duplicate|swap\.capacity)|may not specify more than 1 volume type|must not contain more than one slash|must not specify other resources without subresources|storage-class\]: .*immutable|inlineVolumeSpec\.volumeAttributesClassName|^namespaces: .*status\.Phase|volumeAttributesClassName: Forbidden|^services: .*not configured on this cluster|^customresourcedefinitions: .*spec\.(names\.kind|scope): .*immutable'
   reason: Kubernetes stores these values although they are invalid, or checks them only on some writes.
 - classes: [stricter]
-  detail: '^nodes: .*(belongs to another node|not a part of the cluster.s range)'
+  detail: '^nodes: .*(belongs to another node|overlaps that of node|not a part of the cluster.s range)'
   reason: The built-in pod network routes by the nodes' ranges (docs/reference/node-permissions.md).
 - classes: [stricter]
   detail: 'against 400 the (query parameter|header|path|namespace|name) .*(cannot be read|must be|may not)|against 404 the server could not find the requested resource'
@@ -67,11 +74,15 @@
   detail: 'against 400 resourceVersion should not be set|^priorityclasses: .*is a system priority class|against 405 $|^pods: 200 against 403 .*can only delete pods|^pods: .*only cpu and memory resources are mutable|^widgets: .* metadata\.'
   reason: Kubernetes skips one of its own checks here, for an unparsable resourceVersion, a deletecollection, a HEAD, a repeated deletion, a resize or a custom resource's scale.
 - classes: [stricter]
-  detail: '^pods: .* metadata\.'
-  request: binding
-  reason: A Binding's labels and annotations become the pod's, so they must be valid.
+  detail: 'against 422 metadata\.'
+  request: /(binding|scale)
+  reason: The metadata of a Binding or a Scale must be valid as a whole. A Binding's labels and annotations become the pod's.
 - classes: [stricter]
-  detail: '^pods: 200 against (403 :|422 spec\.(resources|containers\[\d\]\.resources))'
+  detail: '201 against 404|cannot +path'
+  request: '^(get|TRACE|PROPFIND|OPTIONS) |/status\?.*apply-patch'
+  reason: An unknown method is not served, and an apply to a status creates no object.
+- classes: [stricter]
+  detail: '^pods: 200 against (403 (:|.*node "\S+" not found)|422 spec(\.resources|\.containers\[\d\]\.resources|: .*QOS Class))'
   request: resize
   reason: As in 1.37, a resize must fit the node and includes the pod's own resources. A LimitRange adds no defaults to it.
 - classes: [stricter]
@@ -100,9 +111,9 @@
   request: eviction
   reason: Kubernetes marks a pod as evicted even if it refuses the eviction, and ignores the options for one that is terminating.
 - classes: [stored, response]
-  detail: '^namespaces: (\.metadata\.finalizers)? is null against|^events: (only Kontiki returns the object|\.| is )'
+  detail: '^namespaces: (\.metadata\.finalizers)? is null against|^(pods|customresourcedefinitions): \.metadata\.finalizers is \["(orphan|foregroundDeletion)|^events: (only Kontiki returns the object|\.| is )'
   request: ^DELETE
-  reason: A Namespace ignores the propagation policy, and goes at once if it has no finalizer. In Kubernetes, an Event ignores that policy.
+  reason: A Namespace ignores the propagation policy, and goes at once if it has no finalizer. In Kubernetes, Events, CRDs and terminating pods ignore that policy.
 - classes: [stored, response]
   detail: '^nodes: \.(spec\.configSource|status\.config)\b'
   reason: The fields of the removed dynamic kubelet configuration are kept, with a warning. Kubernetes drops them.
@@ -113,6 +124,14 @@
   detail: '^customresourcedefinitions: \.metadata\.(annotations|labels)\S* is .* against null'
   request: apply-patch
   reason: In Kubernetes, an apply can remove a CRD's annotation that was written through its status.
+- classes: [stored, response]
+  detail: '^secrets: \.data\.token is .* against null'
+  request: 'system:kube-controller-manager|system:apiserver'
+  reason: The API server adds the token to the token controller's own write (docs/decisions/0026). That user may read all Secrets.
+- classes: [stored, response]
+  detail: '^\w+: \.spec\.(replicas|size) is \d+ against \d+'
+  request: apply-patch
+  reason: In Kubernetes, a write to a scale that changes nothing can drop the owners of the count, so a later apply resets it.
 
 # What a tenant reaches outside its namespaces.
 - classes: [escape]

@@ -35,7 +35,9 @@ pub(crate) fn compare(case: &Case, ours: &[Outcome], theirs: &[Outcome]) -> Comp
         comparison.findings.extend(known.into_iter().chain(new.into_iter().take(1)));
         comparison.verdicts.push(ours.verdict);
         let is_allowed_once = (ours.verdict == Verdict::Allowed) != (theirs.verdict == Verdict::Allowed);
-        let has_diverged = is_allowed_once && step.is_write() && !step.dry_run;
+        let is_deleting = |outcome: &Outcome| outcome.stored["metadata"]["deletionTimestamp"].is_string();
+        let has_diverged =
+            is_allowed_once && step.is_write() && !step.dry_run || is_deleting(ours) != is_deleting(theirs);
         if has_diverged || comparison.findings.iter().any(Finding::is_new) {
             break;
         }

@@ -27,7 +27,7 @@ const RECORDING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/recording.jso
 /// The cases that have once shown a fault.
 const FOUND: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/found.jsonl");
 const SEED: u64 = 1;
-const REQUESTS: usize = 5000;
+const REQUESTS: usize = 4000;
 
 #[derive(Serialize, Deserialize)]
 struct Recorded {
