@@ -24,16 +24,16 @@
   detail: '^(widgets|gadgets): 200 against 422 \S+: Invalid value: "null"'
   request: fieldManager=applier
   reason: In a server-side apply, null removes a custom resource's field (docs/reference/differences.md).
-- classes: [laxer]
-  detail: against (406|500 content is not a list)
+- classes: [laxer, response]
+  detail: against (406|500 content is not a list)|\.(apiVersion|kind|spec\.replicas|status\.replicas|status\.selector) is |only Kontiki lists \w*/subject$
   request: 'Accept: application/json;as='
-  reason: Kontiki can show more responses as a table or as metadata.
+  reason: Kontiki can show more responses as a table or as metadata, and shows a Scale whole.
 - classes: [laxer, stored, response]
   detail: 'Duplicate value|no more than one (CIDR|IP) for each|\.(finalizers|ownerReferences|conditions|podCIDRs) is \[.* against \['
   request: with application/strategic-merge-patch
   reason: Equal keys in a list of a strategic patch are always merged. Kubernetes keeps both if the list is new.
 - classes: [laxer, stricter]
-  detail: 'cannot unmarshal|patch: Invalid value|field not declared in schema'
+  detail: 'cannot unmarshal|patch: Invalid value|field not declared in schema|quantities must match'
   request: ' Replace\(".*:", ".*,.*:"\)'
   reason: Both take the last of two equal keys in a body, but differ in when they check the type of the first.
 - classes: [laxer]
@@ -44,8 +44,11 @@
   request: '^(GET|HEAD) .*(\[Content-Type|fieldSelector=metadata\.name.*(limit|timeoutSeconds)=a|(limit|timeoutSeconds)=a.*fieldSelector=metadata\.name)'
   reason: A read ignores a Content-Type. A list of one name with a malformed option gets 400, whereas Kubernetes forgets the name and denies it.
 - classes: [laxer]
-  request: '^(GET|HEAD) /openapi/v3/+(\?| )'
-  reason: Earlier releases serve the index of OpenAPI with a trailing slash.
+  request: '^(GET|HEAD) /openapi/v3/+(\?| )|^HEAD /(healthz|livez|readyz|version|api|api/v1|apis|apis/[^/ ?]+|apis/[^/ ?]+/[^/ ?]+)/?(\?| )'
+  reason: Health and discovery are also served for HEAD, and the index of OpenAPI with a trailing slash.
+- classes: [laxer]
+  detail: '^daemonsets: .*strconv\.ParseInt'
+  reason: A DaemonSet's obsolete annotation with its template's generation is overwritten, even if it is no number.
 - classes: [laxer]
   detail: 'against 422 \S*(\.(awsElasticBlockStore|azureDisk|azureFile|cinder|fc|flexVolume|flocker|glusterfs|persistentDisk|quobyte|storageos)\b|windowsOptions\.|user\.linux: Forbidden)|hostProcess containers'
   reason: No node can mount these volume types or runs Windows, so their fields are validated less.
@@ -61,13 +64,13 @@
   detail: resourceclaims/(binding|driver)
   reason: 1.37 has separate permissions for the parts of a ResourceClaim's status.
 - classes: [stricter]
-  detail: 'status\.storedVersions|expressionWarnings\[\d+\]\.fieldRef|status\.phase: Unsupported|metadata\.generateName: Invalid|^nodes: .*(preferAvoidPods|status\.addresses: Duplicate|swap\.capacity)|may not specify more than 1 volume type|must not contain more than one slash|must not specify other resources without subresources|storage-class\]: .*immutable|inlineVolumeSpec\.volumeAttributesClassName|^namespaces: .*status\.Phase|volumeAttributesClassName: Forbidden|^services: .*not configured on this cluster|^customresourcedefinitions: .*spec\.(names\.kind|scope): .*immutable'
+  detail: 'status\.storedVersions|expressionWarnings\[\d+\]\.fieldRef|status\.phase: Unsupported|metadata\.generateName: Invalid|^nodes: .*(preferAvoidPods|status\.addresses: Duplicate|swap\.capacity)|may not specify more than 1 volume type|must not contain more than one slash|port is not in the valid range|updates may not add a condition|target of kind Node with a valid name|must not specify other resources without subresources|storage-class\]: .*immutable|inlineVolumeSpec\.volumeAttributesClassName|^namespaces: .*status\.Phase|volumeAttributesClassName: Forbidden|^services: .*not configured on this cluster|^customresourcedefinitions: .*spec\.(names\.kind|scope): .*immutable'
   reason: Kubernetes stores these values although they are invalid, or checks them only on some writes.
 - classes: [stricter]
   detail: '^nodes: .*(belongs to another node|overlaps that of node|not a part of the cluster.s range)'
   reason: The built-in pod network routes by the nodes' ranges (docs/reference/node-permissions.md).
 - classes: [stricter]
-  detail: 'against 400 the (query parameter|header|path|namespace|name) .*(cannot be read|must be|may not)|against 404 the server could not find the requested resource'
+  detail: 'against 400 .*(the (query parameter|header|path) .*(cannot be read|must be)|(Name|Namespace) parameter invalid)|against 404 the server could not find the requested resource'
   request: '%|;|<FF>|//|/\.'
   reason: A path, parameter or header that cannot be read is refused. Kubernetes skips or repairs it.
 - classes: [stricter]
@@ -82,7 +85,7 @@
   request: '^(get|TRACE|PROPFIND|OPTIONS) |/status\?.*apply-patch'
   reason: An unknown method is not served, and an apply to a status creates no object.
 - classes: [stricter]
-  detail: '^pods: 200 against (403 (:|.*node "\S+" not found)|422 spec(\.resources|\.containers\[\d\]\.resources|: .*QOS Class))'
+  detail: '^pods: 200 against (403 (:|.*node "\S+" not found)|422 spec(\.resources|\.(initC|c)ontainers\[\d\]\.resources|: .*QOS Class))'
   request: resize
   reason: As in 1.37, a resize must fit the node and includes the pod's own resources. A LimitRange adds no defaults to it.
 - classes: [stricter]
@@ -111,7 +114,7 @@
   request: eviction
   reason: Kubernetes marks a pod as evicted even if it refuses the eviction, and ignores the options for one that is terminating.
 - classes: [stored, response]
-  detail: '^namespaces: (\.metadata\.finalizers)? is null against|^(pods|customresourcedefinitions): \.metadata\.finalizers is \["(orphan|foregroundDeletion)|^events: (only Kontiki returns the object|\.| is )'
+  detail: '^namespaces: (\.metadata\.finalizers)? is null against|^(pods|namespaces|customresourcedefinitions): \.metadata\.finalizers is \["(orphan|foregroundDeletion)|^events: (only Kontiki returns the object|\.| is )'
   request: ^DELETE
   reason: A Namespace ignores the propagation policy, and goes at once if it has no finalizer. In Kubernetes, Events, CRDs and terminating pods ignore that policy.
 - classes: [stored, response]

@@ -28,7 +28,7 @@ pub(crate) fn compare(case: &Case, ours: &[Outcome], theirs: &[Outcome]) -> Comp
 
         // What was stored differently stays so in the later steps.
         let findings =
-            findings.filter(|finding| comparison.findings.iter().all(|earlier| earlier.detail != finding.detail));
+            findings.filter(|finding| comparison.findings.iter().all(|earlier| earlier.place() != finding.place()));
 
         // Further new differences in one step mostly have the same cause.
         let (new, known): (Vec<_>, Vec<_>) = findings.partition(Finding::is_new);

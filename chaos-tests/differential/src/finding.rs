@@ -86,6 +86,12 @@ impl Finding {
         self.reason.is_none()
     }
 
+    /// The field that differs, or the whole detail if the finding is about no field.
+    pub(crate) fn place(&self) -> &str {
+        let is_about_field = matches!(self.class, Class::Stored | Class::Response);
+        self.detail.split_once(" is ").filter(|_| is_about_field).map_or(&self.detail, |(place, _)| place)
+    }
+
     /// Findings with the same signature probably have the same cause.
     pub(crate) fn signature(&self) -> (Class, String) {
         let (_, detail) = self.detail.split_once(": ").unwrap_or_default();
