@@ -25,9 +25,9 @@
   request: fieldManager=applier
   reason: In a server-side apply, null removes a custom resource's field (docs/reference/differences.md).
 - classes: [laxer, response]
-  detail: against (406|500 content is not a list)|\.(apiVersion|kind|spec\.replicas|status\.replicas|status\.selector) is |only Kontiki lists \w*/subject$
-  request: 'Accept: application/json;as='
-  reason: Kontiki can show more responses as a table or as metadata, and shows a Scale whole.
+  detail: against (406|500 content is not a list)|\.(apiVersion|kind|spec\.replicas|status\.replicas|status\.selector) is |only Kontiki lists (mine|open|limited)/
+  request: 'Accept: (application/json;as=|text/html)'
+  reason: Kontiki responds to more Accept headers, such as for a table, for metadata, or for HTML in discovery. It shows a Scale whole.
 - classes: [laxer, stored, response]
   detail: 'Duplicate value|no more than one (CIDR|IP) for each|\.(finalizers|ownerReferences|conditions|podCIDRs) is \[.* against \['
   request: with application/strategic-merge-patch
@@ -64,7 +64,7 @@
   detail: resourceclaims/(binding|driver)
   reason: 1.37 has separate permissions for the parts of a ResourceClaim's status.
 - classes: [stricter]
-  detail: 'status\.storedVersions|expressionWarnings\[\d+\]\.fieldRef|status\.phase: Unsupported|metadata\.generateName: Invalid|^nodes: .*(preferAvoidPods|status\.addresses: Duplicate|swap\.capacity)|may not specify more than 1 volume type|must not contain more than one slash|port is not in the valid range|updates may not add a condition|target of kind Node with a valid name|must not specify other resources without subresources|storage-class\]: .*immutable|inlineVolumeSpec\.volumeAttributesClassName|^namespaces: .*status\.Phase|volumeAttributesClassName: Forbidden|^services: .*not configured on this cluster|^customresourcedefinitions: .*spec\.(names\.kind|scope): .*immutable'
+  detail: 'status\.storedVersions|expressionWarnings\[\d+\]\.fieldRef|status\.phase: Unsupported|metadata\.generateName: Invalid|^nodes: .*(preferAvoidPods|status\.addresses: Duplicate|swap\.capacity)|may not specify more than 1 volume type|must not contain more than one slash|distinguisherMethod\.type: Unsupported|port is not in the valid range|updates may not add a condition|target of kind Node with a valid name|must not specify other resources without subresources|storage-class\]: .*immutable|inlineVolumeSpec\.volumeAttributesClassName|^namespaces: .*status\.Phase|volumeAttributesClassName: Forbidden|^services: .*not configured on this cluster|^customresourcedefinitions: .*spec\.(names\.kind|scope): .*immutable'
   reason: Kubernetes stores these values although they are invalid, or checks them only on some writes.
 - classes: [stricter]
   detail: '^nodes: .*(belongs to another node|overlaps that of node|not a part of the cluster.s range)'
@@ -107,8 +107,8 @@
   detail: 'credential-id is null against|\.status\.incomplete is false against true|^serviceaccounts: \.metadata\.uid is null|\.status\.token is ".{0,40}" against|^tokenreviews: \.status\.'
   reason: Kontiki reveals less. It omits a certificate's digest, an account's UID, and the token of a dry run, and calls a node's rules complete.
 - classes: [stored, response]
-  detail: '\.status\.selector is|^customresourcedefinitions: \.metadata\.deletionGracePeriodSeconds is 0|\.metadata\.generation is \d+ against \d|current-metrics|^services: \.spec\.internalTrafficPolicy is|lastPhaseTransitionTime'
-  reason: The meaning is the same, such as of two spellings of a selector, an empty list and none, or a policy that an ExternalName lacks.
+  detail: '\.status\.selector is|^customresourcedefinitions: \.metadata\.deletionGracePeriodSeconds is 0|\.metadata\.generation is \d+ against \d|current-metrics|^pods: \.spec\.tolerations is .*"operator":"Exists"}\] against \[\{"operator":"Exists"}\]|^services: \.spec\.internalTrafficPolicy is|lastPhaseTransitionTime'
+  reason: The meaning is the same, such as of two spellings of a selector, an empty list and none, a toleration that another one covers, or a policy that an ExternalName lacks.
 - classes: [stored]
   detail: '^pods: \.(status\.conditions|metadata\.finalizers) is '
   request: eviction
@@ -132,9 +132,13 @@
   request: 'system:kube-controller-manager|system:apiserver'
   reason: The API server adds the token to the token controller's own write (docs/decisions/0026). That user may read all Secrets.
 - classes: [stored, response]
-  detail: '^\w+: \.spec\.(replicas|size) is \d+ against \d+'
+  detail: '^\w+: \.spec\.(replicas|size) is \d+ against (\d+|null)'
   request: apply-patch
-  reason: In Kubernetes, a write to a scale that changes nothing can drop the owners of the count, so a later apply resets it.
+  reason: In Kubernetes, an apply that gives up the count can reset it in more cases, such as after a write to the scale that changed nothing.
+- classes: [stored, response]
+  detail: '^certificatesigningrequests: \.metadata\.'
+  request: /approval
+  reason: An approval changes no metadata. Kubernetes lets it.
 
 # What a tenant reaches outside its namespaces.
 - classes: [escape]

@@ -38,7 +38,13 @@ pub(crate) fn compare(case: &Case, ours: &[Outcome], theirs: &[Outcome]) -> Comp
         let is_deleting = |outcome: &Outcome| outcome.stored["metadata"]["deletionTimestamp"].is_string();
         let has_diverged =
             is_allowed_once && step.is_write() && !step.dry_run || is_deleting(ours) != is_deleting(theirs);
-        if has_diverged || comparison.findings.iter().any(Finding::is_new) {
+
+        // A Binding can give a pod an invalid annotation. Kubernetes then refuses every update, whereas ours may keep it.
+        let has_annotated = step.path.contains("binding") && ours.stored["metadata"]["annotations"].is_object();
+        if has_diverged
+            || has_annotated && case.subject.contains("/pods/")
+            || comparison.findings.iter().any(Finding::is_new)
+        {
             break;
         }
     }

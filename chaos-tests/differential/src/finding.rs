@@ -94,7 +94,9 @@ impl Finding {
 
     /// Findings with the same signature probably have the same cause.
     pub(crate) fn signature(&self) -> (Class, String) {
-        let (_, detail) = self.detail.split_once(": ").unwrap_or_default();
+        // A missing route is always worded alike, so only the resource tells two of those apart.
+        let (_, without_resource) = self.detail.split_once(": ").unwrap_or_default();
+        let detail = if self.detail.contains("against 404") { &self.detail } else { without_resource };
         (self.class, PARTICULARS.replace_all(detail, "").chars().take(90).collect())
     }
 }
