@@ -116,7 +116,7 @@ RUN := compare
 differential: ## Generated requests beside kube-apiserver: make differential RUN='compare --seed 7 --requests 5000' KONTIKI=FILE
 	@$(KEEP_SUDO)
 	@tools/bootstrap compiler protoc control-plane
-	@tools/compile -p differential $(if $(KONTIKI),,-p kontiki) -p all-features --bins --profile test
+	@tools/compile -p differential $(if $(KONTIKI),,-p kontiki) -p all-features --bins --examples --profile test
 	@tools/as-root tools/isolate-test target/debug/kontiki-differential "$(or $(KONTIKI),target/debug/kontiki)" $(RUN)
 
 TARGETS :=

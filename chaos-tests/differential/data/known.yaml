@@ -25,8 +25,8 @@
   request: fieldManager=applier
   reason: In a server-side apply, null removes a custom resource's field (docs/reference/differences.md).
 - classes: [laxer, response]
-  detail: against (406|500 content is not a list)|\.(apiVersion|kind|spec\.replicas|status\.replicas|status\.selector) is |only Kontiki lists (mine|open|limited)/
-  request: 'Accept: (application/json;as=|text/html)'
+  detail: against (406|500 content is not a list|500 object does not implement)|\.(apiVersion|kind|spec\.replicas|status\.replicas|status\.selector) is |only Kontiki lists (mine|open|limited)/
+  request: 'Accept: (application/json;as=|text/html|application/vnd\.kubernetes\.protobuf)'
   reason: Kontiki responds to more Accept headers, such as for a table, for metadata, or for HTML in discovery. It shows a Scale whole.
 - classes: [laxer, stored, response]
   detail: 'Duplicate value|no more than one (CIDR|IP) for each|\.(finalizers|ownerReferences|conditions|podCIDRs) is \[.* against \['
@@ -53,8 +53,8 @@
   detail: 'against 422 \S*(\.(awsElasticBlockStore|azureDisk|azureFile|cinder|fc|flexVolume|flocker|glusterfs|persistentDisk|quobyte|storageos)\b|windowsOptions\.|user\.linux: Forbidden)|hostProcess containers'
   reason: No node can mount these volume types or runs Windows, so their fields are validated less.
 - classes: [laxer]
-  detail: '^pods: .*(may not be transitioned to non-terminated state|without support for resize|user\.linux\.\S+: Invalid value: \d{10})'
-  reason: Our agents report init containers that run again in a new sandbox, can always resize, and report any ID that an image names.
+  detail: '^pods: .*(may not be transitioned to non-terminated state|without support for resize|requestMappings\[\d+\]\.containerName: Duplicate|user\.linux\.\S+: Invalid value: \d{10})'
+  reason: Our agents report init containers that run again in a new sandbox, can always resize, and report any ID that an image names. A claim's mappings may repeat a container.
 
 # Kontiki refuses more.
 - classes: [stricter]
