@@ -16,6 +16,7 @@ mod csi_failover;
 mod differential;
 mod fairness;
 mod flawed_applications;
+mod guides;
 mod gvisor;
 mod harmless;
 mod helm;

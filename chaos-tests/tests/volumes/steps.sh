@@ -16,10 +16,17 @@ print_page() {
 }
 
 # Runs such a block in this shell. Inside a condition, only the failure of its last command counts.
+# A block with prompts is also held to the output that it shows: see ../guides/README.md.
 run_page() {
-	local commands
+	local commands prompt='^[a-z0-9]*\$ '
 	commands=$(print_page "$@") || return
-	eval "$commands"
+	if [[ $commands =~ $prompt ]]; then
+		# shellcheck source=chaos-tests/tests/guides/console.sh
+		. "${BASH_SOURCE[0]%/*}/../guides/console.sh"
+		run_console "$@"
+	else
+		eval "$commands"
+	fi
 }
 
 # same ACTUAL EXPECTED

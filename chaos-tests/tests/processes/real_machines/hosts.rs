@@ -111,14 +111,26 @@ impl Host {
 
     /// Runs a shell script as root in /root, up to its first failure.
     pub(super) fn run(&self, script: &str) -> Said {
-        let (pid, dir) = (self.holder.id(), self.dir.path());
-        let path = format!("{}/bin:{}", dir.display(), std::env::var("PATH").expect("a PATH"));
-        let mut command = Command::new("nsenter");
-        command.env_clear().env("PATH", path).env("HOME", "/root");
-        // All machines share the kernel's cgroups.
-        command.env("KONTIKI_CGROUP_ROOT", dir.file_name().expect("a name"));
-        command.args([format!("--target={pid}"), format!("--pid=/proc/{pid}/ns/pid_for_children")]);
-        run(command.args(["--net", "--mount", "--uts", "bash", "-ec"]).arg(format!("cd /root\n{script}")))
+        run(Command::new("env").args(self.shell()).arg(format!("cd /root\n{script}")))
+    }
+
+    /// The arguments with which `env` runs a script on this machine.
+    pub(super) fn shell(&self) -> Vec<String> {
+        let pid = self.holder.id();
+        let dir = self.dir.path();
+        let mut arguments = vec![
+            "--ignore-environment".to_owned(),
+            "HOME=/root".to_owned(),
+            format!("PATH={}/bin:{}", dir.display(), std::env::var("PATH").expect("a PATH")),
+            format!("UPDATE_EXPECT={}", std::env::var("UPDATE_EXPECT").unwrap_or_default()),
+            // All machines share the kernel's cgroups.
+            format!("KONTIKI_CGROUP_ROOT={}", dir.file_name().expect("a name").display()),
+            "nsenter".to_owned(),
+            format!("--target={pid}"),
+            format!("--pid=/proc/{pid}/ns/pid_for_children"),
+        ];
+        arguments.extend(["--net", "--mount", "--uts", "bash", "-ec"].map(str::to_owned));
+        arguments
     }
 
     #[track_caller]
