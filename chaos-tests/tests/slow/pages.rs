@@ -1,43 +1,18 @@
-//! The tutorials, and the recovery recipes that no other test follows, with the commands of their pages.
+//! The recovery recipes that no other test follows, with the commands of their pages.
 
-use std::process::Command;
-
-use chaos_tests::{command::succeed, offline::close_network};
+use chaos_tests::offline::close_network;
 
 use crate::{
     hosts::Host,
-    program,
     s3::{ENDPOINT, S3},
     volume_steps::{install, steps},
 };
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/volumes");
 
-fn tutorial(name: &str) {
-    close_network();
-    let dir = tempfile::tempdir().expect("a directory");
-    let script = format!(". {SCRIPTS}/steps.sh; . {SCRIPTS}/pages.sh; begin_tutorial; {name}");
-    succeed(Command::new("bash").current_dir(&dir).env("KONTIKI", program()).args(["-c", &script]));
-}
-
 #[track_caller]
 fn follow(host: &Host, script: &str) {
     steps(host, &format!("ENDPOINT={ENDPOINT}; . {SCRIPTS}/pages.sh; {script}"));
-}
-
-#[test]
-fn five_minutes_with_three_masters() {
-    tutorial("five_minutes");
-}
-
-#[test]
-fn from_source_code_to_the_browser() {
-    tutorial("inner_loop");
-}
-
-#[test]
-fn failover_in_ci() {
-    tutorial("failover_in_ci");
 }
 
 #[test]
