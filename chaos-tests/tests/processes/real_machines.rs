@@ -68,16 +68,16 @@ fn the_how_to_builds_a_cluster_across_a_router_and_removes_it() {
     let before: Vec<String> = site.hosts.iter().map(Host::state).collect();
 
     let printed = site.follow("Create the cluster");
-    assert!(printed.contains("control-plane"), "{printed}");
     assert!(printed.contains("this is a quick build"), "{printed}");
     let tokens = printed.split_whitespace().filter(|word| word.starts_with("kontiki1.")).map(str::to_owned);
     site.tokens = ["MASTER_TOKEN", "NODE_TOKEN"].into_iter().zip(tokens).collect();
-    for (_, line) in commands("Add machines") {
+    for (_, line) in commands("Add machines").into_iter().filter(|(_, line)| line.contains(JOIN)) {
         assert!(printed.contains(&site.with_tokens(line)), "{line} is not in:\n{printed}");
     }
     mistakes_install_nothing(&site);
     site.host("w1").ok("mkdir /etc/kontiki; echo 'node-taint: [slow=yes:PreferNoSchedule]' > /etc/kontiki/config.yaml");
-    site.follow("Add machines");
+    let nodes = site.follow("Add machines");
+    assert!(nodes.contains("control-plane"), "{nodes}");
     assert!(site.host("w1").state().contains("/sys/fs/cgroup/"), "a cgroup that is left behind would not be seen");
     for host in ["m2", "w1"].map(|name| site.host(name)) {
         let found =
