@@ -42,10 +42,11 @@ fn a_load_balancer_is_reached_from_outside_and_moves_without_the_masters() {
     shows(&kubectl, "get service web -o jsonpath=({.status.loadBalancer.ingress}{.status.conditions})", "()");
 }
 
-/// Runs the first block of commands of a page. Its last line is repeated until it prints `expected`.
+/// Runs the commands of a page's first transcript. Those from `ADDRESS=` on are repeated until they print `expected`.
 fn follow(cluster: &Cluster, page: &str, expected: &str) {
-    let block = page.split("```\n").nth(1).expect("the page has an example");
-    let (setup, last) = block.trim_end().rsplit_once('\n').expect("several commands");
+    let block = page.split("```").find_map(|block| block.strip_prefix("console\n")).expect("the page has an example");
+    let commands = Vec::from_iter(block.lines().filter_map(|line| line.strip_prefix("$ "))).join("\n");
+    let (setup, request) = commands.split_at(commands.find("ADDRESS=").expect("the example looks up an address"));
     let shell = |script: &str| {
         let mut command = Command::new("timeout");
         command.args(["60", "sh", "-ec", script]).env("no_proxy", "*");
@@ -54,7 +55,7 @@ fn follow(cluster: &Cluster, page: &str, expected: &str) {
     };
     succeed(&mut shell(setup));
     eventually_blocking(TIMEOUT, || {
-        let said = run(&mut shell(last));
+        let said = run(&mut shell(request));
         if said.out.contains(expected) { Ok(()) } else { Err(said.all()) }
     });
 }

@@ -1,0 +1,4 @@
+# shellcheck shell=bash
+# Machines: m1
+
+run_page how-to/cloud-provider '--cloud-provider external'
