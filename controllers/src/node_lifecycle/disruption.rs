@@ -31,8 +31,10 @@ const SMALL_ZONE_MAX: usize = 50;
 /// `--unhealthy-zone-threshold`.
 const UNHEALTHY_PERCENT: usize = 55;
 const UNHEALTHY_MIN: usize = 3;
-/// The time to boot, in grace periods. It comes to the 300 s for which Kubernetes' pods tolerate a lost node.
+/// The time to boot, in grace periods.
 const BOOT_PERIODS: u32 = 30;
+/// Kubernetes' pods tolerate a lost node for this long, so a longer grace period does not extend the time to boot.
+const BOOT_TIME_MAX: Duration = Duration::from_secs(300);
 /// The message of the Ready condition of a node that may have lost power together with the masters. Later leaders read it.
 pub(super) const NOT_BACK: &str = "Kubelet has not posted node status since the control plane started.";
 /// Nodes with this label are evicted from like others, but not counted.
@@ -119,7 +121,8 @@ impl View<'_> {
         // A node that has joined since is a replacement.
         let is_new = first_back.metadata.creation_timestamp.as_ref().is_some_and(|created| created.0 >= lost);
         let returned = transition(first_back).filter(|returned| *returned > lost).or(with_masters.then_some(lost));
-        !is_new && returned.is_some_and(|returned| self.distance(returned) < self.grace * BOOT_PERIODS)
+        let boot_time = BOOT_TIME_MAX.min(self.grace * BOOT_PERIODS);
+        !is_new && returned.is_some_and(|returned| self.distance(returned) < boot_time)
     }
 
     /// The time between two taints in a zone; `None` when evictions stop.

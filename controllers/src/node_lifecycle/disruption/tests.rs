@@ -42,9 +42,13 @@ fn node(name: usize, zone: usize, letter: char) -> Observed {
 
 /// `+N` and `-N`: the node at position N gains or loses its NoExecute taint.
 fn decide_after(watching_for: Duration, cluster: &str) -> String {
+    decide_with(GRACE, watching_for, cluster)
+}
+
+fn decide_with(grace: Duration, watching_for: Duration, cluster: &str) -> String {
     let letters = cluster.split(' ').enumerate().flat_map(|(zone, nodes)| nodes.chars().map(move |node| (zone, node)));
     let nodes: Vec<_> = letters.enumerate().map(|(name, (zone, letter))| node(name, zone, letter)).collect();
-    let plan = reconcile(&View { nodes: &nodes, watching_for, grace: GRACE, now: NOW.parse().unwrap() });
+    let plan = reconcile(&View { nodes: &nodes, watching_for, grace, now: NOW.parse().unwrap() });
     let acts = plan.steps.iter().flat_map(|step| &step.acts).map(|act| {
         let Action::Patch { key, patch, .. } = &act.action else { panic!("{}", act.action) };
         assert!(patch.to_string().contains("NoSchedule"), "{patch}");
@@ -101,4 +105,11 @@ fn after_an_outage_of_the_site_nodes_get_time_to_boot_while_at_most_half_are_bac
     check(&[("rmm", "wait 5s"), ("r m m", "wait 5s"), ("rm", "wait 5s"), ("rMM", "+1"), ("rrm", "+2")]);
     check(&[("auu", "wait 5s"), ("ann", "wait 5s"), ("aMM", "wait 5s"), ("Auu", "+1"), ("aau", "+2")]);
     check(&[("ju", "+1"), ("rauu", "+2"), ("rmu", "+2 wait 5s")]);
+}
+
+#[test]
+fn a_longer_grace_period_does_not_extend_the_time_to_boot() {
+    let decide = |cluster| decide_with(Duration::from_secs(50), Duration::from_secs(3600), cluster);
+    assert_eq!(decide("rMM"), "+1");
+    assert!(decide("rmm").starts_with("wait"));
 }
