@@ -15,7 +15,7 @@ export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER := tools/as-root
 export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER := tools/as-root
 endif
 # Asks for sudo's password at the start, and not again while make runs.
-KEEP_SUDO := tools/keep-sudo $$PPID
+KEEP_SUDO := tools/install/keep-sudo $$PPID
 # The benchmarks run kubectl, and sudo resets the PATH.
 BENCH := $(SUDO) env "PATH=$(CURDIR)/target/tools/bin:$(PATH):/usr/sbin:/sbin"
 # The stages that `make test-slow` runs; by default, all.
@@ -24,35 +24,37 @@ STAGES :=
 BUILD := release
 # A plain `cargo build` leaves the dashboard out if it cannot be built. Here that is an error.
 export KONTIKI_REQUIRE_UI := 1
-SCRIPTS := $(addprefix tools/,as-root bootstrap build-release cargo-arm64 check check-arm64 cluster compile compile-nothing container-image container-test \
-	debian-apt dependencies dist fuzz gate helm-image image-archives.sh install-programs isolate-test keep-sudo link-static make-fixtures no-warnings package release \
-	run-tests rustc-wrapper stack-images stock storage-test systemd-test test-images test-slow ui vm-accelerator vm-arm64 vm-image vm-suite vm-test wireguard-test) \
-	$(wildcard tools/fixtures/* chaos-tests/tests/node/*.sh chaos-tests/tests/node/world/*.sh) $(addprefix packaging/,container/entrypoint container/kubeconfig container/test debian/postinst debian/postrm debian/prerm test/arm64 test/run) \
+TOOLS := $(filter-out %.md %.mk $(patsubst %/,%,$(wildcard tools/*/)),$(wildcard tools/* tools/*/*))
+PYTHON_TOOLS := $(addprefix tools/,docs list-interface record-api record-demo test/affected test/cpu-time test/gate-report)
+# These two are older than the checks of Python.
+UNCHECKED_TOOLS := tools/record-scheduler tools/volume-scenarios
+SCRIPTS := $(filter-out $(PYTHON_TOOLS) $(UNCHECKED_TOOLS),$(TOOLS)) \
+	$(wildcard chaos-tests/tests/guides/*.sh chaos-tests/tests/node/*.sh chaos-tests/tests/node/world/*.sh) $(addprefix packaging/,container/entrypoint container/kubeconfig container/test debian/postinst debian/postrm debian/prerm test/arm64 test/run) \
 	$(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
-PYTHON_SCRIPTS := bench/instructions.py $(wildcard bench/sick_machines/*.py) tools/affected tools/docs tools/gate-report tools/list-interface tools/record-api testing/fixtures/device-plugin
+PYTHON_SCRIPTS := bench/instructions.py $(wildcard bench/sick_machines/*.py) $(PYTHON_TOOLS) chaos-tests/tests/guides/transcript.py testing/fixtures/device-plugin
 
 .PHONY: up down status check test test-slow list-slow lint lint-rust lint-format lint-ui lint-scripts lint-licences \
 	bench build dist profile release docs chaos differential fuzz advisories soak evidence annotations descriptions grpc
 
 up: ## Start three masters and two workers on this machine, from a quick build unless the optimised one is up to date.
-	@tools/cluster up "$(KONTIKI)"
+	@tools/build/cluster up "$(KONTIKI)"
 
 down: ## End them; nothing is left behind.
-	@tools/cluster down "$(KONTIKI)"
+	@tools/build/cluster down "$(KONTIKI)"
 
 status: ## Masters, nodes and pods in one table.
-	@tools/cluster status "$(KONTIKI)"
+	@tools/build/cluster status "$(KONTIKI)"
 
 build: ## Build the optimised target/release/kontiki.
-	@tools/cluster build "$(KONTIKI)"
+	@tools/build/cluster build "$(KONTIKI)"
 
 dist: ## Build the static, fully optimised program, its tarball and its .deb in target/dist.
 	@tools/bootstrap build
-	@tools/dist
+	@tools/build/dist
 
 profile: ## The same, guided by a profile of the benchmarks; compiles twice, which takes about an hour.
 	@tools/bootstrap bench
-	@tools/dist profile
+	@tools/build/dist profile
 
 release: ## Build the programs, packages and image for x86-64 and arm64 in target/assets; compiles three times.
 	@tools/bootstrap release
@@ -66,25 +68,25 @@ docs: ## Build the manual as a site, and check its links.
 check test: export PROPTEST_RNG_SEED ?= 1
 check: ## Lint and test what differs from main, and what depends on it: make check SINCE=HEAD CLUSTERS=no
 	@$(KEEP_SUDO)
-	@tools/check
+	@tools/test/check
 
 test: ## Lint and tests, with the time of each stage; asks for root where hosts are network namespaces.
 	@$(KEEP_SUDO)
 	@tools/gate
 
 test-slow: ## The tests that need a VM, Kubernetes' own kubelet or minutes of waiting; resumes: make test-slow STAGES='faults vm' AGAIN=1
-	@tools/test-slow $(if $(AGAIN),--again) $(STAGES)
+	@tools/test/test-slow $(if $(AGAIN),--again) $(STAGES)
 
 list-slow: ## The stages of test-slow, and when each last passed.
-	@tools/test-slow --list $(STAGES)
+	@tools/test/test-slow --list $(STAGES)
 
 lint: ## Format, clippy, shellcheck, actionlint, ruff, mypy, ESLint, tsc, licences; the tidy tests are among the tests.
 	@tools/bootstrap lint
-	@tools/compile --workspace --lib --bins --tests --profile test
+	@tools/build/compile --workspace --lib --bins --tests --profile test
 	@$(MAKE) --no-print-directory --jobs=2 --keep-going --output-sync lint-rust lint-format lint-ui lint-scripts lint-licences
 
 lint-rust:
-	tools/no-warnings --workspace --lib --bins --tests
+	tools/build/no-warnings --workspace --lib --bins --tests
 
 lint-format:
 	cargo fmt --all --check
@@ -116,15 +118,15 @@ RUN := compare
 differential: ## Generated requests beside kube-apiserver: make differential RUN='compare --seed 7 --requests 5000' KONTIKI=FILE
 	@$(KEEP_SUDO)
 	@tools/bootstrap compiler protoc control-plane
-	@tools/compile -p differential $(if $(KONTIKI),,-p kontiki) -p all-features --bins --examples --profile test
-	@tools/as-root tools/isolate-test target/debug/kontiki-differential "$(or $(KONTIKI),target/debug/kontiki)" $(RUN)
+	@tools/build/compile -p differential $(if $(KONTIKI),,-p kontiki) -p all-features --bins --examples --profile test
+	@tools/as-root tools/test/isolate-test target/debug/kontiki-differential "$(or $(KONTIKI),target/debug/kontiki)" $(RUN)
 
 TARGETS :=
 fuzz: MINUTES := 10
 fuzz: ## Our own parsers under libFuzzer, with a cap on memory; the minutes are for each target: make fuzz MINUTES=60 TARGETS='layers proxy'
 	@$(KEEP_SUDO)
 	@tools/bootstrap fuzz
-	@tools/fuzz $(MINUTES) $(TARGETS)
+	@tools/test/fuzz $(MINUTES) $(TARGETS)
 
 advisories: ## Look up the Rust dependencies in the RustSec database, which is fetched from GitHub.
 	@tools/bootstrap advisories
@@ -134,13 +136,13 @@ MINUTES := 120
 soak: ## Create and delete namespaces, pods, claims and CRDs; fails if a master or an agent keeps growing: make soak MINUTES=480
 	@$(KEEP_SUDO)
 	@tools/bootstrap bench
-	tools/compile --release -p kontiki -p bench --bins
+	tools/build/compile --release -p kontiki -p bench --bins
 	@$(BENCH) target/release/kontiki-bench-soak --kontiki target/release/kontiki --minutes $(MINUTES)
 
 evidence: ## Regenerate the figures of docs/explanation/evidence.md: 1,000 seeds, every fault, a hundred leader kills.
 	@$(KEEP_SUDO)
 	@tools/bootstrap test
-	@tools/evidence
+	@tools/test/evidence
 
 annotations: ## Regenerate the tables of docs/reference/annotations.md.
 	UPDATE_EXPECT=1 cargo test --locked -p api -p all-features --lib the_reference_page
@@ -155,9 +157,9 @@ bench: ## Figures beside etcd, kube-apiserver and the kubelet, as in docs/explan
 	@$(KEEP_SUDO)
 	@tools/bootstrap bench
 ifeq ($(BUILD),dist)
-	@tools/dist benchmarks
+	@tools/build/dist benchmarks
 else
-	tools/compile --release -p kontiki -p bench --bins
+	tools/build/compile --release -p kontiki -p bench --bins
 endif
 	@echo "Figures of the $(BUILD) build."
 	@$(BENCH) target/$(BUILD)/kontiki-bench --kontiki target/$(BUILD)/kontiki

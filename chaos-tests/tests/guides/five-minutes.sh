@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 
-run_page tutorials/five-minutes 'export KUBECONFIG=$PWD'
+run_page tutorials/five-minutes '$ export KUBECONFIG'
 run_page tutorials/five-minutes '$ kubectl create deployment'
 run_page tutorials/five-minutes 'chaos kill leader'
 has deployment/web '.status.updatedReplicas} {..image' '4 kontiki.io/demo:2'

@@ -200,7 +200,7 @@ impl Prometheus {
         let mut command = Command::new(program);
         command.current_dir(&dir).args(["--config.file=prometheus.json", "--web.listen-address", ADDRESS]);
         command.arg("--log.level=warn");
-        let process = command.spawn().expect("Prometheus is missing: run `tools/install-programs prometheus`");
+        let process = command.spawn().expect("Prometheus is missing: run `tools/install/install-programs prometheus`");
         let prometheus = Self { process, untried };
         // The shortened rules would fire before the first scrape.
         prometheus.has(&format!("sum(up) == {}", 3 + 3 * nodes.len()));

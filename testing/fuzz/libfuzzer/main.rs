@@ -1,6 +1,6 @@
 //! Runs the target that `KONTIKI_FUZZ_TARGET` names, and writes its seeds to the directory `KONTIKI_FUZZ_CORPUS` first.
 //!
-//! One program serves all targets, because each would take as long to link. tools/fuzz starts it.
+//! One program serves all targets, because each would take as long to link. tools/test/fuzz starts it.
 
 #![no_main]
 

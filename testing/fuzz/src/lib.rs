@@ -35,7 +35,7 @@ pub struct Target {
     parsers: &'static [Parser],
 }
 
-/// All of them. tools/fuzz reads their names from this file. `layers` needs root.
+/// All of them. tools/test/fuzz reads their names from this file. `layers` needs root.
 pub const TARGETS: [&Target; 7] = [
     &Target { name: "layers", parsers: &[layers::SCRIPTS, layers::STREAMS] },
     &Target { name: "images", parsers: &[layers::ENTRIES, layers::HEADERS, accounts::USERS] },

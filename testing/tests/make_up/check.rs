@@ -9,7 +9,7 @@ fn committed() -> Checkout {
     checkout.write("apart/tests/page.rs", r#"const PAGE: &str = include_str!("../../docs/page.md");"#);
     checkout.write("base/src/advice.rs", r#"const ADVICE: &str = "see ADVICE.md";"#);
     checkout.write(".gitignore", "calls\ntarget\n");
-    checkout.sh("mv bin/run-tests tools && cp tools/bootstrap tools/no-warnings");
+    checkout.sh("mv bin/run-tests tools && cp tools/bootstrap tools/build/no-warnings");
     checkout.sh("ln -s \"$(python3 -c 'import sys; print(sys.executable)')\" system/python3");
     checkout.sh("git init -qb main && git config user.name test && git config user.email test@example.com");
     checkout.sh("git add . && git commit -qm first && git checkout -qb work");

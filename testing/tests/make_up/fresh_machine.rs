@@ -124,7 +124,7 @@ fn nextest_comes_from_the_first_source_that_has_it() {
     checkout
         .script("cargo", &format!("[ $1 = install ] || exec echo cargo 999.0.0\n{}", installer("--root", "source")));
     // Nothing is compiled for a run that fails anyway.
-    let said = checkout.run("tools/install-programs", &["cargo-nextest", "weed"]).unwrap_err();
+    let said = checkout.run("tools/install/install-programs", &["cargo-nextest", "weed"]).unwrap_err();
     assert!(said.contains("at target/tools/bin/weed") && !said.contains("compiling"), "{said}");
     assert_eq!(installed(), "source\n");
     checkout.sh("echo makers >given/cargo-nextest && tar -czf served given");

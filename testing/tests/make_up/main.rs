@@ -66,7 +66,7 @@ impl Checkout {
             checkout.script(name, "");
         }
         checkout.script("df", "echo Avail; echo 99000");
-        checkout.sh("sed -i s,/proc/meminfo,meminfo, tools/compile && sed -i s,/run/systemd/,, tools/bootstrap");
+        checkout.sh("sed -i s,/proc/meminfo,meminfo, tools/build/compile && sed -i s,/run/systemd/,, tools/bootstrap");
         checkout.set_memory(99000);
         checkout.script("id", "echo 1000");
         checkout.script("kubectl", r#"echo '"minor": "34"'"#);
@@ -250,11 +250,11 @@ fn a_damaged_file_is_refused() {
 fn dist_compiles_only_the_program_and_only_once() {
     let checkout = Checkout::new();
     checkout.script("cargo", &CARGO.replace("target/debug", "target/dist"));
-    contains(&checkout.run("tools/dist", &["benchmarks"]).unwrap_err(), &["run make dist"]);
+    contains(&checkout.run("tools/build/dist", &["benchmarks"]).unwrap_err(), &["run make dist"]);
     checkout.sh("mkdir -p kontiki/src && install -D given/kontiki target/dist/kontiki-bench");
     contains(&checkout.make(&["dist"]).unwrap(), &["SHA256SUMS", ".tar.gz", ".deb"]);
     assert_eq!(checkout.calls(), "cargo build --profile dist --locked -p kontiki --bin kontiki\n");
-    checkout.run("tools/dist", &["benchmarks"]).unwrap();
+    checkout.run("tools/build/dist", &["benchmarks"]).unwrap();
     assert_eq!(checkout.calls(), "cargo build --profile dist --locked -p bench --bins\n");
 }
 

@@ -135,7 +135,7 @@ fn a_release_has_both_architectures_and_a_checksum_for_every_file() {
     checkout.script("container-image", r#"touch "$2" && echo packages"#);
     checkout.sh(&format!("cc -static '-DVERSION=\"{VERSION}\"' main.c -o amd64"));
     checkout.alter("amd64", "arm64", |bytes| bytes[18] = 183);
-    checkout.sh("chmod +x arm64 && mv bin/dependencies bin/container-image tools");
+    checkout.sh("chmod +x arm64 && mv bin/dependencies bin/container-image tools/build");
 
     contains(&release("given/kontiki", "arm64").unwrap_err(), &["linked dynamically"]);
     contains(&release("arm64", "amd64").unwrap_err(), &["is not kontiki", "for amd64"]);

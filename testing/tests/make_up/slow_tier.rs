@@ -13,7 +13,8 @@ fn repository() -> (Checkout, String) {
         checkout.script(tool, &format!("{record}\n[ ! -e bin/after-{tool} ] || after-{tool}"));
         checkout.sh(&format!("mv bin/{tool} tools"));
     }
-    checkout.sh("echo '#!/bin/sh' | tee tools/container-test tools/vm-arm64 tools/vm-suite");
+    checkout.sh("mv tools/check-arm64 tools/build");
+    checkout.sh("echo '#!/bin/sh' | tee tools/test/container-test tools/vm/vm-arm64 tools/vm/vm-suite");
     checkout.script("cargo", "echo cargo >>~/calls && install -D ~/given/kontiki target/debug/kontiki");
     checkout.sh(&format!("printf '/%s\\n' bin system calls text target .cache >.gitignore && git init -q && {COMMIT}"));
     let release = checkout.sh("git rev-parse --short=8 HEAD").trim().to_owned();
@@ -31,8 +32,10 @@ fn run(checkout: &Checkout, variables: &[&str]) -> String {
 #[test]
 fn a_run_goes_on_after_a_failure_and_the_next_repeats_only_that() {
     let (checkout, commit) = repository();
-    // The stage `machines` builds this release.
-    checkout.sh("git update-ref refs/tags/8b1dca0d HEAD && mkdir testing/fixtures/8b1dca0d");
+    // The stages `machines` and `guides` build these releases.
+    for release in ["8b1dca0d", "2e538b19"] {
+        checkout.sh(&format!("git update-ref refs/tags/{release} HEAD && mkdir testing/fixtures/{release}"));
+    }
     checkout.script("after-vm-test", "false");
     contains(&checkout.make(&["test-slow"]).unwrap_err(), &["== arm64", "FAILED", "STAGES='vm-runtime'"]);
     let calls = checkout.calls();
@@ -104,6 +107,6 @@ fn kvm_is_used_only_if_it_boots_the_kernel() {
     let denied = "echo Could not access KVM kernel module: Permission denied >&2; exit 1";
     for (qemu, choice) in [("echo VFS: Unable to mount root fs", "kvm\n"), ("true", "tcg\n"), (denied, "tcg\n")] {
         checkout.script("qemu-system-x86_64", qemu);
-        assert_eq!(checkout.sh("PATH=bin:$PATH tools/vm-accelerator kernel"), choice, "{qemu}");
+        assert_eq!(checkout.sh("PATH=bin:$PATH tools/vm/vm-accelerator kernel"), choice, "{qemu}");
     }
 }

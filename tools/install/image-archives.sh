@@ -2,12 +2,12 @@
 # Each archive is an OCI layout with uncompressed layers, plus the manifest.json of `docker save`.
 # Packages are only unpacked: no maintainer script runs, and root is not needed.
 
-tools=$(dirname "$(realpath "$0")")
+tools=$(realpath "$(dirname "${BASH_SOURCE[0]}")/..")
 
 # begin DIRECTORY: exits if target/tools/DIRECTORY is up to date with the scripts. Otherwise it enters a temporary directory.
 begin() {
 	out=$tools/../target/tools/$1
-	stamp=$(cat "$0" "${BASH_SOURCE[0]}" "$tools/install-programs" | sha256sum)
+	stamp=$(cat "$0" "${BASH_SOURCE[0]}" "$tools/install/install-programs" | sha256sum)
 	[ "$(cat "$out/built" 2>/dev/null)" != "$stamp" ] || exit 0
 	command -v apt-get >/dev/null || { echo "the test images are made from Debian's packages, and apt-get is missing" >&2; exit 1; }
 	echo "building target/tools/$1"
@@ -32,7 +32,7 @@ unused='adduser|debconf|e2fsprogs|init-system-helpers|libllvm.*|libz3.*|locales.
 
 # resolve LAYER PACKAGE...: writes the packages and their dependencies to LAYER.list.
 resolve() {
-	"$tools/debian-apt" apt-get --simulate --no-install-recommends install "${@:2}" |
+	"$tools/install/debian-apt" apt-get --simulate --no-install-recommends install "${@:2}" |
 		awk '$1 == "Inst" { print $2 }' | grep -Evx "$unused" | sort >"$1.list"
 }
 
@@ -123,5 +123,5 @@ without_perl() {
 
 # download PACKAGE...: downloads these packages and those of every list.
 download() {
-	sort -u ./*.list | (cd debs && xargs "$tools/debian-apt" apt-get download -qq "$@")
+	sort -u ./*.list | (cd debs && xargs "$tools/install/debian-apt" apt-get download -qq "$@")
 }
