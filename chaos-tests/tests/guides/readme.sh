@@ -1,0 +1,4 @@
+# shellcheck shell=bash
+
+make up
+run_page ../README 'chaos kill leader'
