@@ -68,7 +68,7 @@ fn a_lost_site_is_rebuilt_from_s3_and_the_recovery_key() {
     mistakes_change_nothing(&new, &restore, &safe);
     let started = Instant::now();
     let actual = format!("https://s3.example.com {ENDPOINT} recovery.key {safe}/key /etc/kontiki/s3 {safe}/s3");
-    let recipe = "run_page how-to/back-up-and-restore 's3 --take-over' --take-over '--take-over --replace-nodes 3'";
+    let recipe = "run_page how-to/back-up-and-restore '--replace-nodes 3'";
     let printed = steps(&new, &format!("{recipe} {actual}"));
     let served = started.elapsed();
     assert_eq!(new.ok(OBJECTS), objects);

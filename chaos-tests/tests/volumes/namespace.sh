@@ -122,7 +122,8 @@ a_deleted_namespace_returns() {
 
 	no_backup_is_chosen_in_doubt
 	a_restore_loses_its_request
-	run_page how-to/restore-a-namespace '--dry-run' sudo 'timeout 150'
+	restore --dry-run
+	restore
 	the_shop_is_open
 	eventually prints bare 'cat /v/note' newer
 	same "$(field service/db '.spec.clusterIP}:{.spec.ports[0].nodePort')" "$address:30080"

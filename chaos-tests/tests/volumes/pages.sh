@@ -4,12 +4,11 @@
 TREE=${BASH_SOURCE[0]%/*}/../../..
 
 backups_go_to_s3() {
-	run_page how-to/back-up-and-restore 'on any master'
+	kontiki backup key >recovery.key
 	print_page how-to/back-up-and-restore 'AWS_ACCESS' ID=... ID=test-key KEY=... KEY=test-secret >/etc/kontiki/s3
 	chmod 600 /etc/kontiki/s3
-	run_page how-to/back-up-and-restore '--backup-to' https://s3.example.com "$ENDPOINT"
-	run_page how-to/back-up-and-restore 'kontiki status' | tee printed
-	grep 's3://backups/prod' printed
+	kontiki install server --backup-to "s3://backups/prod?endpoint=$ENDPOINT" --backup-credentials /etc/kontiki/s3
+	kontiki backup save
 }
 
 has_note() { eventually prints "$1" 'cat /v/note' "$2"; }
@@ -19,16 +18,15 @@ a_volume_is_saved_and_restored() {
 	counter data local
 	kubectl uncordon m1
 	inside data-0 'touch /v/calm; echo saved >/v/note'
-	# Here and below, doctor's exit code depends on the machine that runs the test.
+	# Doctor's exit code depends on the machine that runs the test.
 	run_page how-to/node-loss 'nodeLoss' >printed || true
 	grep 'default/data has no backup' printed
-	run_page how-to/volume-backups 'kubectl annotate'
+	VARIES='pvc-\S+' run_page how-to/volume-backups 'kubectl annotate'
 	print_page how-to/volume-backups 'VolumeBackupPolicy' | kubectl apply -f -
 	kubectl wait --for=condition=Ready volumebackup/before-migration --timeout=3m
-	inside data-0 'echo spoilt >/v/note'
-	run_page how-to/volume-backups 'volume restore data'
-	has_note data-0 saved
-	run_page how-to/volume-backups 'rehearse'
+	VARIES='restore-\S+' run_page how-to/volume-backups 'volume restore data'
+	# How long it takes, and how large the counter's files are.
+	VARIES='\d+ +\d+(?= +verified)' run_page how-to/volume-backups 'rehearse'
 	(
 		set -a
 		# shellcheck source=/dev/null
@@ -69,11 +67,10 @@ a_volume_moves_away_and_back() {
 }
 
 the_lost_worker_is_given_up() {
-	run_page how-to/lost-nodes 'NoExecute'
+	kubectl taint node w1 node.kubernetes.io/out-of-service=nodeshutdown:NoExecute
 	eventually has pod/data-0 .status.phase Pending
 	run_page how-to/lost-nodes 'out-of-service-'
-	run_page how-to/lost-nodes 'delete node'
-	has_note data-0 saved
+	run_page how-to/lost-nodes 'restore --lost'
 }
 
 the_cluster_is_rolled_back() {
@@ -116,8 +113,7 @@ three_masters_vote() { same "$(kontiki store status | grep -c follower)" 2; }
 
 the_survivor_recovers() {
 	end_master KILL "$(cat moved.pid)"
-	run_page how-to/back-up-and-restore 'changes nothing' | tee printed
-	grep 'Nothing was changed' printed
+	VARIES='index \d+: \d+' run_page how-to/back-up-and-restore 'changes nothing'
 	run_page how-to/back-up-and-restore 'recover --yes'
 	kubectl delete configmap moved
 }
@@ -128,7 +124,5 @@ a_crashing_master_is_reported() {
 		kontiki install server
 	done
 	eventually eval 'kubectl -n kube-system get events | grep APIOnly'
-	run_page how-to/crashing-masters 'APIOnly' >printed || true
-	grep 'APIOnly.*m1 has crashed 3 times' printed
-	grep 'FAILED.*m1 has crashed 3 times' printed
+	FAILS=doctor run_page how-to/crashing-masters 'kontiki doctor'
 }

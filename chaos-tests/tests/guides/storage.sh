@@ -1,0 +1,5 @@
+# shellcheck shell=bash
+
+local_cluster --single
+print_page how-to/storage 'kind: PersistentVolumeClaim' >app.yaml
+VARIES='pvc-\S+' run_page how-to/storage 'apply -f app.yaml'
