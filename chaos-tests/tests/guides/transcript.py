@@ -23,8 +23,8 @@ VARYING = [
     r"kontiki1\.\S+",
     # In `kontiki status`, these are the masters' terms and indexes, and the nodes' pods.
     r"(?:(?<=leader)|(?<=follower)|(?<=learner))(?: +\d+){3}|(?<=Ready) +\d+/\d+(?= +\d+\.)",
-    r"\d{4}-?\d\d-?\d\d(?:[T -]\d\d:?\d\d(?::?\d\d)?(?:\.\d+)?Z?)?|\d\d:\d\d:\d\d",
-    r"\b[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\b|\b(?=[a-f]*\d)[0-9a-f]{8,}\b",
+    r"\b[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\b|\b[0-9a-f]{8,}\b",
+    r"\b\d{4}-?\d\d-?\d\d(?:[T -]\d\d[:-]?\d\d(?:[:-]?\d\d)?(?:\.\d+)?Z?)?\b|\d\d:\d\d:\d\d",
     r"\b\d+\.\d+\.\d+\.\d+\b",
     r"(?:-[bcdfghj-np-tv-xz24-9]{8,10})?-[bcdfghj-np-tv-xz24-9]{5}\b|-[bcdf4-9]{8,10}\b",
     r"\b(?:\d+(?:\.\d+)? ?(?:ms|µs|s|min|m|h|d))+\b",

@@ -63,7 +63,6 @@ macro_rules! guides {
 
 guides! {
     access_webhooks
-    add_a_resource
     admission_policies
     aggregated_apis
     audit
@@ -72,8 +71,6 @@ guides! {
     behind_nat
     cloud_provider
     cni
-    container
-    crashing_masters
     credentials
     custom_resources
     dashboard
@@ -87,7 +84,6 @@ guides! {
     five_minutes
     full_disk
     gateway_api
-    github_actions
     helm_charts
     history
     https
@@ -110,6 +106,7 @@ guides! {
     packages
     pod_network
     production
+    readme
     real_machines
     rebalance
     restore_a_namespace
@@ -124,12 +121,6 @@ guides! {
     upgrade
     users_and_teams
     validation_rules
-    volume_backups
     webhooks
     why
-    readme
-    extra_a
-    extra_b
-    extra_c
-    extra_d
 }

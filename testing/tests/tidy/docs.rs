@@ -1,4 +1,4 @@
-//! Checks the Markdown files: links, anchors and repository paths exist, the indexes are complete, and recipes are run.
+//! Checks the Markdown files: links, anchors and repository paths exist, and the indexes are complete.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,26 +8,14 @@ use std::{
 
 use crate::{complain, root};
 
+mod guides;
+
 const INDEX: &str = "docs/README.md";
 const DECISIONS: &str = "docs/decisions/";
 const DECISION_INDEX: &str = "docs/decisions/README.md";
 /// Pages that hold measurements only, and their maximum length.
 const SHORT_PAGES: [&str; 2] = ["docs/explanation/performance.md", "docs/explanation/evidence.md"];
 const SHORT_PAGE_LINES_MAX: usize = 180;
-/// Pages whose code blocks the tests must run, by the start of their paths below `docs`.
-const RECIPES: [&str; 9] = [
-    "tutorials/",
-    "how-to/back-up-and-restore",
-    "how-to/crashing-masters",
-    "how-to/full-disk",
-    "how-to/lost-nodes",
-    "how-to/masters",
-    "how-to/node-loss",
-    "how-to/restore-a-namespace",
-    "how-to/volume-backups",
-];
-/// On the line above a block of these pages, this begins the reason why no test runs it.
-const NOT_RUN: &str = "<!-- Not run, because ";
 
 /// Every tracked file by path, with its text if it is Markdown, Rust or shell.
 struct Tree(BTreeMap<String, String>);
@@ -199,61 +187,6 @@ fn missing_tests(tree: &Tree, page: &str) -> Vec<String> {
     let defined = |call: String| tree.files("rs").any(|(_, text)| text.contains(&call));
     let names = code_spans(tree.text(page)).filter(is_name);
     names.filter(|name| !defined(format!("fn {name}("))).map(str::to_owned).collect()
-}
-
-/// The words by which the process tests choose blocks of this page, with `run_page` or `print_page`.
-fn chosen_words<'a>(tree: &'a Tree, page: &str) -> Vec<&'a str> {
-    let call = format!("_page {page} '");
-    let tests = tree.files("rs").chain(tree.files("sh")).filter(|(name, _)| name.starts_with("chaos-tests/tests/"));
-    let lines = tests.flat_map(|(_, text)| text.lines()).filter(|line| !line.trim_start().starts_with(['#', '/']));
-    lines.filter_map(|line| line.split_once(&call)?.1.split('\'').next()).collect()
-}
-
-/// Code blocks of the recipes that no test chooses, and words that do not choose exactly one block.
-fn blocks_not_run(tree: &Tree) -> Vec<String> {
-    let mut found = Vec::new();
-    let pages = tree.files("md").filter_map(|(name, text)| Some((name.strip_prefix("docs/")?, text)));
-    for (page, text) in pages.filter(|(page, _)| RECIPES.iter().any(|start| page.starts_with(start))) {
-        let chosen = chosen_words(tree, page.trim_end_matches(".md"));
-        let parts = Vec::from_iter(text.split("```"));
-        let blocks = Vec::from_iter(parts.iter().step_by(2).zip(parts.iter().skip(1).step_by(2)));
-        for (above, block) in &blocks {
-            let has_reason = above.trim_end().lines().last().is_some_and(|line| line.contains(NOT_RUN));
-            if !has_reason && !chosen.iter().any(|words| block.contains(words)) {
-                found.push(format!("{page}: no test runs `{}`", block.lines().nth(1).unwrap_or_default().trim()));
-            }
-        }
-        for words in chosen {
-            let count = blocks.iter().filter(|(_, block)| block.contains(words)).count();
-            found.extend((count != 1).then(|| format!("{page}: {count} blocks have `{words}`")));
-        }
-        let unfenced = prose(text).filter(|line| line.starts_with("    ") || line.trim_start().starts_with("~~~"));
-        found.extend(unfenced.map(|line| format!("{page}: put `{}` between backticks", line.trim())));
-    }
-    found
-}
-
-#[test]
-fn every_block_of_a_recipe_is_run() {
-    let tree = Tree::tracked();
-    for start in RECIPES {
-        assert!(tree.files("md").any(|(name, _)| name.starts_with(&format!("docs/{start}"))), "{start} is gone");
-    }
-    let fix = format!("run each block as chaos-tests/tests/volumes/pages.sh does, or put `{NOT_RUN}... -->` above it");
-    complain(&fix, &blocks_not_run(&tree));
-}
-
-#[test]
-fn planted_blocks_that_are_not_run_are_found() {
-    let test = "run_page tutorials/a 'up'\n# run_page tutorials/a 'down'";
-    let with = |added: &str| {
-        let page = format!("```sh\nmake up\n```\n{added}");
-        blocks_not_run(&Tree::of(&[("docs/tutorials/a.md", &page), ("chaos-tests/tests/a.sh", test)]))
-    };
-    assert_eq!(with("<!-- Not run, because it is slow. -->\n```\nmake down\n```"), [""; 0]);
-    assert_eq!(with("```\nmake down\n```"), ["tutorials/a.md: no test runs `make down`"]);
-    assert_eq!(with("```\nkontiki up\n```"), ["tutorials/a.md: 2 blocks have `up`"]);
-    assert_eq!(with("\n    make down"), ["tutorials/a.md: put `make down` between backticks"]);
 }
 
 #[test]
