@@ -1,7 +1,7 @@
 //! Heartbeats in the leader's memory: they cost no log entry, nodes stay Ready while leaders change, and a fenced pod is removed
 //! only after its fence has run out.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use apimachinery::fence;
 use apiserver::{MASTERS, UserInfo};
@@ -61,7 +61,6 @@ enum Bug {
 struct Scenario {
     rng: Rng,
     cluster: Cluster,
-    masters: Masters,
     nodes: Nodes,
     user: Client,
 }
@@ -69,7 +68,8 @@ struct Scenario {
 fn run(seed: u64, story: Story, bug: Option<Bug>) -> Result<(), String> {
     in_simulated_time(seed, bug.is_some(), async {
         let rng = Rng::new(seed);
-        let masters = Masters::new(&rng, None);
+        let forgotten = (bug == Some(Bug::NewLeaderForgets)).then(Arc::default);
+        let masters = Masters::new(&rng, None).forgetting(forgotten.clone());
         let planted = (bug == Some(Bug::NoQuorum)).then_some(Planted::ReadWithoutQuorum);
         let settings = Settings { members: 3, limits: LIMITS, planted, tenant: Some(masters.tenant()) };
         let cluster = Cluster::create(&rng, settings).await;
@@ -77,12 +77,12 @@ fn run(seed: u64, story: Story, bug: Option<Bug>) -> Result<(), String> {
         until_ready(&cluster, &rng).await?;
         let user = Client::new(&cluster, rng.fork(), FIRST_WATCHER, UserInfo::new("user", [MASTERS]), "kubectl");
         let nodes = Nodes::new(&cluster, &masters, rng.fork());
-        let scenario = Scenario { rng, cluster, masters, nodes, user };
+        let scenario = Scenario { rng, cluster, nodes, user };
         scenario.start().await?;
         scenario.rest().await?;
         let others = scenario.other_nodes();
-        if bug == Some(Bug::NewLeaderForgets) {
-            scenario.masters.forget_heartbeats("n0");
+        if let Some(forgotten) = forgotten {
+            forgotten.get_or_init(|| "n0");
         }
         let last_change = scenario.lose_the_node(story).await?;
         scenario.check_removal(last_change).await?;

@@ -1,55 +1,58 @@
-//! A simulated master: API server, controllers and scheduler, assembled as in the product.
+//! A simulated master: the product's assembly of API server, controllers and scheduler, with a simulated clock.
 //!
-//! Controllers and scheduler call their own API server in process, fenced by its term. Their caches read its replica,
-//! with a delay during some faults.
+//! Faults are injected around it: the caches lag behind the replica, and a paused process makes no request.
 
 use std::{
     collections::BTreeMap,
     io,
     net::IpAddr,
-    sync::{Arc, LazyLock},
+    sync::{Arc, LazyLock, OnceLock},
     time::Duration,
 };
 
 use api::{
     env::Defect,
+    stored::StoredObject,
     surroundings::{Planted, Surroundings},
 };
-use apimachinery::node_loss::{KUBERNETES_GRACE, MISSED_AFTER};
-use apiserver::{ApiServer, Connection, Fence, NodeDialer, SourceItem, UserInfo};
+use apiserver::{ApiServer, Connection, NodeDialer};
 use async_trait::async_trait;
-use axum::body::Body;
+use clap::{Args, Command, FromArgMatches};
 use client::{Identity, Selection, Source, SourceEvent};
-use futures_util::{StreamExt, stream, stream::BoxStream};
+use controllers::{ClientFactory, caches::Renewals};
+use futures_util::{StreamExt, stream::BoxStream};
 use http::{HeaderValue, Request, header};
 use jiff::Timestamp;
+use kontiki_master::{
+    CLUSTER_CIDR, SERVICE_CIDR, ServerArgs,
+    components::{Assembly, Components},
+};
+use kontiki_pki::{
+    identity::{Master, Ports, Settings},
+    keys::Keys,
+};
 use parking_lot::Mutex;
 use rcgen::KeyPair;
 use store::world::Hold;
 use tokio::{sync::watch, time::Instant};
 use tonic::service::Routes;
-use tower::ServiceExt;
 
 use super::https::Https;
 use crate::{
     cluster::{Process, Tenant},
     network::{Net, Place},
     rng::Rng,
+    whole_stack::master::{API_PORT, AUTHORITIES, CLIENT_PORT, PEER_PORT, name},
 };
 
 /// The day on which every run begins.
 const BEGINNING: i64 = 1_900_000_000;
 /// Clocks of masters differ by up to so much either way.
 const SKEW: Duration = Duration::from_millis(1500);
-/// Short enough that a run of half a minute loses nodes and evicts their pods.
-const SHORT_TIMES: Times =
-    Times { node_grace: Duration::from_secs(8), unobserved_node_grace: None, toleration: Duration::from_secs(4) };
-/// The defaults of `kontiki server`.
-pub(crate) const PRODUCT_TIMES: Times = Times {
-    node_grace: MISSED_AFTER,
-    unobserved_node_grace: Some(KUBERNETES_GRACE),
-    toleration: Duration::from_secs(30),
-};
+/// The grace period of a node. It is short enough that a run of half a minute loses nodes.
+const SHORT_GRACE: Duration = Duration::from_secs(8);
+/// How long a pod then tolerates a lost node.
+const SHORT_TOLERATION: Duration = Duration::from_secs(4);
 /// The threshold of the pod garbage collector.
 pub(crate) const TERMINATED_PODS_KEPT: usize = 2;
 /// An event reaches a cache within this time, if nothing is wrong.
@@ -57,26 +60,19 @@ const USUAL_LAG_MS: u64 = 40;
 /// Events of a cache under way at once.
 const UNDER_WAY_MAX: usize = 4096;
 
-/// Signs tokens; nobody asks for one, so that it changes nothing which one it is.
-static TOKEN_KEY: LazyLock<Vec<u8>> = LazyLock::new(|| KeyPair::generate().expect("a key").serialize_der());
+/// The keys of all masters. No run requests a token, so their key can be random.
+static KEYS: LazyLock<Arc<Keys>> = LazyLock::new(|| {
+    let mut keys = Keys::new(AUTHORITIES.pairs(), KeyPair::generate().expect("a key").serialize_pem());
+    // The CA is published in the store, where a random one would change the size of the log.
+    keys.authorities.cluster.cert = "PEM".to_owned();
+    Arc::new(keys)
+});
 
 /// Gives a master its memory budget at each start.
 pub(crate) type Budgets = Arc<dyn Fn(Place) -> Option<u64> + Send + Sync>;
 
-/// How long the masters wait for a silent node.
-#[derive(Clone, Copy)]
-pub(crate) struct Times {
-    node_grace: Duration,
-    unobserved_node_grace: Option<Duration>,
-    /// How long a pod tolerates an unreachable node by default.
-    toleration: Duration,
-}
-
-impl Times {
-    fn toleration_seconds(self) -> i64 {
-        i64::try_from(self.toleration.as_secs()).unwrap_or_default()
-    }
-}
+/// The name of a node whose heartbeats are forgotten.
+type Forgotten = Arc<OnceLock<&'static str>>;
 
 /// What masters have in common. Clones are the same.
 #[derive(Clone)]
@@ -85,14 +81,15 @@ pub(crate) struct Masters {
     started: Instant,
     planted: Option<Planted>,
     defect: Option<Defect>,
-    times: Times,
+    /// Whether nodes are lost and pods evicted sooner than by default.
+    has_short_times: bool,
     dialer: Arc<dyn NodeDialer>,
     budgets: Budgets,
     /// How much later than the replica the caches of a master hear of something.
     lag: Arc<Mutex<BTreeMap<Place, Duration>>>,
     skew: Arc<Mutex<BTreeMap<Place, i64>>>,
-    /// A planted bug: the nodes of which the controllers know only the stored Lease.
-    forgotten: Arc<Mutex<Vec<String>>>,
+    /// A planted bug: the node of which the controllers know only the stored Lease.
+    forgotten: Option<Forgotten>,
     /// Where the API is also served over TLS, if it is.
     pub(crate) https: Option<Https>,
 }
@@ -104,12 +101,12 @@ impl Masters {
             started: Instant::now(),
             planted,
             defect: None,
-            times: SHORT_TIMES,
+            has_short_times: true,
             dialer: Arc::new(NoNodes),
             budgets: Arc::new(|_| None),
             lag: Arc::default(),
             skew: Arc::default(),
-            forgotten: Arc::default(),
+            forgotten: None,
             https: None,
         }
     }
@@ -119,9 +116,14 @@ impl Masters {
         Self { defect, ..self }
     }
 
-    /// The same, with other times for silent nodes.
-    pub(crate) fn with_times(self, times: Times) -> Self {
-        Self { times, ..self }
+    /// The same, but they wait for silent nodes as long as `kontiki server` does by default.
+    pub(crate) fn with_default_times(self) -> Self {
+        Self { has_short_times: false, ..self }
+    }
+
+    /// The same with a planted bug: once a node is named there, leaders count from its stored Lease.
+    pub(crate) fn forgetting(self, forgotten: Option<Forgotten>) -> Self {
+        Self { forgotten, ..self }
     }
 
     /// The same, with agents that respond.
@@ -161,11 +163,6 @@ impl Masters {
         self.skew.lock().insert(place, millis);
     }
 
-    /// A planted bug: from now on, leaders count from the node's stored Lease.
-    pub(crate) fn forget_heartbeats(&self, node: &str) {
-        self.forgotten.lock().push(node.to_owned());
-    }
-
     /// Caches are late no more, and clocks nearly right.
     pub(crate) fn heal(&self) {
         self.lag.lock().clear();
@@ -182,66 +179,85 @@ impl Masters {
     fn begin(&self, net: &Net, process: Process) {
         let member = process.member;
         let surroundings = self.surroundings(member).with(self.planted).with_defect(self.defect);
-        let config = apiserver::Config {
-            dialer: self.dialer.clone(),
-            unreachable_toleration_seconds: self.times.toleration_seconds(),
-            ..config(member, surroundings.clone())
-        };
-        let api = apiserver::router(process.store.clone(), config).expect("an API server");
+        let end = process.end.clone();
+        let api = self.start(process, address_of(member), surroundings);
         if let Some(bytes) = (self.budgets)(member) {
             api.set_memory_budget(bytes);
         }
-        net.open_api(member, Routes::from(api.router()).into(), process.end.clone());
+
+        net.open_api(member, Routes::from(api.router()).into(), end.clone());
         if let Some(https) = &self.https {
-            https.serve(member, api.router(), process.end.clone());
+            https.serve(member, api.router(), end);
         }
-        self.act(api, process, surroundings);
     }
 
-    /// Starts what acts through a master's API server whenever this master leads.
-    pub(crate) fn act(&self, api: ApiServer, process: Process, surroundings: Surroundings) {
-        let Process { member, store, hold, end } = process;
-        let (term, acting) = watch::channel(None);
-        let (server, ended) = (api.clone(), end.clone());
-        tokio::spawn(hold.clone().keep(tell_the_acting_term(store.leadership(), term)));
+    /// Starts API server, controllers and scheduler on a store. The caller serves the API.
+    pub(crate) fn start(&self, process: Process, address: IpAddr, surroundings: Surroundings) -> ApiServer {
+        let master = identity(process.member, address);
+        let args = self.flags();
+        let assembly =
+            Assembly { store: &process.store, master: &master, args: &args, surroundings, resolvers: Vec::new() };
+        let api = assembly.api_server(&KEYS, [42; 32], self.dialer.clone()).expect("an API server");
+
+        let mut components = assembly.components(&api).expect("controllers and a scheduler");
+        self.add_faults(&mut components, &api, &process);
+        if self.has_short_times {
+            // The flags allow no times as short as these.
+            components.controllers.settings.node_grace = SHORT_GRACE;
+            components.controllers.settings.eviction_after = SHORT_TOLERATION;
+            components.options.unobserved_node_grace = None;
+        }
+        tokio::spawn(components.run(watch::channel(KEYS.clone()).1, process.end.clone()));
+
+        let server = api.clone();
         tokio::spawn(async move {
-            ended.cancelled().await;
+            process.end.cancelled().await;
             server.begin_shutdown();
         });
-        let late = Late { api: api.clone(), masters: self.clone(), member, hold: hold.clone() };
-        let source: Arc<dyn Source> = Arc::new(late);
-        let host = format!("m{member}");
-        let client_for = |who: &'static Identity| -> controllers::ClientFactory {
-            let (api, hold) = (api.clone(), hold.clone());
-            Arc::new(move |term| in_process(&api, who, Some(term), member, &hold))
-        };
-        let controllers = controllers::Config {
-            source: source.clone(),
-            reader: in_process(&api, &controllers::IDENTITY, None, member, &hold),
-            client_for: client_for(&controllers::IDENTITY),
-            leadership: acting.clone(),
-            host: host.clone(),
-            settings: controllers::Settings {
-                cluster_cidrs: vec![("10.244.0.0/16".parse().expect("a range"), 24)],
-                root_ca_pem: "PEM".to_owned(),
-                node_grace: self.times.node_grace,
-                eviction_after: self.times.toleration,
-            },
-            surroundings: surroundings.clone(),
-        };
-        let client_for = client_for(&scheduler::IDENTITY);
-        let scheduler = scheduler::Config { source, client_for, leadership: acting, host, surroundings };
-        let mut options = controllers::Options::default();
-        options.quorum = Some(store.quorum());
-        let (server, forgotten) = (api.clone(), self.forgotten.clone());
-        options.renewals = Some(controllers::caches::Renewals::new(move |node, stored| {
-            if forgotten.lock().iter().any(|name| name == node) { stored } else { server.last_renewal(node, stored) }
-        }));
-        options.unobserved_node_grace = self.times.unobserved_node_grace;
-        options.terminated_pod_gc_threshold = i32::try_from(TERMINATED_PODS_KEPT).ok();
-        tokio::spawn(hold.clone().keep(controllers::run_with(controllers, options, end.clone())));
-        tokio::spawn(hold.keep(scheduler::run(scheduler, end)));
+        api
     }
+
+    /// The flags of `kontiki server`. The environment has no part in them.
+    fn flags(&self) -> ServerArgs {
+        let mut line = vec!["server".to_owned(), format!("--terminated-pod-gc-threshold={TERMINATED_PODS_KEPT}")];
+        if self.has_short_times {
+            let seconds = SHORT_TOLERATION.as_secs();
+            line.push(format!("--default-not-ready-toleration-seconds={seconds}"));
+            line.push(format!("--default-unreachable-toleration-seconds={seconds}"));
+        }
+        let command = ServerArgs::augment_args(Command::new("server")).mut_args(|flag| flag.env(None::<&str>));
+        ServerArgs::from_arg_matches(&command.get_matches_from(line)).expect("valid flags")
+    }
+
+    /// Lets the caches lag, a pause block the requests, and the leader forget heartbeats.
+    fn add_faults(&self, components: &mut Components, api: &ApiServer, process: &Process) {
+        let Components { controllers, options, scheduler_client, .. } = components;
+        let Process { member, hold, .. } = process;
+        let source = controllers.source.clone();
+        controllers.source = Arc::new(Late { source, masters: self.clone(), member: *member, hold: hold.clone() });
+
+        controllers.reader = pausable(controllers.reader.clone(), controllers::IDENTITY.component, hold);
+        controllers.client_for = naming_the_term(controllers.client_for.clone(), &controllers::IDENTITY, process);
+        *scheduler_client = naming_the_term(scheduler_client.clone(), &scheduler::IDENTITY, process);
+
+        if let Some(forgotten) = self.forgotten.clone() {
+            let api = api.clone();
+            options.renewals = Some(Renewals::new(move |node, stored| {
+                if forgotten.get().is_some_and(|name| *name == node) { stored } else { api.last_renewal(node, stored) }
+            }));
+        }
+    }
+}
+
+fn identity(member: Place, address: IpAddr) -> Master {
+    let settings = Settings {
+        service_cidr: SERVICE_CIDR.to_owned(),
+        cluster_cidr: CLUSTER_CIDR.to_owned(),
+        cluster_domain: "cluster.local".to_owned(),
+        ..Settings::default()
+    };
+    let ports = Ports { api: API_PORT, client: CLIENT_PORT, peer: PEER_PORT };
+    Master::new(settings, member, name(member), address, ports, false)
 }
 
 /// The address that a master advertises.
@@ -249,65 +265,26 @@ pub(crate) fn address_of(member: Place) -> IpAddr {
     IpAddr::from([10, 0, 0, u8::try_from(member % 250).unwrap_or_default() + 1])
 }
 
-/// How an API server of the simulation is set up.
-pub(crate) fn config(member: Place, surroundings: Surroundings) -> apiserver::Config {
-    apiserver::Config {
-        member_id: member,
-        name: format!("m{member}"),
-        advertise_address: address_of(member),
-        port: 6443,
-        service_cidrs: vec!["10.96.0.0/16".parse().expect("a range")],
-        resolvers: Vec::new(),
-        node_ports: apiserver::Config::NODE_PORTS,
-        issuer: "https://kubernetes.default.svc".to_owned(),
-        token_keys: vec![TOKEN_KEY.clone()],
-        master_key: [42; 32],
-        cluster_ca: String::new(),
-        unreachable_toleration_seconds: SHORT_TIMES.toleration_seconds(),
-        retention: apiserver::Config::RETENTION,
-        runtime_config: apiserver::RuntimeConfig::default(),
-        surroundings,
-        dialer: Arc::new(NoNodes),
-    }
-}
-
 /// By this the manager of a field names the term in which it wrote.
 pub(crate) const IN_TERM: &str = ".term-";
 
-/// A client whose requests are function calls, made as somebody, and in one term only. What it writes says which.
-fn in_process(api: &ApiServer, who: &Identity, term: Option<u64>, member: Place, hold: &Hold) -> kube::Client {
-    let user = UserInfo::new(who.user, ["system:authenticated"]);
-    let agent = term.map(|term| format!("{}{IN_TERM}{term}.m{member}", who.component));
-    let agent = agent.map(|agent| HeaderValue::from_str(&agent).expect("a header"));
-    let (router, hold) = (api.router(), hold.clone());
-    let service = tower::service_fn(move |request: Request<kube::client::Body>| {
-        let mut request = request.map(Body::new);
-        request.extensions_mut().insert(user.clone());
-        if let Some(term) = term {
-            request.extensions_mut().insert(Fence { term });
-        }
-        if let Some(agent) = &agent {
-            request.headers_mut().insert(header::USER_AGENT, agent.clone());
-        }
-        hold.clone().keep(router.clone().oneshot(request))
-    });
-    client::kube_client::over(service, who.component)
+/// Makes clients whose field manager names their term, so that the history shows it.
+fn naming_the_term(client_for: ClientFactory, who: &'static Identity, process: &Process) -> ClientFactory {
+    let member = process.member;
+    let hold = process.hold.clone();
+    Arc::new(move |term| pausable(client_for(term), &format!("{}{IN_TERM}{term}.m{member}", who.component), &hold))
 }
 
-/// Turns "who leads" into "the term this master acts under".
-async fn tell_the_acting_term(mut leadership: watch::Receiver<store::Leadership>, term: watch::Sender<Option<u64>>) {
-    loop {
-        let now = {
-            let leadership = leadership.borrow_and_update();
-            leadership.acting.then_some(leadership.term)
-        };
-        term.send_if_modified(|known| std::mem::replace(known, now) != now);
-        if leadership.changed().await.is_err() {
-            // The store has ended. Whoever still looks sees nobody lead.
-            term.send_replace(None);
-            return;
-        }
-    }
+/// Wraps a client, so that its requests have this User-Agent and wait while the process is paused.
+fn pausable(client: kube::Client, agent: &str, hold: &Hold) -> kube::Client {
+    let agent = HeaderValue::from_str(agent).expect("a header");
+    let hold = hold.clone();
+    let service = tower::service_fn(move |mut request: Request<kube::client::Body>| {
+        request.headers_mut().insert(header::USER_AGENT, agent.clone());
+        let client = client.clone();
+        hold.clone().keep(async move { client.send(request).await })
+    });
+    kube::Client::new(service, "default")
 }
 
 struct NoNodes;
@@ -319,9 +296,9 @@ impl NodeDialer for NoNodes {
     }
 }
 
-/// The local replica as a source of caches that hear of everything in order, and later if the master lags.
+/// Delays the events of a source, and more so if the master lags. They stay in order.
 struct Late {
-    api: ApiServer,
+    source: Arc<dyn Source>,
     masters: Masters,
     member: Place,
     hold: Hold,
@@ -329,41 +306,30 @@ struct Late {
 
 impl Source for Late {
     fn list_and_watch(&self, selection: Selection) -> BoxStream<'static, SourceEvent> {
-        let resource = &selection.resource;
-        let Some(events) =
-            self.api.local_source_with_bookmarks(&resource.group, &resource.version, &resource.plural, Vec::new())
-        else {
-            return stream::pending().boxed();
-        };
+        self.relist_and_watch(selection, Vec::new())
+    }
+
+    fn relist_and_watch(&self, selection: Selection, known: Vec<Arc<StoredObject>>) -> BoxStream<'static, SourceEvent> {
         let (masters, member, hold) = (self.masters.clone(), self.member, self.hold.clone());
         let rng = masters.rng.fork();
         let mut last = Instant::now();
-        let late = events.map(move |event| {
+        let late = self.source.relist_and_watch(selection, known).map(move |event| {
             let lag = masters.lag.lock().get(&member).copied().unwrap_or_default();
             let jitter = rng.millis(0..USUAL_LAG_MS);
             // A list is what is there now; only what follows it can be late.
-            let is_list = matches!(event, SourceItem::Event(apiserver::SourceEvent::Reset(..)));
+            let is_list = matches!(event, SourceEvent::Reset(..));
             last = if is_list { Instant::now() } else { last.max(Instant::now() + lag + jitter) };
-            let (due, hold) = (last, hold.clone());
-            hold.keep(async move {
+            let due = last;
+            hold.clone().keep(async move {
                 tokio::time::sleep_until(due).await;
-                match event {
-                    SourceItem::Event(apiserver::SourceEvent::Reset(objects, revision)) => {
-                        SourceEvent::Reset(objects, revision)
-                    }
-                    SourceItem::Event(apiserver::SourceEvent::Applied(object)) => SourceEvent::Applied(object),
-                    SourceItem::Event(apiserver::SourceEvent::Deleted(object, revision)) => {
-                        SourceEvent::Deleted(object, revision)
-                    }
-                    SourceItem::Bookmark(revision) => SourceEvent::Bookmark(revision),
-                }
+                event
             })
         });
-        late.buffered(UNDER_WAY_MAX).chain(stream::pending()).boxed()
+        late.buffered(UNDER_WAY_MAX).boxed()
     }
 
     /// Every other leader lists again instead, so that both ways to catch up are tested.
     fn request_bookmarks(&self) -> Option<i64> {
-        self.masters.rng.bits().is_multiple_of(2).then(|| self.api.request_bookmarks())
+        if self.masters.rng.bits().is_multiple_of(2) { self.source.request_bookmarks() } else { None }
     }
 }

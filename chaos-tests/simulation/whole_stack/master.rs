@@ -21,15 +21,15 @@ use tokio_util::sync::CancellationToken;
 use super::network::{Port, Simulated};
 use crate::{
     cluster::{LIMITS, Process},
-    control_plane::master::{Masters, config as api_server_config},
+    control_plane::master::Masters,
     disk::Platter,
     rng::Rng,
 };
 
 pub(crate) const MASTERS: u64 = 3;
 pub(crate) const API_PORT: u16 = 6443;
-const PEER_PORT: u16 = 2380;
-const CLIENT_PORT: u16 = 2379;
+pub(crate) const PEER_PORT: u16 = 2380;
+pub(crate) const CLIENT_PORT: u16 = 2379;
 const CLUSTER: u64 = 0xC1;
 /// The second on which every run begins.
 const BEGINNING: i64 = 1_900_000_000;
@@ -98,13 +98,9 @@ impl Machine {
         let port = Port::bind((Ipv4Addr::UNSPECIFIED, API_PORT).into()).await?;
         let store = Store::start_in(config, world).await?;
         *self.running.lock() = Some(Running { store: store.clone(), alive: alive.clone() });
-        let surroundings = self.surroundings();
-        let mut config = api_server_config(self.id, surroundings.clone());
-        config.advertise_address = turmoil::lookup(name(self.id));
-        let api = apiserver::router(store.clone(), config)?;
-        let (serving, _) = kontiki::server_tls(AUTHORITIES.cluster.cert(), &self.certificates.api)?;
         let process = Process { member: self.id, store: store.clone(), hold: Hold::default(), end: alive.clone() };
-        Masters::new(&self.rng, None).act(api.clone(), process, surroundings);
+        let api = Masters::new(&self.rng, None).start(process, turmoil::lookup(name(self.id)), self.surroundings());
+        let (serving, _) = kontiki::server_tls(AUTHORITIES.cluster.cert(), &self.certificates.api)?;
         tokio::select! {
             served = apiserver::serve(port, serving, api.router(), alive) => Ok(served?),
             () = store.stopped() => Err("the store has stopped by itself".into()),

@@ -1,4 +1,4 @@
-//! Plans of the Ingress controller. Proxies that come and go are tested on a real API server, in `tests/cluster`.
+//! Plans of the Ingress controller. Proxies that come and go are tested on a real API server, in `kontiki/master/tests/cluster`.
 
 use expect_test::expect;
 

@@ -1,4 +1,4 @@
-//! When a proxy has a DaemonSet. Its pods are tested on a real API server, in `tests/cluster`.
+//! When a proxy has a DaemonSet. Its pods are tested on a real API server, in `kontiki/master/tests/cluster`.
 
 use super::*;
 use crate::testing::{NOW, caches, plan_for, see};

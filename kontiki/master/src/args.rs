@@ -27,8 +27,6 @@ mod backups;
 mod memory;
 mod webhooks;
 
-pub(crate) use memory::machine_bytes;
-
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 /// The default of `--service-cidr`.
@@ -123,7 +121,7 @@ pub struct ServerArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = apiserver::Config::UNREACHABLE_TOLERATION_SECONDS)]
     #[arg(value_parser = clap::value_parser!(i64).range(0..), allow_negative_numbers = true)]
     pub(crate) default_unreachable_toleration_seconds: i64,
-    /// How long a node must be silent before it counts as lost [default: 10s if the other nodes miss it too, else 50s]; give every master the same
+    /// How long a node must be silent before it counts as lost [default: 10s if the other nodes miss it too, 55s if they still reach it, 50s if none probes it]; give every master the same
     #[arg(long, value_name = "DURATION", value_parser = grace_period)]
     pub(crate) node_monitor_grace_period: Option<Duration>,
     /// How many terminated pods are kept before the oldest are deleted; 0 keeps all

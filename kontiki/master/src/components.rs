@@ -1,26 +1,30 @@
 //! Assembles a master: the API server on the store, and controllers and scheduler on the API server.
 //!
 //! Controllers and scheduler call the API in process, as users with their own roles. Every write is fenced by this
-//! master's term as leader, and the store rejects it in any other term. They have [`threads`] of their own, and their
-//! requests run on the API's.
+//! master's term as leader, and the store rejects it in any other term. In `kontiki server` they have [`threads`] of
+//! their own, and their requests run on the API's.
+//!
+//! The simulation and the in-process cluster tests use this assembly too. It therefore starts no thread, and takes the
+//! clock, randomness and what it knows of the machine as parameters. See docs/decisions/0160.
 
 use std::{net::IpAddr, sync::Arc};
 
 use anyhow::{Context as _, Result};
 use api::node_loss::{KUBERNETES_GRACE, MISSED_AFTER};
 use api::{env::Surroundings, stored::StoredObject};
-use apiserver::{AdmissionOptions, ApiServer, Cidr, Fence, NodeDialer, RuntimeConfig, SourceItem, UserInfo};
+use apiserver::{
+    AdmissionOptions, ApiServer, Fence, NodeDialer, RuntimeConfig, SourceEvent as Change, SourceItem, UserInfo,
+};
 use axum::body::Body;
 use client::{Identity, Selection, Source, SourceEvent, readable};
+use controllers::{ClientFactory, caches::Renewals, runtime::FeatureLevel};
 use futures_util::{
     FutureExt as _, StreamExt as _,
+    future::BoxFuture,
     stream::{self, BoxStream},
 };
-use kontiki_pki::{
-    identity::{Master, Settings},
-    keys::Keys,
-};
-use store::Store;
+use kontiki_pki::{identity::Master, keys::Keys, ranges};
+use store::{Leadership, Store};
 use tokio::{
     runtime::Handle,
     sync::watch,
@@ -29,148 +33,186 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tower::ServiceExt as _;
 
+use self::threads::tell_availability;
 use crate::args::ServerArgs;
 
-mod threads;
+pub(crate) mod threads;
 
-/// The API server of a master, not listening yet.
-pub(crate) fn api_server(
-    store: &Store,
-    master: &Master,
-    keys: &Keys,
-    dialer: Arc<dyn NodeDialer>,
-    master_key: [u8; 32],
-    args: &ServerArgs,
-) -> Result<ApiServer> {
-    let settings = &master.settings;
-    let config = apiserver::Config {
-        member_id: master.member_id,
-        name: master.name.clone(),
-        advertise_address: master.address,
-        port: master.ports.api,
-        service_cidrs: kontiki_pki::ranges::services(settings)?,
-        resolvers: resolvers(),
-        node_ports: apiserver::Config::NODE_PORTS,
-        issuer: format!("https://kubernetes.default.svc.{}", settings.cluster_domain),
-        token_keys: keys.token_keys()?,
-        master_key,
-        cluster_ca: keys.cluster_bundle(),
-        unreachable_toleration_seconds: args.default_unreachable_toleration_seconds,
-        retention: args.auto_compaction_retention,
-        runtime_config: RuntimeConfig::parse(&args.runtime_config)?,
-        surroundings: Surroundings::real(),
-        dialer,
-    };
-    let mut admission = AdmissionOptions::enabling(&args.enable_admission_plugins)?;
-    admission.is_dns_disabled = args.disabled().contains(client::built_in::Component::Dns);
-    admission.is_service_proxy_disabled = args.disabled().contains(client::built_in::Component::ServiceProxy);
-    admission.disabled = args.disabled().to_string();
-    admission.virtual_address = args.api_vip;
-    admission.external_address = args.external_address;
-    admission.not_ready_toleration_seconds = Some(args.default_not_ready_toleration_seconds);
-    admission.pod_cidrs = kontiki_pki::ranges::pods(settings)?.into_iter().map(|(range, _)| range).collect();
-    let api =
-        apiserver::router_with_admission(store.clone(), config, admission).context("the API server did not start")?;
-    args.audit.options(&args.dir)?.map_or(Ok(()), |options| api.enable_audit_log(&options))?;
-    args.authentication.options()?.map_or(Ok(()), |options| api.set_authentication(&options))?;
-    args.webhooks.apply(&api)?;
-    api.start_storage_version_migrator();
-    api.set_reservation_files(kontiki_host::memory::reservation_files(&args.dir));
-    api.set_memory_budget(args.memory_budget());
-    api.set_machine_memory(crate::args::machine_bytes());
-    Ok(api)
+/// The term under which this master acts, while it does.
+type Term = watch::Receiver<Option<u64>>;
+
+/// What a master is assembled from.
+pub struct Assembly<'a> {
+    /// The local replica.
+    pub store: &'a Store,
+    /// The master's identity, and the settings of its cluster.
+    pub master: &'a Master,
+    /// The flags of `kontiki server`.
+    pub args: &'a ServerArgs,
+    /// The wall clock and the random numbers.
+    pub surroundings: Surroundings,
+    /// The name servers of the machine.
+    pub resolvers: Vec<IpAddr>,
+}
+
+impl Assembly<'_> {
+    /// Starts the API server, which does not listen yet.
+    pub fn api_server(&self, keys: &Keys, master_key: [u8; 32], dialer: Arc<dyn NodeDialer>) -> Result<ApiServer> {
+        let Self { store, master, args, .. } = *self;
+        let config = apiserver::Config {
+            member_id: master.member_id,
+            name: master.name.clone(),
+            advertise_address: master.address,
+            port: master.ports.api,
+            service_cidrs: ranges::services(&master.settings)?,
+            resolvers: self.resolvers.clone(),
+            node_ports: apiserver::Config::NODE_PORTS,
+            issuer: format!("https://kubernetes.default.svc.{}", master.settings.cluster_domain),
+            token_keys: keys.token_keys()?,
+            master_key,
+            cluster_ca: keys.cluster_bundle(),
+            unreachable_toleration_seconds: args.default_unreachable_toleration_seconds,
+            retention: args.auto_compaction_retention,
+            runtime_config: RuntimeConfig::parse(&args.runtime_config)?,
+            surroundings: self.surroundings.clone(),
+            dialer,
+        };
+
+        let mut admission = AdmissionOptions::enabling(&args.enable_admission_plugins)?;
+        admission.is_dns_disabled = args.disabled().contains(client::built_in::Component::Dns);
+        admission.is_service_proxy_disabled = args.disabled().contains(client::built_in::Component::ServiceProxy);
+        admission.disabled = args.disabled().to_string();
+        admission.virtual_address = args.api_vip;
+        admission.external_address = args.external_address;
+        admission.not_ready_toleration_seconds = Some(args.default_not_ready_toleration_seconds);
+        admission.pod_cidrs = ranges::pods(&master.settings)?.into_iter().map(|(range, _)| range).collect();
+
+        let started = apiserver::router_with_admission(store.clone(), config, admission);
+        let api = started.context("the API server did not start")?;
+        args.audit.options(&args.dir)?.map_or(Ok(()), |options| api.enable_audit_log(&options))?;
+        args.authentication.options()?.map_or(Ok(()), |options| api.set_authentication(&options))?;
+        args.webhooks.apply(&api)?;
+        api.start_storage_version_migrator();
+        Ok(api)
+    }
+
+    /// Connects controllers and scheduler to `api`. Their requests will run on the caller's runtime.
+    pub fn components(&self, api: &ApiServer) -> Result<Components> {
+        let Self { store, master, args, .. } = *self;
+        let (term, acting) = watch::channel(None);
+        let mut controllers = controllers_config(api, acting, &master.name, self.surroundings.clone());
+        controllers.settings.node_grace = args.node_monitor_grace_period.unwrap_or(MISSED_AFTER);
+        for (range, node_prefix) in ranges::pods(&master.settings)? {
+            let range = controllers::cidr::Cidr { address: range.address(), prefix: range.prefix() };
+            controllers.settings.cluster_cidrs.push((range, node_prefix));
+        }
+
+        let (available, quorum) = watch::channel(false);
+        let mut options = self.controller_options(api)?;
+        options.quorum = Some(quorum);
+        let mut profiles = args.scheduler_config.clone().unwrap_or_default().parsed;
+        profiles.set_rebalance_replicas(args.rebalance_replicas);
+
+        api.add_metrics(controllers::register_metrics);
+        api.add_metrics(scheduler::register_metrics);
+        api.add_counter(readable::METRIC, readable::METRIC_HELP, readable::METRIC_LABEL, readable::counts);
+
+        let scheduler_client = client_factory(api, &scheduler::IDENTITY);
+        let terms = tell_the_acting_term(store.leadership(), term).boxed();
+        let availability = tell_availability(Handle::current(), store.quorum(), progress(store), available).boxed();
+        Ok(Components { controllers, options, scheduler_client, profiles, terms, availability })
+    }
+
+    fn controller_options(&self, api: &ApiServer) -> Result<controllers::Options> {
+        let Self { master, args, .. } = *self;
+        let pool = controllers::load_balancer::Pool::union(&args.load_balancer_pool);
+        crate::creation::check_pool(&pool, &[&master.settings.service_cidr, &master.settings.cluster_cidr])?;
+
+        let mut options = controllers::Options::default();
+        options.unobserved_node_grace = Some(args.node_monitor_grace_period.unwrap_or(KUBERNETES_GRACE));
+        options.terminated_pod_gc_threshold = Some(args.terminated_pod_gc_threshold);
+        options.disabled = args.disabled();
+        options.load_balancer.pool = pool;
+        options.load_balancer.master_ports = vec![master.ports.api, master.ports.client, master.ports.peer];
+        options.acme = args.acme.options()?;
+        let helm = options.helm.insert(controllers::helm::Options::default());
+        helm.job_image.clone_from(&args.helm_job_image);
+        helm.admin_namespaces.clone_from(&args.helm_admin_namespaces);
+
+        let api = api.clone();
+        options.renewals = Some(Renewals::new(move |node, stored| api.last_renewal(node, stored)));
+        let store = self.store.clone();
+        options.feature_level = Some(FeatureLevel::new(move || store.feature_level()));
+        Ok(options)
+    }
+}
+
+/// Controllers and scheduler, ready to run. A test can wrap their source and clients to inject faults.
+pub struct Components {
+    /// The scheduler shares the source, the leadership and the surroundings of the controllers.
+    pub controllers: controllers::Config,
+    /// What the flags say about the controllers.
+    pub options: controllers::Options,
+    /// Makes the scheduler's client for a term.
+    pub scheduler_client: ClientFactory,
+    profiles: scheduler::SchedulerConfiguration,
+    terms: BoxFuture<'static, Result<()>>,
+    availability: BoxFuture<'static, ()>,
+}
+
+impl Components {
+    /// Runs them until `stop`, on the runtime that polls this. They act whenever this master leads.
+    pub async fn run(self, mut keys: watch::Receiver<Arc<Keys>>, stop: CancellationToken) -> Result<()> {
+        let mut config = self.controllers;
+        let controllers::Config { source, leadership, host, surroundings, .. } = config.clone();
+        let scheduler = scheduler::Config { source, client_for: self.scheduler_client, leadership, host, surroundings };
+
+        let mut tasks = JoinSet::new();
+        tasks.spawn(scheduler::run_with(scheduler, self.profiles, stop.clone()).map(Ok).boxed());
+        tasks.spawn(stop.clone().run_until_cancelled_owned(self.terms).map(|ended| ended.unwrap_or(Ok(()))).boxed());
+        let controllers = async move {
+            // They publish the CAs, so they start again when those change, as they do after a change of leader.
+            while !stop.is_cancelled() {
+                let bundle = keys.borrow().cluster_bundle();
+                config.settings.root_ca_pem.clone_from(&bundle);
+                let stop = stop.child_token();
+                let restart = async {
+                    let changed = keys.wait_for(|keys| keys.cluster_bundle() != bundle);
+                    if stop.run_until_cancelled(changed).await.is_some_and(|changed| changed.is_ok()) {
+                        stop.cancel();
+                    }
+                };
+                tokio::join!(controllers::run_with(config.clone(), self.options.clone(), stop.clone()), restart);
+            }
+        };
+        tasks.spawn(controllers.map(Ok).boxed());
+        let _availability = AbortOnDropHandle::new(tokio::spawn(self.availability));
+
+        while let Some(ended) = tasks.join_next().await {
+            ended??;
+        }
+        Ok(())
+    }
 }
 
 /// The name servers of this machine.
-fn resolvers() -> Vec<IpAddr> {
+pub(crate) fn resolvers() -> Vec<IpAddr> {
     // Without the file there are none.
     let file = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     file.split_whitespace().filter_map(|word| word.parse().ok()).collect()
 }
 
-/// Controllers and scheduler, which start when the result is polled. They act whenever this master leads.
-pub(crate) fn controllers_and_scheduler(
-    api: &ApiServer,
-    store: &Store,
-    master: &Master,
-    mut keys: watch::Receiver<Arc<Keys>>,
-    args: &ServerArgs,
-    stop: &CancellationToken,
-) -> Result<impl Future<Output = Result<()>> + use<>> {
+/// Runs only the controllers that finish deletions, until `stop`.
+pub(crate) async fn collect_garbage(api: &ApiServer, store: &Store, host: &str, stop: CancellationToken) -> Result<()> {
     let (term, acting) = watch::channel(None);
-    let terms = tell_the_acting_term(store.leadership(), term, stop.clone());
-    let mut config = controllers_config(api, acting.clone(), &master.name);
-    config.settings.cluster_cidrs = cluster_cidrs(&master.settings)?;
-    config.settings.node_grace = args.node_monitor_grace_period.unwrap_or(MISSED_AFTER);
-    let scheduler = scheduler::Config {
-        source: config.source.clone(),
-        client_for: client_factory(api, &scheduler::IDENTITY),
-        leadership: acting,
-        host: master.name.clone(),
-        surroundings: Surroundings::real(),
-    };
-    let mut profiles = args.scheduler_config.clone().unwrap_or_default().parsed;
-    profiles.set_rebalance_replicas(args.rebalance_replicas);
-    let (stop_controllers, stop_scheduler) = (stop.clone(), stop.clone());
-    let mut options = controllers::Options::default();
-    let available = watch::Sender::new(false);
-    options.quorum = Some(available.subscribe());
-    let availability = threads::tell_availability(Handle::current(), store.quorum(), progress(store), available);
-    let server = api.clone();
-    options.renewals = Some(controllers::caches::Renewals::new(move |node, stored| server.last_renewal(node, stored)));
-    options.unobserved_node_grace = Some(args.node_monitor_grace_period.unwrap_or(KUBERNETES_GRACE));
-    options.terminated_pod_gc_threshold = Some(args.terminated_pod_gc_threshold);
-    options.disabled = args.disabled();
-    options.load_balancer = load_balancer(master, args)?;
-    options.helm = Some(helm(args));
-    options.acme = args.acme.options()?;
-    let replica = store.clone();
-    options.feature_level = Some(controllers::runtime::FeatureLevel::new(move || replica.feature_level()));
-    api.add_metrics(controllers::register_metrics);
-    api.add_metrics(scheduler::register_metrics);
-    api.add_counter(readable::METRIC, readable::METRIC_HELP, readable::METRIC_LABEL, readable::counts);
-    let controllers = async move {
-        // They publish the CAs, so they start again when those change, as they do after a change of leader.
-        while !stop_controllers.is_cancelled() {
-            let (bundle, stop) = (keys.borrow().cluster_bundle(), stop_controllers.child_token());
-            config.settings.root_ca_pem.clone_from(&bundle);
-            let restart = async {
-                let changed = keys.wait_for(|keys| keys.cluster_bundle() != bundle);
-                if stop.run_until_cancelled(changed).await.is_some_and(|changed| changed.is_ok()) {
-                    stop.cancel();
-                }
-            };
-            tokio::join!(controllers::run_with(config.clone(), options.clone(), stop.clone()), restart);
-        }
-    };
-    Ok(threads::run_apart(async move {
-        let mut tasks = JoinSet::new();
-        tasks.spawn(controllers.map(Ok).boxed());
-        tasks.spawn(scheduler::run_with(scheduler, profiles, stop_scheduler).map(Ok).boxed());
-        tasks.spawn(terms.boxed());
-        let _availability = AbortOnDropHandle::new(tokio::spawn(availability.boxed()));
-        while let Some(ended) = tasks.join_next().await {
-            ended??;
-        }
-        Ok(())
-    }))
-}
-
-/// Runs only the controllers that finish deletions.
-pub(crate) async fn collect_garbage(
-    api: &ApiServer,
-    store: &Store,
-    host: &str,
-    stop: &CancellationToken,
-) -> Result<()> {
-    let (term, acting) = watch::channel(None);
+    let config = controllers_config(api, acting, host, Surroundings::real());
     let mut options = controllers::Options::default();
     options.only = Some(&["garbage_collector", "namespace", "pv_protection", "pvc_protection", "vac_protection"]);
-    let controllers = controllers::run_with(controllers_config(api, acting, host), options, stop.clone());
-    tokio::join!(controllers, tell_the_acting_term(store.leadership(), term, stop.clone())).1
+    let terms = stop.run_until_cancelled(tell_the_acting_term(store.leadership(), term));
+    tokio::join!(controllers::run_with(config, options, stop.clone()), terms).1.unwrap_or(Ok(()))
 }
 
-fn controllers_config(api: &ApiServer, acting: watch::Receiver<Option<u64>>, host: &str) -> controllers::Config {
+fn controllers_config(api: &ApiServer, acting: Term, host: &str, surroundings: Surroundings) -> controllers::Config {
     controllers::Config {
         source: Arc::new(LocalSource(api.clone(), Handle::current())),
         reader: client_apart(api, &Handle::current(), &controllers::IDENTITY, None),
@@ -178,7 +220,7 @@ fn controllers_config(api: &ApiServer, acting: watch::Receiver<Option<u64>>, hos
         leadership: acting,
         host: host.to_owned(),
         settings: controllers::Settings::default(),
-        surroundings: Surroundings::real(),
+        surroundings,
     }
 }
 
@@ -192,27 +234,12 @@ fn progress(store: &Store) -> impl FnMut() -> bool + use<> {
     }
 }
 
-fn helm(args: &ServerArgs) -> controllers::helm::Options {
-    let mut options = controllers::helm::Options::default();
-    options.job_image.clone_from(&args.helm_job_image);
-    options.admin_namespaces.clone_from(&args.helm_admin_namespaces);
-    options
-}
-
-fn load_balancer(master: &Master, args: &ServerArgs) -> Result<controllers::load_balancer::Options> {
-    let mut options = controllers::load_balancer::Options::default();
-    options.pool = controllers::load_balancer::Pool::union(&args.load_balancer_pool);
-    options.master_ports = vec![master.ports.api, master.ports.client, master.ports.peer];
-    crate::creation::check_pool(&options.pool, &[&master.settings.service_cidr, &master.settings.cluster_cidr])?;
-    Ok(options)
-}
-
 /// A client with the controllers' rights, which needs no leadership.
 pub(crate) fn reader(api: &ApiServer) -> kube::Client {
     in_process(api, &controllers::IDENTITY, None)
 }
 
-fn client_factory(api: &ApiServer, identity: &'static Identity) -> Arc<dyn Fn(u64) -> kube::Client + Send + Sync> {
+fn client_factory(api: &ApiServer, identity: &'static Identity) -> ClientFactory {
     let (api, requests) = (api.clone(), Handle::current());
     Arc::new(move |term| client_apart(&api, &requests, identity, Some(Fence { term })))
 }
@@ -235,7 +262,7 @@ pub(crate) fn in_process(api: &ApiServer, identity: &Identity, fence: Option<Fen
 }
 
 /// The same as any user. `component` is the User-Agent.
-pub(crate) fn in_process_as(
+pub fn in_process_as(
     api: &ApiServer,
     user: Arc<UserInfo>,
     component: &'static str,
@@ -257,30 +284,17 @@ fn as_user(
     request
 }
 
-/// Turns "who leads" into "the term this master acts under".
+/// Turns "who leads" into "the term this master acts under". It returns only when the store has stopped.
 async fn tell_the_acting_term(
-    mut leadership: watch::Receiver<store::Leadership>,
+    mut leadership: watch::Receiver<Leadership>,
     term: watch::Sender<Option<u64>>,
-    stop: CancellationToken,
 ) -> Result<()> {
     loop {
-        let now = {
-            let leadership = leadership.borrow_and_update();
-            leadership.acting.then_some(leadership.term)
-        };
+        let current = *leadership.borrow_and_update();
+        let now = current.acting.then_some(current.term);
         term.send_if_modified(|known| std::mem::replace(known, now) != now);
-        tokio::select! {
-            changed = leadership.changed() => changed.context("the store has stopped")?,
-            () = stop.cancelled() => return Ok(()),
-        }
+        leadership.changed().await.context("the store has stopped")?;
     }
-}
-
-fn cluster_cidrs(settings: &Settings) -> Result<Vec<(controllers::cidr::Cidr, u8)>> {
-    let convert = |(range, prefix): (Cidr, u8)| {
-        (controllers::cidr::Cidr { address: range.address(), prefix: range.prefix() }, prefix)
-    };
-    Ok(kontiki_pki::ranges::pods(settings)?.into_iter().map(convert).collect())
 }
 
 /// The local replica as a source of caches: the very objects that the API server holds, no codec between.
@@ -300,13 +314,9 @@ impl Source for LocalSource {
             return stream::pending().boxed();
         };
         let events = items.map(|item| match item {
-            SourceItem::Event(apiserver::SourceEvent::Reset(objects, revision)) => {
-                SourceEvent::Reset(objects, revision)
-            }
-            SourceItem::Event(apiserver::SourceEvent::Applied(object)) => SourceEvent::Applied(object),
-            SourceItem::Event(apiserver::SourceEvent::Deleted(object, revision)) => {
-                SourceEvent::Deleted(object, revision)
-            }
+            SourceItem::Event(Change::Reset(objects, revision)) => SourceEvent::Reset(objects, revision),
+            SourceItem::Event(Change::Applied(object)) => SourceEvent::Applied(object),
+            SourceItem::Event(Change::Deleted(object, revision)) => SourceEvent::Deleted(object, revision),
             SourceItem::Bookmark(revision) => SourceEvent::Bookmark(revision),
         });
         // A source never ends; this one does only when the store stops.

@@ -11,7 +11,8 @@ mod certificates;
 mod checks;
 mod cluster_status;
 mod compat;
-mod components;
+#[doc(hidden)]
+pub mod components;
 mod crashes;
 mod creation;
 mod credentials;

@@ -16,6 +16,7 @@
 use std::{convert::Infallible, net::IpAddr, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
+use api::env::Surroundings;
 use apiserver::{ApiServer, DirectDialer, NodeDialer};
 use futures_util::FutureExt as _;
 use kontiki_host::{clock_offset, files, machine, runtime::block_on, shutdown};
@@ -40,7 +41,8 @@ use crate::{
     backups,
     certificates::{self, store_tls},
     checks::check_flags,
-    cluster_status, components,
+    cluster_status,
+    components::{Assembly, resolvers, threads::run_apart},
     crashes::Crashes,
     creation::{self, check_unchanged},
     credentials::CredentialManager,
@@ -179,7 +181,9 @@ async fn serve(
     let dialer = DirectDialer::new(tls::kubelet_client(&bundle, &pki, &store)?);
     let tunnels = Tunnels::new(dialer.clone());
     let nodes: Arc<dyn NodeDialer> = tunnels.clone();
-    let api = components::api_server(&store, master, &keys, nodes.clone(), master_key, args)?;
+    let assembly = Assembly { store: &store, master, args, surroundings: Surroundings::real(), resolvers: resolvers() };
+    let api = assembly.api_server(&keys, master_key, nodes.clone())?;
+    args.limit_memory(&api);
     api.set_keys_pending(true);
     let verifier = ClientVerifier::new(&bundle)?;
     let signer = &keys.for_masters().cluster.cert;
@@ -200,7 +204,7 @@ async fn serve(
     // The parts are told to end only after leadership is handed over.
     let parts = CancellationToken::new();
     tasks.spawn(tunnels.close_after(apiserver::serve_tcp(listener, serving, router, parts.clone())).boxed());
-    spawn_writers(&mut tasks, args, master, &join_service, crashes, &parts)?;
+    spawn_writers(&mut tasks, &assembly, &join_service, crashes, &parts)?;
     tasks.spawn(announcement::run(join_service.clone(), nodes.clone(), parts.clone()).boxed());
     let service = join_service.clone();
     let credentials =
@@ -246,22 +250,18 @@ async fn stop_store(dir: &Path, store: &Store, ended: Result<()>) -> Result<End>
 /// object back.
 fn spawn_writers(
     tasks: &mut JoinSet<Result<()>>,
-    args: &ServerArgs,
-    master: &Master,
+    assembly: &Assembly<'_>,
     service: &JoinService,
     crashes: &Arc<Crashes>,
     stop: &CancellationToken,
 ) -> Result<()> {
-    let JoinService { api, store, keys, .. } = service;
-    let api_only = ApiOnly::new(api, store, &master.name, stop);
-    tasks.spawn(
-        api_only
-            .hold_back(components::controllers_and_scheduler(api, store, master, keys.subscribe(), args, stop)?)
-            .boxed(),
-    );
-    tasks.spawn(
-        api_only.hold_back(manifests::Manifests::new(&args.dir, &master.name, service).run(stop.clone())).boxed(),
-    );
+    let Assembly { store, master, args, .. } = *assembly;
+    let components = assembly.components(&service.api)?.run(service.keys.subscribe(), stop.clone());
+    let manifests = manifests::Manifests::new(&args.dir, &master.name, service).run(stop.clone());
+
+    let api_only = ApiOnly::new(&service.api, store, &master.name, stop);
+    tasks.spawn(api_only.hold_back(run_apart(components)).boxed());
+    tasks.spawn(api_only.hold_back(manifests).boxed());
     tasks.spawn(api_only.run(crashes.clone()).boxed());
     Ok(())
 }

@@ -19,7 +19,7 @@ use crate::{
     control_plane::{
         EVERYTHING, FIRST_WATCHER, LIMITS,
         client::{Answer, Client},
-        master::{Masters, PRODUCT_TIMES},
+        master::Masters,
         node::{FIRST_NODE, Nodes, is_ready, observer::Reporting},
         object_history::ObjectHistory,
         until_ready,
@@ -41,7 +41,7 @@ pub(super) fn run(seed: u64, series: Series, timeline: &Timeline, bug: Option<Bu
     in_simulated_time(seed, false, async {
         let rng = Rng::new(seed);
         let masters = Masters::new(&rng, None);
-        let masters = if bug == Some(Bug::LeaseAloneDecides) { masters } else { masters.with_times(PRODUCT_TIMES) };
+        let masters = if bug == Some(Bug::LeaseAloneDecides) { masters } else { masters.with_default_times() };
         let settings =
             Settings { members: MASTER_MACHINES, limits: LIMITS, planted: None, tenant: Some(masters.tenant()) };
         let cluster = Cluster::create(&rng, settings).await;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::Args;
-use kontiki_host::memory::{BUDGET_MIN, default_budget, parse_budget};
+use kontiki_host::memory::{BUDGET_MIN, default_budget, parse_budget, reservation_files};
 use node_agent_host::{capacity, cgroup_limit};
 
 use super::ServerArgs;
@@ -18,7 +18,7 @@ pub(crate) struct MemoryArgs {
 }
 
 /// The memory of this machine, or of this process's cgroup if that has less.
-pub(crate) fn machine_bytes() -> u64 {
+fn machine_bytes() -> u64 {
     let machine = capacity::amounts(Path::new("/")).memory;
     u64::try_from(cgroup_limit::own_limit().map_or(machine, |limit| limit.min(machine))).unwrap_or(0)
 }
@@ -33,6 +33,13 @@ impl ServerArgs {
     pub fn memory_budget(&self) -> u64 {
         let machine = machine_bytes();
         self.given_memory_budget().map_or(default_budget(machine), |given| given.min(machine.max(BUDGET_MIN)))
+    }
+
+    /// Keeps the API server within the budget, and within what this machine's agent grants of it.
+    pub(crate) fn limit_memory(&self, api: &apiserver::ApiServer) {
+        api.set_reservation_files(reservation_files(&self.dir));
+        api.set_memory_budget(self.memory_budget());
+        api.set_machine_memory(machine_bytes());
     }
 
     /// Prepares this process for a store within the budget, and returns the store's limits.

@@ -29,7 +29,7 @@ impl Drop for Threads {
 }
 
 /// Runs `work`, and all that it spawns, on a new runtime.
-pub(super) async fn run_apart(work: impl Future<Output = Result<()>> + Send + 'static) -> Result<()> {
+pub(crate) async fn run_apart(work: impl Future<Output = Result<()>> + Send + 'static) -> Result<()> {
     let count = available_parallelism().map_or(1, NonZero::get).clamp(THREADS_MIN, THREADS_MAX);
     let runtime = Builder::new_multi_thread().worker_threads(count).thread_name("controllers").enable_all().build();
     let runtime = runtime.context("cannot start the controllers' threads")?;

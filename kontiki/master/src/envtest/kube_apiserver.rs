@@ -116,7 +116,7 @@ pub fn run(mut args: KubeApiserverArgs) -> Result<()> {
         tokio::select! {
             () = stop.cancelled() => {}
             served = serve => served?,
-            ended = components::collect_garbage(&api, &store, NAME, &stop), if args.garbage_collection => ended?,
+            ended = components::collect_garbage(&api, &store, NAME, stop.clone()), if args.garbage_collection => ended?,
             () = store.stopped() => bail!("the store has stopped: its log says why"),
         }
         api.flush_audit_log().await;
@@ -128,8 +128,9 @@ fn read(file: &Path) -> Result<String> {
     std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))
 }
 
-/// Nobody else can use the store's ports, since its CA never leaves this process.
-async fn start_store(dir: PathBuf, authorities: &Authorities) -> Result<Store> {
+/// Starts a store of one member. Nobody else can use its ports, since its CA never leaves this process.
+#[doc(hidden)]
+pub async fn start_store(dir: PathBuf, authorities: &Authorities) -> Result<Store> {
     let leaf = Leaf { uris: vec![member_uri(ID, ID)], server: true, client: true, ..Leaf::default() };
     let (Pair { cert, key }, ca_pem) = (authorities.store.issue(&leaf)?, authorities.store.cert().to_owned());
     let listen = (Ipv4Addr::LOCALHOST, 0).into();

@@ -1,26 +1,26 @@
 //! Several masters' directories against one real store and API server.
 
-use std::{collections::BTreeMap, fs, io, net::IpAddr, path::Path, sync::Arc, time::Duration};
+use std::{fs, io, net::IpAddr, sync::Arc, time::Duration};
 
 use api::env::Surroundings;
 use apiserver::{Connection, MASTERS, NodeDialer, UserInfo};
 use client::manifests::Directory;
 use http::{Method, Request, header};
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
+use kontiki_pki::Authorities;
+use rcgen::KeyPair;
 use serde_json::{Value, json};
 use store::Store;
 use tempfile::TempDir;
 use testing::{
     eventually,
     fixtures::{Release, assert_kept},
-    free_address,
 };
 
 use super::{
     applier::{Applier, Report},
     claims::{self, Members},
 };
-use crate::components::in_process_as;
+use crate::{components::in_process_as, envtest::kube_apiserver::start_store};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -52,34 +52,6 @@ impl NodeDialer for NoNodes {
     }
 }
 
-async fn start_store(dir: &Path) -> Store {
-    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let ca_pem = params.self_signed(&key).unwrap().pem();
-    let issuer = Issuer::new(params, key);
-    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
-    let uri = format!("kontiki://{0:016x}/member/{0:016x}", 1);
-    params.subject_alt_names = vec![SanType::URI(uri.as_str().try_into().unwrap())];
-    let cert_pem = params.signed_by(&key, &issuer).unwrap().pem();
-    let (peer_listen, client_listen) = (free_address(), free_address());
-    let config = store::Config {
-        dir: dir.join("data"),
-        cluster_id: 1,
-        member_id: 1,
-        name: "m1".into(),
-        peer_listen,
-        client_listen,
-        peer_url: format!("https://{peer_listen}"),
-        client_url: format!("https://{client_listen}"),
-        tls: store::Tls { ca_pem, cert_pem, key_pem: key.serialize_pem(), clock: std::time::SystemTime::now },
-        start: store::Start::Init,
-        introduced: BTreeMap::new(),
-        timing: store::Timing::default(),
-        limits: store::Limits::default(),
-    };
-    Store::start(config).await.unwrap()
-}
-
 struct Cluster {
     store: Store,
     client: kube::Client,
@@ -96,7 +68,7 @@ struct Master {
 impl Cluster {
     async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let store = start_store(dir.path()).await;
+        let store = start_store(dir.path().join("data"), &Authorities::generate(1).unwrap()).await.unwrap();
         let config = apiserver::Config {
             member_id: 1,
             name: "m1".into(),

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use client::built_in::Component;
 use serde_json::{Value, json};
 use testing::eventually;
 
-use crate::fixture::{Fixture, NODE_GRACE_LONG, SOON};
+use crate::fixture::{Fixture, SOON};
 
 const API: &str = "/apis/helm.cattle.io/v1";
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
@@ -14,16 +13,13 @@ const CHART: &str = "/apis/helm.cattle.io/v1/namespaces/kube-system/helmcharts/w
 const JOBS: &str = "/apis/batch/v1/namespaces/kube-system/jobs";
 const READY: &str = "/status/conditions/2";
 
-fn options() -> controllers::Options {
-    let mut helm = controllers::helm::Options::default();
-    (helm.job_image, helm.admin_namespaces) = ("image:succeeds".to_owned(), vec!["kube-system".to_owned()]);
-    let mut options = controllers::Options::default();
-    options.helm = Some(helm);
-    options
+/// Starts a cluster whose Helm Jobs succeed at once, with further flags.
+async fn start_with(flags: &[&str], nodes: &[&str]) -> Fixture {
+    Fixture::start_with(&[flags, &["--helm-job-image=image:succeeds"]].concat(), |_| (), nodes).await
 }
 
 async fn start() -> Fixture {
-    let cluster = Fixture::start_with(options(), NODE_GRACE_LONG, &["n1"]).await;
+    let cluster = start_with(&[], &["n1"]).await;
     cluster.exists(&format!("{API}/helmcharts")).await;
     cluster.exists(&format!("{API}/helmchartconfigs")).await;
     cluster
@@ -115,7 +111,7 @@ async fn a_tenants_chart_has_only_the_role_edit_reports_helms_error_and_goes_wit
 async fn a_job_with_an_administrators_rights_waits_for_a_master_or_says_that_it_does_not() {
     const MASTER: &str = "/api/v1/nodes/m1";
     const ADMIN_PODS: &str = "/api/v1/namespaces/kube-system/pods";
-    let cluster = Fixture::start_with(options(), NODE_GRACE_LONG, &["m1", "w1"]).await;
+    let cluster = start_with(&[], &["m1", "w1"]).await;
     cluster.exists(&format!("{API}/helmcharts")).await;
     cluster.exists(MASTER).await;
     let labels = json!({"node-role.kubernetes.io/control-plane": ""});
@@ -140,9 +136,7 @@ async fn a_job_with_an_administrators_rights_waits_for_a_master_or_says_that_it_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bootstrap_chart_needs_no_pod_network_service_proxy_or_cluster_dns() {
-    let mut options = options();
-    options.disabled = "pod-network,service-proxy".parse().unwrap();
-    let cluster = Fixture::start_with(options, NODE_GRACE_LONG, &["n1"]).await;
+    let cluster = start_with(&["--disable=pod-network,service-proxy"], &["n1"]).await;
     cluster.exists(&format!("{API}/helmcharts")).await;
     let slice = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
     shows(&cluster, slice, "/endpoints/0/addresses", "127.0.0.1").await;
@@ -189,9 +183,7 @@ async fn an_unfinished_job_that_retries_by_itself_is_replaced() {
 #[tokio::test(flavor = "multi_thread")]
 async fn disabled_helm_creates_no_crds_and_lets_its_charts_go() {
     const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-    let mut options = options();
-    options.disabled = Component::Helm.into();
-    let cluster = Fixture::start_with(options, NODE_GRACE_LONG, &[]).await;
+    let cluster = start_with(&["--disable=helm"], &[]).await;
     let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
     let spec = json!({
         "group": "helm.cattle.io", "scope": "Namespaced", "names": {"plural": "helmcharts", "kind": "HelmChart"},

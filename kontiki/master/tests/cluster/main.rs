@@ -1,7 +1,6 @@
-//! Controllers and scheduler together on a real API server over a real store, in one process.
+//! Controllers, scheduler and API server as a master assembles them, over a real store, in one process.
 //!
 //! Only the nodes are simulated: their objects, their leases, and a kubelet that starts and stops pods instantly.
-//! The module `scripts` is the exception: it runs two controllers on a model of the API server.
 
 #[cfg(test)]
 mod aggregation;
@@ -14,13 +13,13 @@ mod devices;
 #[cfg(test)]
 mod disruption;
 #[cfg(test)]
+mod fencing;
+#[cfg(test)]
 mod fixture;
 #[cfg(test)]
 mod helm;
 #[cfg(test)]
 mod ingress;
-#[cfg(test)]
-mod scripts;
 #[cfg(test)]
 mod tokens;
 #[cfg(test)]

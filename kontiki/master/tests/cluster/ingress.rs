@@ -16,6 +16,12 @@ const SOON: Duration = Duration::from_secs(60);
 const GATEWAY_API: &str = "/apis/gateway.networking.k8s.io/v1";
 const GRANTS: &str = "/apis/gateway.networking.k8s.io/v1beta1/namespaces/team/referencegrants";
 
+/// Starts a cluster whose controllers read the feature level from `level`, as if it were being upgraded.
+async fn start_at(level: Arc<AtomicU32>, nodes: &[&str]) -> Fixture {
+    let level = FeatureLevel::new(move || level.load(Ordering::Relaxed));
+    Fixture::start_with(&[], |components| components.options.feature_level = Some(level), nodes).await
+}
+
 async fn shows(cluster: &Fixture, path: &str, pointer: &str, expected: Value) {
     eventually(SOON, async || {
         let object = cluster.get(path).await;
@@ -218,7 +224,7 @@ async fn a_host_stays_with_its_first_namespace_when_an_older_ingress_is_given_it
         let rule = json!({"host": host, "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]}});
         json!({"metadata": {"name": "web"}, "spec": {"rules": [rule]}})
     };
-    let cluster = Fixture::start(NODE_GRACE_LONG, &[]).await;
+    let cluster = start_at(Arc::new(AtomicU32::new(1)), &[]).await;
     cluster.exists("/apis/networking.k8s.io/v1/ingressclasses/kontiki").await;
     cluster.post("/api/v1/namespaces", &json!({"metadata": {"name": "shop"}})).await;
     cluster.post(&ingresses("default"), &ingress("old.test")).await;
@@ -257,10 +263,8 @@ async fn the_commit_brings_host_claims_and_the_typed_table() {
     let http = json!({"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]});
     let rules = json!([{"host": "a.test", "http": http}, {"host": "*.w.test"}]);
     let ingress = json!({"metadata": {"name": "web"}, "spec": {"rules": rules}});
-    let (level, mut options) = (Arc::new(AtomicU32::new(1)), controllers::Options::default());
-    let read = Arc::clone(&level);
-    options.feature_level = Some(FeatureLevel::new(move || read.load(Ordering::Relaxed)));
-    let cluster = Fixture::start_with(options, NODE_GRACE_LONG, &["n1"]).await;
+    let level = Arc::new(AtomicU32::new(1));
+    let cluster = start_at(level.clone(), &["n1"]).await;
     cluster.patch("/api/v1/nodes/n1", &json!({"metadata": {"labels": {ingress::IMAGE_NODE_LABEL: "0.3.0"}}})).await;
     cluster.exists("/apis/networking.k8s.io/v1/ingressclasses/kontiki").await;
     cluster.post(&ingresses("kube-public"), &ingress).await;
@@ -270,7 +274,7 @@ async fn the_commit_brings_host_claims_and_the_typed_table() {
     let snapshots = follow(cluster.client_of("system:kube-controller-manager"), "kube-system", "kontiki-ingress");
     receives(&snapshots, "Ingress/kube-public/web").await;
 
-    level.store(cluster.store.commit_feature_level().await.unwrap(), Ordering::Relaxed);
+    level.store(kontiki_api::FEATURE_LEVEL, Ordering::Relaxed);
     for index in 0..2 {
         let message = format!("/items/{index}/status/conditions/0/message");
         shows(&cluster, CLAIMS, &message, json!("Held by kube-public; awaited by default")).await;
@@ -346,11 +350,7 @@ async fn the_proxy_spreads_to_a_new_node_and_its_daemon_set_follows_its_deployme
 async fn the_proxies_of_a_class_run_on_its_nodes_and_a_separate_one_goes_with_its_class() {
     const CLASSES: &str = "/apis/networking.k8s.io/v1/ingressclasses";
     const EDGE: &str = "node-restriction.kubernetes.io/edge";
-    let (level, mut options) = (Arc::new(AtomicU32::new(1)), controllers::Options::default());
-    let read = Arc::clone(&level);
-    options.feature_level = Some(FeatureLevel::new(move || read.load(Ordering::Relaxed)));
-    let cluster = Fixture::start_with(options, NODE_GRACE_LONG, &["n1", "n2"]).await;
-    level.store(cluster.store.commit_feature_level().await.unwrap(), Ordering::Relaxed);
+    let cluster = Fixture::start(NODE_GRACE_LONG, &["n1", "n2"]).await;
     for (node, edge) in [("n1", "false"), ("n2", "true")] {
         let labels = json!({ingress::IMAGE_NODE_LABEL: "0.3.0", EDGE: edge});
         cluster.patch(&format!("/api/v1/nodes/{node}"), &json!({"metadata": {"labels": labels}})).await;

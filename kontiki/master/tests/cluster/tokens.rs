@@ -40,7 +40,7 @@ async fn a_token_secret_is_filled_in_and_goes_with_its_account() {
             let k8s_openapi::ByteString(bytes) = serde_json::from_value(data[key].clone()).unwrap();
             String::from_utf8(bytes).unwrap()
         };
-        assert_eq!((text("ca.crt"), text("namespace")), ("PEM".to_owned(), "default".to_owned()));
+        assert_eq!((text("ca.crt"), text("namespace")), (cluster.ca.clone(), "default".to_owned()));
         text("token")
     };
     let (first, second) = (token("first").await, token("second").await);

@@ -1,40 +1,51 @@
 //! The in-process cluster of these tests.
 
-use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
-use std::path::PathBuf;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::surroundings::Surroundings;
-use apiserver::{ApiServer, Connection, Fence, MASTERS, NodeDialer, SourceItem, UserInfo};
+use api::env::Surroundings;
+use apiserver::{ApiServer, Connection, MASTERS, NodeDialer, UserInfo};
 use async_trait::async_trait;
-use axum::body::Body;
-use client::{Selection, Source, SourceEvent};
-use futures_util::stream::{self, BoxStream, StreamExt};
+use clap::{Args, Command, FromArgMatches};
+use client::Source;
 use http::{Method, Request, header};
+use kontiki_master::components::{Assembly, Components, in_process_as};
+use kontiki_master::envtest::kube_apiserver::start_store;
+use kontiki_master::{CLUSTER_CIDR, ServerArgs};
+use kontiki_pki::Authorities;
+use kontiki_pki::identity::{Master, Ports, Settings};
+use kontiki_pki::keys::Keys;
 use parking_lot::Mutex;
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
+use rcgen::KeyPair;
 use serde_json::{Value, json};
-use store::{Limits, Start, Store, Timing, Tls};
+use store::Store;
 use tempfile::TempDir;
 use testing::eventually;
-use testing::free_address;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tower::ServiceExt;
 
 /// Longer than any test: no node is ever given up.
 pub(crate) const NODE_GRACE_LONG: Duration = Duration::from_secs(3600);
 pub(crate) const SOON: Duration = Duration::from_secs(60);
-const CLUSTER: u64 = 7;
+/// Nodes have the long grace period, and pods leave a lost node after one second.
+const FLAGS: [&str; 4] = [
+    "server",
+    "--node-monitor-grace-period=1h",
+    "--default-not-ready-toleration-seconds=1",
+    "--default-unreachable-toleration-seconds=1",
+];
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 
 pub(crate) struct Fixture {
     client: kube::Client,
     pub(crate) server: ApiServer,
+    /// What feeds the caches of controllers and scheduler.
+    pub(crate) source: Arc<dyn Source>,
+    /// The cluster's CA, as PEM.
+    pub(crate) ca: String,
     pub(crate) store: Store,
     silent: Arc<Mutex<Vec<String>>>,
     _stop: DropGuard,
@@ -50,163 +61,66 @@ impl NodeDialer for NoNodes {
     }
 }
 
-pub(crate) struct Local(pub(crate) ApiServer);
-
-impl Source for Local {
-    fn list_and_watch(&self, selection: Selection) -> BoxStream<'static, SourceEvent> {
-        let resource = &selection.resource;
-        let Some(items) =
-            self.0.local_source_with_bookmarks(&resource.group, &resource.version, &resource.plural, Vec::new())
-        else {
-            return stream::pending().boxed();
-        };
-        let events = items.map(|item| match item {
-            SourceItem::Event(apiserver::SourceEvent::Reset(objects, revision)) => {
-                SourceEvent::Reset(objects, revision)
-            }
-            SourceItem::Event(apiserver::SourceEvent::Applied(object)) => SourceEvent::Applied(object),
-            SourceItem::Event(apiserver::SourceEvent::Deleted(object, revision)) => {
-                SourceEvent::Deleted(object, revision)
-            }
-            SourceItem::Bookmark(revision) => SourceEvent::Bookmark(revision),
-        });
-        events.boxed()
-    }
-
-    fn request_bookmarks(&self) -> Option<i64> {
-        Some(self.0.request_bookmarks())
-    }
-}
-
-async fn start_store(dir: PathBuf) -> Store {
-    let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let key = KeyPair::generate().unwrap();
-    let ca_pem = params.self_signed(&key).unwrap().pem();
-    let issuer = Issuer::new(params, key);
-    let mut params = CertificateParams::default();
-    let uri = format!("kontiki://{CLUSTER:016x}/member/{:016x}", 1);
-    params.subject_alt_names = vec![SanType::URI(uri.as_str().try_into().unwrap())];
-    let key = KeyPair::generate().unwrap();
-    let cert_pem = params.signed_by(&key, &issuer).unwrap().pem();
-    let (peer_listen, client_listen) = (free_address(), free_address());
-    let config = store::Config {
-        dir,
-        cluster_id: CLUSTER,
-        member_id: 1,
-        name: "one".into(),
-        peer_listen,
-        client_listen,
-        peer_url: format!("https://{peer_listen}"),
-        client_url: format!("https://{client_listen}"),
-        tls: Tls { ca_pem, cert_pem, key_pem: key.serialize_pem(), clock: std::time::SystemTime::now },
-        start: Start::Init,
-        introduced: BTreeMap::new(),
-        timing: Timing::default(),
-        limits: Limits::default(),
+fn identity() -> Master {
+    let settings = Settings {
+        service_cidr: "10.96.0.0/24".into(),
+        cluster_cidr: CLUSTER_CIDR.into(),
+        cluster_domain: "cluster.local".into(),
+        ..Settings::default()
     };
-    Store::start(config).await.unwrap()
+    let ports = Ports { api: 6443, client: 2379, peer: 2380 };
+    Master::new(settings, 1, "one".into(), Ipv4Addr::LOCALHOST.into(), ports, true)
 }
 
-fn start_server(store: &Store) -> ApiServer {
-    let config = apiserver::Config {
-        member_id: 1,
-        name: "one".into(),
-        advertise_address: [127, 0, 0, 1].into(),
-        port: 6443,
-        service_cidrs: vec!["10.96.0.0/24".parse().unwrap()],
-        resolvers: Vec::new(),
-        node_ports: apiserver::Config::NODE_PORTS,
-        issuer: "https://kubernetes.default.svc".into(),
-        token_keys: vec![KeyPair::generate().unwrap().serialize_der()],
-        master_key: [42; 32],
-        cluster_ca: String::new(),
-        unreachable_toleration_seconds: 1,
-        retention: apiserver::Config::RETENTION,
-        runtime_config: apiserver::RuntimeConfig::default(),
-        surroundings: Surroundings::real(),
-        dialer: Arc::new(NoNodes),
-    };
-    apiserver::router(store.clone(), config).unwrap()
-}
-
-fn in_process(server: &ApiServer, user: &'static str, groups: &[&'static str], term: Option<u64>) -> kube::Client {
-    let user = UserInfo::new(user, groups.iter().copied());
-    let service = server.router().map_request(move |request: Request<kube::client::Body>| {
-        let mut request = request.map(Body::new);
-        request.extensions_mut().insert(user.clone());
-        if let Some(term) = term {
-            request.extensions_mut().insert(Fence { term });
-        }
-        request
-    });
-    client::kube_client::over(service, "test")
+/// Parses flags of `kontiki server`. The environment has no part in them.
+fn parse(flags: &[&str]) -> ServerArgs {
+    let command = ServerArgs::augment_args(Command::new("server")).mut_args(|flag| flag.env(None::<&str>));
+    ServerArgs::from_arg_matches(&command.get_matches_from(FLAGS.iter().chain(flags))).unwrap()
 }
 
 impl Fixture {
     pub(crate) async fn start(node_grace: Duration, nodes: &[&str]) -> Self {
-        Self::start_with(controllers::Options::default(), node_grace, nodes).await
+        // The flag allows no grace period as short as those of these tests.
+        let set_grace = |components: &mut Components| {
+            components.controllers.settings.node_grace = node_grace;
+            components.options.unobserved_node_grace = None;
+        };
+        Self::start_with(&[], set_grace, nodes).await
     }
 
-    pub(crate) async fn start_with(options: controllers::Options, node_grace: Duration, nodes: &[&str]) -> Self {
+    /// Starts a master with these flags. `adjust` changes what no flag can. By default, no node is ever given up.
+    pub(crate) async fn start_with(flags: &[&str], adjust: impl FnOnce(&mut Components), nodes: &[&str]) -> Self {
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init().ok();
+
         let dir = tempfile::tempdir().unwrap();
-        let store = start_store(dir.path().join("store")).await;
-        let server = start_server(&store);
+        let authorities = Authorities::generate(1).unwrap();
+        let store = start_store(dir.path().join("store"), &authorities).await.unwrap();
+        let keys = Arc::new(Keys::new(authorities.pairs(), KeyPair::generate().unwrap().serialize_pem()));
+        let ca = keys.cluster_bundle();
+
+        let master = identity();
+        let args = parse(flags);
+        let surroundings = Surroundings::real();
+        let assembly = Assembly { store: &store, master: &master, args: &args, surroundings, resolvers: Vec::new() };
+        let server = assembly.api_server(&keys, [42; 32], Arc::new(NoNodes)).unwrap();
+        let mut components = assembly.components(&server).unwrap();
+        adjust(&mut components);
+        let source = components.controllers.source.clone();
+        let renew = components.controllers.settings.node_grace < NODE_GRACE_LONG;
         let stop = CancellationToken::new();
-        let (term, leadership) = watch::channel(None);
-        let mut lead = store.leadership();
-        tokio::spawn(async move {
-            loop {
-                let now = *lead.borrow_and_update();
-                term.send_replace(now.acting.then_some(now.term));
-                if lead.changed().await.is_err() {
-                    return;
-                }
-            }
-        });
-        let source: Arc<dyn Source> = Arc::new(Local(server.clone()));
-        let (of_controllers, of_scheduler) = (server.clone(), server.clone());
-        let settings = controllers::Settings {
-            cluster_cidrs: vec![("10.244.0.0/16".parse().unwrap(), 24)],
-            root_ca_pem: "PEM".into(),
-            node_grace,
-            ..controllers::Settings::default()
-        };
-        let controllers = controllers::Config {
-            source: source.clone(),
-            reader: in_process(&server, "system:kube-controller-manager", &["system:authenticated"], None),
-            client_for: Arc::new(move |term| {
-                in_process(&of_controllers, "system:kube-controller-manager", &["system:authenticated"], Some(term))
-            }),
-            leadership: leadership.clone(),
-            host: "one".into(),
-            settings,
-            surroundings: Surroundings::real(),
-        };
-        let scheduler = scheduler::Config {
-            source,
-            client_for: Arc::new(move |term| {
-                in_process(&of_scheduler, "system:kube-scheduler", &["system:authenticated"], Some(term))
-            }),
-            leadership,
-            host: "one".into(),
-            surroundings: Surroundings::real(),
-        };
-        tokio::spawn(controllers::run_with(controllers, options, stop.clone()));
-        tokio::spawn(scheduler::run(scheduler, stop.clone()));
-        let client = in_process(&server, "admin", &[MASTERS], None);
-        let silent = Arc::new(Mutex::new(Vec::new()));
-        let fixture =
-            Self { client, server: server.clone(), store, silent, _stop: stop.clone().drop_guard(), _dir: dir };
+        tokio::spawn(components.run(watch::channel(keys).1, stop.clone()));
+
+        let client = in_process_as(&server, UserInfo::new("admin", [MASTERS]), "test", None);
+        let silent = Arc::default();
+        let _stop = stop.clone().drop_guard();
+        let fixture = Self { client, server: server.clone(), source, ca, store, silent, _stop, _dir: dir };
         eventually(SOON, async || if server.is_ready() { Ok(()) } else { Err("the API server is not ready") }).await;
         // No pod is admitted before the controller has created it.
         fixture.exists("/api/v1/namespaces/default/serviceaccounts/default").await;
         for name in nodes {
             fixture.add_node(name).await;
         }
-        let renew = node_grace < NODE_GRACE_LONG;
         let kubelet = kubelet(fixture.client.clone(), fixture.silent.clone(), renew);
         tokio::spawn(async move {
             tokio::select! { () = kubelet => {}, () = stop.cancelled() => {} }
@@ -216,7 +130,7 @@ impl Fixture {
 
     /// A client with only the rights that are bound to `user`.
     pub(crate) fn client_of(&self, user: &'static str) -> kube::Client {
-        in_process(&self.server, user, &["system:authenticated"], None)
+        in_process_as(&self.server, UserInfo::new(user, Vec::<String>::new()), "test", None)
     }
 
     pub(crate) async fn add_node(&self, name: &str) {
@@ -449,7 +363,12 @@ fn seconds() -> String {
     jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-async fn send(client: &kube::Client, method: Method, path: &str, body: Option<&Value>) -> Result<Value, kube::Error> {
+pub(crate) async fn send(
+    client: &kube::Client,
+    method: Method,
+    path: &str,
+    body: Option<&Value>,
+) -> Result<Value, kube::Error> {
     let kind = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
     let request = Request::builder()
         .method(method)

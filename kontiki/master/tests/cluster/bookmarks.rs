@@ -1,20 +1,18 @@
 //! A cache of the local replica catches up without a list, as a new leader's does.
 
-use std::sync::Arc;
-
-use client::{Cache, Key, Resource, Selection, Source};
+use client::{Cache, Key, Resource, Selection};
 use serde_json::json;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::fixture::{Fixture, Local, NODE_GRACE_LONG, SOON};
+use crate::fixture::{Fixture, NODE_GRACE_LONG, SOON};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cache_that_has_reached_a_revision_shows_every_earlier_write() {
     let cluster = Fixture::start(NODE_GRACE_LONG, &[]).await;
-    let source: Arc<dyn Source> = Arc::new(Local(cluster.server.clone()));
+    let source = &cluster.source;
     // One resource that changes, one that does not, and one that is not served.
     let caches = [("", "configmaps"), ("", "limitranges"), ("example.com", "widgets")].map(|(group, plural)| {
         let cache = Cache::new(Selection::all(Resource::new(group, "v1", plural)), |_| ());

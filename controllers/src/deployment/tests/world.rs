@@ -5,17 +5,18 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::surroundings::Surroundings;
+use apimachinery::env::Surroundings;
 use client::source::wire::stored_object;
 use client::{Key, Resource, SourceEvent};
-use controllers::caches::Caches;
-use controllers::caches::resources::{DEPLOYMENTS, PODS, REPLICA_SETS};
-use controllers::plan::{Action, Plan};
-use controllers::runtime::{Context, Item};
-use controllers::{Controller, Settings, deployment, replica_set};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::Instant;
+
+use crate::caches::Caches;
+use crate::caches::resources::{DEPLOYMENTS, PODS, REPLICA_SETS};
+use crate::plan::{Action, Plan};
+use crate::runtime::{Context, Item};
+use crate::{Controller, Settings, deployment, replica_set};
 
 /// More rounds than any story needs: one that does not come to rest is a bug.
 const ROUNDS_MAX: usize = 50;
