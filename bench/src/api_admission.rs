@@ -30,7 +30,6 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::{
     api::{CONNECTIONS, Endpoint, JSON},
-    etcd::free_port,
     load::{Figures, note, times},
 };
 
@@ -147,7 +146,7 @@ impl Webhook {
         let addresses = vec![[127, 0, 0, 1].into()];
         let leaf = Leaf { common_name: "webhook".into(), addresses, server: true, ..Leaf::default() };
         authority.issue(&leaf)?.save(folder, "webhook")?;
-        let port = free_port()?;
+        let port = testing::free_address().port();
         let mut command = crate::this_benchmark()?;
         command.args(["--webhook", &port.to_string(), "--pki"]).arg(folder);
         let process = Process::spawn(&mut command, &folder.join("webhook.log"))?;

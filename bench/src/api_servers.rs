@@ -12,7 +12,7 @@ use bytes::Bytes;
 use http::Method;
 use kontiki::pki::{Authority, Leaf};
 
-use super::{api::Endpoint, etcd::free_port};
+use super::api::Endpoint;
 
 /// How long a server may take until it answers.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -57,7 +57,7 @@ impl Ceiling {
         let client = authority.issue(&leaf(false))?;
         let identity = Some((client.cert.as_bytes(), client.key.as_bytes()));
         let tls = Arc::clone(&kontiki::client_tls(authority.cert().as_bytes(), identity)?).into();
-        let port = free_port()?;
+        let port = testing::free_address().port();
         let process = crate::this_benchmark()?.args(["--ceiling", &port.to_string(), "--pki"]).arg(folder).spawn()?;
         let ceiling = Self { process, endpoint: Endpoint { address: ([127, 0, 0, 1], port).into(), tls } };
         ready(&ceiling.endpoint).await?;

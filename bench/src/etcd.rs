@@ -201,10 +201,10 @@ impl Drop for Etcd {
     }
 }
 
-/// A port that was free a moment ago.
+/// The port of a [`free_address`].
 ///
 /// # Errors
-/// When none is free.
+/// Never.
 pub fn free_port() -> Result<u16> {
-    Ok(std::net::TcpListener::bind(("127.0.0.1", 0))?.local_addr()?.port())
+    Ok(free_address().port())
 }

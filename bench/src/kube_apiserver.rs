@@ -98,7 +98,8 @@ impl KubeApiserver {
         for (number, flags) in all.iter().enumerate() {
             let endpoint = Endpoint { address: free_address(), tls: tls.clone() };
             let mut command = kubernetes::kube_apiserver(endpoint.address.port(), folder);
-            command.args(flags);
+            // By default it advertises the address of the default route, and fails without one. No client uses this address.
+            command.arg("--advertise-address=192.0.2.1").args(flags);
             let (start, log) = (Instant::now(), folder.join(format!("kube-apiserver-{number}.log")));
             this.processes.push(Process::spawn(&mut command, &log).context(NOT_INSTALLED)?);
             ready(&endpoint).await.with_context(|| format!("the log of kube-apiserver ends with:\n{}", tail(&log)))?;

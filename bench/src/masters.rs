@@ -1,4 +1,6 @@
-//! Runs complete Kontiki masters on loopback.
+//! Runs complete Kontiki masters on loopback, where their peers run too.
+//!
+//! The hosts of a `test_cluster::Cluster` are network namespaces on a bridge, which would add its cost to only one side.
 
 use std::{
     path::{Path, PathBuf},
@@ -12,9 +14,9 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use testing::eventually;
+use testing::{eventually, free_address};
 
-use super::{api::Endpoint, api_servers::ready, etcd::free_port, processes, server::Members};
+use super::{api::Endpoint, api_servers::ready, processes, server::Members, test_clusters::administrator};
 
 /// How long a first master may take to write its certificates and tokens.
 const BIRTH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,9 +54,12 @@ impl Masters {
         let program = std::fs::canonicalize(program).context("build it first: make build")?;
         let folder = tempfile::Builder::new().prefix("kontiki-bench-").tempdir_in(".")?;
         let (first, logs) = (folder.path().join("m1"), logs.unwrap_or(folder.path()).to_owned());
+        let pki = first.join("pki");
         let (mut masters, mut endpoints): (Vec<Master>, Vec<Endpoint>) = Default::default();
         for number in 1..=count {
-            let (name, ports) = (format!("m{number}"), [free_port()?, free_port()?, free_port()?]);
+            let name = format!("m{number}");
+            let addresses = [free_address(), free_address(), free_address()];
+            let ports = addresses.map(|address| address.port());
             let birth = match masters.first() {
                 None => vec!["--init".to_owned()],
                 Some(Master { ports: [api, ..], .. }) => {
@@ -66,10 +71,10 @@ impl Masters {
             std::fs::write(logs.join(format!("{name}.log")), "")?;
             let process = spawn(&program, folder.path(), &logs, &name, ports, &birth)?;
             masters.push(Master { name, ports, process });
-            endpoints.push(administrator(&first.join("pki"), ports[0]).await?);
+            let endpoint = async || administrator(addresses[0], &pki, "cluster-ca.crt");
+            endpoints.push(eventually(BIRTH_TIMEOUT, endpoint).await);
             ready(&endpoints[number - 1]).await?;
         }
-        let pki = first.join("pki");
         let authority = std::fs::read_to_string(pki.join("store-ca.crt"))?;
         let access = EtcdAccess { authority, identity: Pair::load(&pki, "etcd-client")? };
         let urls = masters.iter().map(|master| format!("https://127.0.0.1:{}", master.ports[1])).collect();
@@ -113,14 +118,6 @@ fn spawn(program: &Path, folder: &Path, logs: &Path, name: &str, ports: [u16; 3]
         command.arg(format!("--{flag}-port={port}"));
     }
     Ok(command.args(birth).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?)
-}
-
-/// How the administrator speaks to the API server on this port.
-async fn administrator(pki: &Path, port: u16) -> Result<Endpoint> {
-    let read = async || anyhow::Ok((std::fs::read(pki.join("cluster-ca.crt"))?, Pair::load(pki, "admin")?));
-    let (authority, admin) = eventually(BIRTH_TIMEOUT, read).await;
-    let tls = kontiki::client_tls(&authority, Some((admin.cert.as_bytes(), admin.key.as_bytes())))?.into();
-    Ok(Endpoint { address: ([127, 0, 0, 1], port).into(), tls })
 }
 
 impl Members for Masters {

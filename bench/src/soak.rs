@@ -18,7 +18,7 @@ use test_cluster::{Cluster, command::run, offline};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::verdict::{Measure, Sample};
-use crate::processes;
+use crate::{processes, table::say};
 
 mod verdict;
 
@@ -124,9 +124,4 @@ fn measure(cluster: &Cluster, host: &str, role: &str) -> Result<[f64; 4]> {
     let said = run(Command::new("du").arg("-sxk").arg(cluster.host_dir(host, role)));
     let kibibytes: f64 = said.out.split_whitespace().next().context(said.err)?.parse()?;
     Ok([processes::anonymous_mebibytes(pid)?, count("fd")?, count("task")?, kibibytes / 1024.0])
-}
-
-#[allow(clippy::print_stdout, reason = "the samples and the table are the program's output")]
-fn say(line: &str) {
-    println!("{line}");
 }

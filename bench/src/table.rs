@@ -1,4 +1,6 @@
-//! The figures as tables in Markdown, ready for `docs/explanation/performance.md`.
+//! The figures as tables in Markdown.
+//!
+//! `make bench` records what a benchmark prints, and `bench/report/tables.py` finds figures there by row and column.
 
 use std::time::{Duration, SystemTime};
 
@@ -28,6 +30,13 @@ pub fn median(mut runs: Vec<Run>) -> Option<Run> {
     runs.sort_by(|a, b| a.figures.rate.total_cmp(&b.figures.rate));
     let middle = runs.len() / 2;
     (!runs.is_empty()).then(|| runs.swap_remove(middle))
+}
+
+/// Prints a line of a benchmark's results.
+#[doc(hidden)]
+#[allow(clippy::print_stdout, reason = "the results are the program's output")]
+pub fn say(line: &str) {
+    println!("{line}");
 }
 
 /// The first table's head.

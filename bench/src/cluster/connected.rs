@@ -6,7 +6,6 @@ mod usage;
 
 use std::{
     fs,
-    net::SocketAddr,
     path::{Path, PathBuf},
     process::Command,
     time::Duration,
@@ -15,16 +14,14 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use http::Method;
-use kontiki::pki::Pair;
 use test_cluster::{Cluster, offline};
 use testing::kubernetes::Process;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::usage::{Meter, Usage};
 use super::observers::NodeStates;
-use crate::{api::Endpoint, table::seconds};
+use crate::{api::Endpoint, table::seconds, test_clusters::endpoints};
 
-const API_PORT: u16 = 6443;
 const SIMULATOR_LOG: &str = "simulate.log";
 /// How long each step may take.
 const STEP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -210,16 +207,6 @@ async fn pod_watches(master: &Endpoint) -> Result<u32> {
         |line: &&str| line.starts_with("apiserver_longrunning_requests") && line.contains(r#"resource="pods""#);
     let lines = str::from_utf8(&metrics)?.lines().filter(is_wanted);
     Ok(lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u32>().ok()).sum())
-}
-
-fn endpoints(cluster: &Cluster) -> Result<Vec<Endpoint>> {
-    let pki = cluster.host_dir("m1", "server").join("pki");
-    let authority = fs::read(pki.join("cluster-ca.crt"))?;
-    let admin = Pair::load(&pki, "admin")?;
-    let tls = kontiki::client_tls(&authority, Some((admin.cert.as_bytes(), admin.key.as_bytes())))?;
-    let endpoint =
-        |address: &str| Ok(Endpoint { address: SocketAddr::new(address.parse()?, API_PORT), tls: tls.clone().into() });
-    cluster.masters().iter().map(|(_, address)| endpoint(address)).collect()
 }
 
 fn keep_logs(cluster: &Cluster, directory: &Path) -> Result<()> {

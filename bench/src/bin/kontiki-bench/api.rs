@@ -9,10 +9,10 @@ mod one_master;
 mod servers;
 
 use anyhow::Result;
-use bench::{api_admission, api_ceiling, kube_apiserver};
+use bench::{api_admission, api_ceiling, kube_apiserver, table::say};
 use clap::Parser as _;
 
-use self::{arguments::Arguments, measuring::say, servers::Server};
+use self::{arguments::Arguments, servers::Server};
 
 pub(crate) fn main() -> Result<()> {
     let arguments = Arguments::parse();

@@ -11,6 +11,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use bench::table::say;
 use clap::Parser;
 use rand::Rng as _;
 use test_cluster::{Cluster, command::succeed, offline};
@@ -123,9 +124,4 @@ fn seconds(work: &dyn Fn()) -> f64 {
     let start = Instant::now();
     work();
     start.elapsed().as_secs_f64()
-}
-
-#[allow(clippy::print_stdout, reason = "the table is the program's output")]
-fn say(line: &str) {
-    println!("{line}");
 }

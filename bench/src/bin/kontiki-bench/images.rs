@@ -18,6 +18,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use bench::table::say;
 use clap::Parser;
 use rand::Rng as _;
 use serde_json::{Value, json};
@@ -216,9 +217,4 @@ fn serve(mut stream: &TcpStream, registry: &Mutex<Registry>) -> std::io::Result<
         stream.write_all(piece)?;
     }
     Ok(())
-}
-
-#[allow(clippy::print_stdout, reason = "the table is the program's output")]
-fn say(line: &str) {
-    println!("{line}");
 }

@@ -14,7 +14,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use bench::{processes, table};
+use bench::{
+    processes,
+    table::{self, say},
+};
 use clap::Parser;
 use serde_json::{Value, json};
 use test_cluster::{Cluster, cluster::TIMEOUT, command::succeed, offline};
@@ -121,7 +124,8 @@ fn compare(arguments: &Arguments, program: &Path) -> Result<()> {
             write!(row, " {:.0} | {:.1} µs |", median.per_second, median.cpu_micros)?;
         }
     }
-    say("| proxy | HTTP requests/s | CPU time per request | HTTPS requests/s | CPU time per request | peak memory |");
+    say("| proxy | HTTP requests/s | CPU time per HTTP request | HTTPS requests/s | CPU time per HTTPS request | \
+         peak memory |");
     say("|---|---|---|---|---|---|");
     for (row, proxy) in rows.iter().zip(&proxies) {
         say(&format!("{row} {:.1} MiB |", processes::peak_mebibytes(proxy.process.0.id().cast_signed())?));
@@ -298,9 +302,4 @@ fn ask(address: SocketAddr, request: &str) -> Result<()> {
     stream.read_to_string(&mut response)?;
     ensure!(response.starts_with("HTTP/1.1 20"), "{address} responded: {response}");
     Ok(())
-}
-
-#[allow(clippy::print_stdout, reason = "the table is the program's output")]
-fn say(line: &str) {
-    println!("{line}");
 }

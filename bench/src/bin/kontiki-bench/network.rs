@@ -16,6 +16,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use bench::table::say;
 use clap::Parser;
 use nix::{
     sys::signal::{Signal, kill},
@@ -307,9 +308,4 @@ fn inside(end: &End, words: &str) -> Command {
 fn median(mut figures: Vec<f64>) -> f64 {
     figures.sort_by(f64::total_cmp);
     figures[figures.len() / 2]
-}
-
-#[allow(clippy::print_stdout, reason = "the table is the program's output")]
-fn say(line: &str) {
-    println!("{line}");
 }

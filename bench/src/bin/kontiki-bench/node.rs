@@ -3,21 +3,14 @@
 //! The two clusters run one after the other, each with one node that has the image already. Further tables have what nodes cost
 //! at rest and in a rollout.
 
-use std::{
-    net::{Ipv4Addr, SocketAddr},
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result};
-use bench::{api::Endpoint, etcd, pod_starts::PodStarts, processes};
+use bench::{api::Endpoint, etcd, pod_starts::PodStarts, processes, table::say, test_clusters};
 use clap::Parser;
-use kontiki::pki::Pair;
 use test_cluster::{offline, stock::Stock};
 
 mod costs;
-
-const API_PORT: u16 = 6443;
 
 /// Benchmarks a node against the kubelet. Both take at most 110 pods.
 #[derive(Parser)]
@@ -91,24 +84,16 @@ async fn compare(arguments: &Arguments) -> Result<()> {
 async fn kontiki(arguments: &Arguments) -> Result<Figures> {
     let program = std::fs::canonicalize(&arguments.kontiki).context("build it first: make build")?;
     let cluster = offline::one_node(program);
-    let (master, address) = cluster.masters().swap_remove(0);
-    let pki = cluster.host_dir(&master, "server").join("pki");
-    let endpoint = administrator(SocketAddr::new(address.parse()?, API_PORT), &pki, "cluster-ca.crt")?;
+    let endpoint = test_clusters::endpoints(&cluster)?.swap_remove(0);
     measure(arguments, &endpoint, &[cluster.pid("w1", "agent").as_raw()]).await
 }
 
 async fn stock(arguments: &Arguments) -> Result<Figures> {
     let stock = Stock::with_etcd(etcd::chosen());
-    let endpoint = administrator((Ipv4Addr::LOCALHOST, API_PORT).into(), &stock.dir(), "ca.crt")?;
+    let endpoint = test_clusters::stock_endpoint(&stock)?;
     let pids = ["kubelet", "containerd", "kube-proxy"].map(|name| stock.pids(name)).concat();
     anyhow::ensure!(pids.len() == 3, "expected one kubelet, containerd and kube-proxy, found {pids:?}");
     measure(arguments, &endpoint, &pids).await
-}
-
-fn administrator(address: SocketAddr, pki: &Path, ca_file: &str) -> Result<Endpoint> {
-    let (ca, admin) = (std::fs::read(pki.join(ca_file))?, Pair::load(pki, "admin")?);
-    let tls = kontiki::client_tls(&ca, Some((admin.cert.as_bytes(), admin.key.as_bytes())))?.into();
-    Ok(Endpoint { address, tls })
 }
 
 async fn measure(arguments: &Arguments, endpoint: &Endpoint, pids: &[i32]) -> Result<Figures> {
@@ -126,9 +111,4 @@ async fn measure(arguments: &Arguments, endpoint: &Endpoint, pids: &[i32]) -> Re
     let resident_mebibytes = pids.iter().map(with_dns).sum::<Result<f64>>()?;
     let (median, worst) = (latencies[latencies.len() / 2], latencies[latencies.len() - 1]);
     Ok(Figures { median, worst, burst, resident_mebibytes })
-}
-
-#[allow(clippy::print_stdout, reason = "the table is the program's output")]
-fn say(line: &str) {
-    println!("{line}");
 }

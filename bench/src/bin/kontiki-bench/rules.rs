@@ -4,7 +4,7 @@
 //! the node and has a peer selector of its own, so all of them are in the kernel.
 
 use std::{
-    net::{Ipv4Addr, SocketAddr, UdpSocket},
+    net::{Ipv4Addr, UdpSocket},
     os::fd::AsRawFd,
     path::{Path, PathBuf},
     process::Command,
@@ -13,12 +13,13 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use bench::{
-    api::{Connection, Endpoint, JSON},
+    api::{Connection, JSON},
     processes,
+    table::say,
+    test_clusters,
 };
 use clap::Parser;
 use http::{Method, Request, header};
-use kontiki::pki::Pair;
 use nix::sys::socket::{self, AddressFamily, NetlinkAddr, SockFlag, SockProtocol, SockType};
 use serde_json::{Value, json};
 use test_cluster::{Cluster, cluster::TIMEOUT, command::succeed, offline};
@@ -65,11 +66,7 @@ pub(crate) fn main() -> Result<()> {
 }
 
 async fn measure(arguments: &Arguments, cluster: &Cluster) -> Result<()> {
-    let (master, address) = cluster.masters().swap_remove(0);
-    let pki = cluster.host_dir(&master, "server").join("pki");
-    let (ca, admin) = (std::fs::read(pki.join("cluster-ca.crt"))?, Pair::load(&pki, "admin")?);
-    let tls = kontiki::client_tls(&ca, Some((admin.cert.as_bytes(), admin.key.as_bytes())))?.into();
-    let endpoint = Endpoint { address: SocketAddr::new(address.parse()?, 6443), tls };
+    let endpoint = test_clusters::endpoints(cluster)?.swap_remove(0);
     fill(arguments, &mut endpoint.connect().await?).await?;
     cluster.kubectl("kubectl").ok("wait --for=condition=Ready pods -l app --timeout=300s");
     let node = PathBuf::from(format!("/run/netns/kontiki-{}-w1", cluster.tag()));
@@ -194,9 +191,4 @@ fn has_announced(kernel: &UdpSocket) -> bool {
 fn percentile(times: &mut [Duration], percent: usize) -> f64 {
     times.sort();
     times[times.len() * percent / 100].as_secs_f64() * 1e3
-}
-
-#[allow(clippy::print_stdout, reason = "the table is the program's output")]
-fn say(line: &str) {
-    println!("{line}");
 }

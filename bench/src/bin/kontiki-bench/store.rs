@@ -2,7 +2,7 @@
 
 use std::{
     path::{Path, PathBuf},
-    process::{Child, Command},
+    process::Command,
     time::Duration,
 };
 
@@ -16,13 +16,14 @@ use bench::{
     processes,
     running::Running,
     server::{self, Members},
-    table::{self, Run},
+    table::{self, Run, say},
     turns::{self, Build},
     watchers::{self, Watchers},
 };
 use clap::{Parser, ValueEnum};
 use kontiki::EtcdAccess;
 use nix::sys::signal::Signal;
+use testing::{free_address, kubernetes::Process};
 use tonic::transport::Channel;
 
 /// Runs of each load; the median is kept.
@@ -371,17 +372,18 @@ fn say_times(sorted: &[Duration]) -> Result<String> {
 
 /// A server that answers without work, in a process of its own.
 struct Ceiling {
-    process: Child,
+    process: Process,
     access: EtcdAccess,
     urls: Vec<String>,
 }
 
 impl Ceiling {
     fn start(pki: &Path) -> Result<Self> {
-        let port = etcd::free_port()?;
-        let program = std::env::current_exe()?;
-        let process = Command::new(program).args(["--ceiling", &port.to_string(), "--pki"]).arg(pki).spawn()?;
-        Ok(Self { process, access: EtcdAccess::load(pki)?, urls: vec![format!("https://127.0.0.1:{port}")] })
+        let address = free_address();
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["--ceiling", &address.port().to_string(), "--pki"]).arg(pki);
+        let process = Process::spawn(&mut command, &pki.join("ceiling.log"))?;
+        Ok(Self { process, access: EtcdAccess::load(pki)?, urls: vec![format!("https://{address}")] })
     }
 }
 
@@ -405,17 +407,4 @@ impl Members for Ceiling {
     fn start(&mut self) -> Result<()> {
         Ok(())
     }
-}
-
-impl Drop for Ceiling {
-    fn drop(&mut self) {
-        // It may have ended by itself; then there is nothing to end.
-        drop(self.process.kill());
-        drop(self.process.wait());
-    }
-}
-
-#[allow(clippy::print_stdout, reason = "a bench is for reading")]
-fn say(line: &str) {
-    println!("{line}");
 }

@@ -5,16 +5,14 @@
 use std::{
     fs::{self, File},
     io::Write as _,
-    net::SocketAddr,
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result};
-use bench::{api::Endpoint, disk, pod_starts::PodStarts};
+use bench::{disk, pod_starts::PodStarts, table::say, test_clusters};
 use clap::Parser;
-use kontiki::pki::Pair;
 use test_cluster::{Cluster, offline};
 
 const ROUNDS: usize = 5;
@@ -58,11 +56,7 @@ pub(crate) fn main() -> Result<()> {
 
 /// The latencies in milliseconds.
 async fn start_pods(arguments: &Arguments, cluster: &Cluster) -> Result<Vec<f64>> {
-    let (master, address) = cluster.masters().swap_remove(0);
-    let pki = cluster.host_dir(&master, "server").join("pki");
-    let (ca, admin) = (fs::read(pki.join("cluster-ca.crt"))?, Pair::load(&pki, "admin")?);
-    let tls = kontiki::client_tls(&ca, Some((admin.cert.as_bytes(), admin.key.as_bytes())))?.into();
-    let mut starts = PodStarts::new(&Endpoint { address: SocketAddr::new(address.parse()?, 6443), tls }).await?;
+    let mut starts = PodStarts::new(&test_clusters::endpoints(cluster)?[0]).await?;
     starts.one("unpacks-the-image").await?;
     let mut latencies = Vec::new();
     for number in 0..arguments.pods {
@@ -119,9 +113,4 @@ fn write_mebibytes(file: &mut File, count: u32) -> Result<()> {
 fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]
-}
-
-#[allow(clippy::print_stdout, reason = "the table is the program's output")]
-fn say(line: &str) {
-    println!("{line}");
 }

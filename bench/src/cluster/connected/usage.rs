@@ -7,7 +7,10 @@ use test_cluster::Cluster;
 use tokio::time::{Instant, sleep};
 
 use super::Report;
-use crate::processes::{peak_mebibytes, processor_time};
+use crate::{
+    processes::{peak_mebibytes, processor_time},
+    test_clusters::master_pids,
+};
 
 /// One round of Lease renewals.
 const GLANCE: Duration = Duration::from_secs(3);
@@ -102,7 +105,7 @@ impl Usage {
 
 /// The cores that all masters use in the next seconds. Unlike a [`Meter`], it leaves the peaks of their memory alone.
 pub(super) async fn cores_now(cluster: &Cluster) -> f64 {
-    let pids: Vec<i32> = cluster.masters().iter().map(|(name, _)| cluster.pid(name, "server").as_raw()).collect();
+    let pids = master_pids(cluster);
     let before = processor_time(&pids);
     sleep(GLANCE).await;
     processor_time(&pids).saturating_sub(before).div_duration_f64(GLANCE)

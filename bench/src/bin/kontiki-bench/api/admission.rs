@@ -7,14 +7,10 @@ use bench::{
     api_admission::{self, Webhook},
     kube_apiserver::KubeApiserver,
     masters::Masters,
-    table::{self, Run},
+    table::{self, Run, say},
 };
 
-use super::{
-    arguments::Arguments,
-    measuring::{costed, say},
-    servers::temporary_directory,
-};
+use super::{arguments::Arguments, measuring::costed, servers::temporary_directory};
 
 /// Its name for `--only`.
 pub(crate) const NAME: &str = "admission";

@@ -8,6 +8,7 @@ use bench::{
     api_watchers,
     masters::Masters,
     processes, table,
+    test_clusters::master_pids,
 };
 use test_cluster::Cluster;
 
@@ -118,8 +119,7 @@ async fn memory(arguments: &Arguments, server: Server) -> Result<String> {
     };
     let program = std::fs::canonicalize(&arguments.kontiki)?;
     let cluster = Cluster::up(program, &["--masters", masters, "--workers", "2"]);
-    let pids: Vec<i32> = cluster.masters().iter().map(|(name, _)| cluster.pid(name, "server").as_raw()).collect();
-    let sizes = rested(&pids).await?;
+    let sizes = rested(&master_pids(&cluster)).await?;
     let (least, most) = sizes.iter().fold((f64::MAX, 0.0_f64), |(a, b), size| (a.min(*size), b.max(*size)));
     Ok(format!("{least:.0} to {most:.0} MiB"))
 }

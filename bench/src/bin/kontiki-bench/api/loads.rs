@@ -5,13 +5,13 @@ use std::{path::Path, time::Duration};
 use anyhow::{Context as _, Result};
 use bench::{
     api::{CONNECTIONS, Clients, Kind, Operation},
-    table::{self, Run},
+    table::{self, Run, say},
     turns,
 };
 
 use super::{
     arguments::Arguments,
-    measuring::{NONE, costed, say, say_head, say_row},
+    measuring::{NONE, costed, say_head, say_row},
     servers::{Server, Started},
 };
 

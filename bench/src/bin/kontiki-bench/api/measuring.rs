@@ -3,7 +3,11 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use bench::{load::Figures, processes, table::Run};
+use bench::{
+    load::Figures,
+    processes,
+    table::{Run, say},
+};
 
 /// How long a server rests before its memory is looked at.
 pub(crate) const REST: Duration = Duration::from_secs(60);
@@ -27,9 +31,4 @@ pub(crate) fn say_head(first: &str, others: &[String]) {
 /// Prints a row of it.
 pub(crate) fn say_row(name: &str, cells: &[String]) {
     say(&format!("| {name} | {} |", cells.join(" | ")));
-}
-
-#[allow(clippy::print_stdout, reason = "a bench is for reading")]
-pub(crate) fn say(line: &str) {
-    println!("{line}");
 }

@@ -7,12 +7,13 @@ use bench::{
     api::{self, Operation},
     api_pods, api_watchers,
     masters::Masters,
-    processes, table,
+    processes,
+    table::{self, say},
 };
 
 use super::{
     arguments::Arguments,
-    measuring::{REST, costed, say},
+    measuring::{REST, costed},
 };
 
 /// Lists of each form; the median is kept.

@@ -6,25 +6,27 @@
 use std::{
     fs,
     path::Path,
-    process::{Child, Command, Stdio},
+    process::Command,
     sync::Mutex,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result};
+use bench::table::say;
 use test_cluster::{
     Cluster,
     command::{run, succeed},
 };
+use testing::kubernetes::Process;
 
-use super::{DATA_LAYERS, Registry, publish, say, start, up};
+use super::{DATA_LAYERS, Registry, publish, start, up};
 
 const RUNS: usize = 3;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A containerd with its own directories; dropping it removes it.
 struct Containerd {
-    child: Child,
+    _process: Process,
     dir: tempfile::TempDir,
 }
 
@@ -38,8 +40,9 @@ impl Containerd {
              [grpc]\naddress = '{path}/socket'\n"
         );
         fs::write(&file, config)?;
-        let child = Command::new("containerd").arg("--config").arg(file).stderr(Stdio::null()).spawn();
-        let containerd = Self { child: child.context("containerd does not start: run tools/bootstrap bench")?, dir };
+        let process = Process::spawn(Command::new("containerd").arg("--config").arg(file), &dir.path().join("log"));
+        let containerd =
+            Self { _process: process.context("containerd does not start: run tools/bootstrap bench")?, dir };
         testing::eventually_blocking(START_TIMEOUT, || {
             let said = run(containerd.ctr().arg("version"));
             if said.success { Ok(()) } else { Err(said.all()) }
@@ -57,12 +60,6 @@ impl Containerd {
         let began = Instant::now();
         succeed(self.ctr().args(["images", "pull", "--plain-http", image]));
         began.elapsed().as_secs_f64()
-    }
-}
-
-impl Drop for Containerd {
-    fn drop(&mut self) {
-        drop(self.child.kill().and_then(|()| self.child.wait()));
     }
 }
 

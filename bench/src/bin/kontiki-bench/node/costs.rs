@@ -3,7 +3,7 @@
 use std::{path::Path, process::Command, time::Duration};
 
 use anyhow::Result;
-use bench::processes::processor_time;
+use bench::{processes::processor_time, test_clusters::master_pids};
 use test_cluster::{Cluster, offline};
 use testing::kubernetes::Process;
 use tokio::time::{Instant, sleep};
@@ -78,7 +78,7 @@ async fn rollout(cluster: &Cluster, workers: u32) -> Usage {
 }
 
 async fn usage(cluster: &Cluster, workers: u32, work: impl Future<Output = ()>) -> Usage {
-    let masters: Vec<i32> = cluster.masters().iter().map(|(name, _)| cluster.pid(name, "server").as_raw()).collect();
+    let masters = master_pids(cluster);
     let agents: Vec<i32> = (1..=workers).map(|number| cluster.pid(&format!("w{number}"), "agent").as_raw()).collect();
     let so_far = || [&masters, &agents].map(|pids| processor_time(pids).as_secs_f64());
     let (start, before) = (Instant::now(), so_far());
