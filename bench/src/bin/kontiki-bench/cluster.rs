@@ -1,6 +1,8 @@
 //! The control plane's part of `make bench`: scheduling on simulated nodes beside kube-controller-manager and
 //! kube-scheduler, the binding of claims, and a cluster of 5,000 nodes with 150,000 pods. On request, it also runs 1,000 nodes
-//! with a real agent's connections.
+//! with a real agent's connections, and takes the leader away from under writing clients.
+
+mod leader_losses;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -8,7 +10,7 @@ use anyhow::{Context as _, Result};
 use bench::{
     cluster::{claims, connected, control_plane::ControlPlane, large, rates, workload::Placement},
     etcd, kube_apiserver,
-    table::micros,
+    table::{micros, say},
 };
 use clap::{Parser, ValueEnum, builder::RangedU64ValueParser};
 
@@ -62,6 +64,9 @@ struct Arguments {
     /// Seconds for which they run at least; each measurement at rest takes a tenth of that
     #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u32).range(30..))]
     connected_seconds: u32,
+    /// How often the part `failover` injects each fault
+    #[arg(long, default_value_t = 10, value_parser = positive())]
+    leader_losses: usize,
     /// Keep the logs of each large or connected cluster's masters and simulator below this directory
     #[arg(long, value_name = "DIRECTORY")]
     logs: Option<PathBuf>,
@@ -79,6 +84,8 @@ enum Part {
     Large,
     /// Nodes with a real agent's connections and watches, through a rollout and the leader's death; needs root
     Connected,
+    /// The gaps in writes when the leader is killed, paused or partitioned; needs root
+    Failover,
 }
 
 fn positive() -> RangedU64ValueParser<usize> {
@@ -110,6 +117,12 @@ async fn run(arguments: &Arguments) -> Result<()> {
     anyhow::ensure!(parts.iter().all(|(_, pods)| fit(*pods)), "use at most 55 --pods or --kubernetes-pods per node");
     let has_room = |nodes: &usize| *large_pods < nodes * PODS_PER_NODE;
     anyhow::ensure!(large_nodes.iter().all(has_room), "use fewer than 110 --large-pods per node");
+    let needs_root = arguments.only.iter().any(|part| matches!(part, Part::Connected | Part::Failover));
+    let is_root = nix::unistd::geteuid().is_root();
+    anyhow::ensure!(
+        is_root || !needs_root,
+        "the parts `connected` and `failover` need network namespaces: run it as root"
+    );
     let connected = arguments.only.contains(&Part::Connected).then(|| connected_options(arguments)).transpose()?;
     if arguments.only.iter().any(|part| matches!(part, Part::Kubernetes | Part::Claims)) {
         say(&format!("{}\n", kube_apiserver::versions()?));
@@ -141,7 +154,7 @@ async fn run(arguments: &Arguments) -> Result<()> {
         let options = large::Options { rest: Duration::from_secs(arguments.rest_seconds), logs };
         large::run_with(&arguments.kontiki, simulator(arguments), size, &options, &mut report).await?;
     }
-    // It comes last, because it leaves this thread in a network namespace of its own.
+    // These come last, because they leave this thread in a network namespace of its own.
     if let Some(options) = connected {
         say(&format!(
             "\n| 3 masters, an agent, {} connected nodes, {} pods | result |\n|---|---|",
@@ -149,11 +162,14 @@ async fn run(arguments: &Arguments) -> Result<()> {
         ));
         connected::run(&options, &mut |what, result| say(&format!("| {what} | {result} |"))).await?;
     }
+    if arguments.only.contains(&Part::Failover) {
+        let program = std::fs::canonicalize(&arguments.kontiki).context("build it first: make build")?;
+        leader_losses::measure(&program, arguments.leader_losses)?;
+    }
     Ok(())
 }
 
 fn connected_options(arguments: &Arguments) -> Result<connected::Options> {
-    anyhow::ensure!(nix::unistd::geteuid().is_root(), "the part `connected` needs network namespaces: run it as root");
     // A rollout needs room for a quarter more pods.
     let room = usize::try_from(arguments.connected_nodes)? * PODS_PER_NODE;
     anyhow::ensure!(2 * arguments.connected_pods <= room, "use at most 55 --connected-pods per node");
@@ -175,7 +191,7 @@ fn simulator(arguments: &Arguments) -> &PathBuf {
 async fn schedule(arguments: &Arguments, part: Part, nodes: usize, pods: usize) -> Result<String> {
     let plane = match part {
         Part::Kubernetes => ControlPlane::kubernetes().await?,
-        Part::Kontiki | Part::Claims | Part::Large | Part::Connected => {
+        Part::Kontiki | Part::Claims | Part::Large | Part::Connected | Part::Failover => {
             ControlPlane::kontiki(&arguments.kontiki, 1).await?
         }
     };
@@ -190,9 +206,4 @@ async fn schedule(arguments: &Arguments, part: Part, nodes: usize, pods: usize) 
     let lost = simulated.states.ever_not_ready();
     let remark = if lost > 0 { format!("; {lost} nodes were NotReady") } else { String::new() };
     Ok(format!("{row} {idle:.2}{remark} |"))
-}
-
-#[allow(clippy::print_stdout, reason = "the table is the program's output")]
-fn say(line: &str) {
-    println!("{line}");
 }
