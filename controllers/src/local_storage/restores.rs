@@ -32,7 +32,7 @@ use crate::framework::caches::resources::{
     NAMESPACES, NODE_STORAGES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, STATEFUL_SETS,
     STORAGE_CLASSES, VOLUME_BACKUP_POLICIES, VOLUME_BACKUPS, VOLUME_RESTORES,
 };
-use crate::framework::caches::{Caches, mentions};
+use crate::framework::caches::{Caches, decode, mentions};
 use crate::framework::plan::{Act, Pace, Plan, merge_diff};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::shared::storage_objects::{delete, get, is_deleting, patch};
@@ -74,6 +74,14 @@ fn unfinished(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
             wake(Item::new(VOLUME_RESTORES, Key::of(&entry.object)));
         }
     }
+}
+
+/// The handles of the data that restores are giving to their second volumes. Between the two writes, no volume has them.
+pub(super) fn handles_in_exchange(caches: &Caches) -> Vec<String> {
+    let all = caches.of(&VOLUME_RESTORES).list();
+    let statuses = all.iter().filter_map(|entry| decode::<VolumeRestore>(&VOLUME_RESTORES, entry)?.status);
+    let exchanging = statuses.filter(|status| status.step == Some(Step::Exchanging));
+    exchanging.flat_map(|status| status.volumes).map(|record| record.former_handle).collect()
 }
 
 /// What one look at a step has found. An error in its place says why the restore must be undone.

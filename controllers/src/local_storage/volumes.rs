@@ -11,6 +11,7 @@ use kontiki_api::repository::{STATE, State};
 use serde_json::{Value, json};
 
 use super::claims::REPEAT;
+use super::restores::handles_in_exchange;
 use super::{NodePlan, about, annotation, bytes, delete, is_block, patch, size};
 use crate::framework::caches::local_volumes::HOSTNAME;
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
@@ -114,8 +115,10 @@ impl NodePlan<'_> {
 
     /// Data without a PersistentVolume is newer than a restored backup, or was retained.
     pub(super) fn warn_of_orphans(&mut self, volumes: &[Value], claims: &[Value]) {
-        let known =
-            BTreeSet::from_iter(volumes.iter().map(|it| handle(it).to_owned()).chain(claims.iter().map(handle_for)));
+        let mut known = BTreeSet::from_iter(volumes.iter().map(|it| handle(it).to_owned()));
+        known.extend(claims.iter().map(handle_for));
+        known.extend(handles_in_exchange(self.caches));
+
         let stored = self.report.iter().flat_map(|report| report.stored.keys());
         let orphans = stored.filter(|handle| !known.contains(*handle) && !handle.starts_with(SNAPSHOT_PREFIX)).count();
         if orphans > 0 {

@@ -2,7 +2,7 @@
 
 use client::storage::CANDIDATE_NODES;
 use client::{Resource, SourceEvent};
-use kontiki_api::local_storage::HOLD;
+use kontiki_api::local_storage::{Form, HOLD, Stored};
 use kontiki_api::node_storage::Task;
 use kontiki_api::repository::STATE;
 
@@ -193,6 +193,26 @@ fn a_repeated_move_waits_until_the_interrupted_one_is_undone() {
         assert!(world.message().contains("VolumeRestore earlier"), "{}", world.message());
         world.change(&VOLUME_RESTORES, &Key::new("", "earlier"), &json!({"status": {"step": "Failed"}}));
         assert_eq!(world.finish(), end);
+    }
+}
+
+#[test]
+fn the_former_data_is_an_orphan_only_once_its_volume_is_deleted() {
+    for mode in ["Move", "Replace"] {
+        let mut world = World::new(&json!({"mode": mode}));
+        let stored = Stored { form: Form::FileSystem, claim: "a/data".to_owned() };
+        world.change(&NODE_STORAGES, &Key::new("", "n1"), &json!({"status": {"stored": {"data": stored}}}));
+        let warns = |world: &World| {
+            plan_for(&world.caches, &super::super::CONTROLLER, "nodes n1").to_string().contains("OrphanedVolumes")
+        };
+
+        for _ in 0..40 {
+            world.step();
+            assert!(!warns(&world), "{:?}", world.restore());
+        }
+
+        world.caches.of(&PERSISTENT_VOLUMES).apply(SourceEvent::Reset(Vec::new(), 1));
+        assert!(warns(&world));
     }
 }
 
