@@ -154,9 +154,12 @@ async fn probe_traffic(
     } else if responding.is_empty() {
         findings.push(Finding::skipped("traffic", "no node can probe pod traffic and DNS"));
     }
-    let ready = all.iter().filter(|node| node.ready && !unreachable.contains(&node.name));
-    let ready: BTreeSet<&str> = ready.map(|node| node.name.as_str()).collect();
-    let (matrix, of_matrix) = matrix::measure(kube, &responding, &ready).await;
+
+    let (ready, failed): (Vec<_>, Vec<_>) =
+        all.iter().partition(|node| node.ready && !unreachable.contains(&node.name));
+    let ready: BTreeSet<&str> = ready.iter().map(|node| node.name.as_str()).collect();
+    let left_out = Vec::from_iter(failed.iter().map(|node| node.name.as_str()));
+    let (matrix, of_matrix) = matrix::measure(kube, &responding, &ready, &left_out).await;
     findings.extend(of_matrix);
     report.matrix = matrix;
     Ok(())

@@ -7,6 +7,7 @@ use kontiki_host::text::align;
 use kontiki_preflight::{Finding, Level};
 use serde::{Deserialize, Serialize};
 
+use crate::output::counted;
 use crate::problems::{
     hosts::or_ok,
     listed,
@@ -71,8 +72,13 @@ impl Check {
 #[derive(Default, Serialize)]
 pub(super) struct Matrix(Vec<Row>);
 
-/// Probes from each of `from`. Paths to other nodes than the `ready` ones are left out: those nodes have failed already.
-pub(super) async fn measure(kube: &kube::Client, from: &[String], ready: &BTreeSet<&str>) -> (Matrix, Vec<Finding>) {
+/// Probes from each of `from`. Only paths to the `ready` nodes count: those in `left_out` have failed another check already.
+pub(super) async fn measure(
+    kube: &kube::Client,
+    from: &[String],
+    ready: &BTreeSet<&str>,
+    left_out: &[&str],
+) -> (Matrix, Vec<Finding>) {
     let requests: Vec<_> =
         from.iter().map(|node| get::<Row>(kube, format!("/api/v1/nodes/{node}/proxy/network"))).collect();
     let (mut matrix, mut findings, mut foreign) = (Matrix::default(), Vec::new(), Vec::new());
@@ -95,12 +101,12 @@ pub(super) async fn measure(kube: &kube::Client, from: &[String], ready: &BTreeS
         findings
             .push(Finding::skipped("traffic", format!("CNI plugins provide the pod network of {}", listed(&foreign))));
     }
-    findings.extend(matrix.findings());
+    findings.extend(matrix.findings(left_out));
     (matrix, findings)
 }
 
 impl Matrix {
-    fn findings(&self) -> Vec<Finding> {
+    fn findings(&self, left_out: &[&str]) -> Vec<Finding> {
         let Some(mtu) = self.0.iter().map(|row| row.mtu).min() else { return Vec::new() };
         let (mut lost, mut unresolved) = (BTreeMap::<&str, Vec<String>>::new(), BTreeMap::<&str, Vec<String>>::new());
         let mut paths = 0;
@@ -120,7 +126,13 @@ impl Matrix {
         }
         let lost = lost.iter().map(|(problem, paths)| failure("traffic", paths, problem)).collect();
         let unresolved = unresolved.iter().map(|(problem, nodes)| failure("dns", nodes, problem)).collect();
-        let passes = format!("packets of up to {mtu} bytes pass on {paths} of {paths} paths between pods");
+
+        let all = counted(paths, "path");
+        let mut passes = format!("packets of up to {mtu} bytes pass on {paths} of {all} between pods");
+        if !left_out.is_empty() {
+            passes += &format!("; the paths to and from {} were not tested", listed(left_out));
+        }
+
         let resolves = "pods resolve cluster names through the DNS Service".to_owned();
         [or_ok(lost, "traffic", passes), self.warnings(), or_ok(unresolved, "dns", resolves)].concat()
     }
@@ -182,10 +194,11 @@ mod tests {
 
     #[test]
     fn a_failure_names_its_path_and_the_agents_fix() {
-        matrix(None, None).findings()[0].assert(Level::Ok, &["1450 bytes", "4 of 4"]);
+        matrix(None, None).findings(&[])[0].assert(Level::Ok, &["1450 bytes", "4 of 4"]);
+        matrix(None, None).findings(&["c"])[0].assert(Level::Ok, &["4 of 4", "to and from c were not tested"]);
         let broken = matrix(Some("no response; allow UDP port 8472: now"), Some("queries are lost: open the firewall"));
-        broken.findings()[0].assert(Level::Failed, &["a -> b: no response\n", "fix: allow UDP port 8472: now"]);
-        broken.findings()[1].assert(Level::Failed, &["a: queries are lost\n", "fix: open the firewall"]);
+        broken.findings(&[])[0].assert(Level::Failed, &["a -> b: no response\n", "fix: allow UDP port 8472: now"]);
+        broken.findings(&[])[1].assert(Level::Failed, &["a: queries are lost\n", "fix: open the firewall"]);
         let lines: Vec<String> =
             broken.text().lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         assert_eq!(lines, ["FROM \\ TO a b DNS MTU", "a ok FAILED (vxlan) FAILED 1450", "b ok (vxlan) ok ok 1450"]);
@@ -197,8 +210,8 @@ mod tests {
         let peer =
             json!({"node": "b", "path": "relayed", "via": "c", "warning": "no direct path: allow UDP", "ok": true});
         matrix.0[0].peers[0] = serde_json::from_value(peer).unwrap();
-        matrix.findings()[0].assert(Level::Ok, &["4 of 4"]);
-        matrix.findings()[1].assert(Level::Warning, &["a -> b: no direct path\n", "fix: allow UDP"]);
+        matrix.findings(&[])[0].assert(Level::Ok, &["4 of 4"]);
+        matrix.findings(&[])[1].assert(Level::Warning, &["a -> b: no direct path\n", "fix: allow UDP"]);
         assert!(matrix.text().contains("ok (relayed via c)"), "{}", matrix.text());
     }
 
@@ -206,6 +219,6 @@ mod tests {
     fn a_missing_dns_service_fails() {
         let mut matrix = matrix(None, None);
         matrix.0[1].dns = None;
-        matrix.findings()[1].assert(Level::Failed, &["b: the Service kube-system/kube-dns is missing"]);
+        matrix.findings(&[])[1].assert(Level::Failed, &["b: the Service kube-system/kube-dns is missing"]);
     }
 }
