@@ -35,7 +35,7 @@ pub(crate) mod uninstall;
 
 use plan::Plan;
 use proxies::Proxies;
-use readiness::Exited;
+use readiness::{Exited, Lack};
 use services::Manager;
 
 const LOCK: &str = "/run/lock/kontiki-install.lock";
@@ -197,10 +197,16 @@ impl Installation<'_> {
         if !self.modules.is_empty() {
             write(MODULES, &format!("{}\n", self.modules.join("\n")), 0o644)?;
         }
-        let is_ready = readiness::node(self.manager, args, &node, say).await?;
-        say(&match is_ready {
-            true => format!("Node {} {verb} Ready", node.name),
-            false => format!("Node {} runs only hostNetwork pods until you install its CNI plugin", node.name),
+        let name = &node.name;
+        let lack = readiness::node(self.manager, args, &node, say).await?;
+        say(&match lack {
+            None => format!("Node {name} {verb} Ready"),
+            Some(Lack::CniPlugin) => format!("Node {name} runs only hostNetwork pods until you install its CNI plugin"),
+            Some(Lack::CloudController) => {
+                format!(
+                    "Node {name} {verb} Ready, but a taint keeps pods off it until your cloud controller initialises it"
+                )
+            }
         });
         Ok(())
     }

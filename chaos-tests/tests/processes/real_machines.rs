@@ -121,7 +121,7 @@ fn mistakes_install_nothing(site: &Site) {
     }
     host.ok("rm -r /etc/kontiki; mkdir -p /var/lib/kontiki/server/data");
     let said = host.run("kontiki install server --init");
-    assert!(!said.success && said.err.contains("holds data"), "{}", said.all());
+    assert!(!said.success && said.err.contains("mount it at /var/lib/kontiki/server itself"), "{}", said.all());
     host.ok("cd /var/lib; rmdir -p kontiki/server/data");
 }
 
@@ -187,6 +187,7 @@ fn machines_are_removed(site: &Site, before: &[String]) {
     for name in ["m2", "m1", "m1"] {
         let said = site.host(name).ok("kontiki uninstall --purge");
         assert!(!said.contains("warning"), "{said}");
+        assert_eq!(said.contains("has left its cluster"), name == "m2", "{said}");
         assert_eq!(
             site.host(name).var_lib().join("kontiki-keys").exists(),
             name == "m1",

@@ -230,9 +230,11 @@ fn is_of(token: Option<&Token>, dir: &Path) -> bool {
 /// `uninstall --purge` deletes a service's directory, so it must not begin with files of others.
 fn check_empty(dir: &Path, allowed: &[&str], flag: &str) -> Result<()> {
     match super::names_in(dir).into_iter().find(|name| !allowed.iter().any(|known| name == known)) {
-        Some(name) => {
-            bail!("{} holds {}: move that away, or name an empty directory with {flag}", dir.display(), name.display())
-        }
+        Some(name) => bail!(
+            "{dir} must be empty, but contains {name:?}: move that away, or name an empty directory with {flag}. To use a \
+             separate disk, mount it at {dir} itself",
+            dir = dir.display()
+        ),
         None => Ok(()),
     }
 }

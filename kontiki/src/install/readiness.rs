@@ -31,6 +31,14 @@ const FAULT_TIMEOUT: Duration = Duration::from_secs(20);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(200);
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const CLOUD_TAINT: &str = "node.cloudprovider.kubernetes.io/uninitialized";
+
+/// What the administrator must install before a node runs ordinary pods.
+#[derive(Clone, Copy)]
+pub(super) enum Lack {
+    CniPlugin,
+    CloudController,
+}
 
 /// A service has exited while it was waited for.
 #[derive(Debug, thiserror::Error)]
@@ -101,12 +109,17 @@ pub(super) async fn master(
     until(manager, Service::Server, say, check).await
 }
 
-/// Returns false if the node is not Ready, but lacks only its CNI plugin.
-pub(super) async fn node(manager: &Manager, args: &AgentArgs, node: &Node, say: &mut dyn FnMut(&str)) -> Result<bool> {
+/// Waits until the node is Ready or lacks only its CNI plugin, and returns what it lacks.
+pub(super) async fn node(
+    manager: &Manager,
+    args: &AgentArgs,
+    node: &Node,
+    say: &mut dyn FnMut(&str),
+) -> Result<Option<Lack>> {
     let masters = if args.masters.is_empty() { known_masters::all(&args.dir, node)? } else { args.masters.clone() };
     let connection = Connection::open(&args.dir, "client", masters)?;
     let nodes = connection.nodes();
-    let lacks_plugin = Cell::new(false);
+    let lack = Cell::new(None);
     let check = async || {
         accepts(SocketAddr::new(node.address, kontiki_agent::KUBELET_PORT))
             .await
@@ -117,14 +130,19 @@ pub(super) async fn node(manager: &Manager, args: &AgentArgs, node: &Node, say: 
         let ready = status.conditions.into_iter().flatten().find(|condition| condition.type_ == "Ready");
         let ready = ready.context("its Node has no status")?;
         let message = ready.message.unwrap_or_default();
-        // A CNI plugin is installed once there is a cluster.
-        lacks_plugin.set(message.starts_with(node_agent::NETWORK_PLUGIN_NOT_READY));
-        if ready.status == "False" && !lacks_plugin.get() && !message.contains(node_agent::STARTING) {
-            let has_range = found.spec.is_some_and(|spec| spec.pod_cidr.is_some());
+
+        // A CNI plugin and a cloud controller are installed once there is a cluster.
+        let spec = found.spec.unwrap_or_default();
+        let lacks_plugin = message.starts_with(node_agent::NETWORK_PLUGIN_NOT_READY);
+        let is_tainted = spec.taints.iter().flatten().any(|taint| taint.key == CLOUD_TAINT);
+        lack.set(lacks_plugin.then_some(Lack::CniPlugin).or(is_tainted.then_some(Lack::CloudController)));
+
+        if ready.status == "False" && !lacks_plugin && !message.contains(node_agent::STARTING) {
+            let has_range = spec.pod_cidr.is_some();
             let advice = if has_range { "" } else { " (--cluster-cidr has none left: delete Nodes that are gone)" };
             bail!(Fault(format!("{message}{advice}")));
         }
-        ensure!(ready.status == "True" || lacks_plugin.get(), "its Node is not Ready: {message}");
+        ensure!(ready.status == "True" || lacks_plugin, "its Node is not Ready: {message}");
         // After a restart, the status may still be the former process's.
         let pods = status.capacity.as_ref().and_then(|capacity| capacity.get("pods")?.0.parse::<u32>().ok());
         ensure!(pods == Some(args.max_pods), "its Node does not show --max-pods yet");
@@ -133,7 +151,7 @@ pub(super) async fn node(manager: &Manager, args: &AgentArgs, node: &Node, say: 
         anyhow::Ok(())
     };
     until(manager, Service::Agent, say, check).await?;
-    Ok(!lacks_plugin.get())
+    Ok(lack.get())
 }
 
 /// Waits until a server accepts a connection and closes it. The agent listens from its start, but accepts only once it has checked

@@ -51,6 +51,10 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
             Ok(has_other_masters) => {
                 has_left = true;
                 keeps_keys &= !has_other_masters;
+                say(match has_other_masters {
+                    true => "This master has left its cluster.",
+                    false => "This was the only master of its cluster.",
+                });
             }
             Err(error) => say(&format!(
                 "warning: this master could not leave its cluster ({error:#}). If the cluster lives on, remove the member with \
