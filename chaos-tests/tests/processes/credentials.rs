@@ -254,7 +254,7 @@ fn a_deleted_node_is_refused_until_it_joins_again(cluster: &Cluster) {
     let list = cluster.kontiki("revoke", &["list"]);
     assert!(list.lines().any(|line| line.contains(" w1 ") && line.contains("Node deleted")), "{list}");
 
-    assert!(cluster.kontiki("up", &[]).contains("1 of 1 nodes are Ready"));
+    assert!(cluster.kontiki("up", &[]).contains("1 of 1 node is Ready"));
     node.until_refused(cluster, "joined again");
     assert_eq!(kubectl.ok("get --raw /api/v1/nodes/w1/proxy/healthz").trim(), "ok");
 

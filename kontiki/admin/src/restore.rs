@@ -31,6 +31,8 @@ use store::{
     restore::{self, Contents, Heir},
 };
 
+use crate::output::counted;
+
 mod volumes;
 
 /// The directory for the files that a backup's flags name.
@@ -94,9 +96,12 @@ pub(crate) fn describe(contents: &Contents) -> String {
         "cluster    {cluster:016x}, written by {writer} ({member:016x})\n\
          revision   {revision}, compacted below {compacted}\n\
          log        term {term}, index {index}\n\
-         holds      {keys} keys, {past} older versions, {leases} leases; {bytes} bytes\n\
+         holds      {keys}, {past}, {leases}; {bytes} bytes\n\
          hash       {hash:032x}\n\
          members    {names}",
+        keys = counted(keys, "key"),
+        past = counted(past, "older version"),
+        leases = counted(leases, "lease"),
         cluster = owner.cluster_id,
         member = owner.member_id,
         term = position.term,
@@ -250,8 +255,9 @@ impl Saved {
         let planted = planted?;
         unmarked?;
         say(&format!(
-            "Restored {} keys at revision {} as {}; the new cluster is {:016x}, and masters of {:016x} are refused.",
-            contents.keys, contents.revision, planted.revision, planted.owner.cluster_id, contents.owner.cluster_id
+            "Restored {} keys from revision {}. The new cluster {:016x} continues at revision {}, and refuses the masters of the \
+             former cluster {:016x}.",
+            contents.keys, contents.revision, planted.owner.cluster_id, planted.revision, contents.owner.cluster_id
         ));
         if !takes_over {
             say(COPY_NOTE);

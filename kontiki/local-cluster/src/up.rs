@@ -402,10 +402,12 @@ impl Up {
         let watcher = Watcher::new(&self.cluster)?;
         watcher.masters(self).await?;
         let (masters, nodes) = (self.cluster.masters().count(), self.cluster.workers().count());
-        say(&format!("{masters} of {masters} masters serve ({})", self.elapsed()));
+        let serve = if masters == 1 { "master serves" } else { "masters serve" };
+        say(&format!("{masters} of {masters} {serve} ({})", self.elapsed()));
         if nodes > 0 {
             let waiting = watcher.nodes(self).await?;
-            say(&format!("{} of {nodes} nodes are Ready ({})", nodes - waiting.len(), self.elapsed()));
+            let are = if nodes == 1 { "node is" } else { "nodes are" };
+            say(&format!("{} of {nodes} {are} Ready ({})", nodes - waiting.len(), self.elapsed()));
             waiting.iter().for_each(|reason| say(reason));
         }
         rejoin::forget(&self.cluster)?;

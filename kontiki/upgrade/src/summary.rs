@@ -75,7 +75,7 @@ impl Summary {
             }
             Some(Phase::RollingBack) => ("RollingBack", "The rollback is in progress.".to_owned()),
             Some(Phase::RolledBack) => {
-                ("RolledBack", "The upgrade is rolled back. A node that is down returns when it starts.".to_owned())
+                ("RolledBack", "The upgrade is rolled back. Any node that is down goes back to its former binary when it starts again.".to_owned())
             }
         };
         Self { verdict: if is_open { Verdict::Open } else { Verdict::Closed }, reason, message, fix: None }

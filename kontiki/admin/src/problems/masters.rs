@@ -59,7 +59,8 @@ pub(super) fn judge(store: &StoreReport, culprits: &[Culprit]) -> (bool, Vec<Fin
     let (voters, up) = (store.voters(), store.members.iter().filter(in_contact).count());
     let responding = store.members.iter().filter(|member| member.voter && member.role != Role::Silent).count();
     let needed = voters / 2 + 1;
-    let state = format!("{up} of {voters} voting masters are up");
+    let are = if voters == 1 { "master is" } else { "masters are" };
+    let state = format!("{up} of {voters} voting {are} up");
     let quorum = match up.checked_sub(needed) {
         None if !culprits.is_empty() => Finding::failed(
             "quorum",

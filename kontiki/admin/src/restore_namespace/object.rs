@@ -200,7 +200,9 @@ impl Object {
             | "csistoragecapacities.storage.k8s.io"
             | "podcertificaterequests.certificates.k8s.io"
             | "acmecertificates.kontiki.io" => DERIVED,
-            "volumebackups.kontiki.io" | "volumesnapshots.snapshot.storage.k8s.io" => "each would ask for a new copy",
+            "volumebackups.kontiki.io" | "volumesnapshots.snapshot.storage.k8s.io" => {
+                "restoring them would start new backups or snapshots"
+            }
             // Helm would delete the original's objects, which the record names, at the next upgrade of the copy.
             "secrets" | "configmaps" if names.differ() && labels.get("owner") == Some("helm") => {
                 "Helm's records of the original; `helm upgrade --install` adopts the copy"

@@ -10,6 +10,7 @@ use proto::etcdserverpb::RangeRequest;
 use tokio::time::{Instant, sleep};
 
 use super::{Admin, PAUSE, TIMEOUT, settle};
+use crate::output::counted;
 
 const SECRETS: &str = "/registry/secrets/";
 /// How many Secrets are read and rewritten at once.
@@ -42,8 +43,9 @@ pub(super) async fn rotate(admin: &Admin, say: &mut dyn FnMut(&str)) -> Result<(
         .write(old.iter().map(|row| records::delete(records::one(&String::from_utf8_lossy(&row.key)))).collect())
         .await?;
     say(&format!(
-        "Secrets are encrypted with data key {}: {rewritten} were rewritten, and the old key is retired.",
-        records::name_of(newest, DATA_KEYS).escape_debug()
+        "Secrets are encrypted with data key {}. The rotation rewrote {}, and retired the old key.",
+        records::name_of(newest, DATA_KEYS).escape_debug(),
+        counted(rewritten, "Secret")
     ));
     Ok(())
 }

@@ -31,6 +31,7 @@ use super::{
     cluster::{Cluster, Node, POLL, claim_path, claims_path, has_code, volume_path},
     inventory::is_lost,
 };
+use crate::output::counted;
 use crate::volume_objects::{Claim, Volume, annotation, claim_of, node_of};
 
 /// Added to the pods' own grace periods.
@@ -62,7 +63,7 @@ pub(super) async fn restore_lost(cluster: &Cluster, to: Option<&str>, say: &mut 
         }
     }
     ensure!(count > 0, "no volume is lost. If a node will not return, delete it first with `kubectl delete node NAME`");
-    ensure!(failures == 0, "{failures} of {count} claims were not restored");
+    ensure!(failures == 0, "cannot restore {failures} of {}", counted(count, "claim"));
     Ok(())
 }
 

@@ -377,7 +377,7 @@ fn success(Followed { claims, object, .. }: &Followed, message: &str) -> String 
     {
         let [from, node, other] = [&volume.restored_from, &volume.former_node, &volume.other].map(|it| printable(it));
         text += &format!(
-            "\n{}/{} has its backup {from}. Its former data stays on node {node}, unless that has lost it. To delete it there, run:\n  kubectl patch pv {other} -p '{policy}'",
+            "\n{}/{} has its backup {from}. Its former data stays on node {node}, if that node still has its disk. To delete the former data, run:\n  kubectl patch pv {other} -p '{policy}'",
             object.spec.namespace, volume.claim
         );
     }

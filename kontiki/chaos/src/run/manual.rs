@@ -97,7 +97,7 @@ pub(crate) async fn inject(
     } else {
         say(&format!("{name} {what}."));
     }
-    say(&format!("`kontiki chaos heal` to {undo}."));
+    say(&format!("Run `kontiki chaos heal` to {undo}."));
     Ok(())
 }
 

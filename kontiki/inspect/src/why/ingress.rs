@@ -121,8 +121,11 @@ pub(super) fn diagnose(world: &World, object: &Ingress) -> Finding {
         causes.extend(proxy.filter(|finding| !finding.is_healthy() && finding.cause != Cause::Unknown));
     }
     super::acme::explain(world, &it, &object.metadata, &mut causes);
+
+    let is_only_acme = causes.iter().all(|cause| cause.object.r#type.kind == super::acme::CERTIFICATES.kind);
+    let problem = if is_only_acme { "needs a certificate" } else { "cannot serve all of its routes" };
     match addresses.first() {
-        _ if !causes.is_empty() => Finding::because(&it, "cannot serve all of its routes", causes),
+        _ if !causes.is_empty() => Finding::because(&it, problem, causes),
         Some(address) => Finding::new(
             &it,
             Cause::Healthy,

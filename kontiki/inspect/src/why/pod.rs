@@ -19,8 +19,8 @@ use crate::any_kind::Subject;
 
 /// Starting takes this long at most before it counts as a problem.
 pub(super) const TIMEOUT_SECONDS: i64 = 300;
-const AWAITS_EVIDENCE: &str = "It may still run, so it keeps its name and volumes until there is evidence that it has ended. \
-                               Pods with the annotation kontiki.io/fence=true wait only 35 s.";
+const AWAITS_EVIDENCE: &str = "It may still run, so it keeps its name and volumes until its node returns, is tainted as out \
+                               of service, or is deleted. Pods with the annotation kontiki.io/fence=true wait only 35 s.";
 /// Hardly any container starts with fewer bytes of memory.
 const MEMORY_LIMIT_MIN: i64 = 1 << 20;
 /// Of the pods of one owner or Service.

@@ -97,7 +97,9 @@ pub(super) fn placement(world: &World, pod: &Pod) -> Finding {
 }
 
 fn explain(world: &World, pod: &Pod, clause: Clause<'_>) -> Vec<Finding> {
-    let (it, said) = (subject(pod), format!("scheduler: {}", clause.text));
+    let it = subject(pod);
+    // Kubernetes' words for this reason lack the noun.
+    let said = format!("scheduler: {}", clause.text.replace(" cannot allocate all", " node(s) cannot allocate all"));
     let found = |(cause, message, fix): Meaning| Finding::new(&it, cause, message).detail(&said).fix(fix);
     let Some(rejection) = clause.rejection else { return vec![found(OTHER)] };
     vec![match rejection {
