@@ -179,10 +179,11 @@ impl Installation<'_> {
                         0o600,
                     )?;
                     backup.saved.plant(&args.dir, &args.master, None, say).await?;
-                    self.upload_hold = Some(kontiki_master::hold_uploads(&args.dir)?);
                 }
                 None => drop(kontiki_master::own_master(args).await?),
             }
+            // If this installation is undone, a backup of its cluster would make later restores ambiguous.
+            self.upload_hold = Some(kontiki_master::hold_uploads(&args.dir)?);
         }
         let master = Master::load(&args.dir)?.context("the master's identity is gone")?;
         let verb = self.start(Service::Server, &args.dir, &[], say).await?;

@@ -11,12 +11,13 @@ use chaos_tests::{
     Cluster,
     cluster::TIMEOUT,
     command::{Said, run, succeed},
+    offline::close_network,
 };
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use testing::eventually_blocking;
 
-use crate::program;
+use crate::{hosts::Host, program, volume_steps::steps};
 
 /// Runs the program under test.
 fn kontiki(arguments: &[&str]) -> Said {
@@ -245,4 +246,26 @@ fn the_store_shows_every_member() {
     assert_eq!(lines.iter().filter(|line| line.contains(" ms ") && line.ends_with("none")).count(), 2, "{}", table.out);
     let nobody = kontiki(&["store", "status", "--dir", "/nowhere"]);
     assert!(!nobody.success && nobody.err.contains("no cluster and no master in /nowhere"), "{}", nobody.all());
+}
+
+/// The backup of a cluster that was discarded would make every later restore from that location ambiguous.
+#[test]
+fn an_installation_that_is_undone_has_uploaded_no_backup() {
+    close_network();
+    let m1 = Host::boot("m1", 0, 1);
+    steps(
+        &m1,
+        "mkdir share
+        kontiki install server --init --backup-to /root/share >printed 2>&1 &
+        until [ -e /run/kontiki/server.pid ]; do kill -0 $!; done
+        kill -STOP $!
+        eventually eval 'ls /var/lib/kontiki/server/backups/*.tar.age'
+        kill -TERM $! && kill -CONT $!
+        if wait $!; then false; fi
+        grep interrupted printed
+        same \"$(find share -type f)\" ''
+
+        kontiki install server --init --backup-to /root/share
+        eventually kontiki backup verify /root/share",
+    );
 }
