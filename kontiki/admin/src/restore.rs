@@ -321,7 +321,8 @@ impl Backup {
             Ok(_) if let Err(error) = check_dates(&location, &entries) => Err(error),
             Ok(backup) if rivals.is_empty() => Ok(backup),
             Ok(_) => bail!(
-                "{location} holds the backups of several clusters: name the one to use. The newest of each are:{}",
+                "{location} holds the backups of several clusters: name the one to use, or move the others' files away. \
+                 The newest of each are:{}",
                 listed(&[&[newest][..], &rivals[..]].concat())
             ),
             Err(error) => {

@@ -37,7 +37,7 @@ pub(super) async fn check(plan: &Plan, say: &mut dyn FnMut(&str)) -> Result<()> 
 pub(super) async fn advice(plan: &Plan, args: &ServerArgs) -> Option<String> {
     if let Some(backup) = &plan.backup {
         let mut advice =
-            "\nThe old workers return by themselves. If `sudo kontiki status` still shows a lost machine, remove its \
+            "\nWorkers that still run return by themselves. If `sudo kontiki status` still shows a lost machine, remove its \
              Node with `sudo kubectl delete node NAME`."
                 .to_owned();
         if backup.has_cluster_key {

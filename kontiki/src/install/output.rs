@@ -42,10 +42,12 @@ pub(super) async fn finish(plan: &Plan, manager: &Manager, say: &mut dyn FnMut(&
         ));
     }
     let is_roots = |path: &Path| fs::metadata(path).is_ok_and(|file| file.uid() == 0 && file.mode() & 0o002 == 0);
-    if !manager.program.ancestors().all(is_roots) {
+    if let Some(open) = manager.program.ancestors().find(|path| !is_roots(path)) {
         say(&format!(
-            "warning: root runs {}, which other users can replace: copy it to /usr/local/bin/kontiki, and repeat this command",
-            manager.program.display()
+            "warning: root runs {}, which other users can replace because they may write to {}: correct that, or copy the \
+             program to /usr/local/bin/kontiki and repeat this command",
+            manager.program.display(),
+            open.display()
         ));
     }
     let Some(args) = &plan.server else { return Ok(()) };

@@ -116,7 +116,9 @@ fn member(member: &MemberReport) -> Option<Finding> {
     let name = &member.name;
     if let Some(problem) = member.problem() {
         let fix = match &member.state {
-            None => format!("start it ({START}) and open its ports; if it is gone, use `etcdctl member remove`"),
+            None => format!(
+                "start it ({START}) and open its ports; if it is gone, add a new master, which replaces it within 10 minutes"
+            ),
             Some(_) if member.role == Role::NoLeader => {
                 "check its disk, and its Raft port in both directions".to_owned()
             }

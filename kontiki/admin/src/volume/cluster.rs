@@ -67,10 +67,9 @@ impl Cluster {
 
     /// A claim and its local volume.
     pub(super) async fn local_claim(&self, name: &Repository) -> Result<(Value, Value)> {
-        let claim = self
-            .get(&claim_path(name))
-            .await?
-            .with_context(|| format!("there is no claim {name}: see `kontiki volume list`"))?;
+        let claim = self.get(&claim_path(name)).await?.with_context(|| {
+            format!("there is no claim {name}: see `kontiki volume list`; to restore a deleted one, create it first")
+        })?;
         let bound = Some(Claim::of(&claim).spec().volume_name()).filter(|volume| !volume.is_empty());
         let bound = bound.with_context(|| format!("the claim {name} has no volume yet: see `kontiki why pvc`"))?;
         let volume = match self.get(&format!("{VOLUMES}/{bound}")).await {
