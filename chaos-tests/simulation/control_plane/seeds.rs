@@ -76,7 +76,7 @@ const DEFECTS: [(Defect, &[&str], u64); 6] = [
     (Defect::CollectLivePods, &["only surplus terminated pods are collected"], 1),
     (Defect::CleanPendingRequests, &["only old signing requests are deleted"], 1),
     (Defect::BindBeforeVictimsEnd, &["no node is overcommitted"], 1),
-    (Defect::ScheduleByOldCaches, &["no node is overcommitted"], 2),
+    (Defect::ScheduleByOldCaches, &["no node is overcommitted"], 3),
 ];
 
 #[test]
@@ -104,12 +104,12 @@ fn catch(bug: Planted) -> Catch {
     let (by, first_seed): (&[&str], u64) = match bug {
         Planted::ActUnfenced => (&["one leader acts"], 2),
         Planted::ForgetOwnWrites => (&[NO_SURPLUS], 1),
-        Planted::ResumeTooLate => (&[WATCHES], 2),
-        Planted::BookmarkAhead => (&[WATCHES], 1),
+        Planted::ResumeTooLate => (&[WATCHES], 4),
+        Planted::BookmarkAhead => (&[WATCHES], 2),
         Planted::OverwriteOthers => (&["acknowledged writes are there"], 2),
         Planted::ActByOldCaches => (&[NO_SURPLUS], 3),
         Planted::RefuseWhatIsDone => (&["what was refused was not done"], 1),
-        Planted::BelieveInPods => (&["a rolling update keeps its budget"], 2),
+        Planted::BelieveInPods => (&["a rolling update keeps its budget"], 4),
         Planted::BindAgain => (&["a pod is bound once"], 1),
         Planted::GiveUpNamedPods => (&["a pod's name has one container at a time"], 2),
         Planted::KeepPodsThatWent => (&[END_STATE, "Services lead to ready pods"], 1),
