@@ -22,6 +22,8 @@ BENCH := $(SUDO) env "PATH=$(CURDIR)/target/tools/bin:$(PATH):/usr/sbin:/sbin"
 STAGES :=
 # The build that `make bench` measures: release, as `make build` makes it, or dist.
 BUILD := release
+# The parts that it runs; by default, all.
+PARTS :=
 # A plain `cargo build` leaves the dashboard out if it cannot be built. Here that is an error.
 export KONTIKI_REQUIRE_UI := 1
 TOOLS := $(filter-out %.md %.mk $(patsubst %/,%,$(wildcard tools/*/)),$(wildcard tools/* tools/*/*))
@@ -31,7 +33,7 @@ UNCHECKED_TOOLS := tools/record-scheduler tools/volume-scenarios
 SCRIPTS := $(filter-out $(PYTHON_TOOLS) $(UNCHECKED_TOOLS),$(TOOLS)) \
 	$(wildcard chaos-tests/tests/guides/*.sh chaos-tests/tests/node/*.sh chaos-tests/tests/node/world/*.sh) $(addprefix packaging/,container/entrypoint container/kubeconfig container/test debian/postinst debian/postrm debian/prerm test/arm64 test/run) \
 	$(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
-PYTHON_SCRIPTS := bench/instructions.py $(wildcard bench/sick_machines/*.py) $(PYTHON_TOOLS) chaos-tests/tests/guides/transcript.py testing/fixtures/device-plugin
+PYTHON_SCRIPTS := bench/instructions.py $(wildcard bench/*/*.py) $(PYTHON_TOOLS) chaos-tests/tests/guides/transcript.py testing/fixtures/device-plugin
 
 .PHONY: up down status check test test-slow list-slow lint lint-rust lint-format lint-ui lint-scripts lint-licences \
 	bench build dist profile release docs chaos differential fuzz advisories soak evidence annotations descriptions grpc
@@ -153,7 +155,7 @@ descriptions: ## Regenerate the descriptions of the OpenAPI documents from k8s-o
 grpc: ## Regenerate proto/src/generated from the .proto files.
 	UPDATE_EXPECT=1 cargo test --locked -p proto -p all-features --test generated
 
-bench: ## Figures beside etcd, kube-apiserver and the kubelet, as in docs/explanation/performance.md: make bench BUILD=dist KONTIKI_BENCH_ETCD=FILE
+bench: ## Measure, and rewrite docs/explanation/performance.md; resumes: make bench BUILD=dist PARTS='store api' AGAIN=1 SMOKE=1 KONTIKI_BENCH_ETCD=FILE
 	@$(KEEP_SUDO)
 	@tools/bootstrap bench
 ifeq ($(BUILD),dist)
@@ -161,16 +163,4 @@ ifeq ($(BUILD),dist)
 else
 	tools/build/compile --release -p kontiki -p bench --bins
 endif
-	@echo "Figures of the $(BUILD) build."
-	@$(BENCH) target/$(BUILD)/kontiki-bench --kontiki target/$(BUILD)/kontiki
-	@$(BENCH) target/$(BUILD)/kontiki-bench-api --all --kontiki target/$(BUILD)/kontiki
-	@$(BENCH) bench/instructions.py target/$(BUILD)/kontiki
-	@$(BENCH) target/$(BUILD)/kontiki-bench-cluster --kontiki target/$(BUILD)/kontiki
-	@$(BENCH) target/$(BUILD)/kontiki-bench-node --kontiki target/$(BUILD)/kontiki
-	@$(BENCH) target/$(BUILD)/kontiki-bench-network --kontiki target/$(BUILD)/kontiki
-	@$(BENCH) target/$(BUILD)/kontiki-bench-ingress --kontiki target/$(BUILD)/kontiki
-	@$(BENCH) target/$(BUILD)/kontiki-bench-rules --kontiki target/$(BUILD)/kontiki
-	@$(BENCH) target/$(BUILD)/kontiki-bench-volumes --kontiki target/$(BUILD)/kontiki
-	@$(BENCH) target/$(BUILD)/kontiki-bench-backups --kontiki target/$(BUILD)/kontiki
-	@$(BENCH) target/$(BUILD)/kontiki-bench-images --kontiki target/$(BUILD)/kontiki
-	@tools/ui bench target/$(BUILD)/kontiki
+	@bench/report/run.py --build target/$(BUILD) $(if $(AGAIN),--again) $(if $(SMOKE),--smoke) $(PARTS)
