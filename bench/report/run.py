@@ -77,7 +77,7 @@ class Bench:
                     print(line, end="")
                     copy.write(line)
             except KeyboardInterrupt:
-                # The benchmark has got the signal too, and removes its clusters.
+                # The benchmark has got the signal too, and may need time to remove its clusters.
                 process.communicate()
                 raise
         return process.returncode == 0
