@@ -5,9 +5,13 @@
 //! message, causes and warnings of an error, and every field of an object. Known differences are in `differences.txt`,
 //! which `UPDATE_EXPECT=1` regenerates. Most are rules that changed after the compared version, and
 //! Go's formatting of its own structs.
+//!
+//! The gate sends every object, every known difference, and a fixed third of the other changes, with at least one for each field.
+//! `KONTIKI_SLOW=1` and `UPDATE_EXPECT=1` send all changes.
 
 use std::{
     borrow::Cow,
+    collections::BTreeSet,
     sync::{Arc, LazyLock},
     time::Duration,
 };
@@ -34,7 +38,7 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-use crate::harness::{Authority, Fixture};
+use crate::harness::{Authority, Fixture, runs_every_case};
 
 mod policies;
 mod requests;
@@ -42,11 +46,14 @@ mod rules;
 mod webhooks;
 
 const OBJECTS: &str = include_str!("beside_kubernetes/objects.yaml");
-const KNOWN: &str = include_str!("beside_kubernetes/differences.txt");
+static KNOWN: LazyLock<BTreeSet<&str>> =
+    LazyLock::new(|| include_str!("beside_kubernetes/differences.txt").lines().collect());
 /// How long Kubernetes' programs may take on a machine that is busy with other tests.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 /// Objects that are compared at the same time.
 const AT_ONCE: usize = 3;
+/// The gate sends one in so many changes of a field.
+const GATE_STRIDE: usize = 3;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_are_those_of_kube_apiserver() {
@@ -57,6 +64,7 @@ async fn answers_are_those_of_kube_apiserver() {
     ours.post(accounts, &account).await.expect(201);
     assert_eq!(theirs.connect().await.create(accounts, &account).await.unwrap().0, 201);
 
+    let stride = if runs_every_case() { 1 } else { GATE_STRIDE };
     let objects: Vec<Value> = serde_saphyr::from_multiple(OBJECTS).unwrap();
     let mut compared = JoinSet::new();
     let mut different = vec![Vec::new(); objects.len()];
@@ -73,7 +81,7 @@ async fn answers_are_those_of_kube_apiserver() {
             different[number] = names;
         }
         let (ours, theirs) = (ours.clone(), theirs.clone());
-        compared.spawn(async move { (number, differences(&ours, &theirs, &object).await) });
+        compared.spawn(async move { (number, differences(&ours, &theirs, &object, stride).await) });
     }
     while let Some(finished) = compared.join_next().await {
         let (number, names) = finished.unwrap();
@@ -87,11 +95,11 @@ async fn answers_are_those_of_kube_apiserver() {
 }
 
 /// The cases of this object that are answered differently.
-async fn differences(ours: &Fixture, theirs: &KubeApiserver, object: &Value) -> Vec<String> {
+async fn differences(ours: &Fixture, theirs: &KubeApiserver, object: &Value, stride: usize) -> Vec<String> {
     let path = format!("{}?dryRun=All", collection(object));
     let mut connection = theirs.connect().await;
     let mut names = Vec::new();
-    for (name, changed) in variants(object) {
+    for (name, changed) in variants(object, stride) {
         // What either says once, because it is busy, is no difference.
         for last in [false, true] {
             let answer = ours.post(&path, &changed).await;
@@ -107,8 +115,9 @@ async fn differences(ours: &Fixture, theirs: &KubeApiserver, object: &Value) -> 
             if ours == theirs {
                 break;
             }
-            if last {
+            if last || KNOWN.contains(name.as_str()) {
                 names.push(report(name.clone(), &ours, &theirs));
+                break;
             }
         }
     }
@@ -117,7 +126,7 @@ async fn differences(ours: &Fixture, theirs: &KubeApiserver, object: &Value) -> 
 
 /// Logs both responses and returns the name. A new difference is logged as an error, which a failed run shows first.
 fn report(name: String, ours: &Value, theirs: &Value) -> String {
-    if KNOWN.lines().any(|known| known == name) {
+    if KNOWN.contains(name.as_str()) {
         tracing::info!("{name}\n  ours {ours}\n  theirs {theirs}");
     } else {
         tracing::error!("a new difference: {name}\n  ours {ours}\n  theirs {theirs}");
@@ -151,24 +160,57 @@ fn collection(object: &Value) -> String {
 }
 
 /// The object as it is, and with one field at a time changed; each with a name that says what it is.
-fn variants(object: &Value) -> Vec<(String, Value)> {
+fn variants(object: &Value, stride: usize) -> Vec<(String, Value)> {
     let name =
         format!("{}/{}", object["kind"].as_str().unwrap(), object["metadata"]["name"].as_str().unwrap_or_default());
     let mut variants = vec![(name.clone(), object.clone())];
     let mut places = Vec::new();
     list_places(object, "", &mut places);
+
     for place in places.iter().filter(|place| !["/apiVersion", "/kind", "/metadata"].contains(&place.as_str())) {
-        let field = place.replace("~1", "/");
-        variants.push((format!("{name} {field} gone"), without(object, place)));
-        for value in others(object.pointer(place).unwrap()) {
-            let mut text = value.to_string();
-            text.truncate(40);
-            let mut changed = object.clone();
-            *changed.pointer_mut(place).unwrap() = value;
-            variants.push((format!("{name} {field} = {text}"), changed));
+        let field = format!("{name} {}", place.replace("~1", "/"));
+        let changes = changes(&field, object.pointer(place).unwrap());
+        for (name, value) in share(&field, changes, stride) {
+            let changed = value.map_or_else(|| without(object, place), |value| with(object, place, value));
+            variants.push((name, changed));
         }
     }
     variants
+}
+
+/// A variant's name, and the field's new value. Without a value, the field is removed.
+type Change = (String, Option<Value>);
+
+fn changes(field: &str, value: &Value) -> Vec<Change> {
+    let mut changes = vec![(format!("{field} gone"), None)];
+    for other in others(value) {
+        let mut text = other.to_string();
+        text.truncate(40);
+        changes.push((format!("{field} = {text}"), Some(other)));
+    }
+    changes
+}
+
+/// One in `stride` of a field's changes, but at least one, and those that are known to differ.
+/// The choice depends only on the field's name, so that it stays the same when other fields are added.
+fn share(field: &str, changes: Vec<Change>, stride: usize) -> Vec<Change> {
+    let stride = stride.min(changes.len());
+    let offset = field.bytes().map(usize::from).sum::<usize>() % stride;
+
+    let numbered = changes.into_iter().enumerate();
+    let chosen = numbered.filter(|(number, (name, _))| number % stride == offset || KNOWN.contains(name.as_str()));
+    chosen.map(|(_, change)| change).collect()
+}
+
+#[test]
+fn the_gate_changes_every_field() {
+    for value in [json!(null), json!(true), json!(1), json!("a"), json!([1]), json!({})] {
+        for field in ["a", "b", "c"] {
+            let all = changes(field, &value);
+            assert!(!share(field, all.clone(), GATE_STRIDE).is_empty(), "{field}: {value}");
+            assert_eq!(share(field, all.clone(), 1), all);
+        }
+    }
 }
 
 /// The JSON pointers of all fields and elements.
@@ -183,6 +225,12 @@ fn list_places(value: &Value, place: &str, places: &mut Vec<String>) {
         places.push(place.clone());
         list_places(value, &place, places);
     }
+}
+
+fn with(object: &Value, place: &str, value: Value) -> Value {
+    let mut object = object.clone();
+    *object.pointer_mut(place).unwrap() = value;
+    object
 }
 
 fn without(object: &Value, place: &str) -> Value {

@@ -21,6 +21,11 @@ pub(crate) const SOON: Duration = Duration::from_secs(20);
 const CLUSTER: u64 = 7;
 const MEMBER: u64 = 1;
 
+/// Whether a test runs all its cases and not only the gate's share: in the slow tier, and when it regenerates its expectations.
+pub(crate) fn runs_every_case() -> bool {
+    ["KONTIKI_SLOW", "UPDATE_EXPECT"].iter().any(|name| std::env::var_os(name).is_some())
+}
+
 /// A certificate authority.
 pub(crate) struct Authority {
     pub(crate) pem: String,

@@ -1,15 +1,18 @@
 //! Golden output of kubectl get, describe and explain for the common kinds.
 //!
 //! Values that vary between runs are masked. `UPDATE_EXPECT=1` regenerates the files. `NAME.1.20.txt` is the output of
-//! that minor version, where it differs from `NAME.txt`.
+//! that minor version, where it differs from `NAME.txt`. The gate runs the newest recorded kubectl, and `KONTIKI_SLOW=1` all.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    sync::LazyLock,
+};
 
 use regex::Regex;
 use testing::kubectl::{Program, programs};
 
 use crate::{
-    harness::SOON,
+    harness::{SOON, runs_every_case},
     kubectl_commands::{FOLDER, each},
 };
 
@@ -73,8 +76,12 @@ const COMMANDS: &[(&str, &str)] = &[
 
 #[test]
 fn what_kubectl_shows_is_what_it_showed() {
-    let recorded: Vec<Program> = programs().into_iter().filter(|one| RECORDED.contains(&one.minor)).collect();
+    let mut recorded: Vec<Program> = programs().into_iter().filter(|one| RECORDED.contains(&one.minor)).collect();
     assert!(!recorded.is_empty(), "no kubectl of {RECORDED:?} is here (tools/bootstrap test)");
+    if !runs_every_case() {
+        recorded.drain(..recorded.len() - 1);
+    }
+
     each(&recorded, |program, seat| {
         seat.must("create -f world.yaml");
         seat.must("wait --for=condition=Established crd/shirts.example.com --timeout=60s");
@@ -135,9 +142,12 @@ fn mask(text: &str) -> String {
         // Columns are as wide as what is masked was.
         (r"(\S) {2,}", "$1  "),
     ];
+    static COMPILED: LazyLock<[(Regex, &str); 8]> =
+        LazyLock::new(|| MASKS.map(|(pattern, with)| (Regex::new(pattern).unwrap(), with)));
+
     let mut text = text.to_owned();
-    for (pattern, with) in MASKS {
-        text = Regex::new(pattern).unwrap().replace_all(&text, with).into_owned();
+    for (pattern, with) in &*COMPILED {
+        text = pattern.replace_all(&text, *with).into_owned();
     }
     text.lines().map(|line| format!("{}\n", line.trim_end())).collect()
 }
