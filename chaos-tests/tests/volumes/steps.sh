@@ -117,34 +117,43 @@ counter() {
 # shellcheck disable=SC2016 # for the container's shell
 shows_one_moment() { inside "$1" 'test -s /v/a && test $(wc -l </v/a) -ge $(wc -l </v/b)'; }
 
+# take_snapshot CLAIM: it gets the claim's name.
+take_snapshot() {
+	create <<<"{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: $1},
+	  spec: {source: {persistentVolumeClaimName: $1}}}"
+	watch_for "volumesnapshot/$1" .status.readyToUse true
+	eventually has "volumesnapshot/$1" .status.readyToUse true
+}
+
+# A counter at full speed is expensive, so each starts just before its copy, and is slowed down right after it.
 snapshots_and_clones() {
+	local device='volumeDevices: [{name: v, devicePath: /dev/v}]'
 	kontiki volume enable-snapshots
-	counter files local
-	counter tree local-path
 	SIZE=1Mi claim raw local 'volumeMode: Block'
-	local device='volumeDevices: [{name: v, devicePath: /dev/v}]' name
 	pod raw raw '' "$device"
 	up raw
 	inside raw 'echo first >/dev/v'
-	inside files-0 'echo first >/v/note; chown 7:8 /v/note; ln -s /etc /v/link'
-	for name in files raw; do
-		create <<<"{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: $name},
-		  spec: {source: {persistentVolumeClaimName: $name}}}"
-		eventually has volumesnapshot/$name .status.readyToUse true
-	done
+	take_snapshot raw
 	inside raw 'echo later >/dev/v'
+
+	counter files local
+	inside files-0 'echo first >/v/note; chown 7:8 /v/note; ln -s /etc /v/link'
+	take_snapshot files
 	inside files-0 'echo later >/v/note; touch /v/calm'
+
+	counter tree local-path
+	claim clone local-path 'dataSource: {kind: PersistentVolumeClaim, name: tree}'
+	pod clone clone
+	up clone
+	inside tree-0 'touch /v/calm'
 
 	local snapshot='dataSource: {apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name'
 	SIZE=64Mi claim earlier local "$snapshot: files}"
 	SIZE=1Mi claim earlier-raw local "volumeMode: Block, $snapshot: raw}"
-	claim clone local-path 'dataSource: {kind: PersistentVolumeClaim, name: tree}'
 	SIZE=16Mi claim small local "$snapshot: files}"
 	pod earlier earlier
 	pod earlier-raw earlier-raw '' "$device"
-	pod clone clone
-	up earlier earlier-raw clone
-	inside tree-0 'touch /v/calm'
+	up earlier earlier-raw
 	prints earlier 'cat /v/note; stat -c %u:%g /v/note; readlink /v/link' 'first 7:8 /etc'
 	inside earlier 'dd if=/dev/zero of=/v/large bs=1M count=48'
 	prints earlier-raw 'head -n 1 /dev/v' first
@@ -267,9 +276,7 @@ large_volume() {
 	pod large large
 	up large
 	inside large 'cd /v && head -c 60m /dev/urandom >file && sha256sum file >sum && sync'
-	create <<<"{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: large},
-	  spec: {source: {persistentVolumeClaimName: large}}}"
-	eventually has volumesnapshot/large .status.readyToUse true
+	take_snapshot large
 }
 
 # copy_of_large NAME SOURCE: a claim and its pod, which fails if it ever sees incomplete data.
