@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use test_cluster::{offline, stock::Stock};
+use test_cluster::{Cluster, offline, stock::Stock};
 
 use crate::{
     runner::{Kind, Runner},
@@ -48,7 +48,7 @@ fn the_node_passes_every_case() {
     let all = table::load(&directory().join("cases"));
     let cases = table::select(all, variable("KONTIKI_CASES").as_deref(), variable("KONTIKI_CASES_SLOW").is_some());
     assert!(!cases.is_empty(), "no case matches KONTIKI_CASES");
-    with_cluster(&[], |runner, origin| match origin {
+    with_cluster(&["busybox", "debian"], |runner, origin| match origin {
         Origin::Started => check_new_cluster(runner, &cases),
         Origin::Given => check(runner, &cases),
     });
@@ -60,13 +60,14 @@ enum Origin {
     Given,
 }
 
-/// Runs `test` on the cluster that the variables choose. A new Kontiki cluster also gets these images of `tools/test-images`.
+/// Runs `test` on the cluster that the variables choose. A new Kontiki cluster gets these images of `tools/test-images`.
 fn with_cluster(images: &[&str], test: impl FnOnce(&Runner, Origin)) {
     let program = variable("KONTIKI_CASES_PROGRAM").unwrap_or_else(|| env!("CARGO_BIN_EXE_kontiki-under-test").into());
     let program = std::path::absolute(program).expect("a working directory");
     match variable("KONTIKI_CASES_ON").as_deref() {
         None | Some("kontiki") => {
-            let cluster = offline::one_node(&program);
+            offline::close_network();
+            let cluster = Cluster::up(&program, &["--masters", "1", "--workers", "1"]);
             images.iter().for_each(|name| offline::add_image(&cluster, name));
             test(&Runner::new(Kind::Kontiki, &cluster.dir().join("kubeconfig"), &program), Origin::Started);
         }
