@@ -34,11 +34,11 @@ pub fn guard_of(run: u32) -> Pid {
     Pid::from_raw(guards.next().expect("a run has its guard"))
 }
 
-/// Waits until all three masters lead or follow.
+/// Waits until all masters lead or follow.
 pub fn all_serve(cluster: &Cluster) {
     eventually_blocking(TIMEOUT, || {
         let status = cluster.kontiki_said("status", &[]).out;
         let serving = status.lines().filter(|line| line.contains("leader") || line.contains("follower")).count();
-        if serving == 3 { Ok(()) } else { Err(status) }
+        if serving == cluster.masters().len() { Ok(()) } else { Err(status) }
     });
 }

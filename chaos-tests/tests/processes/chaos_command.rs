@@ -168,13 +168,8 @@ fn mistakes_are_told_with_their_fix_and_nothing_is_injected(cluster: &Cluster) {
 }
 
 #[test]
-fn a_failed_check_and_a_partition_that_spares_pods_break_the_verdict() {
-    let cluster = Cluster::up(program(), &[]);
-    a_probe_and_a_final_check_that_fail_are_named(&cluster);
-    a_partition_counts_only_if_it_separates_pods(&cluster);
-}
-
-fn a_partition_counts_only_if_it_separates_pods(cluster: &Cluster) {
+fn a_partition_counts_only_if_it_separates_pods() {
+    let cluster = &Cluster::up(program(), &["--masters", "1"]);
     let flags = ["run", "--seed", "1", "--for", "3100ms", "--interval", "100ms", "--faults", "partition-worker"];
     let said = run(cluster.chaos(&flags).args(["--max-app-outage", "30s"]));
     assert!(said.success && said.out.contains("lost between hosts and between pods"), "{}", said.all());
@@ -188,7 +183,9 @@ fn a_partition_counts_only_if_it_separates_pods(cluster: &Cluster) {
     is_whole(cluster);
 }
 
-fn a_probe_and_a_final_check_that_fail_are_named(cluster: &Cluster) {
+#[test]
+fn a_probe_and_a_final_check_that_fail_are_named() {
+    let cluster = &Cluster::up(program(), &["--workers", "0"]);
     let marker = cluster.dir().join("was-hurt");
     // It holds until the first process of a master is gone, and never again.
     let pids: Vec<String> = cluster.masters().iter().map(|(m, _)| cluster.pid(m, "server").to_string()).collect();
