@@ -123,6 +123,8 @@ impl Host {
             "HOME=/root".to_owned(),
             format!("PATH={}/bin:{}", dir.display(), std::env::var("PATH").expect("a PATH")),
             format!("UPDATE_EXPECT={}", std::env::var("UPDATE_EXPECT").unwrap_or_default()),
+            // tools/test/isolate-test sets it, to make each start of kubectl cheaper.
+            format!("GOGC={}", std::env::var("GOGC").unwrap_or_default()),
             // All machines share the kernel's cgroups.
             format!("KONTIKI_CGROUP_ROOT={}", dir.file_name().expect("a name").display()),
             "nsenter".to_owned(),
