@@ -2,7 +2,7 @@
 
 export CONTAINERS_STORAGE_CONF=$PWD/storage.conf
 printf '[storage]\ndriver="vfs"\ngraphroot="%s"\nrunroot="%s"\n' "$PWD/containers" "$PWD/run" >storage.conf
-mkdir shop && cd shop || exit
+mkdir hello && cd hello || exit
 
 # A request that is repeated counts too, so the script checks the numbers itself.
 export VARIES='(?<=visitor )\d+'

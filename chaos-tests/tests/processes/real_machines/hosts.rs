@@ -33,7 +33,7 @@ mount --rbind layers/root /root
 mount --bind lib /var/lib
 mount --bind log /var/log
 mount -t tmpfs tmpfs /run
-rm -rf /etc/kontiki /etc/modules-load.d/kontiki.conf /etc/resolv.conf
+rm -rf /etc/cni /etc/kontiki /etc/modules-load.d/kontiki.conf /etc/resolv.conf
 touch /etc/resolv.conf
 echo "$3" > /proc/sys/kernel/hostname
 ip link set lo up
