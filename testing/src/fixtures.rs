@@ -31,14 +31,6 @@ impl Release {
     #[doc(hidden)]
     pub const WITH_FORMAT_21: &[Self] = Self::ALL.split_at(4).1;
 
-    /// The oldest and the newest of these releases; all of them if `KONTIKI_SLOW` is set. For tests that start processes for each.
-    pub fn of_this_tier(releases: &[Self]) -> Vec<Self> {
-        match releases {
-            [oldest, .., newest] if std::env::var_os("KONTIKI_SLOW").is_none() => vec![*oldest, *newest],
-            all => all.to_vec(),
-        }
-    }
-
     /// The feature level at which its new clusters begin.
     pub fn feature_level(self) -> u32 {
         if Self::WITH_FORMATS_TO_20.contains(&self) { 2 } else { 1 }

@@ -11,8 +11,8 @@ use crate::program;
 #[test]
 fn a_released_agent_directory_keeps_its_image_and_local_volumes() {
     close_network();
-    for release in Release::of_this_tier(Release::WITH_AGENT) {
-        assert_runs_the_pod(release);
+    for release in Release::WITH_AGENT {
+        assert_runs_the_pod(*release);
     }
 }
 

@@ -39,15 +39,15 @@ impl Drop for Master {
 fn the_released_master_directory_and_backup_keep_secrets_and_tokens_after_five_years() {
     close_network();
     succeed(Command::new("ip").args(["address", "add", ADDRESS, "dev", "lo"]));
-    for release in Release::of_this_tier(Release::ALL) {
-        assert_opens(release);
+    for release in Release::ALL {
+        assert_opens(*release);
     }
 }
 
 #[test]
 fn the_released_encrypted_backup_gives_back_the_cluster_and_its_volumes() {
     close_network();
-    for (release, number) in Release::of_this_tier(Release::WITH_NUMBERED_FORMATS).into_iter().zip(1..) {
+    for (release, number) in Release::WITH_NUMBERED_FORMATS.iter().zip(1..) {
         let host = Host::boot(format!("m{number}").leak(), 0, number);
         add_images(&host, &["busybox"]);
         host.ok(&format!(
