@@ -7,7 +7,9 @@ use std::{io, path::PathBuf};
 #[non_exhaustive]
 pub enum Error {
     /// Generated objects name addresses, to which a server may then connect.
-    #[error("this network namespace has more than a loopback interface: run the command through tools/test/isolate-test")]
+    #[error(
+        "this network namespace has more than a loopback interface: run the command through tools/test/isolate-test"
+    )]
     NotIsolated,
     /// A server's program could not be executed.
     #[error("cannot start {}: {source}. `tools/bootstrap test` installs etcd and kube-apiserver", program.display())]

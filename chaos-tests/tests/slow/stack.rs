@@ -44,7 +44,10 @@ const QUERIES: [&str; 15] = [
 fn a_real_stack_works_before_and_after_a_chaos_run() {
     let images = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tools/stack-images");
     let is_built = images.join("built").exists();
-    assert!(is_built, "the images are missing: install micromamba, for conda-forge, and run tools/install/stack-images");
+    assert!(
+        is_built,
+        "the images are missing: install micromamba, for conda-forge, and run tools/install/stack-images"
+    );
     let program = program();
     close_network();
     let cluster = Cluster::up(program, &[]);

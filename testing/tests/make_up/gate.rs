@@ -12,7 +12,9 @@ fn checkout_where(call: &str, action: &str) -> Checkout {
     for tool in ["bootstrap", "compile", "gate-report", "run-tests", "ui", "cargo", "make"] {
         checkout.script(tool, &format!("echo {tool} $1 >>calls\n[ \"{tool} $1\" != '{call}' ] || {{ {action}; }}"));
     }
-    checkout.sh("mv bin/bootstrap bin/run-tests bin/ui tools && mv bin/compile tools/build && mv bin/gate-report tools/test");
+    checkout.sh(
+        "mv bin/bootstrap bin/run-tests bin/ui tools && mv bin/compile tools/build && mv bin/gate-report tools/test",
+    );
     checkout.sh("which nice pgrep pkill sleep | xargs ln -sf -t system");
     checkout
 }
