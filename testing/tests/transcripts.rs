@@ -4,8 +4,14 @@ use std::{fs, process::Command};
 
 const STEPS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../chaos-tests/tests");
 
+/// The page was not followed to its end.
+#[derive(Debug)]
+struct Failed {
+    stderr: String,
+}
+
 /// Runs a page with this `console` block in a copy of the tree, and returns the block as it is afterwards.
-fn follow(block: &str, variables: &str) -> Result<String, String> {
+fn follow(block: &str, variables: &str) -> Result<String, Failed> {
     let tree = tempfile::tempdir().expect("a directory");
     let page = tree.path().join("docs/page.md");
     fs::create_dir(tree.path().join("docs")).expect("a directory");
@@ -22,7 +28,7 @@ fn follow(block: &str, variables: &str) -> Result<String, String> {
     let mut bash = Command::new("bash");
     let output = bash.current_dir(&tree).env_remove("UPDATE_EXPECT").args(["-c", &script]).output().expect("bash runs");
     if !output.status.success() {
-        return Err(String::from_utf8_lossy(&output.stderr).into_owned());
+        return Err(Failed { stderr: String::from_utf8_lossy(&output.stderr).into_owned() });
     }
 
     let text = fs::read_to_string(page).expect("the page is there");
@@ -58,7 +64,7 @@ fn identifiers_are_ignored_whatever_digits_they_have() {
 #[test]
 fn a_command_that_fails_is_never_written_into_the_page_unless_it_should_fail() {
     let block = "$ echo refused; false\n";
-    assert!(follow(block, "UPDATE_EXPECT=1").unwrap_err().contains("this has failed"));
+    assert!(follow(block, "UPDATE_EXPECT=1").unwrap_err().stderr.contains("this has failed"));
     assert_eq!(follow(block, "UPDATE_EXPECT=1 FAILS=refused").unwrap(), format!("{block}refused\n"));
 }
 
