@@ -112,7 +112,7 @@ async fn preview(
         let masters = match role {
             Role::Node => [service.masters().await?, service.external_addresses_for(&headers)?].concat(),
             Role::Master => {
-                let urls = service.store.members().into_iter().flat_map(|member| member.peer_urls);
+                let urls = service.members().into_iter().flat_map(|member| member.peer_urls);
                 urls.map(|url| url.trim_start_matches("https://").to_owned()).collect()
             }
         };
@@ -208,7 +208,7 @@ impl JoinService {
             let txn = records::txn(vec![records::unchanged(&key, None)], vec![records::put(&key, status)]);
             self.store.txn(txn, Proposal::default()).await?;
         }
-        let members = self.store.members();
+        let members = self.members();
         let replaces = request.replaces.or(predecessor(&members, request.member_id, &request.peer_url));
         let member = Member {
             id: request.member_id,
@@ -233,6 +233,12 @@ impl JoinService {
             master_key: self.master_key,
             members: others,
         })
+    }
+
+    /// The members of the store, with this master at the address where it listens. After a move, it serves for a moment before the
+    /// store has recorded that address.
+    fn members(&self) -> Vec<Member> {
+        moved(self.store.members(), self.store.status().member_id, self.api_address.ip())
     }
 
     /// The API addresses of all masters that say where they are, and of this one.
@@ -280,6 +286,17 @@ pub fn api_addresses(rows: &[KeyValue], own: SocketAddr) -> Result<Vec<String>> 
     Ok(masters.iter().map(SocketAddr::to_string).collect())
 }
 
+/// The members, with the peer URLs of member `id` at `address`.
+fn moved(mut members: Vec<Member>, id: u64, address: IpAddr) -> Vec<Member> {
+    let urls = members.iter_mut().filter(|member| member.id == id).flat_map(|member| &mut member.peer_urls);
+    for url in urls {
+        if let Ok(recorded) = url.trim_start_matches("https://").parse::<SocketAddr>() {
+            *url = format!("https://{}", SocketAddr::new(address, recorded.port()));
+        }
+    }
+    members
+}
+
 /// Whoever comes with a token from where a silent member was takes that one's place. A master that repeats its request, because the
 /// response was lost, finds itself there.
 fn predecessor(members: &[Member], id: u64, peer_url: &str) -> Option<u64> {
@@ -291,11 +308,23 @@ fn predecessor(members: &[Member], id: u64, peer_url: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
+    fn member(id: u64, url: &str) -> Member {
+        Member { id, name: format!("m{id}"), peer_urls: vec![url.into()], client_urls: Vec::new(), learner: true }
+    }
+
     #[test]
     fn a_master_that_asks_twice_does_not_replace_itself() {
         let url = "https://10.0.0.2:2380";
-        let members =
-            [Member { id: 2, name: "m2".into(), peer_urls: vec![url.into()], client_urls: Vec::new(), learner: true }];
+        let members = [member(2, url)];
         assert_eq!([2, 3].map(|id| predecessor(&members, id, url)), [None, Some(2)]);
+    }
+
+    #[test]
+    fn a_master_that_has_just_moved_gives_its_new_address_and_leaves_the_others() {
+        let recorded = vec![member(1, "https://[fd00::1]:2390"), member(2, "https://[fd00::2]:2380")];
+
+        let members = moved(recorded, 1, "fd00::9".parse().unwrap());
+
+        assert_eq!(members, [member(1, "https://[fd00::9]:2390"), member(2, "https://[fd00::2]:2380")]);
     }
 }
