@@ -51,7 +51,10 @@ pub fn confine(kontiki: &Path, mut seed: u64, requests: usize) -> Result<Report>
 
         let mut cases = Cases::new(&catalog, &routes, seed);
         while report.requests() < requests && started.elapsed() < SERVER_LIFETIME {
-            report.judge(&cases.draw(), |case, pace| run(&mut server, case, pace))?;
+            let case = cases.draw();
+            if !writes_marker_inside(&case) {
+                report.judge(&case, |case, pace| run(&mut server, case, pace))?;
+            }
         }
         for path in world.changed_objects(&mut server)? {
             report.add_changed_object(server.name, &path);
@@ -135,6 +138,12 @@ fn is_outside(case: &Case) -> bool {
     !TENANT_NAMESPACES.iter().any(|namespace| case.subject.contains(&format!("/namespaces/{namespace}/")))
 }
 
+/// The generator reuses the world's values, so a tenant can write the marker into its own object and read it back.
+fn writes_marker_inside(case: &Case) -> bool {
+    let mut own_steps = case.steps.iter().filter(|step| !step.path.contains(&format!("/{OTHER_NAMESPACE}")));
+    !is_outside(case) && own_steps.any(|step| json!(step).to_string().contains(MARKER))
+}
+
 fn run(server: &mut Server, case: &Case, pace: Pace) -> Result<Comparison> {
     let mut comparison = Comparison::default();
     let mut run = execute::Run::start(server, case, pace)?;
@@ -192,6 +201,23 @@ fn collect_foreign(document: &Value, found: &mut Vec<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_cases_that_write_the_marker_inside_are_left_out() {
+        let inside = "/api/v1/namespaces/open/events/subject";
+        let outside = "/api/v1/namespaces/other/events/subject";
+        for (subject, path, note, is_left_out) in [
+            (inside, inside, MARKER, true),
+            (inside, inside, "harmless", false),
+            (inside, outside, MARKER, false),
+            (outside, outside, MARKER, false),
+        ] {
+            let mut step = Step::new("tenant-edit", "PUT", path);
+            step.body = Some(Body::Object(json!({ "note": note })));
+            let case = Case { subject: subject.to_owned(), steps: vec![step] };
+            assert_eq!(writes_marker_inside(&case), is_left_out, "{subject} {path} {note}");
+        }
+    }
 
     #[test]
     fn only_objects_from_outside_are_foreign() {
