@@ -5,8 +5,10 @@
 : "${KONTIKI_RELEASED:?name the program of the latest release}"
 "$TREE/tools/package" --fast "$KONTIKI" packages >/dev/null
 on_machine m1 "ln -s $WORK/packages/* ."
+# A machine has its own /root, which hides root's cache of releases.
+cp "$KONTIKI_RELEASED" released
 for machine in m1 w1; do
-	on_machine $machine "mount --bind $KONTIKI_RELEASED \$(command -v kontiki)"
+	on_machine $machine "mount --bind $WORK/released \$(command -v kontiki)"
 done
 installed_cluster
 demo_application web --replicas=2
