@@ -50,12 +50,12 @@ pub async fn lose_leaders(members: &mut dyn Members, signal: Signal, times: usiz
         members.end(lost, signal)?;
         writers.go_on_after(from).await;
         gaps.push(writers.finish(from).await);
-        // A member that ends in order may still be at it.
-        while processes::age(members.pid(lost)?).is_ok_and(|_| signal != Signal::SIGKILL && alive(members, lost)) {
+        // Only a member that has ended is started again. Even a killed one may still wait for a flush.
+        while alive(members, lost) {
             sleep(Duration::from_millis(20)).await;
         }
         members.start()?;
-        all_serve(members).await?;
+        all_serve(members).await.with_context(|| format!("member {lost} was started again after {signal}"))?;
     }
     gaps.sort();
     Ok(gaps)

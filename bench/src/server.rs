@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use kontiki::EtcdAccess;
 use nix::sys::signal::Signal;
-use proto::etcdserverpb::{StatusRequest, maintenance_client::MaintenanceClient};
+use proto::etcdserverpb::{RangeRequest, StatusRequest, maintenance_client::MaintenanceClient};
 use tonic::transport::Channel;
 
-use crate::load::{self, Load, Operation};
+use crate::load::kv;
 
 /// How long servers may take to answer, for the first time or after a fault.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -104,10 +104,11 @@ pub(crate) async fn all_vote(members: &dyn Members) -> Result<()> {
 /// # Errors
 /// When it does not in time.
 pub async fn serves(members: &dyn Members, member: usize) -> Result<()> {
-    let (start, url) = (Instant::now(), &members.urls()[member]);
+    let start = Instant::now();
+    let url = &members.urls()[member];
     loop {
-        let probe = Load { operation: Operation::Get, clients: 1, duration: Duration::from_micros(100) };
-        match load::run(probe, &[members.access().channel(url)?]).await {
+        let get = RangeRequest { key: "x".into(), ..RangeRequest::default() };
+        match kv(&members.access().channel(url)?).range(get).await {
             Ok(_) => return Ok(()),
             Err(error) if start.elapsed() > START_TIMEOUT => {
                 return Err(error).context(format!("{url} does not serve"));

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use bench::{
     FILL_BYTES, FILL_KEYS, SETTLING, ceiling, disk,
     etcd::{self, Etcd},
@@ -357,7 +357,8 @@ async fn measure_faults(bench: &mut Bench<'_>, facts: &mut Facts) -> Result<()> 
         server::all_serve(&*members).await?;
         for (name, signal, times) in [(stopped, Signal::SIGTERM, STOPS), (killed, Signal::SIGKILL, KILLS)] {
             if bench.wants(name) {
-                let gaps = faults::lose_leaders(&mut *members, signal, times).await?;
+                let lost = faults::lose_leaders(&mut *members, signal, times).await;
+                let gaps = lost.with_context(|| format!("{kind:?}: {name}"))?;
                 facts.add(name, kind, say_times(&gaps)?);
             }
         }
