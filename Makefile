@@ -1,8 +1,8 @@
 # The project's commands. `make up` and `make test` work on a fresh Debian-like machine and a fresh clone.
 
 SHELL := /bin/bash
-# Where rustup puts cargo, also when it was installed a moment ago.
-export PATH := $(HOME)/.cargo/bin:$(PATH)
+# Where tools/bootstrap puts Node.js and cargo, also when they were installed a moment ago.
+export PATH := $(CURDIR)/target/tools/node/bin:$(HOME)/.cargo/bin:$(PATH)
 # The tools and the manual name files in target/. Settings for other projects would make them use stale ones.
 override export CARGO_TARGET_DIR := $(CURDIR)/target
 unexport CARGO_BUILD_TARGET
@@ -102,9 +102,9 @@ lint-scripts:
 	shellcheck --shell=bash $(SCRIPTS)
 	shellcheck --shell=sh controllers/src/helm/run.sh kontiki/chaos/src/installed/fault.sh packaging/action.sh packaging/install.sh
 	target/tools/bin/actionlint .github/workflows/*.yml
-	target/tools/python-lint/bin/ruff format --no-cache --line-length 120 --check $(PYTHON_SCRIPTS)
-	target/tools/python-lint/bin/ruff check --no-cache --line-length 120 $(PYTHON_SCRIPTS)
-	target/tools/python-lint/bin/mypy --strict --scripts-are-modules --cache-dir target/mypy $(PYTHON_SCRIPTS)
+	target/tools/python-lint/bin/ruff format --no-cache --line-length 120 --target-version py315 --check $(PYTHON_SCRIPTS)
+	target/tools/python-lint/bin/ruff check --no-cache --line-length 120 --target-version py315 $(PYTHON_SCRIPTS)
+	target/tools/python-lint/bin/mypy --strict --python-version 3.15 --scripts-are-modules --cache-dir target/mypy $(PYTHON_SCRIPTS)
 
 lint-licences:
 	target/tools/bin/cargo-deny --workspace check licenses bans sources

@@ -5,6 +5,7 @@ A pattern is plain text in which `#` stands for a number, and `*` for any text.
 
 import re
 from dataclasses import dataclass
+from typing import Self
 
 NUMBER = r"(-?\d+(?:,\d{3})*(?:\.\d+)?)"
 
@@ -67,9 +68,9 @@ class Output:
     table_rows: list[Row]
     other_lines: list[str]
 
-    @staticmethod
-    def parse(text: str) -> "Output":
-        output = Output([], [])
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        output = cls([], [])
         lines = text.splitlines()
         head: list[str] = []
         for line, following in zip(lines, [*lines[1:], ""]):

@@ -8,6 +8,7 @@ import re
 import subprocess
 from dataclasses import asdict, dataclass
 from pathlib import Path
+from typing import Self
 
 from output import Output, Refusal, Row
 
@@ -29,9 +30,9 @@ class Setup:
     machine: str
     etcd: str
 
-    @staticmethod
-    def find(root: Path, kontiki: Path) -> "Setup":
-        return Setup(
+    @classmethod
+    def find(cls, root: Path, kontiki: Path) -> Self:
+        return cls(
             commit=printed("git", "-C", root, "log", "-1", "--format=%H", "--", *PRODUCT)[:8],
             is_dirty=bool(printed("git", "-C", root, "status", "--porcelain", "--", *PRODUCT)),
             version=printed(kontiki, "--version").split()[1],
@@ -41,7 +42,7 @@ class Setup:
             etcd=printed(os.environ.get("KONTIKI_BENCH_ETCD", "etcd"), "--version").splitlines()[0].split()[-1],
         )
 
-    def differences(self, other: "Setup") -> list[str]:
+    def differences(self, other: Self) -> list[str]:
         theirs = asdict(other)
         return [f"{name} {own} instead of {theirs[name]}" for name, own in asdict(self).items() if own != theirs[name]]
 
@@ -59,15 +60,15 @@ class Record:
         partial.write_text(json.dumps(asdict(self), indent=1, ensure_ascii=False) + "\n")
         partial.replace(file)
 
-    @staticmethod
-    def load(file: Path) -> "Record | None":
+    @classmethod
+    def load(cls, file: Path) -> Self | None:
         if not file.exists():
             return None
         try:
             fields = json.loads(file.read_text())
             rows = [Row(**row) for row in fields["output"]["table_rows"]]
             output = Output(rows, fields["output"]["other_lines"])
-            return Record(**{**fields, "setup": Setup(**fields["setup"]), "output": output})
+            return cls(**{**fields, "setup": Setup(**fields["setup"]), "output": output})
         except (ValueError, KeyError, TypeError) as error:
             raise Refusal(f"cannot read {file} ({error!r}): remove it, and its part will run again") from error
 

@@ -267,7 +267,9 @@ pub async fn run(plural: &'static str, duration: Duration, endpoint: &Endpoint) 
 pub async fn serve(port: u16, folder: &Path) -> Result<()> {
     let chain = vec![CertificateDer::from_pem_file(folder.join("webhook.crt"))?];
     let key = PrivateKeyDer::from_pem_file(folder.join("webhook.key"))?;
-    let mut config = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key)?;
+    let builder = ServerConfig::builder_with_provider(Arc::new(tls_provider::provider()));
+    let mut config =
+        builder.with_safe_default_protocol_versions()?.with_no_client_auth().with_single_cert(chain, key)?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let (acceptor, listener) = (TlsAcceptor::from(Arc::new(config)), TcpListener::bind(("127.0.0.1", port)).await?);
     loop {

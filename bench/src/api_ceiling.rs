@@ -51,8 +51,10 @@ fn tls(folder: &Path) -> Result<ServerConfig> {
     let server = Pair::load(folder, "server")?;
     let chain = CertificateDer::pem_slice_iter(server.cert.as_bytes()).collect::<Result<Vec<_>, _>>()?;
     let key = PrivateKeyDer::from_pem_slice(server.key.as_bytes())?;
-    let clients = WebPkiClientVerifier::builder(Arc::new(roots)).build()?;
-    Ok(ServerConfig::builder().with_client_cert_verifier(clients).with_single_cert(chain, key)?)
+    let provider = Arc::new(tls_provider::provider());
+    let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build()?;
+    let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+    Ok(builder.with_client_cert_verifier(clients).with_single_cert(chain, key)?)
 }
 
 /// The bodies of all answers, made once.

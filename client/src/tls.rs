@@ -76,7 +76,7 @@ impl ResolvesServerCert for ServerCertificate {
 fn certified_key(chain_pem: &[u8], key_pem: &[u8]) -> Result<Arc<CertifiedKey>, Error> {
     let chain = certificates(chain_pem, "server certificate")?;
     let key = PrivateKeyDer::from_pem_slice(key_pem).map_err(|source| Error::Pem { what: "server key", source })?;
-    Ok(Arc::new(CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider())?))
+    Ok(Arc::new(CertifiedKey::from_der(chain, key, &tls_provider::provider())?))
 }
 
 /// A client configuration that trusts exactly `authority_pem`, and shows `identity` (certificate chain, key) when given.
@@ -88,7 +88,7 @@ pub fn client_config(authority_pem: &[u8], identity: Option<(&[u8], &[u8])>) -> 
     if roots.is_empty() {
         return Err(Error::NoAuthority);
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls_provider::provider());
     let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots);

@@ -72,7 +72,7 @@ struct View<'a> {
 
 /// The name under which the node and the driver look for the attachment.
 fn attachment_name(volume: &CsiVolume, node: &str) -> String {
-    format!("csi-{:x}", Sha256::digest([volume.handle.as_str(), volume.driver.as_str(), node].concat()))
+    format!("csi-{}", hex::encode(Sha256::digest([volume.handle.as_str(), volume.driver.as_str(), node].concat())))
 }
 
 impl View<'_> {

@@ -237,7 +237,7 @@ fn recommend(view: &View<'_>, outcome: &mut Outcome) -> Option<(i32, String)> {
         }
     }
     let count = statuses.len();
-    outcome.status.current_metrics = Some(statuses).filter(|_| count > 0);
+    outcome.status.current_metrics = (count > 0).then_some(statuses);
     let most = most.filter(|(replicas, _)| failures.is_empty() || *replicas >= view.replicas);
     if let Some((_, name)) = &most {
         let message = format!("the HPA was able to successfully calculate a replica count from {name}");

@@ -204,7 +204,7 @@ pub fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    if rustls::crypto::ring::default_provider().install_default().is_err() {
+    if tls_provider::provider().install_default().is_err() {
         tracing::debug!("a TLS provider was installed before");
     }
     match run(cli.command) {

@@ -82,7 +82,7 @@ pub(crate) struct Watched(Arc<watch::Sender<usize>>);
 impl Watched {
     /// `None` for other watches.
     pub(crate) fn by(call: &Call) -> Option<Self> {
-        let watches = Some(&call.server.lease_watches).filter(|_| concerns_node_leases(call))?;
+        let watches = concerns_node_leases(call).then_some(&call.server.lease_watches)?;
         watches.send_modify(|count| *count += 1);
         Some(Self(watches.clone()))
     }

@@ -184,7 +184,7 @@ impl Fixture {
             resolvers: Vec::new(),
             node_ports: Config::NODE_PORTS,
             issuer: "https://kubernetes.default.svc".into(),
-            token_keys: vec![KeyPair::generate().unwrap().serialize_der()],
+            token_keys: vec![KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_der()],
             master_key: [42; 32],
             cluster_ca: "the authority".into(),
             unreachable_toleration_seconds: Config::UNREACHABLE_TOLERATION_SECONDS,

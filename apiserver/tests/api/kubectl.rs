@@ -23,7 +23,7 @@ impl Cluster {
         let api = Fixture::start().await;
         let authority = Authority::new("cluster");
         let (cert, key) = authority.issue("kontiki", &[], &[]);
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(tls_provider::provider());
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(authority.pem.as_bytes()).unwrap()).unwrap();
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());

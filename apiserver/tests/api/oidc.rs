@@ -69,7 +69,7 @@ impl Issuer {
         let (url, authority) = (format!("https://{}", listener.local_addr().unwrap()), Authority::new("issuers"));
         let (cert, key) = authority.issue("issuer", &[], &[]);
         let chain = vec![CertificateDer::from_pem_slice(cert.as_bytes()).unwrap()];
-        let tls = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let tls = ServerConfig::builder_with_provider(Arc::new(tls_provider::provider()));
         let tls = tls.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         let tls = tls.with_single_cert(chain, PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap()).unwrap();
         let (keys, fetches) = (Arc::new(Mutex::new(None::<Value>)), Arc::new(AtomicUsize::new(0)));

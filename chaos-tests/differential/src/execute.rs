@@ -229,7 +229,7 @@ fn created_path(case: &Case, step: &Step, response: &Response) -> Option<String>
     let created = response.json();
     let name = created["metadata"]["name"].as_str().filter(|_| step.path == collection)?;
     let escaped: String = name.bytes().map(|byte| format!("%{byte:02X}")).collect();
-    Some(format!("{collection}/{escaped}")).filter(|_| !case.subject.ends_with(&format!("/{name}")))
+    (!case.subject.ends_with(&format!("/{name}"))).then(|| format!("{collection}/{escaped}"))
 }
 
 /// Takes one step towards an object's removal, and returns whether it is gone.

@@ -62,7 +62,10 @@ const UNDER_WAY_MAX: usize = 4096;
 
 /// The keys of all masters. No run requests a token, so their key can be random.
 static KEYS: LazyLock<Arc<Keys>> = LazyLock::new(|| {
-    let mut keys = Keys::new(AUTHORITIES.pairs(), KeyPair::generate().expect("a key").serialize_pem());
+    let mut keys = Keys::new(
+        AUTHORITIES.pairs(),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key").serialize_pem(),
+    );
     // The CA is published in the store, where a random one would change the size of the log.
     keys.authorities.cluster.cert = "PEM".to_owned();
     Arc::new(keys)

@@ -147,7 +147,7 @@ impl Scenario {
     /// Sends one request after the other, each to any master.
     async fn flood(&self, user: &'static str, method: Method, path: String, body: fn(u64) -> Value) {
         let client = self.client(user);
-        for number in 0.. {
+        for number in 0..=u64::MAX {
             client.turn_away();
             if let Answer::Refused(code, _) = client.send(method.clone(), &path, Some(&body(number))).await {
                 self.refusals.borrow_mut().insert(code);

@@ -105,7 +105,7 @@ fn tokens_of_an_old_key_are_good_until_it_is_taken_away() {
     };
     kubectl.ok("create serviceaccount robot");
     let (old_key, old) = (fs::read_to_string(&file).expect("the first key"), token());
-    let new_key = rcgen::KeyPair::generate().expect("a key").serialize_pem();
+    let new_key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key").serialize_pem();
 
     renew_by_wrong_clocks(&cluster);
     restart_with(&format!("{new_key}{old_key}"));

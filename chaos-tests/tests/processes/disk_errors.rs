@@ -76,7 +76,7 @@ impl Drop for Disk {
 #[test]
 fn a_member_whose_disk_fails_ends_itself_and_comes_back_on_a_new_one() {
     let cluster = Cluster::up(program(), &["--workers", "0"]);
-    rustls::crypto::ring::default_provider().install_default().ok();
+    tls_provider::provider().install_default().ok();
     let (disk, mut m3) = with_m3_on_its_own_disk(&cluster);
     until_m3_leads(&cluster);
     let (through_m3, through_any) = (writer(&cluster, &["m3"]), writer(&cluster, &["m1", "m2", "m3"]));
@@ -119,7 +119,7 @@ fn a_member_whose_disk_fails_ends_itself_and_comes_back_on_a_new_one() {
 #[test]
 fn a_master_whose_disk_stalls_is_not_ready_and_the_others_go_on() {
     let cluster = Cluster::up(program(), &["--workers", "0"]);
-    rustls::crypto::ring::default_provider().install_default().ok();
+    tls_provider::provider().install_default().ok();
     let (disk, mut m3) = with_m3_on_its_own_disk(&cluster);
     until_m3_leads(&cluster);
     let through_others = writer(&cluster, &["m1", "m2"]);

@@ -91,7 +91,7 @@ fn until_refused(cluster: &Cluster) {
 
 /// Deletes keys of a megabyte that are not there, which takes a megabyte of log each; gives how many were done.
 fn large_deletions(cluster: &Cluster, count: u8) -> usize {
-    rustls::crypto::ring::default_provider().install_default().ok();
+    tls_provider::provider().install_default().ok();
     let access = EtcdAccess::load(&cluster.dir().join("etcd")).expect("the etcd certificate");
     let url = format!("https://{}:2379", cluster.masters()[0].1);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

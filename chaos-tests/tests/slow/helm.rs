@@ -160,7 +160,7 @@ fn unpack_helm(dir: &Path) -> PathBuf {
 fn serve_repositories(dir: PathBuf, address: Ipv4Addr) {
     let certificate = CertificateDer::from_pem_file(dir.join("server.crt")).expect("a certificate");
     let key = PrivateKeyDer::from_pem_file(dir.join("server.key")).expect("a key");
-    let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ServerConfig::builder_with_provider(Arc::new(tls_provider::provider()));
     let builder = builder.with_safe_default_protocol_versions().expect("TLS versions").with_no_client_auth();
     let config = Arc::new(builder.with_single_cert(vec![certificate], key).expect("a matching key"));
     let listener = TcpListener::bind((address, 443)).expect("the port is free");

@@ -47,7 +47,7 @@ fn ten_leaders_cut_from_the_network_lose_no_acknowledged_write() {
 #[test]
 fn twenty_four_kills_of_one_two_or_all_masters_lose_no_acknowledged_write() {
     let cluster = Cluster::up(program(), &["--workers", "0"]);
-    rustls::crypto::ring::default_provider().install_default().ok();
+    tls_provider::provider().install_default().ok();
     let etcd =
         Writer::through_etcd(&cluster.dir(), &cluster.masters(), &Place::default()).expect("the etcd writer starts");
     let api = Writer::through_kubeconfig(&cluster.dir(), &Place::default()).expect("the API writer starts");
@@ -93,7 +93,7 @@ struct Loss {
 /// Loses the leader `rounds` times, heals after each loss, and checks what the writers were told against what is there.
 fn lose_leaders(how: &str, rounds: usize, lose: impl Fn(&Cluster, &str), heal: impl Fn(&Cluster, &str)) {
     let cluster = Cluster::up(program(), &["--workers", "0"]);
-    rustls::crypto::ring::default_provider().install_default().ok();
+    tls_provider::provider().install_default().ok();
     let etcd =
         Writer::through_etcd(&cluster.dir(), &cluster.masters(), &Place::default()).expect("the etcd writer starts");
     let api = Writer::through_kubeconfig(&cluster.dir(), &Place::default()).expect("the API writer starts");

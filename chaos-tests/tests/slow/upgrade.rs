@@ -112,7 +112,7 @@ fn review(cluster: &Cluster, master: &str, path: &str, kind: &str, spec: &Value)
 impl Upgrade {
     fn begin() -> Self {
         close_network();
-        rustls::crypto::ring::default_provider().install_default().ok();
+        tls_provider::provider().install_default().ok();
         let dir = tempfile::tempdir().expect("a temporary directory");
         let link = dir.path().join("kontiki");
         symlink(released(), &link).expect("a link");

@@ -80,6 +80,6 @@ pub(crate) fn instruct(caches: &Caches, entry: &Cached, to_delete: &BTreeSet<Str
     let wanted = [(DELETE, to_delete), (REVISION, secret.resource_version())];
     let changes =
         BTreeMap::from_iter(wanted.into_iter().filter(|(name, value)| node.annotations().get(*name) != value.as_ref()));
-    let patch = Some(json!({"metadata": {"annotations": changes}})).filter(|_| !changes.is_empty())?;
+    let patch = (!changes.is_empty()).then(|| json!({"metadata": {"annotations": changes}}))?;
     Some(Action::Patch { resource: NODES, key: Key::of(&entry.object), subresource: "", patch }.into())
 }

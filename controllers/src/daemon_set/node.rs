@@ -85,7 +85,7 @@ impl DaemonNode {
 
 /// Adds the tolerations that every daemon has.
 pub(super) fn add_tolerations(spec: &mut PodSpec) {
-    let network = Some(NETWORK_UNAVAILABLE).filter(|_| spec.host_network == Some(true));
+    let network = (spec.host_network == Some(true)).then_some(NETWORK_UNAVAILABLE);
     let tolerations = spec.tolerations.get_or_insert_default();
     for (key, effect) in TOLERATED.into_iter().chain(network) {
         let toleration = Toleration {

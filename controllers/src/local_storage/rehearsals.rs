@@ -54,7 +54,7 @@ pub(super) fn running(entry: &Entry<Digest>) -> Vec<Trial> {
 fn task_for(uid: &str, run: &Run, trial: &Trial) -> Task {
     let digest = Sha256::digest(format!("{uid} {} {} {}", run.generation, run.start_time.0, trial.claim));
     let (namespace, claim) = trial.claim.split_once('/').unwrap_or_default();
-    let handle = format!("rehearsal-{:.16}", format!("{digest:x}"));
+    let handle = format!("rehearsal-{:.16}", hex::encode(digest));
     Task::Rehearse(build!(RestoreTask {
         repository: Repository { namespace: namespace.to_owned(), claim: claim.to_owned() },
         version: trial.backup.clone(),

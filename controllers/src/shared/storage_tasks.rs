@@ -22,7 +22,7 @@ const DIGEST_CHARS: usize = 16;
 
 /// It is the same as in 0.2.0, so that a task survives an upgrade.
 pub(crate) fn key(owner: &str, task: &Task) -> String {
-    format!("{owner}.{:.DIGEST_CHARS$}", format!("{:x}", Sha256::digest(compat::encode(task))))
+    format!("{owner}.{:.DIGEST_CHARS$}", hex::encode(Sha256::digest(compat::encode(task))))
 }
 
 fn storage_of(caches: &Caches, node: &str) -> Option<NodeStorage> {

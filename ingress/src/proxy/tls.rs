@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use ring::digest::{Context, SHA256};
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
-    crypto::{self, CryptoProvider},
+    crypto::CryptoProvider,
     pki_types::{CertificateDer, ServerName, pem::PemObject as _},
     server::{ServerSessionMemoryCache, WebPkiClientVerifier, danger::ClientCertVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
@@ -87,7 +87,7 @@ impl Connector {
 
 impl Tls {
     pub(super) fn new() -> Result<Self, Failure> {
-        let provider = Arc::new(crypto::ring::default_provider());
+        let provider = Arc::new(tls_provider::provider());
         // An Ingress names no CA for its endpoints.
         let connector = |protocol: &[u8]| {
             let mut config = client::tls::unverified_client_config()?;
@@ -225,7 +225,7 @@ impl Loaded {
 }
 
 pub(super) fn self_signed(name: &str) -> Result<Certificate, Failure> {
-    let key = rcgen::KeyPair::generate()?;
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let mut parameters = rcgen::CertificateParams::new([name.to_owned()])?;
     parameters.distinguished_name.push(rcgen::DnType::CommonName, "Kontiki ingress default certificate");
     Ok(Certificate { chain: parameters.self_signed(&key)?.pem(), key: key.serialize_pem() })

@@ -36,7 +36,7 @@ impl BackendVerifier {
         how: &BackendTls,
         provider: &CryptoProvider,
     ) -> Result<Self, InvalidDnsNameError> {
-        let hostname = Some(&how.hostname).filter(|_| how.dns_names.is_empty() && how.uris.is_empty());
+        let hostname = (how.dns_names.is_empty() && how.uris.is_empty()).then_some(&how.hostname);
         let names = how.dns_names.iter().chain(hostname).filter(|name| !name.starts_with("*."));
         Ok(Self {
             roots,

@@ -6,7 +6,7 @@
 
 use std::io::Read as _;
 
-use aes::cipher::{BlockEncrypt as _, KeyInit as _, KeyIvInit as _, StreamCipher as _};
+use aes::cipher::{BlockCipherEncrypt as _, KeyInit as _, KeyIvInit as _, StreamCipher as _};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -88,8 +88,8 @@ impl Cipher {
     fn tag(&self, nonce: &[u8; 16], ciphertext: &[u8]) -> [u8; 16] {
         let mut pad = (*nonce).into();
         aes::Aes128::new(&self.mac.k.into()).encrypt_block(&mut pad);
-        let key = [&self.mac.r[..], &pad[..]].concat();
-        poly1305::Poly1305::new(key[..].into()).compute_unpadded(ciphertext).into()
+        let key = aes::Block::from(self.mac.r).concat(pad);
+        poly1305::Poly1305::new(&key).compute_unpadded(ciphertext).into()
     }
 
     fn crypt(&self, nonce: &[u8; 16], text: &[u8]) -> Vec<u8> {

@@ -106,6 +106,11 @@ pub struct Leaf {
     pub lasting: bool,
 }
 
+/// Every key is ECDSA P-256, which is not rcgen's default. Tokens are signed with ES256, and [`user::read_key`] assumes that curve.
+pub(crate) fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 /// A certificate authority with its key.
 pub struct Authority {
     pair: Pair,
@@ -115,7 +120,7 @@ pub struct Authority {
 impl Authority {
     /// A new authority.
     pub fn generate(common_name: &str) -> Result<Self> {
-        Self::certify(common_name, KeyPair::generate()?)
+        Self::certify(common_name, generate_key()?)
     }
 
     /// The same authority for another ten years: whoever knows either certificate trusts what was signed under the other.
@@ -155,7 +160,7 @@ impl Authority {
 
     /// Makes a key and signs a certificate for it.
     pub fn issue(&self, leaf: &Leaf) -> Result<Pair> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         Ok(Pair { cert: self.sign(leaf, &key)?, key: key.serialize_pem() })
     }
 
@@ -217,7 +222,7 @@ fn period(now: SystemTime, lifetime: Duration) -> (SystemTime, SystemTime) {
 
 /// A new key and a signing request for it, both PEM: what a joining node sends.
 pub fn signing_request() -> Result<(String, String)> {
-    let key = KeyPair::generate()?;
+    let key = generate_key()?;
     Ok((request(&key)?, key.serialize_pem()))
 }
 
@@ -383,6 +388,15 @@ mod tests {
         let age = api::clock::now().duration_since(leaf.validity(authority.cert()).unwrap().from);
         assert_eq!(age.as_hours(), 2);
         assert_eq!(authority.pair().validity(authority.cert()).unwrap().from, EARLIEST);
+    }
+
+    #[test]
+    fn every_new_key_is_on_the_curve_that_all_releases_read() {
+        let authority = Authority::generate("test").unwrap();
+        let user = authority.issue_user("user", &[], LEAF_LIFETIME).unwrap();
+        for key in [&authority.pair.key, &user.key, &crate::identity::service_account_key().unwrap()] {
+            assert_eq!(user::read_key(key).unwrap().algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+        }
     }
 
     #[test]

@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, fs, net::IpAddr, path::Path};
 
 use anyhow::{Context as _, Result, bail};
 use kontiki_host::files;
-use rcgen::KeyPair;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
@@ -262,7 +261,7 @@ pub fn etcd_client(cluster_id: u64, name: &str) -> Leaf {
 
 /// A new key that signs service-account tokens (ES256), PKCS#8 PEM.
 pub fn service_account_key() -> Result<String> {
-    Ok(KeyPair::generate()?.serialize_pem())
+    Ok(crate::certificates::generate_key()?.serialize_pem())
 }
 
 /// A new master key: it wraps the keys that encrypt Secrets.

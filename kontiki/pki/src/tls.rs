@@ -56,7 +56,7 @@ pub fn chain(authority: &str, identity: &Pair) -> String {
 }
 
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(tls_provider::provider())
 }
 
 fn roots(bundle: &str) -> Result<RootCertStore> {

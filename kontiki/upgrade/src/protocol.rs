@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use digest_io::IoWrapper;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use store::command::{FEATURE_LEVEL, FIRST_FEATURE_LEVEL};
@@ -47,15 +48,15 @@ impl fmt::Display for Digest {
 
 impl Digest {
     pub(crate) fn finish(hasher: Sha256) -> Self {
-        Self(format!("{:x}", hasher.finalize()))
+        Self(hex::encode(hasher.finalize()))
     }
 
     /// The checksum of a file.
     pub fn of_file(path: &Path) -> Result<Self> {
-        let mut hasher = Sha256::new();
+        let mut hasher = IoWrapper(Sha256::new());
         let read = File::open(path).and_then(|mut file| io::copy(&mut file, &mut hasher));
         read.with_context(|| format!("cannot read {}", path.display()))?;
-        Ok(Self::finish(hasher))
+        Ok(Self::finish(hasher.0))
     }
 }
 

@@ -334,7 +334,7 @@ fn start(view: &View, container: &Container, plan: &mut Plan) {
 
 fn wait_for_retry(view: &View, container: &Container, failure: &Failure, plan: &mut Plan) {
     let stale_at = failure.at + NEWS;
-    match &failure.waiting {
+    match failure.waiting.as_deref() {
         Some((reason, message)) if view.now >= stale_at => plan.wait(container, reason, message.clone()),
         Some(_) => {
             plan.wait(container, &failure.reason, failure.message.clone());

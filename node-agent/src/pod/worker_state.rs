@@ -105,7 +105,7 @@ pub(crate) struct Failure {
     pub(crate) reason: String,
     pub(crate) message: String,
     /// What is shown once the failure is no news any more, while the next try is waited for.
-    pub(crate) waiting: Option<(String, String)>,
+    pub(crate) waiting: Option<Box<(String, String)>>,
     pub(crate) at: Timestamp,
     pub(crate) retry_at: Timestamp,
 }

@@ -87,7 +87,7 @@ fn reviewer() -> kube::Client {
 async fn connect(address: SocketAddr, authority: &Authority, identity: Option<(&str, &str)>) -> TlsStream<TcpStream> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.certificate.as_bytes()).unwrap()).unwrap();
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(tls_provider::provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(roots);

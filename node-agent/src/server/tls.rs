@@ -17,7 +17,7 @@ pub(super) fn server_config(
     given: Option<Arc<dyn ClientCertVerifier>>,
 ) -> Result<ServerConfig, ServeError> {
     let failed = |what: &str, error: &dyn std::fmt::Display| ServeError::Tls(format!("{what}: {error}"));
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls_provider::provider());
     let mut roots = RootCertStore::empty();
     for certificate in certificates(&tls.client_ca, "client authority")? {
         roots.add(certificate).map_err(|error| failed("client authority", &error))?;

@@ -49,8 +49,8 @@ impl Record {
         let kv = &self.kv;
         let mut fields = [0; 44];
         let numbers = [kv.mod_revision, kv.create_revision, kv.version, kv.lease, i64::from(self.tombstone)];
-        for (field, number) in fields.chunks_exact_mut(8).zip(numbers) {
-            field.copy_from_slice(&number.to_le_bytes());
+        for (field, number) in fields.as_chunks_mut().0.iter_mut().zip(numbers) {
+            *field = number.to_le_bytes();
         }
         fields[40..].copy_from_slice(&self.sub.to_le_bytes());
         let seed = xxh3_64_with_seed(&kv.key, xxh3_64_with_seed(&fields, 0));

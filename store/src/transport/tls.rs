@@ -99,7 +99,7 @@ pub(crate) struct Credentials {
 
 impl Credentials {
     pub(crate) fn new(cluster_id: u64, member_id: u64, tls: &Tls) -> Result<Self, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(tls_provider::provider());
         let roots = roots(tls)?;
         let key = certified_key(&provider, tls, cluster_id, member_id)?;
         let resolver = Arc::new(Resolver(ArcSwap::from_pointee(key)));

@@ -127,7 +127,7 @@ fn extended(records: &[(&str, &[u8])]) -> Vec<u8> {
 /// Corrects the checksum of every block that looks like a header.
 fn with_checksums(stream: &[u8]) -> Vec<u8> {
     let mut stream = stream.to_vec();
-    for block in stream.chunks_exact_mut(512).filter(|block| block[257..].starts_with(b"us")) {
+    for block in stream.as_chunks_mut::<512>().0.iter_mut().filter(|block| block[257..].starts_with(b"us")) {
         set_checksum(block);
     }
     stream

@@ -86,6 +86,22 @@ fn up_provides_a_kubectl_and_leaves_the_users_own_alone() {
 }
 
 #[test]
+fn an_old_node_gets_a_recent_one_beside_the_build_once() {
+    let checkout = Checkout::new();
+    checkout.script("node", "echo v20.19.2");
+    checkout.script("curl", "false");
+    contains(&checkout.make(&["build"]).unwrap_err(), &["cannot download Node.js", "install Node.js 26"]);
+
+    checkout.script("recent", "echo v26.10.0");
+    let install = r#"while [ $1 != -p ]; do shift; done; echo "$5" >>calls; install -D bin/recent "$2/bin/node""#;
+    checkout.script("micromamba", install);
+    checkout.script("cargo", &crate::CARGO.replace("cargo $*", "built with $(node --version)"));
+    checkout.make(&["build"]).unwrap();
+    checkout.make(&["build"]).unwrap();
+    assert_eq!(checkout.calls(), "nodejs=26\nbuilt with v26.10.0\nbuilt with v26.10.0\n");
+}
+
+#[test]
 fn apt_is_asked_for_chromium_only_where_it_has_it() {
     let checkout = Checkout::new();
     // Its failure ends the installation before the downloads.

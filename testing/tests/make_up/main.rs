@@ -62,9 +62,10 @@ impl Checkout {
         }
         checkout.script("cargo", CARGO);
         checkout.sh(&format!("mkdir system && which {SYSTEM} | xargs ln -s -t system"));
-        for name in ["ip", "mkfs.ext4", "nft", "node", "npm"] {
+        for name in ["ip", "mkfs.ext4", "nft", "npm"] {
             checkout.script(name, "");
         }
+        checkout.script("node", "echo v999.0.0");
         checkout.script("df", "echo Avail; echo 99000");
         checkout.sh("sed -i s,/proc/meminfo,meminfo, tools/build/compile && sed -i s,/run/systemd/,, tools/bootstrap");
         checkout.set_memory(99000);

@@ -6,7 +6,8 @@ use crate::{complain, packages, root, sources};
 
 /// Each package that has a feature enabled in the tests of this selection, with its features.
 fn features(selection: &str) -> BTreeSet<String> {
-    let arguments = ["tree", "--offline", "--prefix=none", "--format={p} [{f}]", selection];
+    // Without a target, the tree confuses a dependency of a macro with the same one of the program.
+    let arguments = ["tree", "--offline", "--target=host-tuple", "--prefix=none", "--format={p} [{f}]", selection];
     let output = Command::new(env!("CARGO")).args(arguments).current_dir(root()).output().expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let tree = String::from_utf8_lossy(&output.stdout);

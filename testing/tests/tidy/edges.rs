@@ -4,13 +4,14 @@ use std::{collections::BTreeMap, path::Path};
 
 use crate::{complain, packages};
 
-/// Each crate, and the only ones that it may use outside its tests.
+/// Any crate may use this one, as it may use rustls.
+const FOR_ALL: &str = "tls-provider";
+/// Each crate, and the only other ones that it may use outside its tests.
 const EDGES: &str = "
     all-features:;
     api: apimachinery cel;
     apimachinery:;
     apiserver: api apimachinery cel client-base corefile kontiki-api store tls-verifier;
-    base2histogram:;
     bench: kontiki proto test-cluster testing;
     cel: apimachinery;
     chaos-tests: bench kontiki test-cluster;
@@ -63,6 +64,7 @@ const EDGES: &str = "
     store: proto;
     test-cluster: testing;
     testing:;
+    tls-provider:;
     tls-verifier:;
 ";
 
@@ -80,7 +82,7 @@ fn crates_depend_only_along_the_drawn_edges() {
         for dependency in package["dependencies"].as_array().expect("a list of dependencies") {
             let used = dependency["name"].as_str().expect("a name");
             let for_tests = dependency["kind"] == "dev";
-            if edges.contains_key(used) && !for_tests && !allowed.contains(&used) {
+            if edges.contains_key(used) && !for_tests && used != FOR_ALL && !allowed.contains(&used) {
                 offences.push(format!("{name} -> {used}"));
             }
         }

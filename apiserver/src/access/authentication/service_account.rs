@@ -271,7 +271,7 @@ mod tests {
     use super::*;
 
     fn keys() -> TokenKeys {
-        let pair = rcgen::KeyPair::generate().unwrap();
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         TokenKeys::new("https://issuer", &[pair.serialize_der()]).unwrap()
     }
 

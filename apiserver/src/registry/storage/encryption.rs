@@ -139,7 +139,7 @@ impl Keyring {
         self.random.fill(&mut nonce).map_err(|_| EncryptionError::Random)?;
         let payload = Payload { msg: value, aad: storage_key.as_bytes() };
         let sealed = cipher
-            .encrypt(Nonce::from_slice(&nonce), payload)
+            .encrypt(&Nonce::from(nonce), payload)
             .map_err(|_| EncryptionError::Broken(storage_key.to_owned()))?;
         Ok([&nonce[..], &sealed].concat())
     }
@@ -197,9 +197,9 @@ pub fn opens_data_key(master: &[u8; KEY], storage_key: &str, wrapped: &[u8]) -> 
 
 fn decrypt(cipher: &Aes256GcmSiv, storage_key: &str, sealed: &[u8]) -> Result<Vec<u8>, EncryptionError> {
     let broken = || EncryptionError::Broken(storage_key.to_owned());
-    let (nonce, sealed) = sealed.split_at_checked(NONCE).ok_or_else(broken)?;
+    let (nonce, sealed) = sealed.split_first_chunk::<NONCE>().ok_or_else(broken)?;
     let payload = Payload { msg: sealed, aad: storage_key.as_bytes() };
-    cipher.decrypt(Nonce::from_slice(nonce), payload).map_err(|_| broken())
+    cipher.decrypt(&Nonce::from(*nonce), payload).map_err(|_| broken())
 }
 
 #[cfg(test)]

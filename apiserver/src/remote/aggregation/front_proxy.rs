@@ -40,7 +40,7 @@ impl FrontProxy {
         let invalid = |error: &dyn std::fmt::Display| FrontProxyError(error.to_string());
         let certificate = CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|error| invalid(&error))?;
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| invalid(&error))?;
-        let identity = CertifiedKey::from_der(vec![certificate], key, &rustls::crypto::ring::default_provider());
+        let identity = CertifiedKey::from_der(vec![certificate], key, &tls_provider::provider());
         Ok(Self { ca_bundle: ca_bundle.to_owned(), identity: Arc::new(identity.map_err(|error| invalid(&error))?) })
     }
 

@@ -185,7 +185,7 @@ fn read_identity(user: &AuthInfo) -> Result<Option<Arc<CertifiedKey>>, String> {
     if chain.is_empty() {
         return Err("client-certificate must hold a PEM certificate".to_owned());
     }
-    let keys = rustls::crypto::ring::default_provider().key_provider;
+    let keys = tls_provider::provider().key_provider;
     let key = PrivateKeyDer::from_pem_slice(&key).ok().and_then(|key| keys.load_private_key(key).ok());
     let key = key.ok_or("client-key must hold an unencrypted PEM key: RSA of 2048 bits or more, ECDSA or Ed25519")?;
     let identity = CertifiedKey::new(chain, key);

@@ -48,7 +48,7 @@ impl Certificate {
             let key = KeyPair::generate().unwrap();
             (names().signed_by(&key, &Issuer::new(ca, ca_key)).unwrap().der().clone(), key)
         };
-        let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let config = ServerConfig::builder_with_provider(Arc::new(tls_provider::provider()));
         let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         let config = config.with_single_cert(vec![leaf], PrivateKeyDer::Pkcs8(key.serialize_der().into())).unwrap();
         Self { bundle: BASE64_STANDARD.encode(root.pem()), acceptor: Arc::new(config).into() }

@@ -95,7 +95,7 @@ fn positive() -> RangedU64ValueParser<usize> {
 pub(crate) fn main() -> Result<()> {
     let arguments = Arguments::parse();
     arguments.etcd.apply()?;
-    if rustls::crypto::ring::default_provider().install_default().is_err() {
+    if tls_provider::provider().install_default().is_err() {
         tracing::debug!("a TLS provider was installed before");
     }
     bench::runtime(false)?.block_on(async {

@@ -47,7 +47,7 @@ pub(crate) fn main() -> Result<()> {
     arguments.etcd.apply()?;
     anyhow::ensure!(arguments.sequential + arguments.burst <= 110, "--sequential and --burst add up to more than 110");
     anyhow::ensure!(nix::unistd::geteuid().is_root(), "the clusters need network namespaces: run it as root");
-    if rustls::crypto::ring::default_provider().install_default().is_err() {
+    if tls_provider::provider().install_default().is_err() {
         tracing::debug!("a TLS provider was installed before");
     }
     // One thread, since each cluster moves the calling thread into its network namespace.

@@ -91,7 +91,7 @@ const KINDS: [Kind; 3] = [Kind::Kontiki, Kind::Etcd, Kind::Ceiling];
 pub(crate) fn main() -> Result<()> {
     let arguments = Arguments::parse();
     arguments.etcd.apply()?;
-    if rustls::crypto::ring::default_provider().install_default().is_err() {
+    if tls_provider::provider().install_default().is_err() {
         tracing::debug!("a TLS provider was installed before");
     }
     let runtime = bench::runtime(arguments.ceiling.is_some())?;

@@ -36,7 +36,7 @@ struct Arguments {
 pub(crate) fn main() -> Result<()> {
     let arguments = Arguments::parse();
     anyhow::ensure!(nix::unistd::geteuid().is_root(), "the cluster needs network namespaces: run it as root");
-    if rustls::crypto::ring::default_provider().install_default().is_err() {
+    if tls_provider::provider().install_default().is_err() {
         tracing::debug!("a TLS provider was installed before");
     }
     let cluster = offline::one_node(fs::canonicalize(&arguments.kontiki).context("build it first: make build")?);

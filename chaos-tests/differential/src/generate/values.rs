@@ -118,8 +118,8 @@ impl Values<'_> {
         if schema["items"].is_object() {
             let count = items(current).len();
             let may_append = count == 0 || self.random.random_bool(0.3);
-            return Some(self.random.random_range(0..count + usize::from(may_append)).to_string())
-                .filter(|_| count > 0);
+            let index = self.random.random_range(0..count + usize::from(may_append));
+            return (count > 0).then(|| index.to_string());
         }
         if schema["additionalProperties"].is_object() {
             let existing = present.choose(self.random).filter(|_| self.random.random_bool(0.3));
@@ -184,7 +184,7 @@ impl Values<'_> {
     /// Draws one of the schema's own values, or one that a field of this name is known to have.
     fn familiar_value(&mut self, schema: &Value, field: &str) -> Option<Value> {
         if let Some(value) = items(&schema["enum"]).choose(self.random) {
-            return Some(value.clone()).filter(|_| self.random.random_bool(0.9));
+            return self.random.random_bool(0.9).then(|| value.clone());
         }
 
         let fits = |value: &&Value| match text(&schema["type"]) {

@@ -50,7 +50,7 @@ async fn tls(client: &Client) -> ServerConfig {
     roots.add_parsable_certificates(
         CertificateDer::pem_slice_iter(data["requestheader-client-ca-file"].as_bytes()).flatten(),
     );
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls_provider::provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
     let verifier = verifier.allow_unauthenticated().build().expect("there is a CA");
     let certificate = CertificateDer::from_pem_file("/tls/tls.crt").expect("a certificate");

@@ -60,7 +60,7 @@ pub(super) struct Writers([Writer; 2]);
 
 impl Writers {
     pub(super) fn start(cluster: &Cluster) -> Self {
-        rustls::crypto::ring::default_provider().install_default().ok();
+        tls_provider::provider().install_default().ok();
         Self([
             Writer::through_etcd(&cluster.dir(), &cluster.masters(), &Place::default()).expect("a writer starts"),
             Writer::through_kubeconfig(&cluster.dir(), &Place::default()).expect("a writer starts"),

@@ -16,7 +16,7 @@ fn leaf(certificate: &Certificate) -> CertificateDer<'static> {
 pub(super) fn acceptor() -> TlsAcceptor {
     let certificate = tls::self_signed("backend.test").unwrap();
     let key = PrivateKeyDer::from_pem_slice(certificate.key.as_bytes()).unwrap();
-    let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ServerConfig::builder_with_provider(Arc::new(tls_provider::provider()));
     let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     TlsAcceptor::from(Arc::new(builder.with_single_cert(vec![leaf(&certificate)], key).unwrap()))
 }
@@ -25,7 +25,7 @@ pub(super) fn acceptor() -> TlsAcceptor {
 async fn connect(fixture: &Fixture, name: &'static str, trusted: &Certificate, protocol: &[u8]) -> io::Result<Stream> {
     let mut roots = RootCertStore::empty();
     roots.add(leaf(trusted)).unwrap();
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(Arc::new(tls_provider::provider()));
     let mut config =
         builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots).with_no_client_auth();
     config.alpn_protocols = vec![protocol.to_vec()];

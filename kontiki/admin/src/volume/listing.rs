@@ -101,7 +101,7 @@ pub(super) async fn run(args: &ListingArgs) -> Result<String> {
     if let Some(claim) = &args.claim {
         return args.output.render(&of_claim(&cluster, name(&args.namespace, claim)?).await?, claim_table);
     }
-    let namespace = Some(args.namespace.as_str()).filter(|_| !args.all_namespaces);
+    let namespace = (!args.all_namespaces).then_some(args.namespace.as_str());
     let listed = match catalog::fetch(&cluster, namespace, None).await {
         Err(error) if has_code(&error, 403) => Err(error).context("only administrators may leave the claim's name out"),
         listed => listed,

@@ -50,7 +50,7 @@ impl Client {
         let credential = Arc::new(credentials::load(access.credentials.as_deref())?);
         let roots =
             if endpoint.scheme() == "https" { roots(access.ca_file.as_deref())? } else { RootCertStore::empty() };
-        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let tls = ClientConfig::builder_with_provider(Arc::new(tls_provider::provider()));
         let tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
         let builder = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)

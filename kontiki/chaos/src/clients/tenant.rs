@@ -179,7 +179,7 @@ impl Tenant {
     /// Changes one small key of a large object again and again; without one, creates objects.
     async fn write_on(self: Arc<Self>, writer: usize, large: Option<usize>) {
         let (mut api, collection) = (self.client(writer), self.collection());
-        for count in 0_u64.. {
+        for count in 0..=u64::MAX {
             let name = format!("write-{writer}-{count}");
             let status = match large {
                 Some(number) => {

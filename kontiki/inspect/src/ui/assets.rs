@@ -35,8 +35,8 @@ impl Assets {
     fn embedded(files: &[(&'static str, &'static [u8])], problem: &str) -> Result<Self> {
         ensure!(
             !files.is_empty(),
-            "this kontiki was built without the dashboard, because {problem}. Install Node.js 18 or later and npm (on Debian: \
-             apt install nodejs npm), and build it again with access to the npm registry; `make build` does all of that"
+            "this kontiki was built without the dashboard, because {problem}. Install Node.js 26 or later and npm, \
+             and build it again with access to the npm registry; `make build` does all of that"
         );
         Ok(Self::Embedded(files.iter().map(|(name, bytes)| (*name, (*bytes, OnceLock::new()))).collect()))
     }
@@ -101,10 +101,7 @@ mod tests {
     #[test]
     fn a_build_without_the_page_says_what_to_install() {
         let error = Assets::embedded(&[], "node was not installed").err().unwrap().to_string();
-        assert!(
-            error.contains("because node was not installed") && error.contains("apt install nodejs npm"),
-            "{error}"
-        );
+        assert!(error.contains("because node was not installed") && error.contains("Install Node.js 26"), "{error}");
     }
 
     #[test]

@@ -78,7 +78,7 @@ impl Cluster {
             resolvers: Vec::new(),
             node_ports: apiserver::Config::NODE_PORTS,
             issuer: "https://kubernetes.default.svc".into(),
-            token_keys: vec![KeyPair::generate().unwrap().serialize_der()],
+            token_keys: vec![KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_der()],
             master_key: [42; 32],
             cluster_ca: String::new(),
             unreachable_toleration_seconds: 1,

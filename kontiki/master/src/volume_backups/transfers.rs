@@ -170,7 +170,7 @@ async fn whole(body: Body) -> Result<Bytes> {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::{FutureExt as _, stream};
+    use futures_util::stream;
     use kontiki_backup::location::{Access, Location};
     use tokio::time::sleep;
 

@@ -96,7 +96,10 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         let authorities = Authorities::generate(1).unwrap();
         let store = start_store(dir.path().join("store"), &authorities).await.unwrap();
-        let keys = Arc::new(Keys::new(authorities.pairs(), KeyPair::generate().unwrap().serialize_pem()));
+        let keys = Arc::new(Keys::new(
+            authorities.pairs(),
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem(),
+        ));
         let ca = keys.cluster_bundle();
 
         let master = identity();

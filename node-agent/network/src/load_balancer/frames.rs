@@ -123,7 +123,7 @@ pub(super) fn parse_neighbour(frame: &[u8]) -> Option<Neighbour> {
         let (_header, operation) = (reader.take::<9>()?, reader.byte()?);
         let (mac, address) = (reader.take::<6>()?, IpAddr::from(reader.take::<4>()?));
         let (_target_mac, target) = (reader.take::<6>()?, IpAddr::from(reader.take::<4>()?));
-        let asks_for = Some(target).filter(|_| operation == ARP_REQUEST && target != address);
+        let asks_for = (operation == ARP_REQUEST && target != address).then_some(target);
         return Some(Neighbour { mac, address, asks_for });
     }
     // IPv6 with ICMPv6 as its next header. Only a neighbour's packet arrives with a hop limit of 255.

@@ -118,7 +118,7 @@ impl<R: Read> Reader<R> {
         let sparse = self.sparse.take();
         let whole = [0, stored];
         let mut file = BufWriter::with_capacity(usize::try_from(stored).unwrap_or(WRITE_MAX).min(WRITE_MAX), file);
-        for part in sparse.as_ref().map_or(&whole[..], |sparse| &sparse.map).chunks_exact(2) {
+        for part in sparse.as_ref().map_or(&whole[..], |sparse| &sparse.map).as_chunks::<2>().0 {
             if sparse.is_some() {
                 file.seek(SeekFrom::Start(part[0]))?;
             }
@@ -195,7 +195,7 @@ impl<R: Read> Reader<R> {
     fn old_sparse(&mut self, header: &Block) -> io::Result<Sparse> {
         let mut map = Vec::new();
         let mut add = |pairs: &[u8]| -> io::Result<()> {
-            for pair in pairs.chunks_exact(24).take_while(|pair| pair[0] != 0) {
+            for pair in pairs.as_chunks::<24>().0.iter().take_while(|pair| pair[0] != 0) {
                 map.extend([number(&pair[..12])?, number(&pair[12..])?]);
             }
             Ok(())

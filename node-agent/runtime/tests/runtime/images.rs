@@ -155,7 +155,7 @@ impl Drop for Registry {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn images_come_from_a_registry_and_refusals_say_why() {
-    rustls::crypto::ring::default_provider().install_default().ok();
+    tls_provider::provider().install_default().ok();
     let node = node().await;
     let registry = Registry::start(node.dir.path());
     let program = fs::read(node.images.get(DEMO).await.unwrap().unwrap().layers[0].join("demo")).unwrap();

@@ -100,7 +100,7 @@ fn a_clock_that_was_set_makes_no_restart_wait_longer() {
 fn a_failed_pull_is_news_first_and_a_back_off_then() {
     let mut world = World::new(single("Always"), Some(sandbox(vec![])));
     let mut failure = failure("ErrImagePull", 10, 20);
-    failure.waiting = Some(("ImagePullBackOff".to_owned(), "Back-off pulling image".to_owned()));
+    failure.waiting = Some(Box::new(("ImagePullBackOff".to_owned(), "Back-off pulling image".to_owned())));
     world.memory.failures.insert("a".to_owned(), failure);
     for (now, reason, wake) in [(10, "ErrImagePull", 12), (12, "ImagePullBackOff", 20)] {
         world.now = at(now);

@@ -154,7 +154,7 @@ mod tests {
     async fn https_asks_whoever_answers() {
         let key = rcgen::generate_simple_self_signed(["nobody.example".to_owned()]).unwrap();
         let (certificate, key) = (key.cert.der().clone(), key.signing_key.serialize_der());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(tls_provider::provider());
         let config = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let key = rustls::pki_types::PrivateKeyDer::try_from(key).unwrap();
         let config = config.unwrap().with_no_client_auth().with_single_cert(vec![certificate], key).unwrap();

@@ -218,7 +218,7 @@ impl Worker {
             let waiting = ("ImagePullBackOff".to_owned(), format!("Back-off pulling image \"{reference}\": {cause}"));
             let asked = SignedDuration::try_from(RETRY_AFTER_MAX.min(*retry_after)).unwrap_or_default();
             let delay = self.memory.pulls.fail(reference).max(asked);
-            Failure { waiting: Some(waiting), ..self.retry(error.reason(), message, delay) }
+            Failure { waiting: Some(Box::new(waiting)), ..self.retry(error.reason(), message, delay) }
         } else {
             self.events.warn_of(name, event, message.clone());
             self.retry(error.reason(), message, LOCAL_RETRY)

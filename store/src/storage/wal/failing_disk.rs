@@ -132,7 +132,7 @@ impl DiskFile for FailingFile {
         if self.state.writes.load(Ordering::SeqCst) { Err(eio()) } else { self.file.write_at(bytes, offset) }
     }
     fn flush(&self) -> io::Result<()> {
-        let fails = self.state.flushes.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+        let fails = self.state.flushes.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
         if fails.is_ok() { Err(eio()) } else { self.file.flush() }
     }
 }

@@ -103,7 +103,7 @@ impl Identity {
 }
 
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(tls_provider::provider())
 }
 
 async fn connect(client: &TlsConnector, to: SocketAddr, name: &'static str) -> Option<TlsStream<TcpStream>> {

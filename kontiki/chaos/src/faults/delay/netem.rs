@@ -92,7 +92,7 @@ impl Netem {
 
 fn chance(numbers: &[&str]) -> Option<Chance> {
     let draws = Draws { correlation: share(numbers.get(1))?, last: None };
-    Some(Chance { probability: share(numbers.first())?, draws }).filter(|_| (1..=2).contains(&numbers.len()))
+    (1..=2).contains(&numbers.len()).then_some(Chance { probability: share(numbers.first())?, draws })
 }
 
 /// A percentage as a number from 0 to 1; 0 if there is no word.

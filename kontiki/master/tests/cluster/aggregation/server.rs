@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::{RootCertStore, ServerConfig, crypto};
+use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
 /// All watch events; the revision is their number.
 type Log = Arc<watch::Sender<Vec<Value>>>;
@@ -43,7 +43,7 @@ impl Server {
         let (client, key) = issue(FRONT_PROXY_CLIENT);
         api.set_front_proxy(&ca.pem(), &client.pem(), &key.serialize_pem()).unwrap();
 
-        let (provider, mut roots) = (Arc::new(crypto::ring::default_provider()), RootCertStore::empty());
+        let (provider, mut roots) = (Arc::new(tls_provider::provider()), RootCertStore::empty());
         roots.add(ca.der().clone()).unwrap();
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build().unwrap();
         let (own, key) = issue("wardle.default.svc");

@@ -45,7 +45,7 @@ async fn carry(mut near: TcpStream, port: u16, received: Arc<AtomicUsize>, perio
 
 #[tokio::test]
 async fn an_image_crosses_a_link_that_breaks_twenty_times_with_little_more_than_its_bytes() {
-    rustls::crypto::ring::default_provider().install_default().ok();
+    tls_provider::provider().install_default().ok();
     let (dir, size) = (directory(), 10 << 20);
     let registry = Registry::start(dir.path());
     registry.push("large:1", &vec![7; size], "whole").await;

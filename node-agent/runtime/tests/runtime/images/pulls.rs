@@ -250,7 +250,7 @@ fn secure_registry(dir: &Path) -> Registry {
 
 #[tokio::test]
 async fn a_private_ca_a_client_certificate_and_a_password_reach_a_real_registry() {
-    rustls::crypto::ring::default_provider().install_default().ok();
+    tls_provider::provider().install_default().ok();
     let dir = directory();
     let plain = Registry::start(dir.path());
     plain.push("team/tool:1", b"tool", "secure").await;

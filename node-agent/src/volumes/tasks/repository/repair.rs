@@ -73,7 +73,7 @@ pub(super) fn read_files(
 fn remove_if_corrupt(restic: &Restic<'_>, directory: &str, name: &str, aside: &Path) -> Result<bool, VolumeError> {
     let path = format!("{directory}/{name}");
     let read = || restic.ask(restic.link.fetch(Method::GET, &path, None));
-    let Some(content) = read()?.filter(|content| format!("{:x}", Sha256::digest(content)) != name) else {
+    let Some(content) = read()?.filter(|content| hex::encode(Sha256::digest(content)) != name) else {
         return Ok(false);
     };
     // A fault on the way would not give the same twice.
