@@ -1,6 +1,6 @@
 //! Timeouts fit the machine: slow networks and disks, in simulated time.
 
-use std::{cell::Cell, time::Duration};
+use std::time::Duration;
 
 use proto::etcdserverpb::{PutRequest, RangeRequest};
 use store::{Proposal, Store};
@@ -19,8 +19,6 @@ const SEEDS: u64 = 2;
 /// The election timeout of 200 ms, the 40 ms until the second in order stands, the timer's tick of 10 ms, and 20 ms of messages and
 /// flushes. The first in order is refused if the leader's last heartbeat reached only the other follower.
 const LAN_FAILOVER: Duration = Duration::from_millis(270);
-/// If the last heartbeat reached only the first in order, both followers stand in the same tick. One tries again within 200 ms.
-const LAN_FAILOVER_WITH_SPLIT_VOTE: Duration = Duration::from_millis(470);
 
 pub(crate) fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -194,18 +192,10 @@ fn members_join_and_leadership_is_transferred_on_slow_networks_and_disks() {
 #[test]
 fn timeouts_grow_with_the_latency_and_return_to_those_of_a_lan() {
     scenario("LAN, 300 ms, LAN", async |cluster, _| {
-        let may_split_the_vote = Cell::new(true);
         let lan_failovers = async || {
             for how in [Crash::Process, Crash::Power] {
                 sleep(Duration::from_secs(5)).await;
-                let before = term(cluster);
-                let gap = failover(cluster, how).await?;
-                let is_excused = term(cluster) == before + 2 && may_split_the_vote.take();
-                at_most(
-                    "a failover on a LAN",
-                    gap,
-                    if is_excused { LAN_FAILOVER_WITH_SPLIT_VOTE } else { LAN_FAILOVER },
-                )?;
+                at_most("a failover on a LAN", failover(cluster, how).await?, LAN_FAILOVER)?;
             }
             serves(cluster, Duration::from_secs(5)).await
         };

@@ -87,3 +87,6 @@ pub use transport::coalescing::Gathering;
 pub mod world {
     pub use crate::{env::*, transport::tcp::Tcp};
 }
+
+// These are dependencies only so that their versions are pinned.
+use {openraft_macros as _, openraft_rt as _};

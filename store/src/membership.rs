@@ -19,8 +19,8 @@ use proto::raftpb::{CommandError, Frame};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    consensus::{lessor::Lessor, progress::ALIVE, replica::Replica},
-    env::Traffic,
+    consensus::{leadership::Leadership, lessor::Lessor, progress::ALIVE, replica::Replica},
+    env::{Planted, Traffic},
     error::Error,
     membership::disk_reports::Space,
     raft::{
@@ -229,15 +229,19 @@ impl Cluster {
 
     /// Every change of the membership goes through here. Voters that lose their vote stay as learners if they are retained.
     ///
-    /// openraft refuses one until the leader has committed an entry of its term: an earlier leader may have another change in its
-    /// log, with a quorum that shares nobody with this one's, and could still be elected by that.
+    /// A leader may begin one only when it has committed an entry of its term: an earlier leader may have another change in its
+    /// log, with a quorum that shares nobody with this one's, and could still be elected by that. openraft 0.10.0-alpha.37 does not
+    /// see to this.
     async fn propose_change(
         &self,
         change: ChangeMembers<u64, MemberInfo>,
         retain: bool,
         condition: Option<Precondition<Types>>,
     ) -> Result<(), Failure> {
-        let term = self.replica.leadership.borrow().term;
+        let Leadership { term, acting, .. } = *self.replica.leadership.borrow();
+        if !acting && !self.replica.world.has(Planted::ChangeBeforeFirstCommit) {
+            return Err(Failure::Busy);
+        }
         let same_term =
             Precondition::CommittedLeaderId { committed_leader_id: LogId::new_term_index(term, 0).leader_id };
         self.replica.raft.change_membership_if(change, retain, [same_term].into_iter().chain(condition)).await?;

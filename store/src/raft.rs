@@ -2,14 +2,14 @@
 //!
 //! Nothing outside this directory and the handle's own modules knows openraft's types.
 
+pub(crate) mod acknowledgements;
 pub(crate) mod applied;
-pub(crate) mod ballot;
 pub(crate) mod batch;
 pub(crate) mod clock;
 pub(crate) mod codec;
 pub(crate) mod commit_delay;
-pub(crate) mod failed_transfer;
 pub(crate) mod forward;
+pub(crate) mod guards;
 mod heartbeat;
 pub(crate) mod latency;
 pub(crate) mod log_storage;

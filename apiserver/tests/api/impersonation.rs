@@ -14,7 +14,7 @@ const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 async fn who(api: &Fixture, user: Arc<UserInfo>, headers: &[(&str, &str)]) -> Answer {
     let mut request = Request::post(REVIEWS).extension(user);
     for (name, value) in headers {
-        request = request.header(*name, *value);
+        request = request.header(*name, value.as_bytes());
     }
     api.call(request.body(axum::body::Body::from("{}")).unwrap()).await
 }

@@ -229,7 +229,7 @@ fn redirect(how: &Redirect, asked: &Asked, request: &Parts, client: &Origin) -> 
             let port = port.map(|port| format!(":{port}")).unwrap_or_default();
             let path = asked.path(request, how.path.is_some());
             let target = routes::target(how.path.as_ref(), path, request.uri.query()).ok_or(BAD_PATH)?;
-            HeaderValue::try_from(format!("{scheme}://{host}{port}{target}")).map_err(|_| BAD_PATH)?
+            HeaderValue::try_from(format!("{scheme}://{host}{port}{target}").into_bytes()).map_err(|_| BAD_PATH)?
         }
     };
     let mut response = empty(how.status);

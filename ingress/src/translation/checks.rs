@@ -120,7 +120,7 @@ pub(super) fn few_variables(text: &str) -> Result<(), String> {
 }
 
 pub(super) fn header_value(value: &str) -> Result<String, String> {
-    HeaderValue::try_from(value).map_err(|_| format!("{} is not a valid header value", quoted(value)))?;
+    HeaderValue::from_bytes(value.as_bytes()).map_err(|_| format!("{} is not a valid header value", quoted(value)))?;
     Ok(value.to_owned())
 }
 

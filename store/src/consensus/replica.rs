@@ -38,6 +38,7 @@ use crate::{
     error::Error,
     raft::{
         Raft,
+        acknowledgements::Acknowledgements,
         applied::Progress,
         batch::{Attempt, Batcher},
         forward::Forwarder,
@@ -297,8 +298,9 @@ impl Replica {
                 ..Default::default()
             });
         }
-        let raft = self.raft.clone();
-        self.confirmations.ask(move || Box::pin(confirm(raft))).await
+        let (raft, acknowledgements) = (self.raft.clone(), self.peers.acknowledgements.clone());
+        let takes_any = self.world.has(Planted::LateAnswerConfirms);
+        self.confirmations.ask(move || Box::pin(confirm(raft, acknowledgements, takes_any))).await
     }
 
     /// The same for a member that asks in this term, which may save the heartbeats.
@@ -353,15 +355,23 @@ fn with_session(command: &Bytes, session: u64) -> Bytes {
 }
 
 /// Asks a quorum whether this member leads.
-async fn confirm(raft: Raft) -> Result<ReadIndexResponse, Error> {
-    match raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
-        Ok(linearizer) => {
-            Ok(ReadIndexResponse { index: linearizer.read_log_id().log_id().index, ..ReadIndexResponse::default() })
+async fn confirm(raft: Raft, acknowledgements: Acknowledgements, takes_any: bool) -> Result<ReadIndexResponse, Error> {
+    let (begun, metrics) = (acknowledgements.now(), raft.server_metrics());
+    loop {
+        let read = match raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
+            Ok(linearizer) => *linearizer.read_log_id().log_id(),
+            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(ForwardToLeader { leader_id, .. }))) => {
+                return Ok(ReadIndexResponse { not_leader: true, leader: leader_id.unwrap_or_default(), index: 0 });
+            }
+            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => return Err(Error::NoLeader),
+            Err(RaftError::Fatal(_)) => return Err(Error::Stopped),
+        };
+        // The metrics are one step of a change behind at most, and any quorum of that step meets any of the next.
+        let server = metrics.borrow_watched();
+        let voters = server.membership_config.membership().get_joint_config();
+        // What a read waits for is an entry of the leader's own term.
+        if takes_any || acknowledgements.confirm(*raft.node_id(), read.leader_id.term, begun, voters) {
+            return Ok(ReadIndexResponse { index: read.index, ..ReadIndexResponse::default() });
         }
-        Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(ForwardToLeader { leader_id, .. }))) => {
-            Ok(ReadIndexResponse { not_leader: true, leader: leader_id.unwrap_or_default(), index: 0 })
-        }
-        Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(Error::NoLeader),
-        Err(RaftError::Fatal(_)) => Err(Error::Stopped),
     }
 }

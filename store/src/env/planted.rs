@@ -13,7 +13,7 @@ pub enum Planted {
     ReadWithoutQuorum,
     /// A leader and the follower that asks it take themselves for a quorum, however many vote.
     TwoAreAQuorum,
-    /// An answer to entries that left before a read began confirms the leader for it. openraft prevents this, so it has no effect.
+    /// An answer to entries that left before a read began confirms the leader for it.
     LateAnswerConfirms,
     /// A linearizable read is answered from what this member happens to have.
     ReadWhatIsThere,
@@ -27,7 +27,7 @@ pub enum Planted {
     ProgressAheadOfEvents,
     /// What a deposed leader takes for an expired lease is revoked by its successor (etcd #15247).
     ExpireUnfenced,
-    /// A new leader changes the membership before it has committed anything. openraft prevents this, so it has no effect.
+    /// A new leader changes the membership before it has committed anything.
     ChangeBeforeFirstCommit,
 }
 

@@ -4,11 +4,7 @@ use std::{collections::VecDeque, io, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt as _, future, stream};
-use openraft::{
-    Snapshot,
-    raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest},
-    rt::watch::WatchReceiver as _,
-};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
 use parking_lot::Mutex;
 use prost::Message as _;
 use proto::raftpb::{
@@ -24,10 +20,10 @@ use crate::{
     error::Error,
     member::Inner,
     raft::{
-        ballot::Ballot,
-        codec, marks,
+        codec,
+        guards::snapshot_install::Installer,
+        marks,
         network::{CallKind, SnapshotHeader},
-        state_machine::SnapshotData,
         type_config::{Types, Vote},
     },
 };
@@ -40,19 +36,12 @@ type Out<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 /// The service of one member.
 pub(crate) struct Server {
     store: Arc<Inner>,
+    installer: Installer,
 }
 
 impl Server {
     pub(crate) fn new(store: Arc<Inner>) -> Self {
-        Self { store }
-    }
-
-    fn decode_vote(&self, body: &[u8], sender: u64) -> Result<VoteRequest<Types>, Status> {
-        let ballot: Ballot = decode(body)?;
-        check_speaker(&ballot.vote, sender)?;
-
-        let own = self.store.replica.raft.server_metrics().borrow_watched().vote;
-        Ok(ballot.into_request(own))
+        Self { store, installer: Installer::default() }
     }
 }
 
@@ -126,6 +115,8 @@ impl raft_server::Raft for Server {
             });
             future::ready(request.inspect_err(|status| tracing::debug!(%status, "a stream of entries ended")).ok())
         });
+        let installer = self.installer.clone();
+        let input = input.then(move |request| installer.clone().admit(request));
         let answers = self.store.replica.raft.stream_append(input).filter_map(move |answer| {
             let is_waited_for = waited_for.lock().pop_front().unwrap_or(true);
             future::ready(match answer {
@@ -145,7 +136,8 @@ impl raft_server::Raft for Server {
         let raft = &self.store.replica.raft;
         let answer = match CallKind::from_number(kind) {
             Some(CallKind::Vote) => {
-                let question = self.decode_vote(&body, sender)?;
+                let question: VoteRequest<Types> = decode(&body)?;
+                check_speaker(&question.vote, sender)?;
                 let answer = raft.vote(question).await.map_err(unavailable)?;
                 if answer.vote_granted {
                     self.store.replica.election.voted();
@@ -154,7 +146,8 @@ impl raft_server::Raft for Server {
                 encode(&answer)?
             }
             Some(CallKind::PreVote) => {
-                let question = self.decode_vote(&body, sender)?;
+                let question: VoteRequest<Types> = decode(&body)?;
+                check_speaker(&question.vote, sender)?;
                 if self.store.replica.shuns(sender) {
                     return Err(unavailable("the candidate is impaired"));
                 }
@@ -174,12 +167,9 @@ impl raft_server::Raft for Server {
             Some(CallKind::Append) => {
                 let question = decode_append(Ok(Frame { kind, body }), sender)?;
                 self.store.replica.check_append(&question, Vec::new(), None)?;
-                // The released forms of this response.
-                match raft.append_entries(question).await.map_err(unavailable)? {
-                    Ok(_) => encode(&"Success")?,
-                    Err(AppendError::Conflict { .. }) => encode(&"Conflict")?,
-                    Err(AppendError::HigherVote(vote)) => encode(&serde_json::json!({ "HigherVote": vote }))?,
-                }
+                let question = self.installer.clone().admit(question).await;
+                let answer: AppendEntriesResponse<Types> = raft.append_entries(question).await.map_err(unavailable)?;
+                encode(&answer)?
             }
             Some(CallKind::Hello) => {
                 self.store.replica.peers.hear(sender, std::str::from_utf8(&body).map_err(invalid)?);
@@ -229,8 +219,8 @@ impl raft_server::Raft for Server {
             Status::data_loss(error.to_string())
         })?;
         self.store.replica.check_snapshot(header.vote, &received).await?;
-        let snapshot = Snapshot { meta: header.meta, snapshot: SnapshotData::Received(received) };
-        let answer = self.store.replica.raft.install_full_snapshot(header.vote, snapshot).await.map_err(unavailable)?;
+        let answer = self.installer.install(&self.store.replica.raft, header.vote, header.meta, received);
+        let answer = answer.await.map_err(unavailable)?;
         Ok(Response::new(Frame { kind: 0, body: encode(&answer)? }))
     }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream::FuturesUnordered};
 use openraft::{
     errors::{ClientWriteError, Fatal},
-    raft::{WriteOption, WriteResult},
+    raft::WriteResult,
     rt::watch::WatchReceiver as _,
 };
 use proto::raftpb::CommandResponse;
@@ -118,7 +118,7 @@ type Results = Pin<Box<dyn Stream<Item = Result<WriteResult<Types>, Fatal<Types>
 async fn write(raft: &Raft, mut proposals: Vec<Proposal>) -> impl Future<Output = ()> + use<> {
     proposals.retain(|proposal| !proposal.done.is_closed());
     let (commands, waiting): (Vec<_>, Vec<_>) = proposals.into_iter().map(|p| (Payload(p.command), p.done)).unzip();
-    let submitted = raft.client_write_many(commands, WriteOption::default()).await;
+    let submitted = raft.client_write_many(commands).await;
     hand_out(submitted.map(|results| results as Results).ok(), waiting)
 }
 

@@ -110,14 +110,6 @@ impl openraft::Instant for Instant {
         CLOCK.try_with(Clock::now).unwrap_or_else(|_| Self::real_now())
     }
 
-    fn checked_add(&self, duration: Duration) -> Option<Self> {
-        Some(Self { slowed: self.slowed.checked_add(duration)?, real: self.real.checked_add(duration)? })
-    }
-
-    fn checked_sub(&self, duration: Duration) -> Option<Self> {
-        Some(Self { slowed: self.slowed.checked_sub(duration)?, real: self.real.checked_sub(duration)? })
-    }
-
     fn elapsed(&self) -> Duration {
         self.real.elapsed()
     }

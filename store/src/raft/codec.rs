@@ -11,7 +11,7 @@ use std::io;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::{
     LogIdOptionExt as _,
-    raft::{AppendEntriesRequest, AppendError, AppendResult},
+    raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult},
 };
 
 use super::{
@@ -69,18 +69,18 @@ pub(crate) fn decode_append(mut bytes: Bytes) -> io::Result<AppendEntriesRequest
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-pub(crate) fn encode_answer(answer: &AppendResult<Types>) -> Bytes {
+pub(crate) fn encode_answer(answer: &StreamAppendResult<Types>) -> Bytes {
     let mut out = BytesMut::with_capacity(32);
     match answer {
         Ok(last) => {
             out.put_u8(0);
             put_optional(*last, &mut out);
         }
-        Err(AppendError::Conflict { log_id: at, .. }) => {
+        Err(StreamAppendError::Conflict(at)) => {
             out.put_u8(1);
             put_log_id(*at, &mut out);
         }
-        Err(AppendError::HigherVote(vote)) => {
+        Err(StreamAppendError::HigherVote(vote)) => {
             out.put_u8(2);
             put_vote(vote, &mut out);
         }
@@ -88,12 +88,12 @@ pub(crate) fn encode_answer(answer: &AppendResult<Types>) -> Bytes {
     out.freeze()
 }
 
-pub(crate) fn decode_answer(mut bytes: Bytes) -> io::Result<AppendResult<Types>> {
+pub(crate) fn decode_answer(mut bytes: Bytes) -> io::Result<StreamAppendResult<Types>> {
     let from = &mut bytes;
     Ok(match from.try_get_u8()? {
         0 => Ok(get_optional(from)?),
-        1 => Err(AppendError::Conflict { log_id: get_log_id(from)?, hint: None }),
-        2 => Err(AppendError::HigherVote(get_vote(from)?)),
+        1 => Err(StreamAppendError::Conflict(get_log_id(from)?)),
+        2 => Err(StreamAppendError::HigherVote(get_vote(from)?)),
         _ => return Err(malformed("an unknown kind of response")),
     })
 }
@@ -193,8 +193,8 @@ mod tests {
         assert_eq!(encode_append(&request).unwrap(), [head, entries].concat());
         let last = LogId::new_term_index(3, 6);
         assert_eq!(encode_answer(&Ok(Some(last))), [vec![0, 1], id(6)].concat());
-        assert_eq!(encode_answer(&Err(AppendError::Conflict { log_id: last, hint: None })), [vec![1], id(6)].concat());
-        assert_eq!(encode_answer(&Err(AppendError::HigherVote(request.vote))), [vec![2], vote].concat());
+        assert_eq!(encode_answer(&Err(StreamAppendError::Conflict(last))), [vec![1], id(6)].concat());
+        assert_eq!(encode_answer(&Err(StreamAppendError::HigherVote(request.vote))), [vec![2], vote].concat());
     }
 
     #[test]
@@ -203,8 +203,8 @@ mod tests {
         let answers = [
             Ok(None),
             Ok(Some(id)),
-            Err(AppendError::Conflict { log_id: id, hint: None }),
-            Err(AppendError::HigherVote(Vote::new(4, 2))),
+            Err(StreamAppendError::Conflict(id)),
+            Err(StreamAppendError::HigherVote(Vote::new(4, 2))),
         ];
         for answer in answers {
             assert_eq!(decode_answer(encode_answer(&answer)).unwrap(), answer);

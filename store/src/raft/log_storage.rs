@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::{Stream, stream};
 use openraft::{
     EntryPayload, LogState, OptionalSend, RaftLogReader,
-    alias::{LeaderIdOf, MembershipOf},
+    alias::LeaderIdOf,
     errors::LeaderChanged,
     storage::{IOFlushed, RaftLogStorage},
 };
@@ -69,7 +69,9 @@ fn from_wal(entry: wal::Entry) -> io::Result<Entry> {
 }
 
 /// The bytes of a payload, the same on disk and between members.
-pub(super) fn encode_payload(payload: &EntryPayload<Payload, MembershipOf<Types>>) -> io::Result<(EntryKind, Bytes)> {
+pub(super) fn encode_payload(
+    payload: &EntryPayload<Payload, u64, super::type_config::MemberInfo>,
+) -> io::Result<(EntryKind, Bytes)> {
     Ok(match payload {
         EntryPayload::Blank => (EntryKind::Blank, Bytes::new()),
         EntryPayload::Normal(command) => (EntryKind::Command, command.0.clone()),
@@ -77,7 +79,10 @@ pub(super) fn encode_payload(payload: &EntryPayload<Payload, MembershipOf<Types>
     })
 }
 
-pub(crate) fn decode_payload(kind: EntryKind, data: Bytes) -> io::Result<EntryPayload<Payload, MembershipOf<Types>>> {
+pub(crate) fn decode_payload(
+    kind: EntryKind,
+    data: Bytes,
+) -> io::Result<EntryPayload<Payload, u64, super::type_config::MemberInfo>> {
     Ok(match kind {
         EntryKind::Blank => EntryPayload::Blank,
         EntryKind::Command => EntryPayload::Normal(Payload(data)),

@@ -2,7 +2,7 @@
 //!
 //! A follower gets one bidirectional stream: many append requests are on their way at once, answers come back in their order.
 
-use std::{future::Future, io, pin::Pin, time::Duration};
+use std::{collections::VecDeque, future::Future, io, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
@@ -13,16 +13,16 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption},
     raft::{
-        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
+        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
+use parking_lot::Mutex;
 use proto::raftpb::{Frame, SnapshotChunk, raft_client::RaftClient};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tonic::{Code, Request, Streaming};
 
 use super::{
-    ballot::Ballot,
     codec,
     commit_delay::Follower,
     heartbeat::Heartbeats,
@@ -33,7 +33,11 @@ use super::{
 };
 use crate::{
     env::{PeerChannel, Threads, Traffic},
-    raft::{peers::Peers, quorum::Quorum},
+    raft::{
+        acknowledgements::{Acknowledgements, Sent},
+        peers::Peers,
+        quorum::Quorum,
+    },
     storage::{
         persistence::incoming::{KEPT_FOR, Transfer},
         wal::Wal,
@@ -198,7 +202,7 @@ impl Peer {
         &'s mut self,
         mut input: S,
         interval: Duration,
-    ) -> Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>
+    ) -> Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
@@ -211,10 +215,17 @@ impl Peer {
                 Box::new(Heartbeats::new(self.client()?, marked))
             }
         };
+        let sent = self.peers.acknowledgements.send(request.vote.leader_id.term);
         let body = codec::encode_append(&request).map_err(|error| broken(&error))?;
         let answer = exchange.send(|| CallKind::of_append(&request, &self.peers.quorum), body, interval);
         let answer = tokio::time::timeout(self.peers.latency.at_least(HEARTBEAT_TIMEOUT), answer).await;
         let answer = answer.map_err(|elapsed| unreachable(&elapsed))??;
+        if matches!(answer, Ok(_) | Err(StreamAppendError::Conflict(_))) {
+            self.peers.acknowledgements.answered(self.id, sent);
+        }
+        if matches!(answer, Err(StreamAppendError::Conflict(_))) {
+            self.peers.open_calls.end(self.id).await;
+        }
         if answer.is_ok() {
             self.heartbeats = Some(exchange);
         }
@@ -277,39 +288,64 @@ impl Peer {
     }
 }
 
+/// The requests of one stream that get an answer and have not had it, oldest first. Clones are the same ones.
+#[derive(Clone)]
+struct Outstanding {
+    member: u64,
+    requests: Arc<Mutex<VecDeque<Sent>>>,
+    acknowledgements: Acknowledgements,
+}
+
+impl Outstanding {
+    fn push(&self, request: &AppendEntriesRequest<Types>) {
+        let sent = self.acknowledgements.send(request.vote.leader_id.term);
+        self.requests.lock().push_back(sent);
+    }
+
+    /// Not for a refusal, which may be that of a notice before the oldest.
+    fn accept_oldest(&self) {
+        let oldest = self.requests.lock().pop_front();
+        if let Some(sent) = oldest {
+            self.acknowledgements.answered(self.member, sent);
+        }
+    }
+}
+
 /// The answers of one stream, until the first that ends it.
 fn answers(
     stream: Streaming<Frame>,
+    outstanding: Outstanding,
     follower: Follower,
-) -> impl Stream<Item = Result<AppendResult<Types>, RPCError<Types>>> {
-    stream::unfold(Some((stream, follower)), async |state| {
-        let (mut stream, follower) = state?;
+) -> impl Stream<Item = Result<StreamAppendResult<Types>, RPCError<Types>>> {
+    stream::unfold(Some((stream, outstanding, follower)), async |state| {
+        let (mut stream, outstanding, follower) = state?;
         let frame = stream.message().await.transpose()?.map_err(|status| unreachable(&status));
         let answer = frame.and_then(|frame| codec::decode_answer(frame.body).map_err(|error| broken(&error)));
         let Ok(Ok(matched)) = answer else { return Some((answer, None)) };
+        outstanding.accept_oldest();
         follower.acknowledges(matched);
-        Some((answer, Some((stream, follower))))
+        Some((answer, Some((stream, outstanding, follower))))
     })
 }
 
 impl RaftNetworkV2<Types> for Peer {
     type SnapshotData = SnapshotData;
 
-    /// openraft sends all entries through `stream_append`.
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        let mut answers = self.stream_append(stream::iter([request]), option).await?;
-        answers.next().await.ok_or_else(|| broken(&io::Error::from(io::ErrorKind::UnexpectedEof)))?
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let body = codec::encode_append(&request).map_err(|error| broken(&error))?;
+        let answer = self.call(CallKind::Append, body, &option).await?;
+        serde_json::from_slice(&answer).map_err(|error| broken(&error))
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
@@ -319,6 +355,9 @@ impl RaftNetworkV2<Types> for Peer {
         }
         Box::pin(async move {
             let id = self.id;
+            let acknowledgements = self.peers.acknowledgements.clone();
+            let outstanding = Outstanding { member: id, requests: Arc::default(), acknowledgements };
+            let asked = outstanding.clone();
             // The pause after a failure is in the input: it must be asked before the call, or a dead peer is dialled all the time.
             let mut input = self.peers.latency.clock.clone().scope_stream(input).peekable();
             let Some(first) = Pin::new(&mut input).peek().await else {
@@ -332,14 +371,21 @@ impl RaftNetworkV2<Types> for Peer {
                 // The first request of a stream may be its only one, and then openraft waits for the answer.
                 let is_notice = at > 0 && request.entries.is_empty();
                 let kind = if is_notice { CallKind::Commit } else { CallKind::of_append(&request, &quorum) };
+                if !is_notice {
+                    asked.push(&request);
+                }
                 let frame = codec::encode_append(&request).map(|body| Frame { kind: kind as u32, body });
                 let frame = frame.inspect_err(|error| tracing::error!(member = id, %error, "cannot encode entries"));
                 std::future::ready(frame.ok())
             });
             let (mut client, frames) = (self.client()?, marked.map(|()| frames));
-            let opened = tokio::time::timeout(self.peers.latency.at_least(CALL_TIMEOUT), client.append(frames)).await;
+            let call = self.peers.open_calls.open(id);
+            let opened =
+                call.run(tokio::time::timeout(self.peers.latency.at_least(CALL_TIMEOUT), client.append(frames))).await;
+            let opened = opened.map_err(|reverted| broken(&reverted))?;
             let stream = opened.map_err(|elapsed| unreachable(&elapsed))?.map_err(|status| unreachable(&status))?;
-            Ok(Box::pin(answers(stream.into_inner(), follower)) as BoxStream<'s, _>)
+            let responses = call.responses(answers(stream.into_inner(), outstanding, follower));
+            Ok(Box::pin(responses.map(|response| response.map_err(|reverted| broken(&reverted))?)) as BoxStream<'s, _>)
         })
     }
 
@@ -348,7 +394,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask(CallKind::Vote, &Ballot::from(request), &option).await
+        self.ask(CallKind::Vote, &request, &option).await
     }
 
     async fn pre_vote(
@@ -356,7 +402,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask(CallKind::PreVote, &Ballot::from(request), &option).await
+        self.ask(CallKind::PreVote, &request, &option).await
     }
 
     async fn transfer_leader(
@@ -380,10 +426,12 @@ impl RaftNetworkV2<Types> for Peer {
             return Err(StreamingError::Network(NetworkError::new(&error)));
         };
         let header = SnapshotHeader { vote, meta: snapshot.meta, first: 0 };
+        let call = self.peers.open_calls.open(self.id);
+        let send = async { call.run(self.send_snapshot(header, source)).await.map_err(|reverted| broken(&reverted))? };
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = Box::pin(self.send_snapshot(header, source)) => sent.map_err(|error| match error {
+            sent = Box::pin(send) => sent.map_err(|error| match error {
                 RPCError::Unreachable(error) => StreamingError::Unreachable(error),
                 error => StreamingError::Network(NetworkError::new(&AnyError::error(error))),
             }),

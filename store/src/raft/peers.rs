@@ -9,10 +9,13 @@ use parking_lot::Mutex;
 use proto::raftpb::raft_client::RaftClient;
 use tokio::{runtime::Handle, sync::Notify, time::Instant};
 
-use super::failed_transfer::Transfers;
+use super::guards::{failed_transfer::Transfers, log_reversion::OpenCalls};
 use crate::{
     env::{BoxError, Network, PeerChannel, Traffic},
-    raft::{latency::Latency, peer_rtt::Greetings, quorum::Quorum, type_config::MemberInfo},
+    raft::{
+        acknowledgements::Acknowledgements, latency::Latency, peer_rtt::Greetings, quorum::Quorum,
+        type_config::MemberInfo,
+    },
 };
 
 /// One message: the largest is a batch of entries.
@@ -49,7 +52,9 @@ pub(crate) struct Peers {
     /// Connections run on it, whoever uses them first.
     runtime: Handle,
     pub(crate) greetings: Greetings,
+    pub(crate) acknowledgements: Acknowledgements,
     pub(crate) quorum: Quorum,
+    pub(crate) open_calls: OpenCalls,
     pub(crate) transfers: Transfers,
     pub(crate) latency: Latency,
 }
@@ -63,7 +68,9 @@ impl Peers {
             newly_asked: Arc::default(),
             runtime: Handle::current(),
             greetings: Greetings::default(),
+            acknowledgements: Acknowledgements::default(),
             quorum: Quorum::default(),
+            open_calls: OpenCalls::default(),
             transfers: Transfers::default(),
             latency: Latency::default(),
         }
@@ -81,6 +88,7 @@ impl Peers {
 
     /// Where the members are, as the membership has it. Connections to others are forgotten.
     pub(crate) fn set_addresses(&self, addresses: BTreeMap<u64, MemberInfo>) {
+        self.acknowledgements.retain(|id| addresses.contains_key(id));
         let mut state = self.state.lock();
         state.connections.retain(|(id, _), _| addresses.contains_key(id));
         state.asked.retain(|id, _| addresses.contains_key(id));

@@ -15,6 +15,7 @@ use prost::Message;
 use proto::raftpb::Command;
 
 use super::{
+    guards::snapshot_install::EntriesHeld,
     snapshot::{Received, SnapshotSource},
     type_config::{Answer, LogId, SnapshotMeta, StoredMembership, Types},
 };
@@ -40,7 +41,7 @@ pub(crate) struct Applied {
 /// What travels when a member is too far behind for the log.
 pub(crate) enum SnapshotData {
     Source(SnapshotSource),
-    Received(Received),
+    Received(Received, EntriesHeld),
 }
 
 /// The state machine as openraft drives it.
@@ -224,7 +225,7 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
         match snapshot {
-            SnapshotData::Received(received) => self.persistence.install(&self.state, received).await?,
+            SnapshotData::Received(received, _held) => self.persistence.install(&self.state, received).await?,
             // Our own view, given back by openraft at start: it is what the state is already.
             SnapshotData::Source(source) if source.position() == self.state.view().position() => {}
             SnapshotData::Source(source) => {

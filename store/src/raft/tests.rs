@@ -1,7 +1,5 @@
 //! openraft's own suite over our log and our state machine, and the forms of its types that we promise.
 
-mod snapshot_install;
-
 use std::collections::BTreeMap;
 
 use openraft::{
@@ -13,7 +11,6 @@ use serde::{Serialize, de::DeserializeOwned};
 use tempfile::TempDir;
 
 use super::{
-    ballot::Ballot,
     log_storage::LogStorage,
     network::SnapshotHeader,
     state_machine::Machine,
@@ -64,11 +61,8 @@ fn json_on_disk_and_between_members_keeps_its_released_form() {
     const LAST: &str = r#"{"leader_id":3,"index":9}"#;
     let (vote, last) = (Vote::new_committed(3, 1), Some(LogId::new_term_index(3, 9)));
 
-    let request = VoteRequest::<Types> { vote, last_log_id: last, leadership_transfer_from: Some(vote) };
-    assert_json(
-        &Ballot::from(request),
-        &format!(r#"{{"vote":{VOTE},"last_log_id":{LAST},"leadership_transfer":true}}"#),
-    );
+    let request = VoteRequest::<Types> { vote, last_log_id: last, leadership_transfer: true };
+    assert_json(&request, &format!(r#"{{"vote":{VOTE},"last_log_id":{LAST},"leadership_transfer":true}}"#));
     let response = VoteResponse::<Types>::new(vote, last, true);
     assert_json(&response, &format!(r#"{{"vote":{VOTE},"vote_granted":true,"last_log_id":{LAST}}}"#));
     let transfer = TransferLeaderRequest::<Types>::new(vote, 2, last);
@@ -90,13 +84,4 @@ fn json_on_disk_and_between_members_keeps_its_released_form() {
     let header = SnapshotHeader { vote, meta: SnapshotMeta { last_log_id: last, last_membership }, first: 4 };
     let meta_json = format!(r#"{{"last_log_id":{LAST},"last_membership":{stored_json},"snapshot_id":""}}"#);
     assert_json(&header, &format!(r#"{{"vote":{VOTE},"meta":{meta_json},"first":4}}"#));
-}
-
-#[test]
-fn only_a_transfer_overrides_the_lease_of_the_leader_that_the_voter_follows() {
-    let leader = Vote::new_committed(3, 1);
-    for leadership_transfer_from in [None, Some(leader)] {
-        let request = VoteRequest::<Types> { vote: Vote::new(4, 2), last_log_id: None, leadership_transfer_from };
-        assert_eq!(Ballot::from(request.clone()).into_request(leader), request);
-    }
 }

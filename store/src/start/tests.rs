@@ -229,7 +229,7 @@ async fn replacing_the_old_members_does_not_raise_the_level() {
     cluster.until_level(2).await;
 }
 
-/// See `raft::failed_transfer`.
+/// See `raft::guards::failed_transfer`.
 #[tokio::test(start_paused = true)]
 async fn a_leader_whose_transfer_fails_leads_again() {
     let cluster = Cluster::three(1).await;

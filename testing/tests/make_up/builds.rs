@@ -28,7 +28,9 @@ pub(crate) fn workspace() -> Checkout {
         ("base", ""),
         ("testing", ""),
     ] {
-        let manifest = format!("[package]\nname = '{name}'\nedition = '2024'\n{dependencies}\n");
+        let manifest = format!(
+            "[package]\nname = '{name}'\nedition = '2024'\n{dependencies}\n[lints.cargo]\nunused_dependencies = 'allow'\n"
+        );
         checkout.write(&format!("{name}/Cargo.toml"), &manifest);
         checkout.write(&format!("{name}/src/lib.rs"), "");
     }

@@ -12,6 +12,7 @@ const EDGES: &str = "
     api: apimachinery cel;
     apimachinery:;
     apiserver: api apimachinery cel client-base corefile kontiki-api store tls-verifier;
+    base2histogram:;
     bench: kontiki proto test-cluster testing;
     cel: apimachinery;
     chaos-tests: bench kontiki test-cluster;

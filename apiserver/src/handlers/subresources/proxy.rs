@@ -57,7 +57,7 @@ pub(super) async fn serve(call: &Call, body: Body) -> Result<Response> {
 /// Relative links only work below a directory.
 fn redirect(uri: &Uri) -> Result<Response> {
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    let location = HeaderValue::from_str(&format!("{}/{query}", uri.path()));
+    let location = HeaderValue::from_bytes(format!("{}/{query}", uri.path()).as_bytes());
     let location = location.map_err(|error| Status::bad_request(error.to_string()))?;
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
@@ -157,7 +157,8 @@ fn request(call: &Call, path: &str, host: &str, body: Body) -> Result<Request<Bo
     {
         request.headers_mut().remove(header::ACCEPT_ENCODING);
     }
-    let forwarded = HeaderValue::from_str(&format!("{}{path}", prefix(call))).map_err(|error| bad(&error))?;
+    let forwarded =
+        HeaderValue::from_bytes(format!("{}{path}", prefix(call)).as_bytes()).map_err(|error| bad(&error))?;
     request.headers_mut().insert("x-forwarded-uri", forwarded);
     request.headers_mut().insert(header::HOST, HeaderValue::from_str(host).map_err(|error| bad(&error))?);
     Ok(request)

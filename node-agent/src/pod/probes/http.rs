@@ -47,7 +47,7 @@ fn headers(action: &HTTPGetAction) -> Result<HeaderMap, String> {
     for header in action.http_headers.iter().flatten() {
         let invalid = || format!("invalid header {:?}", header.name);
         let name = HeaderName::try_from(&header.name).map_err(|_| invalid())?;
-        let value = HeaderValue::try_from(&header.value).map_err(|_| invalid())?;
+        let value = HeaderValue::from_bytes(header.value.as_bytes()).map_err(|_| invalid())?;
         headers.try_append(name, value).map_err(|_| invalid())?;
     }
     for (name, default) in [(USER_AGENT, USER_AGENT_NAME), (ACCEPT, "*/*")] {
@@ -114,6 +114,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_header_may_have_a_value_outside_ascii() {
+        let action = json!({ "port": 80, "httpHeaders": [{ "name": "Site", "value": "Köln" }] });
+        let headers = headers(&serde_json::from_value(action).unwrap()).unwrap();
+        assert_eq!(headers["site"].as_bytes(), "Köln".as_bytes());
+    }
 
     #[tokio::test]
     async fn redirects_headers_names_and_protocols_are_the_kubelets() {

@@ -37,7 +37,7 @@ impl Request {
             }
         }
         for (name, value) in headers {
-            let is_valid = HeaderName::try_from(name).is_ok() && HeaderValue::try_from(value).is_ok();
+            let is_valid = HeaderName::try_from(name).is_ok() && HeaderValue::from_bytes(value.as_bytes()).is_ok();
             ensure!(is_valid, "headers: {name:?} needs a name without spaces, and a value of one line");
             text += &format!("{name}: {value}\r\n");
         }

@@ -1,7 +1,6 @@
 //! Ends a leadership transfer that does not complete.
 //!
-//! From the start of a transfer openraft's leader refuses writes and sends no heartbeats, and without its own election timer it
-//! never leaves that state.
+//! From the start of a transfer openraft's leader refuses writes and sends no heartbeats, and it never leaves that state by itself.
 //! If no other voter can win an election, the cluster has no working leader for good. So the leader steps down after a while, and
 //! can then stand for election like any other voter.
 
@@ -79,7 +78,7 @@ async fn step_down(raft: &Raft, Transfer { term, successor }: Transfer) {
     let request = VoteRequest {
         vote: Vote::new(term + 1, successor),
         last_log_id: Some(LogId::new_term_index(term, u64::MAX)),
-        leadership_transfer_from: Some(Vote::new_committed(term, *raft.node_id())),
+        leadership_transfer: true,
     };
     if let Err(error) = raft.vote(request).await {
         tracing::debug!(%error, "cannot step down");
