@@ -22,7 +22,8 @@ async fn registry(dir: &Path) -> (String, watch::Sender<StatusCode>) {
     let tar = Command::new("tar").args(["-cf", "-", "demo"]).current_dir(&demo.layers[0]).output().unwrap().stdout;
     let mut files = BTreeMap::new();
     let mut add = |kind: &str, bytes: Vec<u8>| {
-        let (digest, size) = (format!("sha256:{}", hex::encode(Sha256::digest(&bytes))), bytes.len());
+        let digest = format!("sha256:{}", hex::encode(Sha256::digest(&bytes)));
+        let size = bytes.len();
         files.insert(digest.clone(), bytes);
         json!({ "mediaType": format!("application/vnd.oci.image.{kind}"), "digest": digest, "size": size })
     };

@@ -105,7 +105,8 @@ impl Hook {
 }
 
 fn acceptor(authority: &Authority) -> TlsAcceptor {
-    let (provider, mut roots) = (Arc::new(tls_provider::provider()), RootCertStore::empty());
+    let provider = Arc::new(tls_provider::provider());
+    let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pem.as_bytes()).unwrap()).unwrap();
     let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build().unwrap();
     let (certificate, key) = authority.issue("server", &[], &[]);

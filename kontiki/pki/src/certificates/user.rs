@@ -36,7 +36,8 @@ impl Authority {
     /// Makes a key and signs a client certificate for it. It begins with the CA, as kubeadm's do: a user's revocation goes by that
     /// date, and would miss a certificate from a clock that was ahead.
     pub fn issue_user(&self, name: &str, groups: &[String], lifetime: Duration) -> Result<Pair> {
-        let (key, mut params) = (super::generate_key()?, params(Vec::new(), lifetime)?);
+        let key = super::generate_key()?;
+        let mut params = params(Vec::new(), lifetime)?;
         params.not_before = SystemTime::from(EARLIEST).into();
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

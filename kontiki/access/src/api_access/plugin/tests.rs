@@ -100,7 +100,8 @@ fn acceptor(authority: &Authority) -> TlsAcceptor {
     let dns_names = vec![client::masters::SERVER_NAME.to_owned()];
     let own = authority.issue(&Leaf { common_name: "m".into(), dns_names, server: true, ..Leaf::default() }).unwrap();
     let own = client::tls::ServerCertificate::new(own.cert.as_bytes(), own.key.as_bytes()).unwrap();
-    let (mut roots, provider) = (RootCertStore::empty(), Arc::new(tls_provider::provider()));
+    let provider = Arc::new(tls_provider::provider());
+    let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.cert().as_bytes()).unwrap()).unwrap();
     let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone()).allow_unauthenticated();
     let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();

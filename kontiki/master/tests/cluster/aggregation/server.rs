@@ -43,7 +43,8 @@ impl Server {
         let (client, key) = issue(FRONT_PROXY_CLIENT);
         api.set_front_proxy(&ca.pem(), &client.pem(), &key.serialize_pem()).unwrap();
 
-        let (provider, mut roots) = (Arc::new(tls_provider::provider()), RootCertStore::empty());
+        let provider = Arc::new(tls_provider::provider());
+        let mut roots = RootCertStore::empty();
         roots.add(ca.der().clone()).unwrap();
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build().unwrap();
         let (own, key) = issue("wardle.default.svc");
