@@ -170,3 +170,14 @@ pub(super) fn origin(text: &str) -> Result<String, String> {
         Err(format!("{} is not an origin such as https://example.com", quoted(text)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_header_value_may_be_outside_ascii_but_holds_no_line_break() {
+        assert_eq!(header_value("Köln").as_deref(), Ok("Köln"));
+        assert!(header_value("a\r\nSet-Cookie: b").is_err());
+    }
+}
