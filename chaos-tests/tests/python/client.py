@@ -90,7 +90,7 @@ def reads_and_writes():
     )
     assert secret.metadata.name.startswith("s-") and base64.b64decode(secret.data["k"]) == b"v"
     deleted = core.delete_namespaced_secret(secret.metadata.name, NAMESPACE)
-    assert deleted.status == "Success" and deleted.details.uid == secret.metadata.uid, deleted
+    assert deleted["status"] == "Success" and deleted["details"]["uid"] == secret.metadata.uid, deleted
     wrong = client.V1DeleteOptions(preconditions=client.V1Preconditions(uid="another"))
     refused(409, "Conflict", core.delete_namespaced_config_map, "one", NAMESPACE, body=wrong)
     core.delete_namespaced_config_map("one", NAMESPACE)
@@ -108,9 +108,10 @@ def refusals():
     fields = {cause["field"]: cause["reason"] for cause in invalid["details"]["causes"]}
     assert fields["spec.containers[0].image"] == "FieldValueRequired", fields
     assert fields["spec.containers[1].name"] == "FieldValueDuplicate", fields
+    # The typed client refuses an unknown field before it sends anything.
     strict = refused(
-        400, "BadRequest", core.create_namespaced_config_map, NAMESPACE,
-        {"metadata": {"name": "x"}, "nonsense": 1}, field_validation="Strict",
+        400, "BadRequest", dynamic.DynamicClient(api).request, "post", f"/api/v1/namespaces/{NAMESPACE}/configmaps",
+        {"metadata": {"name": "x"}, "nonsense": 1}, query_params=[("fieldValidation", "Strict")],
     )
     assert 'unknown field "nonsense"' in strict["message"], strict
     refused(400, "BadRequest", core.list_namespaced_pod, NAMESPACE, field_selector="spec.nonsense=1")
