@@ -413,9 +413,14 @@ def pods():
         core.connect_get_namespaced_pod_exec, "tools", "default", command=list(command), stderr=True, stdout=True, **named)
     assert run("sh", "-c", "echo out; echo err >&2").splitlines() in (["out", "err"], ["err", "out"])
     shell = run("sh", stdin=True, _preload_content=False)
-    shell.write_stdin("echo $((6 * 7)); exit 3\n")
-    assert shell.readline_stdout(timeout=TIMEOUT) == "42"
+    # This client's readline_stdout misses a line that arrives together with the end of the connection, so the shell must still run.
+    shell.write_stdin("echo $((6 * 7))\n")
+    line = shell.readline_stdout(timeout=TIMEOUT)
+    assert line == "42", line
+    shell.write_stdin("echo last; exit 3\n")
     shell.run_forever(timeout=TIMEOUT)
+    rest = shell.read_stdout(timeout=0)
+    assert rest == "last\n", rest
     assert shell.returncode == 3
     forward = portforward(core.connect_get_namespaced_pod_portforward, "web", "default", ports="8080")
     connection = forward.socket(8080)
