@@ -73,6 +73,18 @@ async fn a_get_that_streams_needs_the_right_to_create_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_proxy_takes_a_path_and_a_query_outside_ascii() {
+    let api = with_pods().await;
+
+    let passed = api.get("/api/v1/nodes/one/proxy/café").await;
+    assert_eq!(passed.text(), "one 10.1.2.3:10250 /café\n");
+
+    let redirected = api.get("/api/v1/nodes/one/proxy?in=köln").await;
+    assert_eq!(redirected.code, 301, "{}", redirected.text());
+    assert_eq!(redirected.headers["location"].as_bytes(), "/api/v1/nodes/one/proxy/?in=köln".as_bytes());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_proxy_passes_path_and_query_to_the_node() {
     let api = with_pods().await;
     let answer = api.get("/api/v1/nodes/one/proxy/metrics/cadvisor?x=1").await;

@@ -194,7 +194,9 @@ impl External {
 }
 
 fn value(template: &str, variables: &Variables<'_>) -> Result<HeaderValue, Refusal> {
-    guard::expand(template, variables).ok().and_then(|text| text.try_into().ok()).ok_or(BAD_PATH)
+    let text = guard::expand(template, variables).map_err(|_| BAD_PATH)?;
+    // A target may hold UTF-8, which only the conversion from bytes accepts.
+    HeaderValue::try_from(text.into_bytes()).map_err(|_| BAD_PATH)
 }
 
 async fn drain(mut body: Incoming) {

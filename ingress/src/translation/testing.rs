@@ -206,11 +206,11 @@ impl Served {
 
 /// What a Service whose name begins with `auth` responds: the status in the cookie, or else 401.
 fn verdict(request: &Request<Incoming>) -> Response<Full<Bytes>> {
-    let header = |name| request.headers().get(name).map(|value| value.to_str().unwrap());
+    let header = |name| request.headers().get(name).map(|value| str::from_utf8(value.as_bytes()).unwrap());
     let about = ["host", "x-original-method", "x-original-url", "x-real-ip"].map(|name| header(name).unwrap());
     Response::builder()
         .status(header("cookie").unwrap_or("401"))
-        .header("x-asked", format!("{} {} {}", request.method(), request.uri(), about.join(" ")))
+        .header("x-asked", format!("{} {} {}", request.method(), request.uri(), about.join(" ")).into_bytes())
         .header("x-user", "ann")
         .header("set-cookie", "fresh")
         .header("www-authenticate", "Bearer")

@@ -85,6 +85,16 @@ async fn a_backend_and_a_redirect_get_the_path_that_the_client_sent() {
 }
 
 #[tokio::test]
+async fn a_redirect_keeps_a_path_and_a_query_outside_ascii() {
+    let fixture = Fixture::new();
+    let redirect = Redirect { status: 308, scheme: Some("https".into()), ..Redirect::default() };
+    fixture.rules(vec![prefix("", Action::Redirect(redirect))]);
+
+    let reply = fixture.get("/café?in=köln").await;
+    assert_eq!(reply.header("location"), Some("https://a.test/café?in=köln"));
+}
+
+#[tokio::test]
 async fn paths_are_rewritten_and_keep_their_query() {
     let mut fixture = Fixture::new();
     fixture.backend("web");

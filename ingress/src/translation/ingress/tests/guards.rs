@@ -132,6 +132,16 @@ async fn the_manifests_of_authelia_work_with_the_consent_of_its_service() {
 }
 
 #[tokio::test]
+async fn a_query_outside_ascii_is_authenticated() {
+    let service = json!({"kind": "Service", "metadata": {"name": "auth"}, "spec": {"ports": [{"port": 80}]}});
+    let objects = [ingress("web", &[("auth-url", "http://auth")], &["a.test Prefix / web"]), service];
+    let cases = "
+        a.test/?in=köln -> 401
+        a.test/?in=köln cookie=200 -> web";
+    assert_eq!(serves(&objects, cases).await, "");
+}
+
+#[tokio::test]
 async fn authentication_that_is_incomplete_or_anothers_admits_nobody() {
     let (url, many) = (|url| vec![("auth-url", url)], "/$1".repeat(17));
     let many_uris = "/$request_uri".repeat(17);
