@@ -51,7 +51,7 @@ impl Cidr {
         Self::split(text).filter(|cidr| *cidr == cidr.network())
     }
 
-    /// The standard library's address parser is used, because `ipnet`'s accepts leading zeros.
+    /// An address with leading zeros is refused, because some programs read them as octal.
     fn split(text: &str) -> Option<Self> {
         let (address, prefix) = text.split_once('/')?;
         Self::new(address.parse().ok()?, prefix.parse().ok()?)

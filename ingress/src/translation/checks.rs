@@ -1,15 +1,14 @@
 //! Checks of users' values, so that the proxy gets only what it can use.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use http::uri::PathAndQuery;
 use http::{HeaderName, HeaderValue};
-use ipnet::IpNet;
 use parking_lot::Mutex;
 use ring::digest::{Context, SHA256};
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
+use crate::address_range;
 use crate::route_table::{Certificate, REGEX_SIZE_MAX};
 
 const REMEMBERED_MAX: usize = 1 << 15;
@@ -154,7 +153,7 @@ pub(super) fn path(text: &str) -> Result<String, String> {
 
 /// An address or a range, as a range.
 pub(super) fn cidr(text: &str) -> Result<String, String> {
-    let range = text.parse::<IpNet>().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
+    let range = address_range::parse(text);
     range.map(|range| range.trunc().to_string()).ok_or_else(|| format!("{} is not a CIDR range", quoted(text)))
 }
 

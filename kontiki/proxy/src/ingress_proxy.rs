@@ -5,6 +5,7 @@ use std::{net::IpAddr, num::NonZero, path::PathBuf};
 use anyhow::{Context as _, Result};
 use clap::{ArgAction, Args, builder::BoolishValueParser};
 use ingress::{
+    address_range,
     proxy::{Options, Proxy},
     route_table::ADMIN_PORT,
     table::{Certificates, Table},
@@ -50,8 +51,8 @@ struct Ranges(Vec<IpNet>);
 
 fn ranges(text: &str) -> Result<Ranges, String> {
     let range = |item: &str| {
-        let range = item.parse().or_else(|_| item.parse::<IpAddr>().map(IpNet::from));
-        range.map_err(|_| format!("{item:?} is neither an address nor a range such as 192.0.2.0/24"))
+        let range = address_range::parse(item);
+        range.ok_or_else(|| format!("{item:?} is neither an address nor a range such as 192.0.2.0/24"))
     };
     text.split([',', ' ', '\n']).filter(|item| !item.is_empty()).map(range).collect::<Result<_, _>>().map(Ranges)
 }
