@@ -6,6 +6,8 @@
 #[cfg(test)]
 mod balancer;
 #[cfg(test)]
+mod key_exchange;
+#[cfg(test)]
 mod master;
 #[cfg(test)]
 mod proxy;

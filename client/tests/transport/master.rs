@@ -18,7 +18,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
 use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::{ClientConfig, ServerConfig};
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -43,7 +43,11 @@ impl Authority {
         client::tls::client_config(self.issuer.pem().as_bytes(), None).unwrap()
     }
 
-    fn server(&self) -> TlsAcceptor {
+    pub(crate) fn certificate(&self) -> CertificateDer<'static> {
+        self.issuer.der().clone()
+    }
+
+    pub(crate) fn server(&self) -> TlsAcceptor {
         let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new(vec!["kubernetes".to_owned()]).unwrap();
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
