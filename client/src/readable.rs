@@ -53,3 +53,25 @@ fn reference(api_version: &str, kind: &str, json: &[u8]) -> ObjectReference {
     let (api_version, kind) = (Some(api_version.to_owned()), Some(kind.to_owned()));
     ObjectReference { api_version, kind, name, namespace, uid, resource_version, field_path: None }
 }
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::apps::v1::ControllerRevision;
+
+    use super::*;
+
+    /// serde_json parses the string under its reserved key as JSON, and counts the levels in it from zero.
+    #[test]
+    fn nesting_the_reserved_key_does_not_overflow_the_stack() {
+        let mut data = "1".to_owned();
+        for _ in 0..200 {
+            let escaped = data.replace('\\', "\\u005c").replace('"', "\\u0022");
+            let map = format!(r#"{{"$serde_json::private::RawValue":"{escaped}"}}"#);
+            data = format!("{}{map}{}", "[".repeat(100), "]".repeat(100));
+        }
+
+        let json = format!(r#"{{"apiVersion":"apps/v1","kind":"ControllerRevision","revision":7,"data":{data}}}"#);
+        let decoded: ControllerRevision = decode(json.as_bytes()).unwrap();
+        assert!(decoded.data.0.to_string().contains(r#"{"serde_json::private::RawValue":"[["#));
+    }
+}

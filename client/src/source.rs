@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::back_off::BackOff;
+use apimachinery::codec::json;
 use apimachinery::env::Surroundings;
 use apimachinery::stored::StoredObject;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http_body_util::BodyExt;
 use serde::Deserialize;
-use serde_json::value::RawValue;
 use tokio::time::timeout;
 
 use crate::percent_encode;
@@ -231,26 +231,11 @@ struct Lines {
 }
 
 #[derive(Deserialize)]
-struct List<'a> {
-    metadata: ListMetadata,
-    #[serde(borrow, default)]
-    items: Option<Vec<&'a RawValue>>,
-}
-
-#[derive(Deserialize)]
 struct ListMetadata {
     #[serde(rename = "resourceVersion", default)]
     resource_version: String,
     #[serde(rename = "continue", default)]
     continue_token: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Frame<'a> {
-    #[serde(rename = "type", borrow)]
-    kind: Cow<'a, str>,
-    #[serde(borrow)]
-    object: &'a RawValue,
 }
 
 #[derive(Deserialize)]
@@ -308,12 +293,16 @@ impl Watcher {
             }
             let page =
                 get(&self.client, &self.selection, &query).await?.collect().await.map_err(Error::Body)?.to_bytes();
-            let list: List<'_> = serde_json::from_slice(&page)?;
-            for item in list.items.filter(|_| !self.discards).unwrap_or_default() {
-                objects.push(parse(item)?);
+            let [metadata, items] = json::members(&page, ["metadata", "items"])?;
+            if !self.discards {
+                for item in json::elements(items)? {
+                    objects.push(parse(item)?);
+                }
             }
-            let revision = revision(&list.metadata)?;
-            continue_token = list.metadata.continue_token.filter(|token| !token.is_empty());
+
+            let metadata: ListMetadata = serde_json::from_str(metadata)?;
+            let revision = revision(&metadata)?;
+            continue_token = metadata.continue_token.filter(|token| !token.is_empty());
             if continue_token.is_none() {
                 self.stage = Stage::Watch { revision, open: None };
                 return Ok(SourceEvent::Reset(objects, revision));
@@ -340,7 +329,8 @@ impl Watcher {
             }
         };
         if let Some(line) = discarded {
-            *last = revision_of(serde_json::from_slice::<Frame<'_>>(&line)?.object)?;
+            let [object] = json::members(&line, ["object"])?;
+            *last = revision_of(object)?;
             self.back_off = BACK_OFF.first;
         }
 
@@ -348,24 +338,24 @@ impl Watcher {
             *open = None;
             return Ok(None);
         };
-        let frame: Frame<'_> = serde_json::from_slice(&line)?;
-        match frame.kind.as_ref() {
+        let [kind, text] = json::members(&line, ["type", "object"])?;
+        match serde_json::from_str(kind)? {
             "ADDED" | "MODIFIED" => {
-                let object = parse(frame.object)?;
+                let object = parse(text)?;
                 *last = object.revision();
                 Ok(Some(SourceEvent::Applied(object)))
             }
             "DELETED" => {
-                let object = parse(frame.object)?;
+                let object = parse(text)?;
                 *last = object.revision();
                 Ok(Some(SourceEvent::Deleted(object, *last)))
             }
             "BOOKMARK" => {
-                *last = revision_of(frame.object)?;
+                *last = revision_of(text)?;
                 Ok(Some(SourceEvent::Bookmark(*last)))
             }
             _error => {
-                let status: Status = serde_json::from_str(frame.object.get())?;
+                let status: Status = serde_json::from_str(text)?;
                 Err(Error::Status { code: status.code, message: status.message })
             }
         }
@@ -421,12 +411,12 @@ async fn get(client: &kube::Client, selection: &Selection, query: &str) -> Resul
     Err(Error::Status { code, message })
 }
 
-fn parse(object: &RawValue) -> Result<Arc<StoredObject>, Error> {
-    Ok(Arc::new(wire::stored_object(object.get())?))
+fn parse(object: &str) -> Result<Arc<StoredObject>, Error> {
+    Ok(Arc::new(wire::stored_object(object)?))
 }
 
-fn revision_of(object: &RawValue) -> Result<i64, Error> {
-    revision(&serde_json::from_str::<Revisioned>(object.get())?.metadata)
+fn revision_of(object: &str) -> Result<i64, Error> {
+    revision(&serde_json::from_str::<Revisioned>(object)?.metadata)
 }
 
 fn revision(metadata: &ListMetadata) -> Result<i64, Error> {

@@ -6,6 +6,7 @@
 
 mod decode;
 mod encode;
+mod parts;
 mod scalar;
 mod scan;
 mod value;
@@ -17,6 +18,8 @@ pub(crate) use decode::{text, value_name};
 pub(crate) use encode::indented;
 pub use encode::{absent_is_omitted, omitted, push_int};
 pub use encode::{encode, encode_struct, pretty, write_node, write_object, write_string, write_struct};
+#[doc(hidden)]
+pub use parts::{append_member, elements, members, visit_members};
 pub(crate) use scalar::{check_quantity, check_year, format_duration, format_time, parse_duration, parse_time};
 pub use scan::{Scanner, compact};
 pub use value::{VALUE_DEPTH, to_exact_value, to_value};

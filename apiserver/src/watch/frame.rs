@@ -72,7 +72,7 @@ fn is_hidden(event: &Event, selection: &Selection) -> bool {
     };
     // Stored objects have no resource version, which would always differ.
     let shown = |object: &StoredObject| (narrowed.narrow)(object.json(), &narrowed.own).ok();
-    let look_alike = || shown(old).zip(shown(new)).is_some_and(|(old, new)| old.get() == new.get());
+    let look_alike = || shown(old).zip(shown(new)).is_some_and(|(old, new)| old == new);
     new.header().name != narrowed.own && *event.cached.is_hidden.get_or_init(look_alike)
 }
 
@@ -101,7 +101,7 @@ pub(crate) fn narrowed_frame(
     let mut whole = Vec::new();
     object.write_json_at(&mut whole, revision);
     let shown = (narrowed.narrow)(&whole, &narrowed.own).map_err(Status::internal)?;
-    Ok(wrap(meaning.name(), shown.get().as_bytes(), Encoding::JSON))
+    Ok(wrap(meaning.name(), shown.as_bytes(), Encoding::JSON))
 }
 
 /// The frame of an event, made at most once for each form.

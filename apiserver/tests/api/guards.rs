@@ -17,8 +17,9 @@ use crate::harness::{Answer, Fixture, SOON};
 use crate::webhooks::server::{Certificate, Server};
 
 mod readers;
+mod reserved_key;
 
-const RESERVED: &str = "$serde_json::private::RawValue";
+pub(crate) const RESERVED: &str = "$serde_json::private::RawValue";
 const JSON: &str = "application/json";
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 const JSON_PATCH: &str = "application/json-patch+json";

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
+use crate::guards::RESERVED;
 use crate::harness::{CONFIG_MAPS, Fixture, SOON, config_map};
 
 mod conversion;
@@ -183,4 +184,24 @@ async fn add_endpoint(api: &Fixture, index: usize, port: u16) {
         "addressType": "FQDN", "ports": [{ "name": "", "port": port }], "endpoints": [{ "addresses": ["127.0.0.1"] }],
     });
     api.post("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", &slice).await.expect(201);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_webhooks_patch_may_hold_the_reserved_key() {
+    let api = Fixture::start().await;
+    let server = Server::start(&Certificate::new(false)).await;
+    let webhooks = configuration("Mutating", &[("mutate", json!({}))], &|path| server.config(path));
+    api.post(MUTATING, &webhooks).await.expect(201);
+    let patch = json!([
+        { "op": "add", "path": "/unknown", "value": { RESERVED: "1" } },
+        { "op": "remove", "path": "/unknown" },
+        { "op": "add", "path": "/data/b", "value": "2" },
+    ]);
+    let sent = scripted("a", &json!({ "mutate": { "patch": patch } }));
+
+    testing::eventually(SOON, async || {
+        let created = api.post(DRY_RUN, &sent).await.expect(201);
+        if created["data"]["b"] == "2" { Ok(()) } else { Err("the webhook is not in force") }
+    })
+    .await;
 }

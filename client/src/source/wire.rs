@@ -2,11 +2,9 @@
 
 use std::borrow::Cow;
 
+use apimachinery::codec::json;
 use apimachinery::stored::StoredObject;
 use bytes::Bytes;
-use serde::Deserialize;
-use serde::de::{MapAccess, Visitor};
-use serde_json::value::RawValue;
 
 /// Why an object on the wire is none.
 #[derive(Debug, thiserror::Error)]
@@ -22,66 +20,31 @@ pub enum Error {
     Header(#[from] apimachinery::stored::Error),
 }
 
-#[derive(Deserialize)]
-struct Envelope<'a> {
-    #[serde(borrow)]
-    metadata: &'a RawValue,
-}
-
-/// The members of an object in their order.
-struct Members<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
-
-impl<'de> Deserialize<'de> for Members<'de> {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct InOrder;
-        impl<'de> Visitor<'de> for InOrder {
-            type Value = Members<'de>;
-
-            fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                formatter.write_str("an object")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let mut members = Vec::with_capacity(map.size_hint().unwrap_or(12));
-                while let Some(member) = map.next_entry()? {
-                    members.push(member);
-                }
-                Ok(Members(members))
-            }
-        }
-        deserializer.deserialize_map(InOrder)
-    }
-}
-
 /// Takes `metadata.resourceVersion` out of the text and keeps it beside.
 pub fn stored_object(text: &str) -> Result<StoredObject, Error> {
-    let envelope: Envelope<'_> = serde_json::from_str(text)?;
-    let metadata = envelope.metadata.get();
-    let Members(members) = serde_json::from_str(metadata)?;
-    let mut revision = None;
-    let mut rest = Vec::with_capacity(text.len());
-    // A RawValue is a slice of the text it was read from.
-    let at = metadata.as_ptr() as usize - text.as_ptr() as usize;
-    rest.extend_from_slice(&text.as_bytes()[..at]);
-    rest.push(b'{');
-    let mut first = true;
-    for (name, value) in members {
+    let [metadata] = json::members(text.as_bytes(), ["metadata"])?;
+    let mut revision = "\"\"";
+    let mut other_members = Vec::with_capacity(metadata.len());
+    json::visit_members(metadata.as_bytes(), |name, value| {
         if name == "resourceVersion" {
-            revision = Some(serde_json::from_str::<Cow<'_, str>>(value.get())?);
-            continue;
+            revision = value;
+            return;
         }
-        if !first {
-            rest.push(b',');
+        if !other_members.is_empty() {
+            other_members.push(b',');
         }
-        first = false;
-        serde_json::to_writer(&mut rest, &name)?;
-        rest.push(b':');
-        rest.extend_from_slice(value.get().as_bytes());
-    }
-    rest.push(b'}');
-    rest.extend_from_slice(&text.as_bytes()[at + metadata.len()..]);
-    let revision = revision.unwrap_or_default();
+        json::write_string(&mut other_members, name);
+        other_members.push(b':');
+        other_members.extend_from_slice(value.as_bytes());
+    })?;
+
+    let revision: Cow<'_, str> = serde_json::from_str(revision)?;
     let revision = revision.parse().map_err(|_| Error::Revision(revision.into_owned()))?;
+
+    // The metadata is a slice of the text.
+    let start = metadata.as_ptr() as usize - text.as_ptr() as usize;
+    let (before, from_metadata) = text.as_bytes().split_at(start);
+    let rest = [before, b"{", &other_members, b"}", &from_metadata[metadata.len()..]].concat();
     Ok(StoredObject::from_json(Bytes::from(rest), revision, &[])?)
 }
 
@@ -96,6 +59,11 @@ mod tests {
         assert_eq!((object.revision(), &*object.header().name, &*object.header().uid), (7, "a", "u"));
         let rest = r#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a","uid":"u"},"spec":{"x":[1, 2]}}"#;
         assert_eq!(object.json(), rest.as_bytes());
+    }
+
+    #[test]
+    fn an_object_without_metadata_is_refused() {
+        assert!(matches!(stored_object(r#"{"kind":"Pod"}"#), Err(Error::Json(_))));
     }
 
     #[test]

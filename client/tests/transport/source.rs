@@ -91,6 +91,16 @@ async fn a_list_comes_in_pages_and_a_watch_goes_on_from_there() {
 }
 
 #[tokio::test]
+async fn an_object_with_the_key_that_serde_json_reserves_stops_no_watch() {
+    let mut odd = config_map("odd", 6);
+    odd["metadata"]["managedFields"] = json!([{ "fieldsV1": { "$serde_json::private::RawValue": "1" } }]);
+    let answers = vec![list(5, "", &[]), events(&[("ADDED", odd), ("ADDED", config_map("next", 7))])];
+
+    let expect = ["reset 0 at 5", "applied odd at 6", "applied next at 7"];
+    check(answers, &expect, &["limit=500", "watch=true resourceVersion=5"]).await;
+}
+
+#[tokio::test]
 async fn a_compacted_revision_is_listed_anew_and_other_errors_are_not() {
     let gone = json!({"kind": "Status", "code": 410, "reason": "Expired", "message": "too old"});
     let answers = vec![

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use apimachinery::codec::json;
 use apimachinery::view::meta::v1::{DeleteOptions, ListMeta};
 use apimachinery::view::{self, UnstructuredList, View as _};
 use client::cache::Key;
@@ -12,8 +13,6 @@ use client::{EventRecorder, Resource, percent_encode};
 use futures_util::stream::{self, StreamExt};
 use http::{Method, Request, header};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde::Deserialize;
-use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -47,15 +46,6 @@ impl From<kube::Error> for Failed {
     fn from(error: kube::Error) -> Self {
         Self { retry_after: retry_after(&error), failure: error.into() }
     }
-}
-
-/// A list whose items are decoded one at a time: decoded, they take many times their size.
-#[derive(Deserialize)]
-struct Page<'a> {
-    #[serde(default)]
-    metadata: Value,
-    #[serde(borrow)]
-    items: Option<Vec<&'a RawValue>>,
 }
 
 pub(super) async fn apply_plan(client: &kube::Client, recorder: &EventRecorder, plan: Plan) -> Applied {
@@ -259,11 +249,18 @@ async fn visit_page(
 ) -> Result<Option<String>, kube::Error> {
     let request = Request::get(path).header(header::ACCEPT, accept).body(Vec::new()).map_err(kube::Error::HttpError)?;
     let text = timeout(REQUEST_TIMEOUT, client.request_text(request)).await.map_err(|_| timed_out())??;
-    let page: Page<'_> = serde_json::from_str(&text).map_err(kube::Error::SerdeError)?;
-    for item in page.items.into_iter().flatten() {
-        visit(serde_json::from_str(item.get()).map_err(kube::Error::SerdeError)?);
+
+    // The items are decoded one at a time: decoded, they take many times their size.
+    let decode = |part: &str| {
+        json::to_value(part.as_bytes()).map_err(|error| kube::Error::SerdeError(serde::de::Error::custom(error)))
+    };
+    let [metadata, items] = json::members(text.as_bytes(), ["metadata", "items"]).map_err(kube::Error::SerdeError)?;
+    for item in json::elements(items).map_err(kube::Error::SerdeError)? {
+        visit(decode(item)?);
     }
-    let token = ListMeta::of(&page.metadata).continue_();
+
+    let metadata = decode(metadata)?;
+    let token = ListMeta::of(&metadata).continue_();
     Ok((!token.is_empty()).then(|| token.to_owned()))
 }
 

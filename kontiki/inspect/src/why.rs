@@ -6,6 +6,7 @@
 use std::pin::Pin;
 
 use anyhow::Result;
+use api::json;
 use futures_util::{StreamExt as _, stream};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kontiki_access::api_access::ApiAccess;
@@ -14,8 +15,8 @@ use kontiki_admin::{
     problems::{self, Problems},
 };
 use kontiki_host::text::{printable, terminal_json};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use serde_json::{Value, value::RawValue};
+use serde::Serialize;
+use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -185,34 +186,36 @@ async fn fetch(api: &Api, query: Query) -> (Query, Result<Reply, Failure>) {
     (query, reply)
 }
 
-async fn read<T: DeserializeOwned>(api: &Api, path: &str) -> Result<T, Failure> {
-    let decoded = serde_json::from_slice(&api.bytes(path, JSON).await?);
-    decoded.map_err(|error| Failure::new(502, "BadGateway", format!("cannot decode the response to {path}: {error}")))
-}
-
 async fn get(api: &Api, subject: &Subject) -> Result<Object, Failure> {
-    let json: Box<RawValue> = read(api, &subject.path()).await?;
-    Ok(Object::decode(&subject.r#type, json.get().as_bytes()))
+    let text = api.bytes(&subject.path(), JSON).await?;
+    Ok(Object::decode(&subject.r#type, &text))
 }
 
-/// One response to a list request. Each item is decoded by itself, so that a bad one does not hide the others.
-#[derive(Deserialize)]
-struct Page {
-    metadata: Option<ListMeta>,
-    items: Option<Vec<Box<RawValue>>>,
+/// The items of one response to a list request, and the token of the next. Each is decoded by itself, so that a bad one hides no others.
+fn decode_page(r#type: &Type, page: &[u8]) -> serde_json::Result<(Vec<Object>, String)> {
+    let [metadata, items] = json::members(page, ["metadata", "items"])?;
+    let metadata: Option<ListMeta> = serde_json::from_str(metadata)?;
+    let token = metadata.and_then(|metadata| metadata.continue_).unwrap_or_default();
+
+    let decode = |item: &str| world::trim(Object::decode(r#type, item.as_bytes()));
+    Ok((json::elements(items)?.into_iter().map(decode).collect(), token))
 }
 
 async fn list(api: &Api, r#type: &Type, namespace: &str, selector: &str) -> Result<Vec<Object>, Failure> {
-    let (path, mut objects, mut token) = (r#type.path(namespace), Vec::new(), String::new());
+    let path = r#type.path(namespace);
+    let selector = crate::any_kind::encode(selector);
+    let malformed = |error| Failure::new(502, "BadGateway", format!("cannot decode the response to {path}: {error}"));
+
+    let mut objects = Vec::new();
+    let mut token = String::new();
     loop {
-        let (selector, next) = (crate::any_kind::encode(selector), crate::any_kind::encode(&token));
-        let page: Page = read(api, &format!("{path}?limit={PAGE}&fieldSelector={selector}&continue={next}")).await?;
-        token = page.metadata.and_then(|metadata| metadata.continue_).unwrap_or_default();
-        let items = page.items.into_iter().flatten();
-        objects.extend(items.map(|json| world::trim(Object::decode(r#type, json.get().as_bytes()))));
-        if token.is_empty() {
+        let page = api.bytes(&format!("{path}?limit={PAGE}&fieldSelector={selector}&continue={token}"), JSON).await?;
+        let (items, next_token) = decode_page(r#type, &page).map_err(malformed)?;
+        objects.extend(items);
+        if next_token.is_empty() {
             return Ok(objects);
         }
+        token = crate::any_kind::encode(&next_token);
     }
 }
 

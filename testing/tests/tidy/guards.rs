@@ -30,6 +30,17 @@ const NARROW_READERS: &[&str] = &[
     "kontiki/master/src/failure_metrics/not_ready.rs",
 ];
 
+/// Files that keep only JSON with fixed or validated keys in a `RawValue`, which refuses the key that serde_json reserves.
+const RAW_VALUE_USERS: &[&str] = &[
+    "apiserver/src/access/authorization/node/policy_view.rs",
+    "apiserver/src/controllers/api_services/check.rs",
+    "apiserver/src/remote/service_dialer/reviewer.rs",
+    "ingress/src/compat/claims.rs",
+    "ingress/src/route_table/format.rs",
+    "ingress/src/table_watch.rs",
+    "kontiki/chaos/src/clients/watchers/kubernetes.rs",
+];
+
 /// The statements of a file before its tests, without comments and white space.
 fn statements(text: &str) -> Vec<String> {
     let lines = text.split("\nmod tests {").take(1).flat_map(str::lines);
@@ -72,6 +83,10 @@ fn parses_an_object_with_serde(statement: &str) -> bool {
     statement.split_once("serde_json::from_slice").is_some_and(is_object)
 }
 
+fn names_raw_value(statement: &str) -> bool {
+    has_any(&statement.replace("private::RawValue", ""), &["RawValue", "to_raw_value"])
+}
+
 fn makes_untyped_json(statement: &str) -> bool {
     // The first two are custom resources with serde types, and the dialer takes the third as JSON.
     let is_exempt = has_any(statement, &["\"hostclaims\"", "\"nodestorages\"", ".client_config()"]);
@@ -102,6 +117,12 @@ fn objects_are_not_parsed_by_serde_json_alone() {
 }
 
 #[test]
+fn objects_are_not_kept_in_a_raw_value() {
+    let found = offences(|name| !RAW_VALUE_USERS.contains(&name), names_raw_value);
+    complain("use `json::members` and `json::elements` of apimachinery", &found);
+}
+
+#[test]
 fn guards_read_built_in_objects_as_trees() {
     let found = offences(|name| has_any(name, TREE_READERS), makes_untyped_json);
     complain("view the request's tree, or decode the stored object with `object_of` or `part_of`", &found);
@@ -110,6 +131,7 @@ fn guards_read_built_in_objects_as_trees() {
 #[test]
 fn the_rules_find_planted_mistakes() {
     assert!(makes_untyped_json(&statements("let range = value_of(&stored)?;")[0]));
+    assert!(names_raw_value(&statements("let items: Vec<&RawValue> = serde_json::from_str(list)?;")[0]));
     for (code, drops, uses_serde) in [
         ("let pod: Value = serde_json::from_slice(&api::json::encode(object)).unwrap_or_default();", true, true),
         ("let pod: Pod = serde_json::from_slice(\n    stored.json(),\n)?;", false, true),

@@ -257,6 +257,11 @@ impl<'a> Scanner<'a> {
 
     /// Skips a value of any kind and returns its text. Nesting costs no stack.
     pub fn skip(&mut self) -> Result<&'a str, Error> {
+        self.skip_within(DEPTH_MAX)
+    }
+
+    /// The same, with another limit on nesting. Each level takes one byte of memory.
+    pub(super) fn skip_within(&mut self, depth_max: usize) -> Result<&'a str, Error> {
         self.peek()?;
         let start = self.at;
         let mut open: Vec<u8> = vec![];
@@ -279,7 +284,7 @@ impl<'a> Scanner<'a> {
                 }
                 _ => self.skip_scalar()?,
             }
-            if open.len() > DEPTH_MAX {
+            if open.len() > depth_max {
                 return Err(Error::TooDeep);
             }
             while let Some(close) = open.last().copied() {

@@ -3,6 +3,7 @@
 use std::io::Read as _;
 
 use api::{
+    json::{self, Scanner},
     protobuf,
     schema::{object_type, split_api_version},
     view::{Unstructured, UnstructuredList, View as _, meta::v1::Table},
@@ -12,7 +13,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::{HeaderMap, header};
 use serde::Deserialize;
-use serde_json::{Value, value::RawValue};
+use serde_json::Value;
 
 use crate::request::{body, negotiation};
 
@@ -36,12 +37,12 @@ pub(super) struct Metadata {
 }
 
 impl Metadata {
-    pub(super) fn of(object: &RawValue) -> Self {
+    pub(super) fn of(object: &str) -> Self {
         #[derive(Deserialize)]
         struct Object {
             metadata: Metadata,
         }
-        serde_json::from_str::<Object>(object.get()).map(|object| object.metadata).unwrap_or_default()
+        serde_json::from_str::<Object>(object).map(|object| object.metadata).unwrap_or_default()
     }
 }
 
@@ -74,7 +75,7 @@ impl Captured {
     }
 
     /// `None` if it cannot be read, or is too large.
-    pub(super) fn json(&self, omits_managed_fields: bool) -> Option<Box<RawValue>> {
+    pub(super) fn json(&self, omits_managed_fields: bool) -> Option<String> {
         let mut bytes = self.bytes.clone();
         if self.is_gzip {
             let mut plain = Vec::new();
@@ -86,14 +87,18 @@ impl Captured {
         } else if self.is_yaml {
             bytes = body::yaml(&bytes).ok()?.into();
         }
-        let raw = RawValue::from_string(String::from_utf8_lossy(&bytes).into_owned()).ok()?;
-        let reduced = if omits_managed_fields { without_managed_fields(&raw) } else { None };
-        reduced.or_else(|| RawValue::from_string(without_spaces(raw.get())).ok())
+
+        let text = String::from_utf8_lossy(&bytes);
+        let mut scan = Scanner::new(&text);
+        scan.pass().and_then(|()| scan.end()).ok()?;
+
+        let reduced = if omits_managed_fields { without_managed_fields(&text) } else { None };
+        Some(reduced.unwrap_or_else(|| without_spaces(&text)))
     }
 
     /// The body as one JSON string.
-    pub(super) fn text(&self) -> Option<Box<RawValue>> {
-        serde_json::value::to_raw_value(&String::from_utf8_lossy(&self.bytes)).ok()
+    pub(super) fn text(&self) -> String {
+        Value::from(String::from_utf8_lossy(&self.bytes)).to_string()
     }
 }
 
@@ -101,7 +106,7 @@ fn from_protobuf(bytes: &[u8]) -> Option<Vec<u8>> {
     let meta = protobuf::peek_type_meta(bytes).ok()?;
     let (group, version) = split_api_version(&meta.api_version);
     protobuf::check_size(object_type(group, version, &meta.kind)?, bytes).ok()?;
-    Some(api::json::encode(&protobuf::decode(bytes).ok()?))
+    Some(json::encode(&protobuf::decode(bytes).ok()?))
 }
 
 /// `json` is valid.
@@ -117,12 +122,12 @@ fn without_spaces(json: &str) -> String {
 }
 
 /// Of an object, a list or a Table. `None` if there is nothing to remove.
-fn without_managed_fields(raw: &RawValue) -> Option<Box<RawValue>> {
-    if !raw.get().contains("\"managedFields\"") {
+fn without_managed_fields(text: &str) -> Option<String> {
+    if !text.contains("\"managedFields\"") {
         return None;
     }
-    body::check_size(raw.get().as_bytes()).ok()?;
-    let mut value: Value = serde_json::from_str(raw.get()).ok()?;
+    body::check_size(text.as_bytes()).ok()?;
+    let mut value = json::to_exact_value(text.as_bytes(), json::VALUE_DEPTH).ok().filter(Value::is_object)?;
     Unstructured::edit(&mut value).metadata().managed_fields().unset();
     for mut item in UnstructuredList::edit(&mut value).items().iter_mut() {
         item.metadata().managed_fields().unset();
@@ -130,7 +135,7 @@ fn without_managed_fields(raw: &RawValue) -> Option<Box<RawValue>> {
     for mut row in Table::edit(&mut value).rows().iter_mut() {
         Unstructured::edit(row.object()).metadata().managed_fields().unset();
     }
-    serde_json::value::to_raw_value(&value).ok()
+    Some(value.to_string())
 }
 
 #[cfg(test)]
@@ -150,7 +155,7 @@ mod tests {
             ("k8s\0garbage", false, None),
         ] {
             let json = Captured { bytes: text.to_owned().into(), is_yaml, is_gzip: false }.json(true);
-            assert_eq!(json.as_deref().map(RawValue::get), expected, "{text}");
+            assert_eq!(json.as_deref(), expected, "{text}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! An audit event (`audit.k8s.io/v1`), with kube-apiserver's fields in its order.
+//! An audit event (`audit.k8s.io/v1`), with kube-apiserver's fields in its order, except that the two bodies come last.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -6,7 +6,7 @@ use api::status::Status;
 use apimachinery::collect::CollectMap as _;
 use http::{HeaderMap, header, request::Parts};
 use serde::Serialize;
-use serde_json::{Value, json, value::RawValue};
+use serde_json::{Value, json};
 
 use super::policy::{Level, Stage};
 use crate::request::{info::RequestInfo, user::UserInfo};
@@ -39,10 +39,11 @@ pub(super) struct Event {
     pub(super) object_ref: Option<BTreeMap<&'static str, String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) response_status: Option<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) request_object: Option<Box<RawValue>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) response_object: Option<Box<RawValue>>,
+    /// The bodies are well-formed JSON on one line, which [`Self::line`] appends.
+    #[serde(skip)]
+    pub(super) request_object: Option<String>,
+    #[serde(skip)]
+    pub(super) response_object: Option<String>,
     pub(super) request_received_timestamp: String,
     pub(super) stage_timestamp: String,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -94,9 +95,15 @@ impl Event {
     }
 
     pub(super) fn line(&self) -> Vec<u8> {
-        let mut line = serde_json::to_vec(self).expect("the keys of an event's maps are strings");
-        line.push(b'\n');
-        line
+        let mut line = serde_json::to_string(self).expect("the keys of an event's maps are strings");
+        for (name, body) in [("requestObject", &self.request_object), ("responseObject", &self.response_object)] {
+            if let Some(body) = body {
+                api::json::append_member(&mut line, name, body);
+            }
+        }
+
+        line.push('\n');
+        line.into_bytes()
     }
 }
 

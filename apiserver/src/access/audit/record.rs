@@ -184,7 +184,7 @@ impl Record {
                 // Whatever the server accepted is recorded, even if it is not quite JSON.
                 let code = meta::v1::Status::of(self.event.response_status.as_ref()).code();
                 let is_accepted = (1..300).contains(&code);
-                self.event.request_object = object.or_else(|| if is_accepted { request.text() } else { None });
+                self.event.request_object = object.or_else(|| is_accepted.then(|| request.text()));
             }
         }
         if let Some(response) = self.response.take() {

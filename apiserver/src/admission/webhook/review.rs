@@ -10,7 +10,7 @@ use api::{
 };
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde::Deserialize;
-use serde_json::{Value, value::RawValue};
+use serde_json::Value;
 
 use super::Invocation;
 use crate::remote::service_dialer::webhook::Envelope;
@@ -109,7 +109,7 @@ pub(super) fn verdict(sent: &Sent<'_>, body: &[u8]) -> Result<Verdict, String> {
     // Go decodes an empty body as an empty review.
     let envelope =
         Envelope::parse(if body.is_empty() { b"{}".as_slice() } else { body }).map_err(|error| unreadable(&error))?;
-    let response = envelope.response.ok_or_else(|| invalid("webhook response was absent".to_owned()))?.get();
+    let response = envelope.response.ok_or_else(|| invalid("webhook response was absent".to_owned()))?;
     let mut response: Response = parse(response).map_err(|error| unreadable(&error))?;
     let patch = match response.patch.take() {
         Some(Patch::Base64(text)) => {
@@ -167,10 +167,10 @@ fn has_operations(patch: &[u8]) -> Result<bool, String> {
     let undecodable =
         |error: &str| format!("received undecodable patch in webhook response: {}", clip(error, QUOTE_MAX));
     size::check_json(patch).map_err(|_| undecodable("it has too many values"))?;
-    let operations: Option<Vec<&RawValue>> =
-        serde_json::from_slice(patch).map_err(|error| undecodable(&error.to_string()))?;
-    let operations = operations.unwrap_or_default();
-    if operations.iter().any(|operation| !operation.get().starts_with('{')) {
+
+    let text = String::from_utf8_lossy(patch);
+    let operations = json::elements(&text).map_err(|error| undecodable(&error.to_string()))?;
+    if operations.iter().any(|operation| !operation.starts_with('{')) {
         return Err(undecodable("an operation is not an object"));
     }
     Ok(!operations.is_empty())

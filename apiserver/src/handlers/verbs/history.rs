@@ -3,11 +3,10 @@
 //! A watch from an old revision shows the same, so the caller needs the verb `watch` as well as `get`. The cost is one
 //! index lookup for each version.
 
-use api::status::Status;
+use api::{json, status::Status};
 use axum::response::Response;
 use http::StatusCode;
 use serde::Serialize;
-use serde_json::value::RawValue;
 use store::mvccpb::KeyValue;
 
 use crate::{
@@ -21,6 +20,7 @@ const COUNT_MAX: usize = 1000;
 /// A response ends before the version that would exceed this, but has at least two.
 pub(crate) const BYTES_MAX: usize = 4 << 20;
 
+/// A response, before the list `versions` is appended.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct History {
@@ -33,9 +33,9 @@ struct History {
     more: bool,
     /// Older versions are retained, but cannot be read: their key has been rotated away.
     unreadable: bool,
-    versions: Vec<Version>,
 }
 
+/// One version. Unless it is a deletion, the stored object is appended as `object`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Version {
@@ -44,9 +44,6 @@ struct Version {
     r#type: &'static str,
     /// When this master applied it, if it was running.
     observed_time: Option<String>,
-    /// As it is stored; absent for a deletion.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    object: Option<Box<RawValue>>,
 }
 
 pub(crate) fn is_requested(call: &Call) -> bool {
@@ -67,12 +64,12 @@ pub(super) async fn history(call: &Call) -> Result<Response> {
         compacted_time: time_of(view.compacted()),
         more: false,
         unreadable: false,
-        versions: Vec::new(),
     };
+    let mut versions = Vec::new();
     let mut bytes = 0;
     for row in view.versions(key.as_bytes(), before - 1) {
         bytes += row.value.len();
-        if history.versions.len() == count || (bytes > BYTES_MAX && history.versions.len() >= 2) {
+        if versions.len() == count || (bytes > BYTES_MAX && versions.len() >= 2) {
             history.more = true;
             break;
         }
@@ -86,10 +83,17 @@ pub(super) async fn history(call: &Call) -> Result<Response> {
             _ => "modified",
         };
         let revision = row.mod_revision;
-        history.versions.push(Version { revision, r#type, observed_time: time_of(revision), object });
+        let version = Version { revision, r#type, observed_time: time_of(revision) };
+        let mut version = serde_json::to_string(&version).map_err(Status::internal)?;
+        if let Some(object) = object {
+            json::append_member(&mut version, "object", &object);
+        }
+        versions.push(version);
     }
-    let body = serde_json::to_vec(&history).map_err(Status::internal)?;
-    Ok(headers::whole(StatusCode::OK, Encoding::JSON, body, call.headers()))
+
+    let mut body = serde_json::to_string(&history).map_err(Status::internal)?;
+    json::append_member(&mut body, "versions", &format!("[{}]", versions.join(",")));
+    Ok(headers::whole(StatusCode::OK, Encoding::JSON, body.into_bytes(), call.headers()))
 }
 
 /// The most versions to return, and the revision that all of them precede.
@@ -101,8 +105,10 @@ fn options(query: &Query) -> Result<(usize, i64)> {
     Ok((count, before.ok_or_else(|| Status::bad_request("historyBefore must be a revision"))?))
 }
 
-fn object(call: &Call, row: &KeyValue) -> Result<Box<RawValue>> {
+fn object(call: &Call, row: &KeyValue) -> Result<String> {
     let mut json = Vec::new();
     call.server.storage.decode(&call.resource, row)?.write_json_at(&mut json, row.mod_revision);
-    Ok(serde_json::from_slice(&json).map_err(Status::internal)?)
+    // A damaged row must not spoil the whole response.
+    json::visit_members(&json, |_, _| {}).map_err(Status::internal)?;
+    Ok(String::from_utf8(json).map_err(Status::internal)?)
 }

@@ -9,7 +9,6 @@ use api::{
     stored::StoredObject,
 };
 use bytes::Bytes;
-use serde_json::value::RawValue;
 use store::{View, mvccpb::KeyValue};
 use tokio::time::{Instant, sleep};
 
@@ -44,7 +43,7 @@ pub(crate) struct Narrowed {
     /// The name of the one object that it sees whole, or empty.
     pub(crate) own: Box<str>,
     /// Makes the visible part of an object's JSON, given `own`. A resource has one such function at most.
-    pub(crate) narrow: fn(&[u8], &str) -> serde_json::Result<Box<RawValue>>,
+    pub(crate) narrow: fn(&[u8], &str) -> serde_json::Result<String>,
 }
 
 impl Selection {

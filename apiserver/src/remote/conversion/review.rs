@@ -8,7 +8,6 @@ use api::{
 };
 use apimachinery::meta;
 use serde::Deserialize;
-use serde_json::value::RawValue;
 
 use crate::remote::service_dialer::webhook::Envelope;
 
@@ -16,12 +15,9 @@ use crate::remote::service_dialer::webhook::Envelope;
 const MESSAGE_MAX: usize = 4096;
 
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Response<'a> {
+struct Response {
     uid: Option<String>,
     result: Option<Outcome>,
-    #[serde(borrow)]
-    converted_objects: Option<Vec<&'a RawValue>>,
 }
 
 #[derive(Deserialize, Default)]
@@ -61,7 +57,7 @@ pub(super) fn response(
     let mut objects = Vec::with_capacity(originals.len());
     for (index, (raw, original)) in converted.into_iter().zip(originals).enumerate() {
         let invalid = |error: String| format!("returned invalid object at index {index}: {error:.MESSAGE_MAX$}");
-        let mut object = decode(raw.get().as_bytes(), to).map_err(invalid)?;
+        let mut object = decode(raw.as_bytes(), to).map_err(invalid)?;
         check_identity(original, &object).map_err(|error| format!("returned invalid object: {error:.MESSAGE_MAX$}"))?;
         restore_metadata(original, &mut object)
             .map_err(|error| format!("returned invalid metadata: {error:.MESSAGE_MAX$}"))?;
@@ -70,22 +66,26 @@ pub(super) fn response(
     Ok(objects)
 }
 
-fn converted<'a>(protocol: &str, uid: &str, body: &'a [u8]) -> Result<Vec<&'a RawValue>, String> {
+fn converted<'a>(protocol: &str, uid: &str, body: &'a [u8]) -> Result<Vec<&'a str>, String> {
     let envelope = Envelope::parse(body)?;
     // Version v1beta1 never required the type and the uid.
     let strict = protocol == "v1";
     if strict {
         envelope.check_type("apiextensions.k8s.io/v1", "ConversionReview")?;
     }
-    let response = envelope.response.ok_or("no response provided")?;
-    let response: Response<'a> = serde_json::from_str(response.get()).map_err(|error| error.to_string())?;
+
+    let text = envelope.response.ok_or("no response provided")?;
+    let response: Response = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let [objects] = json::members(text.as_bytes(), ["convertedObjects"]).map_err(|error| error.to_string())?;
+    let objects = json::elements(objects).map_err(|error| error.to_string())?;
+
     let got = response.uid.unwrap_or_default();
     if strict && got != uid {
         return Err(format!("expected response.uid={uid:?}, got {got:?}"));
     }
     let outcome = response.result.unwrap_or_default();
     match (outcome.status.unwrap_or_default().as_str(), outcome.message.unwrap_or_default()) {
-        ("Success", _) => Ok(response.converted_objects.unwrap_or_default()),
+        ("Success", _) => Ok(objects),
         (status, message) if message.is_empty() => Err(format!("response.result.status was '{status}', not 'Success'")),
         (_, message) => Err(message),
     }

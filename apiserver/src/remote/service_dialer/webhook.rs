@@ -131,20 +131,24 @@ fn refusal(response: &Response<Bytes>) -> String {
 }
 
 /// The part that admission and conversion reviews have in common.
-#[derive(serde::Deserialize)]
-#[serde(rename_all = "camelCase")]
 pub(crate) struct Envelope<'a> {
     api_version: Option<String>,
     kind: Option<String>,
     /// The `response` member, not yet parsed.
-    #[serde(borrow)]
-    pub response: Option<&'a serde_json::value::RawValue>,
+    pub response: Option<&'a str>,
 }
 
 impl<'a> Envelope<'a> {
     /// Parses a webhook's response.
     pub(crate) fn parse(body: &'a [u8]) -> Result<Self, String> {
-        serde_json::from_slice(body).map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))
+        let malformed = |error| format!("couldn't get version/kind; json parse error: {error}");
+        let [api_version, kind, response] =
+            api::json::members(body, ["apiVersion", "kind", "response"]).map_err(malformed)?;
+        Ok(Self {
+            api_version: serde_json::from_str(api_version).map_err(malformed)?,
+            kind: serde_json::from_str(kind).map_err(malformed)?,
+            response: (response != "null").then_some(response),
+        })
     }
 
     /// Checks the type, as version 1 of the protocols requires.

@@ -9,6 +9,7 @@ use super::{
     VALIDATING,
     server::{Certificate, Server, configuration, widget, widgets},
 };
+use crate::guards::RESERVED;
 use crate::harness::{Answer, Fixture, SOON};
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
@@ -71,6 +72,17 @@ async fn selectors_of_lists_and_watches_see_converted_objects() {
         assert_eq!(object["spec"], json!({ "host": "near", "port": port }));
     }
     assert_eq!(names(&api.get(V1).await.expect(200)), ["b"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_converted_object_may_hold_the_reserved_key() {
+    let (api, _server) = start().await;
+    let script = json!({ "object": { "unknown": { RESERVED: "1" } } });
+    let mut odd = widget("odd", "near");
+    odd["metadata"]["annotations"] = json!({ "convert": script.to_string() });
+
+    api.post(V2, &odd).await.expect(201);
+    assert_eq!(api.get(&format!("{V1}/odd")).await.expect(200)["spec"]["address"], "near:80");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -122,7 +122,7 @@ async fn serve(state: Arc<State>, request: Request<Incoming>) -> Result<Response
     let object =
         [&request["object"], &request["oldObject"], &request["objects"][0]].into_iter().find(|one| !one.is_null());
     let script = object.and_then(|object| object["metadata"]["annotations"][&path].as_str());
-    let mut script: Value = serde_json::from_str(script.unwrap_or("{}")).unwrap();
+    let mut script = apimachinery::codec::json::to_value(script.unwrap_or("{}").as_bytes()).unwrap();
     if path == "deny" {
         script = json!({ "response": { "allowed": false, "status": { "message": "never" } } });
     }

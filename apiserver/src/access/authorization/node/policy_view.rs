@@ -3,7 +3,7 @@
 //! It has names, labels, ports and addresses. Annotations, environment variables, commands, images and volumes stay hidden.
 
 use serde::{Deserialize, Serialize};
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 
 /// A value that is passed on as it is.
 type Whole = Option<Box<RawValue>>;
@@ -63,6 +63,6 @@ struct Status {
     pod_ips: Whole,
 }
 
-pub(super) fn narrow(object: &[u8]) -> serde_json::Result<Box<RawValue>> {
-    to_raw_value(&serde_json::from_slice::<Object>(object)?)
+pub(super) fn narrow(object: &[u8]) -> serde_json::Result<String> {
+    serde_json::to_string(&serde_json::from_slice::<Object>(object)?)
 }

@@ -6,7 +6,6 @@
 
 use apimachinery::node_network::agent_addresses;
 use serde::{Deserialize, Serialize};
-use serde_json::value::{RawValue, to_raw_value};
 
 /// All that is shown of another Node.
 #[derive(Deserialize, Serialize)]
@@ -84,7 +83,11 @@ impl Peer {
 }
 
 /// Narrows a Node, unless it is the agent's own.
-pub(super) fn narrow(node: &[u8], own: &str) -> serde_json::Result<Box<RawValue>> {
+pub(super) fn narrow(node: &[u8], own: &str) -> serde_json::Result<String> {
     let peer = Peer::of(node)?;
-    if peer.metadata.name == own { serde_json::from_slice(node) } else { to_raw_value(&peer) }
+    if peer.metadata.name == own {
+        Ok(String::from_utf8_lossy(node).into_owned())
+    } else {
+        serde_json::to_string(&peer)
+    }
 }

@@ -2,11 +2,9 @@
 //!
 //! An agent names a view in the header `Kontiki-View`. That is no credential: the views are open to every node.
 
-use api::status::Status;
+use api::{json, status::Status};
 use axum::response::Response;
 use http::{HeaderMap, header};
-use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
 
 use super::{policy_view, routes_view};
 use crate::{
@@ -49,25 +47,17 @@ fn narrowed(request: &Authorized) -> Narrowed {
 /// Narrows a list to the view of this agent.
 pub(crate) async fn list(response: Response, request: &Authorized) -> Result<Response> {
     let (mut parts, body) = response.into_parts();
-    let json = axum::body::to_bytes(body, usize::MAX).await.map_err(Status::internal)?;
-    let shown = narrow_list(&json, &narrowed(request)).map_err(Status::internal)?;
+    let whole = axum::body::to_bytes(body, usize::MAX).await.map_err(Status::internal)?;
+    let shown = narrow_list(&whole, &narrowed(request)).map_err(Status::internal)?;
     parts.headers.remove(header::CONTENT_LENGTH);
     Ok(Response::from_parts(parts, shown.into()))
 }
 
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct List {
-    kind: String,
-    api_version: String,
-    metadata: Box<RawValue>,
-    items: Vec<Box<RawValue>>,
-}
+fn narrow_list(list: &[u8], narrowed: &Narrowed) -> serde_json::Result<String> {
+    let [kind, api_version, metadata, items] = json::members(list, ["kind", "apiVersion", "metadata", "items"])?;
+    let narrow = |object: &str| (narrowed.narrow)(object.as_bytes(), &narrowed.own);
+    let shown: Vec<String> = json::elements(items)?.into_iter().map(narrow).collect::<serde_json::Result<_>>()?;
 
-fn narrow_list(json: &[u8], narrowed: &Narrowed) -> serde_json::Result<Vec<u8>> {
-    let mut list: List = serde_json::from_slice(json)?;
-    for object in &mut list.items {
-        *object = (narrowed.narrow)(object.get().as_bytes(), &narrowed.own)?;
-    }
-    serde_json::to_vec(&list)
+    let items = shown.join(",");
+    Ok(format!(r#"{{"kind":{kind},"apiVersion":{api_version},"metadata":{metadata},"items":[{items}]}}"#))
 }
