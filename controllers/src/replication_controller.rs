@@ -1,12 +1,13 @@
 //! ReplicationController: a [`crate::replica_set`] whose selector is a plain map of labels.
 
+use apimachinery::codec::json;
 use apimachinery::view::core::v1::ReplicationController;
 use apimachinery::view::{self, Unstructured, View as _};
 use k8s_openapi::api::apps::v1::ReplicaSet;
-use serde_json::{Value, json};
+use serde_json::json;
 
+use crate::framework::caches::Cached;
 use crate::framework::caches::resources::{PODS, REPLICATION_CONTROLLERS};
-use crate::framework::caches::{Cached, decode};
 use crate::framework::{Controller, Watch, itself};
 use crate::replica_set::{Kind, gather, of_pod};
 
@@ -25,12 +26,12 @@ pub static CONTROLLER: Controller = Controller {
 static KIND: Kind = Kind { api_version: "v1", name: "ReplicationController", resource: REPLICATION_CONTROLLERS, read };
 
 fn read(entry: &Cached) -> Option<ReplicaSet> {
-    let mut object: Value = decode(&REPLICATION_CONTROLLERS, entry)?;
+    let mut object = json::to_value(&entry.object.json_without_managed_fields()).ok()?;
     let labels = ReplicationController::of(&object).spec().selector().as_json()?.clone();
     view::apps::v1::ReplicaSet::edit(&mut object).spec().selector().set_json(json!({"matchLabels": labels}));
     Unstructured::edit(&mut object).api_version().set("apps/v1");
     Unstructured::edit(&mut object).kind().set("ReplicaSet");
-    serde_json::from_str(&object.to_string()).ok()
+    client::readable::decode_as("v1", KIND.name, object.to_string().as_bytes()).ok()
 }
 
 #[cfg(test)]

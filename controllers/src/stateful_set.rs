@@ -27,6 +27,7 @@ use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_
 use crate::meta::{self, key};
 use crate::pod_digest::Phase;
 use crate::replica_set::available_in;
+use crate::shared::controller_revision;
 use crate::shared::pod_control::{PodView, views};
 
 mod claims;
@@ -198,7 +199,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         controller.is_none_or(|owner| owner == uid) || revision.object.header().name.starts_with(&prefix)
     });
     let revisions: Vec<ControllerRevision> =
-        revisions.filter_map(|entry| decode(&CONTROLLER_REVISIONS, &entry)).collect();
+        revisions.filter_map(|entry| controller_revision::decode(&entry)).collect();
     let mut claims = Vec::new();
     if stateful_set.spec.volume_claim_templates.as_ref().is_some_and(|templates| !templates.is_empty()) {
         let all = caches.of(&PERSISTENT_VOLUME_CLAIMS).in_namespace(namespace).into_iter();

@@ -8,8 +8,8 @@ use serde_json::json;
 use super::facts::Facts;
 use super::pods::REVISION_HASH;
 use super::{View, owner};
+use crate::framework::caches::Cached;
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, DAEMON_SETS};
-use crate::framework::caches::{Cached, decode};
 use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Act, Action, Pace, Plan};
 use crate::meta;
@@ -26,7 +26,7 @@ pub struct Revision<'a> {
 impl<'a> Revision<'a> {
     /// The revision of a cache entry.
     pub(super) fn of(entry: &'a Cached) -> Option<Self> {
-        Some(Self { object: &entry.object, typed: decode(&CONTROLLER_REVISIONS, entry)? })
+        Some(Self { object: &entry.object, typed: controller_revision::decode(entry)? })
     }
 
     fn number(&self) -> i64 {

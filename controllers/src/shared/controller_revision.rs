@@ -1,5 +1,6 @@
 //! ControllerRevisions: the template history of StatefulSets and DaemonSets.
 
+use apimachinery::codec::json;
 use apimachinery::view::View as _;
 use apimachinery::view::apps::v1::StatefulSet;
 use k8s_openapi::api::apps::v1::ControllerRevision;
@@ -9,6 +10,8 @@ use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
 use serde::Deserialize;
 use serde_json::json;
 
+use crate::framework::caches::resources::CONTROLLER_REVISIONS;
+use crate::framework::caches::{self, Cached};
 use crate::framework::plan::merge_diff::json as to_json;
 use crate::meta;
 
@@ -20,6 +23,16 @@ pub(crate) fn normal(mut template: PodTemplateSpec) -> PodTemplateSpec {
     }
     template.metadata = template.metadata.filter(|metadata| *metadata != ObjectMeta::default());
     template
+}
+
+/// A cached revision, with its data exactly as it was written.
+///
+/// Decoding repairs free-form JSON. A repaired template would differ from its set's, which would then create revisions without end.
+pub(crate) fn decode(entry: &Cached) -> Option<ControllerRevision> {
+    let revision = caches::decode(&CONTROLLER_REVISIONS, entry)?;
+    let [data] = json::members(entry.object.json(), ["data"]).ok()?;
+    let data = json::to_value(data.as_bytes()).ok()?;
+    Some(ControllerRevision { data: RawExtension(data), ..revision })
 }
 
 /// The template that a revision holds.

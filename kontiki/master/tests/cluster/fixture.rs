@@ -40,7 +40,7 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 
 pub(crate) struct Fixture {
-    client: kube::Client,
+    pub(crate) client: kube::Client,
     pub(crate) server: ApiServer,
     /// What feeds the caches of controllers and scheduler.
     pub(crate) source: Arc<dyn Source>,

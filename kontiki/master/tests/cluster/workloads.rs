@@ -1,4 +1,4 @@
-//! Jobs, DaemonSets and CronJobs run and converge.
+//! Jobs, CronJobs and sets of pods run and converge.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -149,4 +149,33 @@ async fn a_cron_job_begins_one_job_for_a_time() {
     assert!(of_one.contains(&&json!(1)), "{of_one:?}");
     cluster.delete(&format!("{CRON_JOBS}/tick")).await;
     cluster.none_left(JOBS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_template_with_the_key_that_serde_json_reserves_gets_one_revision_and_its_pod() {
+    const ATTRIBUTES: &str = r#""volumeAttributes":{"$serde_json::private::RawValue":"x"}"#;
+    let cluster = Fixture::start(NODE_GRACE_LONG, &["n1"]).await;
+    let attributes = json!({"$serde_json::private::RawValue": "x"});
+    let volume = json!({"name": "v", "csi": {"driver": "example.com", "volumeAttributes": attributes}});
+    let pod = json!({"containers": [{"name": "c", "image": "image:1"}], "volumes": [volume]});
+
+    for (name, path, selector) in [
+        ("stateful", "/apis/apps/v1/namespaces/default/statefulsets", json!({"matchLabels": {"app": "stateful"}})),
+        ("daemon", DAEMON_SETS, json!({"matchLabels": {"app": "daemon"}})),
+        ("replicated", "/api/v1/namespaces/default/replicationcontrollers", json!({"app": "replicated"})),
+    ] {
+        let template = json!({"metadata": {"labels": {"app": name}}, "spec": pod});
+        let spec = json!({"selector": selector, "template": template});
+        cluster.post(path, &json!({"metadata": {"name": name}, "spec": spec})).await;
+    }
+
+    eventually(SOON, async || {
+        let unrepaired = client::readable::Unrepaired::default();
+        let request = http::Request::get(PODS).extension(unrepaired).body(Vec::new()).unwrap();
+        let listed = cluster.client.request_text(request).await.unwrap();
+        if listed.matches(ATTRIBUTES).count() == 3 { Ok(()) } else { Err(listed) }
+    })
+    .await;
+    let revisions = cluster.get("/apis/apps/v1/namespaces/default/controllerrevisions").await;
+    assert_eq!(revisions["items"].as_array().unwrap().len(), 2);
 }
