@@ -1,10 +1,12 @@
 //! Turns the bytes of a YAML or JSON file into objects. Errors never quote the file, which may hold Secrets.
 
+use apimachinery::codec::json;
 use apimachinery::codec::yaml::{
     self,
     file::{self, Document, FileError},
 };
 use apimachinery::view::{self, Unstructured, View as _};
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 /// `"true"` or `"false"`: whether the object is deleted when it is removed from the files.
@@ -75,22 +77,25 @@ fn objects(text: &str) -> Result<Vec<Object>, Error> {
     if !text.trim_start().starts_with('{') {
         return of_yaml(text);
     }
-    let (mut stream, mut values) = (serde_json::Deserializer::from_str(text).into_iter::<Value>(), Vec::new());
+
+    let mut stream = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
+    let mut documents = Vec::new();
     let (mut line, mut counted) = (1, 0);
     loop {
         let start = text.len() - text[stream.byte_offset()..].trim_start().len();
         line += text[counted..start].matches('\n').count();
         counted = start;
         match stream.next() {
-            Some(Ok(value)) => values.push((line, value)),
+            Some(Ok(_)) => documents.push((line, &text[start..stream.byte_offset()])),
             // YAML can begin with a brace too.
             Some(Err(error)) => return of_yaml(text).map_err(|_| (error.line(), error.to_string())),
             None => break,
         }
     }
+
     let mut objects = Vec::new();
-    for (line, value) in values {
-        add(&mut objects, line, value).map_err(|message| (line, message))?;
+    for (line, document) in documents {
+        add_document(&mut objects, line, document.as_bytes())?;
     }
     Ok(objects)
 }
@@ -104,8 +109,7 @@ fn of_yaml(text: &str) -> Result<Vec<Object>, Error> {
         if expanded > EXPANDED_BYTES_MAX {
             return Err((line, "the file expands to more than 32 MiB: use fewer aliases".to_owned()));
         }
-        let value = serde_json::from_slice(&json).map_err(|error| (line, error.to_string()))?;
-        add(&mut objects, line, value).map_err(|message| (line, message))?;
+        add_document(&mut objects, line, &json)?;
     }
     Ok(objects)
 }
@@ -116,6 +120,13 @@ fn syntax_error(document: &Document, content_line: usize) -> Error {
         Err(error) => (error.line.unwrap_or(content_line), error.message),
         Ok(_) => (content_line, "this is not valid YAML".to_owned()),
     }
+}
+
+/// Adds the objects of a well-formed JSON document, which is read as the API would read it.
+fn add_document(objects: &mut Vec<Object>, line: usize, document: &[u8]) -> Result<(), Error> {
+    let beyond_limits = |_| (line, "this is nested too deeply, or has a number beyond the range of a float".to_owned());
+    let value = json::to_exact_value(document, json::VALUE_DEPTH).map_err(beyond_limits)?;
+    add(objects, line, value).map_err(|message| (line, message))
 }
 
 /// Adds an object, or the items of a list.
@@ -135,9 +146,12 @@ fn add(objects: &mut Vec<Object>, line: usize, mut value: Value) -> Result<(), S
     if let Some(item_kind) = kind.strip_suffix("List")
         && let Some(items) = value.get_mut("items")
     {
-        let items: Option<Vec<Value>> =
-            serde_json::from_value(items.take()).map_err(|_| "items must be a list".to_owned())?;
-        for mut item in items.into_iter().flatten() {
+        let items = match items.take() {
+            Value::Array(items) => items,
+            Value::Null => Vec::new(),
+            _ => return Err("items must be a list".to_owned()),
+        };
+        for mut item in items {
             if let Some(fields) = item.as_object_mut().filter(|_| !item_kind.is_empty()) {
                 fields.entry("apiVersion").or_insert_with(|| api_version.as_str().into());
                 fields.entry("kind").or_insert_with(|| item_kind.into());

@@ -15,6 +15,16 @@ fn error(bytes: &[u8]) -> (usize, String) {
 }
 
 #[test]
+fn the_key_that_serde_json_reserves_is_an_ordinary_one() {
+    let object =
+        r#"{"apiVersion":"a/v1","kind":"A","metadata":{"name":"a"},"spec":{"$serde_json::private::RawValue":"1"}}"#;
+    let list = format!(r#"{{"apiVersion": "v1", "kind": "List", "items": [{object}]}}"#);
+    for file in [object, &list, &format!("# YAML\n{object}")] {
+        assert_eq!(json(file.as_bytes()), [object]);
+    }
+}
+
+#[test]
 fn files_as_people_save_them_give_the_same_objects() {
     let expected = json(TWO.as_bytes());
     assert!(expected.len() == 2 && expected[0].contains(r#""grüße\n--- kept\n""#), "{expected:?}");

@@ -88,7 +88,7 @@ impl Reader<'_> {
             let (version, kind) = (&object.api_version, &object.kind);
             return Err(format!("{kind} of {version} is no Pod of v1: put it into a master's manifests directory"));
         }
-        let mut pod: Value = serde_json::from_slice(&object.json).map_err(|error| error.to_string())?;
+        let mut pod = apimachinery::codec::json::to_value(&object.json).map_err(|error| error.to_string())?;
         if let Some(field) = api_reference(view::Pod::of(&pod)) {
             return Err(format!(
                 "a static pod runs without the API, so it cannot have {field}: use hostPath volumes and plain values, or a DaemonSet"
@@ -206,6 +206,13 @@ mod tests {
         let (pods, problems) = read(&[("web.yaml", WEB), ("z.yaml", WEB)], &first).await;
         assert!(pods == first && problems.contains("z.yaml: the pod web-w1 is in web.yaml already"), "{problems}");
         assert!(read(&[], &first).await.0.is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_pod_may_hold_the_key_that_serde_json_reserves() {
+        let volume = "{name: a, flexVolume: {driver: a/b, options: {'$serde_json::private::RawValue': x}}}";
+        let (pods, problems) = read(&[("web.yaml", &format!("{WEB}  volumes: [{volume}]\n"))], &Pods::new()).await;
+        assert_eq!((pods.len(), problems.as_str()), (1, ""));
     }
 
     #[tokio::test]
