@@ -93,7 +93,7 @@ impl Captured {
         scan.pass().and_then(|()| scan.end()).ok()?;
 
         let reduced = if omits_managed_fields { without_managed_fields(&text) } else { None };
-        Some(reduced.unwrap_or_else(|| without_spaces(&text)))
+        reduced.or_else(|| on_one_line(&text))
     }
 
     /// The body as one JSON string.
@@ -109,16 +109,19 @@ fn from_protobuf(bytes: &[u8]) -> Option<Vec<u8>> {
     Some(json::encode(&protobuf::decode(bytes).ok()?))
 }
 
-/// `json` is valid.
-fn without_spaces(json: &str) -> String {
-    let (mut in_string, mut is_escaped) = (false, false);
-    let mut text = json.to_owned();
-    text.retain(|character| {
-        in_string ^= character == '"' && !is_escaped;
-        is_escaped = character == '\\' && !is_escaped;
-        in_string || !character.is_ascii_whitespace()
-    });
-    text
+/// Writes well-formed JSON without white space. Half a surrogate pair becomes U+FFFD, because it would stop jq at this event.
+fn on_one_line(text: &str) -> Option<String> {
+    let mut scan = Scanner::new(text);
+    let mut line = Vec::with_capacity(text.len());
+    while let Ok(byte) = scan.peek() {
+        if byte == b'"' {
+            json::write_string(&mut line, &scan.string().ok()?);
+        } else {
+            line.push(byte);
+            scan.advance();
+        }
+    }
+    String::from_utf8(line).ok()
 }
 
 /// Of an object, a list or a Table. `None` if there is nothing to remove.
@@ -151,6 +154,7 @@ mod tests {
             (r#"{"items": [{"metadata": {"managedFields": []}}]}"#, false, Some(r#"{"items":[{"metadata":{}}]}"#)),
             (deep.as_str(), false, Some(deep.as_str())),
             ("{}\n{\"kind\":\"Event\"}", false, None),
+            (r#"["\ud800", "\ud83d\ude00"]"#, false, Some("[\"\u{fffd}\",\"😀\"]")),
             ("1 2", false, None),
             ("k8s\0garbage", false, None),
         ] {
