@@ -27,7 +27,7 @@ PARTS :=
 # A plain `cargo build` leaves the dashboard out if it cannot be built. Here that is an error.
 export KONTIKI_REQUIRE_UI := 1
 TOOLS := $(filter-out %.md %.mk $(patsubst %/,%,$(wildcard tools/*/)),$(wildcard tools/* tools/*/*))
-PYTHON_TOOLS := $(addprefix tools/,docs list-interface record-api record-demo test/affected test/cpu-time test/gate-report)
+PYTHON_TOOLS := $(addprefix tools/,docs list-interface record-demo test/affected test/cpu-time test/gate-report)
 # These two are older than the checks of Python.
 UNCHECKED_TOOLS := tools/record-scheduler tools/volume-scenarios
 SCRIPTS := $(filter-out $(PYTHON_TOOLS) $(UNCHECKED_TOOLS),$(TOOLS)) \

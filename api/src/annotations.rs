@@ -22,7 +22,6 @@ pub const CHECKED_MAX: usize = 32;
 
 /// Where a key is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Place<'a> {
     /// Among the annotations of an object of this kind, or of a template for one.
     Annotations(&'a str),

@@ -28,7 +28,6 @@ pub use apimachinery::{
     cron, env, env as surroundings, int_or_string, names, node_network, object, pod_resources, quantity, schema,
     selector, size, stored, structural, time, validation, value, value as node, view,
 };
-#[doc(hidden)]
 pub use apimachinery::{back_off, facts, node_loss};
 pub use groups::{
     admissionregistration, apiextensions, apiregistration, apps, authentication, authorization, autoscaling, batch,

@@ -17,7 +17,6 @@ impl Default for BackOff {
     }
 }
 
-#[doc(hidden)]
 impl BackOff {
     /// A back-off with these bounds in milliseconds.
     pub const fn millis(first: u64, most: u64) -> Self {

@@ -4,7 +4,6 @@
 //! envelope), [`view`] (its fields, by type), [`codec`] (its wire formats), [`stored`] (its storage format). Everything is synchronous and does no I/O.
 //! The rules of each kind are in the `api` crate, so that changing one rebuilds no client of the API.
 
-#[doc(hidden)]
 pub mod back_off;
 pub mod cidr;
 pub mod clock;
@@ -13,7 +12,6 @@ pub mod collect;
 pub mod cron;
 pub mod duration;
 pub mod env;
-#[doc(hidden)]
 pub mod facts;
 pub mod fence;
 pub mod heartbeat;
@@ -21,7 +19,6 @@ pub mod int_or_string;
 pub mod meta;
 mod model;
 pub mod names;
-#[doc(hidden)]
 pub mod node_loss;
 pub mod node_network;
 pub mod object;

@@ -15,7 +15,6 @@ pub const SAFE_BYTES: usize = 2 * OBJECTS_MAX;
 
 /// What was counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Size {
     /// Scalars, lists and objects.
     pub values: usize,

@@ -75,7 +75,6 @@ pub struct OwnerReference {
 
 /// A value that can be read without the rest of its object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Part {
     /// `metadata.annotations`.
     Annotations,

@@ -2,7 +2,6 @@
 //! and nodes with a real agent's connections.
 
 pub mod claims;
-#[doc(hidden)]
 pub mod connected;
 pub mod control_plane;
 mod failover;

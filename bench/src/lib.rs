@@ -24,7 +24,6 @@ pub mod running;
 pub mod server;
 pub mod soak;
 pub mod table;
-#[doc(hidden)]
 pub mod test_clusters;
 pub mod turns;
 pub mod watchers;

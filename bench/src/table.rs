@@ -33,7 +33,6 @@ pub fn median(mut runs: Vec<Run>) -> Option<Run> {
 }
 
 /// Prints a line of a benchmark's results.
-#[doc(hidden)]
 #[allow(clippy::print_stdout, reason = "the results are the program's output")]
 pub fn say(line: &str) {
     println!("{line}");

@@ -8,7 +8,6 @@ use crate::{Arena, Context, Environment, Error, Map, Program, Schema, Shape, Typ
 
 /// The value of a device's attribute.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Attribute {
     /// An `int`.
     Int(i64),

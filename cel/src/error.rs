@@ -20,7 +20,6 @@ impl std::error::Error for CompileError {}
 
 /// The class of an [`Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ErrorKind {
     /// An ordinary error, which `||`, `&&`, `all` and `exists` may absorb.
     Value,

@@ -29,7 +29,6 @@ pub(crate) type Prepare = fn(&str) -> Result<Prepared, String>;
 
 /// What the cost estimate knows about an argument.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Operand {
     /// The static type.
     pub ty: Type,

@@ -12,7 +12,6 @@ const TEXT_BYTES_MAX: usize = 1024;
 
 /// The static type of an expression. It prints as in cel-go's messages: `list(string)`.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Type {
     /// Known only at run time.
     Dyn,

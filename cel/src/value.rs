@@ -32,7 +32,6 @@ pub(crate) fn no_such_key<'a>(cx: &Context<'a, '_>, key: Value<'a>) -> Error {
 
 /// A value.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Value<'a> {
     /// `null`.
     Null,

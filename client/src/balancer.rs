@@ -61,7 +61,6 @@ pub enum Error {
 /// A request with this extension moves a large file. Such requests have a connection of their own, so that on a slow link no
 /// heartbeat or watch waits behind them.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Bulk;
 
 /// Sends each request to a ready master. Cheap to clone; clones share connections.

@@ -5,7 +5,6 @@ use std::str::FromStr;
 
 /// A built-in component that users may replace with their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Component {
     /// Addresses for Services of type LoadBalancer.
     LoadBalancer,

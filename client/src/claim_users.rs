@@ -19,7 +19,6 @@ pub const WORKLOADS: [Resource; 3] = [
 
 /// A pod that uses a claim, or one that a workload would create.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct User {
     /// The object's kind and name.
     pub name: String,

@@ -10,7 +10,6 @@ pub type Labels<'a> = [(&'a str, &'a str)];
 
 /// The type of a metric.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Kind {
     /// It only grows.
     Counter,

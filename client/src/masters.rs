@@ -48,7 +48,6 @@ mod timeouts;
 
 pub use beats::Beats;
 pub use edition::EDITION;
-#[doc(hidden)]
 pub use loss::LostMaster;
 pub use sighting::Sighting;
 use timeouts::Timeouts;
@@ -215,7 +214,6 @@ impl Masters {
 
     /// For a simulated node, which shares its thread with a thousand others: from now on it reads beats and probes once a second,
     /// and its timeouts are seconds. The masters send it the same beats.
-    #[doc(hidden)]
     pub fn be_lenient(&self) {
         self.shared.is_lenient.store(true, Ordering::Relaxed);
     }

@@ -38,7 +38,6 @@ pub fn is_host_network(pod: &Pod) -> bool {
 }
 
 /// The ports that a pod opens on its node: those of its containers and sidecars that have a `hostPort`.
-#[doc(hidden)]
 pub fn host_ports(spec: &PodSpec) -> impl Iterator<Item = &ContainerPort> {
     let sidecars = spec.init_containers.iter().flatten().filter(|container| is_sidecar(container));
     let ports = spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten());
@@ -46,7 +45,6 @@ pub fn host_ports(spec: &PodSpec) -> impl Iterator<Item = &ContainerPort> {
 }
 
 /// Whether the pod has ended for good.
-#[doc(hidden)]
 pub fn is_terminal(pod: &Pod) -> bool {
     pod.status.as_ref().and_then(|status| status.phase.as_deref()).is_some_and(apimachinery::facts::pod::is_terminal)
 }

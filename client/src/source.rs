@@ -167,7 +167,6 @@ impl HttpSource {
     }
 
     /// For a simulated node on Kontiki: makes the same requests, but decodes no objects. Its only events are empty lists.
-    #[doc(hidden)]
     #[must_use]
     pub fn discarding(self) -> Self {
         Self { discards: true, ..self }

@@ -100,7 +100,6 @@ impl Shape {
 
 /// A PersistentVolumeClaim.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Claim {
     /// Its namespace and name.
     pub key: Key,
@@ -234,7 +233,6 @@ impl CsiVolume {
 
 /// A PersistentVolume. A cloud disk is described as its CSI driver sees it.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct Volume {
     /// Its name.
     pub name: String,
@@ -335,7 +333,6 @@ pub fn claim_name(pod: &str, volume: &core::Volume) -> Option<String> {
 }
 
 /// The name of a claim's class; empty if it has none.
-#[doc(hidden)]
 pub fn class_of_claim(claim: &PersistentVolumeClaim) -> &str {
     let field = claim.spec.as_ref().and_then(|spec| spec.storage_class_name.as_deref());
     storage_class(field, |key| annotation(&claim.metadata, key)).unwrap_or_default()

@@ -2,5 +2,4 @@
 
 /// The extension of a request whose response is not decoded whole, and so needs no repair.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Unrepaired;

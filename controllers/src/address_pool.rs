@@ -12,7 +12,6 @@ const UNUSABLE: [&str; 8] =
 
 /// What an operator may choose.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Options {
     /// The addresses to give out. If it is empty, the nodes' addresses are used.
     pub pool: Pool,

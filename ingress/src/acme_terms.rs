@@ -24,7 +24,6 @@ const CERT_MANAGER: [&str; 3] = ["cert-manager.io/cluster-issuer", "cert-manager
 
 /// A certificate that an object names. Nothing in it has been checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Wish {
     /// The namespace of its Secret.
     pub namespace: String,

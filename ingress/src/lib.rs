@@ -4,7 +4,6 @@
 //! [`table_watch`]. **The proxy knows only the route table, never an Ingress or a route object.**
 
 mod acme_terms;
-#[doc(hidden)]
 pub mod address_range;
 mod compat;
 mod key_pair;

@@ -68,7 +68,6 @@ use crate::route_table::{ADMIN_PORT, Credentials, Table};
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How a proxy runs. Start from [`Options::default`] and change fields: later releases add more.
-#[non_exhaustive]
 pub struct Options {
     /// The address to listen on. `None` is all addresses, IPv4 and IPv6.
     pub address: Option<IpAddr>,

@@ -38,9 +38,7 @@ pub use base::options::{
     PodValidator, SecurityOptions, ServiceOptions,
 };
 pub use devices::DEVICES_UNAVAILABLE;
-#[doc(hidden)]
 pub use node::image_gc::prune::prune_images;
-#[doc(hidden)]
 pub use node::status::STARTING;
 pub use node::status::plugins::NETWORK_PLUGIN_NOT_READY;
 pub use node_agent_network::cni::remove_names as remove_cni_names;

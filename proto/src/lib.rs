@@ -43,7 +43,6 @@ pub mod healthpb {
 
 /// The messages between the agent and its plugins, with only the fields that it uses. The numbers and types are those of Kubernetes and
 /// CSI, and the names are ours. They gain fields as the agent needs them, so they are no part of the released API.
-#[doc(hidden)]
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
 pub mod kubelet {
     pub mod csi {

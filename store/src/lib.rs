@@ -38,7 +38,6 @@ mod member;
 mod membership;
 mod metrics;
 mod mvcc;
-#[doc(hidden)]
 pub mod polls;
 mod raft;
 pub mod restore;

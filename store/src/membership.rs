@@ -53,7 +53,6 @@ pub struct Member {
 
 /// How a member joins.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct JoinOptions {
     /// The silent member whose place it takes once it has caught up.
     pub replaces: Option<u64>,

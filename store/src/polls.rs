@@ -15,7 +15,6 @@ pub(crate) fn synchronize() {
 }
 
 /// Sleeps until a poll with this period is due.
-#[doc(hidden)]
 pub fn wait(period: Duration) -> Sleep {
     sleep_until(due_after(Instant::now(), period))
 }

@@ -28,7 +28,6 @@ impl Release {
     /// The releases that have files of formats 10 to 20.
     pub const WITH_FORMATS_TO_20: &[Self] = Self::ALL.split_at(3).1;
     /// The releases that have files of format 21.
-    #[doc(hidden)]
     pub const WITH_FORMAT_21: &[Self] = Self::ALL.split_at(4).1;
 
     /// The feature level at which its new clusters begin.

@@ -24,13 +24,11 @@ use crate::condition::{Condition, Time};
 #[kube(printcolumn(name = "Expires", type_ = "string", json_path = ".status.expirationTime"))]
 #[kube(printcolumn(name = "Renewal", type_ = "string", json_path = ".status.renewalTime"))]
 #[kube(printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"))]
-#[non_exhaustive]
 pub struct AcmeCertificateSpec {}
 
 /// The state of the certificate and of its orders.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct AcmeCertificateStatus {
     /// Ready is False after an order has failed or was refused, even while an earlier certificate is valid.
     #[serde(default)]
@@ -63,7 +61,6 @@ pub struct AcmeCertificateStatus {
 
 /// An object that asks for a certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct RequesterReference {
     /// Ingress or Gateway.
     pub kind: String,
@@ -81,7 +78,6 @@ impl RequesterReference {
 /// A certificate that the CA has issued.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Issued {
     /// The hosts that it is valid for.
     #[schemars(with = "Vec<String>")]
@@ -100,7 +96,6 @@ pub struct Issued {
 /// An order that is open or has failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Attempt {
     /// A hash of the hosts, the CA's settings and the retry annotations. The attempt is disregarded once they change.
     pub input_hash: u32,
@@ -116,7 +111,6 @@ pub struct Attempt {
 /// An order that was made at the CA.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Order {
     /// When it began.
     pub time: Time,

@@ -10,7 +10,6 @@ const BLOCKED: &str = "waiting for ";
 
 /// The state of an unfinished task, with a detail for users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Activity<'a> {
     /// The node does this, such as "uploading".
     Working(&'a str),

@@ -23,7 +23,6 @@ pub const LISTED_MAX: usize = 100;
 #[kube(printcolumn(name = "Last Success", type_ = "date", json_path = ".status.lastSuccessTime"))]
 #[kube(printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"))]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct BackupRehearsalSpec {
     /// The time from the end of one run to the next, such as 7d, or "off". By default, there is only one run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -42,7 +41,6 @@ pub struct BackupRehearsalSpec {
 /// How the rehearsals have gone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct BackupRehearsalStatus {
     /// Ready is False from the first backup that cannot be restored until a whole run has succeeded.
     #[serde(default)]
@@ -58,7 +56,6 @@ pub struct BackupRehearsalStatus {
 /// One pass through the claims.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Run {
     /// The generation of the object for which it began.
     pub generation: i64,
@@ -88,7 +85,6 @@ pub struct Run {
 /// The restore of one claim's newest backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Trial {
     /// NAMESPACE/NAME of the claim.
     pub claim: String,

@@ -37,13 +37,11 @@ pub const UPGRADED: &str = "Upgraded";
     json_path = ".status.conditions[?(@.type==\"Upgraded\")].reason"
 ))]
 #[kube(printcolumn(name = "Level", type_ = "integer", json_path = ".status.featureLevel"))]
-#[non_exhaustive]
 pub struct ClusterStatusSpec {}
 
 /// The state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ClusterState {
     /// BackedUp is False while the cluster's backups fail or are overdue. Upgraded is Unknown while an upgrade is open, and False
     /// once it has stopped. Ready is False if either is.

@@ -54,7 +54,6 @@ pub enum Status {
 /// One aspect of an object's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Condition {
     /// The aspect. Ready is True if all is well, Unknown while work is under way, and False after a failure.
     #[serde(rename = "type")]

@@ -33,7 +33,6 @@ const HASH_DIGITS: usize = 20;
 #[kube(printcolumn(name = "Status", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].message"))]
 #[kube(printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"))]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct HostClaimSpec {
     /// Host is the right to have rules for the host, and a certificate unless it is a wildcard. Certificate is the right to the
     /// certificate of a wildcard. DefaultBackend is the right to the default backend of all hosts.
@@ -49,7 +48,6 @@ pub struct HostClaimSpec {
 /// The right that is claimed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[expect(missing_docs, reason = "a comment on a variant would turn the schema's enum into a oneOf")]
-#[non_exhaustive]
 pub enum ClaimType {
     #[default]
     Host,
@@ -60,7 +58,6 @@ pub enum ClaimType {
 /// A namespace that claims the host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Claimant {
     /// The name of the namespace.
     #[schemars(regex(pattern = "^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$"))]
@@ -76,7 +73,6 @@ pub struct Claimant {
 /// What a claimant may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[expect(missing_docs, reason = "a comment on a variant would turn the schema's enum into a oneOf")]
-#[non_exhaustive]
 pub enum Role {
     Holder,
     Guest,
@@ -87,7 +83,6 @@ pub enum Role {
 /// Whether the claim counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct HostClaimStatus {
     /// Ready is False if the controller ignores the claim. A namespace that waits is no failure.
     #[serde(default)]
@@ -96,7 +91,6 @@ pub struct HostClaimStatus {
 
 /// What one claim is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Subject {
     /// The right.
     pub type_: ClaimType,

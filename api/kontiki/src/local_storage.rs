@@ -15,7 +15,6 @@ pub const DIRECTORY: &str = "directory";
 /// The class parameter and volume attribute that is "false" if large images get no wrapper, which shortens the pause of a backup.
 pub const WRAP: &str = "wrap";
 /// The class parameter and volume attribute that is "true" if the node writes zeros to an image's unwritten blocks before it mounts it.
-#[doc(hidden)]
 pub const PREFILL: &str = "prefill";
 /// The volume attribute that holds the ID of the pool in which the volume was provisioned.
 pub const POOL: &str = "pool";

@@ -31,7 +31,6 @@ use crate::snapshot::Snapshot;
     json_path = ".status.conditions[?(@.type==\"Ready\")].message"
 ))]
 #[kube(printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"))]
-#[non_exhaustive]
 pub struct NodeStorageSpec {
     /// The tasks, by a key of the form OWNER.DIGEST.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "known_tasks")]
@@ -51,7 +50,6 @@ fn known_tasks<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<St
 /// The state of the node's local storage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NodeStorageStatus {
     /// Ready is False while the node cannot use the directory of its local volumes. The other fields are then out of date.
     #[serde(default)]
@@ -97,7 +95,6 @@ pub struct NodeStorageStatus {
 /// How far a task has come. It stays beside the outcome once the task has succeeded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Progress {
     /// What the task does or waits for, as the rest of a sentence that begins with "Node NAME is".
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -129,7 +126,6 @@ pub struct Outcome {
 /// One piece of work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Task {
     /// Copy a volume or a snapshot of the pool, as it is at one moment.
     Copy(CopyTask),
@@ -178,7 +174,6 @@ impl Task {
 /// What to copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct CopyTask {
     /// The handle to read.
     pub from: String,
@@ -194,7 +189,6 @@ pub struct CopyTask {
 /// What to back up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct BackupTask {
     /// The volume.
     pub handle: String,
@@ -227,7 +221,6 @@ pub struct BackupTask {
 /// What to restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct RestoreTask {
     /// Where the backup is.
     pub repository: Repository,
@@ -246,7 +239,6 @@ pub struct RestoreTask {
 /// One namespace, as distinct from earlier ones with the same name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Owner {
     /// Its UID.
     pub uid: String,
@@ -268,7 +260,6 @@ impl Snapshot {
 /// Which directory to provide.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ProvideTask {
     /// The directory.
     pub directory: SharedDirectory,
@@ -295,7 +286,6 @@ pub struct NewVolume {
 /// The directory of a shared volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct SharedDirectory {
     /// The file system.
     pub share: Share,
@@ -312,7 +302,6 @@ pub struct SharedDirectory {
 /// Names a Secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct SecretReference {
     /// Its namespace.
     pub namespace: String,

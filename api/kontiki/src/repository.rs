@@ -60,7 +60,6 @@ pub struct Access {
 /// What a node needs for one task on a repository. Masters of 0.2.0 give only an [`Access`].
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Session {
     /// The repository's password.
     pub password: String,
@@ -78,7 +77,6 @@ pub struct Session {
 
 /// What the masters' `--backup-to` holds of volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Catalog {
     /// The repositories, by namespace and claim.
     pub items: Vec<Listed>,
@@ -86,7 +84,6 @@ pub struct Catalog {
 
 /// One repository of a [`Catalog`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Listed {
     /// Whose it is.
     pub repository: Repository,

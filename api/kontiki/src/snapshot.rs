@@ -21,7 +21,6 @@ const FILES: &str = "files";
 
 /// One of restic's snapshots, as `restic snapshots --json` prints it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Snapshot {
     /// Its whole ID. A snapshot's file does not hold it, since it is the file's name.
     #[serde(default)]

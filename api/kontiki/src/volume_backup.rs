@@ -70,7 +70,6 @@ pub fn parse_max_pause(text: &str) -> Result<u32, &'static str> {
 #[kube(printcolumn(name = "Last Backup", type_ = "date", json_path = ".status.lastBackupTime"))]
 #[kube(printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"))]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct VolumeBackupPolicySpec {
     /// The time from the end of one backup to the next, such as 30m, 6h or 1d, or "off". It is at least a minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -93,7 +92,6 @@ pub struct VolumeBackupPolicySpec {
 /// How the backups of the claim are going.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct VolumeBackupPolicyStatus {
     /// Ready is False while the backup that is due cannot be made, and from damage in the repository until a day after its repair.
     #[serde(default)]
@@ -112,7 +110,6 @@ pub struct VolumeBackupPolicyStatus {
 /// How far a backup has come.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct BackupProgress {
     /// The key of its task in the node's NodeStorage.
     pub task: String,
@@ -141,7 +138,6 @@ pub struct BackupProgress {
 #[kube(printcolumn(name = "Time", type_ = "string", json_path = ".status.time"))]
 #[kube(printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"))]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct VolumeBackupSpec {
     /// The name of a PersistentVolumeClaim in the same namespace.
     pub claim_name: String,
@@ -157,7 +153,6 @@ pub struct VolumeBackupSpec {
 /// The state of the backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct VolumeBackupStatus {
     /// Ready is True once the backup is saved, False while attempts fail, and Unknown while its repository may be damaged.
     #[serde(default)]

@@ -19,7 +19,6 @@ use crate::condition::{Condition, Time};
 #[kube(printcolumn(name = "Reason", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].reason"))]
 #[kube(printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"))]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct VolumeRestoreSpec {
     /// The namespace of the claims.
     pub namespace: String,
@@ -38,7 +37,6 @@ pub struct VolumeRestoreSpec {
 
 /// What is done with the claims.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum Mode {
     /// Bound claims get the data of a backup, and their former data is retained.
     #[default]
@@ -52,7 +50,6 @@ pub enum Mode {
 /// One claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct RestoredClaim {
     /// Its name, which is also that of the claim that was backed up.
     pub name: String,
@@ -68,7 +65,6 @@ pub struct RestoredClaim {
 /// How far it has come.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct VolumeRestoreStatus {
     /// Ready is True once all claims have their data, and False after a failure. Only Fill tries again.
     #[serde(default)]
@@ -102,7 +98,6 @@ pub struct VolumeRestoreStatus {
 /// The steps of a VolumeRestore. Those before Exchanging can be undone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[expect(missing_docs, reason = "a comment on a variant would turn the schema's enum into a oneOf")]
-#[non_exhaustive]
 pub enum Step {
     BackingUp,
     Stopping,
@@ -117,7 +112,6 @@ pub enum Step {
 /// The volume of one claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct RestoredVolume {
     /// The claim's name.
     pub claim: String,

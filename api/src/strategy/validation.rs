@@ -21,7 +21,6 @@ fn check_replicas(path: &str, new: &Object, old: Option<&Object>, errors: &mut E
 
 impl Kind {
     /// Everything wrong with the metadata of a subresource's body, such as a Scale, that is about an object of this kind.
-    #[doc(hidden)]
     pub fn validate_metadata(&self, body: &Object) -> Errors {
         let mut errors = Errors::new();
         metadata::check(self, body, &mut errors);

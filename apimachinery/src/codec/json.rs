@@ -18,7 +18,6 @@ pub(crate) use decode::{text, value_name};
 pub(crate) use encode::indented;
 pub use encode::{absent_is_omitted, omitted, push_int};
 pub use encode::{encode, encode_struct, pretty, write_node, write_object, write_string, write_struct};
-#[doc(hidden)]
 pub use parts::{append_member, elements, members, visit_members};
 pub(crate) use scalar::{check_quantity, check_year, format_duration, format_time, parse_duration, parse_time};
 pub use scan::{Scanner, compact};

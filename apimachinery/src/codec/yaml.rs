@@ -10,7 +10,6 @@ use std::{fmt, thread};
 use crate::codec::json;
 
 mod duplicates;
-#[doc(hidden)]
 pub mod file;
 
 /// The most JSON that a document may expand to. A ConfigMap of 1 MiB that consists of escapes needs 6 MiB.

@@ -51,7 +51,6 @@ impl Planted {
 
 /// More planted bugs. [`Planted`] is released and exhaustive, so new ones go here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Defect {
     /// A ReplicationController does not count the pods that have not started.
     IgnorePendingReplicas,

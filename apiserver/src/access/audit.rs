@@ -38,7 +38,6 @@ pub(crate) const ID_HEADER: &str = "audit-id";
 
 /// Whether requests wait for their events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum AuditMode {
     /// They do not.
     Batch,
@@ -50,7 +49,6 @@ pub enum AuditMode {
 
 /// What is recorded, and where.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct AuditOptions {
     /// A `Policy` of `audit.k8s.io/v1`; it is reloaded when it changes.
     pub policy_file: PathBuf,

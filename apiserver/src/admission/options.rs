@@ -19,7 +19,6 @@ const NEED_CONTROLLERS: [&str; 3] = ["ServiceAccount", "StorageObjectInUseProtec
 
 /// The settings of admission.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct AdmissionOptions {
     /// Whether the plugin DenyServiceExternalIPs runs.
     pub deny_service_external_ips: bool,

@@ -36,7 +36,6 @@ const CALM: f64 = 1.5;
 const CALM_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What is run.
-#[doc(hidden)]
 pub struct Options {
     /// The `kontiki` of the masters and the agent.
     pub program: PathBuf,
@@ -58,7 +57,6 @@ type Report<'a> = &'a mut dyn FnMut(&str, String);
 ///
 /// # Errors
 /// When a node was ever NotReady, or a step does not end.
-#[doc(hidden)]
 pub async fn run(options: &Options, report: Report<'_>) -> Result<()> {
     let program = fs::canonicalize(&options.program).context("build it first: make build")?;
     offline::close_network();

@@ -42,7 +42,6 @@ pub struct Schema {
 
 /// What a [`Schema`] declares.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Shape {
     /// Any JSON, read as it is: `dyn`.
     Dyn,

@@ -4,7 +4,6 @@ use std::{io, path::PathBuf};
 
 /// A failure of the test bed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// Generated objects name addresses, to which a server may then connect.
     #[error(

@@ -2,8 +2,6 @@
 //!
 //! Reading order: `case`, `generate`, `execute`, `compare`, `peer`. The README says how to run it, and what to do with a finding.
 
-#![doc(hidden)]
-
 mod case;
 mod catalog;
 mod compare;

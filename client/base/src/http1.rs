@@ -21,7 +21,6 @@ use tower::BoxError;
 
 /// How the names of headers are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum HeaderCase {
     /// Like `user-agent`.
     Lower,

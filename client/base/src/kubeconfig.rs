@@ -15,7 +15,6 @@ const MAY_BE_EMPTY: [&str; 4] = ["cluster", "context", "extension", "user"];
 /// Why a text is not a kubeconfig.
 #[derive(Debug, thiserror::Error)]
 #[error("{reason}")]
-#[non_exhaustive]
 pub struct Error {
     /// The line at which kube's parser gave up, if it is known.
     pub line: Option<u64>,

@@ -17,7 +17,6 @@ pub const DELETE: &str = "local.kontiki.io/delete";
 /// The state of a node's local storage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Report {
     /// The random ID of the directory that holds the volumes. A node that has lost its disk reports another one.
     pub pool: String,

@@ -17,7 +17,6 @@ const SETTLING: Duration = Duration::from_secs(3);
 const OUTAGE_MIN: Duration = Duration::from_secs(2);
 
 /// The finding that a master's open connections are of no more use. Only [`Masters::await_loss`] creates it.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct LostMaster(SocketAddr);
 
@@ -43,7 +42,6 @@ enum Verdict {
 
 impl Masters {
     /// The masters whose machines accepted the last connection. If such a master does not respond, it is only slow.
-    #[doc(hidden)]
     pub fn reachable(&self) -> Vec<SocketAddr> {
         let table = self.shared.table.lock();
         table.masters.iter().filter(|(_, master)| master.is_reachable).map(|(address, _)| *address).collect()
@@ -67,7 +65,6 @@ impl Masters {
     }
 
     /// The same for a master's address. The wait begins when `life` ends.
-    #[doc(hidden)]
     pub async fn await_loss(&self, address: SocketAddr, mut life: CancellationToken) -> LostMaster {
         // Counted in pauses, so that a stall of this process is not held against the master.
         let mut waited = Duration::ZERO;

@@ -3,7 +3,6 @@
 use rustls::crypto::{CryptoProvider, ring::kx_group};
 
 /// The algorithms of ring, which include no post-quantum key exchange.
-#[doc(hidden)]
 #[expect(deprecated, reason = "rustls recommends aws-lc, a large C library that deny.toml keeps out of the build")]
 pub fn provider() -> CryptoProvider {
     // A client sends a key share for its first group. By default that is P-384, which takes many times longer to compute.

@@ -28,7 +28,6 @@ static SYSTEM_ROOTS: LazyLock<RootCertStore> = LazyLock::new(|| {
 
 /// Which servers a client accepts.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Trust {
     /// It accepts every certificate.
     Any,
@@ -40,7 +39,6 @@ pub enum Trust {
 
 /// Certificates that are trusted both as CAs and as the certificates of servers.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Bundle {
     roots: RootCertStore,
     certificates: Vec<CertificateDer<'static>>,

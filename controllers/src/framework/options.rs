@@ -19,7 +19,6 @@ pub(crate) mod helm;
 
 /// How the controllers are configured. [`crate::run_with`] takes it.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Options {
     /// Whether this master is in contact with a quorum. Nodes cannot renew their leases without one, so their silence does not
     /// count until it is back.

@@ -34,7 +34,6 @@ pub mod ingress {
 
     /// The result of a translation.
     #[derive(Debug)]
-    #[non_exhaustive]
     pub struct Translation<'a> {
         /// What the proxy serves.
         pub configuration: Configuration,
@@ -96,7 +95,6 @@ pub mod gateway {
 
     /// The result of [`translate_with`].
     #[derive(Debug)]
-    #[non_exhaustive]
     pub struct Outcome {
         /// What [`translate`] returns.
         pub output: Output,

@@ -19,7 +19,6 @@ const FORMAT: u32 = 14;
 
 /// A form in which a [`Configuration`] is published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Format {
     /// The form that all releases read.
     Legacy,

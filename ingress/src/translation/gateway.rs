@@ -72,7 +72,6 @@ pub struct ProxyState {
 
 /// The result of a translation.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Translation {
     /// What the proxy serves.
     pub configuration: Configuration,

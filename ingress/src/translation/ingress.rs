@@ -54,7 +54,6 @@ pub struct Warning<'a> {
 
 /// The result of a translation.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Translation<'a> {
     /// What the proxy serves.
     pub configuration: Configuration,

@@ -1,7 +1,6 @@
 //! `cluster.json`: the description of a local cluster. It is written before anything is created, so that `kontiki down`
 //! works after any crash.
 
-#[doc(hidden)]
 pub mod clusters;
 
 use std::{

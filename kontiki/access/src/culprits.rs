@@ -11,7 +11,6 @@ use crate::{
 
 /// A sick machine, or the link between two. It holds text, so that a command can show the symptoms of a later release.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Culprit {
     /// The name of a master or a node.
     pub machine: String,
@@ -68,7 +67,6 @@ impl Culprit {
 
 /// The response of [`STATUS_PATH`](crate::routes::STATUS_PATH).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct GroupReport {
     /// The state of the members.
     #[serde(flatten)]

@@ -5,7 +5,6 @@ use client::built_in::{Component, Disabled};
 
 /// See the module's documentation.
 #[derive(Args, Clone, Debug)]
-#[non_exhaustive]
 pub struct K3sSwitches {
     /// As in k3s: `none` is --disable=pod-network
     #[arg(long, value_name = "none", value_parser = flannel_backend)]

@@ -98,7 +98,6 @@ impl Merged {
     }
 
     /// The directory of the local cluster that a context leads to through the proxy.
-    #[doc(hidden)]
     pub fn local_dir(&self, context: Option<&str>) -> Option<PathBuf> {
         self.credential_flag(context, "--dir=").map(PathBuf::from)
     }

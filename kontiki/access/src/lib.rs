@@ -16,5 +16,4 @@ pub mod store_report;
 pub mod target;
 pub mod vip_record;
 
-#[doc(hidden)]
 pub use cluster::clusters;

@@ -50,7 +50,6 @@ pub async fn pods(kube: &kube::Client) -> Result<Vec<Pod>> {
 }
 
 /// The address at which a port is served: that of a LoadBalancer with this port, or else of a node. The Ingress proxy goes first.
-#[doc(hidden)]
 pub async fn address_of_port(kube: &kube::Client, port: u16) -> Result<String> {
     let services = list(kube, "/api/v1/services").await?;
     let balanced = services.iter().map(core::Service::of).filter_map(|service| {

@@ -1,6 +1,5 @@
 //! The user's credentials in a local cluster's directory: the kubeconfig, and the certificate and environment for etcdctl.
 
-#[doc(hidden)]
 pub mod contexts;
 
 use std::path::PathBuf;

@@ -46,7 +46,6 @@ pub(crate) fn cell(value: Option<impl ToString>) -> String {
 }
 
 /// A number with its noun, like `1 pod`, `2 pods` or `3 watches`.
-#[doc(hidden)]
 pub fn counted(number: impl ToString, noun: &str) -> String {
     let number = number.to_string();
     let ending = match number.as_str() {

@@ -35,7 +35,6 @@ pub type Finder = fn(ApiAccess) -> Pin<Box<dyn Future<Output = Result<Problems>>
 /// What a problem is about, with the most severe first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Topic {
     /// A check of the cluster itself fails, such as that of its masters, backups or clocks.
     Cluster,
@@ -67,7 +66,6 @@ impl Topic {
 
 /// One thing that is broken.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Problem {
     /// What it is about.
     pub topic: Topic,
@@ -84,7 +82,6 @@ pub struct Problem {
 
 /// The result of an analysis. Nothing is broken only if both `items` and `unchecked` are empty.
 #[derive(Clone, Debug, Default, Serialize)]
-#[non_exhaustive]
 pub struct Problems {
     /// What is broken.
     pub items: Vec<Problem>,

@@ -211,7 +211,6 @@ impl Saved {
     }
 
     /// The settings of the saved cluster.
-    #[doc(hidden)]
     pub fn cluster_settings(&self) -> &Settings {
         &self.keys.settings
     }

@@ -14,10 +14,8 @@ mod upgrade;
 
 pub use args::AgentArgs;
 pub use joining::own_node;
-#[doc(hidden)]
 pub use run::cluster_ranges;
 pub use run::{KUBELET_PORT, clean_up, is_accepted, run};
 
 /// A variable that names a file. While that exists, an agent that is ended terminates its pods, as when its machine shuts down.
-#[doc(hidden)]
 pub const SHUTDOWN_FILE: &str = "KONTIKI_SHUTDOWN_FILE";

@@ -35,7 +35,6 @@ pub type Pieces = BoxStream<'static, Result<Bytes>>;
 /// A failure that waiting does not mend, such as a missing bucket or refused credentials.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-#[non_exhaustive]
 pub struct Lasting(pub(crate) String);
 
 impl Lasting {

@@ -324,7 +324,6 @@ pub(crate) fn named() -> impl Iterator<Item = &'static Fault> {
 }
 
 /// What a shell offers for the argument of a subcommand that has this ID. The parser accepts more.
-#[doc(hidden)]
 pub fn suggestions(argument: &str) -> Vec<&'static str> {
     let groups = [
         "all",

@@ -29,6 +29,5 @@ mod usage;
 pub use args::ChaosArgs;
 pub use clients::writer::{Acknowledged, History, Place, Writer};
 pub use command::{command, heal_leftovers};
-#[doc(hidden)]
 pub use faults::suggestions;
 pub use usage::Usage;

@@ -5,7 +5,6 @@ pub mod files;
 pub mod flags;
 pub mod machine;
 pub mod memory;
-#[doc(hidden)]
 pub mod networks;
 pub mod process;
 pub mod runtime;

@@ -176,7 +176,6 @@ pub fn in_pods_of(cluster: &Cluster, host: &str) -> Vec<Process> {
 }
 
 /// The processes of one pod. It does not read the cgroups of the host's other pods.
-#[doc(hidden)]
 pub fn in_pod(cluster: &Cluster, host: &str, uid: &str) -> Vec<Process> {
     let own = format!("pod{uid}");
     let mut found = Vec::new();

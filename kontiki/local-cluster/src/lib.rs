@@ -3,12 +3,10 @@
 pub mod down;
 mod gateway;
 mod kill;
-#[doc(hidden)]
 pub mod lifecycle;
 mod memory;
 pub mod network;
 pub mod power;
-#[doc(hidden)]
 pub mod saved;
 pub mod up;
 pub mod volumes;

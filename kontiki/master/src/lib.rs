@@ -11,7 +11,6 @@ mod certificates;
 mod checks;
 mod cluster_status;
 mod compat;
-#[doc(hidden)]
 pub mod components;
 mod crashes;
 mod creation;
@@ -43,7 +42,6 @@ pub use args::{BackupArgs, BucketArgs, CLUSTER_CIDR, MasterArgs, SERVICE_CIDR, S
 pub use backups::{BACKUPS_DIR, hold_uploads, origin::origin_row};
 pub use certificates::renew_authorities;
 pub use checks::{check_access_flags, check_flags};
-#[doc(hidden)]
 pub use creation::{RangeChoice, choose_ranges};
 pub use creation::{check_pool, check_unchanged, describe, ensure_empty, save};
 pub use manifests::MANIFESTS_DIR;

@@ -13,7 +13,6 @@ use crate::{certificates::AuthorityPairs, identity::Settings, keys::Rotation};
 
 pub mod client;
 mod nodes;
-#[doc(hidden)]
 pub mod preview;
 pub mod service;
 pub mod serving_names;

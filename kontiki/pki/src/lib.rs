@@ -5,7 +5,6 @@ pub mod identity;
 pub mod join;
 pub mod keys;
 pub mod master_key;
-#[doc(hidden)]
 pub mod overlaps;
 pub mod random;
 pub mod ranges;

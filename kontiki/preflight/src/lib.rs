@@ -13,7 +13,6 @@ mod ports;
 mod restic;
 mod system;
 
-#[doc(hidden)]
 pub use checks::machine_with;
 pub use checks::{check, free_port, load_modules, machine};
 pub use findings::{Finding, Findings, Level};

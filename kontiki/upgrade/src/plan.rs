@@ -114,7 +114,6 @@ pub struct Status {
 /// How far one service has come. Different releases exchange the names, so these cannot change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum ServiceState {
     /// It is this service's turn.
     Restarting,

@@ -13,7 +13,6 @@ use crate::{
 
 /// Whether an upgrade needs anything more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Verdict {
     /// No upgrade is open.
     Closed,
@@ -27,7 +26,6 @@ pub enum Verdict {
 
 /// The state of the latest upgrade. As text, it has one line for the message and one for the fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Summary {
     /// Whether it needs anything more.
     pub verdict: Verdict,

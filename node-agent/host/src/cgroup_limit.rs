@@ -7,7 +7,6 @@ use crate::mountinfo;
 
 /// The cgroup hierarchy that has a controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Hierarchy {
     /// Where it is mounted.
     pub mount: PathBuf,

@@ -37,7 +37,6 @@ const FLANNEL_DIR: &str = "flannel";
 
 /// CNI plugins.
 #[derive(Debug, Clone, clap::Args)]
-#[non_exhaustive]
 pub struct CniOptions {
     /// Run the CNI configuration on top of the built-in pod network; --disable=pod-network runs it in its place
     #[arg(long)]

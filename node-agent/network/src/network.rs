@@ -23,7 +23,6 @@ pub mod netns;
 mod node_address;
 pub mod node_routes;
 mod notifications;
-#[doc(hidden)]
 pub mod observations;
 mod places;
 mod probe;
@@ -98,7 +97,6 @@ impl From<io::Error> for NetworkError {
 
 /// How packets get to the pods of other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-#[non_exhaustive]
 pub enum PodRouting {
     /// A direct route to each node on the same link if that works, and VXLAN to the others
     Auto,

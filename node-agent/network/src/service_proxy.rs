@@ -288,7 +288,6 @@ pub async fn clean_up(agent: &str) -> io::Result<()> {
 }
 
 /// Resets the connections that the Service `kubernetes` has led from this node and its pods to `master`.
-#[doc(hidden)]
 pub async fn reset_lost_master(network: &PodNetwork, services: &Services, master: &LostMaster) -> io::Result<()> {
     reset_master(network, services, master.address()).await
 }

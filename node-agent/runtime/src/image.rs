@@ -164,7 +164,6 @@ pub struct Ensured {
 
 /// An image that was pulled.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Pulled {
     /// The image.
     pub image: Arc<Image>,
@@ -201,7 +200,6 @@ impl Pulling {
 
 /// How registries are asked. Start from [`Settings::default`] and change fields: later releases add more.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Settings {
     /// A file in the form of k3s' `registries.yaml`; it is read at every pull.
     pub registries_file: Option<PathBuf>,

@@ -33,7 +33,6 @@ pub struct Resources {
 
 /// Access to one block device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BlockDevice {
     /// The major device number.
     pub major: u32,

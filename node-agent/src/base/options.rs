@@ -21,7 +21,6 @@ pub type PodValidator = fn(&[u8]) -> Result<Vec<u8>, String>;
 
 /// Settings that have a default. Start from [`Options::default`] and change fields: later releases add more.
 #[derive(Debug, Clone, Args)]
-#[non_exhaustive]
 pub struct Options {
     /// Sysctls beyond the safe set that pods may set; names, or prefixes that end in `*`
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]

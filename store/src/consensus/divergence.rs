@@ -41,7 +41,6 @@ const READ_BYTES_MAX: usize = 1 << 20;
 
 /// The writes of a member that left because the leader's history contradicts its own. The cluster may lack any of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct WritesInDoubt {
     /// Each key that was to be put or deleted, with the log index of its last write. A deleted range is listed by its first key.
     pub keys: BTreeMap<Bytes, u64>,

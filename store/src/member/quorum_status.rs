@@ -7,7 +7,6 @@ use crate::{consensus::latency_probe::PROBE_EVERY, membership::Member};
 
 /// The voters, as one member reaches them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QuorumStatus {
     /// The number of voters, including this member if it is one. Zero until it has learned the membership.
     pub voters: usize,
@@ -19,7 +18,6 @@ pub struct QuorumStatus {
 
 /// A voter that does not respond.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct UnreachableVoter {
     /// Its name and addresses.
     pub member: Member,

@@ -28,7 +28,6 @@ const RESOURCES: &[(&str, bool, &[&str])] = &[
 
 /// Why a [`Reader`] has no output for a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Unanswered {
     /// Only kubectl knows the output.
     Unsupported,

@@ -17,7 +17,6 @@ const VARIABLES_TYPE: &str = "kubernetes.variables";
 
 /// A variable of the environment. Its index in an activation is its position in [`Input::ALL`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Input {
     /// `object`
     Object,
@@ -53,7 +52,6 @@ impl Input {
 
 /// What an expression is for. This decides its variables and its result type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Usage {
     /// A match condition.
     Condition,
@@ -86,7 +84,6 @@ impl Usage {
 
 /// An expression and the outcome of compiling it.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Expression {
     /// The text.
     pub source: Box<str>,

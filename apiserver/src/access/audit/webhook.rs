@@ -36,7 +36,6 @@ const DELAY_MAX: Duration = Duration::from_secs(3600);
 
 /// A webhook that gets the audit events too.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct AuditWebhookOptions {
     /// A kubeconfig; it is reloaded when it or a file that it names changes.
     pub config_file: PathBuf,

@@ -30,7 +30,6 @@ const MAX_ISSUERS: usize = 64;
 
 /// Whose tokens are accepted besides those of service accounts.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct AuthenticationOptions {
     /// An `AuthenticationConfiguration`; it is reloaded when it changes.
     pub file: Option<PathBuf>,

@@ -46,7 +46,6 @@ type Labels = [(&'static str, &'static str); 2];
 
 /// When the webhook is asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum WebhookOrder {
     /// About what RBAC does not allow.
     AfterRbac,

@@ -20,7 +20,6 @@ const LARGE_OBJECT: u64 = 1 << 20;
 /// What one master knows about the use of the memory budget. All sizes are in bytes.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct MemoryReport {
     /// This master's budget.
     pub budget: u64,

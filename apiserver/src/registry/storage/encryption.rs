@@ -26,7 +26,6 @@ pub(crate) const KEY: usize = 32;
 
 /// Why a value could not be sealed or opened.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum EncryptionError {
     /// No data key has been made yet.
     #[error("no data key exists yet")]

@@ -34,7 +34,6 @@ const ISSUE_AGAIN: &str = "get a new one with `kontiki kubeconfig` on a master";
 
 /// The value of a row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Record {
     format: u32,
     /// The IDs of the keys that are still accepted under this name.

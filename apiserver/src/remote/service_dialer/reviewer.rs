@@ -40,7 +40,6 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The version of the reviews that a webhook gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReviewVersion {
     /// `v1`.
     V1,
@@ -59,7 +58,6 @@ impl ReviewVersion {
 
 /// A webhook for token reviews or access reviews.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ReviewWebhookOptions {
     /// A kubeconfig; it is reloaded when it or a file that it names changes.
     pub config_file: PathBuf,

@@ -13,7 +13,6 @@ use crate::{
 
 /// What a caller needs for a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Permission {
     /// Valid credentials.
     Authenticated,

@@ -13,7 +13,6 @@ pub const WEEKLY_LIMIT: u16 = 20;
 
 /// The CA and its account. Only an administrator chooses them.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Options {
     /// The URL of the CA's directory. Whoever sets it agrees to the CA's terms.
     pub directory: String,

@@ -2,7 +2,6 @@
 
 /// How the Jobs of HelmCharts run.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Options {
     /// The image of a chart that names none. It needs `sh`, `cat`, `cut`, `sed` and `helm`.
     pub job_image: String,

@@ -19,7 +19,6 @@ use super::ApiAccess;
 
 /// The connections to one cluster, for one user. Clones share them.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Transport {
     access: Arc<ApiAccess>,
     masters: Masters,

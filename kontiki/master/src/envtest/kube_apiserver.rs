@@ -129,7 +129,6 @@ fn read(file: &Path) -> Result<String> {
 }
 
 /// Starts a store of one member. Nobody else can use its ports, since its CA never leaves this process.
-#[doc(hidden)]
 pub async fn start_store(dir: PathBuf, authorities: &Authorities) -> Result<Store> {
     let leaf = Leaf { uris: vec![member_uri(ID, ID)], server: true, client: true, ..Leaf::default() };
     let (Pair { cert, key }, ca_pem) = (authorities.store.issue(&leaf)?, authorities.store.cert().to_owned());

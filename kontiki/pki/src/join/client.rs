@@ -116,7 +116,6 @@ pub async fn probe(url: &str, token: &Token) -> Result<IpAddr> {
 }
 
 /// The address at which a master of the token's cluster responds to `url`.
-#[doc(hidden)]
 pub async fn locate(url: &str, token: &Token) -> Result<SocketAddr> {
     let (_, stream) = connect(url, token).await?;
     Ok(stream.get_ref().0.peer_addr()?)

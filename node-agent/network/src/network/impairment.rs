@@ -25,7 +25,6 @@ static PUBLISHED: Mutex<Vec<ImpairedPeer>> = Mutex::new(Vec::new());
 /// What is wrong with the path to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Symptom {
     /// Packets of any size are lost, or the link flaps.
     Loss,
@@ -36,7 +35,6 @@ pub enum Symptom {
 /// A node whose endpoints this one uses only if there are no better ones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ImpairedPeer {
     /// Its name.
     pub node: String,

@@ -10,7 +10,6 @@ use super::{NetworkError, PodNetwork, own_addresses, veth};
 
 impl PodNetwork {
     /// Opens node ports also at this machine's addresses in these networks.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_node_port_cidrs(mut self, cidrs: Vec<Cidr>) -> Self {
         self.node_port_cidrs = cidrs;

@@ -38,7 +38,6 @@ impl LostNode {
 
 impl PodNetwork {
     /// Follows what the probes show.
-    #[doc(hidden)]
     pub fn observations(&self) -> watch::Receiver<Observations> {
         self.observations.subscribe()
     }

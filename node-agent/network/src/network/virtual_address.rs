@@ -18,7 +18,6 @@ pub const LIFETIME_SECONDS: u32 = 2;
 
 /// Why an address cannot be held.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// No neighbour would look for it here.
     #[error(

@@ -31,7 +31,6 @@ pub(super) use setting::{News, first_setting, news};
 
 /// Which WireGuard a node uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-#[non_exhaustive]
 pub enum Implementation {
     /// The kernel's if it has one, else the other
     Auto,

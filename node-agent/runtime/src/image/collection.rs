@@ -52,7 +52,6 @@ impl Images {
 
     /// Removes unused images one by one, the longest unused first, until `is_enough`. An image that came to this node less than
     /// `min_age` ago stays. Returns the bytes freed.
-    #[doc(hidden)]
     pub async fn collect_oldest(
         &self,
         in_use: &HashSet<String>,

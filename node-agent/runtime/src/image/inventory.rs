@@ -34,7 +34,6 @@ pub struct Inventory {
 
 /// An image that a node can run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Listed {
     /// Its normalized reference.
     pub reference: String,

@@ -4,7 +4,6 @@ use std::{fmt, time::Duration};
 
 /// How far a pull has come. Its text is meant for an Event.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Progress {
     /// How much of `size` the node has, also from earlier attempts and other images.
     pub bytes: u64,

@@ -77,7 +77,6 @@ struct BindMount {
 
 /// What devices add to a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Edits {
     /// They replace the container's variables.
     pub env: Vec<(String, String)>,

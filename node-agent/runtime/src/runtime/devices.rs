@@ -21,7 +21,6 @@ const HOOK_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:
 
 /// A device file in a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Device {
     /// Absolute path in the container.
     pub path: PathBuf,
@@ -82,7 +81,6 @@ impl Device {
 /// An OCI hook, as a CDI specification writes it.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Hook {
     /// Its list in an OCI configuration, for example `createContainer`.
     #[serde(rename = "hookName")]

@@ -40,7 +40,6 @@ impl Deadline {
 
 /// The fence of a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum FenceState {
     /// The pod has no sandbox, or a lost one.
     NoShim,

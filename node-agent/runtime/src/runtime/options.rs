@@ -7,7 +7,6 @@ use crate::resources::BlockDevice;
 
 /// Further namespaces of a pod. Start from the default and change fields.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct SandboxOptions {
     /// The containers share one PID namespace, whose PID 1 reaps orphans.
     pub share_pid: bool,
@@ -19,7 +18,6 @@ pub struct SandboxOptions {
 
 /// Further settings of a container. Start from the default and change fields.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct ContainerOptions {
     /// Replaces the image's stop signal: a name or a number.
     pub stop_signal: Option<String>,
@@ -56,7 +54,6 @@ pub struct ContainerOptions {
 
 /// Which AppArmor profile confines a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum AppArmor {
     /// None.
     #[default]

@@ -6,7 +6,6 @@ use clap::Args;
 
 /// Reserved resources, eviction and log rotation. The values have the syntax of the kubelet's flags.
 #[derive(Debug, Clone, Args)]
-#[non_exhaustive]
 pub struct EvictionOptions {
     /// Size at which a container's log is rotated
     #[arg(long, value_name = "QUANTITY", default_value = "10Mi")]

@@ -17,7 +17,6 @@ const VERIFY_PULLED: &str = "NeverVerifyPreloadedImages";
 
 /// Images and registries.
 #[derive(Debug, Clone, Args)]
-#[non_exhaustive]
 pub struct ImageOptions {
     /// Registry mirrors, CAs and credentials, in the format of k3s' registries.yaml; defaults to registries.yaml in
     /// --dir, if it exists

@@ -12,7 +12,6 @@ use node_agent_network::network::wireguard::Implementation;
 
 /// The pod network, DNS and egress.
 #[derive(Debug, Clone, Args)]
-#[non_exhaustive]
 pub struct NetworkOptions {
     /// The resolver configuration for pods and for names outside the cluster, in place of /etc/resolv.conf
     #[arg(long, value_name = "FILE", value_parser = readable_file)]

@@ -8,7 +8,6 @@ use crate::base::runtime_handlers::parse_flag;
 
 /// Container isolation.
 #[derive(Debug, Clone, Args)]
-#[non_exhaustive]
 pub struct SecurityOptions {
     /// Use RuntimeDefault for containers without a seccomp profile; with false they are Unconfined
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]

@@ -12,7 +12,6 @@ const GRACE_PERIOD_MAX: Duration = Duration::from_secs(14 * 60);
 
 /// Readiness, cgroup delegation and graceful node shutdown.
 #[derive(Debug, Clone, Args)]
-#[non_exhaustive]
 pub struct ServiceOptions {
     /// Longest termination grace period of a pod when the machine shuts down; at most 14m
     #[arg(long, value_name = "DURATION", default_value = "90s", value_parser = grace_period)]

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// What is wrong with a member that responds, or with a link. An earlier one explains the later ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", rename_all_fields = "camelCase")]
-#[non_exhaustive]
 pub enum Symptom {
     /// Its clock differs from that of a quorum by more than 30 s.
     Clock {
@@ -42,7 +41,6 @@ impl Symptom {
 
 /// A member or a link that does not keep up with its work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Impairment {
     /// The member's ID.
     pub member: u64,

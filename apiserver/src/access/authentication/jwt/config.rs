@@ -12,7 +12,6 @@ const VERSIONS: [&str; 3] =
 
 /// kube-apiserver's `--oidc-*` flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct OidcOptions {
     /// The issuer's HTTPS URL.
     pub issuer_url: String,
