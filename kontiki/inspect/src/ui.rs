@@ -32,7 +32,6 @@ use serde_json::{Value, json};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{Semaphore, mpsc},
-    time::Instant,
 };
 
 use crate::{
@@ -47,14 +46,13 @@ mod guard;
 mod login;
 pub(crate) mod masters;
 mod sockets;
+mod yaml;
 
 /// Connections and WebSockets, each.
 const OPEN_MAX: usize = 512;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 const LOGIN_BYTES_MAX: usize = 1024;
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// The search for problems reads every workload. Its result is reused for this many times as long as it took.
-const PROBLEMS_REUSE: u32 = 4;
 
 /// Flags of `kontiki ui`.
 #[derive(Args, Clone, Debug)]
@@ -80,8 +78,6 @@ struct Ui {
     login: login::Login,
     masters: masters::Monitor,
     sockets: Arc<Semaphore>,
-    /// The last result, its namespace, and until when it is reused.
-    problems: tokio::sync::Mutex<Option<(Value, String, Instant)>>,
     /// The printed link has been used.
     used: mpsc::Sender<()>,
 }
@@ -116,7 +112,6 @@ pub async fn run(args: &UiArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         assets,
         login: login::Login::new(),
         sockets: Arc::new(Semaphore::new(OPEN_MAX)),
-        problems: tokio::sync::Mutex::default(),
         used,
     });
     let link = |code: String| format!("http://127.0.0.1:{port}/#code={code}");
@@ -187,6 +182,10 @@ async fn route(ui: &Arc<Ui>, parts: Parts, body: Body, peer: SocketAddr) -> Resu
     if path == "/ui/login" && parts.method == Method::POST {
         return log_in(ui, body, peer).await;
     }
+    if path == "/ui/yaml" && parts.method == Method::POST {
+        ui.login.check(&parts.headers)?;
+        return yaml::convert(body).await;
+    }
     if !is_api && parts.method != Method::GET && parts.method != Method::HEAD {
         return Err(Failure::new(405, "MethodNotAllowed", "this path can only be read"));
     }
@@ -211,7 +210,7 @@ async fn route(ui: &Arc<Ui>, parts: Parts, body: Body, peer: SocketAddr) -> Resu
         }
         "/ui/masters" => Ok(Json(ui.masters.report().await).into_response()),
         "/ui/why" => Ok(Json(why::explain(&ui.api, &subject.await?).await?).into_response()),
-        "/ui/problems" => Ok(Json(problems(ui, &question.namespace).await?).into_response()),
+        "/ui/problems" => Ok(Json(why::problems(&ui.api, &question.namespace).await?).into_response()),
         "/ui/node-loss" => Ok(Json(losses(&ui.api).await?).into_response()),
         "/ui/node-summary" => Ok(Json(node_summary(&ui.api, &question.name).await?).into_response()),
         "/ui/history" => {
@@ -260,17 +259,4 @@ async fn losses(api: &Api) -> Result<node_loss::Report, Failure> {
         kube::Error::Api(status) => Failure::new(status.code, &status.reason, &status.message),
         other => Failure::unavailable(other),
     })
-}
-
-async fn problems(ui: &Ui, namespace: &str) -> Result<Value, Failure> {
-    let mut last = ui.problems.lock().await;
-    let started = Instant::now();
-    if let Some((problems, ..)) = last.as_ref().filter(|(_, of, until)| of == namespace && started < *until) {
-        return Ok(problems.clone());
-    }
-    let problems = json!(why::problems(&ui.api, namespace).await?);
-    // A slow response of a master that was electing must not freeze the view for minutes.
-    let pause = (started.elapsed() * PROBLEMS_REUSE).min(Duration::from_secs(20));
-    *last = Some((problems.clone(), namespace.to_owned(), Instant::now() + pause));
-    Ok(problems)
 }

@@ -23,9 +23,13 @@ pub(super) fn keep(headers: &HeaderMap, names: &[HeaderName]) -> HeaderMap {
     kept.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-pub(super) async fn request(api: &Api, parts: Parts, body: Body) -> Result<Response, Failure> {
+pub(super) async fn read_body(body: Body) -> Result<Bytes, Failure> {
     let too_large = |_| Failure::new(413, "RequestEntityTooLarge", "the request is incomplete, or larger than 8 MiB");
-    let mut request = Request::new(axum::body::to_bytes(body, BODY_BYTES_MAX).await.map_err(too_large)?);
+    axum::body::to_bytes(body, BODY_BYTES_MAX).await.map_err(too_large)
+}
+
+pub(super) async fn request(api: &Api, parts: Parts, body: Body) -> Result<Response, Failure> {
+    let mut request = Request::new(read_body(body).await?);
     *request.headers_mut() = keep(&parts.headers, &[header::ACCEPT, header::CONTENT_TYPE]);
     request.headers_mut().insert(header::USER_AGENT, USER_AGENT);
     (*request.method_mut(), *request.uri_mut()) = (parts.method, parts.uri);
