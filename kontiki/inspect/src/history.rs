@@ -113,12 +113,15 @@ fn build(subject: &Subject, response: Value, options: Options) -> Result<History
         };
         return Err(Failure::new(404, "NotFound", message));
     }
-    let hides = subject.r#type.api_version == "v1" && subject.r#type.kind == "Secret" && !options.reveal;
+    let is_secret = subject.r#type.api_version == "v1" && subject.r#type.kind == "Secret";
+    let hides = is_secret && !options.reveal;
     let writers: Vec<_> =
         (0..versions.len()).map(|at| writer::of(versions[at], versions.get(at + 1).copied())).collect();
     let mut objects: Vec<Value> = versions.iter().map(|version| version.object().to_json()).collect();
     if hides {
         secrets::hide(objects.iter_mut().rev());
+    } else if is_secret {
+        objects.iter_mut().for_each(secrets::reveal);
     }
     let truncated = response.more() || versions.len() > usize::from(options.limit);
     let shown = if truncated { versions.len().saturating_sub(1) } else { versions.len() };

@@ -1,4 +1,4 @@
-//! Hides the values in the versions of a Secret, but not whether they changed.
+//! Hides the values in the versions of a Secret, but not whether they changed; or shows them as text.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub(super) fn hide<'a>(versions: impl Iterator<Item = &'a mut Value>) {
         let mut values = Vec::new();
         for (key, value) in entries(&mut secret.data()) {
             let encoded = value.as_str().unwrap_or_default().to_owned();
-            values.extend(STANDARD.decode(&encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok()));
+            values.extend(decode(&encoded));
             values.push(encoded);
             replace(format!("data {key}"), value);
         }
@@ -33,6 +33,26 @@ pub(super) fn hide<'a>(versions: impl Iterator<Item = &'a mut Value>) {
             }
         }
     }
+}
+
+/// Moves the values that are text from `data` to `stringData`, where a manifest has them without base64.
+pub(super) fn reveal(version: &mut Value) {
+    let mut secret = Secret::edit(version);
+    let data: Vec<(String, Value)> =
+        entries(&mut secret.data()).map(|(key, value)| (key.clone(), value.take())).collect();
+    secret.data().unset();
+
+    for (key, encoded) in data {
+        match encoded.as_str().and_then(decode) {
+            Some(text) => secret.string_data().member(&key).set_json(text),
+            None => secret.data().member(&key).set_json(encoded),
+        }
+    }
+}
+
+/// `None` if the bytes are not UTF-8.
+fn decode(encoded: &str) -> Option<String> {
+    String::from_utf8(STANDARD.decode(encoded).ok()?).ok()
 }
 
 /// An absent map stays absent.

@@ -106,7 +106,18 @@ fn a_secret_shows_that_it_changed_but_not_its_values() {
     assert!(["aHVu", "bmV3", "c2Ft", "hunter2"].iter().all(|value| !hidden.contains(value)), "{hidden}");
     assert!(hidden.contains("-   a: (hidden value 1)\n+   a: (hidden value 2)\n    b: (hidden value 1)"), "{hidden}");
     assert!(hidden.contains("owner: shop") && hidden.ends_with("--reveal shows them."), "{hidden}");
-    assert!(printed("Secret", &versions, Options { reveal: true, ..ALL }).contains("bmV3ZXI="));
+}
+
+#[test]
+fn a_revealed_secret_is_text_unless_it_is_binary() {
+    let versions = [
+        version(10, "created", json!({"a": "aHVudGVyMg==", "b": "/w=="}), &[]),
+        version(11, "modified", json!({"a": "bmV3ZXI="}), &[]),
+        version(12, "deleted", Value::Null, &[]),
+    ];
+    let revealed = printed("Secret", &versions, Options { reveal: true, ..ALL });
+    assert!(revealed.contains("+ data:\n+   b: /w==\n"), "{revealed}");
+    assert!(revealed.contains("  stringData:\n-   a: hunter2\n+   a: newer\n"), "{revealed}");
 }
 
 #[test]
