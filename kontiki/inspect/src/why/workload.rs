@@ -93,6 +93,11 @@ fn readiness(ready: i32, wanted: i32) -> String {
     }
 }
 
+/// The headline for an object that has all its pods, which by itself would sound healthy.
+fn despite(readiness: &str) -> String {
+    format!("has a pod that needs attention, although it {readiness}")
+}
+
 /// For an object that is not there yet, and has no known cause for it.
 fn unexplained(it: &Subject, message: String, is_known: bool) -> Finding {
     match is_known {
@@ -138,7 +143,8 @@ pub(super) fn deployment(world: &World, deployment: &Deployment) -> Finding {
         .iter()
         .any(|it| it.needs_attention() && sets.first().is_some_and(|set| name(&set.metadata) == it.object.name));
     let has_working = sets.iter().skip(1).any(|set| set.status.or_empty().ready_replicas.unwrap_or(0) > 0);
-    let mut finding = Finding::because(&it, message, causes);
+    let headline = if is_complete { despite(&message) } else { message };
+    let mut finding = Finding::because(&it, headline, causes);
     if deployment.condition("Progressing").reason == "ProgressDeadlineExceeded" {
         finding = finding.detail("the rollout has passed its progress deadline");
     }
@@ -171,6 +177,7 @@ pub(super) fn replicas(world: &World, it: &Subject, set: &Set<'_>) -> Finding {
         causes.extend(pod::problems(world, pods().filter(|pod| pod::phase(pod) == "Failed").filter(is_recent)));
     }
     match causes.is_empty() {
+        false if ready >= wanted => Finding::because(it, despite(&message), causes),
         false => Finding::because(it, message, causes),
         true if ready >= wanted && is_observed(set.metadata, set.observed_generation) => {
             Finding::new(it, Cause::Healthy, message)
