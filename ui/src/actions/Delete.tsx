@@ -8,7 +8,7 @@ import { Notice, Toggle } from "../components/basics";
 import { Field } from "../components/fields";
 import { FormDialog } from "../components/overlays";
 import { printable } from "../lib/format";
-import { WORKLOADS } from "../lib/objects";
+import { controllerOf, WORKLOADS } from "../lib/objects";
 
 export interface ActionProps<T extends KubeObject = KubeObject> {
   target: Target;
@@ -29,7 +29,7 @@ export function DeleteDialog({ target, object }: ActionProps) {
   const [typed, setTyped] = useState("");
   const [force, setForce] = useState(false);
   const grave = GRAVE[resource.id];
-  const controller = object.metadata.ownerReferences?.find((owner) => owner.controller);
+  const controller = controllerOf(object);
   const submit = async () => {
     await remove(target, object.metadata.uid, force ? 0 : undefined);
     return `${resource.kind} ${name} is being deleted.`;

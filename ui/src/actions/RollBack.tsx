@@ -12,9 +12,10 @@ import { Select } from "../components/fields";
 import { FormDialog } from "../components/overlays";
 import { duration } from "../lib/format";
 import { useLoad } from "../lib/hooks";
-import { podSelectorOf } from "../lib/objects";
+import { holdOn, podSelectorOf } from "../lib/objects";
 import { equal } from "../lib/patch";
 import type { ActionProps } from "./Delete";
+import { outcome } from "./workloads";
 
 /** A ReplicaSet or a ControllerRevision. */
 interface Kept extends KubeObject {
@@ -51,12 +52,13 @@ export function RollBackDialog({ target, object }: ActionProps) {
     .flatMap((row) => revisionOf(row.object))
     .filter(({ template }) => !equal(template, spec.template))
     .sort((a, b) => b.number - a.number);
+  const hold = holdOn(object as Workload);
   const [picked, setPicked] = useState("");
   const chosen = revisions.find(({ number }) => String(number) === picked) ?? revisions[0];
   const yaml = useLoad("yaml", () => import("../lib/yaml")).value;
   const submit = async () => {
-    await patch(target, "json", [{ op: "replace", path: "/spec/template", value: chosen?.template }]);
-    return `Rolling ${target.name} back to revision ${chosen?.number}.`;
+    const written = await patch(target, "json", [{ op: "replace", path: "/spec/template", value: chosen?.template }]);
+    return outcome(written, `Rolling ${target.name} back to revision ${chosen?.number}.`);
   };
   return (
     <FormDialog
@@ -66,7 +68,7 @@ export function RollBackDialog({ target, object }: ActionProps) {
       disabled={!chosen || spec.paused}
       onSubmit={submit}
     >
-      {spec.paused && <p>Its rollout is paused. Resume it first.</p>}
+      {hold && <p>{hold.reason}</p>}
       {!feed.loaded && <Unavailable error={feed.error} />}
       {feed.loaded && !chosen && <p>There is no earlier revision.</p>}
       {chosen && (

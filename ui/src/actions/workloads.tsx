@@ -5,16 +5,23 @@ import { useState } from "preact/hooks";
 import { apiVersionOf, resourceById } from "../api/discovery";
 import { objectPath, request } from "../api/http";
 import { allowed } from "../api/permissions";
-import type { Container, CronJob, Workload } from "../api/types";
+import type { Container, CronJob, KubeObject, Workload } from "../api/types";
 import { create, patch } from "../api/writes";
 import { Notice } from "../components/basics";
 import { Field, Select } from "../components/fields";
 import { FormDialog, toast } from "../components/overlays";
 import { count } from "../lib/format";
 import { useLoad } from "../lib/hooks";
+import { holdOn } from "../lib/objects";
 import type { ActionProps } from "./Delete";
 
 const options = { onWarning: (warning: string) => toast(warning, "warn") };
+
+/** What to report about a workload whose pod template was changed: `rolling`, unless pods are held back. */
+export function outcome(written: KubeObject, rolling: string): string {
+  const hold = holdOn(written as Workload);
+  return hold ? `Changed the pod template of ${written.metadata.name}. ${hold.reason}` : rolling;
+}
 
 export function ScaleDialog({ target, object }: ActionProps) {
   // A custom resource may keep its replicas in any field.
@@ -39,25 +46,22 @@ export function ScaleDialog({ target, object }: ActionProps) {
 }
 
 export function RestartDialog({ target, object }: ActionProps) {
-  const isPaused = (object as Workload).spec.paused;
+  const hold = holdOn(object as Workload);
   const submit = async () => {
     const annotations = { "kubectl.kubernetes.io/restartedAt": new Date().toISOString() };
-    await patch(target, "strategic", { spec: { template: { metadata: { annotations } } } }, options);
-    return `Restarting ${target.name}.`;
+    const written = await patch(target, "strategic", { spec: { template: { metadata: { annotations } } } }, options);
+    return outcome(written, `Restarting ${target.name}.`);
   };
   return (
-    <FormDialog title={`Restart ${target.name}`} confirm="Restart" disabled={isPaused} onSubmit={submit}>
-      <p>
-        {isPaused
-          ? "Its rollout is paused. Resume it first."
-          : "Its pods are replaced by new ones, as its update strategy says."}
-      </p>
+    <FormDialog title={`Restart ${target.name}`} confirm="Restart" disabled={hold?.all} onSubmit={submit}>
+      <p>{hold?.reason ?? "Its pods are replaced by new ones, as its update strategy says."}</p>
     </FormDialog>
   );
 }
 
 export function ImageDialog({ target, object }: ActionProps) {
   const { containers, initContainers = [] } = (object as Workload).spec.template.spec;
+  const hold = holdOn(object as Workload);
   const [images, setImages] = useState(new Map<string, string>());
   const changed = (list: Container[]) => {
     const entries = list.flatMap(({ name, image }) =>
@@ -67,16 +71,17 @@ export function ImageDialog({ target, object }: ActionProps) {
   };
   const spec = { containers: changed(containers), initContainers: changed(initContainers) };
   const submit = async () => {
-    await patch(target, "strategic", { spec: { template: { spec } } }, options);
-    return `Rolling out ${target.name}.`;
+    const written = await patch(target, "strategic", { spec: { template: { spec } } }, options);
+    return outcome(written, `Rolling out ${target.name}.`);
   };
   return (
     <FormDialog
       title={`Set the image of ${target.name}`}
-      confirm="Roll out"
+      confirm={hold?.all ? "Set image" : "Roll out"}
       disabled={!spec.containers && !spec.initContainers}
       onSubmit={submit}
     >
+      {hold && <Notice tone="warn">{hold.reason}</Notice>}
       {[...containers, ...initContainers].map(({ name, image = "" }) => (
         <Field
           key={name}

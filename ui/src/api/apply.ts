@@ -1,12 +1,14 @@
 // Creating the objects of a file, or updating those that exist, with a dry run first.
 
 import type { Change } from "../components/Review";
-import { masked } from "../lib/objects";
+import { equal } from "../lib/patch";
+import { encoded, isSecret, masked } from "../lib/secrets";
 import { fieldSelector } from "../lib/selector";
 import { sleep } from "../lib/time";
-import { diffText, editable, type Manifest, toYaml } from "../lib/yaml";
+import { diffText, editable, toYaml } from "../lib/yaml";
 import { discover, resourceInVersion, targetOf } from "./discovery";
 import { ApiError, listPath, objectPath, request } from "./http";
+import type { Manifest } from "./manifests";
 import { allowed } from "./permissions";
 import type { KubeObject, Target } from "./types";
 import { create, patch, type WriteOptions } from "./writes";
@@ -35,20 +37,33 @@ function locate(manifest: Manifest, namespace: string): Target | undefined {
 }
 
 async function find(target: Target): Promise<KubeObject | undefined> {
-  if (!target.name || !(await allowed("list", target)) || !(await allowed("get", target))) return undefined;
-  const query = { fieldSelector: fieldSelector({ "metadata.name": target.name }) };
-  const { items } = await request<{ items?: unknown[] }>(listPath(target.resource, target.namespace), { query });
-  return items?.length ? request<KubeObject>(objectPath(target)) : undefined;
+  if (!target.name || !(await allowed("get", target))) return undefined;
+
+  // The browser logs a 404 as an error, which a list avoids.
+  if (await allowed("list", { ...target, collection: true })) {
+    const query = { fieldSelector: fieldSelector({ "metadata.name": target.name }) };
+    const { items } = await request<{ items?: unknown[] }>(listPath(target.resource, target.namespace), { query });
+    if (!items?.length) return undefined;
+  }
+  return request<KubeObject>(objectPath(target)).catch((error: unknown) => {
+    if (ApiError.from(error).code === 404) return undefined;
+    throw error;
+  });
 }
 
+/**
+ * A new object is applied too, because a later apply removes only the fields that an apply has set. It is posted if
+ * the user could not have seen that it exists, or may not patch it.
+ */
 async function write(
   target: Target,
   { manifest, exists }: Pick<Step, "manifest" | "exists">,
   options: WriteOptions,
 ): Promise<KubeObject> {
+  const applies = exists || (target.name && (await allowed("get", target)) && (await allowed("patch", target)));
   try {
-    return await (exists
-      ? patch(target, "apply", manifest, options)
+    return await (applies
+      ? patch(target, "apply", manifest, { ...options, force: exists })
       : create(target.resource, target.namespace, manifest, options));
   } catch (caught) {
     const { code, reason, message } = ApiError.from(caught);
@@ -61,7 +76,7 @@ async function write(
 }
 
 function shown(object: KubeObject | undefined): string {
-  return object ? toYaml(editable(object.kind === "Secret" ? masked(object) : object)) : "";
+  return object ? toYaml(editable(isSecret(object) ? masked(object) : object)) : "";
 }
 
 /** An earlier new object of the file that this one cannot be checked without. */
@@ -78,7 +93,7 @@ function prerequisite(manifest: Manifest, target: Target | undefined, earlier: S
 export async function dryRun(manifests: Manifest[], namespace: string): Promise<Step[]> {
   if (manifests.some((manifest) => !locate(manifest, namespace))) await discover();
   const steps: Step[] = [];
-  for (const manifest of manifests) {
+  for (const manifest of manifests.map(encoded)) {
     const target = locate(manifest, namespace);
     const needed = prerequisite(manifest, target, steps);
     if (!target && !needed)
@@ -90,12 +105,7 @@ export async function dryRun(manifests: Manifest[], namespace: string): Promise<
       target && !needed
         ? await write(target, { manifest, exists }, { dryRun: true, onWarning: (it) => warnings.push(it) })
         : manifest;
-    if (
-      exists &&
-      manifest.kind === "Secret" &&
-      toYaml(editable(before)) !== toYaml(editable(after)) &&
-      shown(before) === shown(after)
-    ) {
+    if (exists && isSecret(manifest) && !equal(editable(before), editable(after)) && shown(before) === shown(after)) {
       warnings.push("Its hidden values would change.");
     }
     const title = `${exists ? "Update" : "Create"} ${nameOf(manifest)}${target?.namespace ? ` in ${target.namespace}` : ""}`;
@@ -114,6 +124,8 @@ export async function apply(steps: Step[], namespace: string): Promise<void> {
     try {
       if (!target)
         throw new Error(`The cluster does not serve the kind ${step.manifest.kind} in ${step.manifest.apiVersion}.`);
+      if (!step.exists && (await find(target)))
+        throw new Error(`The ${nameOf(step.manifest)} exists by now. Go back, and review the update.`);
       step.written = targetOf(target.resource, await write(target, step, {}));
     } catch (error) {
       const done = steps.filter(({ written }) => written).map(({ manifest }) => nameOf(manifest));

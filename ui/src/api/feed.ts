@@ -3,6 +3,7 @@
 import { signal } from "@preact/signals";
 import { useLayoutEffect, useState } from "preact/hooks";
 
+import { parseJson, toJson } from "../lib/json";
 import { fieldSelector } from "../lib/selector";
 import { paused } from "../lib/time";
 import { ApiError, closeSocket, listPath, objectPath, openSocket, request, withQuery } from "./http";
@@ -45,6 +46,7 @@ function parametersOf({ resource, name, labels, fields, whole }: FeedQuery) {
 function sourceOf(query: FeedQuery, stop: AbortSignal): Source {
   const { resource, namespace = "", name } = query;
   const [path, parameters] = [listPath(resource, namespace), parametersOf(query)];
+  const collection = { ...query, collection: true };
   const get = (name: string) =>
     request<Page>(objectPath({ resource, namespace, name }), {
       accept: TABLE,
@@ -55,7 +57,7 @@ function sourceOf(query: FeedQuery, stop: AbortSignal): Source {
     });
   return {
     async list(token) {
-      if (await allowed("list", query)) {
+      if (await allowed("list", collection)) {
         return request<Page>(path, {
           accept: TABLE,
           query: { ...parameters, limit: PAGE_SIZE, continue: token },
@@ -65,7 +67,7 @@ function sourceOf(query: FeedQuery, stop: AbortSignal): Source {
       if (name && (await allowed("get", query))) return get(name);
       throw forbidden(name ? "get" : "list", query);
     },
-    canWatch: () => allowed("watch", query),
+    canWatch: () => allowed("watch", collection),
     watch: (resourceVersion, onEvent) =>
       new Promise((resolve) => {
         if (stop.aborted) return resolve();
@@ -77,7 +79,7 @@ function sourceOf(query: FeedQuery, stop: AbortSignal): Source {
           resolve();
         };
         socket.onmessage = ({ data }: MessageEvent<string>) => {
-          for (const line of data.split("\n")) if (line) onEvent(JSON.parse(line) as WatchEvent);
+          for (const line of data.split("\n")) if (line) onEvent(parseJson(line) as WatchEvent);
         };
         socket.onclose = end;
         stop.addEventListener("abort", end);
@@ -159,5 +161,5 @@ export function cell(columns: ColumnDefinition[], row: Row, name: string): strin
 
 export function cellText(value: unknown): string {
   if (value === null || value === undefined || value === "<none>") return "";
-  return typeof value === "string" ? value : JSON.stringify(value);
+  return typeof value === "string" ? value : toJson(value);
 }

@@ -2,6 +2,7 @@
 
 import { signal } from "@preact/signals";
 
+import { parseJson, toJson } from "../lib/json";
 import { stored } from "../lib/storage";
 import type { Resource, Status, Target } from "./types";
 
@@ -18,11 +19,13 @@ export class ApiError extends Error {
   /** The HTTP status; 0 if there was no response. */
   readonly code: number;
   readonly reason: string;
+  readonly causes: string[];
 
   constructor(status: Status) {
     super(status.message || `The request failed with status ${status.code ?? 0}.`);
     this.code = status.code ?? 0;
     this.reason = status.reason ?? "";
+    this.causes = status.details?.causes?.flatMap(({ message }) => message ?? []) ?? [];
   }
 
   static from(error: unknown): ApiError {
@@ -37,6 +40,8 @@ export interface Options {
   method?: "POST" | "PUT" | "PATCH" | "DELETE";
   query?: Query;
   body?: unknown;
+  /** A body that is not JSON. */
+  text?: string;
   accept?: string;
   contentType?: string;
   /** Do not wait behind other requests. */
@@ -82,14 +87,15 @@ async function send(path: string, options: Options): Promise<string> {
   options.signal?.throwIfAborted();
   const headers: Record<string, string> = { Accept: options.accept ?? "application/json" };
   if (secret.peek()) headers.Authorization = `Bearer ${secret.peek()}`;
-  if (options.body !== undefined) headers["Content-Type"] = options.contentType ?? "application/json";
+  const body = options.body === undefined ? options.text : toJson(options.body);
+  if (body !== undefined) headers["Content-Type"] = options.contentType ?? "application/json";
   let response: Response;
   let text: string;
   try {
     response = await fetch(withQuery(path, options.query), {
       method: options.method,
       headers,
-      body: options.body === undefined ? undefined : JSON.stringify(options.body),
+      body,
       cache: "no-store",
       signal: AbortSignal.timeout(options.method ? WRITE_TIMEOUT_MS : READ_TIMEOUT_MS),
     });
@@ -117,7 +123,7 @@ export function parseStatus(text: string): Status {
 /** The JSON response; throws an `ApiError`. */
 export async function request<T>(path: string, options: Options = {}): Promise<T> {
   const text = await (options.urgent ? send(path, options) : inTurn(() => send(path, options)));
-  return JSON.parse(text || "null") as T;
+  return parseJson(text || "null") as T;
 }
 
 export function openSocket(url: string, protocol: string): WebSocket {

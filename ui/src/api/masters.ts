@@ -61,6 +61,11 @@ export const disconnected = signal(false);
 export const roleHistory = signal<ReadonlyMap<string, RoleSpan[]>>(new Map());
 const leaderlessFor = signal(0);
 export const noQuorum = computed(() => leaderlessFor.value > ELECTION_MS);
+/** The names of the masters that do not respond, with commas between them. */
+export const silentMasters = computed(() => {
+  const silent = masters.value?.members.filter(({ role }) => role === "silent") ?? [];
+  return silent.map(({ name }) => name).join(", ");
+});
 
 function extend(spans: RoleSpan[], role: Role, time: number): RoleSpan[] {
   const kept = spans.filter(({ to }) => to > time - ROLES_KEPT_MS);

@@ -9,6 +9,8 @@ export interface Scope {
   resource: Resource;
   namespace?: string;
   name?: string;
+  /** The request is for the list, with the name as its field selector. */
+  collection?: boolean;
 }
 
 interface Answer {
@@ -22,14 +24,15 @@ const RETRY_MS = 2000;
 const ANSWERS_MAX = 2000;
 const answers = new Map<string, Answer>();
 
-function ask(verb: string, { resource, namespace, name }: Scope, subresource?: string): Answer {
+function ask(verb: string, scope: Scope, subresource?: string): Answer {
+  const { resource, namespace, name, collection } = scope;
   const resourceAttributes = {
     verb,
     group: resource.group,
     resource: resource.plural,
     subresource,
-    // A request for a namespace counts as one inside it.
-    namespace: (resource.id === "namespaces" ? name : resource.namespaced && namespace) || undefined,
+    // A request for a namespace counts as one inside it, but a request for the list of namespaces does not.
+    namespace: (resource.id === "namespaces" && !collection ? name : resource.namespaced && namespace) || undefined,
     name,
   };
   const key = JSON.stringify(resourceAttributes);
@@ -46,8 +49,7 @@ function ask(verb: string, { resource, namespace, name }: Scope, subresource?: s
     (isAllowed) => (answer.value.value = isAllowed),
     () => {
       answer.asked = Date.now() - FRESH_MS + RETRY_MS;
-      if (answer.value.peek() === undefined)
-        setTimeout(() => ask(verb, { resource, namespace, name }, subresource), RETRY_MS + 100);
+      if (answer.value.peek() === undefined) setTimeout(() => ask(verb, scope, subresource), RETRY_MS + 100);
     },
   );
   return answer;

@@ -36,6 +36,7 @@ export interface Status {
   code?: number;
   reason?: string;
   message?: string;
+  details?: { causes?: { message?: string }[] };
 }
 
 export interface Condition {
@@ -111,7 +112,13 @@ export interface PodTemplate {
 
 /** A Deployment, ReplicaSet, StatefulSet, DaemonSet or Job. */
 export interface Workload extends KubeObject {
-  spec: { replicas?: number; paused?: boolean; selector?: LabelSelector; template: PodTemplate };
+  spec: {
+    replicas?: number;
+    paused?: boolean;
+    selector?: LabelSelector;
+    template: PodTemplate;
+    updateStrategy?: { type?: string; rollingUpdate?: { partition?: number } };
+  };
   status?: {
     observedGeneration?: number;
     replicas?: number;
@@ -178,6 +185,13 @@ export interface EndpointSlice extends KubeObject {
 
 export interface Claim extends KubeObject {
   spec?: { resources?: { requests?: Labels } };
+}
+
+export interface Volume extends KubeObject {
+  spec?: {
+    claimRef?: { namespace?: string; name?: string };
+    nodeAffinity?: { required?: { nodeSelectorTerms?: Pick<LabelSelector, "matchExpressions">[] } };
+  };
 }
 
 export interface KubeEvent extends KubeObject {

@@ -57,9 +57,10 @@ function rowKeys(resource: Resource, { object }: Row): Bindings {
 /** The way to an object that is in no list any more. */
 function HistoryHint({ query: { resource, namespace = "" }, name }: { query: FeedQuery; name: string }) {
   if (!/^[a-z0-9][a-z0-9.:-]*$/.test(name)) return null;
-  if (resource.namespaced && !namespace) return <p>If it was deleted, choose its namespace to see its history.</p>;
+  if (resource.namespaced && !namespace)
+    return <p class="footnote">If {name} was deleted, choose its namespace to see its history.</p>;
   return (
-    <p>
+    <p class="footnote">
       If it was deleted, see the <a href={objectHref({ resource, namespace, name }, "history")}>history of {name}</a>.
     </p>
   );
@@ -84,10 +85,7 @@ export function ResourceList({ query, empty, initialKey, children }: Props) {
     // Metrics cannot be selected by node, so those of all pods are read.
     fields ? SLOW_USAGE_SECONDS : undefined,
   );
-  const printed = useMemo(
-    () => columnsOf(resource, feed.columns, resource.namespaced && !namespace),
-    [resource, feed.columns, namespace],
-  );
+  const printed = useMemo(() => columnsOf(query, feed.columns), [resource, feed.columns, namespace, fields]);
   const columns = useMemo(
     () => (usage.value?.size ? [...printed.slice(0, -1), ...usageColumns(usage.value), ...printed.slice(-1)] : printed),
     [printed, usage.value],
@@ -106,6 +104,7 @@ export function ResourceList({ query, empty, initialKey, children }: Props) {
   const rows = useMemo(() => filterRows(sorted, filter), [sorted, filter]);
   const enter = useRef<(() => void) | undefined>(undefined);
   const name = pluralName(resource);
+  const isNamed = rows.some(({ object }) => object.metadata.name === filter.trim());
   const isKnown = feed.rows.length > 0 || (feed.loaded && !feed.error);
 
   return (
@@ -129,17 +128,13 @@ export function ResourceList({ query, empty, initialKey, children }: Props) {
       {!isKnown ? (
         <Unavailable error={feed.error} />
       ) : feed.rows.length === 0 ? (
-        <Empty title={`No ${name}`}>
-          {empty}
-          <HistoryHint query={query} name={filter.trim()} />
-        </Empty>
+        <Empty title={`No ${name}`}>{empty}</Empty>
       ) : rows.length === 0 ? (
         <Empty icon={Search} title="Nothing matches the filter">
           <p>
             Every word must occur in a row. <code>app=web</code> matches a label, and <code>!running</code> excludes a
             word.
           </p>
-          <HistoryHint query={query} name={filter.trim()} />
         </Empty>
       ) : (
         <Table
@@ -156,6 +151,7 @@ export function ResourceList({ query, empty, initialKey, children }: Props) {
           initialKey={initialKey}
         />
       )}
+      {isKnown && !isNamed && <HistoryHint query={query} name={filter.trim()} />}
     </div>
   );
 }

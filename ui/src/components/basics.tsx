@@ -139,6 +139,11 @@ export function Meter({ label, value, max, text }: { label: string; value: numbe
   );
 }
 
+/** Lets a line break after a comma, rather than within a word. */
+function breakable(text: string): ComponentChildren {
+  return text.split(/(?<=,)/).flatMap((part) => [part, <wbr />]);
+}
+
 /** Names and values; those without a value are left out. */
 export function Facts({ items }: { items: [string, ComponentChildren][] }) {
   return (
@@ -148,7 +153,7 @@ export function Facts({ items }: { items: [string, ComponentChildren][] }) {
         .map(([name, value]) => (
           <div key={name}>
             <dt>{name}</dt>
-            <dd>{typeof value === "string" ? printable(value) : value}</dd>
+            <dd>{typeof value === "string" ? breakable(printable(value)) : value}</dd>
           </div>
         ))}
     </dl>

@@ -36,3 +36,8 @@ test("lines and their number are bounded", () => {
   assert.equal(kept.length, LINES_MAX);
   assert.equal(kept.at(-1)?.text, `${"x".repeat(LINE_LENGTH_MAX)}… (cut)`);
 });
+
+test("colour codes are left out, and other escape sequences stay to be shown", () => {
+  const lines = new LogReader("").read(encode(at("01", "\x1b[1;32m\x1b[KINFO\x1b[m up \x1b[2J")));
+  assert.deepEqual(texts(lines), ["INFO up \x1b[2J"]);
+});

@@ -3,6 +3,9 @@
 export const LINES_MAX = 20_000;
 export const LINE_LENGTH_MAX = 16_384;
 const AVERAGE_LENGTH_MAX = 500;
+/** The escape sequences that set a colour or a style, or fill the rest of the line with it. */
+// eslint-disable-next-line no-control-regex
+const COLOUR_CODES = /\x1b\[[\d;:]*[mK]/g;
 
 export interface LogLine {
   id: number;
@@ -59,7 +62,7 @@ export class LogReader {
       this.seenAtTime = time === this.time ? this.seenAtTime + 1 : 1;
       this.time = time;
     }
-    const whole = line.slice(stamp.length).replace(/\r$/, "");
+    const whole = line.slice(stamp.length).replace(/\r$/, "").replace(COLOUR_CODES, "");
     const text = whole.length > LINE_LENGTH_MAX ? `${whole.slice(0, LINE_LENGTH_MAX)}… (cut)` : whole;
     return [{ id: nextId++, time, source: this.source, text }];
   }

@@ -1,6 +1,6 @@
 // What can be read from an object without asking the cluster.
 
-import type { CronJob, KubeObject, Labels, Pod, PodSpec, Resource, Workload } from "../api/types";
+import type { CronJob, KubeObject, Labels, OwnerReference, Pod, PodSpec, Resource, Workload } from "../api/types";
 import { labelSelector } from "./selector";
 
 export type Tone = "good" | "warn" | "bad" | "busy" | "idle";
@@ -47,17 +47,38 @@ export function podStatus(status: string, pod: KubeObject): [Tone, string] {
   return [tone, tone === toneOf(status) ? status : `${status}, not ready`];
 }
 
-export function rollout({ metadata, spec, status = {} }: Workload): { text: string; tone: Tone } {
+export function controllerOf({ metadata }: KubeObject): OwnerReference | undefined {
+  return metadata.ownerReferences?.find((owner) => owner.controller);
+}
+
+/** Why a new pod template would not replace all of its pods; undefined if it would. */
+export function holdOn({ spec, status }: Workload): { all: boolean; reason: string } | undefined {
+  const wanted = status?.desiredNumberScheduled ?? spec.replicas;
+  const partition = spec.updateStrategy?.rollingUpdate?.partition ?? 0;
+  if (spec.paused) return { all: true, reason: "Its rollout is paused, so no pod is replaced until you resume it." };
+  if (spec.updateStrategy?.type === "OnDelete")
+    return { all: true, reason: "Its update strategy is OnDelete, so a pod is replaced only when you delete it." };
+  if (wanted === 0) return { all: true, reason: "It has no pods to replace." };
+  if (partition === 0) return undefined;
+  return { all: partition >= (wanted ?? 0), reason: `Its partition is ${partition}, so the pods below that stay.` };
+}
+
+export function rollout(workload: Workload): { text: string; tone: Tone } {
+  const { metadata, spec, status = {} } = workload;
   const wanted = status.desiredNumberScheduled ?? spec.replicas ?? 0;
   const ready = status.numberReady ?? status.readyReplicas ?? 0;
   const updated = status.updatedNumberScheduled ?? status.updatedReplicas ?? 0;
   const existing = status.currentNumberScheduled ?? status.replicas ?? 0;
   if (spec.paused) return { text: `Paused, ${ready}/${wanted} ready`, tone: "warn" };
   if (wanted === 0 && existing === 0) return { text: "0/0 ready", tone: "idle" };
-  if (updated < existing || (status.observedGeneration ?? 0) < (metadata.generation ?? 0)) {
+
+  const hold = wanted > 0 ? holdOn(workload) : undefined;
+  const kept = hold?.all ? existing : (spec.updateStrategy?.rollingUpdate?.partition ?? 0);
+  if (updated < existing - kept || (status.observedGeneration ?? 0) < (metadata.generation ?? 0)) {
     return { text: `Updating, ${updated}/${wanted} up to date`, tone: "busy" };
   }
-  return { text: `${ready}/${wanted} ready`, tone: ready >= wanted ? "good" : ready === 0 ? "bad" : "warn" };
+  const text = `${ready}/${wanted} ready${updated < existing ? `, ${updated} up to date` : ""}`;
+  return { text, tone: ready >= wanted ? "good" : ready === 0 ? "bad" : "warn" };
 }
 
 export function podSpecOf({ id }: Resource, object: KubeObject): PodSpec | undefined {
@@ -71,23 +92,4 @@ export function podSelectorOf({ id }: Resource, object: KubeObject): string | un
   if (WORKLOADS.includes(id)) return labelSelector((object as Workload).spec.selector ?? {}) || undefined;
   if (id !== "services" && id !== "replicationcontrollers") return undefined;
   return labelSelector({ matchLabels: (object as { spec?: { selector?: Labels } }).spec?.selector }) || undefined;
-}
-
-/** A copy of a Secret without its values, which kubectl also keeps in an annotation. */
-export function masked(secret: KubeObject & { data?: Labels; stringData?: Labels }): KubeObject {
-  const copy = structuredClone(secret);
-  for (const values of [copy.data, copy.stringData]) for (const key in values) values[key] = "(hidden)";
-  if (copy.metadata.annotations?.[LAST_APPLIED]) copy.metadata.annotations[LAST_APPLIED] = "(hidden)";
-  return copy;
-}
-
-/** Undefined if the bytes are not UTF-8. */
-export function decodeBase64(encoded: string): string | undefined {
-  try {
-    return new TextDecoder("utf-8", { fatal: true }).decode(
-      Uint8Array.from(atob(encoded), (byte) => byte.charCodeAt(0)),
-    );
-  } catch {
-    return undefined;
-  }
 }

@@ -29,6 +29,16 @@ test("filters", () => {
   assert.deepEqual(found, ["web-10", "web-2", "db", "web-10,web-2", "", "web-10,web-2,db"]);
 });
 
+test("a word with = is a selector as kubectl has them, or text", () => {
+  const service = row("front", "shop", "tier=front,zone=a");
+  service.object.metadata.labels = { app: "shop", team: "red" };
+  const filters = ["app==db", "app=shop,team=red", "app=shop,team=blue", "app!=db,!team", "team,app!=db", "tier=front"];
+  assert.deepEqual(
+    filters.map((filter) => names(filterRows([...rows, service], filter))),
+    ["db", "front", "", "web-10,web-2", "front", "front"],
+  );
+});
+
 test("names, amounts and ages sort by value", () => {
   const by = (name: string, index: number) => names(sortRows(rows, printedColumn({ name }, index), false));
   assert.equal(by("Name", 0), "db,web-2,web-10");

@@ -1,8 +1,8 @@
 // The columns of a list, and its rows filtered and sorted. What is derived from a row is computed once.
 
-import { cell, cellText } from "../api/feed";
+import { cell, cellText, type FeedQuery } from "../api/feed";
 import type { Usage } from "../api/metrics";
-import type { Resource } from "../api/types";
+import type { Labels } from "../api/types";
 import type { ColumnDefinition, Row } from "../api/watch";
 import { bytes, compare, cores, duration, naturalKey, parseDuration, quantity } from "./format";
 import { summarize, trafficOf } from "./paths";
@@ -70,10 +70,16 @@ function trafficColumn(definitions: ColumnDefinition[]): Column {
   return { name: "Pod traffic", description: "How its pods reach those of other nodes.", text, key: text };
 }
 
-export function columnsOf(resource: Resource, definitions: ColumnDefinition[], withNamespace: boolean): Column[] {
+export function columnsOf(
+  { resource, namespace: chosen, fields }: FeedQuery,
+  definitions: ColumnDefinition[],
+): Column[] {
+  const omitted = ["Name", "Age", "Created At"];
+  // It would be the same in every row.
+  if (fields?.startsWith("spec.nodeName=")) omitted.push("Node");
   const printed: Column[] = definitions.flatMap((definition, index) => {
     const isShown = !definition.priority || WIDE[resource.id]?.includes(definition.name);
-    return isShown && !["Name", "Age", "Created At"].includes(definition.name)
+    return isShown && !omitted.includes(definition.name)
       ? [{ ...printedColumn(definition, index), spare: resource.id === "pods" && definition.name === "IP" }]
       : [];
   });
@@ -88,7 +94,7 @@ export function columnsOf(resource: Resource, definitions: ColumnDefinition[], w
     text: ({ object }) => object.metadata.namespace ?? "",
     key: memoized(({ object: { metadata } }) => `${metadata.namespace ?? ""} ${naturalKey(metadata.name)}`),
   };
-  const scope = withNamespace ? [namespace] : [];
+  const scope = resource.namespaced && !chosen ? [namespace] : [];
   if (resource.id === "events") {
     const rank = ({ name }: Column) => ["Object", "Type", "Reason", "Message", "Count", "Last Seen"].indexOf(name);
     const [first = name, ...rest] = printed.sort((a, b) => rank(a) - rank(b));
@@ -115,16 +121,21 @@ export function usageColumns(usages: Map<string, Usage>): Column[] {
 
 const searchText = memoized(({ key, cells }) => `${key} ${cells.map(cellText).join(" ")}`.toLowerCase());
 
-/** Every word must occur in the row. `key=value` matches a label, and `!` negates a word. */
+/** One part of a label selector: `a=b`, `a==b`, `a!=b`, `a` or `!a`. */
+function requirement(text: string): (labels: Labels) => boolean {
+  const [, key, operator, value] = /^([^=!]+)(!=|==?)(.*)$/.exec(text) ?? [];
+  if (key !== undefined) return (labels) => (labels[key] === value) !== (operator === "!=");
+  return (labels) => Object.hasOwn(labels, text.replace(/^!/, "")) !== text.startsWith("!");
+}
+
+/** Every word must occur in the row, or have a `=` and select its labels. `!` negates a word. */
 export function filterRows<T extends Row>(rows: T[], filter: string): T[] {
   const tests = filter.split(/\s+/).flatMap((word) => {
     const [negated, term] = word.startsWith("!") ? [true, word.slice(1)] : [false, word];
-    const [, label, unequal, value] = /^([^=!]+)(!?)=(.*)$/.exec(term) ?? [];
     const lower = term.toLowerCase();
+    const selector = term.includes("=") ? term.split(",").filter(Boolean).map(requirement) : undefined;
     const matches = (row: Row) =>
-      label === undefined
-        ? searchText(row).includes(lower)
-        : (row.object.metadata.labels?.[label] === value) !== (unequal === "!");
+      searchText(row).includes(lower) || (selector?.every((holds) => holds(row.object.metadata.labels ?? {})) ?? false);
     return term ? [(row: Row) => matches(row) !== negated] : [];
   });
   return tests.length === 0 ? rows : rows.filter((row) => tests.every((test) => test(row)));

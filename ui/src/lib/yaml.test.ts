@@ -1,43 +1,52 @@
-// YAML is read as kubectl reads it.
+// How objects are written as YAML. The browser tests check that the API's reader gets the same values back.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { masked } from "./objects";
-import { diffText, diffValues, parseManifests, toYaml } from "./yaml";
+import { diffText, diffValues, toYaml } from "./yaml";
 
-const head = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n";
+test("objects look as kubectl prints them", () => {
+  const containers = [{ name: "a", args: ["--port=80", ["b"]], env: [], resources: {}, tty: true, ports: undefined }];
+  const expected = `spec:
+  containers:
+  - name: a
+    args:
+    - --port=80
+    - - b
+    env: []
+    resources: {}
+    tty: true
+  id: 9007199254740993
+  script: |
+    one
 
-test("scalars have the meaning that kubectl gives them", () => {
-  const [object] = parseManifests(`${head}data: {mode: 0644, flag: yes, day: 2026-01-01, time: 12:30}`);
-  assert.deepEqual(object?.data, { mode: 420, flag: true, day: "2026-01-01", time: "12:30" });
+      two
+`;
+  assert.equal(toYaml({ spec: { containers, id: 9007199254740993n, script: "one\n\n  two\n" } }), expected);
 });
 
-test("text survives a round trip", () => {
-  const values = [
+test("text is bare only if no reader can take it for something else", () => {
+  for (const text of ["128Mi", "10.0.0.1", "kontiki.io/demo:1", "/bin/sh -c", "grüße"]) {
+    assert.equal(toYaml([text]), `- ${text}\n`);
+  }
+  for (const text of [
     "on",
-    "n",
+    "N",
     "0644",
     "1e3",
     "1_000",
-    "null",
-    "",
-    " x",
-    "a\n\n",
-    "2026-01-01T00:00:00Z",
+    "0x1f",
+    ".inf",
     "12:30",
-    "\x1b",
-    "<<",
-  ];
-  const object = { apiVersion: "v1", kind: "ConfigMap", metadata: { name: "a" }, data: { y: values } };
-  assert.deepEqual(parseManifests(toYaml(object)), [object]);
-});
-
-test("mistakes are named", () => {
-  assert.equal(parseManifests(`---\n${head}---\n---\n${head}`).length, 2);
-  assert.throws(() => parseManifests("# nothing"), /no object/);
-  assert.throws(() => parseManifests(`${head}kind: Pod`), /line 4/);
-  assert.throws(() => parseManifests(`${head}---\nkind: Pod`), /Object 2 needs an apiVersion/);
+    "2026-01-01",
+    "",
+    " \n",
+    "a: b",
+    "-",
+  ]) {
+    assert.equal(toYaml([text]), `- ${JSON.stringify(text)}\n`);
+  }
+  assert.equal(toYaml(["a\u2028\x85\n"]), '- "a\\u2028\\u0085\\n"\n');
 });
 
 test("a diff has the changed lines", () => {
@@ -49,12 +58,4 @@ test("a diff has the changed lines", () => {
 
 test("the order of keys is no difference", () => {
   assert.deepEqual(diffValues({ list: [{ a: 1, b: 2 }] }, { list: [{ b: 2, a: 1 }] }), []);
-});
-
-test("a masked Secret shows no value", () => {
-  const annotations = { "kubectl.kubernetes.io/last-applied-configuration": "hunter2" };
-  assert.doesNotMatch(
-    toYaml(masked({ metadata: { name: "a", annotations }, data: { a: "hunter2" }, stringData: { b: "hunter2" } })),
-    /hunter2/,
-  );
 });

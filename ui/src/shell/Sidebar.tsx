@@ -1,14 +1,15 @@
 // The main navigation.
 
-import { Grid2x2, LayoutDashboard, type LucideIcon, Puzzle } from "lucide-preact";
+import { Ellipsis, Grid2x2, LayoutDashboard, type LucideIcon, Puzzle } from "lucide-preact";
 
 import { listable, pluralName } from "../api/discovery";
 import { session, username } from "../api/session";
 import { Icon } from "../components/basics";
 import { href, listHref, path, segments } from "../lib/router";
 import logo from "../logo.svg";
-import { type Entry, isCustomGroup, SECTIONS } from "./navigation";
+import { type Entry, isBundledGroup, isCustomGroup, SECTIONS } from "./navigation";
 
+const CUSTOM = "Custom resources";
 const CUSTOM_MAX = 8;
 
 function Item({ to, icon, label, current }: { to: string; icon: LucideIcon; label: string; current: boolean }) {
@@ -26,10 +27,12 @@ export function Sidebar({ open, onClose }: { open: boolean; onClose: () => void 
   const type = segments()?.[1];
   const custom = listable()
     .filter(({ group }) => isCustomGroup(group))
-    .slice(0, CUSTOM_MAX);
+    .sort((a, b) => Number(isBundledGroup(a.group)) - Number(isBundledGroup(b.group)));
   const sections: Record<string, Entry[]> = {
     ...SECTIONS,
-    "Custom resources": custom.map((resource) => ({ id: resource.id, label: pluralName(resource), icon: Puzzle })),
+    [CUSTOM]: custom
+      .slice(0, CUSTOM_MAX)
+      .map((resource) => ({ id: resource.id, label: pluralName(resource), icon: Puzzle })),
   };
   return (
     <nav id="sidebar" class={open ? "sidebar open" : "sidebar"} aria-label="Main" onClick={onClose}>
@@ -54,6 +57,14 @@ export function Sidebar({ open, onClose }: { open: boolean; onClose: () => void 
                 {entries.map(({ id, icon, label }) => (
                   <Item key={id} to={listHref(id)} icon={icon} label={label} current={id === type} />
                 ))}
+                {title === CUSTOM && custom.length > CUSTOM_MAX && (
+                  <Item
+                    to={href("/resources")}
+                    icon={Ellipsis}
+                    label={`${custom.length - CUSTOM_MAX} more`}
+                    current={false}
+                  />
+                )}
               </ul>
             </div>
           ))}

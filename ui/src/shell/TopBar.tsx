@@ -5,7 +5,7 @@ import { useState } from "preact/hooks";
 
 import { resourceById } from "../api/discovery";
 import { useFeed } from "../api/feed";
-import { disconnected, masters, noQuorum } from "../api/masters";
+import { disconnected, masters, noQuorum, silentMasters } from "../api/masters";
 import { can } from "../api/permissions";
 import { session } from "../api/session";
 import { Badge, Icon, Notice } from "../components/basics";
@@ -199,17 +199,16 @@ export function Outage() {
     );
   }
   if (!noQuorum.value) return null;
-  const silent = masters.value?.members.filter(({ role }) => role === "silent").map(({ name }) => name) ?? [];
   const reason =
     masters.value?.reachable === 0
       ? "No master responds."
-      : silent.length > 0
-        ? `These masters do not respond: ${silent.join(", ")}.`
+      : silentMasters.value
+        ? `These masters do not respond: ${silentMasters.value}.`
         : "";
   return (
     <Notice tone="bad">
-      <strong>No quorum.</strong> {reason} Until a majority is back, nothing can be changed and this page may be out of
-      date.
+      <strong>No quorum.</strong> {reason} Until a majority is back, this page may be out of date. A change cannot be
+      confirmed, but may take effect later.
     </Notice>
   );
 }

@@ -59,3 +59,8 @@ export function isCustomGroup(group: string): boolean {
     group.includes(".") && (!group.endsWith(".k8s.io") || /^(gateway\.networking|snapshot\.storage)\./.test(group))
   );
 }
+
+/** Whether Kontiki serves a custom group itself. The user's own kinds come before these. */
+export function isBundledGroup(group: string): boolean {
+  return /(^|\.)(kontiki\.io|cattle\.io|k8s\.io)$/.test(group);
+}

@@ -4,6 +4,7 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 
 import { apply, dryRun, type Step } from "../api/apply";
 import { resourceById } from "../api/discovery";
+import { readManifests } from "../api/manifests";
 import { session } from "../api/session";
 import { ErrorNotice } from "../components/basics";
 import { Field, Select } from "../components/fields";
@@ -22,7 +23,7 @@ import {
   setParameters,
 } from "../lib/router";
 import { DEMO_IMAGE, deployment, type DeploymentForm, example, TEMPLATE_KINDS } from "../lib/templates";
-import { parseManifests, toYaml } from "../lib/yaml";
+import { toYaml } from "../lib/yaml";
 
 const Editor = lazy(async () => (await import("../components/Editor")).Editor);
 const DEPLOYMENTS = "deployments.apps";
@@ -73,6 +74,10 @@ export function Create() {
   const [plan, setPlan] = useState<{ steps: Step[]; namespace: string } | undefined>(undefined);
   const task = useTask();
   useUnsaved(typed !== undefined);
+  // A dry run holds for one namespace.
+  useLayoutEffect(() => {
+    if (plan && plan.namespace !== namespace) setPlan(undefined);
+  }, [plan, namespace]);
 
   const resource = resourceById(kind);
   const generated =
@@ -81,7 +86,7 @@ export function Create() {
       : resource && example(resource);
   const text = typed ?? (generated ? toYaml(generated) : "");
   const review = () =>
-    task.run(async () => setPlan({ steps: await dryRun(parseManifests(text), namespace), namespace }));
+    task.run(async () => setPlan({ steps: await dryRun(await readManifests(text), namespace), namespace }));
   const confirm = () =>
     task.run(async () => {
       if (!plan) return;

@@ -23,8 +23,11 @@ function pathsOf({ metadata, spec }: Pod, claim: string): string[] | undefined {
   return [...new Set(paths)];
 }
 
+/** Some network file systems report 8 EiB. */
+type Size = number | bigint;
+
 interface Summary {
-  pods?: { volume?: { pvcRef?: { name: string; namespace: string }; usedBytes?: number; capacityBytes?: number }[] }[];
+  pods?: { volume?: { pvcRef?: { name: string; namespace: string }; usedBytes?: Size; capacityBytes?: Size }[] }[];
 }
 
 const INTERVAL = 5000;
@@ -36,7 +39,7 @@ function Fullness({ node, claim }: { node: string | undefined; claim: KubeObject
   const volumes = value?.pods?.flatMap((pod) => pod.volume ?? []);
   const own = volumes?.find(({ pvcRef }) => pvcRef?.name === claim.name && pvcRef.namespace === claim.namespace);
   if (!own?.capacityBytes) return null;
-  return <p>{`${bytes(own.usedBytes ?? 0)} of ${bytes(own.capacityBytes)} are used.`}</p>;
+  return <p>{`${bytes(Number(own.usedBytes ?? 0))} of ${bytes(Number(own.capacityBytes))} are used.`}</p>;
 }
 
 export function ClaimUsage({ object: { metadata } }: { object: KubeObject }) {

@@ -7,7 +7,7 @@ import type { KubeObject, Labels } from "../../api/types";
 import { Card, Empty, Icon } from "../../components/basics";
 import { copy } from "../../components/overlays";
 import { bytes, printable } from "../../lib/format";
-import { decodeBase64 } from "../../lib/objects";
+import { decodeBase64 } from "../../lib/secrets";
 
 const SHOWN_MAX = 50_000;
 

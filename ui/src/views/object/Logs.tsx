@@ -142,10 +142,7 @@ export function Logs({ pods }: { pods: FeedQuery }) {
     [filter],
   );
   const all = set.lines.value;
-  const lines = useMemo(
-    () => (pattern ? all.filter(({ text, source }) => pattern.test(text) || pattern.test(source)) : all),
-    [all, pattern],
-  );
+  const lines = useMemo(() => (pattern ? all.filter(({ text }) => pattern.test(text)) : all), [all, pattern]);
   const [failure] = Object.entries(set.errors.value);
 
   if (mayRead === false)

@@ -5,6 +5,7 @@ import { useMemo, useState } from "preact/hooks";
 
 import type { ActionProps } from "../../actions/Delete";
 import { ApiError, objectPath, request } from "../../api/http";
+import { readManifests } from "../../api/manifests";
 import { can, forbidden } from "../../api/permissions";
 import type { KubeObject, Target } from "../../api/types";
 import { patch, type WriteOptions } from "../../api/writes";
@@ -13,10 +14,10 @@ import { Editor } from "../../components/Editor";
 import { copy, toast } from "../../components/overlays";
 import { type Change, Review, useUnsaved } from "../../components/Review";
 import { useTask } from "../../lib/hooks";
-import { masked } from "../../lib/objects";
-import { conflicts, type Json, mergePatch } from "../../lib/patch";
+import { equal, type Json, merge, mergePatch } from "../../lib/patch";
 import { guardLeaving, navigate, objectHref } from "../../lib/router";
-import { diffText, editable, parseManifests, toYaml } from "../../lib/yaml";
+import { decoded, encoded, masked } from "../../lib/secrets";
+import { diffText, editable, toYaml } from "../../lib/yaml";
 
 const CONFLICT_RETRIES = 5;
 
@@ -47,8 +48,10 @@ export function Yaml({ target, object }: ActionProps) {
   );
 }
 
-function patchOf(original: KubeObject, text: string): Json {
-  const [edited, ...others] = parseManifests(text);
+const textOf = (object: KubeObject): string => toYaml(decoded(editable(object)));
+
+async function readEdit(original: KubeObject, text: string): Promise<Json> {
+  const [edited, ...others] = await readManifests(text);
   const { apiVersion, kind, metadata } = original;
   if (!edited || others.length > 0) throw new Error("Edit one object here. Use Create to add others.");
   if (
@@ -60,22 +63,24 @@ function patchOf(original: KubeObject, text: string): Json {
     throw new Error("The apiVersion, kind, name and namespace cannot change. Use Create to make a copy.");
   }
   if ("status" in edited) throw new Error("The status cannot be edited here: its controller writes it.");
-  const changes = mergePatch(editable(original), edited);
-  if (Object.keys(changes).length === 0) throw new Error("Nothing has been changed.");
-  return changes;
+  if (equal(editable(original), encoded(edited))) throw new Error("Nothing has been changed.");
+  return encoded(edited);
 }
 
 /** Sends only what was edited, and refuses if somebody else has changed the same fields since `original`. */
-async function save(target: Target, original: KubeObject, changes: Json, options: WriteOptions) {
+async function save(target: Target, original: KubeObject, edited: Json, options: WriteOptions) {
   for (let attempt = 0; ; attempt += 1) {
     const before = await request<KubeObject>(objectPath(target));
     if (before.metadata.uid !== original.metadata.uid)
       throw new Error("It was deleted and created again while you were editing. Copy your text, and start over.");
-    const clashes = conflicts(changes, original, before);
-    if (clashes.length > 0)
+    const current = editable(before);
+    const { merged, conflicts } = merge({ original: editable(original), edited, current });
+    if (conflicts.length > 0)
       throw new Error(
-        `Somebody else changed ${clashes.join(", ")} while you were editing. Copy your text, and start over.`,
+        `Somebody else changed ${conflicts.join(", ")} while you were editing. Copy your text, and start over.`,
       );
+
+    const changes = mergePatch(current, merged);
     const resourceVersion = options.dryRun ? undefined : before.metadata.resourceVersion;
     const metadata = { ...(changes.metadata as Json | undefined), resourceVersion };
     try {
@@ -88,28 +93,31 @@ async function save(target: Target, original: KubeObject, changes: Json, options
 
 function EditForm({ target, object }: ActionProps) {
   const [original] = useState(object);
-  const initial = useMemo(() => toYaml(editable(original)), [original]);
+  const initial = useMemo(() => textOf(original), [original]);
   const [text, setText] = useState(initial);
-  const [change, setChange] = useState<Change | undefined>(undefined);
+  const [change, setChange] = useState<(Change & { edited: Json }) | undefined>(undefined);
   const task = useTask();
   useUnsaved(text !== initial);
 
   const review = () =>
     task.run(async () => {
       const warnings: string[] = [];
-      const { before, after } = await save(target, original, patchOf(original, text), {
+      const edited = await readEdit(original, text);
+      const { before, after } = await save(target, original, edited, {
         dryRun: true,
         onWarning: (it) => warnings.push(it),
       });
       setChange({
         title: `${target.resource.kind} ${target.name}`,
-        diff: diffText(toYaml(editable(before)), toYaml(editable(after))),
+        diff: diffText(textOf(before), textOf(after)),
         warnings,
+        edited,
       });
     });
   const apply = () =>
     task.run(async () => {
-      await save(target, original, patchOf(original, text), {});
+      if (!change) return;
+      await save(target, original, change.edited, {});
       toast(`Saved ${target.name}.`);
       guardLeaving(undefined);
       navigate(objectHref(target));
@@ -151,7 +159,7 @@ export function Edit(props: ActionProps) {
     <div class="card">
       <Empty icon={KeyRound} title="Editing shows the values">
         <p>
-          They are in base64. To set one as plain text, add it under <code>stringData</code>.
+          Text is under <code>stringData</code>, and binary values are under <code>data</code> in base64.
         </p>
         <button type="button" class="primary" onClick={() => setRevealed(true)}>
           Reveal and edit

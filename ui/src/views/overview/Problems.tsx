@@ -3,19 +3,12 @@
 import { ChevronRight } from "lucide-preact";
 import { useState } from "preact/hooks";
 
-import { request } from "../../api/http";
 import { noQuorum } from "../../api/masters";
-import { Badge, Card, explain, Icon, Notice } from "../../components/basics";
+import { useProblems } from "../../api/problems";
+import { Age, Badge, Card, explain, Icon, Notice } from "../../components/basics";
 import { Causes, type Finding, findingKey, Prose, rootCause, sameObject } from "../../components/Causes";
 import { count, number, printable } from "../../lib/format";
-import { useLoad } from "../../lib/hooks";
 import { namespace } from "../../lib/router";
-
-interface Report {
-  problems: Finding[];
-  total: number;
-  unchecked: string[];
-}
 
 const SHOWN_FIRST = 5;
 
@@ -49,14 +42,14 @@ function Problem({ finding }: { finding: Finding }) {
 }
 
 export function Problems() {
-  const query = { namespace: namespace.value };
-  const { value, error } = useLoad(
-    query.namespace,
-    (signal) => request<Report>("/ui/problems", { query, signal }),
-    3000,
-  );
+  const { value, error } = useProblems(namespace.value);
   const [all, setAll] = useState(false);
   const unchecked = value?.unchecked.length ? <Prose text={`Not checked: ${value.unchecked.join(". ")}.`} /> : null;
+  const age = (
+    <span class="muted">
+      Checked <Age of={value?.checked} />
+    </span>
+  );
 
   if (!value?.problems.length) {
     if (noQuorum.value) return null;
@@ -66,16 +59,16 @@ export function Problems() {
           <strong>Could not check for problems.</strong> {explain(error)}
         </Notice>
       );
-    if (!value) return <Notice tone="busy">Checking for problems…</Notice>;
+    if (!value || value.outdated) return <Notice tone="busy">Checking for problems…</Notice>;
     if (unchecked)
       return (
         <Notice tone="idle">
-          <strong>Could not check everything.</strong> The other checks have passed. {unchecked}
+          <strong>Could not check everything.</strong> The other checks have passed. {unchecked} {age}
         </Notice>
       );
     return (
       <Notice tone="good">
-        <strong>No problems found{query.namespace && ` in namespace ${printable(query.namespace)}`}.</strong>
+        <strong>No problems found{namespace.value && ` in namespace ${printable(namespace.value)}`}.</strong> {age}
       </Notice>
     );
   }
@@ -87,10 +80,13 @@ export function Problems() {
     <Card
       title="Problems"
       aside={
-        <Badge pill tone="bad">
-          {count(value.total, "problem")}
-          {(error || noQuorum.value) && ", when last checked"}
-        </Badge>
+        <>
+          {age}
+          <Badge pill tone="bad">
+            {count(value.total, "problem")}
+            {(error || noQuorum.value) && ", when last checked"}
+          </Badge>
+        </>
       }
       flush
     >
