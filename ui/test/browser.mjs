@@ -7,11 +7,14 @@ import { fileURLToPath } from "node:url";
 
 import { breakThings, checkCauses } from "./causes.mjs";
 import { Cluster, eventually, object } from "./cluster.mjs";
+import { checkDrain } from "./drain.mjs";
 import { checkFailover } from "./failover.mjs";
+import { checkLogSearch, checkPalette } from "./finding.mjs";
 import { checkReadiness, checkRoutes } from "./objects.mjs";
 import { checkAccessible, launch, profile, violations } from "./page.mjs";
 import { checkStrangers } from "./strangers.mjs";
 import { byKeyboard, byMouse } from "./talk.mjs";
+import { checkCreate, checkEdit, checkHeldRollouts, checkYaml, prepareWidgets } from "./writing.mjs";
 
 const TARGET = fileURLToPath(new URL("../../target", import.meta.url));
 const RBAC = "rbac.authorization.k8s.io";
@@ -37,6 +40,7 @@ async function prepare(cluster) {
     object(`${RBAC}/v1`, "ClusterRole", MARKUP),
     object(`${RBAC}/v1`, "ClusterRoleBinding", "viewer", { roleRef: { kind: "ClusterRole", name: "view" }, subjects: [{ kind: "User", name: "viewer" }] }),
   );
+  await prepareWidgets(cluster);
   await breakThings(cluster);
 }
 
@@ -52,6 +56,7 @@ async function startUi(cluster) {
 async function checkProblems(page, origin) {
   await page.goto(`${origin}/?namespace=kube-system`);
   await page.getByText("No problems found in namespace kube-system.").waitFor();
+  await page.getByText(/^Checked \d+s ago$/).waitFor();
   await page.goto(`${origin}/?namespace=broken`);
   const problems = page.getByRole("region", { name: "Problems" });
   await problems.getByText("broken/stuck").first().click();
@@ -85,7 +90,8 @@ async function checkText(cluster, page, origin) {
     await page.goto(`${origin}/resources/${view}`);
     await page.getByRole("main").getByText(MARKUP).first().waitFor({ state: "attached" });
     const text = await page.getByRole("main").textContent();
-    assert.ok(!text.includes("\u001b") && (!tabs.includes(view) || text.includes("[31mred")), `${view}: ${text}`);
+    const shown = view.endsWith("/logs") ? "> red" : "[31mred";
+    assert.ok(!text.includes("\u001b") && (!tabs.includes(view) || text.includes(shown)), `${view}: ${text}`);
     assert.equal(await page.locator('img[src="x"]').count(), 0, view);
     if (/yaml|\?q/.test(view)) await checkAccessible(page);
   }
@@ -136,11 +142,30 @@ async function checkSecret(cluster, page, origin) {
   assert.ok(isShown(await cluster.run("history", "secret/password", "--reveal")));
 }
 
+/** Another user's dashboard, in a profile of their own. */
+async function logInAs(cluster, browser, name) {
+  const kubeconfig = join(cluster.scratch, name);
+  await writeFile(kubeconfig, await cluster.run("kubeconfig", "--dir", cluster.dir, "--user", name));
+  const [ui, user] = [await cluster.ui(["--no-browser", "--kubeconfig", kubeconfig]), await profile(browser)];
+  return { kubeconfig, ui, user, page: await user.open(await ui.link()) };
+}
+
+async function checkTenant(cluster, browser) {
+  await cluster.create(object(`${RBAC}/v1`, "RoleBinding", "typed/tenant", { roleRef: { kind: "ClusterRole", name: "view" }, subjects: [{ kind: "User", name: "tenant" }] }));
+  const { ui, user, page } = await logInAs(cluster, browser, "tenant");
+  await page.getByText("You do not have permission to see their state").waitFor();
+  await page.goto(`${ui.origin}/resources/namespaces/-/typed?namespace=typed`);
+  await page.getByRole("region", { name: "Details" }).getByText("Active").waitFor();
+  await page.getByRole("button", { name: "Go to" }).click();
+  await page.getByRole("combobox", { name: "Go to" }).fill("a0-redis");
+  await page.getByRole("option").getByText("ConfigMap in typed").waitFor();
+  user.checkErrors();
+  await page.close();
+  ui.child.kill();
+}
+
 async function checkViewer(cluster, browser) {
-  const kubeconfig = join(cluster.scratch, "viewer");
-  await writeFile(kubeconfig, await cluster.run("kubeconfig", "--dir", cluster.dir, "--user", "viewer"));
-  const [ui, viewer] = [await cluster.ui(["--no-browser", "--kubeconfig", kubeconfig]), await profile(browser)];
-  const page = await viewer.open(await ui.link());
+  const { kubeconfig, ui, user: viewer, page } = await logInAs(cluster, browser, "viewer");
   await page.getByText("You do not have permission to see their state").waitFor();
   await page.getByText("Not checked: masters: ").waitFor();
   for (const view of ["deployments.apps/default/web", "pods/default/shell"]) {
@@ -164,7 +189,7 @@ async function run(cluster, browser) {
   await prepare(cluster);
   const [{ ui, link }, user] = [await startUi(cluster), await profile(browser)];
   const page = await user.open(link);
-  const check = (name, run) => step(name, () => run().then(() => user.checkErrors()));
+  const check = (name, run, ...codes) => step(name, () => run().then(() => user.checkErrors(...codes)));
   await check("the link logs in", async () => {
     await page.getByText(/leads term/).waitFor();
     assert.equal(new URL(page.url()).hash, "");
@@ -181,6 +206,14 @@ async function run(cluster, browser) {
   await check("a pod is green only while it is ready, and its list fits", () => checkReadiness(cluster, page, ui.origin));
   await check("routes, endpoints and the users of a claim", () => checkRoutes(cluster, page, ui.origin, MARKUP));
   await check("a Secret is hidden until asked for", () => checkSecret(cluster, page, ui.origin));
+  await check("YAML means what it means to the API", () => checkYaml(cluster, page, ui.origin), 400);
+  await check("Create updates what it has made", () => checkCreate(cluster, page, ui.origin));
+  await check("Edit keeps concurrent changes", () => checkEdit(cluster, page, ui.origin), 409);
+  await check("a held rollout is not called one", () => checkHeldRollouts(cluster, page, ui.origin));
+  await check("the palette and the filter find what exists", () => checkPalette(cluster, page, ui.origin));
+  await check("the logs are searched as they are shown", () => checkLogSearch(cluster, page, ui.origin));
+  await check("a drain ends, and says what holds it up", () => checkDrain(cluster, page, ui.origin), 429);
+  await check("a tenant opens their own Namespace", () => checkTenant(cluster, browser));
   await check("a viewer is offered no action", () => checkViewer(cluster, browser));
   await check("strangers get nothing", async () => {
     const { authorization } = (await page.waitForRequest("**/ui/masters")).headers();

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { eventually, object } from "./cluster.mjs";
-import { checkAccessible } from "./page.mjs";
+import { act, checkAccessible, exactly } from "./page.mjs";
 
 const PROMISED_MS = 2000;
 const KILLS = 3;
@@ -66,6 +66,17 @@ async function killLeader(cluster, overview) {
   await overview.getByRole("region", { name: "Problems" }).getByText(`master ${killed} does not respond`).first().waitFor();
 }
 
+/** Problems does not contradict the masters' card, however long its next check takes. */
+async function heal(cluster, overview) {
+  const { promise: healed, resolve } = Promise.withResolvers();
+  await overview.route("**/ui/problems*", (route) => healed.then(() => route.continue()));
+  await cluster.run("chaos", "heal");
+  await overview.getByText("1 more master may fail").waitFor();
+  await overview.getByRole("region", { name: "Problems" }).getByText(/master \S+ does not respond/).first().waitFor({ state: "detached" });
+  resolve();
+  await overview.unrouteAll({ behavior: "wait" });
+}
+
 export async function checkFailover(cluster, user, origin) {
   await cluster.create(object("v1", "Namespace", "writes"));
   const [overview, list] = [await user.open(origin), await user.open(`${origin}/resources/configmaps?namespace=writes`)];
@@ -75,7 +86,7 @@ export async function checkFailover(cluster, user, origin) {
   const stop = keepWriting(cluster, "first");
   try {
     for (let kills = 0; kills < KILLS; kills++) {
-      if (kills > 0) await cluster.run("chaos", "heal");
+      if (kills > 0) await heal(cluster, overview);
       await killLeader(cluster, overview);
     }
   } finally {
@@ -83,11 +94,17 @@ export async function checkFailover(cluster, user, origin) {
   }
   await listIsCurrent(cluster, list);
 
+  const node = await user.open(`${origin}/resources/nodes/-/w1`);
+  await act(node, "Cordon");
+
   // Now every watch ends, whichever master it was on.
   const follower = await overview.locator('li[aria-label$=": Follower"]').first().getAttribute("aria-label");
   await cluster.run("chaos", "kill", follower.split(":")[0]);
-  for (const page of [overview, list]) await page.getByRole("alert").getByText("No quorum.").waitFor();
+  for (const page of [overview, list, node]) await page.getByRole("alert").getByText("No quorum.").waitFor();
+  await node.getByRole("dialog").getByRole("button", exactly("Cordon")).click();
   await checkAccessible(overview);
+  await node.getByText(/The outcome is unknown.* The masters have no quorum\.$/).waitFor();
+  await node.close();
   await cluster.run("chaos", "heal");
   await eventually(() => cluster.api("DELETE", MAPS));
   await keepWriting(cluster, "second")();

@@ -9,6 +9,11 @@ import { chromium } from "playwright-core";
 
 import { eventually, TIMEOUT_MS } from "./cluster.mjs";
 
+export const exactly = (name) => ({ name, exact: true });
+
+/** Clicks one of the buttons of the object that the page shows. */
+export const act = (page, name) => page.getByRole("group", exactly("Actions")).getByRole("button", exactly(name)).click();
+
 export async function launch() {
   const onPath = process.env.PATH.split(":").map((directory) => join(directory, "chromium"));
   const executablePath = process.env.CHROMIUM ?? onPath.find(existsSync);

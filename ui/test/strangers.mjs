@@ -32,6 +32,7 @@ export async function checkStrangers(browser, { origin }, secret, usedLink) {
     assert.deepEqual([await code(path), await code(path, { authorization: "Bearer wrong" })], [401, 401], path);
   }
   assert.equal(await watch("kontiki.watch"), 401);
+  assert.equal((await fetch(`${origin}/ui/yaml`, { method: "POST", body: "a: 1" })).status, 401);
   for (const headers of [{ origin: "http://127.0.0.1:1" }, { origin: "null" }, { host: `other.test:${new URL(origin).port}` }]) {
     assert.deepEqual([await code(PODS, { authorization, ...headers }), await watch(protocols, headers), await code("/", headers)], [403, 403, 403]);
   }

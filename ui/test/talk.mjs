@@ -3,10 +3,9 @@
 import assert from "node:assert/strict";
 
 import { DEMO, eventually } from "./cluster.mjs";
-import { checkAccessible } from "./page.mjs";
+import { act, checkAccessible, exactly } from "./page.mjs";
 
 const NEXT = "kontiki.io/demo:2";
-const exactly = (name) => ({ name, exact: true });
 
 /** Waits until the cluster runs so many pods of this image and no others, and the page says so. */
 async function rolledOut(cluster, page, name, replicas, image) {
@@ -38,7 +37,6 @@ async function runCommand(page, sum) {
 
 export async function byMouse(cluster, page) {
   const dialog = page.getByRole("dialog");
-  const act = (name) => page.getByRole("group", exactly("Actions")).getByRole("button", exactly(name)).click();
   const confirm = async (name) => {
     await dialog.getByRole("button", exactly(name)).click();
     await dialog.waitFor({ state: "detached" });
@@ -56,19 +54,19 @@ export async function byMouse(cluster, page) {
   await review.getByRole("button", exactly("Create")).click();
   await rolledOut(cluster, page, "web", 1, DEMO);
 
-  await act("Expose");
+  await act(page, "Expose");
   await checkAccessible(page);
   await confirm("Expose");
   await exposed(cluster, "web");
-  await act("Scale");
+  await act(page, "Scale");
   await dialog.getByRole("spinbutton", exactly("Replicas")).fill("2");
   await confirm("Scale");
   await rolledOut(cluster, page, "web", 2, DEMO);
-  await act("Set image");
+  await act(page, "Set image");
   await dialog.getByRole("textbox").fill(NEXT);
   await confirm("Roll out");
   await rolledOut(cluster, page, "web", 2, NEXT);
-  await act("Roll back");
+  await act(page, "Roll back");
   await confirm("Roll back");
   await rolledOut(cluster, page, "web", 2, DEMO);
   await checkAccessible(page);
@@ -88,7 +86,7 @@ export async function byMouse(cluster, page) {
   await checkAccessible(page);
 
   await page.goto(new URL("/resources/deployments.apps/default/web", page.url()).href);
-  await act("Restart");
+  await act(page, "Restart");
   await confirm("Restart");
   const { spec } = await cluster.api("GET", "/apis/apps/v1/namespaces/default/deployments/web");
   assert.ok(spec.template.metadata.annotations["kubectl.kubernetes.io/restartedAt"]);
@@ -100,7 +98,7 @@ export async function byKeyboard(cluster, page) {
   const { keyboard } = page;
   const dialog = page.getByRole("dialog");
   const focused = (locator) => locator.and(page.locator(":focus"));
-  const act = async (name, key) => {
+  const actByKey = async (name, key) => {
     await page.getByRole("group", exactly("Actions")).getByRole("button", exactly(name)).waitFor();
     await keyboard.press(key);
     await dialog.waitFor();
@@ -130,16 +128,16 @@ export async function byKeyboard(cluster, page) {
   await keyboard.press("Enter");
   await rolledOut(cluster, page, "keys", 1, DEMO);
 
-  await act("Expose", "x");
+  await actByKey("Expose", "x");
   await submit();
   await exposed(cluster, "keys");
-  await act("Scale", "s");
+  await actByKey("Scale", "s");
   await submit("2");
   await rolledOut(cluster, page, "keys", 2, DEMO);
-  await act("Set image", "i");
+  await actByKey("Set image", "i");
   await submit(NEXT);
   await rolledOut(cluster, page, "keys", 2, NEXT);
-  await act("Roll back", "u");
+  await actByKey("Roll back", "u");
   await tabTo(dialog.getByRole("button", { name: "Roll back", disabled: false }));
   await submit();
   await rolledOut(cluster, page, "keys", 2, DEMO);
