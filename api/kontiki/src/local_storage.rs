@@ -1,7 +1,11 @@
 //! Local volumes: the names, forms and sizes on which the controller, the agents and the commands agree.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::condition::Time;
 
 /// The name of the provisioner, and of the CSIDriver object that describes it to the scheduler.
 pub const DRIVER: &str = "local.kontiki.io";
@@ -16,6 +20,8 @@ pub const DIRECTORY: &str = "directory";
 pub const WRAP: &str = "wrap";
 /// The class parameter and volume attribute that is "true" if the node writes zeros to an image's unwritten blocks before it mounts it.
 pub const PREFILL: &str = "prefill";
+/// The class parameter and volume attribute that is "false" if a deleted volume is erased at once, instead of waiting in the trash.
+pub const TRASH: &str = "trash";
 /// The volume attribute that holds the ID of the pool in which the volume was provisioned.
 pub const POOL: &str = "pool";
 
@@ -65,6 +71,34 @@ pub struct Stored {
     /// `NAMESPACE/NAME` of the claim that it was made for; empty if that is not known.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub claim: String,
+}
+
+/// A deleted volume, with all that is needed to create its PersistentVolume again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct DeletedVolume {
+    /// The name of its PersistentVolume.
+    pub name: String,
+    /// The handle of its data.
+    pub handle: String,
+    /// What holds its data.
+    pub form: Form,
+    /// NAMESPACE/NAME of its claim.
+    pub claim: String,
+    /// When it lost that claim, by the masters' clock.
+    pub time: Time,
+    /// Its capacity in bytes.
+    pub capacity: u64,
+    /// The name of its StorageClass.
+    pub class: String,
+    /// Its access modes.
+    pub access_modes: Vec<String>,
+    /// Its mount options.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub mount_options: Vec<String>,
+    /// Its volume attributes, except the type and the pool.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub attributes: BTreeMap<String, String>,
 }
 
 /// Whether a volume handle is safe as a file name and in a list with commas.

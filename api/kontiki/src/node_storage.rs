@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::condition::{Condition, Time};
-use crate::local_storage::{Form, Stored};
+use crate::local_storage::{DeletedVolume, Form, Stored};
 use crate::repository::{Backup, Repository};
 use crate::shared_storage::Share;
 use crate::snapshot::Snapshot;
@@ -39,6 +39,13 @@ pub struct NodeStorageSpec {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[schemars(with = "Vec<String>")]
     pub delete: BTreeSet<String>,
+    /// The volumes in delete whose data goes to the node's trash. All other data is erased at once.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub trash: Vec<DeletedVolume>,
+    /// The handles of the volumes that the node must take out of its trash, because a PersistentVolume names them again.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    #[schemars(with = "Vec<String>")]
+    pub recover: BTreeSet<String>,
 }
 
 /// Skips the tasks of a later release, so that they do not hold up the others.
@@ -67,10 +74,13 @@ pub struct NodeStorageStatus {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
     pub images: BTreeMap<String, u64>,
-    /// The handles in spec.delete whose data is gone.
+    /// The handles in spec.delete whose data is gone, or in the trash.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[schemars(with = "Vec<String>")]
     pub deleted: BTreeSet<String>,
+    /// The deleted volumes that can still be recovered, oldest first. Their room counts as available.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub trash: Vec<DeletedVolume>,
     /// The volumes and snapshots whose data is in the pool, by handle.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
