@@ -21,6 +21,7 @@ use crate::framework::plan::{Act, Action, Pace, Plan, normal};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta::{self, at_revision, reference};
 use crate::shared::forced_deletion::{delete_gracefully, disrupted, patch_status};
+use crate::shared::pod_control::placed_at;
 
 const NO_EXECUTE: &str = "NoExecute";
 const REASON: &str = "DeletionByDeviceTaintManager";
@@ -64,18 +65,24 @@ fn users(caches: &Caches, claim: &ResourceClaim) -> Vec<Cached> {
     pods.collect()
 }
 
-/// When a taint drives away the users of a device; `None` if they tolerate it for ever.
-fn deadline(taint: &DeviceTaint, result: &DeviceRequestAllocationResult) -> Option<Timestamp> {
+/// When a taint drives away a pod that has had the device `since` then; `None` if it tolerates the taint for ever.
+fn deadline(taint: &DeviceTaint, result: &DeviceRequestAllocationResult, since: Timestamp) -> Option<Timestamp> {
     let matching = result.tolerations.iter().flatten().filter(|toleration| tolerates(toleration, taint));
     let limits: Vec<i64> = matching.map(|toleration| toleration.toleration_seconds).collect::<Option<_>>()?;
     let stay = SignedDuration::from_secs(limits.into_iter().min().unwrap_or_default().max(0));
-    taint.time_added.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0).saturating_add(stay).ok()
+    let met = taint.time_added.as_ref().map_or(since, |added| added.0.max(since));
+    met.saturating_add(stay).ok()
 }
 
-fn deadline_by_rule(rule: &DeviceTaintRuleSpec, claim: &ResourceClaim) -> Option<Timestamp> {
+/// Whether the rule evicts the users of the claim, now or when their tolerations end.
+fn evicts(rule: &DeviceTaintRuleSpec, claim: &ResourceClaim) -> bool {
+    deadline_by_rule(rule, claim, Timestamp::UNIX_EPOCH).is_some()
+}
+
+fn deadline_by_rule(rule: &DeviceTaintRuleSpec, claim: &ResourceClaim, since: Timestamp) -> Option<Timestamp> {
     let selected =
         results(claim).iter().filter(|result| rule_selects(rule, &result.driver, &result.pool, &result.device));
-    selected.filter_map(|result| deadline(&rule.taint, result)).min()
+    selected.filter_map(|result| deadline(&rule.taint, result, since)).min()
 }
 
 /// The slices of a claim's pools. A pool without any NoExecute taint is not decoded.
@@ -87,7 +94,7 @@ fn slices(caches: &Caches, claim: &ResourceClaim) -> Vec<ResourceSliceSpec> {
 }
 
 /// A node can publish a slice of any pool, so those of other nodes do not count.
-fn deadline_by_slices(slices: &[ResourceSliceSpec], claim: &ResourceClaim, node: &str) -> Option<Timestamp> {
+fn deadline_by_slices(slices: &[ResourceSliceSpec], claim: &ResourceClaim, node: &str, since: Timestamp) -> Option<Timestamp> {
     let mut deadlines = Vec::new();
     for result in results(claim) {
         let pool = slices.iter().filter(|slice| slice.driver == result.driver && slice.pool.name == result.pool);
@@ -98,7 +105,7 @@ fn deadline_by_slices(slices: &[ResourceSliceSpec], claim: &ResourceClaim, node:
             current.flat_map(|slice| slice.devices.iter().flatten()).filter(|device| device.name == result.device);
         let taints =
             devices.flat_map(|device| device.taints.iter().flatten()).filter(|taint| taint.effect == NO_EXECUTE);
-        deadlines.extend(taints.filter_map(|taint| deadline(taint, result)));
+        deadlines.extend(taints.filter_map(|taint| deadline(taint, result, since)));
     }
     deadlines.into_iter().min()
 }
@@ -113,21 +120,23 @@ fn evict(context: &Context<'_>, claim: &Key) -> Option<Plan> {
         .list()
         .into_iter()
         .filter_map(|rule| decode::<DeviceTaintRule>(&DEVICE_TAINT_RULES, &rule));
-    let evicting = rules.filter(|rule| rule.spec.taint.effect == NO_EXECUTE);
-    let by_rules = evicting.filter_map(|rule| deadline_by_rule(&rule.spec, &claim)).min();
+    let rules = Vec::from_iter(rules.filter(|rule| rule.spec.taint.effect == NO_EXECUTE && evicts(&rule.spec, &claim)));
     let slices = slices(caches, &claim);
-    if by_rules.is_none() && slices.is_empty() {
+    if rules.is_empty() && slices.is_empty() {
         return None;
     }
     let (mut plan, mut first, mut second) = (Plan::default(), Vec::new(), Vec::new());
     for entry in users(caches, &claim) {
-        let by_slices = node_of(&entry).and_then(|node| deadline_by_slices(&slices, &claim, node));
-        let Some(at) = by_rules.into_iter().chain(by_slices).min() else { continue };
+        let Some(pod) = decode::<Pod>(&PODS, &entry) else { continue };
+        let since = placed_at(&pod, context.now);
+        let by_rules = rules.iter().filter_map(|rule| deadline_by_rule(&rule.spec, &claim, since));
+        let by_slices = node_of(&entry).and_then(|node| deadline_by_slices(&slices, &claim, node, since));
+        let Some(at) = by_rules.chain(by_slices).min() else { continue };
         if at > context.now {
             plan.wake(at.duration_since(context.now).unsigned_abs());
             continue;
         }
-        let Some(pod) = decode::<Pod>(&PODS, &entry) else { continue };
+
         let message = format!("Marking for deletion Pod {}", meta::key(&pod.metadata));
         let note = normal(&reference("v1", "Pod", &pod.metadata), "DeviceTaintManagerEviction", message);
         let deletion = Act::from(delete_gracefully(&pod)).say(note);
@@ -194,7 +203,7 @@ fn count_victims(caches: &Caches, rule: &DeviceTaintRuleSpec) -> usize {
         .allocated_resource_claims()
         .into_iter()
         .filter_map(|claim| decode::<ResourceClaim>(&RESOURCE_CLAIMS, &claim));
-    let tainted = claims.filter(|claim| deadline_by_rule(rule, claim).is_some());
+    let tainted = claims.filter(|claim| evicts(rule, claim));
     tainted.flat_map(|claim| users(caches, &claim)).map(|pod| Key::of(&pod.object)).collect::<BTreeSet<_>>().len()
 }
 
@@ -235,7 +244,7 @@ fn of_bound_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 #[cfg(test)]
 mod tests {
     use super::CONTROLLER;
-    use crate::testing::check_lines;
+    use crate::testing::{caches, check_lines, plan_for};
 
     /// A minute before the test.
     const TAINT: &str = "{key: hot, effect: NoExecute, timeAdded: '2026-01-01T00:09:00Z'}";
@@ -282,6 +291,15 @@ mod tests {
             (slice("n1"), "{operator: Exists, tolerationSeconds: 61}", waits),
         ] {
             check_lines(&CONTROLLER, "resourceclaims a/c", &[POD.to_owned(), claim(tolerations), tainter], lines);
+        }
+    }
+
+    #[test]
+    fn a_pod_that_gets_a_tainted_device_has_its_whole_toleration() {
+        let newcomer = POD.replace("uid: u1", "uid: u1, creationTimestamp: '2026-01-01T00:09:50Z'");
+        for tainter in [slice("n1"), rule("d0", "NoExecute")] {
+            let given = [newcomer.clone(), claim("{operator: Exists, tolerationSeconds: 30}"), tainter].join("\n---\n");
+            assert_eq!(plan_for(&caches(&given), &CONTROLLER, "resourceclaims a/c").to_string(), "wake after 20s\n");
         }
     }
 

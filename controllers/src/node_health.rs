@@ -23,6 +23,11 @@ pub(crate) fn is_well(node: &Node) -> bool {
     readiness(node) == "True" && no_execute(node).next().is_none()
 }
 
+/// Whether the node's agent is silent: it is suspected or lost, or has never reported.
+pub(crate) fn is_unreachable(node: &Node) -> bool {
+    readiness(node) == "Unknown" || taints_of(node).any(|taint| taint.key == UNREACHABLE)
+}
+
 /// Whether an administrator has tainted the node as shut down, with any effect.
 pub(crate) fn is_tainted_out_of_service(node: &Node) -> bool {
     taints_of(node).any(|taint| taint.key == OUT_OF_SERVICE)

@@ -14,7 +14,7 @@ use apimachinery::node_loss::{LOST_ANNOTATION, MISSED_ANNOTATION};
 use client::storage::annotation;
 use client::{Key, simulated};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, PodSpec, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
@@ -69,6 +69,8 @@ pub struct View<'a> {
     pub grace: Duration,
     /// Its pods; not needed while it is well.
     pub pods: &'a [Pod],
+    /// For how long this master has seen a NoExecute taint on the node.
+    pub taint_age: &'a dyn Fn(&Taint) -> Duration,
     /// For pods that do not say.
     pub eviction_after: Duration,
     /// Whether a pod that another one of its name follows is given up with its node at once; only a planted bug does that.
@@ -180,11 +182,16 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         }
         _ => pods_on(context, &item.key.name, |_| true),
     };
+    let taint_age = |taint: &Taint| {
+        let since = caches.tainted_since(&item.key.name, taint).unwrap_or(context.instant);
+        context.instant.saturating_duration_since(since)
+    };
     let view = View {
         node: &node,
         silent_for: silent_for(context, &entry),
         grace: context.settings.node_grace,
         pods: &pods,
+        taint_age: &taint_age,
         eviction_after: context.settings.eviction_after,
         gives_up_named: context.surroundings.has(Planted::GiveUpNamedPods),
         now: context.now,

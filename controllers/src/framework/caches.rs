@@ -29,6 +29,7 @@ mod discovery;
 mod indexes;
 pub(crate) mod load_balancers;
 pub(crate) mod local_volumes;
+mod node_history;
 pub(crate) mod observers;
 pub(crate) mod references;
 mod renewals;
@@ -207,6 +208,7 @@ struct Inner {
     first_quorum: std::sync::OnceLock<tokio::time::Instant>,
     reprieves: std::sync::OnceLock<renewals::Reprieves>,
     observers: std::sync::OnceLock<observers::Observers>,
+    node_history: std::sync::OnceLock<node_history::NodeHistory>,
     backends: std::sync::OnceLock<backends::Backends>,
     has_kontiki_api: AtomicBool,
 }
@@ -308,6 +310,7 @@ impl Caches {
         }
         caches.inner.reprieves.get_or_init(|| renewals::Reprieves::watch(&caches));
         caches.inner.observers.get_or_init(|| observers::Observers::watch(&caches));
+        caches.inner.node_history.get_or_init(|| node_history::NodeHistory::watch(&caches));
         caches
     }
 

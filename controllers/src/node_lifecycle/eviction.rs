@@ -19,12 +19,15 @@ use crate::pod_digest::PodDigest;
 use crate::shared::forced_deletion::{
     BY_TAINT, DISRUPTION_TARGET, Evidence, delete_gracefully, delete_now, disrupted, patch_status,
 };
+use crate::shared::pod_control::placed_at;
 
 /// How long pods tolerate an unhealthy node by default, here and in Kubernetes.
 const DEFAULT_TOLERATION: SignedDuration = SignedDuration::from_secs(30);
 const KUBERNETES_TOLERATION: SignedDuration = SignedDuration::from_secs(300);
 /// How often it is checked whether a pod that is tied to its node has come to fit another.
 const TIED_RECHECK: Duration = Duration::from_secs(60);
+/// `tolerationSeconds` can be longer than any timer.
+const WAKE_MAX: Duration = Duration::from_hours(24);
 
 /// A pod gets its condition before it is deleted, so that a Job can tell an eviction from a failure. One that has the condition
 /// is deleted in the first step: a pod whose status cannot be written does not hold up the others.
@@ -103,7 +106,7 @@ fn due(view: &View<'_>, standing: &Standing, pod: &Pod, mobility: &dyn Fn(&Pod) 
     let wait = |taint: &Taint| {
         let stay = toleration(view, pod, taint)?;
         if !is_evicting(taint) {
-            return Some(time_left(view, taint, stay));
+            return Some(time_left(view, pod, taint, stay));
         }
 
         // The agent itself reports that it is not ready. A previous leader's taint for silence counts only with a new verdict.
@@ -113,14 +116,14 @@ fn due(view: &View<'_>, standing: &Standing, pod: &Pod, mobility: &dyn Fn(&Pod) 
             Standing::Renewing | Standing::Suspected => return None,
         };
         let patient = if stay == DEFAULT_TOLERATION { KUBERNETES_TOLERATION } else { stay };
-        let left = time_left(view, taint, if is_certain { stay } else { patient });
+        let left = time_left(view, pod, taint, if is_certain { stay } else { patient });
         if !left.is_zero() {
             return Some(left);
         }
 
         Some(match mobility(pod) {
             Mobility::Free => Duration::ZERO,
-            Mobility::Exclusive => time_left(view, taint, patient),
+            Mobility::Exclusive => time_left(view, pod, taint, patient),
             Mobility::Tied => TIED_RECHECK,
         })
     };
@@ -128,26 +131,33 @@ fn due(view: &View<'_>, standing: &Standing, pod: &Pod, mobility: &dyn Fn(&Pod) 
     match no_execute(view.node).filter_map(wait).min() {
         None => Due::Never,
         Some(Duration::ZERO) => Due::Eviction,
-        Some(left) => Due::In(left),
+        Some(left) => Due::In(left.min(WAKE_MAX)),
     }
 }
 
-/// How much of a stay under a taint is left.
-fn time_left(view: &View<'_>, taint: &Taint, stay: SignedDuration) -> Duration {
-    let added = taint.time_added.as_ref().map_or(view.now, |time| time.0);
-    let end = added.saturating_add(stay).unwrap_or(Timestamp::MAX);
-    Duration::try_from(end.duration_since(view.now)).unwrap_or_default()
+/// How much of the pod's stay under a taint is left. The stay begins when the two meet.
+fn time_left(view: &View<'_>, pod: &Pod, taint: &Taint, stay: SignedDuration) -> Duration {
+    let since = |time: Timestamp| Duration::try_from(view.now.duration_since(time)).unwrap_or_default();
+
+    // Only this controller's own taints have a reliable time: kubectl sets none, and a manifest may have an old one.
+    let taint_age = match &taint.time_added {
+        Some(added) if is_evicting(taint) => since(added.0),
+        _ => (view.taint_age)(taint),
+    };
+    let spent = taint_age.min(since(placed_at(pod, view.now)));
+    stay.unsigned_abs().saturating_sub(spent)
 }
 
 /// How long the pod tolerates the taint. `None` if it does for ever.
 fn toleration(view: &View<'_>, pod: &Pod, taint: &Taint) -> Option<SignedDuration> {
-    let tolerations = pod.spec.iter().flat_map(|spec| spec.tolerations.iter().flatten());
-    let matching: Vec<&Toleration> = tolerations.filter(|toleration| tolerates(toleration, taint)).collect();
-    if matching.is_empty() {
-        return if is_evicting(taint) { view.eviction_after.try_into().ok() } else { Some(SignedDuration::ZERO) };
+    match deciding_toleration(pod, taint) {
+        Some(toleration) => Some(SignedDuration::from_secs(toleration.toleration_seconds?.max(0))),
+        None if is_evicting(taint) => view.eviction_after.try_into().ok(),
+        None => Some(SignedDuration::ZERO),
     }
+}
 
-    // One that sets no limit does not lift the limit of another.
-    let seconds = matching.iter().filter_map(|toleration| toleration.toleration_seconds).min()?;
-    Some(SignedDuration::from_secs(seconds.max(0)))
+/// As in Kubernetes, only the first toleration that matches a taint counts.
+pub(super) fn deciding_toleration<'a>(pod: &'a Pod, taint: &Taint) -> Option<&'a Toleration> {
+    pod.spec.as_ref()?.tolerations.iter().flatten().find(|toleration| tolerates(toleration, taint))
 }

@@ -7,11 +7,11 @@
 use std::time::Duration;
 
 use apimachinery::fence::CONDITION;
-use client::matching::tolerates;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Pod, Taint};
 
+use super::eviction::deciding_toleration;
 use crate::framework::plan::{Act, Pace, Plan, normal, warning};
 use crate::meta;
 use crate::node_health::{NO_EXECUTE, UNREACHABLE};
@@ -83,9 +83,7 @@ fn is_fenced(pod: &Pod) -> bool {
 /// Whether the pod tolerates an unreachable node for ever, as a DaemonSet's does.
 fn stays(pod: &Pod) -> bool {
     let taint = Taint { key: UNREACHABLE.to_owned(), effect: NO_EXECUTE.to_owned(), ..Taint::default() };
-    let tolerations = pod.spec.iter().flat_map(|spec| spec.tolerations.iter().flatten());
-    let mut matching = tolerations.filter(|toleration| tolerates(toleration, &taint)).peekable();
-    matching.peek().is_some() && matching.all(|toleration| toleration.toleration_seconds.is_none())
+    deciding_toleration(pod, &taint).is_some_and(|toleration| toleration.toleration_seconds.is_none())
 }
 
 #[cfg(test)]

@@ -286,3 +286,50 @@ fn taints_from_a_clock_that_was_ahead_get_a_new_date() {
     "#]],
     );
 }
+
+fn tolerating(name: &str, created: &str, tolerations: &str) -> String {
+    pod(name, &format!(", creationTimestamp: '2026-01-01T{created}Z'"), &format!(", tolerations: [{tolerations}]"))
+}
+
+/// The pods that the plan for the node deletes.
+fn evicted(plan: &super::Plan) -> Vec<String> {
+    let text = plan.to_string();
+    text.lines().filter_map(|line| Some(line.strip_prefix("delete pods a/")?.split(' ').next()?.to_owned())).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_toleration_runs_from_when_the_taint_appears_whatever_time_the_taint_has() {
+    for time_added in [None, Some("2020-01-01T00:00:00Z"), Some("2030-01-01T00:00:00Z")] {
+        let guest = tolerating("guest", "00:00:00", "{operator: Exists, tolerationSeconds: 5}");
+        let caches = caches(&(node("True", "") + &guest));
+        let tainted = |revision: &str| {
+            let taint = json!({"key": "maintenance", "effect": "NoExecute", "timeAdded": time_added});
+            let status = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+            let metadata = json!({"name": "n1", "resourceVersion": revision});
+            json!({"kind": "Node", "metadata": metadata, "spec": {"taints": [taint]}, "status": status})
+        };
+        advance(Duration::from_secs(60)).await;
+        see(&caches, tainted("11"));
+
+        // Another change of the Node does not restart the time.
+        advance(Duration::from_secs(4)).await;
+        see(&caches, tainted("12"));
+        assert_eq!(plan_for(&caches, &CONTROLLER, "nodes n1").to_string(), "wake after 1s\n", "{time_added:?}");
+        advance(Duration::from_secs(1)).await;
+        assert_eq!(evicted(&plan_for(&caches, &CONTROLLER, "nodes n1")), ["guest"], "{time_added:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_that_comes_to_a_tainted_node_gets_the_whole_time_of_its_first_toleration() {
+    let minute = "{operator: Exists, tolerationSeconds: 60}";
+    let scheduled = "{type: PodScheduled, status: 'True', lastTransitionTime: '2026-01-01T00:09:30Z'}, {type: Ready";
+    let pods = tolerating("overdue", "00:09:00", minute)
+        + &tolerating("new", "00:09:01", minute)
+        + &tolerating("scheduled-late", "00:00:00", minute).replace("{type: Ready", scheduled)
+        + &tolerating("unlimited", "00:00:00", &format!("{{operator: Exists}}, {minute}"))
+        + &tolerating("longest", "00:00:00", &format!("{{operator: Exists, tolerationSeconds: {}}}", i64::MAX));
+    let caches = caches(&(node("True", "{key: maintenance, effect: NoExecute}") + &pods));
+    advance(Duration::from_hours(2)).await;
+    assert_eq!(evicted(&plan_for(&caches, &CONTROLLER, "nodes n1")), ["overdue"]);
+}

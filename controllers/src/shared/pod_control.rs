@@ -5,6 +5,7 @@ use apimachinery::stored::StoredObject;
 use apimachinery::view::meta::v1::OwnerReference;
 use apimachinery::view::{self, View as _};
 use client::{Key, Resource};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
@@ -15,7 +16,8 @@ use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Act, Action, normal, warning};
 use crate::framework::{Item, Occurrence};
 use crate::meta;
-use crate::pod_digest::PodDigest;
+use crate::pod_digest::{PodDigest, condition};
+use crate::shared::wall_clock;
 
 /// How much of its possible owners is decoded for one orphan. That happens in the feed of all namespaces' pods.
 const ADOPTERS_BYTES_MAX: usize = 128 << 10;
@@ -39,6 +41,14 @@ pub(crate) fn views(entries: &[Cached]) -> Vec<PodView<'_>> {
         }
     };
     entries.iter().filter_map(view).collect()
+}
+
+/// When the pod came to its node, before which no taint there has touched it. A time from a wrong clock does not count.
+pub(crate) fn placed_at(pod: &Pod, now: Timestamp) -> Timestamp {
+    let scheduled = pod.status.as_ref().and_then(|status| condition(status, "PodScheduled"));
+    let scheduled_at = scheduled.and_then(|condition| condition.last_transition_time.as_ref());
+    let times = scheduled_at.into_iter().chain(&pod.metadata.creation_timestamp).map(|time| time.0);
+    times.filter(|time| !wall_clock::is_ahead(*time, now)).max().unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
 /// An orphan that is new or was relabelled wakes those that may adopt it. Beyond [`ADOPTERS_BYTES_MAX`], they find that out themselves.
