@@ -27,6 +27,7 @@ mod new_replica_set;
 mod recreate;
 mod rolling;
 mod scaling;
+pub mod singletons;
 mod status;
 
 /// See the module's documentation.

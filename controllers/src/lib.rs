@@ -12,6 +12,7 @@
 //! | [`daemon_set`] | daemon sets, their pods and revisions, nodes | pods, revisions, daemon set status |
 //! | [`deployment`] | deployments, their replica sets, pods | replica sets, deployment status |
 //! | [`device_taint_eviction`] | allocated claims, slices, taint rules | evicts the pods of tainted devices; the rules' condition |
+//! | [`deployment::singletons`] | Recreate deployments, their pods | the annotation that keeps these pods from starting without a master |
 //! | [`disruption`] | disruption budgets, their pods, and how many of these were asked for | disruption budget status |
 //! | [`endpoint_slice`] | services, their pods, slices, the zones of nodes | endpoint slices |
 //! | [`endpoint_slice::mirroring`] | endpoints of services without a selector | endpoint slices |

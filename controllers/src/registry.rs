@@ -17,6 +17,7 @@ pub static ALL: &[&Controller] = &[
     &csr_cleaner::CONTROLLER,
     &daemon_set::CONTROLLER,
     &deployment::CONTROLLER,
+    &deployment::singletons::CONTROLLER,
     &crate::device_taint_eviction::CONTROLLER,
     &disruption::CONTROLLER,
     &endpoint_slice::CONTROLLER,
