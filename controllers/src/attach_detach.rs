@@ -6,8 +6,8 @@
 //! - A node lists a volume in `volumesInUse` before it looks for it in `volumesAttached`. This controller removes it from
 //!   `volumesAttached`, on the condition that the node has not changed since it did not use it, before it detaches. So one of the two
 //!   always sees the other.
-//! - A node that uses a volume keeps it however long it is silent, until it is deleted or tainted as out of service, or until its
-//!   fence has run out if it has declared the volume as fenced.
+//! - A node that uses a volume keeps it however long it is silent, until it is tainted as out of service, or deleted and rid of its
+//!   pods, or until its fence has run out if it has declared the volume as fenced.
 //! - No driver attaches iSCSI volumes and shared claims for one node: their VolumeAttachment alone gives them to a node.
 
 use std::collections::BTreeMap;

@@ -19,6 +19,7 @@ use crate::shared::forced_deletion::{
     self, BY_TAINT, DISRUPTION_TARGET, Evidence, delete_gracefully, delete_now, disrupted, fence_wait,
 };
 use crate::shared::pod_control::{PodView, views};
+use crate::shared::wall_clock;
 
 pub mod terminated;
 
@@ -26,6 +27,10 @@ const REASON: &str = "DeletionByPodGC";
 const NODE_GONE: &str = "PodGC: node no longer exists";
 /// A pod that is marked for eviction, and unchanged for this long, is not going to be deleted.
 const STALE_AFTER: Duration = Duration::from_secs(120);
+/// A new pod may name a Node that is about to register. This also paces a controller whose template names one that is gone.
+const QUARANTINE: Duration = Duration::from_secs(40);
+/// An agent stops its pods within this time of its Node's deletion (`node-agent/src/pod_workers/manager.rs`).
+const STOP_WAIT: Duration = Duration::from_secs(35);
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -78,10 +83,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         && !pod.digest.is_finished()
         && let Some(orphan) = decode::<Pod>(&PODS, &entries[0])
     {
-        return Some(match forced_deletion::wants_fence(&orphan) {
-            true => await_fence(context, &orphan, &entries[0], &pod.digest.node),
-            false => remove_orphan(context, &orphan, &pod.digest.node),
-        });
+        return Some(collect_orphan(context, &orphan, &entries[0], &pod.digest.node));
     }
     if node.is_some() && pod.digest.deletion.is_none() && mentions(&entries[0], BY_TAINT) {
         return unmark(context, &entries[0]);
@@ -110,6 +112,33 @@ fn remove(pod: &Pod, evidence: &Evidence) -> Plan {
     plan
 }
 
+/// Decides about an unfinished pod whose Node does not exist.
+fn collect_orphan(context: &Context<'_>, pod: &Pod, entry: &Cached, node: &str) -> Plan {
+    if let Some(left) = quarantine_left(context, pod) {
+        let mut plan = Plan::default();
+        plan.wake(left);
+        return plan;
+    }
+
+    if forced_deletion::wants_fence(pod) {
+        // The node may have renewed its Lease until it was deleted, which revoked its certificate.
+        await_stop(context, pod, entry, node, fence_wait(context.settings.node_grace))
+    } else if context.caches.was_deleted_unreachable(node) {
+        // No agent hears of the deletion, so no wait would prove more than the administrator's word.
+        remove_orphan(context, pod, node)
+    } else {
+        await_stop(context, pod, entry, node, STOP_WAIT)
+    }
+}
+
+/// For a new pod that no agent has reported.
+fn quarantine_left(context: &Context<'_>, pod: &Pod) -> Option<Duration> {
+    let is_reported = pod.status.as_ref().is_some_and(|status| status.start_time.is_some());
+    let created = pod.metadata.creation_timestamp.as_ref().filter(|_| !is_reported)?;
+    let age = Duration::try_from(wall_clock::age(created.0, context.now)).unwrap_or_default();
+    (age < QUARANTINE).then(|| QUARANTINE - age)
+}
+
 /// The condition lets a Job's failure policy tell the loss of a node from a failure of the program.
 fn remove_orphan(context: &Context<'_>, pod: &Pod, node: &str) -> Plan {
     let mut plan = Plan::default();
@@ -120,9 +149,9 @@ fn remove_orphan(context: &Context<'_>, pod: &Pod, node: &str) -> Plan {
     plan
 }
 
-/// The node may have renewed its Lease until it was deleted, which revoked its certificate. So a fenced pod is marked, and removed
-/// when it has stayed unchanged for a whole fence timeout.
-fn await_fence(context: &Context<'_>, pod: &Pod, entry: &Cached, node: &str) -> Plan {
+/// Marks a pod that its machine may still run, and removes it when it has stayed unchanged for `wait`. Until then it keeps its name
+/// and its volumes.
+fn await_stop(context: &Context<'_>, pod: &Pod, entry: &Cached, node: &str, wait: Duration) -> Plan {
     let mut plan = Plan::default();
     let gone = Action::Confirm(Confirm::Absent { resource: NODES, key: Key::new("", node), uid: None });
     let target = pod.status.as_ref().and_then(|status| condition(status, DISRUPTION_TARGET));
@@ -134,7 +163,7 @@ fn await_fence(context: &Context<'_>, pod: &Pod, entry: &Cached, node: &str) -> 
         return plan;
     }
     let waited = context.instant.saturating_duration_since(entry.received);
-    if let Some(evidence) = Evidence::of_fence(&mut plan, waited, fence_wait(context.settings.node_grace)) {
+    if let Some(evidence) = Evidence::of_fence(&mut plan, waited, wait) {
         plan.act(gone);
         plan.steps.extend(remove(pod, &evidence).steps);
     }
@@ -170,25 +199,45 @@ fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 
 #[cfg(test)]
 mod tests {
+    use client::SourceEvent;
     use expect_test::expect;
 
-    use super::CONTROLLER;
+    use super::{CONTROLLER, NODES};
     use crate::testing::{caches, check, check_after, plan_for};
 
     const POD: &str = "{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: a, uid: u1}, spec: {nodeName: gone}}";
 
+    /// The plan for the pod right after the deletion of its Node.
+    fn plan_after_deletion(ready: &str) -> String {
+        let status = format!("status: {{conditions: [{{type: Ready, status: '{ready}'}}]}}");
+        let caches = caches(&format!("{POD}\n---\n{{kind: Node, metadata: {{name: gone}}, {status}}}"));
+        caches.of(&NODES).apply(SourceEvent::Reset(Vec::new(), 11));
+        plan_for(&caches, &CONTROLLER, "pods a/p").to_string()
+    }
+
     #[test]
-    fn a_pod_of_a_missing_node_is_removed() {
-        check(
-            &CONTROLLER,
-            "pods a/p",
-            POD,
-            expect![[r#"
+    fn a_new_pod_waits_for_its_node_to_register() {
+        let created = |time: &str| POD.replace("uid: u1", &format!("uid: u1, creationTimestamp: '2026-01-01T{time}Z'"));
+        let plan = |pod: &str| plan_for(&caches(pod), &CONTROLLER, "pods a/p").to_string();
+        assert_eq!(plan(&created("00:09:50")), "wake after 30s\n");
+
+        let reported = created("00:09:50").replace("spec:", "status: {startTime: '2026-01-01T00:09:51Z'}, spec:");
+        for pod in [created("00:09:20"), reported] {
+            assert!(plan(&pod).contains("delete pods a/p"), "{pod}");
+        }
+    }
+
+    #[test]
+    fn a_pod_is_removed_at_once_only_if_its_deleted_node_was_unreachable() {
+        let marking = plan_after_deletion("True");
+        assert!(marking.contains("delete pods a/p") && !marking.contains("grace=0s"), "{marking}");
+        expect![[r#"
             confirm nodes gone  is gone
             patch pods/status a/p {"metadata":{"resourceVersion":"10"},"status":{"conditions":[{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"PodGC: node no longer exists","reason":"DeletionByPodGC","status":"True","type":"DisruptionTarget"}],"phase":"Failed"}}
             delete pods a/p grace=0s
-        "#]],
-        );
+        "#]]
+        .assert_eq(&plan_after_deletion("Unknown"));
+
         let node = "{apiVersion: v1, kind: Node, metadata: {name: gone}}";
         check(
             &CONTROLLER,
@@ -253,8 +302,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_fenced_pod_of_a_deleted_node_is_removed_when_its_fence_has_expired() {
-        let fenced = ", annotations: {kontiki.io/fence: 'true'}";
+    async fn a_pod_of_a_deleted_node_is_removed_when_its_agent_or_its_fence_has_stopped_it() {
+        is_marked_and_removed_after_35_seconds("");
+        is_marked_and_removed_after_35_seconds(", annotations: {kontiki.io/fence: 'true'}");
+    }
+
+    fn is_marked_and_removed_after_35_seconds(fenced: &str) {
         let marking =
             plan_for(&caches(&pod(&format!("{fenced}{TERMINATING}"), "")), &CONTROLLER, "pods a/p").to_string();
         assert!(marking.contains("DeletionByPodGC") && marking.ends_with("delete pods a/p\n"), "{marking}");

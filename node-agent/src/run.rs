@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use client::built_in::Component;
-use client::changes::follow_pods;
+use client::changes::{Change, follow_pods};
 use client::{EventRecorder, HttpSource};
 use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::Node;
@@ -381,10 +381,11 @@ fn network_settings(config: &Config) -> network::Settings {
     }
 }
 
-/// Waits until the node is registered, or no master responds and there is a checkpoint or a static pod to start from.
+/// Waits until the node is registered or dismissed, or no master responds and there is a checkpoint or a static pod to start from.
 async fn wait_for_a_job(context: &Context, registered: &CancellationToken) {
     tokio::select! {
         () = registered.cancelled() => {}
+        () = context.contact.dismissed() => {}
         () = context.contact.lost(), if !context.checkpoint.was_empty() => {}
         () = context.static_pods.any().then(|()| context.contact.lost()) => {}
     }
@@ -444,13 +445,26 @@ async fn forward_readiness(context: &Context, readiness: &watch::Sender<Readines
 async fn run_pods(context: Arc<Context>, mut readiness: watch::Receiver<Readiness>, stop: CancellationToken) {
     let ((sender, changes), ready) = (mpsc::channel(CHANGES_MAX), CancellationToken::new());
     let watch = async {
-        context.services.listed().await;
-        if readiness.wait_for(|readiness| readiness.network.is_ok()).await.is_err() {
-            return;
+        loop {
+            let follow = async {
+                context.services.listed().await;
+                if readiness.wait_for(|readiness| readiness.network.is_ok()).await.is_err() {
+                    return;
+                }
+                ready.cancel();
+                let mine = format!("spec.nodeName={}", context.config.node_name);
+                follow_pods(HttpSource::new(context.config.client.clone()), mine, sender.clone()).await;
+            };
+            tokio::select! {
+                () = follow => return,
+                () = context.contact.dismissed() => {}
+            }
+
+            // The watch is refused, so it will never show that the cluster has given up this machine's pods.
+            tracing::error!("this machine is not a node of the cluster any more: stopping its pods, except static ones");
+            sender.send(Change::Reset(Vec::new())).await.ok();
+            context.contact.readmitted().await;
         }
-        ready.cancel();
-        let mine = format!("spec.nodeName={}", context.config.node_name);
-        follow_pods(HttpSource::new(context.config.client.clone()), mine, sender).await;
     };
     let events = context.runtime.events();
     let manager = Manager::new(context.clone(), stop.clone()).run(changes, events, ready.clone());

@@ -113,23 +113,24 @@ fn a_fenced_pod_moves_without_overlap_and_another_waits_for_the_out_of_service_t
 
 /// The node is alive and in contact when it is deleted.
 #[test]
-fn a_deleted_node_loses_its_fenced_pod_and_says_why() {
+fn a_deleted_node_stops_its_pods_before_they_are_replaced_and_says_why() {
     let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "2"]);
     let kubectl = cluster.kubectl("kubectl");
     kubectl.ok("cordon w1");
-    let fenced = Set::create(&kubectl, "fenced", true);
+    let (fenced, plain) = (Set::create(&kubectl, "fenced", true), Set::create(&kubectl, "plain", false));
     kubectl.ok("uncordon w1");
     kubectl.ok("wait --for=condition=kontiki.io/FenceArmed pod/fenced-0 --timeout=60s");
-    let old = fenced.await_one_process();
+    let (old_fenced, old_plain) = (fenced.await_one_process(), plain.await_one_process());
     kubectl.ok("delete node w2");
-    assert!(!fenced.overlaps_its_successor(&old), "the fenced pod ran twice");
-    assert_eq!(fenced.node(&kubectl), "w1");
+    assert!(!plain.overlaps_its_successor(&old_plain), "the pod ran twice");
+    assert!(!fenced.overlaps_its_successor(&old_fenced), "the fenced pod ran twice");
+    assert_eq!([fenced.node(&kubectl), plain.node(&kubectl)], ["w1", "w1"]);
     assert_eq!(kubectl.ok("get nodes w2 --ignore-not-found -o name"), "");
     // More than half a minute of refused requests has passed.
     let log = fs::read_to_string(cluster.dir().join("hosts/w2/agent.log")).expect("the agent has a log");
     let complaints: Vec<&str> = log.lines().skip_while(|line| !line.contains(REFUSED)).collect();
     assert_eq!(log.matches(REFUSED).count(), 1, "{log}");
-    assert!(complaints[0].contains("--token") && complaints.len() < 10, "{complaints:#?}");
+    assert!(complaints[0].contains("--token") && complaints.iter().filter(|line| !line.contains("INFO")).count() < 10, "{complaints:#?}");
 
     cluster.kontiki("up", &[]);
     kubectl.ok("wait --for=condition=Ready node/w2 --timeout=60s");

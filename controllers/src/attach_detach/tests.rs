@@ -98,6 +98,8 @@ fn a_volume_is_detached_when_its_node_cannot_be_using_it() {
     plans("ReadWriteOnce", &given(OUT_OF_SERVICE, &[READY, LISTED, IN_USE]), &["nothing to do"]);
     plans("ReadWriteOnce", &given(OUT_OF_SERVICE, &[LISTED, IN_USE]), &DETACHES);
     plans("ReadWriteOnce", &[attached()], &["confirm nodes n1", "delete volumeattachments"]);
+    let on_deleted_node = [pod("p", "n1"), attached(), node("n2", "", &[READY]), pod("q", "n2")];
+    plans("ReadWriteOnce", &on_deleted_node, &["on q: Multi-Attach error…already used by pod(s) p"]);
     plans("ReadWriteOnce", &[node("n1", "", &[READY, LISTED])], &DETACHES[..1]);
     let silent = [node("n1", "", &[LISTED, IN_USE]), attached(), node("n2", "", &[READY]), pod("q", "n2")];
     plans("ReadWriteOnce", &silent, &["Multi-Attach error…kubectl taint node n1 node.kubernetes.io/out-of-service"]);

@@ -173,7 +173,8 @@ pub(super) fn places(context: &Context<'_>, csi: &CsiVolume) -> BTreeMap<String,
     for (node, place) in &mut places {
         place.node = caches.get(&NODES, &Key::new("", node.as_str())).and_then(|entry| NodeState::of(&entry));
         place.fence = place.node.as_ref().and_then(|node| Fence::of(context, node, &name));
-        if !place.node.as_ref().is_some_and(|node| node.managed) {
+        // The machine of a deleted Node may use the volume until its pods have been removed.
+        if place.node.as_ref().is_some_and(|node| !node.managed) {
             place.uses.clear();
         }
     }

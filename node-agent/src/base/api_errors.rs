@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 /// Errors differ by the master that was tried. Beyond this many, all are forgotten.
 const REMEMBERED_MAX: usize = 32;
+/// How masters of all releases word these refusals (`apiserver/src/registry/storage/revocation.rs`).
+const DISMISSALS: [&str; 2] = ["because its Node was deleted", "the node has joined again with another"];
 
 /// The errors of one repeated request since it last succeeded.
 pub(crate) struct ErrorLog {
@@ -32,7 +34,7 @@ impl ErrorLog {
             kube::Error::Api(status) if is_unauthorized(error) => {
                 if self.logs_refusal && self.is_new(&status.message) {
                     let why = status.message.as_str();
-                    tracing::error!(why, "the cluster refuses this node's identity; its pods are left as they are");
+                    tracing::error!(why, "the cluster refuses this node's identity");
                 }
             }
             error => {
@@ -77,6 +79,12 @@ impl Unavailable for kube::Error {
 /// Whether the node's certificate was refused. Registration and lease renewal log that; other requests do not.
 pub(crate) fn is_unauthorized(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == 401)
+}
+
+/// Whether a master states that this machine is not the node any more. No other refusal says that its pods may run elsewhere.
+pub(crate) fn is_dismissal(error: &kube::Error) -> bool {
+    let kube::Error::Api(status) = error else { return false };
+    is_unauthorized(error) && DISMISSALS.iter().any(|words| status.message.contains(words))
 }
 
 #[cfg(test)]

@@ -25,6 +25,8 @@ use crate::pod::table::Eviction;
 
 /// Static pods on the node's network wait this long for the pod network and the Services, and then start without.
 const STATIC_PODS_WAIT: Duration = Duration::from_secs(3);
+/// The longest grace period on a dismissed node. The cluster replaces its pods 35 s after the deletion of its Node.
+const DISMISSAL_GRACE: Duration = Duration::from_secs(15);
 
 /// Whether the node has its network, and knows the Services.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -206,6 +208,7 @@ impl Manager {
                 let present: BTreeSet<String> = listed.chain(self.static_uids()).collect();
                 self.over.retain(|uid| present.contains(uid));
                 for (uid, handle) in self.workers.iter().filter(|(uid, _)| !present.contains(*uid)) {
+                    tracing::info!(uid, "stopping a pod that is not among this node's any more");
                     self.context.admission.release(uid);
                     self.context.volume_manager.set_orphan(uid, true);
                     handle.desired.send_modify(|desired| desired.gone = true);
@@ -214,6 +217,9 @@ impl Manager {
                     self.has_list = true;
                     self.adopt(&present).await;
                     self.keep_admitted(&pods);
+                }
+                if self.context.contact.is_dismissed() {
+                    self.shorten_grace_periods();
                 }
                 pods.sort_by_key(|pod| pod.metadata.creation_timestamp.clone());
                 // A pod without a spec is a placeholder for one that cannot be read: it is left as it is.
@@ -229,6 +235,14 @@ impl Manager {
                     self.want(pod, true);
                 }
             }
+        }
+    }
+
+    fn shorten_grace_periods(&self) {
+        for (uid, handle) in self.workers.iter().filter(|(uid, _)| !is_static(uid)) {
+            let own = Duration::from_secs(crate::pod::grace_seconds(&handle.desired.borrow().pod).unsigned_abs());
+            let message = "The machine is not a node of the cluster any more.".to_owned();
+            self.evict(uid, Eviction { message, grace: own.min(DISMISSAL_GRACE), is_disruption: true });
         }
     }
 
@@ -288,6 +302,8 @@ impl Manager {
         for sandbox in self.context.runtime.pods() {
             let uid = sandbox.spec.uid.clone();
             if alive.insert(uid) {
+                let (pod, namespace) = (&sandbox.spec.name, &sandbox.spec.namespace);
+                tracing::info!(pod, namespace, "stopping a pod that is not among this node's any more");
                 self.want(stand_in(&sandbox), true);
             }
         }
@@ -300,9 +316,11 @@ impl Manager {
         let Ok(folders) = std::fs::read_dir(self.context.config.pods_dir()) else { return };
         for folder in folders.flatten() {
             let uid = folder.file_name().to_string_lossy().into_owned();
-            if !alive.contains(&uid)
-                && let Err(error) = self.context.volumes.tear_down(&uid, &folder.path()).await
-            {
+            if alive.contains(&uid) {
+                continue;
+            }
+            tracing::info!(uid, "removing the files of a pod that is not among this node's any more");
+            if let Err(error) = self.context.volumes.tear_down(&uid, &folder.path()).await {
                 tracing::warn!(%error, uid, "cannot remove the files of a pod that is gone");
             }
         }

@@ -26,6 +26,8 @@ struct State {
     objects: BTreeMap<String, Value>,
     revision: u64,
     unreachable: bool,
+    /// The message with which every request is refused as unauthorized.
+    revocation: Option<&'static str>,
     serves_policies: bool,
     /// Objects whose changes no watch is told of.
     hidden: BTreeSet<String>,
@@ -56,6 +58,10 @@ impl FakeApi {
         self.state.lock().unwrap().unreachable = !reachable;
     }
 
+    pub(crate) fn set_revocation(&self, message: Option<&'static str>) {
+        self.state.lock().unwrap().revocation = message;
+    }
+
     /// Until this is called, it refuses NetworkPolicies, as a master of the first release does.
     pub(crate) fn serve_policies(&self) {
         self.state.lock().unwrap().serves_policies = true;
@@ -74,6 +80,9 @@ impl FakeApi {
         let mut state = self.state.lock().unwrap();
         if state.unreachable {
             return Some((503, "ServiceUnavailable"));
+        }
+        if let Some(message) = state.revocation {
+            return Some((401, message));
         }
         if path.ends_with("/networkpolicies") && !state.serves_policies {
             return Some((403, "Forbidden"));

@@ -84,6 +84,29 @@ fn fenced_pods_are_killed_and_start_again_only_if_the_api_still_has_them() {
 }
 
 #[test]
+fn a_deleted_node_stops_its_pods_also_if_its_agent_starts_later() {
+    on_a_host(|| async {
+        let mut host = Host::new();
+        host.create("db", json!({ "terminationGracePeriodSeconds": 600, "containers": [demo(&["serve"])] }));
+        host.until("db", "ready", is_ready).await;
+        host.stop().await;
+
+        host.api.set_revocation(Some("the certificate of node n1 was revoked because its Node was deleted"));
+        host.start();
+        // A pod's logs are the last of it to go.
+        let directory = host.dir.path().join("log/pods/shop_db_uid-of-db");
+        assert!(directory.exists());
+        until("the pod is removed from the machine", async || !directory.exists()).await;
+        assert!(!serves(&host, "db").await);
+
+        // A restore brings the Node and its pod back.
+        host.api.set_revocation(None);
+        until("the pod starts again", async || directory.exists()).await;
+        host.end().await;
+    });
+}
+
+#[test]
 fn an_outdated_checkpoint_neither_revives_nor_replaces_a_container() {
     on_a_host(|| async {
         let mut host = Host::new();
