@@ -171,7 +171,7 @@ pub struct Pulled {
     pub sources: Vec<String>,
     /// Which nodes sent something wrong.
     pub warnings: Vec<String>,
-    /// Why the image is the fallback of [`Images::pull_or`], if it is.
+    /// Why the image is the fallback of [`Images::pull_or`], or an import in place of the registry that `Always` has asked.
     pub registry_failure: Option<String>,
     /// What its configuration says, if that names another architecture and no index lists it for this one.
     pub other_platform: Option<String>,
@@ -320,14 +320,16 @@ impl Images {
             && self.is_shared()
             && let Some(path) = fallback::archive_of_latest(&index, &reference)
         {
-            return self.last_import(&reference, path).await;
+            // Also if a registry is to be asked: the import stands in for one that fails.
+            let import = self.last_import(&reference, path).await?;
+            return Ok(import.filter(|_| !reference.names_registry()));
         }
         let is_usable = |image: &Arc<Image>| match (&image.repo_digest, policy) {
             (Some(_), PullPolicy::Always) => false,
-            // Always is the API's default for `latest`, so there it does not say that the user wants a registry.
+            // Always is the API's default for `latest`, so there only the name says that the user wants a registry.
             (None, PullPolicy::Always) => {
                 let is_archived = index.archives.values().any(|archive| archive.references.contains(&image.reference));
-                is_built_in(&image.reference) || (reference.is_latest() && is_archived)
+                is_built_in(&image.reference) || (reference.is_latest() && is_archived && !reference.names_registry())
             }
             (None, _) => true,
             (Some(repo_digest), _) => {

@@ -5,9 +5,9 @@
 //! | cannot be reached | a pulled image that the pod may use, else an imported one | an imported one with the tag `latest` |
 //! | refuses | an imported one | the same |
 //!
-//! No import stands in for a name that a node has pulled. A node with an archive of a `latest` does not ask the registry, and
-//! under `Always` takes a later import from another node. A container that restarts while its registry cannot be reached gets the
-//! image that it ran, before any of these.
+//! No import stands in for a name that a node has pulled, except on a node with an archive of that `latest`. Such a node asks only a
+//! registry that the name spells out, and under `Always` takes a later import from another node. A container that restarts while its
+//! registry cannot be reached gets the image that it ran, before any of these.
 
 use std::{
     collections::BTreeSet,
@@ -30,8 +30,9 @@ use super::{
 
 /// An imported image is used if no endpoint has sent any response for this long.
 const SILENCE: Duration = Duration::from_secs(3);
-/// The same for the image that a container ran. It is longer, since this registry has served the name before.
-const RESTART_SILENCE: Duration = Duration::from_secs(10);
+/// The same for a registry that is expected to have the name: it has served it before, or the pod insists on it.
+const LONG_SILENCE: Duration = Duration::from_secs(10);
+pub(super) const SILENT: &str = "the registry does not respond";
 /// How long to wait for a node that is importing an archive.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(200);
@@ -84,12 +85,14 @@ impl Images {
 impl Pull<'_> {
     /// An archive's word for a digest cannot be verified.
     fn takes_imports(&self) -> bool {
-        self.settings.peers.is_some()
-            && self.reference.digest().is_none()
-            && (!self.is_always || self.reference.is_latest())
+        self.reference.digest().is_none() && (!self.is_always || self.reference.is_latest())
     }
 
-    /// The last import, if this node has an archive that keeps it from asking the registry.
+    fn insists_on_registry(&self) -> bool {
+        self.is_always && self.reference.names_registry()
+    }
+
+    /// The last import, if this node has an archive of this `latest`.
     pub(super) async fn import_after_own(&self) -> Option<Import> {
         archive_of_latest(&self.store.index(), self.reference).filter(|_| self.takes_imports())?;
         let answers = ask_after_imports(self.settings, self.reference).await;
@@ -103,19 +106,19 @@ impl Pull<'_> {
     }
 
     pub(super) async fn fallback_during_silence(&self) -> Option<Image> {
-        sleep(RESTART_SILENCE).await;
+        sleep(LONG_SILENCE).await;
         let is_silent = !self.report.has_responded.load(Ordering::Relaxed);
-        if is_silent { self.use_fallback("the registry does not respond") } else { None }
+        if is_silent { self.use_fallback(SILENT) } else { None }
     }
 
     /// Returns only while the registry is silent.
     pub(super) async fn import_during_silence(&self) -> Import {
         let is_silent = || !self.report.has_responded.load(Ordering::Relaxed);
         if self.takes_imports() {
-            sleep(SILENCE).await;
+            sleep(if self.insists_on_registry() { LONG_SILENCE } else { SILENCE }).await;
             if is_silent() {
                 let answers = ask_after_imports(self.settings, self.reference).await;
-                if let Some(import) = newest(&answers, &self.own()).filter(|_| !self.is_pulled(&answers) && is_silent())
+                if let Some(import) = newest(&answers, &self.own()).filter(|_| !self.bars_imports(&answers) && is_silent())
                 {
                     return import;
                 }
@@ -148,12 +151,21 @@ impl Pull<'_> {
             answers = ask_after_imports(self.settings, self.reference).await;
         }
         match newest(&answers, &self.own()) {
-            Some(_) if self.is_pulled(&answers) => Err(format!(
+            Some(_) if self.bars_imports(&answers) => Err(format!(
                 "{failure}; an import of it is not used, since a node has pulled this name: import it under another tag"
             )),
-            Some(import) => self.copy(import).await.map_err(|copying| format!("{failure}; {}", copying.message)),
+            Some(import) => self.stand_in(import, &failure).await,
             None => Err(failure),
         }
+    }
+
+    /// Uses an import in place of a registry that has failed.
+    pub(super) async fn stand_in(&self, import: Import, failure: &str) -> Result<Image, String> {
+        let image = self.copy(import).await.map_err(|copying| format!("{failure}; {}", copying.message))?;
+        if self.insists_on_registry() {
+            *self.report.registry_failure.lock() = Some(failure.to_owned());
+        }
+        Ok(image)
     }
 
     pub(super) async fn copy(&self, Import { id, time, holders }: Import) -> Result<Image, Failure> {
@@ -170,9 +182,11 @@ impl Pull<'_> {
         self.store.index().answer(&self.reference.to_string())
     }
 
-    /// An image that was pulled may still be in the registry, which then has the last word.
-    fn is_pulled(&self, answers: &Answers) -> bool {
-        self.own().has_pulled || answers.iter().any(|(_, answer)| answer.has_pulled)
+    /// An image that was pulled may still be in the registry, which then has the last word. But an archive on this node is newer than
+    /// its own last pull, which would have replaced the import.
+    fn bars_imports(&self, answers: &Answers) -> bool {
+        let is_pulled = self.own().has_pulled || answers.iter().any(|(_, answer)| answer.has_pulled);
+        is_pulled && archive_of_latest(&self.store.index(), self.reference).is_none()
     }
 
     /// Asks the holders of private images again, with what shows the pod's secrets to the master.

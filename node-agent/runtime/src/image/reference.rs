@@ -64,8 +64,13 @@ impl Reference {
     }
 
     /// Name with registry, without tag and digest.
-    pub(crate) fn repository(&self) -> String {
+    pub fn repository(&self) -> String {
         format!("{}/{}", self.registry, self.path)
+    }
+
+    /// Whether its author has chosen a registry. Docker and Podman put Docker Hub and `localhost` before the name of a local build.
+    pub(crate) fn names_registry(&self) -> bool {
+        ![DOCKER_HUB, "localhost"].contains(&self.registry.as_str())
     }
 
     /// `sha256:...`, if the name has one.

@@ -18,6 +18,7 @@ use super::{
     Credential, Error, Image, Pulled, Settings, blocking,
     client::{Client, Connection, Failure},
     digest::Digest,
+    fallback::SILENT,
     index::Grant,
     keyring::PullSecret,
     manifest::MANIFEST_MAX,
@@ -64,7 +65,7 @@ pub(super) struct Report {
     pub(super) is_resolved: AtomicBool,
     /// The last endpoint, which is the registry itself unless that is turned off, has refused.
     pub(super) is_refused: AtomicBool,
-    /// Why the fallback is used.
+    /// Why the fallback is used, or an import although the pod has insisted on the registry.
     pub(super) registry_failure: Mutex<Option<String>>,
     /// What is known against the image's platform.
     pub(super) other_platform: Mutex<Option<String>>,
@@ -121,7 +122,8 @@ impl Pull<'_> {
         let registries = blocking(move || Ok(settings.registries())).await?.map_err(failed)?;
         let endpoints = registries.endpoints(self.reference, self.plain, self.settings.default_endpoint);
         let endpoints = endpoints.map_err(failed)?;
-        let result = match self.import_after_own().await {
+        let import = if self.reference.names_registry() { None } else { self.import_after_own().await };
+        let result = match import {
             Some(import) => self.copy(import).await.map_err(|failure| failure.message),
             None => self.registry_or_nodes(endpoints).await,
         };
@@ -148,7 +150,7 @@ impl Pull<'_> {
             },
             Some(image) = self.fallback_during_silence() => Ok(image),
             import = self.import_during_silence() => {
-                self.copy(import).await.map_err(|failure| format!("the registry does not respond; {}", failure.message))
+                self.stand_in(import, SILENT).await
             }
         }
     }

@@ -146,8 +146,11 @@ impl Worker {
             self.events.warn_of(name, "WrongImageContent", format!("Pulling image \"{reference}\": {warning}"));
         }
         if let Some(why) = registry_failure {
-            let digest = image.repo_digest.as_ref().unwrap_or(&image.id);
-            let message = format!("Restarting from {digest}, since \"{reference}\" cannot be pulled: {why}");
+            let instead = match &image.repo_digest {
+                Some(digest) => format!("Restarting from {digest}"),
+                None => format!("Using the imported image {}", image.id),
+            };
+            let message = format!("{instead}, since \"{reference}\" cannot be pulled: {why}");
             self.events.warn_of(name, "RegistryUnavailable", message);
             return present(image);
         }

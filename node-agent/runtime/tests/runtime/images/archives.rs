@@ -5,6 +5,7 @@ use std::{collections::HashSet, fs};
 use node_agent_runtime::image::{
     Inventory,
     PullPolicy::{Always, IfNotPresent, Never},
+    Settings,
 };
 
 use super::{
@@ -13,12 +14,15 @@ use super::{
 };
 
 #[tokio::test]
-async fn a_replaced_archive_wins_and_latest_needs_no_registry() {
+async fn a_replaced_archive_wins_and_a_local_builds_latest_needs_no_registry() {
     let dir = directory();
-    let (model, images) = (Model::start().await, open(dir.path(), |_| {}).await.unwrap());
+    let only_mirrors = |settings: &mut Settings| settings.default_endpoint = false;
+    let (model, images) = (Model::start().await, open(dir.path(), only_mirrors).await.unwrap());
     model.push("latest", "registry", "linux");
     model.push("1", "registry", "linux");
-    let (latest, tagged) = (format!("{}/app", model.host), format!("{}/app:1", model.host));
+    let (latest, tagged) = ("app".to_owned(), format!("{}/app:1", model.host));
+    let mirror = format!("mirrors: {{docker.io: {{endpoint: ['http://{}']}}}}", model.host);
+    fs::write(dir.path().join("registries.yaml"), mirror).unwrap();
     let archives = dir.path().join("archives");
     fs::create_dir(&archives).unwrap();
     for version in ["one", "two"] {
@@ -33,7 +37,7 @@ async fn a_replaced_archive_wins_and_latest_needs_no_registry() {
     }
     assert!(model.requests().is_empty());
     // What was collected comes back from the newest archive that has it, and only when it is asked for.
-    let images = open(dir.path(), |_| {}).await.unwrap();
+    let images = open(dir.path(), only_mirrors).await.unwrap();
     images.collect(&HashSet::new()).await.unwrap();
     assert_eq!(mark(images.ensure(&tagged, Never, &[]).await), "two");
     assert_eq!(images.list().len(), 3, "with the two demo images");
@@ -41,6 +45,23 @@ async fn a_replaced_archive_wins_and_latest_needs_no_registry() {
     assert_eq!(mark(images.ensure(&latest, Always, &[]).await), "two");
     fs::remove_file(archives.join("latest.tar")).unwrap();
     assert_eq!(mark(images.ensure(&latest, Always, &[]).await), "registry");
+}
+
+#[tokio::test]
+async fn an_imported_latest_stands_in_only_while_the_registry_in_its_name_lacks_it() {
+    let dir = directory();
+    let model = Model::start().await;
+    let name = format!("{}/app:latest", model.host);
+    fs::create_dir(dir.path().join("archives")).unwrap();
+    fs::write(dir.path().join("archives/app.tar"), archive(b"tool", "imported", &name)).unwrap();
+    let images = open(dir.path(), |_| {}).await.unwrap();
+
+    assert_eq!(mark(images.ensure(&name, Always, &[]).await), "imported");
+    assert!(images.pull(&name, Always, &[]).await.unwrap().registry_failure.is_some());
+
+    model.push("latest", "registry", "linux");
+    assert_eq!(mark(images.ensure(&name, IfNotPresent, &[]).await), "imported");
+    assert_eq!(mark(images.ensure(&name, Always, &[]).await), "registry");
 }
 
 #[tokio::test]

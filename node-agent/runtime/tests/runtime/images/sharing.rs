@@ -358,15 +358,20 @@ async fn no_import_takes_the_place_of_a_pulled_image() {
         let error = nodes.all[node].ensure(&name, Always, &[]).await.unwrap_err();
         assert!(error.to_string().contains("a node has pulled this name"), "{error}");
     }
+    assert_eq!(nodes.mark(0, &name, Always).await, "imported", "on the node that has the archive");
 }
 
 #[tokio::test]
 async fn a_later_import_of_latest_wins_over_a_nodes_own_until_it_is_withdrawn() {
-    let (model, nodes) = (Model::start().await, Nodes::start(2).await);
-    model.push("latest", "pulled", "linux");
-    let name = format!("{}/app:latest", model.host);
+    let model = Model::start().await;
+    later_import_wins("localhost/app:latest".to_owned(), false).await;
+    later_import_wins(format!("{}/absent:latest", model.host), true).await;
+}
+
+async fn later_import_wins(name: String, asks_registry: bool) {
+    let nodes = Nodes::start(2).await;
     nodes.import(0, "first", &name);
-    assert!(nodes.all[0].ensure(&name, Always, &[]).await.unwrap().pulled.is_none());
+    assert_eq!(nodes.all[0].ensure(&name, Always, &[]).await.unwrap().pulled.is_some(), asks_registry);
     // The times of files advance in ticks.
     let changed = |node: usize| {
         let file = fs::metadata(nodes.path(node, "archives/app.tar")).unwrap();
@@ -383,7 +388,6 @@ async fn a_later_import_of_latest_wins_over_a_nodes_own_until_it_is_withdrawn() 
     }
     nodes.withdraw(1);
     assert_eq!(nodes.mark(0, &name, Always).await, "first");
-    assert!(model.requests().is_empty());
 }
 
 #[tokio::test]
