@@ -94,7 +94,12 @@ fn slices(caches: &Caches, claim: &ResourceClaim) -> Vec<ResourceSliceSpec> {
 }
 
 /// A node can publish a slice of any pool, so those of other nodes do not count.
-fn deadline_by_slices(slices: &[ResourceSliceSpec], claim: &ResourceClaim, node: &str, since: Timestamp) -> Option<Timestamp> {
+fn deadline_by_slices(
+    slices: &[ResourceSliceSpec],
+    claim: &ResourceClaim,
+    node: &str,
+    since: Timestamp,
+) -> Option<Timestamp> {
     let mut deadlines = Vec::new();
     for result in results(claim) {
         let pool = slices.iter().filter(|slice| slice.driver == result.driver && slice.pool.name == result.pool);

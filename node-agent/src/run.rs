@@ -223,7 +223,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
         server::Api { config: config.clone(), pods: context.table.clone(), volumes: context.volume_manager.usage() };
     let streaming = Streaming::new(context.runtime.clone(), context.table.clone(), stop.clone());
     let routes = streaming.clone().router().merge(sampler.router()).merge(network::monitor::router(monitor));
-    let routes = routes.merge(image_sharing::router(context.images.clone()));
+    let routes = routes.merge(image_sharing::router(context.images.clone(), config.client.clone()));
     let routes = routes.merge(server::successor::router(context.options.service.masters.clone()));
     let server = server.with_tunnels(context.options.service.masters.clone());
     let routes = routes.merge(crate::server::diagnosis::router(config, &context.options, context.network.clone()));
@@ -461,7 +461,9 @@ async fn run_pods(context: Arc<Context>, mut readiness: watch::Receiver<Readines
             }
 
             // The watch is refused, so it will never show that the cluster has given up this machine's pods.
-            tracing::error!("this machine is not a node of the cluster any more: stopping its pods, except static ones");
+            tracing::error!(
+                "this machine is not a node of the cluster any more: stopping its pods, except static ones"
+            );
             sender.send(Change::Reset(Vec::new())).await.ok();
             context.contact.readmitted().await;
         }

@@ -197,8 +197,8 @@ async fn serve(
     }
 }
 
-/// Returns when a handshake with these certificates would fail. No master authorizes a node's requests for images, so nothing else would
-/// notice that it is revoked.
+/// Returns when a handshake with these certificates would fail. No master sees the certificate of a node that asks for images, so nothing
+/// else would notice that it is revoked.
 async fn until_refused(verifier: Option<Arc<dyn ClientCertVerifier>>, chain: Vec<CertificateDer<'static>>) {
     let (Some(verifier), Some((leaf, others))) = (verifier, chain.split_first()) else {
         return std::future::pending().await;

@@ -130,7 +130,10 @@ fn a_deleted_node_stops_its_pods_before_they_are_replaced_and_says_why() {
     let log = fs::read_to_string(cluster.dir().join("hosts/w2/agent.log")).expect("the agent has a log");
     let complaints: Vec<&str> = log.lines().skip_while(|line| !line.contains(REFUSED)).collect();
     assert_eq!(log.matches(REFUSED).count(), 1, "{log}");
-    assert!(complaints[0].contains("--token") && complaints.iter().filter(|line| !line.contains("INFO")).count() < 10, "{complaints:#?}");
+    assert!(
+        complaints[0].contains("--token") && complaints.iter().filter(|line| !line.contains("INFO")).count() < 10,
+        "{complaints:#?}"
+    );
 
     cluster.kontiki("up", &[]);
     kubectl.ok("wait --for=condition=Ready node/w2 --timeout=60s");

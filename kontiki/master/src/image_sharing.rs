@@ -3,6 +3,8 @@
 //! A master keeps no catalogue. It asks the nodes at each survey, and brings a claim to the node that ranks first for its image,
 //! which is the same on all masters. [`node_agent::image::peers`] has the protocol.
 
+mod access;
+
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
@@ -22,7 +24,7 @@ use axum::{
 use futures_util::{FutureExt, StreamExt as _, stream};
 use k8s_openapi::api::core::v1::{ContainerImage, NodeAddress};
 use kontiki_pki::join::service::JoinService;
-use node_agent::image::peers::{self, Answer, Claim, Findings, Peer, Question, Survey};
+use node_agent::image::peers::{self, Answer, Claim, Findings, Peer, Question, Reader, Survey, Want};
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::{
     sync::{Mutex, Semaphore},
@@ -34,6 +36,7 @@ use crate::admin_routes::{body_holding, failure, respond};
 /// These routes are outside flow control, so they have their own limits.
 const SURVEYS_MAX: usize = 64;
 const RELAYS_MAX: usize = 32;
+const REVIEWS_AT_ONCE: usize = 16;
 const ASKED_AT_ONCE: usize = 32;
 /// How many nodes are asked for parts, and for how long. Every pull waits for this, and a node behind a firewall needs
 /// over a second to open its tunnel.
@@ -55,6 +58,7 @@ struct Routes {
     kube: kube::Client,
     dialer: Arc<dyn NodeDialer>,
     surveys: Semaphore,
+    reviews: Semaphore,
     relays: Arc<Semaphore>,
     list: SharedList,
 }
@@ -114,12 +118,14 @@ struct NodeInfo {
 
 pub(crate) fn routes(service: Arc<JoinService>, dialer: Arc<dyn NodeDialer>) -> Router {
     let (surveys, relays) = (Semaphore::new(SURVEYS_MAX), Arc::new(Semaphore::new(RELAYS_MAX)));
+    let reviews = Semaphore::new(REVIEWS_AT_ONCE);
     let kube = crate::components::reader(&service.api);
     Router::new()
         .route(peers::SURVEY_PATH, post(survey))
+        .route(peers::ACCESS_PATH, post(review_access))
         .route(&format!("{}{{node}}", peers::RELAY_PATH), post(relay))
         .layer(DefaultBodyLimit::max(peers::MESSAGE_BYTES_MAX))
-        .with_state(Arc::new(Routes { service, kube, dialer, surveys, relays, list: SharedList::default() }))
+        .with_state(Arc::new(Routes { service, kube, dialer, surveys, reviews, relays, list: SharedList::default() }))
 }
 
 async fn survey(State(routes): State<Arc<Routes>>, request: Extensions, body: Bytes) -> Reply {
@@ -127,6 +133,9 @@ async fn survey(State(routes): State<Arc<Routes>>, request: Extensions, body: By
     let survey = decode(&body).map_err(|error| failure(&Status::failure(Reason::BadRequest, format!("{error:#}"))))?;
     let find = async {
         let _turn = routes.surveys.try_acquire().ok().context("too many nodes are looking for images: try again")?;
+        if !routes.may_read(&asker, &access::repository_of(&survey)?).await? {
+            return Ok(Json(Findings::default()).into_response());
+        }
         let members = routes.members().await?;
         Ok(Json(find(&*routes.dialer, &members, &asker, survey).await?).into_response())
     };
@@ -134,8 +143,17 @@ async fn survey(State(routes): State<Arc<Routes>>, request: Extensions, body: By
 }
 
 async fn relay(State(routes): State<Arc<Routes>>, Path(node): Path<String>, request: Extensions, body: Bytes) -> Reply {
+    let asker = routes.service.calling_node_name(&request).map_err(|it| failure(&it))?;
+    Ok(respond(routes.relay(&asker, &node, body).await))
+}
+
+async fn review_access(State(routes): State<Arc<Routes>>, request: Extensions, body: Bytes) -> Reply {
     routes.service.calling_node_name(&request).map_err(|it| failure(&it))?;
-    Ok(respond(routes.relay(&node, body).await))
+    let review = async {
+        let reader: Reader = serde_json::from_slice(&body).context("the request is not understood")?;
+        Ok(Json(routes.may_read(&reader.node, &reader.repository).await?).into_response())
+    };
+    Ok(respond(review.await))
 }
 
 fn decode(body: &[u8]) -> Result<Survey> {
@@ -163,6 +181,11 @@ impl SharedList {
 }
 
 impl Routes {
+    async fn may_read(&self, node: &str, repository: &str) -> Result<bool> {
+        let _turn = self.reviews.acquire().await?;
+        access::may_read(&self.kube, node, repository).await
+    }
+
     async fn members(&self) -> Result<Arc<[Member]>> {
         self.list.get(self.list_members()).await
     }
@@ -174,8 +197,13 @@ impl Routes {
         Ok(list.items.into_iter().filter_map(Member::of).collect())
     }
 
-    async fn relay(&self, node: &str, want: Bytes) -> Result<Response> {
+    async fn relay(&self, asker: &str, node: &str, want: Bytes) -> Result<Response> {
         let Ok(turn) = self.relays.clone().try_acquire_owned() else { return Ok(StatusCode::ACCEPTED.into_response()) };
+        let Want { repository, .. } = serde_json::from_slice(&want).context("the request is not understood")?;
+        if !self.may_read(asker, &repository).await? {
+            return Ok(StatusCode::FORBIDDEN.into_response());
+        }
+
         let members = self.members().await?;
         let holder =
             members.iter().find(|it| it.name == node).with_context(|| format!("node {node} shares no images"))?;

@@ -130,7 +130,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_a_lasting_statement_of_the_masters_dismisses_a_node() {
         let deleted = Some((401, "the certificate of node n1 was revoked because its Node was deleted"));
-        let replaced = Some((401, "the certificate of node n1 was revoked, and the node has joined again with another"));
+        let replaced =
+            Some((401, "the certificate of node n1 was revoked, and the node has joined again with another"));
         let revoked = Some((401, "the certificate of node n1 was revoked"));
         let unavailable = Some((503, "no leader"));
         let served = None;

@@ -1,5 +1,6 @@
 //! Carries the protocol of [`node_agent_runtime::image::peers`]: this node's requests, and its routes for the others.
 
+use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -9,14 +10,17 @@ use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use client::Masters;
 use client::masters::{Health, SERVER_NAME};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use http::{Request, StatusCode, header};
 use node_agent_runtime::image::Images;
-use node_agent_runtime::image::peers::{self, Answer, Claim, Content, Findings, Peer, Peers, Question, Survey, Want};
+use node_agent_runtime::image::peers::{
+    self, Answer, Claim, Content, Findings, Peer, Peers, Question, Reader, Survey, Want,
+};
+use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
@@ -34,6 +38,8 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 /// With the TLS handshake. A node that takes longer is reached at its other address, or through a master.
 const DIRECT_TIMEOUT: Duration = Duration::from_millis(1500);
 const MASTER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a master's word that a node may read a repository is trusted.
+const ACCESS_LIFE: Duration = Duration::from_secs(60);
 
 /// The way to the other nodes, unless sharing is turned off.
 pub(crate) fn other_nodes(config: &Config, options: &Options) -> Option<Arc<dyn Peers>> {
@@ -67,8 +73,7 @@ impl Link {
         if self.masters.list().iter().all(|(_, health)| *health == Health::Dead) {
             return Err(io::Error::other("no master responds"));
         }
-        let request = Request::post(peers::SURVEY_PATH).header(header::CONTENT_TYPE, "application/json");
-        let request = request.body(serde_json::to_vec(survey)?).map_err(io::Error::other)?;
+        let request = json_request(peers::SURVEY_PATH, survey)?;
         timeout(SURVEY_TIMEOUT, self.kube.request::<Findings>(request)).await?.map_err(io::Error::other)
     }
 
@@ -107,6 +112,11 @@ impl Link {
     }
 }
 
+fn json_request(path: &str, body: &impl serde::Serialize) -> io::Result<Request<Vec<u8>>> {
+    let request = Request::post(path).header(header::CONTENT_TYPE, "application/json");
+    request.body(serde_json::to_vec(body)?).map_err(io::Error::other)
+}
+
 async fn exchange(stream: TlsStream<TcpStream>, path: &str, want: &Want) -> io::Result<Content> {
     let request =
         Request::post(path).header(header::HOST, SERVER_NAME).header(header::CONTENT_TYPE, "application/json");
@@ -124,8 +134,38 @@ async fn exchange(stream: TlsStream<TcpStream>, path: &str, want: &Want) -> io::
     }
 }
 
+/// Decides which nodes get which repositories.
+struct Access {
+    kube: kube::Client,
+    /// With the time at which a master has allowed each.
+    allowed: Mutex<HashMap<Reader, Instant>>,
+}
+
+impl Access {
+    async fn allows(&self, reader: Reader) -> io::Result<bool> {
+        if self.allowed.lock().get(&reader).is_some_and(|since| since.elapsed() < ACCESS_LIFE) {
+            return Ok(true);
+        }
+
+        let request = json_request(peers::ACCESS_PATH, &reader)?;
+        let is_allowed = match timeout(SURVEY_TIMEOUT, self.kube.request::<bool>(request)).await? {
+            Ok(is_allowed) => is_allowed,
+            // A master up to 0.5.0 lacks the route, and itself relays every image to every node.
+            Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => true,
+            Err(error) => return Err(io::Error::other(error)),
+        };
+
+        if is_allowed {
+            let mut allowed = self.allowed.lock();
+            allowed.retain(|_, since| since.elapsed() < ACCESS_LIFE);
+            allowed.insert(reader, Instant::now());
+        }
+        Ok(is_allowed)
+    }
+}
+
 /// The routes of the kubelet API for images. A node that shares none has none.
-pub(crate) fn router<S: Clone + Send + Sync + 'static>(images: Images) -> Router<S> {
+pub(crate) fn router<S: Clone + Send + Sync + 'static>(images: Images, kube: kube::Client) -> Router<S> {
     if !images.is_shared() {
         return Router::new();
     }
@@ -133,6 +173,7 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(images: Images) -> Router
         .route(peers::QUESTION_PATH, post(answer))
         .route(peers::CLAIM_PATH, post(claim))
         .route(peers::CONTENT_PATH, post(content))
+        .layer(Extension(Arc::new(Access { kube, allowed: Mutex::default() })))
         .layer(DefaultBodyLimit::max(peers::MESSAGE_BYTES_MAX))
         .with_state(images)
 }
@@ -145,11 +186,67 @@ async fn claim(State(images): State<Images>, Json(claim): Json<Claim>) -> Json<V
     Json(images.claim(claim))
 }
 
-async fn content(State(images): State<Images>, Json(want): Json<Want>) -> Response {
+/// A caller that is no node is a master, which has checked the node that it relays to, or an administrator.
+async fn content(
+    State(images): State<Images>,
+    Extension(access): Extension<Arc<Access>>,
+    Extension(caller): Extension<Identity>,
+    Json(want): Json<Want>,
+) -> Response {
+    if let Some(node) = caller.node() {
+        match access.allows(Reader { node: node.to_owned(), repository: want.repository.clone() }).await {
+            Ok(true) => {}
+            Ok(false) => return (StatusCode::FORBIDDEN, "no pod of the node names this repository").into_response(),
+            Err(error) => {
+                tracing::debug!(node, %error, "no master says whether a node may read an image");
+                return StatusCode::SERVICE_UNAVAILABLE.into_response();
+            }
+        }
+    }
+
     match images.content(&want).await {
         Content::Pieces(pieces) => Body::from_stream(pieces).into_response(),
         Content::Later { is_slow: true } => (StatusCode::ACCEPTED, [(peers::SLOW_HEADER, "true")]).into_response(),
         Content::Later { is_slow: false } => StatusCode::ACCEPTED.into_response(),
         Content::Absent => StatusCode::NOT_FOUND.into_response(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use node_agent_runtime::image::{self, peers::Kind};
+
+    use super::*;
+
+    /// The response to node n2's request for a part that nobody has, where masters respond like this.
+    async fn status_with_master(images: &Images, code: u16, body: &'static str) -> StatusCode {
+        let master = tower::service_fn(move |_: Request<kube::client::Body>| async move {
+            http::Response::builder().status(code).body(kube::client::Body::from(body.as_bytes().to_vec()))
+        });
+        let access = Arc::new(Access { kube: kube::Client::new(master, "default"), allowed: Mutex::default() });
+        let caller = Identity { user: "system:node:n2".to_owned(), groups: vec!["system:nodes".to_owned()] };
+        let want = Want { kind: Kind::Blob, digest: String::new(), image: String::new(), repository: "r/a".to_owned() };
+        content(State(images.clone()), Extension(access), Extension(caller), Json(want)).await.status()
+    }
+
+    #[tokio::test]
+    async fn another_node_is_served_only_with_a_masters_consent() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = image::Config {
+            dir: dir.path().into(),
+            archives: None,
+            insecure_registries: Vec::new(),
+            parallel_pulls: 1,
+        };
+        let images = Images::open(config).await.unwrap();
+
+        for (code, body, expected) in [
+            (200, "true", StatusCode::NOT_FOUND),
+            (200, "false", StatusCode::FORBIDDEN),
+            (500, "", StatusCode::SERVICE_UNAVAILABLE),
+            (401, "", StatusCode::SERVICE_UNAVAILABLE),
+        ] {
+            assert_eq!(status_with_master(&images, code, body).await, expected, "{code} {body}");
+        }
     }
 }

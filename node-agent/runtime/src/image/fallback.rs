@@ -118,7 +118,8 @@ impl Pull<'_> {
             sleep(if self.insists_on_registry() { LONG_SILENCE } else { SILENCE }).await;
             if is_silent() {
                 let answers = ask_after_imports(self.settings, self.reference).await;
-                if let Some(import) = newest(&answers, &self.own()).filter(|_| !self.bars_imports(&answers) && is_silent())
+                if let Some(import) =
+                    newest(&answers, &self.own()).filter(|_| !self.bars_imports(&answers) && is_silent())
                 {
                     return import;
                 }

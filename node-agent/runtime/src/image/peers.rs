@@ -3,6 +3,8 @@
 //! A node sends a [`Survey`] to a master. The master puts the [`Question`] to other nodes, and the [`Claim`] to the one that
 //! coordinates this digest. The node then sends a [`Want`] for each part, straight to a holder or through a master.
 //!
+//! A node gets only the repositories that its pods name. A master checks that, and a holder asks one about each [`Reader`].
+//!
 //! Every request is a POST of JSON, so that the right to `get nodes/proxy` does not reach these routes. Unknown fields are
 //! skipped.
 
@@ -16,6 +18,8 @@ use serde::{Deserialize, Serialize};
 pub const SURVEY_PATH: &str = "/kontiki/v1/images/survey";
 /// On a master, for nodes, followed by a node's name: its [`CONTENT_PATH`].
 pub const RELAY_PATH: &str = "/kontiki/v1/images/relay/";
+/// On a master, for nodes: [`Reader`] to whether it may read.
+pub const ACCESS_PATH: &str = "/kontiki/v1/images/access";
 /// What the paths on a node begin with.
 pub const NODE_PREFIX: &str = "/images/";
 /// On a node, for masters: [`Question`] to [`Answer`].
@@ -165,6 +169,15 @@ pub struct Want {
     /// The digest that names the image. While the holder pulls that, a part that it lacks is yet to come.
     pub image: String,
     /// The repository that the asker's pod has named. Other repositories' parts are sent only if their image is public.
+    pub repository: String,
+}
+
+/// A node that wants the parts of a repository.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Reader {
+    /// The name in its certificate.
+    pub node: String,
+    /// As in [`Want::repository`].
     pub repository: String,
 }
 
