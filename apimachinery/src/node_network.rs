@@ -72,7 +72,7 @@ pub struct Setting {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Encryption {
-    /// That between nodes with NAT between them.
+    /// That of nodes with a public address, and that which crosses NAT.
     #[default]
     Auto,
     /// All. Nodes neither send nor accept any other.
@@ -94,7 +94,7 @@ impl FromStr for Encryption {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let known = [Self::Auto, Self::Always].into_iter().find(|value| value.as_str() == text);
-        known.ok_or_else(|| format!("{ENCRYPTION} is {text:?}: use \"always\", or \"auto\" to encrypt only across NAT"))
+        known.ok_or_else(|| format!("{ENCRYPTION} is {text:?}: use \"always\", or \"auto\" to encrypt only across NAT and at public addresses"))
     }
 }
 
@@ -130,6 +130,9 @@ pub struct Record {
     /// The address that leads to the node from outside, by `--node-external-address`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external: Option<IpAddr>,
+    /// The node uses WireGuard wherever one of the two addresses is public. Agents up to 0.5 do not.
+    #[serde(default, rename = "encryptsPublic", skip_serializing_if = "std::ops::Not::not")]
+    pub encrypts_public: bool,
     /// None while WireGuard is not needed, and two during a rotation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<Key>,
@@ -200,6 +203,9 @@ pub struct Report {
     /// The other nodes, by how they are reached. It is empty while the node runs no WireGuard, and all paths are clear.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<Paths>,
+    /// The first [`NAMES_MAX`] nodes that get clear traffic in spite of NAT or a public address.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub exposed: Vec<String>,
     /// What keeps WireGuard from working, and the fix.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,

@@ -46,7 +46,7 @@ fn global(flag: clap::Arg) -> clap::Arg {
 enum NetworkCommand {
     /// Show the setting and each node's state, or change the setting and wait until the nodes have followed
     Encryption {
-        /// always encrypts all pod traffic between nodes; auto only that which crosses NAT
+        /// always encrypts all pod traffic between nodes; auto only that which crosses NAT or has a public address at one end
         #[arg(value_name = "always|auto", conflicts_with = "output")]
         setting: Option<Encryption>,
         /// Choose always even if that cuts off nodes that cannot encrypt
@@ -184,7 +184,7 @@ fn conclude(nodes: &[Node], wanted: Encryption, say: &mut dyn FnMut(&str)) -> Re
     let (followed, behind): (Vec<&Node>, Vec<&Node>) = ready(nodes).partition(|node| follows(node, wanted));
     let what = match wanted {
         Encryption::Always => "send and accept only encrypted pod traffic",
-        Encryption::Auto => "encrypt only the pod traffic that crosses NAT",
+        Encryption::Auto => "encrypt pod traffic only across NAT and at public addresses",
     };
     say(&format!("{} of {} Ready nodes {what}.", followed.len(), followed.len() + behind.len()));
     if let Some(line) = absent(nodes) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::node_network::{CONFIG_MAP, Encryption, NAMESPACE};
+use api::node_network::{CONFIG_MAP, DEFAULT_PORT, Encryption, NAMESPACE};
 use kontiki_access::objects::{self, Node};
 use kontiki_preflight::Finding;
 use serde_json::Value;
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     network::{setting_in, setting_path},
-    pod_traffic::{PodTraffic, ready, shown},
+    pod_traffic::{PodTraffic, first, ready, shown},
 };
 
 const CHECK: &str = "encryption";
@@ -42,6 +42,7 @@ fn judge(setting: Result<Encryption, Finding>, nodes: &[Node]) -> Vec<Finding> {
         }
     }
     let mut findings: Vec<Finding> = problems.iter().map(|(problem, nodes)| failure(CHECK, nodes, problem)).collect();
+    findings.extend(exposed_paths(nodes));
     let encryption = match setting {
         Ok(encryption) => encryption,
         Err(finding) => return [vec![finding], findings].concat(),
@@ -56,6 +57,29 @@ fn judge(setting: Result<Encryption, Finding>, nodes: &[Node]) -> Vec<Finding> {
     or_ok(findings, CHECK, format!("{}: {}", encryption.as_str(), PodTraffic::of(nodes).summary()))
 }
 
+/// The paths between Ready nodes that are still clear in spite of NAT or a public address.
+fn exposed_paths(nodes: &[Node]) -> Vec<Finding> {
+    let by_name: BTreeMap<&str, &Node> = ready(nodes).map(|node| (node.name.as_str(), node)).collect();
+    let mut by_fix = BTreeMap::<String, Vec<String>>::new();
+    for from in ready(nodes) {
+        for to in from.report.exposed.iter().filter_map(|name| by_name.get(name.as_str())) {
+            let fix = if to.record.as_ref().is_some_and(|record| record.encrypts_public) {
+                let next = DEFAULT_PORT + 1;
+                format!("allow UDP ports {DEFAULT_PORT} and {next} (or those of --wireguard-port) between these nodes")
+            } else {
+                "upgrade the agents that these paths lead to, and start them without --pod-routing=direct".to_owned()
+            };
+            by_fix.entry(fix).or_default().push(format!("{} -> {}", from.name, to.name));
+        }
+    }
+
+    let finding = |(fix, paths): (String, Vec<String>)| {
+        let message = format!("pod traffic is not encrypted in spite of NAT or a public address: {}", first(paths, ", "));
+        Finding::failed(CHECK, message, fix)
+    };
+    by_fix.into_iter().map(finding).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use kontiki_preflight::Level;
@@ -63,6 +87,20 @@ mod tests {
 
     use super::*;
     use crate::pod_traffic::sample;
+
+    #[test]
+    fn a_path_that_has_not_switched_to_wireguard_fails_with_its_fix() {
+        let record = json!({"port": 51830, "encryptsPublic": true});
+        let nodes = [
+            sample("a", &record, &json!({"exposed": ["blocked", "gone", "older"]})),
+            sample("blocked", &record, &json!({})),
+            sample("older", &json!({"port": 51830}), &json!({})),
+            Node { ready: false, ..sample("gone", &record, &json!({})) },
+        ];
+        let findings = judge(Ok(Encryption::Auto), &nodes);
+        findings[0].assert(Level::Failed, &["address: a -> blocked\n", "allow UDP ports 51830 and 51831"]);
+        findings[1].assert(Level::Failed, &["address: a -> older\n", "upgrade the agents"]);
+    }
 
     #[test]
     fn a_problem_fails_and_so_does_clear_traffic_under_always() {

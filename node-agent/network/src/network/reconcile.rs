@@ -205,7 +205,7 @@ impl PodNetwork {
         let Topology { own, peers, unmasqueraded, routed, overlay } = topology;
         let mut nodes = BTreeSet::new();
         if self.tunnel_address(topology).is_some() {
-            let addresses = peers.values().filter(|(node, _)| !overlay.crosses_nat(node)).map(|(_, address)| *address);
+            let addresses = peers.iter().filter(|(cidr, _)| !overlay.is_tunnel_only(cidr)).map(|(_, (_, address))| *address);
             nodes = addresses.chain(self.node_addresses()).filter_map(ipv4).collect();
         }
 
@@ -237,7 +237,7 @@ impl PodNetwork {
         }
         let peer = |(cidr, (node, address)): (&Cidr, &(String, IpAddr))| {
             let way = topology.overlay.ways.get(node).cloned();
-            if let Some(used) = way.as_ref().filter(|way| way.device.is_some() || topology.overlay.is_enforced()) {
+            if let Some(used) = way.as_ref().filter(|way| way.device.is_some() || !way.allows_clear) {
                 let (path, refused) = (used.path, used.device.is_none().then(|| used.advice.clone()));
                 return Peer { node: node.clone(), address: *address, cidr: *cidr, path, refused, way };
             }

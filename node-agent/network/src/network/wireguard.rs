@@ -6,6 +6,7 @@
 
 mod device;
 mod echo;
+mod exposure;
 mod keys;
 mod layout;
 mod link;
@@ -65,8 +66,10 @@ pub(crate) struct Overlay {
 /// How one node is reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Way {
-    /// The device's index. Without one, the node gets its clear path unless that is forbidden.
+    /// The device's index.
     pub(super) device: Option<u32>,
+    /// Whether the node gets its clear path while there is no device.
+    pub(super) allows_clear: bool,
     pub(super) path: Path,
     pub(super) mtu: u32,
     /// The relay's name.
@@ -86,12 +89,19 @@ pub(super) struct Filter {
     pub(super) port: u16,
     /// While clear pod traffic is forbidden: all pod addresses, also those of nodes that are not known.
     pub(super) guarded: Option<BTreeSet<Cidr>>,
+    /// The pod CIDRs of the nodes that get WireGuard or nothing, whatever the setting.
+    pub(super) tunnel_only: BTreeSet<Cidr>,
 }
 
 impl Overlay {
     /// Whether this node is reached through WireGuard and NAT.
     pub(super) fn crosses_nat(&self, node: &str) -> bool {
         self.ways.get(node).is_some_and(|way| way.is_remote && way.device.is_some())
+    }
+
+    /// Whether the node with this pod CIDR gets WireGuard or nothing.
+    pub(super) fn is_tunnel_only(&self, cidr: &Cidr) -> bool {
+        self.filter.as_ref().is_some_and(|filter| filter.tunnel_only.contains(cidr))
     }
 
     pub(super) fn is_enforced(&self) -> bool {

@@ -1,5 +1,6 @@
 //! The nftables chains for WireGuard: what its devices need, and the guard against clear pod traffic.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use super::Ranges;
@@ -13,6 +14,8 @@ use crate::network::wireguard::{DEVICE_PREFIX, INNER, TRANSIT};
 
 /// All pod CIDRs.
 const PODS: &str = "pod-ranges";
+/// Those that only WireGuard may lead to.
+const TUNNEL_ONLY: &str = "tunnel-only-ranges";
 const R0: Register = Register(0);
 const UDP: u8 = 17;
 
@@ -22,6 +25,7 @@ pub(super) fn add(batch: &mut Batch, family: Family, ranges: &Ranges, link_prefi
     batch.add_set(ROUTED_NODES, &[Part::Address], &Values::None);
     accept(batch, family, filter.port);
     translate(batch, family, ranges);
+    keep_in_tunnel(batch, family, &filter.tunnel_only);
     if let Some(guarded) = &filter.guarded {
         let alike = guarded.iter().filter(|cidr| Family::of(cidr.network()) == family);
         batch.add_set(PODS, &[Part::Address], &Values::Ranges);
@@ -77,6 +81,21 @@ fn translate(batch: &mut Batch, family: Family, ranges: &Ranges) {
         batch.add_rule(chain, &[Step::Source(R0), range, Step::Accept]);
     }
     batch.add_rule(chain, &[to_device(), Step::TranslateSource(end)]);
+}
+
+/// Without this, packets for these ranges would take the default route whenever the device or its route is missing.
+fn keep_in_tunnel(batch: &mut Batch, family: Family, ranges: &BTreeSet<Cidr>) {
+    let spans = cidr::spans(ranges.iter().filter(|cidr| Family::of(cidr.network()) == family));
+    if spans.is_empty() {
+        return;
+    }
+    batch.add_set(TUNNEL_ONLY, &[Part::Address], &Values::Ranges);
+    batch.add_ranges(TUNNEL_ONLY, &spans);
+
+    let chain = "tunnel-only";
+    batch.add_base_chain(chain, Hook::Leaving);
+    batch.add_rule(chain, &[to_device(), Step::Accept]);
+    batch.add_rule(chain, &[Step::Destination(R0), Step::In(TUNNEL_ONLY, R0), Step::Count, Step::Drop]);
 }
 
 /// Pod addresses pass only WireGuard, the pods' links and the loopback interface. Incoming packets are seen before their destination

@@ -24,9 +24,12 @@ pub(super) struct Stored {
     /// The ranges that the masters take pod CIDRs from.
     #[serde(default)]
     pub(super) ranges: Vec<String>,
-    /// The nodes that WireGuard has reached across NAT. They get no clear path again.
+    /// The nodes that an agent up to 0.5 has reached across NAT. It sent clear traffic to all others.
     #[serde(default)]
     pub(super) reached: BTreeSet<String>,
+    /// The nodes that get clear traffic until their tunnel works: see [`super::exposure`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) exposed: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +46,7 @@ impl Default for Stored {
             keys: Vec::new(),
             ranges: Vec::new(),
             reached: BTreeSet::new(),
+            exposed: BTreeSet::new(),
         }
     }
 }
@@ -127,6 +131,12 @@ mod tests {
         assert_eq!(stored.public()[0].public.to_string(), "hSDwCYkwp1R0i33ctD73Wg2/Og0mOBr066SpjqqbTmo=");
         fs::write(dir.path().join(FILE), text.replace(r#""format":6"#, r#""format":99"#)).unwrap();
         assert!(Stored::load(dir.path()).unwrap_err().to_string().contains(FILE));
+    }
+
+    #[test]
+    fn a_file_with_the_nodes_that_have_yet_to_switch_opens() {
+        let stored = Stored::load(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../testing/fixtures/format-34")));
+        assert_eq!(stored.unwrap().unwrap().exposed, BTreeSet::from(["w2".to_owned()]));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::node_network::{Encryption, Record, Report, Setting};
+use apimachinery::node_network::{Encryption, NAMES_MAX, Record, Report, Setting};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::echo::Echo;
@@ -14,10 +14,10 @@ use super::layout::Id;
 use super::link::{Link, Standing, Wanted};
 use super::plan::{Member, Plan, are_remote};
 use super::ways::{Chooser, Links};
-use super::{Annotations, Filter, Options, Overlay, device};
+use super::{Annotations, Filter, Options, Overlay, device, exposure};
 use crate::network::cidr::Cidr;
-use crate::network::places::Places;
-use crate::network::{DEFAULT_MTU, IPV6_MTU_MIN, NetworkError, PodNetwork};
+use crate::network::places::{Place, Places};
+use crate::network::{DEFAULT_MTU, IPV6_MTU_MIN, NetworkError, PodNetwork, PodRouting};
 
 const TICK: Duration = Duration::from_millis(250);
 /// Between two echoes to a peer that responds, and two comparisons with the devices. Each node adds to it in a large cluster.
@@ -145,8 +145,15 @@ impl Mesh {
         self.interval = INTERVAL.max(INTERVAL_PER_NODE * u32::try_from(places.len()).unwrap_or(0));
         let (mut record, is_settled) = self.record(places);
         let Some(mut plan) = self.plan(places, record.clone()) else { return (Overlay::default(), None) };
+        // This is stored before the new record is published, which ends the evidence of an earlier release.
+        let published = places.get(&self.name).and_then(|own| own.record.as_ref());
+        if is_first && record.encrypts_public && published.is_some_and(|published| !published.encrypts_public) {
+            self.stored.exposed = exposure::inherited(&plan, &self.stored.reached);
+        }
+
         let mut problems = Vec::new();
-        if let Err(error) = self.update_keys(self.is_for_all() || (is_settled && plan.has_nat())) {
+        let has_public_pair = plan.peers.iter().any(|peer| plan.is_public(peer));
+        if let Err(error) = self.update_keys(self.is_for_all() || has_public_pair || (is_settled && plan.has_nat())) {
             problems.push(format!("cannot store the WireGuard key: {error}; free space in the agent's directory"));
         }
         record.keys = self.stored.public();
@@ -167,12 +174,16 @@ impl Mesh {
 
     /// A node that neither runs WireGuard nor needs it leaves the others out, which spares it a copy of each.
     fn plan(&self, places: &Places, record: Record) -> Option<Plan> {
-        let mut records = places.values().filter_map(|place| place.record.as_ref());
-        if self.needed.is_some() || self.is_for_all() || records.any(|other| are_remote(other, &record)) {
+        let own = places.get(&self.name)?;
+        let is_untrusted = |other: &Place| {
+            other.record.as_ref().is_some_and(|other| are_remote(other, &record))
+                || exposure::is_public_pair(&own.addresses, &other.addresses)
+        };
+        if self.needed.is_some() || self.is_for_all() || places.values().any(is_untrusted) {
             return Plan::new(places, &self.name, record);
         }
 
-        let alone = Places::from([(self.name.clone(), places.get(&self.name)?.clone())]);
+        let alone = Places::from([(self.name.clone(), own.clone())]);
         Plan::new(&alone, &self.name, record)
     }
 
@@ -183,7 +194,9 @@ impl Mesh {
         let known = outside.nat.or(published.map(|record| (record.nat, record.outside)));
         let (nat, is_outside) = known.unwrap_or_default();
         let (port, keys) = (self.options.port, self.stored.public());
-        let record = Record { port, nat, outside: is_outside, external: outside.external, keys };
+        // With direct routes alone, the operator has stated that all nodes share a link.
+        let encrypts_public = self.network.routing != PodRouting::Direct;
+        let record = Record { port, nat, outside: is_outside, external: outside.external, encrypts_public, keys };
         (record, known.is_some() || self.started.elapsed() > NAT_WAIT)
     }
 
@@ -243,7 +256,7 @@ impl Mesh {
         let (endpoints, is_sought) = if id.is_relayed {
             let relays = plan.relays.iter().filter(|relay| standing(id.slot, relay) > Some(Standing::Down));
             let is_direct = (0..2).any(|slot| standing(slot, peer) == Some(Standing::Up));
-            let is_used = self.is_for_all() || peer.is_remote_from(&plan.own);
+            let is_used = self.is_for_all() || plan.is_untrusted(peer);
             (relays.filter_map(|relay| Plan::through(id, relay, peer)).collect(), is_used && !is_direct)
         } else {
             (plan.endpoints(id, peer), self.is_for_all() || plan.needs(peer))
@@ -275,7 +288,8 @@ impl Mesh {
             is_enforced: enforced,
             mtus: [false, true].map(|is_relayed| self.mtu(is_relayed, plan)),
         };
-        let choice = self.chooser.choose(plan, &self.links, &terms, &mut self.stored.reached);
+        let choice = self.chooser.choose(plan, &self.links, &terms, &self.stored.exposed);
+        self.stored.exposed = choice.exposed;
         self.former_spare = self.former_spare.or(Some(Instant::now())).filter(|_| !choice.needs_former_key);
         // The next pass removes its devices, which no route uses.
         if self.former_spare.is_some_and(|since| since.elapsed() > LINGER) {
@@ -287,8 +301,9 @@ impl Mesh {
             self.guarded.clone()
         });
         let wireguard = self.links.values().find_map(Link::implementation).map(str::to_owned);
-        let filter = Some(Filter { port: self.options.port, guarded });
-        let report = Report { enforced, wireguard, paths: choice.paths, problem: None };
+        let filter = Some(Filter { port: self.options.port, guarded, tunnel_only: choice.tunnel_only });
+        let exposed = self.stored.exposed.iter().filter(|_| !terms.is_for_all).take(NAMES_MAX).cloned().collect();
+        let report = Report { enforced, wireguard, paths: choice.paths, exposed, problem: None };
         (Overlay { ways: choice.ways, filter, mtu: Some(terms.mtus[0]) }, report)
     }
 }

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use apimachinery::node_network::{PublicKey, Record};
 use node_agent_wireguard::config::Range;
 
+use super::exposure;
 use super::layout::{self, Id, Number, PREFIX};
 use crate::network::cidr::Cidr;
 use crate::network::places::{self, Place, Places};
@@ -123,9 +124,20 @@ impl Plan {
         self.relays.iter().any(|relay| relay.name == member.name)
     }
 
-    /// Whether a path to `peer` is needed even if only traffic across NAT is encrypted.
+    /// Whether the traffic with `peer` is to be encrypted under the setting `auto`.
+    pub(super) fn is_untrusted(&self, peer: &Member) -> bool {
+        peer.is_remote_from(&self.own) || self.is_public(peer)
+    }
+
+    /// Whether this node encrypts the traffic with `peer` because one of the two has a public address.
+    pub(super) fn is_public(&self, peer: &Member) -> bool {
+        let encrypts = self.own.record.as_ref().is_some_and(|record| record.encrypts_public);
+        encrypts && exposure::is_public_pair(&self.own.addresses, &peer.addresses)
+    }
+
+    /// Whether a path to `peer` is needed under the setting `auto`.
     pub(super) fn needs(&self, peer: &Member) -> bool {
-        peer.is_remote_from(&self.own) || self.is_relay(peer) || self.is_relay(&self.own)
+        self.is_untrusted(peer) || self.is_relay(peer) || self.is_relay(&self.own)
     }
 
     pub(super) fn has_nat(&self) -> bool {
@@ -180,21 +192,21 @@ impl Plan {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use apimachinery::node_network::Key;
 
     use super::*;
 
-    fn place(number: u8, address: &str, nat: Option<&str>, key: [u8; 32]) -> (String, Place) {
+    pub(in crate::network::wireguard) fn place(number: u8, address: &str, nat: Option<&str>, key: [u8; 32]) -> (String, Place) {
         let keys = vec![Key { generation: 0, public: PublicKey(key) }];
-        let record =
-            Record { port: 51830, nat: nat.map(|nat| nat.parse().unwrap()), outside: false, external: None, keys };
+        let nat = nat.map(|nat| nat.parse().unwrap());
+        let record = Record { port: 51830, nat, outside: false, external: None, encrypts_public: true, keys };
         let (cidrs, addresses) =
             (vec![format!("10.244.{number}.0/24").parse().unwrap()], vec![address.parse().unwrap()]);
         (format!("n{number}"), Place { cidrs, addresses, created: number.into(), record: Some(record) })
     }
 
-    fn plan(places: impl Into<Places>, own: &str) -> Plan {
+    pub(in crate::network::wireguard) fn plan(places: impl Into<Places>, own: &str) -> Plan {
         let places = places.into();
         Plan::new(&places, own, places[own].record.clone().unwrap()).unwrap()
     }

@@ -1,21 +1,28 @@
 //! Chooses the device for each peer, and says what to do about a peer that none reaches.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use apimachinery::node_network::{PathKind, Paths};
+use tokio::time::Instant;
 
 use super::Way;
+use super::exposure::Protection;
 use super::layout::{self, Id};
 use super::link::{Link, Standing};
 use super::plan::{Member, Plan};
+use crate::network::cidr::Cidr;
 use crate::network::reconcile::Path;
+
+/// The two nodes of a pair switch to WireGuard independently, so the clear path stays open for this long after this one has.
+const SWITCH_GRACE: Duration = Duration::from_secs(30);
 
 pub(super) type Links = BTreeMap<Id, Link>;
 
 pub(super) struct Terms {
     /// That of the newest key.
     pub(super) slot: u8,
-    /// Otherwise only peers behind NAT get WireGuard.
+    /// Otherwise only the peers with [`Protection::Required`] get WireGuard.
     pub(super) is_for_all: bool,
     pub(super) is_enforced: bool,
     /// Of the direct and of the relayed devices.
@@ -25,6 +32,10 @@ pub(super) struct Terms {
 pub(super) struct Choice {
     pub(super) ways: BTreeMap<String, Way>,
     pub(super) paths: Vec<Paths>,
+    /// The peers with [`Protection::Exposed`].
+    pub(super) exposed: BTreeSet<String>,
+    /// As in [`super::Filter`].
+    pub(super) tunnel_only: BTreeSet<Cidr>,
     /// A peer is reached better, or only, with the key of the other slot.
     pub(super) needs_former_key: bool,
 }
@@ -33,27 +44,26 @@ pub(super) struct Choice {
 pub(super) struct Chooser {
     /// The device that last reached each peer.
     last: BTreeMap<String, Id>,
+    /// When each peer was last exposed, within the [`SWITCH_GRACE`].
+    last_exposed: BTreeMap<String, Instant>,
 }
 
 impl Chooser {
-    /// `reached` are the nodes that WireGuard has ever reached across NAT.
-    pub(super) fn choose(
-        &mut self,
-        plan: &Plan,
-        links: &Links,
-        terms: &Terms,
-        reached: &mut BTreeSet<String>,
-    ) -> Choice {
+    /// `was_exposed` is [`Choice::exposed`] of the last pass.
+    pub(super) fn choose(&mut self, plan: &Plan, links: &Links, terms: &Terms, was_exposed: &BTreeSet<String>) -> Choice {
         let (new, old) = (terms.slot, 1 - terms.slot);
         let order = [Id::direct(new), Id::direct(old), Id::relayed(new), Id::relayed(old)];
-        let (before, reached_before) = (std::mem::take(&mut self.last), std::mem::take(reached));
+        let before = std::mem::take(&mut self.last);
+        self.last_exposed.retain(|_, at| at.elapsed() < SWITCH_GRACE);
+        self.last_exposed.extend(was_exposed.iter().map(|name| (name.clone(), Instant::now())));
+
         let (mut ways, mut kinds, mut uses) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let (mut exposed, mut tunnel_only) = (BTreeSet::new(), BTreeSet::new());
         for peer in &plan.peers {
             let standing = |id: &Id| links.get(id)?.standing(&peer.key(id.slot)?);
             let best = order.into_iter().find(|id| standing(id) > Some(Standing::Down));
             let last = best.or(before.get(&peer.name).copied());
             self.last.extend(last.map(|id| (peer.name.clone(), id)));
-            let is_remote = peer.is_remote_from(&plan.own);
             if terms.is_for_all || plan.needs(peer) {
                 let has = |slot| peer.key(slot).is_some();
                 uses.push(KeyUse {
@@ -63,26 +73,37 @@ impl Chooser {
                     last: last.map(|id| id.slot == new),
                 });
             }
-            if !terms.is_for_all && !is_remote {
+
+            let protection = Protection::of(plan, peer, was_exposed, best.is_some());
+            let is_required = protection == Protection::Required;
+            if protection == Protection::Exposed {
+                exposed.insert(peer.name.clone());
+            } else if is_required && !self.last_exposed.contains_key(&peer.name) {
+                tunnel_only.extend(&peer.cidrs);
+            }
+            if !terms.is_for_all && !is_required {
                 kinds.push((peer.name.as_str(), PathKind::Clear));
                 continue;
             }
-            let has_worked = last.is_some() || reached_before.contains(&peer.name);
-            reached.extend((is_remote && has_worked).then(|| peer.name.clone()));
+
+            let allows_clear = !is_required && !terms.is_enforced && last.is_none();
             // A device that does not know the peer drops its packets, which is better than the default route.
             let usable =
                 last.into_iter().chain(order).filter(|id| links.get(id).is_some_and(|link| link.index.is_some()));
-            let id = usable.min_by_key(|id| standing(id).is_none()).filter(|_| has_worked || terms.is_enforced);
-            kinds.push(match best {
-                Some(id) => (peer.name.as_str(), if id.is_relayed { PathKind::Relayed } else { PathKind::Encrypted }),
-                None if id.is_none() && !is_remote && !terms.is_enforced => (peer.name.as_str(), PathKind::Clear),
-                None => (peer.name.as_str(), PathKind::Down),
-            });
-            ways.insert(peer.name.clone(), way(plan, links, terms, peer, id, best.is_some()));
+            let id = usable.min_by_key(|id| standing(id).is_none()).filter(|_| !allows_clear);
+            let kind = match best {
+                Some(id) if id.is_relayed => PathKind::Relayed,
+                Some(_) => PathKind::Encrypted,
+                None if allows_clear => PathKind::Clear,
+                None => PathKind::Down,
+            };
+            kinds.push((peer.name.as_str(), kind));
+            ways.insert(peer.name.clone(), Way { allows_clear, ..way(plan, links, terms, peer, id, best.is_some()) });
         }
+
         let via = |name: &str| ways.get(name).and_then(|way: &Way| way.via.as_deref());
         let paths = Paths::group(kinds.into_iter().map(|(name, kind)| (name, kind, via(name))));
-        Choice { ways, paths, needs_former_key: needs_former_key(&uses) }
+        Choice { ways, paths, exposed, tunnel_only, needs_former_key: needs_former_key(&uses) }
     }
 }
 
@@ -111,6 +132,7 @@ fn way(plan: &Plan, links: &Links, terms: &Terms, peer: &Member, id: Option<Id>,
     let warning = via.as_ref().filter(|_| is_avoidable);
     Way {
         device: id.and_then(|id| links.get(&id)?.index),
+        allows_clear: false,
         path: if via.is_some() { Path::Relayed } else { Path::Wireguard },
         mtu: terms.mtus[usize::from(relayed.is_some())],
         is_remote,
@@ -160,7 +182,29 @@ fn advice(plan: &Plan, peer: &Member, has_direct_path: bool, fix: &str) -> Strin
 
 #[cfg(test)]
 mod tests {
+    use super::super::plan::tests::{place, plan};
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_public_peer_is_kept_to_the_tunnel_unless_it_is_or_just_was_exposed() {
+        let plan = plan([place(1, "198.51.100.1", None, [1; 32]), place(2, "203.0.113.2", None, [2; 32])], "n1");
+        let terms = Terms { slot: 0, is_for_all: false, is_enforced: false, mtus: [1420, 1360] };
+        let mut chooser = Chooser::default();
+        let mut choose = |exposed: &[&str]| {
+            chooser.choose(&plan, &Links::new(), &terms, &exposed.iter().map(ToString::to_string).collect())
+        };
+
+        let exposed = choose(&["n2"]);
+        assert!(exposed.ways.is_empty() && exposed.tunnel_only.is_empty() && exposed.exposed.contains("n2"));
+
+        let switched = choose(&[]);
+        assert!(!switched.ways["n2"].allows_clear && switched.tunnel_only.is_empty());
+
+        tokio::time::advance(SWITCH_GRACE).await;
+        let settled = choose(&[]);
+        assert_eq!(Vec::from_iter(settled.tunnel_only), plan.peers[0].cidrs);
+        assert_eq!(settled.paths[0].kind, PathKind::Down);
+    }
 
     #[test]
     fn the_former_key_stays_while_it_may_be_the_only_one_that_works() {
