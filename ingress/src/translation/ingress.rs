@@ -12,6 +12,7 @@ use self::certificates::Offer;
 pub use self::claims::Claims;
 use self::claims::{Owners, default_backend_claim, host_claim};
 use self::fall_through::Rest;
+use self::https_redirect::HttpsRedirect;
 pub use self::objects::Ingress;
 use super::budget::{self, Budget, REGEX_BYTES};
 use super::checks::{self, quoted};
@@ -29,6 +30,7 @@ pub(crate) mod claims;
 mod fall_through;
 pub(super) mod foreign;
 mod guards;
+mod https_redirect;
 mod objects;
 mod wishes;
 
@@ -94,7 +96,7 @@ pub fn translate_some<'a>(
             hosts: held.map(|host| (host, BTreeMap::new())).collect_map(),
             incomplete: BTreeMap::new(),
             offers: BTreeMap::new(),
-            secured: None,
+            secured: BTreeMap::new(),
             warnings: Vec::new(),
         };
         for (ingress, options) in &served {
@@ -122,7 +124,7 @@ struct Route<'a> {
     /// What the rules count toward a namespace's share of the table.
     bytes: usize,
     has_canary: bool,
-    redirects_to_https: bool,
+    https_redirect: HttpsRedirect,
     /// Becomes the rules' guards when all routes are known.
     authentication: Option<Rc<Authentication>>,
     /// With TLS passthrough, the one rule of the host for HTTPS.
@@ -139,7 +141,7 @@ impl<'a> Route<'a> {
             rules: vec![rule],
             bytes: bytes + regex,
             has_canary: false,
-            redirects_to_https: false,
+            https_redirect: HttpsRedirect::Never,
             authentication: None,
             tunnel: None,
         }
@@ -157,8 +159,8 @@ struct Builder<'a, 'c> {
     incomplete: BTreeMap<(Host, &'a str), &'a Metadata>,
     /// At most one of each namespace, the oldest first.
     offers: BTreeMap<Host, Vec<Offer<'a>>>,
-    /// The hosts in `spec.tls` of the Ingress that is being added; `None` stands for all.
-    secured: Option<BTreeSet<Host>>,
+    /// The namespaces that serve each host with an Ingress that has it in `spec.tls`.
+    secured: BTreeMap<Host, BTreeSet<&'a str>>,
     warnings: Vec<Warning<'a>>,
 }
 
@@ -201,11 +203,7 @@ impl<'a> Builder<'a, '_> {
         let mut hosts: BTreeSet<Host> = ingress.spec.rules.iter().map(|rule| host(&rule.host)).collect();
         hosts.retain(|host| self.may_serve(about, host));
         self.offer_certificates(ingress);
-        let tls = &ingress.spec.tls;
-        self.secured = tls
-            .iter()
-            .all(|tls| !tls.hosts.is_empty())
-            .then(|| tls.iter().flat_map(|tls| &tls.hosts).map(|name| host(name)).collect());
+        self.note_secured(ingress, &hosts);
         for host in &hosts {
             if let Some(root) = options.app_root.as_ref().filter(|_| options.refusals.is_empty())
                 && self.affords_rule(about, options, host, None)
@@ -279,11 +277,7 @@ impl<'a> Builder<'a, '_> {
         if let Some(guest) = first {
             self.warn(guest, "RouteConflict", conflict(host, &rank, owner));
         }
-        let covers = |secured: &BTreeSet<Host>| {
-            secured.contains(host) || wildcard_over(host).is_some_and(|it| secured.contains(&it))
-        };
-        route.redirects_to_https =
-            options.force_ssl_redirect || (options.ssl_redirect && self.secured.as_ref().is_none_or(covers));
+        route.https_redirect = HttpsRedirect::of(options, &rank);
         route.authentication = options.authentication.clone().filter(|_| options.refusals.is_empty());
         if options.passthrough {
             self.pass_through(host, &mut route);
@@ -402,6 +396,7 @@ impl<'a> Builder<'a, '_> {
         }
         let certificates = self.server_names();
         let mut all = std::mem::take(&mut self.hosts);
+        self.settle_redirects(&mut all);
         self.add_guards(&mut all);
         let rests = fall_through::rests(&all, &mut self);
         let listener = |port: u16, tls: bool| {
@@ -415,7 +410,8 @@ impl<'a> Builder<'a, '_> {
                 };
                 let rules = routes.values().chain(copies.iter().copied()).flat_map(|route| {
                     // A refusal stays one, so that it also covers other spellings of its path.
-                    let is_redirected = move |rule: &Rule| !tls && route.redirects_to_https && rule.action != REFUSED;
+                    let redirects = !tls && route.https_redirect == HttpsRedirect::Always;
+                    let is_redirected = move |rule: &Rule| redirects && rule.action != REFUSED;
                     route.rules.iter().map(move |rule| if is_redirected(rule) { to_https(rule) } else { rule.clone() })
                 });
                 VirtualHost { host: host.clone(), rules: rules.collect(), fall_through }

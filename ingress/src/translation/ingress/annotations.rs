@@ -90,7 +90,7 @@ impl<'a> Reader<'a> {
     fn routing(&mut self) {
         self.options.rewrite = self.take("rewrite-target", rewrite);
         self.options.use_regex = self.flag("use-regex");
-        self.options.ssl_redirect = self.flag("ssl-redirect");
+        self.options.ssl_redirect = self.take("ssl-redirect", boolean).unwrap_or(true);
         self.options.force_ssl_redirect = self.flag("force-ssl-redirect");
         self.options.app_root = self.take("app-root", app_root);
         for (name, default) in [("permanent-redirect", 301), ("temporal-redirect", 302)] {

@@ -86,7 +86,8 @@ impl<'a> Builder<'a, '_> {
         let mut tunnel = rule.clone();
         tunnel.guards.push(Guard::Passthrough);
         rule.action = Action::Respond(421);
-        (route.tunnel, route.redirects_to_https) = (Some(tunnel), true);
+        route.tunnel = Some(tunnel);
+        route.https_redirect = super::HttpsRedirect::Always;
     }
 
     /// Runs when all routes are known, since an authenticator may be one of them.

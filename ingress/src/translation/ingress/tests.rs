@@ -203,7 +203,7 @@ async fn annotations_rewrite_redirect_and_restrict() {
         ingress("moved", &[("permanent-redirect", "https://new.test/here")], &["old.test Prefix / missing"]),
         ingress("kept", &[("temporal-redirect", "https://new.test$request_uri")], &["www.test Prefix / web"]),
         with(
-            ingress("tls", &[("ssl-redirect", "true")], &["x.tls.test Prefix / web", "plain.test Prefix / web"]),
+            ingress("tls", &[], &["x.tls.test Prefix / web", "plain.test Prefix / web"]),
             "tls",
             tls,
         ),

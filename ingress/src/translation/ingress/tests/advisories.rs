@@ -82,7 +82,7 @@ async fn a_proxy_has_neither_routes_nor_keys_of_another_class() {
     let ingresses: Vec<Ingress> = given.all("Ingress");
     for (name, has_key, cases) in [
         ("public", false, "admin.test/ -> 404\n admin.test:443/ -> 404\n www.test/admin -> web"),
-        ("internal", true, "admin.test/ -> admin\n www.test/admin -> admin\n www.test/ -> 404"),
+        ("internal", true, "admin.test:443/ -> admin\n www.test/admin -> admin\n www.test/ -> 404"),
     ] {
         let is_served = |it: &Ingress| it.metadata.name == name;
         let Translation { configuration, .. } =

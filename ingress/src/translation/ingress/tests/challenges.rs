@@ -30,13 +30,32 @@ fn the_annotation_alone_names_a_secret_for_the_exact_hosts() {
 }
 
 #[tokio::test]
+async fn a_host_with_tls_redirects_all_routes_but_challenges_and_those_that_opt_out() {
+    let tls = json!([{"hosts": ["a.test"], "secretName": "cert"}]);
+    let objects = [
+        with(ingress("site", &[], &["a.test Prefix / web", "a.test Exact /.well-known/acme-challenge/inline solver"]), "tls", tls),
+        ingress("solver", &[], &["a.test ImplementationSpecific /.well-known/acme-challenge/token solver"]),
+        ingress("staff", &[("auth-url", "http://auth.a.svc.cluster.local/check")], &["a.test Prefix /staff web"]),
+        ingress("feed", &[("ssl-redirect", "false")], &["a.test Prefix /feed feed"]),
+    ];
+    let cases = "
+        a.test/x?q=1 -> 308 https://a.test/x?q=1
+        a.test:443/x -> web
+        a.test/staff -> 308 https://a.test/staff
+        a.test/feed -> feed
+        a.test/.well-known/acme-challenge/inline -> solver
+        a.test/.well-known/acme-challenge/token -> solver";
+    serves(&objects, cases).await;
+}
+
+#[tokio::test]
 async fn a_challenge_comes_before_redirects_and_guards_and_other_tokens_are_routed() {
     let mut solver = annotated(&["open.test"], json!({}), json!([]));
     solver["metadata"]["name"] = "solver".into();
     for (name, value, status) in [
         ("force-ssl-redirect", "true", "308"),
         ("allowlist-source-range", "192.0.2.0/24", "403"),
-        ("auth-url", "http://auth.a.svc.cluster.local/check", "401"),
+        ("auth-url", "http://auth.a.svc.cluster.local/check", "308"),
     ] {
         let annotations = json!({ANNOTATION: "true", format!("nginx.ingress.kubernetes.io/{name}"): value});
         let (mut configuration, _) = translated(&[annotated(&["a.test"], annotations, json!([])), solver.clone()]);

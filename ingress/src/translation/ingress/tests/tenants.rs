@@ -57,7 +57,7 @@ async fn another_namespace_gets_no_path_of_a_host_and_not_its_certificate() {
     expect![[r#"
         late HostConflict: Host a.test belongs to namespace shop, which claimed it first: use another host, or have kontiki.io/share-hosts-with: "late" added to that namespace's Ingress
     "#]]
-    .assert_eq(&serves(&objects, "a.test/ -> shop\n a.test:443/login -> shop\n b.test/ -> late").await);
+    .assert_eq(&serves(&objects, "a.test:443/ -> shop\n a.test:443/login -> shop\n b.test/ -> late").await);
     assert_eq!(translated(&objects).0.credentials.certificates.keys().collect::<Vec<_>>(), ["shop/cert"]);
 }
 
@@ -90,17 +90,26 @@ async fn only_the_holder_shares_a_host_and_its_own_paths_come_first() {
     let mut leaders = Leaders::default();
     leaders.see(&[shop("")]);
     assert_eq!(leaders.see(&[blog.clone(), late.clone(), shop("x, blog, B?")]), "a.test shop +blog ?late\n");
-    leaders.serve("a.test/ -> shop\n a.test/blog -> blog\n a.test/late -> shop").await;
+    leaders.serve("a.test:443/ -> shop\n a.test:443/blog -> blog\n a.test:443/late -> shop").await;
     assert_eq!(leaders.certificates(), "a.test=shop/cert ");
     let warnings = "late HostConflict\nblog RouteConflict\nshop AnnotationIgnored\nblog CertificateConflict\n";
     assert_eq!(leaders.warnings, warnings);
 
     assert_eq!(leaders.see(&[blog.clone(), late.clone(), shop("late")]), "a.test shop ?blog +late\n");
-    leaders.serve("a.test/blog -> shop\n a.test/late -> late").await;
+    leaders.serve("a.test:443/blog -> shop\n a.test:443/late -> late").await;
     let guests = [blog, of("late", &[], &["a.test Prefix /late late"])];
     assert_eq!(leaders.see(&guests), "a.test shop@0 ?blog +late\n");
     leaders.now = 10;
     assert_eq!(leaders.see(&guests), "a.test ?blog late\n");
+}
+
+#[tokio::test]
+async fn the_tls_of_a_holder_redirects_its_guests_but_not_the_reverse() {
+    let shop = of("shop", &[(SHARE, "*")], &["a.test Prefix / shop"]);
+    let blog = of("blog", &[], &["a.test Prefix /blog blog"]);
+    let redirected = "a.test/blog -> 308 https://a.test/blog";
+    serves(&[secured(shop.clone(), "a.test"), blog.clone()], redirected).await;
+    serves(&[shop, secured(blog, "a.test")], &format!("{redirected}\n a.test/ -> shop")).await;
 }
 
 #[tokio::test]
