@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use client::load_balancer::{self as status, POOL_ADDRESS};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service};
 
-use super::annotations::{ANNOTATION, METALLB_ADDRESSES};
+use super::annotations::{ANNOTATION, METALLB_ADDRESSES, withheld};
 use super::sharing::Sharers;
 use super::{Outcome, Pool, key};
 
@@ -104,6 +104,9 @@ pub(super) fn assign(services: &[&Service], pool: &Pool, others: BTreeMap<IpAddr
 
 impl Allocator<'_> {
     fn outcome(&mut self, service: &Service) -> Outcome {
+        if let Some(outcome) = withheld(service) {
+        return outcome;
+    }
         let requested = match effective_request(service, self.pool) {
             Ok(requested) => requested,
             Err((reason, message)) => return Outcome::pending(reason, message),

@@ -1,6 +1,9 @@
 //! The annotations that Services have for other load balancers.
 
+use apimachinery::facts::service::{SOURCE_RANGES_ANNOTATION, source_ranges};
 use k8s_openapi::api::core::v1::Service;
+
+use super::Outcome;
 
 /// Asks for addresses as `loadBalancerIP` does, but for one of each family.
 pub(super) const ANNOTATION: &str = "kontiki.io/load-balancer-ips";
@@ -29,15 +32,31 @@ const INTERNAL: [(&str, Option<&str>); 15] = [
     ("service.kubernetes.io/qcloud-loadbalancer-internal-subnetid", None),
 ];
 
-/// A sentence for each annotation that has no effect here. Those about privacy come first.
+/// The outcome for a Service that asks a cloud for a private address, unless it names its clients. No address is private here.
+pub(super) fn withheld(service: &Service) -> Option<Outcome> {
+    let annotations = service.metadata.annotations.as_ref()?;
+    let (name, _) = annotations.iter().find(|(name, value)| is_internal(name, value))?;
+
+    let field = service.spec.iter().flat_map(|spec| spec.load_balancer_source_ranges.iter().flatten());
+    let annotation = annotations.get(SOURCE_RANGES_ANNOTATION).map(String::as_str);
+    if !source_ranges(field.map(String::as_str), annotation).is_empty() {
+        return None;
+    }
+
+    let message = format!(
+        "{name} asks for a private address, but everybody who can reach an address is served: name the clients in \
+         spec.loadBalancerSourceRanges, or remove the annotation"
+    );
+    Some(Outcome::pending("NoSourceRanges", message))
+}
+
+/// A sentence for each annotation that has no effect here.
 pub(super) fn not_honoured(service: &Service) -> Vec<String> {
     let all = || service.metadata.annotations.iter().flatten();
-    let fix = "everybody who can reach the address is served, unless spec.loadBalancerSourceRanges restricts them";
-    let internal = all().filter(|(name, value)| is_internal(name, value)).map(|(name, _)| (name, fix));
     let asks = service.spec.as_ref().is_some_and(|spec| spec.load_balancer_ip.is_some())
         || all().any(|(name, _)| name == ANNOTATION || METALLB_ADDRESSES.contains(&name.as_str()));
     let metallb = all().filter_map(|(name, _)| Some((name, of_metallb(name, asks)?)));
-    internal.chain(metallb).take(NAMED_MAX).map(|(name, fix)| format!("{name} is not honoured: {fix}")).collect()
+    metallb.take(NAMED_MAX).map(|(name, fix)| format!("{name} is not honoured: {fix}")).collect()
 }
 
 fn is_internal(name: &str, value: &str) -> bool {

@@ -9,6 +9,7 @@ use client::Key;
 use client::load_balancer::{self as status, NODE_ADDRESSES};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, PortStatus, Service};
 
+use super::annotations::withheld;
 use super::{Outcome, allocation, endpoints, key};
 use crate::framework::caches::load_balancers::{EXTERNAL, NODE_ADDRESS, NODE_PORT, OFFERS};
 use crate::framework::caches::resources::{NODES, SERVICES};
@@ -80,6 +81,9 @@ fn outcome<'a>(
     if service.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "IngressClass") {
         let why = "The nodes' addresses are those of the shared proxy, so a separate IngressClass gets none of them";
         return Outcome::pending("NoPool", format!("{why}: start the masters with --load-balancer-pool"));
+    }
+    if let Some(outcome) = withheld(service) {
+        return outcome;
     }
     let unmet = match unmet_request(service) {
         Ok(unmet) => unmet,

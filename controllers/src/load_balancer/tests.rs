@@ -273,8 +273,6 @@ fn an_event_names_the_annotations_that_are_not_honoured() {
         ("metallb.io/ip-allocated-from-pool", "first", false),
         ("service.beta.kubernetes.io/azure-load-balancer-internal", "false", false),
         ("service.beta.kubernetes.io/aws-load-balancer-scheme", "internet-facing", false),
-        ("service.beta.kubernetes.io/aws-load-balancer-internal", "0.0.0.0/0", true),
-        ("networking.gke.io/load-balancer-type", "Internal", true),
         ("metallb.universe.tf/allow-shared-ip", "dns", true),
         ("metallb.io/address-pool", "private", true),
         ("metallb.io/loadBalancerIP", "10.0.0.9", true),
@@ -284,6 +282,25 @@ fn an_event_names_the_annotations_that_are_not_honoured() {
             format!("Warning AnnotationNotHonoured: Assigned from the pool: 10.0.0.8. {name} is not honoured");
         assert!(if is_named { event.starts_with(&expected) } else { event.is_empty() }, "{name}: {event}");
         begins(&cluster.shown("web"), "[10.0.0.8] PoolAddress");
+    }
+}
+
+#[test]
+fn an_internal_service_is_pending_until_it_names_its_clients() {
+    let mut without_pool = Cluster::new("10.0.0.8/29");
+    configure(&mut without_pool.0, |options| options.load_balancer = Options::default());
+    for (cluster, name, value) in [
+        (Cluster::new("10.0.0.8/29"), "service.beta.kubernetes.io/aws-load-balancer-internal", "0.0.0.0/0"),
+        (without_pool, "networking.gke.io/load-balancer-type", "Internal"),
+    ] {
+        let served = cluster.apply("db", &json!({}));
+        begins(&served, "[10.0.0.");
+
+        let event = cluster.annotate("db", json!({name: value}));
+        begins(&event, &format!("Warning NoSourceRanges: {name} asks for a private address"));
+        begins(&cluster.shown("db"), "[] NoSourceRanges");
+
+        assert_eq!(cluster.apply("db", &json!({"loadBalancerSourceRanges": ["10.0.0.0/8"]})), served);
     }
 }
 
