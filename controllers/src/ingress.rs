@@ -189,8 +189,7 @@ fn reconcile_proxies(context: &Context<'_>, classes: &Classes) -> Plan {
     let is_at = |proxy: &Key, ingress: &Ingress| classes.proxy_of(ingress).as_ref() == Some(proxy);
     let translate =
         |proxy: &Key| translate_some(&ingresses, &|it| is_at(proxy, it), &cluster, &record.claims, context.now);
-    let mut translation = translate(&shared.key);
-    translation.warnings.extend(classes.sharing(&ingresses));
+    let translation = translate(&shared.key);
     let complaint =
         newest(ingresses.iter()).map(|about| warning(&about, "ProxyFailed", "The claims of hosts cannot be stored: "));
     let complain = |act: Act| {

@@ -67,7 +67,7 @@ pub(super) const SET_BY_USERS: &[Setting] = &[
     setting("kontiki.io/share-hosts-with", &["Ingress"], Value::Namespaces,
         "They may add paths to its [hosts](../how-to/ingress.md#share-a-host)"),
     setting("kontiki.io/shared-address", &["IngressClass"], Value::Boolean,
-        "It is meant to [share the address](../how-to/internal-ingress.md#classes-that-share-an-address) of `kontiki`, and gets no warning"),
+        "It may [share the address](../how-to/internal-ingress.md#classes-that-share-an-address) of `kontiki`"),
     setting("kontiki.io/start-without-masters", POD, Value::Boolean,
         "Whether it starts after a reboot [without a master](../explanation/without-masters.md)"),
 ];

@@ -16,6 +16,8 @@ pub const DEFAULT_STORAGE_CLASS: &str = "storageclass.kubernetes.io/is-default-c
 const DEFAULT_STORAGE_CLASS_BETA: &str = "storageclass.beta.kubernetes.io/is-default-class";
 /// Marks a default IngressClass.
 pub const DEFAULT_INGRESS_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
+/// Marks an IngressClass that is meant to answer at the address of the built-in one.
+pub const SHARED_ADDRESS: &str = "kontiki.io/shared-address";
 
 /// The class of a claim or a volume. The annotation wins over the field, even if it is empty.
 ///
@@ -43,6 +45,11 @@ pub fn is_default_storage_class<'a>(annotation: impl Fn(&str) -> Option<&'a str>
 /// Whether an IngressClass is marked as a default.
 pub fn is_default_ingress_class<'a>(annotation: impl Fn(&str) -> Option<&'a str>) -> bool {
     annotation(DEFAULT_INGRESS_CLASS) == Some("true")
+}
+
+/// Whether a further IngressClass names the shared proxy without [`SHARED_ADDRESS`]. It may be meant to be private, and is not served.
+pub fn shares_address_unmarked<'a>(name: &str, controller: &str, annotation: impl Fn(&str) -> Option<&'a str>) -> bool {
+    controller == "kontiki.io/ingress-controller" && name != "kontiki" && annotation(SHARED_ADDRESS) != Some("true")
 }
 
 /// Chooses among the creation times and names of the classes that are marked as a default: the newest, then the first by name.

@@ -9,6 +9,7 @@ use api::{
         networking::v1::{Ingress, IngressClass},
     },
 };
+use apimachinery::facts::class::{SHARED_ADDRESS, shares_address_unmarked};
 
 use super::{
     Change, Operation,
@@ -21,7 +22,6 @@ pub(super) const CONTROLLER: &str = "kontiki.io/ingress-controller";
 pub(super) const SEPARATE_CONTROLLER: &str = "kontiki.io/separate-ingress-controller";
 const BUILT_IN: &str = "kontiki";
 const NODES: &str = "kontiki.io/proxy-nodes";
-const SHARED: &str = "kontiki.io/shared-address";
 const CONTROLLERS_USER: &str = "system:kube-controller-manager";
 
 pub(super) async fn admit(change: &Change<'_>, class: &Object) -> Result<()> {
@@ -35,10 +35,10 @@ pub(super) async fn admit(change: &Change<'_>, class: &Object) -> Result<()> {
     let controller = IngressClass::like(class).spec().controller();
     let has_proxy = !is_for_ingresses || class.name() == BUILT_IN || controller == SEPARATE_CONTROLLER;
     let is_new = change.operation == Operation::Create;
-    if is_new && !has_proxy && controller == CONTROLLER && class.annotation(SHARED) != Some("true") {
+    if is_new && !has_proxy && shares_address_unmarked(class.name(), controller, |key| class.annotation(key)) {
         change.warnings.add(format!(
-            "the hosts of this class also answer at the address of IngressClass {BUILT_IN}: for an address of its own, create \
-             it with the controller {SEPARATE_CONTROLLER}; otherwise annotate it with {SHARED}=true"
+            "this class is not served, because its hosts would answer at the address of IngressClass {BUILT_IN}: for an address \
+             of its own, create it with the controller {SEPARATE_CONTROLLER}; otherwise annotate it with {SHARED_ADDRESS}=true"
         ));
     }
     if is_new && controller.starts_with("kontiki.io/") && ![CONTROLLER, SEPARATE_CONTROLLER].contains(&controller) {

@@ -5,12 +5,12 @@
 //!
 //! The class is the default only while that takes nothing away from a user's own controller.
 
-use std::collections::BTreeMap;
-
 use ::ingress::SEPARATE_CONTROLLER;
 use ::ingress::translation::Metadata;
-use ::ingress::translation::ingress::{Ingress, Warning};
-use apimachinery::facts::class::{DEFAULT_INGRESS_CLASS as DEFAULT_MARK, is_default_ingress_class};
+use ::ingress::translation::ingress::Ingress;
+use apimachinery::facts::class::{
+    DEFAULT_INGRESS_CLASS as DEFAULT_MARK, is_default_ingress_class, shares_address_unmarked,
+};
 use client::Key;
 use client::built_in::Component;
 use serde::Deserialize;
@@ -27,8 +27,6 @@ use crate::meta::at_revision;
 /// The name of the built-in IngressClass and GatewayClass.
 pub(crate) const NAME: &str = "kontiki";
 const CONTROLLER_NAME: &str = "kontiki.io/ingress-controller";
-/// On a class that is meant to share the proxy.
-const SHARED_MARK: &str = "kontiki.io/shared-address";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -86,7 +84,13 @@ impl Classes {
     }
 
     fn why_no_proxy(&self, class: &Class) -> Option<&'static str> {
-        if !class.is_separate() {
+        let annotation = |key: &str| class.metadata.annotations.get(key).map(String::as_str);
+        if shares_address_unmarked(&class.metadata.name, &class.spec.controller, annotation) {
+            Some(
+                "would answer at the address of IngressClass kontiki: create it again with the controller \
+                 kontiki.io/separate-ingress-controller, or annotate it with kontiki.io/shared-address=true",
+            )
+        } else if !class.is_separate() {
             None
         } else if !self.is_committed {
             Some("gets its proxy once the upgrade cannot be rolled back: run `kontiki upgrade --commit`")
@@ -127,26 +131,6 @@ impl Classes {
             .chain(self.named(NAME))
             .find_map(|it| it.metadata.annotations.get(NODES_ANNOTATION))
             .cloned()
-    }
-
-    /// While several classes have Ingresses on the shared proxy, a warning for the first Ingress of each that may not expect it.
-    pub(super) fn sharing<'a>(&self, ingresses: &'a [Ingress]) -> Vec<Warning<'a>> {
-        let mut firsts = BTreeMap::new();
-        for ingress in ingresses {
-            if let Some(class) = self.serving(ingress).filter(|class| !class.is_separate()) {
-                firsts.entry(class.metadata.name.as_str()).or_insert((class, &ingress.metadata));
-            }
-        }
-        let warning = |(name, (class, about)): (&&str, &(&Class, &'a Metadata))| {
-            let is_meant = class.metadata.annotations.get(SHARED_MARK).is_some_and(|mark| mark == "true");
-            let other = firsts.keys().find(|other| *other != name).filter(|_| *name != NAME && !is_meant)?;
-            let message = format!(
-                "The hosts of IngressClass {name} also answer at the address of IngressClass {other}: create the class again \
-                 with the controller {SEPARATE_CONTROLLER}, or annotate it with {SHARED_MARK}=true"
-            );
-            Some(Warning { about, reason: "SharedAddress", message })
-        };
-        firsts.iter().filter_map(warning).collect()
     }
 
     /// Why no controller at all serves an Ingress, where that is certain enough to say.

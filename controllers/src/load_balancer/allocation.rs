@@ -105,8 +105,8 @@ pub(super) fn assign(services: &[&Service], pool: &Pool, others: BTreeMap<IpAddr
 impl Allocator<'_> {
     fn outcome(&mut self, service: &Service) -> Outcome {
         if let Some(outcome) = withheld(service) {
-        return outcome;
-    }
+            return outcome;
+        }
         let requested = match effective_request(service, self.pool) {
             Ok(requested) => requested,
             Err((reason, message)) => return Outcome::pending(reason, message),

@@ -79,21 +79,19 @@ fn a_separate_class_that_cannot_have_its_proxy_is_served_by_none() {
 }
 
 #[test]
-fn classes_that_share_the_proxy_keep_serving_and_are_told_so() {
-    let given =
-        |annotations: &str| own_class(DEFAULT) + &class("lan", SHARED, annotations) + &site("a", "lan", "a.test");
-    let warnings = |given: &str| {
-        let notes = plan_for(&caches(given), &CONTROLLER, TABLE).notes;
-        notes.iter().filter(|note| note.reason == "SharedAddress").map(|note| note.message.clone()).collect::<String>()
+fn a_further_class_is_served_by_the_shared_proxy_only_with_its_mark() {
+    let given = |annotations: &str| {
+        let classes = own_class(DEFAULT) + &class("lan", SHARED, annotations);
+        served(&(classes + &site("a", "lan", "a.test") + &site("a", "kontiki", "www.test")))
     };
-    let public = site("a", "kontiki", "www.test");
-    let expected = expect![
-        "The hosts of IngressClass lan also answer at the address of IngressClass kontiki: create the class again with the controller kontiki.io/separate-ingress-controller, or annotate it with kontiki.io/shared-address=true"
-    ];
-    expected.assert_eq(&warnings(&(given("") + &public)));
-    assert!(routes(&served(&(given("") + &public)), PROXY).contains("Ingress/a/lan"));
-    assert_eq!(warnings(&given("")), "");
-    assert_eq!(warnings(&(given("kontiki.io/shared-address: 'true'") + &public)), "");
+
+    let unmarked = given("");
+    assert!(!routes(&unmarked, PROXY).contains("a.test"));
+    let plan = plan_for(&unmarked, &CONTROLLER, "ingresses a/lan").to_string();
+    assert!(plan.contains("NotServed") && plan.contains("kontiki.io/shared-address=true"), "{plan}");
+
+    let marked = given("kontiki.io/shared-address: 'true'");
+    assert!(routes(&marked, PROXY).contains("Ingress/a/lan"));
 }
 
 #[test]

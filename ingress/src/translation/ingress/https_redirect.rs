@@ -21,7 +21,9 @@ impl HttpsRedirect {
     pub(super) fn of(options: &Options, rank: &Rank) -> Self {
         // Solvers such as cert-manager's add these routes, and the host has no valid certificate until they have worked.
         let is_challenge = match rank {
-            Rank::Exact(path) | Rank::Longest(_, path) => path_text(path).starts_with(CHALLENGE_PATH.trim_end_matches('/')),
+            Rank::Exact(path) | Rank::Longest(_, path) => {
+                path_text(path).starts_with(CHALLENGE_PATH.trim_end_matches('/'))
+            }
             Rank::DefaultBackend => false,
         };
         let is_exempt = is_challenge && options.authentication.is_none();

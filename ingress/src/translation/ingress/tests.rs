@@ -202,11 +202,7 @@ async fn annotations_rewrite_redirect_and_restrict() {
         ingress("root", &[("app-root", "/ui")], &["root.test Prefix / web"]),
         ingress("moved", &[("permanent-redirect", "https://new.test/here")], &["old.test Prefix / missing"]),
         ingress("kept", &[("temporal-redirect", "https://new.test$request_uri")], &["www.test Prefix / web"]),
-        with(
-            ingress("tls", &[], &["x.tls.test Prefix / web", "plain.test Prefix / web"]),
-            "tls",
-            tls,
-        ),
+        with(ingress("tls", &[], &["x.tls.test Prefix / web", "plain.test Prefix / web"]), "tls", tls),
         ingress("forced", &[("force-ssl-redirect", "true")], &["forced.test Prefix / web"]),
         ingress(
             "traefik",

@@ -8,7 +8,7 @@ use api::view::{
     admissionregistration::v1::ValidatingAdmissionPolicyBinding,
     core::v1::{Pod, ResourceQuota},
     metadata,
-    networking::v1::{IngressClass, NetworkPolicy},
+    networking::v1::NetworkPolicy,
 };
 use client::control_plane;
 use kontiki_preflight::{Finding, Findings, Level};
@@ -185,21 +185,11 @@ fn proxies(objects: &Objects) -> Vec<Finding> {
     let fix = format!("annotate them with {PROXY_NODES}=LABEL");
     let unplaced: Vec<&str> = built_in.filter(|class| lacks(class, PROXY_NODES)).map(name).collect();
     let of_gateways: Vec<&str> = of_gateways.filter(|class| lacks(class, PROXY_NODES)).map(name).collect();
-    let shares = |class: &&Value| {
-        let class = IngressClass::of(*class);
-        class.spec().controller() == "kontiki.io/ingress-controller"
-            && class.metadata().name() != "kontiki"
-            && class.metadata().annotations().get("kontiki.io/shared-address") != Some("true")
-    };
-    let sharing: Vec<&str> = objects.ingress_classes.iter().filter(shares).map(name).collect();
-    let separate = "create them with the controller kontiki.io/separate-ingress-controller, or annotate them with \
-                    kontiki.io/shared-address=true";
     let moved = "see that some node has the label, and run `kubectl -n kube-system rollout restart deployment -l kontiki.io/proxy`";
     let findings = [
         departure("proxies", "any node may hold the TLS keys of these IngressClasses", &unplaced, &fix),
         departure("proxies", "any node may hold the TLS keys of these GatewayClasses", &of_gateways, &fix),
         departure("proxies", "these nodes run an Ingress proxy and lack its class's label", &strays(objects), moved),
-        departure("proxies", "these IngressClasses answer at the public address", &sharing, separate),
     ];
     or_ok(findings, "proxies", "only chosen nodes hold TLS keys")
 }
@@ -337,21 +327,5 @@ mod tests {
             ..Objects::default()
         };
         proxies(&objects)[0].assert(Level::Failed, &["its class's label: c, d\n"]);
-    }
-
-    #[test]
-    fn a_class_that_shares_the_public_address_must_say_so() {
-        let class = |name: &str, annotations: Value| {
-            let spec = json!({"controller": "kontiki.io/ingress-controller"});
-            json!({"metadata": {"name": name, "annotations": annotations}, "spec": spec})
-        };
-        let ingress_classes = vec![
-            class("kontiki", json!({PROXY_NODES: "a=b"})),
-            class("nginx", json!({"kontiki.io/shared-address": "true"})),
-            class("internal", json!({})),
-        ];
-        let findings = proxies(&Objects { ingress_classes, ..Objects::default() });
-        assert_eq!(findings.len(), 1);
-        findings[0].assert(Level::Failed, &["public address: internal\n"]);
     }
 }

@@ -74,7 +74,8 @@ fn exposed_paths(nodes: &[Node]) -> Vec<Finding> {
     }
 
     let finding = |(fix, paths): (String, Vec<String>)| {
-        let message = format!("pod traffic is not encrypted in spite of NAT or a public address: {}", first(paths, ", "));
+        let message =
+            format!("pod traffic is not encrypted in spite of NAT or a public address: {}", first(paths, ", "));
         Finding::failed(CHECK, message, fix)
     };
     by_fix.into_iter().map(finding).collect()

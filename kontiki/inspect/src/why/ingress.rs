@@ -7,7 +7,7 @@ use ::ingress::translation::{
     Cluster, Reference, does_not_exist,
     ingress::{Claims, Ingress as Routes, translate},
 };
-use api::facts::class::is_default_ingress_class;
+use api::facts::class::{SHARED_ADDRESS, is_default_ingress_class, shares_address_unmarked};
 use bytes::Bytes;
 use jiff::Timestamp;
 use k8s_openapi::api::{
@@ -72,6 +72,21 @@ fn routes(ingress: &Ingress) -> serde_json::Result<Routes> {
     serde_json::from_slice(&serde_json::to_vec(ingress)?)
 }
 
+/// The finding for an Ingress whose class is not served, because it does not accept the shared address.
+fn unmarked_class(ingress: &Subject, class: &IngressClass) -> Option<Finding> {
+    let class_name = name(&class.metadata);
+    let controller = class.spec.as_ref()?.controller.as_deref()?;
+    if !shares_address_unmarked(class_name, controller, |key| annotation(&class.metadata, key)) {
+        return None;
+    }
+
+    let message = format!("is not served, because its class {class_name} would share the address of kontiki");
+    let separate = ::ingress::SEPARATE_CONTROLLER;
+    let fix =
+        format!("create the class again with the controller {separate}, or annotate it with {SHARED_ADDRESS}=true");
+    Some(Finding::new(ingress, Cause::IngressClass, message).fix(fix))
+}
+
 pub(super) fn diagnose(world: &World, object: &Ingress) -> Finding {
     let it = subject(object);
     let ingress = match routes(object) {
@@ -84,6 +99,9 @@ pub(super) fn diagnose(world: &World, object: &Ingress) -> Finding {
         None => is_default_ingress_class(|key| annotation(&class.metadata, key)),
     };
     let class = classes.iter().flatten().copied().find(is_wanted);
+    if let Some(finding) = class.and_then(|class| unmarked_class(&it, class)) {
+        return finding;
+    }
     let separate = class.filter(|class| class.spec.or_empty().controller.or_empty() == ::ingress::SEPARATE_CONTROLLER);
     let is_built_in = match class {
         Some(class) => separate.is_some() || class.spec.or_empty().controller.or_empty() == CONTROLLER,

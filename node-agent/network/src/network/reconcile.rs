@@ -205,7 +205,8 @@ impl PodNetwork {
         let Topology { own, peers, unmasqueraded, routed, overlay } = topology;
         let mut nodes = BTreeSet::new();
         if self.tunnel_address(topology).is_some() {
-            let addresses = peers.iter().filter(|(cidr, _)| !overlay.is_tunnel_only(cidr)).map(|(_, (_, address))| *address);
+            let addresses =
+                peers.iter().filter(|(cidr, _)| !overlay.is_tunnel_only(cidr)).map(|(_, (_, address))| *address);
             nodes = addresses.chain(self.node_addresses()).filter_map(ipv4).collect();
         }
 

@@ -33,7 +33,11 @@ fn the_annotation_alone_names_a_secret_for_the_exact_hosts() {
 async fn a_host_with_tls_redirects_all_routes_but_challenges_and_those_that_opt_out() {
     let tls = json!([{"hosts": ["a.test"], "secretName": "cert"}]);
     let objects = [
-        with(ingress("site", &[], &["a.test Prefix / web", "a.test Exact /.well-known/acme-challenge/inline solver"]), "tls", tls),
+        with(
+            ingress("site", &[], &["a.test Prefix / web", "a.test Exact /.well-known/acme-challenge/inline solver"]),
+            "tls",
+            tls,
+        ),
         ingress("solver", &[], &["a.test ImplementationSpecific /.well-known/acme-challenge/token solver"]),
         ingress("staff", &[("auth-url", "http://auth.a.svc.cluster.local/check")], &["a.test Prefix /staff web"]),
         ingress("feed", &[("ssl-redirect", "false")], &["a.test Prefix /feed feed"]),

@@ -43,7 +43,8 @@ pub(super) fn inherited(plan: &Plan, reached: &BTreeSet<String>) -> BTreeSet<Str
 /// Whether clear traffic between the nodes with these addresses would have a public one at either end.
 pub(super) fn is_public_pair(one: &[IpAddr], other: &[IpAddr]) -> bool {
     // VXLAN runs over IPv4, and a direct route stays on its link. So a private network may also have global IPv6 addresses.
-    let has_public_end = |addresses: &[IpAddr]| addresses.iter().copied().min_by_key(IpAddr::is_ipv6).is_some_and(is_public);
+    let has_public_end =
+        |addresses: &[IpAddr]| addresses.iter().copied().min_by_key(IpAddr::is_ipv6).is_some_and(is_public);
     let is_same_machine = one.iter().any(|address| other.contains(address));
     let has_both_ends = !one.is_empty() && !other.is_empty();
     has_both_ends && !is_same_machine && (has_public_end(one) || has_public_end(other))

@@ -197,7 +197,12 @@ pub(super) mod tests {
 
     use super::*;
 
-    pub(in crate::network::wireguard) fn place(number: u8, address: &str, nat: Option<&str>, key: [u8; 32]) -> (String, Place) {
+    pub(in crate::network::wireguard) fn place(
+        number: u8,
+        address: &str,
+        nat: Option<&str>,
+        key: [u8; 32],
+    ) -> (String, Place) {
         let keys = vec![Key { generation: 0, public: PublicKey(key) }];
         let nat = nat.map(|nat| nat.parse().unwrap());
         let record = Record { port: 51830, nat, outside: false, external: None, encrypts_public: true, keys };

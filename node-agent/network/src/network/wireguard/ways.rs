@@ -50,7 +50,13 @@ pub(super) struct Chooser {
 
 impl Chooser {
     /// `was_exposed` is [`Choice::exposed`] of the last pass.
-    pub(super) fn choose(&mut self, plan: &Plan, links: &Links, terms: &Terms, was_exposed: &BTreeSet<String>) -> Choice {
+    pub(super) fn choose(
+        &mut self,
+        plan: &Plan,
+        links: &Links,
+        terms: &Terms,
+        was_exposed: &BTreeSet<String>,
+    ) -> Choice {
         let (new, old) = (terms.slot, 1 - terms.slot);
         let order = [Id::direct(new), Id::direct(old), Id::relayed(new), Id::relayed(old)];
         let before = std::mem::take(&mut self.last);
