@@ -72,4 +72,12 @@ pub enum Defect {
     AttachBeforeDetached,
     /// A volume is detached from a node that still reports it in use.
     DetachWhileInUse,
+    /// A version that is no longer served is listed as empty, and its 404 is taken as proof that an object is gone.
+    TakeUnservedForEmpty,
+    /// The garbage collector looks for the namespaced owner of a cluster-scoped object, and finds none without a namespace.
+    SeekOwnerWithoutNamespace,
+    /// A deletion applies although its object has changed since it was decided.
+    DeleteAnyRevision,
+    /// An owner that orphans its dependents goes as soon as the caches show none.
+    OrphanByOldCaches,
 }

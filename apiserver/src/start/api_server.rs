@@ -112,7 +112,7 @@ fn start(store: Store, config: Config, admission: Option<AdmissionOptions>) -> R
     let tasks = TaskTracker::new();
     let services = ServiceDialer::new(storage.clone(), config.dialer.clone(), tasks.clone(), shutdown.clone());
     let server = ApiServer(Arc::new(Server {
-        hubs: Hubs::new(storage.clone(), tasks.clone(), shutdown.clone()),
+        hubs: Hubs::new(storage.clone(), config.surroundings.clone(), tasks.clone(), shutdown.clone()),
         webhooks: crate::admission::webhook::Webhooks::new(services.clone(), &mut registry),
         services,
         authenticator: Authenticator::new(

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use api::stored::StoredObject;
+use api::{env::Defect, stored::StoredObject};
 use futures_util::Stream;
 use tokio::{sync::watch, task::yield_now};
 
@@ -67,7 +67,9 @@ pub(crate) enum Target {
 }
 
 /// All objects of a resource, and then every change. After a gap it begins again, and so it does when a resource that
-/// users define comes, changes or goes; it ends when the store stops. Those of `known` that are current are not decoded again.
+/// users define comes or changes; it ends when the store stops. Those of `known` that are current are not decoded again.
+///
+/// A version that is not served has no list, not even an empty one: its objects may live on in another version.
 pub(crate) fn stream(
     hubs: Arc<Hubs>,
     target: Target,
@@ -82,7 +84,7 @@ pub(crate) fn stream(
         requested,
         bookmarked: 0,
         following: None,
-        told_of_nothing: false,
+        interrupted: None,
         ready: VecDeque::new(),
     };
     futures_util::stream::unfold(state, |mut state| async move {
@@ -102,8 +104,8 @@ struct State {
     /// The revision of the last list or bookmark.
     bookmarked: i64,
     following: Option<(Arc<Resource>, Cursor)>,
-    /// Whether it was said that there is nothing, as long as there is no such resource.
-    told_of_nothing: bool,
+    /// Where `following` has stopped, until the next list.
+    interrupted: Option<Cursor>,
     ready: VecDeque<SourceItem>,
 }
 
@@ -116,11 +118,7 @@ impl State {
             let Some((resource, cursor)) = &mut self.following else {
                 match self.begin().await {
                     Ok(Some(event)) => return Some(SourceItem::Event(event)),
-                    Ok(None) => tokio::select! {
-                        changed = self.changes.changed() => changed.ok()?,
-                        // Another empty list serves as the bookmark.
-                        Ok(()) = self.requested.changed() => self.told_of_nothing = false,
-                    },
+                    Ok(None) => self.idle().await?,
                     Err(error) => {
                         tracing::error!(%error, "cannot list for a cache");
                         return None;
@@ -144,13 +142,40 @@ impl State {
                         self.ready.push_back(SourceItem::Bookmark(batch.revision));
                     }
                 }
-                None | Some(Err(store::Error::Compacted { .. })) => self.following = None,
+                None | Some(Err(store::Error::Compacted { .. })) => {
+                    self.interrupted = self.following.take().map(|(_, cursor)| cursor);
+                }
                 Some(Err(_)) => return None,
             }
         }
     }
 
-    /// Begins again; `None` when it is known already that there is nothing.
+    /// While the resource is not served: queues its last changes or a bookmark, or else waits for a change of what is served.
+    async fn idle(&mut self) -> Option<()> {
+        let requested = *self.requested.borrow_and_update();
+        if let Some(cursor) = &mut self.interrupted {
+            // The deletions of a kind's last objects come just before its end.
+            cursor.reached();
+            while let Some(batch) = cursor.last() {
+                self.ready.extend(batch.events.iter().filter_map(|(_, event)| SourceItem::of(event)));
+                cursor.rewind(batch.revision + 1);
+            }
+            if requested > self.bookmarked {
+                self.bookmarked = requested;
+                self.ready.push_back(SourceItem::Bookmark(requested));
+            }
+        }
+
+        if self.ready.is_empty() {
+            tokio::select! {
+                changed = self.changes.changed() => changed.ok()?,
+                Ok(()) = self.requested.changed() => {}
+            }
+        }
+        Some(())
+    }
+
+    /// Begins again; `None` while the resource is not served.
     async fn begin(&mut self) -> Result<Option<SourceEvent>> {
         self.changes.borrow_and_update();
         let storage = &self.hubs.storage;
@@ -159,10 +184,10 @@ impl State {
             Target::Custom(group, version, plural) => storage.resources().served(group, version, plural),
         };
         let Some(resource) = resource else {
-            let told = std::mem::replace(&mut self.told_of_nothing, true);
-            return Ok((!told).then(|| SourceEvent::Reset(Vec::new(), storage.view().revision())));
+            let lies = self.hubs.surroundings.has_defect(Defect::TakeUnservedForEmpty) && self.interrupted.take().is_some();
+            return Ok(lies.then(|| SourceEvent::Reset(Vec::new(), storage.view().revision())));
         };
-        self.told_of_nothing = false;
+        self.interrupted = None;
         let hub = self.hubs.get(&resource);
         let options = ListOptions { resource_version: "0".to_owned(), ..ListOptions::default() };
         let everything = Arc::new(Selection::default());
