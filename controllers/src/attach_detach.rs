@@ -24,7 +24,7 @@ use crate::framework::caches::resources::{
     CSI_DRIVERS, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, VOLUME_ATTACHMENTS,
 };
 use crate::framework::caches::storage::ATTACHED_VOLUME;
-use crate::framework::plan::{Act, Action, Confirm, Plan, normal, warning};
+use crate::framework::plan::{Act, Action, Confirm, Deletion, Plan, normal, warning};
 use crate::framework::{Context, Controller, Watch};
 use crate::meta::at_revision;
 use crate::shared::forced_deletion::confirm;
@@ -214,8 +214,11 @@ impl View<'_> {
             _ => {}
         }
         if let Some(attachment) = attachment {
-            let (key, uid) = (attachment.key(), attachment.object.metadata.uid.clone().unwrap_or_default());
-            plan.act(Action::delete(VOLUME_ATTACHMENTS, key, uid));
+            plan.act(Deletion::new(
+                VOLUME_ATTACHMENTS,
+                &attachment.object.metadata,
+                "no pod on its node needs the volume",
+            ));
         }
     }
 

@@ -99,7 +99,8 @@ fn begin(plan: &mut Plan, view: &View<'_>, children: &Children<'_>, timetable: &
             return plan.notes.push(normal(&about, "JobAlreadyActive", message));
         }
         Some("Replace") => {
-            plan.step(Pace::Together, children.active.iter().map(|job| history::delete(view, job)).collect());
+            let reason = "its CronJob replaces it with the next run";
+            plan.step(Pace::Together, children.active.iter().map(|job| history::delete(view, job, reason)).collect());
         }
         _ => {}
     }

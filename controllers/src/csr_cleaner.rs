@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 
 use crate::framework::caches::resources::{CERTIFICATE_SIGNING_REQUESTS, POD_CERTIFICATE_REQUESTS};
-use crate::framework::plan::{Action, Plan};
+use crate::framework::plan::{Deletion, Plan};
 use crate::framework::{Context, Controller, Item, Watch, itself};
 use crate::shared::storage_objects::{is_deleting, json_of};
 use crate::shared::wall_clock;
@@ -45,9 +45,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let skew = wall_clock::skew(context, item, created);
     match Duration::try_from(end.duration_since(context.now) - skew) {
         Ok(left) if !left.is_zero() && !is_hasty => plan.wake(left),
-        _ => {
-            plan.act(Action::delete(item.resource.clone(), item.key.clone(), view::metadata(&request).uid().to_owned()))
-        }
+        _ => plan.act(Deletion::new(item.resource.clone(), &request, "it has expired")),
     }
     Some(plan)
 }

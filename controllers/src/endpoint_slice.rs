@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::resources::{ENDPOINT_SLICES, NODES, PODS, SERVICES};
 use crate::framework::caches::{Cached, Caches, decode};
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff, with_list};
-use crate::framework::plan::{Act, Action, Burst, Pace, Plan, warning};
+use crate::framework::plan::{Act, Action, Burst, Deletion, Pace, Plan, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta::{self, Names, Strings};
 use crate::pod_digest::backend::Backend;
@@ -188,7 +188,7 @@ fn labels(service: &Service) -> Strings {
 }
 
 fn delete(slice: &EndpointSlice) -> Act {
-    Action::delete_typed(ENDPOINT_SLICES, &slice.metadata).into()
+    Deletion::new(ENDPOINT_SLICES, &slice.metadata, "its Service does not need it").into()
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {

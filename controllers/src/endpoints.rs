@@ -16,7 +16,7 @@ use crate::endpoint_slice::{ENDPOINTS_MANAGED_BY, inherited_labels, pods};
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{ENDPOINTS, PODS, SERVICES};
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff, with_list};
-use crate::framework::plan::{Action, Plan};
+use crate::framework::plan::{Action, Deletion, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta::{self, Strings};
 use crate::pod_digest::backend::Backend;
@@ -66,7 +66,7 @@ fn decide(service: Option<&Service>, pods: &[Arc<Backend>], endpoints: Option<&E
             write(&mut plan, service, pods, endpoints);
         }
         (None, Some(endpoints)) if is_ours(endpoints.metadata.labels.as_ref()) => {
-            plan.act(Action::delete_typed(ENDPOINTS, &endpoints.metadata));
+            plan.act(Deletion::new(ENDPOINTS, &endpoints.metadata, "its Service is gone"));
         }
         _ => {}
     }

@@ -1,19 +1,23 @@
 //! The garbage collector: deletes objects whose owners no longer exist.
 //!
 //! Background: an object all of whose owners are gone is deleted. Foreground: an object that waits for its dependents
-//! has them deleted first. Orphan: the dependents forget the owner. A cycle of waiting owners is broken. Owners are matched by uid, and that one is gone is
-//! confirmed by the store before anything is deleted for it.
+//! has them deleted first. Orphan: the dependents forget the owner. A cycle of waiting owners is broken.
+//!
+//! Owners are matched by UID. One is gone only if the store confirms that, or if it was seen to be deleted before its CRD was.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use apimachinery::env::Defect;
 use apimachinery::stored::OwnerReference;
+use client::event_recorder::subject;
 use client::{Key, Resource};
+use k8s_openapi::api::core::v1::ObjectReference;
 use serde_json::{Value, json};
 
-use crate::framework::caches::finalizers;
-use crate::framework::caches::{Cached, Caches};
-use crate::framework::plan::{Act, Action, Confirm, Pace, Plan};
+use crate::framework::caches::resources::{CONTROLLER_REVISIONS, ENDPOINT_SLICES, JOBS, LEASES, PODS, REPLICA_SETS};
+use crate::framework::caches::{Cached, Caches, Lookup, finalizers};
+use crate::framework::plan::{Act, Action, Confirm, Deletion, Pace, Plan, Propagation, normal, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::meta;
 
@@ -21,6 +25,8 @@ const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
 /// An owner of a kind that is not known yet may be gone by the time it is: nobody would be told of that.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
+/// What controllers create and delete all the time. Its collection is logged, and gets no Event.
+const ROUTINE: [Resource; 6] = [CONTROLLER_REVISIONS, ENDPOINT_SLICES, JOBS, LEASES, PODS, REPLICA_SETS];
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -32,74 +38,130 @@ pub static CONTROLLER: Controller = Controller {
 };
 
 /// All that is looked at.
-pub struct View<'a> {
-    /// Of which resource the object is.
-    pub resource: &'a Resource,
-    /// The object.
-    pub object: &'a Cached,
-    /// Its finalizers, if it is on its way out.
-    pub finalizers: &'a [String],
-    /// Its owners and what is known of each.
-    pub owners: &'a [(OwnerReference, Owner)],
-    /// What it owns.
-    pub dependents: &'a [(Resource, Cached)],
+struct View<'a> {
+    context: &'a Context<'a>,
+    resource: &'a Resource,
+    object: &'a Cached,
+    owners: Vec<(&'a OwnerReference, Owner)>,
 }
 
 /// What is known of an owner.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Owner {
+#[derive(Debug, PartialEq, Eq)]
+enum Owner {
     /// It is there.
     Solid,
     /// It is on its way out and waits for its dependents.
     Waiting,
-    /// The caches do not show it. Where it would be.
-    Gone(Resource, Key),
-    /// Its kind is not served, or not known yet: nothing can be said.
+    /// Its cache lacks it, which the store has yet to confirm. Where it would be.
+    Missing(Resource, Key),
+    /// It was seen to be deleted, and its kind is no longer served.
+    Deleted,
+    /// It has a namespace and the dependent has none, so it cannot be looked for.
+    Unresolvable,
+    /// Its kind is not served, or has not been listed yet.
     Unknown,
 }
 
-/// Decides.
-pub fn reconcile(view: &View<'_>) -> Plan {
+impl Owner {
+    /// Whether it may be alive, and so keeps its dependents.
+    fn keeps(&self) -> bool {
+        matches!(self, Self::Solid | Self::Unresolvable | Self::Unknown)
+    }
+}
+
+impl View<'_> {
+    fn about(&self) -> ObjectReference {
+        let served = self.context.caches.served().into_iter().find(|one| one.resource == *self.resource);
+        let kind = served.map(|one| one.kind).unwrap_or_default();
+        let header = self.object.object.header();
+        let about = subject(&self.resource.api_version(), &kind, &header.namespace, &header.name, &header.uid);
+        ObjectReference { namespace: about.namespace.clone().filter(|namespace| !namespace.is_empty()), ..about }
+    }
+
+    fn has_finalizer(&self, name: &str) -> bool {
+        has_finalizer(self.object, name)
+    }
+}
+
+fn has_finalizer(object: &Cached, name: &str) -> bool {
+    finalizers(object).iter().any(|finalizer| finalizer == name)
+}
+
+/// Deletes an object that has lost all its owners. One that has others forgets the lost ones.
+fn collect(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
-    let header = view.object.object.header();
-    let has = |name: &str| view.finalizers.iter().any(|finalizer| finalizer == name);
-    if header.deleting {
-        if has(ORPHAN) {
-            orphan(&mut plan, view);
-        } else if has(FOREGROUND) {
-            let blocking = view.dependents.iter().any(|(_, dependent)| blocks(dependent, &header.uid));
-            if !blocking {
-                plan.act(without_finalizer(view, FOREGROUND));
+    let mut confirmations = Vec::new();
+    for (reference, owner) in &view.owners {
+        match owner {
+            Owner::Missing(resource, key) => {
+                let uid = Some(reference.uid.to_string());
+                let gone = Confirm::Absent { resource: resource.clone(), key: key.clone(), uid };
+                confirmations.push(Act::from(Action::Confirm(gone)));
             }
+            Owner::Unresolvable => {
+                let OwnerReference { kind, name, .. } = reference;
+                let message = format!(
+                    "The namespaced {kind} {name} cannot own a cluster-scoped object, so this one is never collected: remove \
+                     the owner reference"
+                );
+                plan.notes.push(warning(&view.about(), "OwnerRefInvalidNamespace", message));
+            }
+            Owner::Unknown => plan.wake(LOOK_AGAIN),
+            Owner::Solid | Owner::Waiting | Owner::Deleted => {}
         }
+    }
+
+    let kept: Vec<_> = view.owners.iter().filter(|(_, owner)| owner.keeps()).map(|(reference, _)| *reference).collect();
+    if kept.len() == view.owners.len() {
         return plan;
     }
-    if view.owners.is_empty() {
-        return plan;
-    }
-    let gone: Vec<_> = view.owners.iter().filter(|(_, owner)| matches!(owner, Owner::Gone(..))).collect();
-    let waiting = view.owners.iter().any(|(_, owner)| *owner == Owner::Waiting);
-    let kept = view.owners.iter().any(|(_, owner)| matches!(owner, Owner::Solid | Owner::Unknown));
-    if gone.is_empty() && !waiting {
-        return plan;
-    }
-    let confirm = gone.iter().filter_map(|(reference, owner)| match owner {
-        Owner::Gone(resource, key) => Some(Act::from(Action::Confirm(Confirm::Absent {
-            resource: resource.clone(),
-            key: key.clone(),
-            uid: Some(reference.uid.to_string()),
-        }))),
-        Owner::Solid | Owner::Waiting | Owner::Unknown => None,
-    });
-    plan.step(Pace::Together, confirm.collect());
-    let key = Key::of(&view.object.object);
-    if kept {
-        let rest = view.owners.iter().filter(|(_, owner)| matches!(owner, Owner::Solid | Owner::Unknown));
-        plan.act(owners_patch(view.resource, view.object, rest.map(|(reference, _)| reference)));
+    plan.step(Pace::Together, confirmations);
+    if kept.is_empty() {
+        plan.act(delete(view));
     } else {
-        let foreground = waiting && !view.dependents.is_empty();
-        let uid = header.uid.to_string();
-        plan.act(Action::Delete { resource: view.resource.clone(), key, uid, grace_seconds: None, foreground });
+        plan.act(owners_patch(view.resource, view.object, kept.into_iter()));
+    }
+    plan
+}
+
+fn delete(view: &View<'_>) -> Act {
+    // A policy in the request replaces the object's own finalizer, so it has to say the same.
+    let is_awaited = view.owners.iter().any(|(_, owner)| *owner == Owner::Waiting);
+    let has_dependents = || !view.context.caches.dependents(&view.object.object.header().uid).is_empty();
+    let propagation = if view.has_finalizer(ORPHAN) {
+        Propagation::Orphan
+    } else if view.has_finalizer(FOREGROUND) || (is_awaited && has_dependents()) {
+        Propagation::Foreground
+    } else {
+        Propagation::Background
+    };
+
+    let owners = view.owners.iter().map(|(owner, _)| format!("{} {} (UID {})", owner.kind, owner.name, owner.uid));
+    let state = if is_awaited { "being deleted" } else { "gone" };
+    let reason = format!("its owners are {state}: {}", Vec::from_iter(owners).join(", "));
+    let is_routine = ROUTINE.contains(view.resource);
+    let event = (!is_routine).then(|| normal(&view.about(), "GarbageCollected", format!("Deleted, because {reason}")));
+
+    let deletion = Deletion::new(view.resource.clone(), &*view.object.object, reason).with_propagation(propagation);
+    Act { on_success: event, ..Act::from(deletion) }
+}
+
+/// Does what the finalizers of a Terminating object ask of the garbage collector.
+fn finalize(view: &View<'_>) -> Plan {
+    let mut plan = Plan::default();
+    let caches = view.context.caches;
+    let header = view.object.object.header();
+    if view.has_finalizer(ORPHAN) {
+        orphan(&mut plan, view);
+    } else if !view.has_finalizer(FOREGROUND) {
+        return plan;
+    } else if waits_for_itself(caches, &header.uid) {
+        // Owners in a cycle would wait for each other for ever: this one stops holding up its own.
+        let unblocked =
+            header.owner_references.iter().map(|owner| OwnerReference { block_owner_deletion: false, ..owner.clone() });
+        plan.act(owners_patch(view.resource, view.object, unblocked.collect::<Vec<_>>().iter()));
+    } else if !caches.dependents(&header.uid).iter().any(|(_, dependent)| blocks(dependent, &header.uid)) {
+        plan.act(without_finalizer(view, FOREGROUND));
     }
     plan
 }
@@ -117,12 +179,19 @@ fn orphan(plan: &mut Plan, view: &View<'_>) {
         let rest = owners.filter(|reference| reference.uid != *uid);
         Act::from(owners_patch(resource, dependent, rest))
     };
-    plan.step(Pace::Together, view.dependents.iter().map(forget).collect());
+    plan.step(Pace::Together, view.context.caches.dependents(uid).iter().map(forget).collect());
+
+    // A dependent that the caches do not show yet would be collected once the owner is gone.
+    if !view.context.surroundings.has_defect(Defect::OrphanByOldCaches) {
+        let confirmation = Act::from(Action::Confirm(Confirm::NoDependents { uid: uid.to_string() }));
+        plan.act(confirmation.complain(normal(&view.about(), "Orphaning", "Its deletion waits, because ")));
+    }
     plan.act(without_finalizer(view, ORPHAN));
 }
 
 fn without_finalizer(view: &View<'_>, finalizer: &str) -> Action {
-    let rest: Vec<&String> = view.finalizers.iter().filter(|other| *other != finalizer).collect();
+    let mut rest = finalizers(view.object);
+    rest.retain(|other| other != finalizer);
     conditional(view.resource, view.object, json!({"metadata": {"finalizers": rest}}))
 }
 
@@ -157,47 +226,30 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     if !caches.knows_served() {
         return Some(Plan { wake_after: Some(Duration::from_secs(1)), ..Plan::default() });
     }
-    let finalizers = if header.deleting { finalizers(&object) } else { Vec::new() };
-    let owners: Vec<_> = header
-        .owner_references
-        .iter()
-        .map(|reference| (reference.clone(), owner(caches, &header.namespace, reference)))
-        .collect();
-    let asked = !finalizers.is_empty() || owners.iter().any(|(_, owner)| *owner == Owner::Waiting);
-    let dependents = if asked { dependents(caches, &header.uid) } else { Vec::new() };
-    let mut plan = reconcile(&View {
-        resource: &item.resource,
-        object: &object,
-        finalizers: &finalizers,
-        owners: &owners,
-        dependents: &dependents,
-    });
-    if finalizers.iter().any(|name| name == FOREGROUND) && waits_for_itself(caches, &header.uid) {
-        // Owners in a cycle would wait for each other for ever: this one stops holding up its own.
-        let unblocked =
-            header.owner_references.iter().map(|owner| OwnerReference { block_owner_deletion: false, ..owner.clone() });
-        plan = Plan::default();
-        plan.act(owners_patch(&item.resource, &object, unblocked.collect::<Vec<_>>().iter()));
-    }
-    if !header.deleting && owners.iter().any(|(_, owner)| *owner == Owner::Unknown) {
-        plan.wake(LOOK_AGAIN);
-    }
-    Some(plan)
+    let references = header.owner_references.iter();
+    let owners = references.map(|reference| (reference, owner(context, &header.namespace, reference))).collect();
+    let view = View { context, resource: &item.resource, object: &object, owners };
+    Some(if header.deleting { finalize(&view) } else { collect(&view) })
 }
 
-fn owner(caches: &Caches, namespace: &str, reference: &OwnerReference) -> Owner {
-    let Some(served) = caches.resource_of(&reference.api_version, &reference.kind) else { return Owner::Unknown };
-    let key = Key::new(if served.namespaced { namespace } else { "" }, &*reference.name);
-    let cache = caches.of(&served.resource);
-    if !cache.has_synced() {
-        return Owner::Unknown;
+fn owner(context: &Context<'_>, namespace: &str, reference: &OwnerReference) -> Owner {
+    let caches = context.caches;
+    let Some(served) = caches.resource_of(&reference.api_version, &reference.kind) else {
+        return if caches.saw_deletion(&reference.uid, namespace) { Owner::Deleted } else { Owner::Unknown };
+    };
+    let is_hasty = context.surroundings.has_defect(Defect::SeekOwnerWithoutNamespace);
+    if served.namespaced && namespace.is_empty() && !is_hasty {
+        return Owner::Unresolvable;
     }
-    match cache.get(&key).filter(|entry| entry.object.header().uid == reference.uid) {
-        None => Owner::Gone(served.resource, key),
-        Some(entry) if entry.object.header().deleting && finalizers(&entry).iter().any(|name| name == FOREGROUND) => {
-            Owner::Waiting
+
+    let key = Key::new(if served.namespaced { namespace } else { "" }, &*reference.name);
+    match caches.find(&served.resource, &key) {
+        Lookup::Present(entry) if entry.object.header().uid == reference.uid => {
+            let waits = entry.object.header().deleting && has_finalizer(&entry, FOREGROUND);
+            if waits { Owner::Waiting } else { Owner::Solid }
         }
-        Some(_) => Owner::Solid,
+        Lookup::Present(_) | Lookup::Absent => Owner::Missing(served.resource, key),
+        Lookup::Unknown => Owner::Unknown,
     }
 }
 
@@ -205,7 +257,7 @@ fn owner(caches: &Caches, namespace: &str, reference: &OwnerReference) -> Owner 
 fn waits_for_itself(caches: &Caches, uid: &str) -> bool {
     let (mut open, mut seen) = (vec![Box::<str>::from(uid)], BTreeSet::new());
     while let Some(owner) = open.pop() {
-        for (_, dependent) in dependents(caches, &owner) {
+        for (_, dependent) in caches.dependents(&owner) {
             let header = dependent.object.header();
             if !header.deleting || !blocks(&dependent, &owner) {
                 continue;
@@ -213,20 +265,12 @@ fn waits_for_itself(caches: &Caches, uid: &str) -> bool {
             if *header.uid == *uid {
                 return true;
             }
-            if finalizers(&dependent).iter().any(|name| name == FOREGROUND) && seen.insert(header.uid.clone()) {
+            if has_finalizer(&dependent, FOREGROUND) && seen.insert(header.uid.clone()) {
                 open.push(header.uid.clone());
             }
         }
     }
     false
-}
-
-fn dependents(caches: &Caches, uid: &str) -> Vec<(Resource, Cached)> {
-    let of = |(resource, cache): (Resource, client::Cache<_>)| {
-        let owned = cache.owned_by(uid);
-        owned.into_iter().map(move |entry| (resource.clone(), entry))
-    };
-    caches.all().into_iter().flat_map(of).collect()
 }
 
 /// An object wakes itself when its owners or its fate changed, its dependents when it leaves, its owners when it left.
@@ -252,7 +296,7 @@ fn woken(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     };
     for entry in occurrence.both() {
         if leaves {
-            for (resource, dependent) in dependents(occurrence.caches, &entry.object.header().uid) {
+            for (resource, dependent) in occurrence.caches.dependents(&entry.object.header().uid) {
                 wake(Item::new(resource, Key::of(&dependent.object)));
             }
         }
@@ -402,6 +446,7 @@ metadata: {name: p, namespace: a, uid: p1, resourceVersion: '5', ownerReferences
             &owner("r1", deleting),
             expect![[r#"
             patch pods a/p {"metadata":{"ownerReferences":[],"resourceVersion":"5"}}
+            confirm r1 has no dependents
             patch replicasets.apps a/r {"metadata":{"finalizers":[],"resourceVersion":"9"}}
         "#]],
         );

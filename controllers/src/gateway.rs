@@ -308,7 +308,7 @@ fn reconcile_class(caches: &Caches, key: &Key, now: &str) -> Option<Plan> {
     let class = entry.decode::<GatewayClass>().ok().filter(GatewayClass::is_built_in)?;
     let header = entry.object.header();
     if disabled && &*key.name == CLASS && header.label(MANAGED_BY_LABEL) == Some("kontiki") && !header.deleting {
-        plan.act(deletion(&resource, &entry));
+        plan.act(deletion(&resource, &entry, DISABLED));
         return Some(plan);
     }
     let old = ClassStatus::of(&class.status);

@@ -84,8 +84,10 @@ fn reconcile_with(view: &View<'_>, aggregated: &[AggregatedApi], last_failure: O
     let is_available = |resource: &&Resource| api_of(resource).is_none_or(|api| api.error.is_none());
     let has_pods = view.contents.iter().any(|content| content.resource == PODS);
     let due = view.contents.iter().filter(|content| content.untouched > 0 && (!has_pods || content.resource == PODS));
-    let delete_all =
-        |resource: &Resource| Act::from(Action::DeleteAll { resource: resource.clone(), namespace: name.clone() });
+    let uid = metadata.uid.clone().unwrap_or_default();
+    let delete_all = |resource: &Resource| {
+        Act::from(Action::DeleteAll { resource: resource.clone(), namespace: name.clone(), uid: uid.clone() })
+    };
     plan.step(Pace::Together, due.map(|content| &content.resource).filter(is_available).map(delete_all).collect());
     if !view.contents.is_empty() || !blocking.is_empty() {
         return plan;

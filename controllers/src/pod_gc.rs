@@ -64,7 +64,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
         let gone = Confirm::Absent { resource: NODES, key: Key::new("", &**node), uid: None };
         plan.step(Pace::Together, vec![Act::from(Action::Confirm(gone))]);
     }
-    plan.act(terminated::delete(&view.pod));
+    plan.act(terminated::delete(&view.pod, "it has no node"));
     plan
 }
 
@@ -159,7 +159,7 @@ fn await_stop(context: &Context<'_>, pod: &Pod, entry: &Cached, node: &str, wait
     if !is_marked || pod.metadata.deletion_timestamp.is_none() {
         plan.act(gone);
         plan.act(forced_deletion::patch_status(pod, &disrupted(pod, REASON, NODE_GONE, context.now)));
-        plan.act(delete_gracefully(pod));
+        plan.act(delete_gracefully(pod, "its Node has been deleted"));
         return plan;
     }
     let waited = context.instant.saturating_duration_since(entry.received);

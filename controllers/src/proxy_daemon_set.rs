@@ -106,7 +106,7 @@ fn reconcile(caches: &Caches, key: &Key) -> Option<Plan> {
         let act = Act::from(write(key, manifest(key, &deployment), present.as_ref())?);
         plan.act(act.complain(warning(&about, REASON, "The DaemonSet cannot be written: ")));
     } else if let Some(own) = present.filter(|it| is_of_proxy(it) && !it.object.header().deleting) {
-        plan.act(deletion(&DAEMON_SETS, &own));
+        plan.act(deletion(&DAEMON_SETS, &own, "its proxy does not run on every node"));
     }
     Some(plan)
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::devices::{consumers, is_allocated, may_have_claims};
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Caches, Digest, decode};
-use crate::framework::plan::{Act, Action, Confirm, Pace, Plan};
+use crate::framework::plan::{Act, Action, Confirm, Deletion, Pace, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta::at_revision;
 
@@ -86,7 +86,7 @@ fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
     } else if has_lost_some {
         plan.act(patch(&entry, "status", json!({"status": {"reservedFor": remaining}})));
     } else if remaining.is_empty() && !header.deleting && has_done_owner(context.caches, &entry) {
-        plan.act(Action::delete(RESOURCE_CLAIMS, key.clone(), header.uid.to_string()));
+        plan.act(Deletion::new(RESOURCE_CLAIMS, &*entry.object, "its pod has ended"));
     } else if is_protected && !is_allocated(&claim) {
         let left = FINALIZER_GRACE.saturating_sub(context.instant.saturating_duration_since(entry.received));
         if header.deleting || left.is_zero() {

@@ -72,6 +72,7 @@ pub struct Config {
 
 /// Everything that lives as long as one term of acting.
 struct Acting {
+    source: Arc<dyn Source>,
     caches: Caches,
     settings: Settings,
     surroundings: Surroundings,
@@ -148,6 +149,7 @@ async fn act(config: &Config, caches: &Caches, term: u64) {
     let surroundings = config.surroundings.clone();
     let clock = SteadyClock::new(surroundings.clone());
     let acting = Acting {
+        source: config.source.clone(),
         caches: caches.clone(),
         settings,
         surroundings,

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::framework::caches::resources::{SECRETS, SERVICE_ACCOUNTS};
 use crate::framework::caches::{Cached, decode};
-use crate::framework::plan::{Act, Action, Confirm, Pace, Plan};
+use crate::framework::plan::{Act, Action, Confirm, Deletion, Pace, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta::at_revision;
 
@@ -59,7 +59,7 @@ pub fn reconcile(view: &View<'_>, item: &Item) -> Plan {
     let account = Key::new(item.key.namespace.clone(), name);
     let uid = uid.map(str::to_owned);
     plan.act(Action::Confirm(Confirm::Absent { resource: SERVICE_ACCOUNTS, key: account, uid }));
-    plan.act(Action::delete(SECRETS, item.key.clone(), metadata.uid.clone().unwrap_or_default()));
+    plan.act(Deletion::new(SECRETS, metadata, "its ServiceAccount is gone"));
     plan
 }
 

@@ -255,7 +255,9 @@ impl Work<'_> {
                 let other = "To forget the directory instead, set the reclaim policy to Retain and delete the volume";
                 self.warn(volume, "VolumeFailedDelete", format!("{why}. {other}"));
             }
-            Ok(true) if !is_deleting(volume) => self.plan.act(delete(PERSISTENT_VOLUMES, volume)),
+            Ok(true) if !is_deleting(volume) => {
+                self.plan.act(delete(PERSISTENT_VOLUMES, volume, "its directory has been removed"))
+            }
             Ok(true) => let_go(PERSISTENT_VOLUMES, volume, FINALIZER).into_iter().for_each(|act| self.plan.act(act)),
             Ok(false) => {}
         }

@@ -6,7 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
 
 use crate::framework::caches::resources::JOBS;
-use crate::framework::plan::{Action, Plan};
+use crate::framework::plan::{Deletion, Plan, Propagation};
 use crate::framework::{Context, Controller, Item, Watch, itself};
 use crate::job::finished;
 use crate::shared::wall_clock;
@@ -29,19 +29,16 @@ pub struct View<'a> {
 }
 
 /// Decides.
-pub fn reconcile(view: &View<'_>, item: &Item) -> Plan {
+pub fn reconcile(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
     let metadata = &view.job.metadata;
     let Some(end) = end(view.job).filter(|_| metadata.deletion_timestamp.is_none()) else { return plan };
     match Duration::try_from(end.duration_since(view.now)) {
         Ok(left) if !left.is_zero() => plan.wake(left),
-        _ => plan.act(Action::Delete {
-            resource: JOBS,
-            key: item.key.clone(),
-            uid: metadata.uid.clone().unwrap_or_default(),
-            grace_seconds: None,
-            foreground: true,
-        }),
+        _ => {
+            let deletion = Deletion::new(JOBS, metadata, "its ttlSecondsAfterFinished has passed");
+            plan.act(deletion.with_propagation(Propagation::Foreground));
+        }
     }
     plan
 }
@@ -59,7 +56,7 @@ fn finished_at(job: &Job) -> Option<Timestamp> {
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let job: Job = context.caches.typed(&JOBS, &item.key)?;
     let now = context.now.checked_add(wall_clock::skew(context, item, finished_at(&job)?)).ok()?;
-    Some(reconcile(&View { job: &job, now }, item))
+    Some(reconcile(&View { job: &job, now }))
 }
 
 #[cfg(test)]

@@ -33,7 +33,12 @@ pub(crate) struct Hubs {
 }
 
 impl Hubs {
-    pub(crate) fn new(storage: Storage, surroundings: Surroundings, tasks: TaskTracker, shutdown: CancellationToken) -> Arc<Self> {
+    pub(crate) fn new(
+        storage: Storage,
+        surroundings: Surroundings,
+        tasks: TaskTracker,
+        shutdown: CancellationToken,
+    ) -> Arc<Self> {
         Arc::new(Self {
             storage,
             surroundings,

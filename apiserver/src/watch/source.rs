@@ -184,7 +184,8 @@ impl State {
             Target::Custom(group, version, plural) => storage.resources().served(group, version, plural),
         };
         let Some(resource) = resource else {
-            let lies = self.hubs.surroundings.has_defect(Defect::TakeUnservedForEmpty) && self.interrupted.take().is_some();
+            let lies =
+                self.hubs.surroundings.has_defect(Defect::TakeUnservedForEmpty) && self.interrupted.take().is_some();
             return Ok(lies.then(|| SourceEvent::Reset(Vec::new(), storage.view().revision())));
         };
         self.interrupted = None;

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::framework::caches::Caches;
 use crate::framework::caches::resources::CONFIG_MAPS;
-use crate::framework::plan::Action;
+use crate::framework::plan::{Action, Deletion};
 use crate::meta::at_revision;
 
 const NAMESPACE: &str = "kube-system";
@@ -51,7 +51,7 @@ impl TextRecord {
     }
 
     pub(crate) fn deletion(&self) -> Option<Action> {
-        let uid = self.0.as_ref()?.metadata.uid.clone().unwrap_or_default();
-        Some(Action::delete(CONFIG_MAPS, key(), uid))
+        let reason = "its claims have ended, or have become HostClaims";
+        Some(Action::Delete(Deletion::new(CONFIG_MAPS, &self.0.as_ref()?.metadata, reason)))
     }
 }

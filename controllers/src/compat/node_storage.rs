@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 
 use crate::framework::caches::resources::{NODES, SECRETS};
 use crate::framework::caches::{Cached, Caches, decode, mentions};
-use crate::framework::plan::{Act, Action};
+use crate::framework::plan::{Act, Action, Deletion};
 
 /// Whether a Node has its report in an annotation.
 pub(crate) fn has_report(node: &Cached) -> bool {
@@ -72,8 +72,8 @@ pub(crate) fn instruct(caches: &Caches, entry: &Cached, to_delete: &BTreeSet<Str
     let (node, key) = (decode::<Node>(&NODES, entry)?, secret_key(&entry.object.header().name));
     let secret = caches.typed::<Secret>(&SECRETS, &key).unwrap_or_default();
     let has_moved_on = caches.has_kontiki_api() && !has_report(entry);
-    if let Some(uid) = secret.uid().filter(|_| has_moved_on && secret.data.as_ref().is_none_or(BTreeMap::is_empty)) {
-        return Some(Action::delete(SECRETS, key, uid).into());
+    if secret.uid().is_some() && has_moved_on && secret.data.as_ref().is_none_or(BTreeMap::is_empty) {
+        return Some(Deletion::new(SECRETS, &secret.metadata, "its node takes its tasks from a NodeStorage").into());
     }
     let to_delete =
         Some(Vec::from_iter(to_delete.iter().cloned()).join(",")).filter(|it| !it.is_empty() && !has_moved_on);

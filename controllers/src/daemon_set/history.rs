@@ -11,7 +11,7 @@ use super::{View, owner};
 use crate::framework::caches::Cached;
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, DAEMON_SETS};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Act, Action, Pace, Plan};
+use crate::framework::plan::{Act, Action, Deletion, Pace, Plan};
 use crate::meta;
 use crate::shared::controller_revision::{self, normal, template};
 
@@ -98,7 +98,8 @@ impl History<'_> {
         let surplus = old.len().saturating_sub(limit);
         let leaving = |revision: &Revision<'_>| revision.object.header().deleting;
         let going = old.into_iter().filter(|revision| !is_live(revision) && !leaving(revision)).take(surplus);
-        let deletions = going.map(|revision| Act::from(Action::delete_stored(CONTROLLER_REVISIONS, revision.object)));
+        let reason = "it is beyond its DaemonSet's revisionHistoryLimit";
+        let deletions = going.map(|revision| Act::from(Deletion::new(CONTROLLER_REVISIONS, revision.object, reason)));
         plan.step(Pace::Together, deletions.collect());
     }
 }

@@ -22,6 +22,7 @@ use super::options::Options;
 use crate::meta::Strings;
 use crate::pod_digest::PodDigest;
 
+mod absence;
 mod backends;
 pub(crate) mod devices;
 mod digests;
@@ -36,6 +37,7 @@ mod renewals;
 pub(crate) mod storage;
 pub(crate) mod storage_tasks;
 
+pub(crate) use absence::Lookup;
 pub(crate) use discovery::AggregatedApi;
 pub use renewals::Renewals;
 
@@ -203,6 +205,7 @@ struct Inner {
     /// The resources that have a cache only because discovery has shown them.
     discovered: RwLock<BTreeSet<Resource>>,
     aggregated: RwLock<Vec<AggregatedApi>>,
+    tombstones: absence::Tombstones,
     /// Counts the changes of the set of caches.
     grown: watch::Sender<u64>,
     first_quorum: std::sync::OnceLock<tokio::time::Instant>,
@@ -234,8 +237,9 @@ impl Feeds {
                 continue;
             }
             let stop = shutdown.child_token();
-            if let Some((_, former)) = self.running.insert(resource, (is_remote, stop.clone())) {
+            if let Some((_, former)) = self.running.insert(resource.clone(), (is_remote, stop.clone())) {
                 former.cancel();
+                caches.inner.tombstones.unfollow(&resource);
                 // The revisions of one source mean nothing in the other.
                 cache.apply(SourceEvent::Reset(Vec::new(), 0));
             }
@@ -357,6 +361,7 @@ impl Caches {
         let served = discovery::discover(reader, &aggregated).await?;
         self.set_aggregated(aggregated);
         self.set_served(served);
+        self.prune_tombstones();
         Ok(())
     }
 
@@ -387,22 +392,31 @@ impl Caches {
 
     /// What is served, and a cache for each of it. Events are not mirrored: nothing owns them and nothing reads them.
     pub(crate) fn set_served(&self, served: Vec<Served>) {
-        for one in served.iter().filter(|one| one.deletable && one.resource.plural != EVENTS.plural) {
-            if self.ensure(one.resource.clone()) {
-                self.inner.discovered.write().insert(one.resource.clone());
+        let is_events = |it: &Resource| it.plural == EVENTS.plural && ["", "events.k8s.io"].contains(&&*it.group);
+        for one in served.iter().filter(|one| one.deletable && !is_events(&one.resource)) {
+            let resource = &one.resource;
+            if !self.ensure(resource.clone()) {
+                continue;
+            }
+            self.inner.discovered.write().insert(resource.clone());
+            if !self.inner.aggregated.read().iter().any(|api| api.serves(resource)) {
+                self.inner.tombstones.follow(resource.clone(), &self.of(resource));
             }
         }
         self.drop_unserved(&served);
         *self.inner.served.write() = served;
     }
 
-    /// Drops the caches of deleted CRDs and APIServices. That waits for a second discovery, and for the deletion of their objects.
+    /// Drops the caches of the versions that two discoveries in a row have not shown.
     fn drop_unserved(&self, served: &[Served]) {
         let before = self.served();
         let kept: BTreeSet<&Resource> = served.iter().chain(&before).map(|one| &one.resource).collect();
-        let is_gone = |resource: &Resource| !kept.contains(resource) && self.of(resource).is_empty();
-        for resource in self.inner.discovered.write().extract_if(.., is_gone) {
-            self.inner.caches.write().remove(&resource);
+        let dropped: Vec<Resource> = self.inner.discovered.write().extract_if(.., |it| !kept.contains(it)).collect();
+        for resource in dropped {
+            self.inner.tombstones.unfollow(&resource);
+            let cache = self.inner.caches.write().remove(&resource);
+            // Wakes whoever waits for its objects. They are now unknown, or in the cache of another version.
+            cache.iter().for_each(|cache| cache.apply(SourceEvent::Reset(Vec::new(), 0)));
             self.inner.grown.send_modify(|count| *count += 1);
         }
     }

@@ -5,19 +5,19 @@
 use std::fmt;
 use std::time::Duration;
 
-use apimachinery::stored::StoredObject;
 use apimachinery::view::apps::v1::Deployment;
 use apimachinery::view::{self, Any, View as _};
 use client::event_recorder::{Note, Severity};
 use client::{Key, Resource};
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 
 mod burst;
+mod deletion;
 pub(crate) mod merge_diff;
 
 pub(crate) use burst::Burst;
+pub use deletion::{Deletion, Observed, Precondition, Propagation};
 
 /// A decision. The default is: nothing to do.
 #[derive(Debug, Default)]
@@ -93,25 +93,16 @@ pub enum Action {
         /// The whole object.
         body: Value,
     },
-    /// Delete one object, if it still is this one.
-    Delete {
-        /// Of which resource.
-        resource: Resource,
-        /// Which one.
-        key: Key,
-        /// Its identity.
-        uid: String,
-        /// Seconds of grace; `None` is the object's own.
-        grace_seconds: Option<i64>,
-        /// Its dependents go first.
-        foreground: bool,
-    },
-    /// Delete whatever a resource has in a namespace.
+    /// Delete one object, if it is still as it was seen.
+    Delete(Deletion),
+    /// Delete whatever a resource has in a terminating namespace.
     DeleteAll {
         /// Of which resource.
         resource: Resource,
         /// Where.
         namespace: String,
+        /// The namespace's UID.
+        uid: String,
     },
     /// Look at the store itself, where a stale cache must not decide. A claim that does not hold ends the plan.
     Confirm(Confirm),
@@ -127,7 +118,7 @@ pub enum Confirm {
         /// Where.
         namespace: String,
     },
-    /// An object is gone: there is none of this name, or it is another one.
+    /// An object is gone: the API says that there is none of this name, or it is another one. No other response confirms it.
     Absent {
         /// Of which resource.
         resource: Resource,
@@ -135,6 +126,11 @@ pub enum Confirm {
         key: Key,
         /// Its identity; `None`: whichever has the name.
         uid: Option<String>,
+    },
+    /// No object names an owner.
+    NoDependents {
+        /// The owner's UID.
+        uid: String,
     },
     /// No other object of a cluster-scoped resource has one of these values in a field that is a list of strings.
     Unclaimed {
@@ -179,23 +175,6 @@ impl Plan {
     /// Wakes at the earlier of two times.
     pub(crate) fn wake(&mut self, after: Duration) {
         self.wake_after = Some(self.wake_after.map_or(after, |before| before.min(after)));
-    }
-}
-
-impl Action {
-    /// Deletes the object with this UID, with its own grace period. Its dependents follow in the background.
-    pub(crate) fn delete(resource: Resource, key: Key, uid: String) -> Self {
-        Self::Delete { resource, key, uid, grace_seconds: None, foreground: false }
-    }
-
-    /// The same for a decoded object.
-    pub(crate) fn delete_typed(resource: Resource, metadata: &ObjectMeta) -> Self {
-        Self::delete(resource, crate::meta::key(metadata), metadata.uid.clone().unwrap_or_default())
-    }
-
-    /// The same for an object in a cache.
-    pub(crate) fn delete_stored(resource: Resource, object: &StoredObject) -> Self {
-        Self::delete(resource, Key::of(object), object.header().uid.to_string())
     }
 }
 
@@ -281,20 +260,15 @@ impl fmt::Display for Action {
             Self::Put { resource, key, subresource, .. } => {
                 write!(formatter, "put {resource}{} {key}", Slash(subresource))
             }
-            Self::Delete { resource, key, grace_seconds, foreground, .. } => {
-                write!(formatter, "delete {resource} {key}")?;
-                if *foreground {
-                    formatter.write_str(" foreground")?;
-                }
-                grace_seconds.map_or(Ok(()), |seconds| write!(formatter, " grace={seconds}s"))
-            }
-            Self::DeleteAll { resource, namespace } => write!(formatter, "delete all {resource} in {namespace}"),
+            Self::Delete(deletion) => deletion.fmt(formatter),
+            Self::DeleteAll { resource, namespace, .. } => write!(formatter, "delete all {resource} in {namespace}"),
             Self::Confirm(Confirm::Empty { resource, namespace }) => {
                 write!(formatter, "confirm no {resource} in {namespace}")
             }
             Self::Confirm(Confirm::Absent { resource, key, uid }) => {
                 write!(formatter, "confirm {resource} {key} {} is gone", uid.as_deref().unwrap_or_default())
             }
+            Self::Confirm(Confirm::NoDependents { uid }) => write!(formatter, "confirm {uid} has no dependents"),
             Self::Confirm(Confirm::Unclaimed { resource, field, values, .. }) => {
                 write!(formatter, "confirm no other of {resource} has {} in {field}", values.join(", "))
             }

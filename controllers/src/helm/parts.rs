@@ -14,7 +14,7 @@ use super::run::{Operation, Run};
 use super::{CLUSTER_ROLE_BINDINGS, MANAGER, Options, retries};
 use crate::framework::caches::resources::{ENDPOINT_SLICES, JOBS, NODES, ROLE_BINDINGS, SECRETS, SERVICE_ACCOUNTS};
 use crate::framework::caches::{Cached, Caches};
-use crate::framework::plan::{Action, Plan};
+use crate::framework::plan::{Action, Deletion, Plan, Propagation};
 
 /// Its value is the chart's name, as in k3s.
 pub(super) const CHART_LABEL: &str = "helmcharts.helm.cattle.io/chart";
@@ -179,8 +179,9 @@ impl<'a> Parts<'a> {
     /// A Job goes after its pods, so that two runs never overlap.
     fn delete(&self, plan: &mut Plan, place: Place) {
         if let Some(entry) = self.own(&place).filter(|entry| !entry.object.header().deleting) {
-            let (uid, foreground) = (entry.object.header().uid.to_string(), place.0 == JOBS);
-            plan.act(Action::Delete { resource: place.0, key: place.1, uid, grace_seconds: None, foreground });
+            let propagation = if place.0 == JOBS { Propagation::Foreground } else { Propagation::Background };
+            let reason = format!("HelmChart {} does not need it", self.chart);
+            plan.act(Deletion::new(place.0, &*entry.object, reason).with_propagation(propagation));
         }
     }
 

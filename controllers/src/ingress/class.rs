@@ -176,7 +176,7 @@ pub(super) fn reconcile(caches: &Caches) -> Plan {
     let is_own = entry.object.header().label(MANAGED_BY_LABEL) == Some("kontiki");
     let Some(own) = classes.named(NAME).filter(|_| is_own) else { return plan };
     if classes.disabled {
-        plan.act(deletion(&INGRESS_CLASSES, &entry));
+        plan.act(deletion(&INGRESS_CLASSES, &entry, "--disable names ingress"));
         return plan;
     }
     let has_rival = classes.all.iter().any(|class| class.metadata.name != NAME && class.is_default());

@@ -112,7 +112,7 @@ impl Record {
         }
         for (entry, stored) in surplus.into_values().filter(|(_, stored)| stored.is_well_named()) {
             if !entry.object.header().deleting {
-                acts.push(deletion(&HOST_CLAIMS, entry));
+                acts.push(deletion(&HOST_CLAIMS, entry, "no namespace claims its host"));
             } else if !stored.spec.claimants.is_empty() {
                 // A finalizer must not keep the host for its last holder.
                 let (key, patch) = (Key::of(&entry.object), json!({"spec": {"claimants": []}}));

@@ -27,7 +27,7 @@ use crate::framework::caches::resources::{
 };
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::merge_diff::merge_diff;
-use crate::framework::plan::{Act, Action, Pace, Plan, warning};
+use crate::framework::plan::{Act, Action, Deletion, Pace, Plan, warning};
 
 const LAST_APPLIED: &str = "kontiki.io/last-applied";
 /// The condition in which the built-in load balancer says why a Service has no address.
@@ -48,8 +48,8 @@ pub(crate) fn event_subject(api_version: &str, kind: &str, metadata: &Metadata) 
 }
 
 /// The deletion of this very object.
-pub(crate) fn deletion(resource: &Resource, entry: &Cached) -> Act {
-    Action::delete_stored(resource.clone(), &entry.object).into()
+pub(crate) fn deletion(resource: &Resource, entry: &Cached, reason: &'static str) -> Act {
+    Deletion::new(resource.clone(), &*entry.object, reason).into()
 }
 
 /// Whether a node has gained or lost the built-in image, or now has that of another release.
@@ -125,7 +125,7 @@ impl Proxy<'_> {
     pub(crate) fn removal(&self) -> Vec<Act> {
         let left =
             self.namesakes().into_iter().filter(|(_, entry)| self.owns(entry) && !entry.object.header().deleting);
-        left.map(|(resource, entry)| deletion(&resource, &entry)).collect()
+        left.map(|(resource, entry)| deletion(&resource, &entry, "its proxy serves nothing")).collect()
     }
 
     /// The IP addresses and host names of its Service.
@@ -225,7 +225,7 @@ impl Proxy<'_> {
             parts.len()
         };
         let surplus = (count..PARTS_MAX).filter_map(|index| self.caches.get(&SECRETS, &self.secret_key(kind, index)));
-        steps.push(surplus.map(|entry| deletion(&SECRETS, &entry)).collect());
+        steps.push(surplus.map(|entry| deletion(&SECRETS, &entry, "its proxy's table has fewer parts")).collect());
         Ok(steps)
     }
 

@@ -29,7 +29,7 @@ use crate::framework::caches::resources::{
     NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_BACKUP_POLICIES, VOLUME_BACKUPS,
 };
 use crate::framework::caches::{Caches, decode, local_volumes::node_of};
-use crate::framework::plan::{Act, Action, Pace, Plan, merge_diff, warning};
+use crate::framework::plan::{Act, Action, Deletion, Pace, Plan, merge_diff, warning};
 use crate::meta::{self, at_revision};
 
 pub(super) const FAILED_EVENT: &str = "VolumeBackupFailed";
@@ -170,7 +170,9 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
                 set_ready(object, UNVERIFIED, context.now)
             }
             Some(backup) => set_saved(object, backup, claim_uid.clone(), context.now),
-            None if is_of_claim && !listed.is_empty() => Some(delete(VOLUME_BACKUPS, object)),
+            None if is_of_claim && !listed.is_empty() => {
+                Some(Deletion::new(VOLUME_BACKUPS, &object.metadata, "its volume no longer lists the backup").into())
+            }
             None if ready_of(object).is_none() => set_ready(object, NOT_LISTED, context.now),
             None => None,
         });
@@ -219,7 +221,7 @@ fn tend_policy(
     };
     let is_automatic = policy.labels().get(MANAGED_BY.0).is_some_and(|value| value == MANAGED_BY.1);
     if !is_needed && is_automatic && policy.spec == VolumeBackupPolicySpec::default() {
-        return Some(delete(VOLUME_BACKUP_POLICIES, &policy));
+        return Some(Deletion::new(VOLUME_BACKUP_POLICIES, &policy.metadata, "it is empty and unused").into());
     }
     let newest = record.as_ref().ok().and_then(|record| record.state.backups.last());
     let (status, reason, message) = match record {
@@ -302,8 +304,4 @@ fn create(resource: client::Resource, claim: &Key, mut object: impl ResourceExt 
     object.meta_mut().namespace = Some(claim.namespace.to_string());
     object.labels_mut().insert(MANAGED_BY.0.to_owned(), MANAGED_BY.1.to_owned());
     Action::Create { resource, body: json!(object) }.into()
-}
-
-fn delete(resource: client::Resource, object: &impl ResourceExt) -> Act {
-    Action::delete_typed(resource, object.meta()).into()
 }

@@ -37,7 +37,8 @@ pub(super) fn step(caches: &Caches, item: &str) -> String {
                 merge(&mut object, patch);
                 update(caches, object);
             }
-            Action::Delete { resource, key, .. } => {
+            Action::Delete(deletion) => {
+                let (resource, key) = (&deletion.resource, &deletion.observed.key);
                 let (cache, gone) = (caches.of(resource), caches.get(resource, key).unwrap().object.clone());
                 cache.apply(client::SourceEvent::Deleted(gone, cache.revision() + 1));
             }

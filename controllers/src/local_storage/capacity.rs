@@ -64,6 +64,8 @@ impl NodePlan<'_> {
             new.node_topology().set_json(json!({"matchLabels": {HOSTNAME: self.name}}));
             self.acts.push(Action::Create { resource: CSI_STORAGE_CAPACITIES, body }.into());
         }
-        self.acts.extend(present.iter().map(|unused| delete(CSI_STORAGE_CAPACITIES, unused)));
+        self.acts.extend(
+            present.iter().map(|unused| delete(CSI_STORAGE_CAPACITIES, unused, "its node does not offer the class")),
+        );
     }
 }

@@ -136,7 +136,7 @@ pub(super) fn adjust(caches: &Caches) -> Plan {
     let mut acts: Vec<Act> = Vec::new();
     for class in ours(caches).iter().filter(|&class| view::metadata(class).labels().get(BUILT_IN) == Some("true")) {
         if caches.is_disabled(Component::LocalStorage) {
-            acts.push(delete(STORAGE_CLASSES, class));
+            acts.push(delete(STORAGE_CLASSES, class, "--disable names local-storage"));
         } else if view::metadata(class).name() == DEFAULT {
             let yields = has_other_default(caches);
             let is_due =

@@ -135,7 +135,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
         match KEPT.checked_sub(work.step_age()) {
             Some(left) => plan.wake(left),
             None if is_cancelled => {}
-            None => plan.act(delete(VOLUME_RESTORES, &json)),
+            None => plan.act(delete(VOLUME_RESTORES, &json, "it has ended, and expired")),
         }
         return plan;
     }

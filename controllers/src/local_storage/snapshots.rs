@@ -189,7 +189,7 @@ pub(super) fn reconcile_content(context: &Context<'_>, key: &Key) -> Plan {
             key: key_of(reference),
             uid: Some(uid.to_owned()),
         }));
-        plan.act(delete(VOLUME_SNAPSHOT_CONTENTS, &content));
+        plan.act(delete(VOLUME_SNAPSHOT_CONTENTS, &content, "its VolumeSnapshot is gone, and its policy is Delete"));
     } else if !is_placed {
         match place(caches, spec.source()) {
             Some(annotations) => {

@@ -218,7 +218,7 @@ impl NodePlan<'_> {
         if self.report.as_ref().is_some_and(|report| report.deleted.contains(handle(volume))) {
             match is_deleting(volume) {
                 true => self.let_go(volume),
-                false => self.acts.push(delete(PERSISTENT_VOLUMES, volume)),
+                false => self.acts.push(delete(PERSISTENT_VOLUMES, volume, "its node has reclaimed its data")),
             }
         } else if self.is_unreachable() {
             let message =

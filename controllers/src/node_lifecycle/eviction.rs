@@ -78,7 +78,11 @@ fn is_marked(pod: &Pod) -> bool {
 fn evict(pod: &Pod) -> Act {
     let about = meta::reference("v1", "Pod", &pod.metadata);
     let message = format!("Marking for deletion Pod {}", meta::key(&pod.metadata));
-    Act::from(delete_gracefully(pod)).say(normal(&about, "TaintManagerEviction", message))
+    Act::from(delete_gracefully(pod, "its node has a NoExecute taint")).say(normal(
+        &about,
+        "TaintManagerEviction",
+        message,
+    ))
 }
 
 /// The pod as not ready, if it still counts as ready on a node that is not.

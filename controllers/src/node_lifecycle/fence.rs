@@ -65,7 +65,10 @@ pub(super) fn plan(plan: &mut Plan, view: &View<'_>) {
     }
     if (view.has_healthy_node)() {
         plan.act(confirm(view.lease));
-        plan.step(Pace::Together, others.iter().map(|pod| delete_gracefully(pod).into()).collect());
+        plan.step(
+            Pace::Together,
+            others.iter().map(|pod| delete_gracefully(pod, "its fence has expired").into()).collect(),
+        );
     } else {
         plan.wake(RECHECK);
     }

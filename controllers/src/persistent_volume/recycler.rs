@@ -11,7 +11,7 @@ use super::patch_volume;
 use super::volume::{fail, policy, unbind};
 use crate::framework::caches::resources::{PERSISTENT_VOLUMES, PODS};
 use crate::framework::caches::{Cached, Digest, decode};
-use crate::framework::plan::{Act, Action, Confirm, Plan, normal, warning};
+use crate::framework::plan::{Act, Action, Confirm, Deletion, Plan, normal, warning};
 use crate::framework::{Context, Item, Occurrence};
 use crate::meta::controller_reference;
 use crate::pod_digest::Phase;
@@ -43,7 +43,7 @@ pub(super) fn stop_if_outdated(context: &Context<'_>, volume: &VolumeView) -> Op
     }
     let (mut plan, header) = (Plan::default(), entry.object.header());
     if !header.deleting {
-        plan.act(Action::delete(PODS, pod_key(volume), header.uid.to_string()));
+        plan.act(Deletion::new(PODS, &*entry.object, "its volume is not being recycled").while_owned_as_observed());
     }
     Some(plan)
 }

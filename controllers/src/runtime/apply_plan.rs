@@ -4,27 +4,29 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use apimachinery::codec::json;
-use apimachinery::view::meta::v1::{DeleteOptions, ListMeta};
+use apimachinery::view::meta::v1::ListMeta;
 use apimachinery::view::{self, UnstructuredList, View as _};
 use client::cache::Key;
 use client::event_recorder::Note;
 use client::kube_client::retry_after;
-use client::{EventRecorder, Resource, percent_encode};
+use client::{EventRecorder, percent_encode};
 use futures_util::stream::{self, StreamExt};
 use http::{Method, Request, header};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::timeout;
 
 use super::expectations::{Expected, What};
-use super::object_path;
+use super::{Acting, object_path};
 use crate::framework::Failure;
 use crate::framework::plan::{Act, Action, Confirm, Pace, Plan, Step, key_of};
 
+mod delete;
+mod dependents;
+
 /// Enough to fill a group commit, few enough not to crowd out others.
 const CONCURRENT_ACTS: usize = 16;
-/// A list page of a deletion of everything, and one of whole objects.
-const PAGE: usize = 500;
+/// A list page of whole objects.
 const PAGE_OF_OBJECTS: usize = 100;
 /// The server gives up earlier.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
@@ -42,30 +44,48 @@ pub(super) struct Failed {
     pub(super) retry_after: Option<Duration>,
 }
 
+impl Failed {
+    fn unconfirmed(message: String) -> Self {
+        Self { failure: Failure { reason: "Unconfirmed".to_owned(), message }, retry_after: None }
+    }
+}
+
 impl From<kube::Error> for Failed {
     fn from(error: kube::Error) -> Self {
         Self { retry_after: retry_after(&error), failure: error.into() }
     }
 }
 
-pub(super) async fn apply_plan(client: &kube::Client, recorder: &EventRecorder, plan: Plan) -> Applied {
+pub(super) async fn apply_plan(acting: &Acting, recorder: &EventRecorder, plan: Plan) -> Applied {
     for note in plan.notes {
         recorder.record(note);
     }
     let mut applied = Applied { expected: Vec::new(), failure: None };
-    for step in plan.steps {
+    for mut step in plan.steps {
         if applied.failure.is_some() && !step.always {
             continue;
         }
-        if let Err(failure) = run_step(client, recorder, step, &mut applied.expected).await {
+        follow_own_writes(&mut step, &applied.expected);
+        if let Err(failure) = run_step(acting, recorder, step, &mut applied.expected).await {
             applied.failure.get_or_insert(failure);
         }
     }
     applied
 }
 
+/// An object that the plan has patched, on the condition that it had not changed, is deleted at the revision of that patch.
+fn follow_own_writes(step: &mut Step, written: &[Expected]) {
+    for act in &mut step.acts {
+        let Action::Delete(deletion) = &mut act.action else { continue };
+        let last = written.iter().rfind(|it| it.key == deletion.observed.key && it.resource == deletion.resource);
+        if let Some(Expected { what: What::Revision(revision), .. }) = last {
+            deletion.observed.resource_version = revision.to_string();
+        }
+    }
+}
+
 async fn run_step(
-    client: &kube::Client,
+    acting: &Acting,
     recorder: &EventRecorder,
     step: Step,
     expected: &mut Vec<Expected>,
@@ -79,7 +99,7 @@ async fn run_step(
         let now: Vec<Act> = acts.by_ref().take(batch.max(1)).collect();
         let is_throttled = AtomicBool::new(false);
         let now = stream::iter(now).take_while(|_| std::future::ready(!is_throttled.load(Relaxed)));
-        let mut outcomes = now.map(|act| run_act(client, recorder, act)).buffer_unordered(CONCURRENT_ACTS);
+        let mut outcomes = now.map(|act| run_act(acting, recorder, act)).buffer_unordered(CONCURRENT_ACTS);
         let mut failure = None;
         while let Some(outcome) = outcomes.next().await {
             match outcome {
@@ -99,10 +119,13 @@ async fn run_step(
     Ok(())
 }
 
-async fn run_act(client: &kube::Client, recorder: &EventRecorder, act: Act) -> Result<Option<Expected>, Failed> {
-    let outcome = send(client, act.action).await;
+async fn run_act(acting: &Acting, recorder: &EventRecorder, act: Act) -> Result<Option<Expected>, Failed> {
+    let is_deletion = matches!(act.action, Action::Delete(_));
+    let outcome = send(acting, act.action).await;
     match (&outcome, act.on_success, act.on_failure) {
         (Ok(_), Some(note), _) => recorder.record(note),
+        // The object has changed, so the controller decides again.
+        (Err(Failed { failure, .. }), ..) if is_deletion && failure.reason == "Conflict" => {}
         (Err(Failed { failure, .. }), _, Some(note)) => {
             let message = format!("{}{}", note.message, failure.message);
             recorder.record(Note { message, ..note });
@@ -112,7 +135,8 @@ async fn run_act(client: &kube::Client, recorder: &EventRecorder, act: Act) -> R
     outcome
 }
 
-async fn send(client: &kube::Client, action: Action) -> Result<Option<Expected>, Failed> {
+async fn send(acting: &Acting, action: Action) -> Result<Option<Expected>, Failed> {
+    let client = &acting.client;
     match action {
         Action::Create { resource, body } => {
             let path = resource.path(view::metadata(&body).namespace());
@@ -130,60 +154,21 @@ async fn send(client: &kube::Client, action: Action) -> Result<Option<Expected>,
             let made = gone_is_fine(write(client, Method::PUT, &path, &body).await)?;
             Ok(made.and_then(|made| revision(&made)).map(|what| Expected { resource, key, what }))
         }
-        Action::Delete { resource, key, uid, grace_seconds, foreground } => {
-            delete(client, &resource, &key, (&uid, grace_seconds, foreground)).await?;
-            Ok(Some(Expected { resource, key, what: What::Deleted { uid } }))
+        Action::Delete(deletion) => {
+            delete::one(acting, &deletion).await?;
+            let what = What::Deleted { uid: deletion.observed.uid };
+            Ok(Some(Expected { resource: deletion.resource, key: deletion.observed.key, what }))
         }
-        Action::DeleteAll { resource, namespace } => delete_all(client, &resource, &namespace).await.map(|()| None),
-        Action::Confirm(claim) => confirm(client, claim).await.map(|()| None),
-    }
-}
-
-async fn delete(
-    client: &kube::Client,
-    resource: &Resource,
-    key: &Key,
-    (uid, grace_seconds, foreground): (&str, Option<i64>, bool),
-) -> Result<(), Failed> {
-    let policy = if foreground { "Foreground" } else { "Background" };
-    let mut options = json!({
-        "kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": policy, "preconditions": {"uid": uid},
-    });
-    if let Some(seconds) = grace_seconds {
-        DeleteOptions::edit(&mut options).grace_period_seconds().set_json(seconds);
-    }
-    let path = object_path(resource, key, "");
-    match write(client, Method::DELETE, &path, &options).await {
-        Ok(_) => Ok(()),
-        // Another object of that name lives there: ours is gone.
-        Err(kube::Error::Api(status)) if status.code == 404 || is_uid_conflict(&status.message) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
-}
-
-fn is_uid_conflict(message: &str) -> bool {
-    message.contains("Precondition failed: UID")
-}
-
-async fn delete_all(client: &kube::Client, resource: &Resource, namespace: &str) -> Result<(), Failed> {
-    let mut waiting = Vec::new();
-    visit_page(client, &format!("{}?limit={PAGE}", resource.path(namespace)), METADATA_LIST, |item| {
-        let metadata = view::metadata(&item);
-        if !metadata.deletion_timestamp().is_set() {
-            waiting.push((key_of(metadata), metadata.uid().to_owned()));
+        Action::DeleteAll { resource, namespace, uid } => {
+            delete::contents(acting, &resource, &namespace, &uid).await.map(|()| None)
         }
-    })
-    .await?;
-    let deletions = stream::iter(waiting)
-        .map(|(key, uid)| async move { delete(client, resource, &key, (&uid, None, false)).await });
-    let outcomes: Vec<Result<(), Failed>> = deletions.buffer_unordered(CONCURRENT_ACTS).collect().await;
-    outcomes.into_iter().collect()
+        Action::Confirm(claim) => confirm(acting, claim).await.map(|()| None),
+    }
 }
 
-async fn confirm(client: &kube::Client, claim: Confirm) -> Result<(), Failed> {
-    let unconfirmed = |message: String| {
-        Err(Failed { failure: Failure { reason: "Unconfirmed".to_owned(), message }, retry_after: None })
-    };
+async fn confirm(acting: &Acting, claim: Confirm) -> Result<(), Failed> {
+    let client = &acting.client;
+    let unconfirmed = |message: String| Err(Failed::unconfirmed(message));
     match claim {
         Confirm::Empty { resource, namespace } => {
             let listed = get_metadata(client, &format!("{}?limit=1", resource.path(&namespace)), METADATA_LIST).await?;
@@ -192,11 +177,11 @@ async fn confirm(client: &kube::Client, claim: Confirm) -> Result<(), Failed> {
             }
         }
         Confirm::Absent { resource, key, uid } => {
-            let found = gone_is_fine(get_metadata(client, &object_path(&resource, &key, ""), METADATA).await)?;
-            if found.is_some_and(|found| uid.is_none_or(|uid| view::metadata(&found).uid() == uid)) {
+            if delete::read(acting, &resource, &key, uid.as_deref()).await?.is_some() {
                 return unconfirmed(format!("{resource} {key} is still there"));
             }
         }
+        Confirm::NoDependents { uid } => dependents::confirm_none(acting, &uid).await?,
         Confirm::Unused { key, by, uses } => {
             let first = format!("{}?limit={PAGE_OF_OBJECTS}", by.path(&key.namespace));
             let (mut next, mut user) = (Some(first.clone()), None);
@@ -232,10 +217,12 @@ fn revision(metadata: &ObjectMeta) -> Option<What> {
     metadata.resource_version.as_ref()?.parse().ok().map(What::Revision)
 }
 
+/// `None` if the API says that the object does not exist. A 404 that names no object is about the path, and stays an error.
 fn gone_is_fine<T>(outcome: Result<T, kube::Error>) -> Result<Option<T>, kube::Error> {
+    let names_object = |status: &kube::core::Status| status.details.as_ref().is_some_and(|it| !it.name.is_empty());
     match outcome {
         Ok(value) => Ok(Some(value)),
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
+        Err(kube::Error::Api(status)) if status.code == 404 && names_object(&status) => Ok(None),
         Err(error) => Err(error),
     }
 }

@@ -156,12 +156,14 @@ mod tests {
             let widget = json!({"kind": "Widget", "metadata": {"name": name, "resourceVersion": "1"}}).to_string();
             let widget = Arc::new(client::source::wire::stored_object(&widget).unwrap());
             caches.of(&resource).apply(client::SourceEvent::Applied(widget));
-            assert_eq!(&*timeout(RECENT, queue.get()).await.unwrap().key.name, name);
-            (0..2).for_each(|_| caches.set_served(Vec::new()));
-            assert_eq!(caches.all().len(), built_in + 1, "its object is still there");
-            caches.of(&resource).apply(client::SourceEvent::Reset(Vec::new(), 2));
+            let woken = timeout(RECENT, queue.get()).await.unwrap();
+            assert_eq!(&*woken.key.name, name);
+            queue.done(&woken);
+            caches.set_served(Vec::new());
+            assert_eq!(caches.all().len(), built_in + 1, "one discovery is not enough");
             caches.set_served(Vec::new());
             assert_eq!(caches.all().len(), built_in);
+            assert_eq!(timeout(RECENT, queue.get()).await.unwrap(), woken, "it has left the caches");
         }
     }
 }

@@ -161,7 +161,7 @@ impl Runner {
             self.queue.pause_namespace(item, took.min(REST_MAX));
         }
         let wake_after = plan.wake_after;
-        let applied = apply_plan(&acting.client, &self.recorder, plan).await;
+        let applied = apply_plan(acting, &self.recorder, plan).await;
         self.expectations.add(item, applied.expected);
         match applied.failure {
             None => {
@@ -218,12 +218,14 @@ mod tests {
                 http::Response::builder().status(u16::try_from(body["code"].as_u64().unwrap_or(200)).unwrap());
             std::future::ready(Ok::<_, Infallible>(response.body(Body::from(body.to_string().into_bytes())).unwrap()))
         });
+        let client = kube::Client::new(server, "default");
         let acting = Arc::new(Acting {
+            source: Arc::new(client::HttpSource::new(client.clone())),
             caches: caches(""),
             settings: Settings::default(),
             surroundings: Surroundings::real(),
             clock: crate::runtime::SteadyClock::new(Surroundings::real()),
-            client: kube::Client::new(server, "default"),
+            client,
             watching_since: Mutex::new(Instant::now()),
             began_at: None,
         });
@@ -315,7 +317,7 @@ mod tests {
         });
         let (mut plan, key) = (Plan::default(), Key::new("a", "claim"));
         plan.act(Action::Confirm(Confirm::Unused { key, by: PODS, uses: |pod, _| pod["metadata"].is_object() }));
-        let applied = apply_plan(&acting.client, &EventRecorder::new("test", "host").0, plan).await;
+        let applied = apply_plan(&acting, &EventRecorder::new("test", "host").0, plan).await;
         assert_eq!(applied.failure.unwrap().failure.message, "a/claim is used by pods user");
     }
 }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{LEASES, NODES, PODS};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Action, Confirm, Plan};
+use crate::framework::plan::{Action, Confirm, Deletion, Plan};
 use crate::meta;
 use crate::node_health::is_out_of_service;
 use crate::pod_digest::PodDigest;
@@ -27,18 +27,18 @@ pub(crate) const BY_TAINT: &str = "DeletionByTaintManager";
 const FENCE_MARGIN: Duration = Duration::from_secs(5);
 
 /// Proof that a pod has ended although its agent has not said so. No silence is such a proof, however long it lasts.
-pub(crate) struct Evidence(());
+pub(crate) struct Evidence(&'static str);
 
 impl Evidence {
     /// An administrator has said that the node is shut down.
     pub(crate) fn of_taint(node: &Node) -> Option<Self> {
-        is_out_of_service(node).then_some(Self(()))
+        is_out_of_service(node).then_some(Self("its node is out of service"))
     }
 
     /// An administrator has deleted the Node. The plan ends at this step if the store still has it.
     pub(crate) fn of_deleted_node(plan: &mut Plan, node: &str) -> Self {
         plan.act(Action::Confirm(Confirm::Absent { resource: NODES, key: Key::new("", node), uid: None }));
-        Self(())
+        Self("its Node has been deleted")
     }
 
     /// The pod's fence or its deleted node's agent has stopped it, `wait` after the last renewal. Otherwise the plan wakes then.
@@ -47,12 +47,12 @@ impl Evidence {
             plan.wake(wait - lease_age);
             return None;
         }
-        Some(Self(()))
+        Some(Self("its fence has expired"))
     }
 
     /// Only a bug that the simulation has planted uses this.
     pub(crate) fn planted() -> Self {
-        Self(())
+        Self("of a planted bug")
     }
 }
 
@@ -91,19 +91,14 @@ pub(crate) fn is_removed(pod: &Pod) -> bool {
 }
 
 /// Deletes the pod with its own grace period, but at least a second: none would remove it without evidence.
-pub(crate) fn delete_gracefully(pod: &Pod) -> Action {
+pub(crate) fn delete_gracefully(pod: &Pod, reason: &'static str) -> Deletion {
     let has_none = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds) == Some(0);
-    delete(pod, has_none.then_some(1))
+    Deletion::new(PODS, &pod.metadata, reason).while_owned_as_observed().with_grace_seconds(has_none.then_some(1))
 }
 
 /// Removes the pod without waiting for its node.
-pub(crate) fn delete_now(pod: &Pod, _evidence: &Evidence) -> Action {
-    delete(pod, Some(0))
-}
-
-fn delete(pod: &Pod, grace_seconds: Option<i64>) -> Action {
-    let uid = pod.metadata.uid.clone().unwrap_or_default();
-    Action::Delete { resource: PODS, key: meta::key(&pod.metadata), uid, grace_seconds, foreground: false }
+pub(crate) fn delete_now(pod: &Pod, evidence: &Evidence) -> Deletion {
+    delete_gracefully(pod, evidence.0).with_grace_seconds(Some(0))
 }
 
 /// Gives a pod that has not finished the phase Failed, for which whoever holds a finalizer on it waits. `status` is set with it.

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Digest};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Act, Action, normal, warning};
+use crate::framework::plan::{Act, Action, Deletion, normal, warning};
 use crate::framework::{Item, Occurrence};
 use crate::meta;
 use crate::pod_digest::{PodDigest, condition};
@@ -174,7 +174,8 @@ impl Owner<'_> {
     /// Deletes a pod, and says so.
     pub(crate) fn delete(&self, pod: &PodView<'_>) -> Act {
         let (about, header) = (self.about(), pod.object.header());
-        Act::from(Action::delete_stored(PODS, pod.object))
+        let reason = format!("{} {} does not need it", self.kind, self.key());
+        Act::from(Deletion::new(PODS, pod.object, reason).while_owned_as_observed())
             .say(normal(&about, "SuccessfulDelete", format!("Deleted pod: {}", header.name)))
             .complain(warning(&about, "FailedDelete", "Error deleting: "))
     }

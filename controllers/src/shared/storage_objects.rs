@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES};
 use crate::framework::caches::{Cached, Caches};
-use crate::framework::plan::{Act, Action, key_of, normal, warning};
+use crate::framework::plan::{Act, Action, Deletion, key_of, normal, warning};
 use crate::meta::at_revision;
 
 pub(crate) const PROVISIONING_FAILED: &str = "ProvisioningFailed";
@@ -68,9 +68,9 @@ pub(crate) fn patch(resource: client::Resource, object: &Value, subresource: &'s
     Action::Patch { resource, key: key_of(metadata), subresource, patch }.into()
 }
 
-pub(crate) fn delete(resource: client::Resource, object: &Value) -> Act {
-    let metadata = view::metadata(object);
-    Action::delete(resource, key_of(metadata), metadata.uid().to_owned()).into()
+/// Deletes an object if it is still as it was read.
+pub(crate) fn delete(resource: client::Resource, object: &Value, reason: &'static str) -> Act {
+    Deletion::new(resource, object, reason).into()
 }
 
 pub(crate) fn get(caches: &Caches, resource: &client::Resource, namespace: &str, name: &str) -> Option<Value> {

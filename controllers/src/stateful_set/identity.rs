@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use super::{Set, claims, name};
 use crate::framework::caches::resources::PODS;
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Act, Action, normal, warning};
+use crate::framework::plan::{Act, Action, Deletion, normal, warning};
 use crate::meta;
 use crate::pod_digest::Phase;
 use crate::shared::pod_control::PodView;
@@ -106,11 +106,11 @@ pub(super) fn repair(ordinal: i64, pod: &PodView<'_>) -> Option<Act> {
 }
 
 /// Deletes a pod; how long it may take is its own matter.
-pub(super) fn delete(set: &Set<'_>, pod: &PodView<'_>) -> Act {
+pub(super) fn delete(set: &Set<'_>, pod: &PodView<'_>, reason: &'static str) -> Act {
     let header = pod.object.header();
     let about = about(set.view.stateful_set);
     let what = format!("delete Pod {} in StatefulSet {}", header.name, name(set.view.stateful_set));
-    Act::from(Action::delete_stored(PODS, pod.object))
+    Act::from(Deletion::new(PODS, pod.object, reason).while_owned_as_observed())
         .say(normal(&about, "SuccessfulDelete", format!("{what} successful")))
         .complain(warning(&about, "FailedDelete", format!("{what} failed error: ")))
 }

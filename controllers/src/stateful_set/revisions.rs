@@ -7,7 +7,7 @@ use serde_json::json;
 use super::{Set, View, identity, key, name};
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, STATEFUL_SETS};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Act, Action, Pace, Plan};
+use crate::framework::plan::{Act, Action, Deletion, Pace, Plan};
 use crate::meta;
 use crate::shared::controller_revision::{self, normal, template};
 
@@ -116,9 +116,10 @@ pub(super) fn clean_up(plan: &mut Plan, set: &Set<'_>) {
     let leaves = |revision: &ControllerRevision| revision.metadata.deletion_timestamp.is_some();
     let past: Vec<_> = revisions.history.iter().filter(|revision| !is_live(revision) && !leaves(revision)).collect();
     let surplus = past.len().saturating_sub(limit);
+    let reason = "it is beyond its StatefulSet's revisionHistoryLimit";
     let deletions = past
         .into_iter()
         .take(surplus)
-        .map(|revision| Act::from(Action::delete_typed(CONTROLLER_REVISIONS, &revision.metadata)));
+        .map(|revision| Act::from(Deletion::new(CONTROLLER_REVISIONS, &revision.metadata, reason)));
     plan.step(Pace::Together, deletions.collect());
 }

@@ -23,7 +23,10 @@ pub(super) fn advance(plan: &mut Plan, set: &Set<'_>) {
     let old = set.pods.range(reach).rev().map(|(_, pod)| pod).filter(|pod| is_old(pod));
     let (working, broken): (Vec<_>, Vec<_>) = old.partition(|pod| works(pod));
     let leave = broken.into_iter().chain(working.into_iter().take(left));
-    plan.step(Pace::Together, leave.map(|pod| identity::delete(set, pod)).collect());
+    plan.step(
+        Pace::Together,
+        leave.map(|pod| identity::delete(set, pod, "its StatefulSet is being updated")).collect(),
+    );
 }
 
 /// A percentage is rounded down; one pod may always be missing, or nothing would move.

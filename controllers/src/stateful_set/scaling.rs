@@ -63,7 +63,7 @@ impl Moves {
         if pod.digest.is_finished() {
             if !leaves {
                 self.notes.push(identity::recreating(set, pod));
-                self.removals.push(identity::delete(set, pod));
+                self.removals.push(identity::delete(set, pod, "it has ended, and its StatefulSet recreates it"));
             }
             return Next::Wait;
         }
@@ -81,12 +81,13 @@ impl Moves {
 
 /// From the highest ordinal down. An ordered set takes one, and waits until it is gone.
 pub(super) fn shrink(plan: &mut Plan, set: &Set<'_>) -> Next {
+    let reason = "its StatefulSet has no replica of this ordinal";
     let condemned = || set.pods.iter().rev().filter(|(ordinal, _)| !set.range.contains(ordinal)).map(|(_, pod)| pod);
     let owners = condemned().flat_map(|pod| claims::settle_owners(set, pod, Fate::IsCondemned));
     plan.step(Pace::Together, owners.collect());
     if !set.is_ordered() {
         let present = condemned().filter(|pod| pod.digest.deletion.is_none());
-        plan.step(Pace::Together, present.map(|pod| identity::delete(set, pod)).collect());
+        plan.step(Pace::Together, present.map(|pod| identity::delete(set, pod, reason)).collect());
         return Next::Go;
     }
     let Some(highest) = condemned().next() else { return Next::Go };
@@ -96,7 +97,7 @@ pub(super) fn shrink(plan: &mut Plan, set: &Set<'_>) -> Next {
     let may_go =
         is_well(highest) || lowest_ill.is_some_and(|ill| ill.object.header().uid == highest.object.header().uid);
     if highest.digest.deletion.is_none() && may_go {
-        plan.act(identity::delete(set, highest));
+        plan.act(identity::delete(set, highest, reason));
     }
     Next::Wait
 }

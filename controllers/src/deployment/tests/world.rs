@@ -155,11 +155,11 @@ impl World {
                     }
                     self.patch(&(resource, key), &patch);
                 }
-                Action::Delete { resource, key, .. } if resource == PODS => {
+                Action::Delete(deletion) if deletion.resource == PODS => {
                     let time = self.now.to_string();
-                    self.patch(&(resource, key), &json!({"metadata": {"deletionTimestamp": time}}));
+                    self.patch(&(PODS, deletion.observed.key), &json!({"metadata": {"deletionTimestamp": time}}));
                 }
-                Action::Delete { resource, key, .. } => self.remove(&(resource, key)),
+                Action::Delete(deletion) => self.remove(&(deletion.resource, deletion.observed.key)),
                 other => panic!("not in these stories: {other}"),
             }
         }

@@ -78,8 +78,8 @@ impl Cluster {
                 Action::Patch { resource, key, patch, .. } => {
                     merge(self.get(&format!("{} {key}", resource.plural)), patch)
                 }
-                Action::Delete { resource, key, .. } => {
-                    drop(self.objects.remove(&format!("{} {key}", resource.plural)))
+                Action::Delete(deletion) => {
+                    drop(self.objects.remove(&format!("{} {}", deletion.resource.plural, deletion.observed.key)))
                 }
                 other => panic!("{other}"),
             }

@@ -221,7 +221,8 @@ impl Restore<'_> {
                 names.iter().filter_map(|name| get(self.caches, &VOLUME_BACKUPS, &self.spec.namespace, name));
             let is_unsaved = |it: VolumeBackup| it.status.is_none_or(|status| status.id.is_none());
             let unsaved = requests.filter(|it| VolumeBackup::deserialize(it).is_ok_and(is_unsaved) && !is_deleting(it));
-            self.acts.extend(unsaved.map(|request| delete(VOLUME_BACKUPS, &request)));
+            self.acts
+                .extend(unsaved.map(|request| delete(VOLUME_BACKUPS, &request, "its VolumeRestore is being undone")));
             let is_in_use = self.volume(&record.name).is_some_and(|own| handle(&own) == record.other);
             let other = self.volume(&record.other).filter(|other| handle(other) == record.other && !is_in_use);
             if let Some(other) =

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::nodes::is_ready;
 use super::{Restore, Turn};
 use crate::framework::caches::resources::{PERSISTENT_VOLUMES, PODS};
-use crate::framework::plan::{Action, key_of};
+use crate::framework::plan::Deletion;
 use crate::meta::controller_uid;
 use crate::shared::storage_objects::{annotation, is_deleting, json_of, patch};
 
@@ -95,10 +95,9 @@ impl Restore<'_> {
     fn restart(&mut self, pod: &Pod) {
         if pod.has_controller && !is_deleting(&pod.json) {
             // Without a grace period, a pod would go before its containers have ended.
-            let (key, grace_seconds) = (key_of(pod.view().metadata()), pod.grace().is_zero().then_some(1));
-            self.acts.push(
-                Action::Delete { resource: PODS, key, uid: pod.uid.clone(), grace_seconds, foreground: false }.into(),
-            );
+            let grace_seconds = pod.grace().is_zero().then_some(1);
+            let deletion = Deletion::new(PODS, &pod.json, format!("VolumeRestore {} restarts it", self.name));
+            self.acts.push(deletion.while_owned_as_observed().with_grace_seconds(grace_seconds).into());
         }
     }
 
@@ -120,10 +119,8 @@ impl Restore<'_> {
     fn remove_stranded(&mut self, nodes: &[String]) {
         for pod in self.pods().iter().filter(|it| it.has_controller && is_deleting(&it.json) && !it.has_started()) {
             if !pod.node.is_empty() && !nodes.contains(&pod.node) && !is_ready(self.caches, &pod.node) {
-                let (key, uid) = (key_of(pod.view().metadata()), pod.uid.clone());
-                self.acts.push(
-                    Action::Delete { resource: PODS, key, uid, grace_seconds: Some(0), foreground: false }.into(),
-                );
+                let reason = format!("it never started on its dead node, and holds up VolumeRestore {}", self.name);
+                self.acts.push(Deletion::new(PODS, &pod.json, reason).with_grace_seconds(Some(0)).into());
             }
         }
     }

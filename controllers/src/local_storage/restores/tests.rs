@@ -109,7 +109,7 @@ impl World {
                     update(&self.caches, body);
                 }
                 Action::Create { body, .. } => update(&self.caches, body),
-                Action::Delete { resource, .. } => self.caches.of(&resource).apply(SourceEvent::Reset(Vec::new(), 1)),
+                Action::Delete(deletion) => self.caches.of(&deletion.resource).apply(SourceEvent::Reset(Vec::new(), 1)),
                 other => panic!("{other}"),
             }
         }
