@@ -88,6 +88,9 @@ pub struct NodeStorageStatus {
     /// Whether the agent carries out tasks.
     #[serde(default)]
     pub takes_tasks: bool,
+    /// Whether the agent honours isDefault and mayReadLive of a backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub takes_default_backups: bool,
     /// The engines of shared volumes whose programs the node has.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[schemars(with = "Vec<String>")]
@@ -226,6 +229,12 @@ pub struct BackupTask {
     /// Whether every file of the repository is read first, so that any damage is found and repaired.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub verify: bool,
+    /// Whether nobody has asked for it. It then begins no pause that may last too long, and displaces no backup that was asked for.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_default: bool,
+    /// Whether a directory that is too large to copy may be read while pods change it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_read_live: bool,
 }
 
 /// What to restore.

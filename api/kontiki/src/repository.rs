@@ -19,6 +19,8 @@ pub const SESSION: &str = "session";
 pub const CATALOG: &str = "/kontiki-volume-backups/v1";
 /// A part of the error of every restore that has failed for damage in the repository.
 pub const UNREADABLE: &str = "the backup is damaged";
+/// A part of the error of every backup that has paused pods for as long as it may, and failed.
+pub const PAUSE_EXCEEDED: &str = "would pause its pods for more than";
 /// How many backups a [`State`] lists.
 pub const LISTED_MAX: usize = 40;
 const SHORT_ID_CHARS: usize = 8;
@@ -130,6 +132,9 @@ pub struct State {
     /// The request by annotation at the time of that error.
     #[serde(rename = "failedRequest", skip_serializing_if = "String::is_empty")]
     pub failed_request: String,
+    /// When that error ended a default backup, which is not attempted again for a while.
+    #[serde(rename = "defaultFailed", skip_serializing_if = "Option::is_none")]
+    pub default_failed: Option<Timestamp>,
     /// The newest is last.
     pub backups: Vec<Backup>,
 }

@@ -7,6 +7,7 @@
 //! | tag `cluster=ID` | the cluster that made it |
 //! | tag `namespace=UID` | the namespace that owns it |
 //! | tag `capacity=BYTES` | the volume's size |
+//! | tag `default` | says that nobody has asked for it (format 31) |
 //! | tag `damaged` | says that data of it is missing from the repository |
 
 use jiff::Timestamp;
@@ -16,6 +17,8 @@ use crate::local_storage::Form;
 
 /// The tag of a backup that has lost data.
 pub const DAMAGED: &str = "damaged";
+/// The tag of a backup that the default schedule has made.
+pub const DEFAULT: &str = "default";
 const BLOCK: &str = "block";
 const FILES: &str = "files";
 

@@ -23,6 +23,8 @@ pub mod annotation {
     pub const KEEP_DAILY: &str = "backup.kontiki.io/keep-daily";
     /// On a claim or its class: the longest that a backup, a snapshot or a clone may pause its pods.
     pub const MAX_PAUSE: &str = "backup.kontiki.io/max-pause";
+    /// On a claim or its class: "true" if a directory that is too large to copy may be read while pods change it.
+    pub const READ_LIVE: &str = "backup.kontiki.io/read-live";
     /// On a claim: each new value asks for one backup.
     pub const REQUEST: &str = "backup.kontiki.io/request";
     /// On a claim that is to be restored: which backup.

@@ -63,12 +63,14 @@ a_large_directory_is_read_file_by_file() {
 	claim tree local-path '' 'annotations: {backup.kontiki.io/max-pause: 1s}'
 	pod tree tree
 	up tree
-	inside tree 'cd /v; seq 1500 | xargs touch; ln -s /etc link'
+	inside tree 'cd /v; seq 4500 | xargs touch; ln -s /etc link'
+	refused 'set backup.kontiki.io/read-live to true' kontiki volume backup tree
+	kubectl annotate pvc tree backup.kontiki.io/read-live=true
 	kontiki volume backup tree
 	eventually told tree 'read one after the other'
 	claim copy local-path "$BACKUP: tree}"
 	pod copy copy
-	eventually prints copy 'ls /v | wc -l; readlink /v/link' '1501 /etc'
+	eventually prints copy 'ls /v | wc -l; readlink /v/link' '4501 /etc'
 }
 
 # The pool is a small disk, of which less than its margin stays free. restic needs that for its temporary files.

@@ -38,6 +38,8 @@ pub struct Options {
     pub unobserved_node_grace: Option<Duration>,
     /// The CA of the Ingresses and Gateways that ask for certificates.
     pub acme: Option<acme::Options>,
+    /// Whether this master has `--backup-to`. Claims without a schedule are then backed up daily.
+    pub has_backup_location: bool,
     /// Reads the cluster's feature level. Without it, the controllers write no object of `kontiki.io/v1`.
     pub feature_level: Option<FeatureLevel>,
     /// The names of the only controllers in [`crate::ALL`] that run. The autoscaler and the ACME client then do not run either.

@@ -54,7 +54,7 @@ const NO_VOLUME: Readiness<'_> = (Status::Unknown, "WaitingForVolume", "the clai
 const NOT_LOCAL: Readiness<'_> = (
     Status::False,
     "UnsupportedVolume",
-    "only volumes of local.kontiki.io are backed up: use the tools of the claim's storage",
+    "only volumes of local.kontiki.io are backed up: use the tools of the claim's storage, and set backup.kontiki.io/every to off on the claim or its class",
 );
 const PENDING: Readiness<'_> = (Status::Unknown, "Pending", "the backup has not been made yet");
 const QUEUED: Readiness<'_> = (Status::Unknown, "Pending", "it waits for the backup of an earlier request");
@@ -203,7 +203,7 @@ fn record_of(context: &Context<'_>, claim: &Claim) -> Result<Record, Readiness<'
     Ok(Record { state: State::parse(annotation(STATE)), damage, is_suspected })
 }
 
-/// A claim gets a policy when it asks for backups by annotation, or has had or requested one. That policy goes again unless a user has filled it in.
+/// A claim gets a policy when it has a schedule, or has had or requested one. That policy goes again unless a user has filled it in.
 fn tend_policy(
     context: &Context<'_>,
     key: &Key,
@@ -241,7 +241,8 @@ fn tend_policy(
     let mut ready = Condition::ready(status, reason, &message, context.now);
     ready.observed_generation = policy.metadata.generation;
     condition::set(&mut after.conditions, ready);
-    let note = settings.filter(|_| is_scheduled && after.every.as_deref() != every).and_then(|settings| {
+    let chosen = settings.filter(|settings| is_scheduled && !settings.has_default_schedule());
+    let note = chosen.filter(|_| after.every.as_deref() != every).and_then(|settings| {
         Some(warning(&about(&json!(settings.claim)), "BackupsWillPause", expected_pause(context.caches, settings)?))
     });
     (after.every, after.last_backup_time) =

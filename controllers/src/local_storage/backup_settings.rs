@@ -1,5 +1,7 @@
 //! The settings of a claim's backups. Each comes from its VolumeBackupPolicy, or else from the annotation of the claim, or else from
 //! that of its class. The API has checked the policy, so an error always names an annotation.
+//!
+//! A claim without an interval has the default schedule if the masters have a location for backups (docs/decisions/0163).
 
 use std::time::Duration;
 
@@ -7,7 +9,7 @@ use client::Key;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim as Claim;
 use k8s_openapi::api::storage::v1::StorageClass;
 use kontiki_api::local_storage::WRAP;
-use kontiki_api::volume_backup::annotation::{EVERY, KEEP, KEEP_DAILY, MAX_PAUSE};
+use kontiki_api::volume_backup::annotation::{EVERY, KEEP, KEEP_DAILY, MAX_PAUSE, READ_LIVE};
 use kontiki_api::volume_backup::{VolumeBackupPolicy, VolumeBackupPolicySpec, parse_every, parse_max_pause};
 use kube::ResourceExt as _;
 use serde::Deserialize as _;
@@ -16,7 +18,10 @@ use serde_json::Value;
 use crate::framework::caches::Caches;
 use crate::framework::caches::resources::{STORAGE_CLASSES, VOLUME_BACKUP_POLICIES};
 
+const EVERY_DEFAULT: &str = "1d";
 const PAUSE_DEFAULT: u32 = 30;
+/// The longest pause, in seconds, of a backup that nobody has asked for.
+const UNASKED_PAUSE_DEFAULT: u32 = 2;
 const KEEP_DEFAULT: u32 = 24;
 const KEEP_DAILY_DEFAULT: u32 = 14;
 const KEEP_MAX: u32 = 10_000;
@@ -25,6 +30,16 @@ pub(super) struct BackupSettings {
     policy: VolumeBackupPolicySpec,
     pub(super) claim: Claim,
     class: StorageClass,
+    has_location: bool,
+}
+
+/// Why a backup is made.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// A user has requested it, or has chosen the schedule.
+    Asked,
+    /// The default schedule.
+    Default,
 }
 
 impl BackupSettings {
@@ -32,7 +47,8 @@ impl BackupSettings {
         let key = Key::new(claim.namespace().unwrap_or_default(), claim.name_any());
         let policy = caches.typed::<VolumeBackupPolicy>(&VOLUME_BACKUP_POLICIES, &key).unwrap_or_default().spec;
         let class = client::storage::class_of_claim(&claim);
-        Self { policy, class: caches.typed(&STORAGE_CLASSES, &Key::new("", class)).unwrap_or_default(), claim }
+        let class = caches.typed(&STORAGE_CLASSES, &Key::new("", class)).unwrap_or_default();
+        Self { policy, claim, class, has_location: caches.options().has_backup_location }
     }
 
     pub(super) fn of_json(caches: &Caches, claim: &Value) -> Self {
@@ -48,9 +64,24 @@ impl BackupSettings {
         values.map(|value| value.trim()).find(|value| !value.is_empty())
     }
 
-    /// The interval as it was written.
+    fn chosen_interval(&self) -> Option<&str> {
+        self.policy.every.as_deref().or_else(|| self.annotation(EVERY))
+    }
+
+    /// Whether the claim is backed up although nobody has chosen a schedule. An ephemeral volume is not: it ends with its pod.
+    pub(super) fn has_default_schedule(&self) -> bool {
+        let is_ephemeral =
+            self.claim.owner_references().iter().any(|owner| owner.kind == "Pod" && owner.controller == Some(true));
+        self.has_location && self.chosen_interval().is_none() && !is_ephemeral
+    }
+
+    /// The interval as it was written, or the default one.
     pub(super) fn every(&self) -> &str {
-        self.policy.every.as_deref().or_else(|| self.annotation(EVERY)).unwrap_or("off")
+        self.chosen_interval().unwrap_or(if self.has_default_schedule() { EVERY_DEFAULT } else { "off" })
+    }
+
+    pub(super) fn may_read_live(&self) -> bool {
+        self.annotation(READ_LIVE) == Some("true")
     }
 
     /// Whether a new image gets a wrapper on a disk without reflinks: as its class says, or else if it has a schedule.
@@ -63,9 +94,13 @@ impl BackupSettings {
         parse_every(self.every()).map_err(|rule| format!("set {EVERY} to {rule}"))
     }
 
-    pub(super) fn pause_seconds(&self) -> Result<u32, String> {
+    pub(super) fn pause_seconds(&self, cause: Cause) -> Result<u32, String> {
+        let default = match cause {
+            Cause::Asked => PAUSE_DEFAULT,
+            Cause::Default => UNASKED_PAUSE_DEFAULT,
+        };
         let text = self.policy.max_pause.as_deref().or_else(|| self.annotation(MAX_PAUSE));
-        text.map_or(Ok(PAUSE_DEFAULT), parse_max_pause).map_err(|rule| format!("set {MAX_PAUSE} to {rule}"))
+        text.map_or(Ok(default), parse_max_pause).map_err(|rule| format!("set {MAX_PAUSE} to {rule}"))
     }
 
     pub(super) fn keep(&self) -> Result<u32, String> {

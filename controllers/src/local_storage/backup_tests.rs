@@ -1,12 +1,14 @@
 //! Backups as objects, and the move of a node's work from the places of 0.2.0 to its NodeStorage.
 
 use client::local_storage::DELETE;
-use kontiki_api::repository::STATE;
-use kontiki_api::volume_backup::annotation::{EVERY, KEEP};
+use kontiki_api::node_storage::BackupTask;
+use kontiki_api::repository::{PAUSE_EXCEEDED, STATE, State};
+use kontiki_api::volume_backup::annotation::{EVERY, KEEP, READ_LIVE};
 use serde_json::json;
 
 use super::tests::{bound, finish_tasks, object, update};
 use super::*;
+use crate::framework::options::Options;
 use crate::framework::plan::Action;
 use crate::testing::{plan_after, text};
 
@@ -178,4 +180,115 @@ fn a_later_schedule_is_told_once_how_to_shorten_its_pause() {
         step(&caches, CLAIM);
     }
     assert!(notes.len() == 1 && notes[0].contains("`kontiki volume move -n a data --to n1`"), "{notes:?}");
+}
+
+/// A claim that says nothing about backups, in a cluster with a location for them. Its node has a NodeStorage.
+fn with_location() -> (Caches, Value) {
+    let (caches, claim) = bound();
+    let caches = caches.with_options(Options { has_backup_location: true, ..Options::default() });
+    with_node_storage(&caches, "n1");
+    report(&caches, &json!({"takesDefaultBackups": true}));
+    (caches, claim)
+}
+
+fn report(caches: &Caches, status: &Value) {
+    let mut storage = object(caches, &NODE_STORAGES, "n1");
+    merge(&mut storage["status"], status);
+    update(caches, storage);
+}
+
+/// The backup that the node has to make once the plans have come to rest, and its key.
+fn backup_task(caches: &Caches) -> Option<(String, BackupTask)> {
+    settle(caches);
+    match storage_tasks::given_tasks(caches, "n1", LOCAL_OWNER).pop_first()? {
+        (key, Task::Backup(task)) => Some((key, task)),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_claim_is_backed_up_daily_once_there_is_a_location_unless_its_owner_chooses() {
+    let (caches, mut claim) = with_location();
+    let (key, task) = backup_task(&caches).unwrap();
+    assert_eq!((task.is_default, task.may_read_live, task.pause_seconds), (true, false, 2));
+    let policy = json_of(&caches.get(&VOLUME_BACKUP_POLICIES, &Key::new("a", "data")).unwrap());
+    assert_eq!(policy["status"]["every"], "1d");
+
+    claim["metadata"]["annotations"] = json!({READ_LIVE: "true"});
+    update(&caches, claim.clone());
+    let (live_key, task) = backup_task(&caches).unwrap();
+    assert!(task.may_read_live && live_key != key);
+
+    claim["metadata"]["annotations"] = json!({EVERY: "1d"});
+    update(&caches, claim.clone());
+    let (_, task) = backup_task(&caches).unwrap();
+    assert_eq!((task.is_default, task.pause_seconds), (false, 30));
+
+    claim["metadata"]["annotations"] = json!({EVERY: "off"});
+    update(&caches, claim);
+    assert_eq!(backup_task(&caches), None);
+}
+
+#[test]
+fn an_ephemeral_volume_and_one_on_an_older_agent_get_no_default_backup() {
+    let (caches, mut claim) = with_location();
+    report(&caches, &json!({"takesDefaultBackups": null}));
+    assert_eq!(backup_task(&caches), None);
+
+    report(&caches, &json!({"takesDefaultBackups": true}));
+    claim["metadata"]["ownerReferences"] =
+        json!([{"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "p", "controller": true}]);
+    update(&caches, claim);
+    assert_eq!(backup_task(&caches), None);
+    assert!(caches.of(&VOLUME_BACKUP_POLICIES).is_empty());
+}
+
+#[test]
+fn a_failed_default_backup_is_a_problem_and_leaves_the_node_alone_until_the_owner_chooses() {
+    for (error, is_repeated_within_hours) in [("the bucket is full", true), (PAUSE_EXCEEDED, false)] {
+        let (caches, mut claim) = with_location();
+        let (key, _) = backup_task(&caches).unwrap();
+        report(&caches, &json!({"outcomes": {key: {"error": error}}}));
+        assert_eq!(backup_task(&caches), None);
+        assert_eq!(shown(&caches, &VOLUME_BACKUP_POLICIES), ["data  BackupFailed"]);
+
+        report(&caches, &json!({"outcomes": null}));
+        let mut volume = object(&caches, &PERSISTENT_VOLUMES, "pvc-data");
+        let mut state = State::parse(annotation(&volume, STATE));
+        assert!(state.error.as_ref().unwrap().contains("set backup.kontiki.io/every to 1d or off"));
+        state.default_failed = state.default_failed.map(|failed| failed - std::time::Duration::from_hours(2));
+        volume["metadata"]["annotations"][STATE] = json!(state).to_string().into();
+        update(&caches, volume);
+        assert_eq!(backup_task(&caches).is_some(), is_repeated_within_hours, "{error}");
+
+        claim["metadata"]["annotations"] = json!({EVERY: "off"});
+        update(&caches, claim);
+        assert_eq!(backup_task(&caches), None);
+        assert!(caches.of(&VOLUME_BACKUP_POLICIES).is_empty());
+    }
+}
+
+#[test]
+fn a_volume_of_other_storage_is_a_problem_until_its_owner_chooses() {
+    let (caches, mut claim) = with_location();
+    let mut volume = object(&caches, &PERSISTENT_VOLUMES, "pvc-data");
+    volume["spec"]["csi"]["driver"] = "other.example.com".into();
+    update(&caches, volume);
+    for _ in 0..2 {
+        step(&caches, CLAIM);
+    }
+    assert_eq!(shown(&caches, &VOLUME_BACKUP_POLICIES), ["data  UnsupportedVolume"]);
+
+    claim["metadata"]["annotations"] = json!({EVERY: "off"});
+    update(&caches, claim);
+    step(&caches, CLAIM);
+    assert!(caches.of(&VOLUME_BACKUP_POLICIES).is_empty());
+}
+
+#[test]
+fn a_failed_default_backup_of_format_31_is_read() {
+    let written = include_str!("../../../testing/fixtures/format-31/volume-state.json");
+    let state = State::parse(written);
+    assert!(state.default_failed.is_some());
+    assert_eq!(json!(state), serde_json::from_str::<Value>(written).unwrap());
 }

@@ -3,6 +3,9 @@
 //! A backup is due when a VolumeBackup or the claim's annotation asks for one, or when the interval has passed. The node keeps an
 //! outcome for as long as its task is wanted, so every step can be repeated by another leader. A VolumeBackup gets its ID only after
 //! the volume's record lists that ID; [`super::backup_objects`] relies on that order.
+//!
+//! A node repeats a failed task until it is withdrawn. A failed default backup is withdrawn at once and given again later, since
+//! it may fail for good, and would keep its place among the namespace's tasks and pause the pods again and again.
 
 use std::time::Duration;
 
@@ -12,15 +15,15 @@ use jiff::Timestamp;
 use kontiki_api::build;
 use kontiki_api::condition::Status;
 use kontiki_api::node_storage::{BackupTask, Outcome, Task};
-use kontiki_api::repository::{LISTED_MAX, Repository, STATE, State};
-use kontiki_api::volume_backup::annotation::{DAMAGE, REQUEST};
+use kontiki_api::repository::{LISTED_MAX, PAUSE_EXCEEDED, Repository, STATE, State};
+use kontiki_api::volume_backup::annotation::{DAMAGE, EVERY, REQUEST};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::backup_damage::{SUSPICION, Suspicion};
 use super::backup_objects::{FAILED_EVENT, FAILED_REASON, next_requests, set_ready, set_saved};
 use super::backup_progress::{Headway, LATE, Schedule, age};
-use super::backup_settings::BackupSettings;
+use super::backup_settings::{BackupSettings, Cause};
 use super::volumes::form_of;
 use super::{NodePlan, about, annotation, backup_damage, patch};
 use crate::framework::caches::resources::{NAMESPACES, PERSISTENT_VOLUMES};
@@ -31,12 +34,16 @@ use crate::shared::storage_tasks::{self, LOCAL_OWNER};
 const SAVED: &str = "VolumeBackedUp";
 /// A new volume's first backup waits at most this long, so that its pod has written something.
 const FIRST_DELAY: Duration = Duration::from_secs(300);
+/// A failed default backup is attempted again after this time, unless it has used up its pause.
+const DEFAULT_RETRY: Duration = Duration::from_hours(1);
 const REQUEST_CHARS_MAX: usize = 100;
 /// So many VolumeBackups of a claim are answered in one plan, so that the node's other work goes on in between.
 const ANSWERS_MAX: usize = 32;
 
 enum Progress {
     NotDue,
+    /// A default backup has failed, and its next attempt is not due yet.
+    BackingOff,
     Running(Headway),
     /// With the damage that it has found.
     Saved(Outcome, Option<String>),
@@ -47,28 +54,50 @@ pub(super) fn last_ended(volume: &Value) -> Option<Timestamp> {
     State::parse(annotation(volume, STATE)).ended
 }
 
+/// What tells one backup of a volume from the next, and how it is made.
+struct Occasion {
+    name: String,
+    cause: Cause,
+    verify: bool,
+    /// `None` if it was requested.
+    schedule: Option<Schedule>,
+}
+
+/// How long a failed default backup still waits for its next attempt.
+fn back_off(state: &State, every: Duration, now: Timestamp) -> Duration {
+    let Some(failed) = state.default_failed else { return Duration::ZERO };
+    let has_paused = state.error.as_ref().is_some_and(|error| error.contains(PAUSE_EXCEEDED));
+    let wait = if has_paused { every } else { DEFAULT_RETRY };
+    wait.saturating_sub(age(now, failed))
+}
+
 impl NodePlan<'_> {
     pub(super) fn back_up(&mut self, volume: &Value, claim: &Value) {
         self.tend_damage(volume, claim);
         let (before, settings) = (State::parse(annotation(volume, STATE)), BackupSettings::of_json(self.caches, claim));
         let annotated: String = annotation(claim, REQUEST).chars().take(REQUEST_CHARS_MAX).collect();
         let (occasion, requests) = next_requests(self.caches, &settings.key()).unwrap_or_default();
+        let is_requested = !requests.is_empty() || !(annotated.is_empty() || annotated == before.request);
+        let cause = if settings.has_default_schedule() && !is_requested { Cause::Default } else { Cause::Asked };
+        let verify = requests.iter().any(|it| it.spec.verify);
         let mut progress = match requests.is_empty() {
-            false => self.run_backup(volume, &settings, (occasion, requests.iter().any(|it| it.spec.verify)), None),
-            true => self.run_backup_if_due(volume, &settings, &before, &annotated),
+            false => self.run_backup(volume, &settings, Occasion { name: occasion, cause, verify, schedule: None }),
+            true => self.run_backup_if_due(volume, &settings, &before, &annotated, cause),
         };
         match &progress {
             Ok(Progress::Running(Headway::Late(error))) => progress = Err(error.clone()),
             Ok(Progress::Running(_)) => {}
             _ => self.forget_progress(&settings.key()),
         }
-        let (mut state, now) = (State { error: None, failed_request: String::new(), ..before.clone() }, self.now);
+
+        let now = self.now;
+        let mut state = State { error: None, failed_request: String::new(), default_failed: None, ..before.clone() };
         let (mut changes, mut note) = (json!({}), None);
         match progress {
             Ok(Progress::NotDue) => {}
             Ok(Progress::Running(Headway::Moving)) if before.error.as_ref().is_some_and(|it| it.starts_with(LATE)) => {}
             // Any other error stays until an attempt has succeeded.
-            Ok(Progress::Running(_)) => return,
+            Ok(Progress::Running(_) | Progress::BackingOff) => return,
             Ok(Progress::Saved(Outcome { mut backups, warning: problem, .. }, damage)) => {
                 backups.truncate(LISTED_MAX);
                 if let Some(saved) = backups.last().filter(|_| !requests.is_empty() && backups == before.backups) {
@@ -93,7 +122,11 @@ impl NodePlan<'_> {
                     state.request = annotated;
                 }
             }
-            Err(error) => {
+            Err(mut error) => {
+                if cause == Cause::Default {
+                    error += &format!(". This is the default backup: to choose for yourself, set {EVERY} to 1d or off");
+                    state.default_failed = Some(now);
+                }
                 self.warn(claim, FAILED_EVENT, error.clone());
                 let answers =
                     requests.iter().filter_map(|it| set_ready(it, (Status::False, FAILED_REASON, &error), now));
@@ -115,8 +148,21 @@ impl NodePlan<'_> {
         settings: &BackupSettings,
         state: &State,
         request: &str,
+        cause: Cause,
     ) -> Result<Progress, String> {
         let every = settings.interval()?;
+        if cause == Cause::Default {
+            // An agent of 0.5.0 would read a directory while it changes.
+            if self.report.as_ref().is_some_and(|report| !report.takes_default_backups) {
+                return Ok(Progress::NotDue);
+            }
+            let wait = back_off(state, every.unwrap_or_default(), self.now);
+            if !wait.is_zero() {
+                self.plan.wake(wait);
+                return Ok(Progress::BackingOff);
+            }
+        }
+
         let wait = every.map(|every| {
             let created = view::metadata(volume).creation_timestamp().as_time().unwrap_or(Timestamp::UNIX_EPOCH);
             let (wait, since) = state.ended.map_or((every.min(FIRST_DELAY), created), |ended| (every, ended));
@@ -126,25 +172,28 @@ impl NodePlan<'_> {
             wait.into_iter().for_each(|wait| self.plan.wake(wait));
             return Ok(Progress::NotDue);
         }
-        let occasion = format!("{} {request}", state.ended.map_or(0, Timestamp::as_millisecond));
+
+        let name = format!("{} {request}", state.ended.map_or(0, Timestamp::as_millisecond));
         // Whoever waits for a request would take an old delay for its failure.
         let is_scheduled = request.is_empty() || request == state.request;
         let schedule = every.filter(|_| is_scheduled).map(|every| Schedule { every, ended: state.ended });
-        self.run_backup(volume, settings, (occasion, false), schedule)
+        self.run_backup(volume, settings, Occasion { name, cause, verify: false, schedule })
     }
 
-    fn run_backup(
-        &mut self,
-        volume: &Value,
-        settings: &BackupSettings,
-        (occasion, verify): (String, bool),
-        schedule: Option<Schedule>,
-    ) -> Result<Progress, String> {
+    fn run_backup(&mut self, volume: &Value, settings: &BackupSettings, occasion: Occasion) -> Result<Progress, String> {
         if let Some(loss) = self.loss_of(volume) {
             return Err(loss);
         }
         let (claim, suspicion) = (settings.key(), Suspicion::parse(annotation(volume, SUSPICION)));
         let namespace = self.caches.get(&NAMESPACES, &Key::new("", claim.namespace.clone()));
+
+        // A task's key covers only the fields of 0.2.0, so the name says what else must begin the backup again.
+        let Occasion { mut name, cause, verify, schedule } = occasion;
+        let (is_default, may_read_live) = (cause == Cause::Default, settings.may_read_live());
+        name += suspicion.newest();
+        name += if is_default { " default" } else { "" };
+        name += if may_read_live { " live" } else { "" };
+
         let task = Task::Backup(build!(BackupTask {
             handle: handle(volume).to_owned(),
             form: form_of(volume),
@@ -152,12 +201,13 @@ impl NodePlan<'_> {
             claim_uid: settings.claim.uid().unwrap_or_default(),
             keep: settings.keep()?,
             keep_daily: settings.keep_daily()?,
-            pause_seconds: settings.pause_seconds()?,
-            // A backup that has begun before the damage was known begins again.
-            occasion: occasion + suspicion.newest(),
+            pause_seconds: settings.pause_seconds(cause)?,
+            occasion: name,
             namespace_uid: namespace.map(|it| it.object.header().uid.to_string()).unwrap_or_default(),
             capacity: capacity(volume),
             verify: verify || suspicion.is_open,
+            is_default,
+            may_read_live,
         }));
         let key = storage_tasks::key(LOCAL_OWNER, &task);
         match self.want(task) {

@@ -8,7 +8,7 @@ use kontiki_api::node_storage::{CopyTask, NewVolume, Outcome, Task};
 use kontiki_api::volume_snapshot::VolumeSnapshotContent;
 use serde_json::{Value, json};
 
-use super::backup_settings::BackupSettings;
+use super::backup_settings::{BackupSettings, Cause};
 use super::{NodePlan, annotation, json_of, patch};
 use crate::framework::caches::resources::{PERSISTENT_VOLUMES, VOLUME_SNAPSHOT_CONTENTS};
 use crate::shared::storage_objects::{claim_of, is_deleting, let_go};
@@ -67,7 +67,7 @@ impl NodePlan<'_> {
         let name = CsiVolume { driver: DRIVER.to_owned(), handle: from.to_owned() }.unique_name();
         let volume = self.caches.naming_csi_volume(&PERSISTENT_VOLUMES, &name).first().map(json_of).unwrap_or_default();
         let claim = claim_of(self.caches, &volume).unwrap_or_default();
-        let pause_seconds = match BackupSettings::of_json(self.caches, &claim).pause_seconds() {
+        let pause_seconds = match BackupSettings::of_json(self.caches, &claim).pause_seconds(Cause::Asked) {
             Ok(seconds) => seconds,
             Err(why) => return Some(Outcome { error: Some(why), ..Outcome::default() }),
         };

@@ -14,7 +14,7 @@ use kontiki_api::volume_snapshot::VolumeSnapshotContent;
 use kontiki_api::{GROUP, build};
 use serde_json::{Value, json};
 
-use super::backup_settings::BackupSettings;
+use super::backup_settings::{BackupSettings, Cause};
 use super::snapshot_data::{self, handle_of};
 use super::snapshots::bound_content;
 use super::volumes::{form_of, is_provisioned};
@@ -150,7 +150,7 @@ pub(super) fn of_claim(caches: &Caches, namespace: &str, name: &str) -> Result<D
     let node = entry.and_then(|entry| node_of(&entry)).filter(|_| is_provisioned(&volume));
     let node = node.ok_or_else(|| format!("the claim {name} has no volume of {DRIVER}: copy its files with a Job"))?;
     let (handle, pause_seconds) =
-        (handle(&volume).to_owned(), BackupSettings::of_json(caches, &claim).pause_seconds()?);
+        (handle(&volume).to_owned(), BackupSettings::of_json(caches, &claim).pause_seconds(Cause::Asked)?);
     Ok(Data { node, handle, form: form_of(&volume), capacity: capacity(&volume), pause_seconds })
 }
 

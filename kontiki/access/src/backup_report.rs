@@ -57,9 +57,11 @@ impl BackupReport {
         let newest = saved.max_by_key(|saved| (saved.0 <= now.saturating_add_unsigned(SLACK_SECONDS), *saved));
         let age_seconds = newest.map(|(time, ..)| now.saturating_sub(time).try_into().unwrap_or(0));
         let mut summary = match newest.zip(age_seconds) {
-            Some(((_, _, location), seconds)) if remote => format!("{} old, in {location}", age(seconds)),
+            Some(((_, _, location), seconds)) if remote => {
+                format!("{} old, in {location} (objects only; for volumes, see `kontiki volume list`)", age(seconds))
+            }
             Some(((_, name, _), seconds)) => {
-                format!("{} old, on the disk of {name}; --backup-to is not set", age(seconds))
+                format!("{} old, on the disk of {name} (objects only); --backup-to is not set", age(seconds))
             }
             None if remote => "none has arrived at --backup-to".to_owned(),
             None => "none".to_owned(),
@@ -133,6 +135,7 @@ mod tests {
     use super::*;
     use crate::backup_record::Saved;
 
+    const OBJECTS_ONLY: &str = "(objects only; for volumes, see `kontiki volume list`)";
     const NOW: i64 = 1_000_000;
 
     fn place(minutes_old: Option<i64>, error: Option<&str>) -> Place {
@@ -160,7 +163,7 @@ mod tests {
     fn the_newest_backup_counts_until_it_is_overdue() {
         assert!(BackupReport::judge(&[], true, NOW).is_none());
         let fresh = judged(&[master("m1", 300, None), master("m2", 5, None)], false);
-        assert_eq!(fresh, "5m old, on the disk of m2; --backup-to is not set");
+        assert_eq!(fresh, "5m old, on the disk of m2 (objects only); --backup-to is not set");
         assert!(judged(&[master("m1", -5, None)], false).starts_with("0s old"));
         assert_eq!(judged(&[master("m1", -9000, None), master("m2", 5, None)], false), fresh);
         let mut old = [master("m1", 131, None)];
@@ -174,7 +177,7 @@ mod tests {
         let failing = |name| master(name, 1, Some(place(Some(600), Some("it is gone; create it"))));
         let mut masters = [failing("m1"), failing("m2"), failing("m3")];
         masters[2].responds = false;
-        assert_eq!(judged(&masters, true), "10h old, in s3://b | FAILING on m1, m2: it is gone");
+        assert_eq!(judged(&masters, true), format!("10h old, in s3://b {OBJECTS_ONLY} | FAILING on m1, m2: it is gone"));
     }
 
     #[test]
@@ -182,6 +185,6 @@ mod tests {
         let mut masters = [master("m1", 1, Some(place(Some(1), None))), master("m2", 1, None)];
         assert!(judged(&masters, false).contains("| --backup-to is not set on m2 | nobody has saved the recovery key"));
         masters[0].record.has_recipients = true;
-        assert_eq!(judged(&masters[..1], false), "1m old, in s3://b");
+        assert_eq!(judged(&masters[..1], false), format!("1m old, in s3://b {OBJECTS_ONLY}"));
     }
 }

@@ -134,6 +134,7 @@ impl Assembly<'_> {
         options.disabled = args.disabled();
         options.load_balancer.pool = pool;
         options.load_balancer.master_ports = vec![master.ports.api, master.ports.client, master.ports.peer];
+        options.has_backup_location = args.backup.destination().is_some();
         options.acme = args.acme.options()?;
         let helm = options.helm.insert(controllers::helm::Options::default());
         helm.job_image.clone_from(&args.helm_job_image);

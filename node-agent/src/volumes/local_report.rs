@@ -221,6 +221,7 @@ fn survey_pool(
     status.available = pool.available(inputs.kept_free).map_err(failed)?.saturating_sub(pool.owed_bytes());
     status.unavailable = MKFS_EXT4.find().err().map(|error| error.to_string()).or_else(loop_device::unavailable);
     (status.stored, status.takes_tasks, status.engines) = (pool.stored(), true, tasks::engines());
+    status.takes_default_backups = true;
     let mut bytes = 0;
     status.stored.retain(|handle, stored| {
         bytes += handle.len() + stored.claim.len() + 48;

@@ -16,7 +16,7 @@ pub(super) fn save(work: &Work, task: &BackupTask) -> Result<Outcome, VolumeErro
     let mut writer = Writer::prepare(work.surroundings(&directory), task, apimachinery::clock::now())?;
     let (time, captured) = hooks::around(work, &task.handle, || {
         work.attempt.report.set_activity("capturing the volume");
-        Ok((apimachinery::clock::now(), capture::for_backup(work, &volume, directory.path(), task.pause_seconds)?))
+        Ok((apimachinery::clock::now(), capture::for_backup(work, &volume, directory.path(), task)?))
     })?;
     work.attempt.take_turn()?;
     let (epoch, is_live) = (captured.epoch(), captured.is_live());

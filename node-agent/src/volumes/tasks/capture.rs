@@ -5,14 +5,15 @@
 //! | an image that can have a reflink | from one |
 //! | else, one that no pod uses | in place, until a pod wants it |
 //! | else, an image, or a directory that is copied quickly | from a copy |
-//! | else | in place, file by file |
+//! | else, if its claim accepts that | in place, file by file |
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use kontiki_api::local_storage::Form;
-use kontiki_api::volume_backup::annotation::MAX_PAUSE;
+use kontiki_api::node_storage::BackupTask;
+use kontiki_api::volume_backup::annotation::{MAX_PAUSE, READ_LIVE};
 use node_agent_host::{disk_usage, mount_point};
 use rustix::mount::MountFlags;
 
@@ -30,8 +31,8 @@ const READ_ONLY: [&str; 5] = ["ro", "nodev", "nosuid", "noexec", "errors=continu
 /// What a slow node copies in a second.
 const FILES_A_SECOND: u64 = 4000;
 const BYTES_A_SECOND: u64 = 100 << 20;
-/// A directory is copied if that would take at most this part of the longest pause.
-const PAUSE_DIVISOR: u64 = 3;
+/// A directory that may be read live is copied only if that would take at most this part of the longest pause.
+const PAUSE_DIVISOR: u32 = 3;
 /// A longer pause is worth a warning.
 const PAUSE_HARMLESS: Duration = Duration::from_secs(1);
 
@@ -57,14 +58,14 @@ pub(super) fn for_backup(
     work: &Work,
     volume: &Volume,
     directory: &Path,
-    pause_seconds: u32,
+    task: &BackupTask,
 ) -> Result<Captured, VolumeError> {
-    let source = Source::hold(work, volume, pause_seconds)?;
+    let source = Source::hold(work, volume, task.pause_seconds)?;
     let mut captured =
         Captured { data: directory.join(DATA), form: volume.form, way: Way::Copy, epoch: None, warning: None };
     match volume.form {
-        Form::Directory => captured.show_directory(&source)?,
-        Form::FileSystem | Form::Block => captured.show_image(&source, directory)?,
+        Form::Directory => captured.show_directory(&source, task)?,
+        Form::FileSystem | Form::Block => captured.show_image(&source, directory, task)?,
     }
     if work.paused.get() > PAUSE_HARMLESS {
         let (time, advice) = (work.paused.get(), copy::advice(volume));
@@ -72,6 +73,17 @@ pub(super) fn for_backup(
         captured.warning = Some(format!("the volume's pods were paused for {time:.1?}, for {cause}: {advice}"));
     }
     Ok(captured)
+}
+
+/// Whether a slow node copies so much within the pause that the task allows.
+fn fits_in_pause(task: &BackupTask, files: u64, bytes: u64) -> bool {
+    let expected = Duration::from_millis(files * 1000 / FILES_A_SECOND + bytes / (BYTES_A_SECOND / 1000));
+    let divisor = if task.may_read_live && task.form == Form::Directory { PAUSE_DIVISOR } else { 1 };
+    expected < Duration::from_secs(task.pause_seconds.into()) / divisor
+}
+
+fn too_long(task: &BackupTask, advice: &str) -> String {
+    format!("a copy may pause the volume's pods for over {} s: raise {MAX_PAUSE}, or {advice}", task.pause_seconds)
 }
 
 /// Names the time within which every write to a file changes its timestamps (docs/decisions/0133). `image` is what was captured.
@@ -88,7 +100,7 @@ fn epoch(source: &Source<'_>, image: &Path) -> Option<String> {
 }
 
 impl Captured {
-    fn show_image(&mut self, source: &Source<'_>, directory: &Path) -> Result<(), VolumeError> {
+    fn show_image(&mut self, source: &Source<'_>, directory: &Path, task: &BackupTask) -> Result<(), VolumeError> {
         let (work, volume) = (source.work, source.volume);
         if !volume.is_sparse() && (volume.is_wrapped() || work.pool.has_reflinks()) {
             match source.reflink(directory) {
@@ -110,6 +122,11 @@ impl Captured {
             self.way = Way::InPlace(volume.begin_reading()?);
             return self.show(&image, &image.path);
         }
+
+        // A backup that was asked for tries, since most disks are faster than the estimate.
+        if task.is_default && !fits_in_pause(task, 0, source.trimmed_bytes()?) {
+            return Err(unmet(too_long(task, &copy::advice(volume))));
+        }
         let copy = directory.join("image");
         source.copy_image(&copy)?;
         self.epoch = epoch(source, &copy);
@@ -123,26 +140,27 @@ impl Captured {
         }
     }
 
-    fn show_directory(&mut self, source: &Source<'_>) -> Result<(), VolumeError> {
+    fn show_directory(&mut self, source: &Source<'_>, task: &BackupTask) -> Result<(), VolumeError> {
         let (pool, path) = (&source.work.pool, source.volume.path());
         if !source.is_used {
             self.way = Way::InPlace(source.volume.begin_reading()?);
             return self.bind_directory(&path);
         }
-        let seconds = u64::from(source.pause_seconds);
-        let usage = disk_usage::of_tree_up_to(&path, seconds * FILES_A_SECOND);
+
+        let usage = disk_usage::of_tree_up_to(&path, u64::from(task.pause_seconds) * FILES_A_SECOND);
         let (files, bytes) = (usage.inodes.unsigned_abs(), usage.bytes.unsigned_abs());
         let copied = if pool.has_reflinks() { 0 } else { bytes };
-        let milliseconds = files * 1000 / FILES_A_SECOND + copied / (BYTES_A_SECOND / 1000);
         let why = match pool.require_room(bytes) {
-            _ if milliseconds * PAUSE_DIVISOR >= seconds * 1000 => {
-                format!(
-                    "a copy would pause its pods for long. Raise {MAX_PAUSE} to allow that, or use the class `local`"
-                )
-            }
+            _ if !fits_in_pause(task, files, copied) => too_long(task, "use the class `local`"),
             Err(error) => format!("for a copy, {error}"),
             Ok(()) => return source.copy_directory(&self.data),
         };
+
+        if !task.may_read_live {
+            return Err(unmet(format!(
+                "{why}. If it holds no database, set {READ_LIVE} to true, and its files are read while pods change them"
+            )));
+        }
         self.way = Way::Live;
         self.warning = Some(format!(
             "the files were read one after the other while pods could change them, which does not save a database, since {why}"
@@ -190,5 +208,22 @@ impl Drop for Captured {
             mount_point::end_copies(&self.data);
             fs::remove_file(&self.data).ok();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_api::build;
+
+    use super::*;
+
+    #[test]
+    fn a_copy_is_expected_to_fit_by_its_files_and_bytes() {
+        let task = build!(BackupTask { form: Form::Directory, pause_seconds: 2 });
+        assert!(fits_in_pause(&task, 2000, 100 << 20));
+        assert!(!fits_in_pause(&task, 8000, 0) && !fits_in_pause(&task, 0, 201 << 20));
+
+        let live = BackupTask { may_read_live: true, ..task };
+        assert!(fits_in_pause(&live, 2000, 0) && !fits_in_pause(&live, 2000, 100 << 20));
     }
 }

@@ -166,15 +166,21 @@ impl<'a> Source<'a> {
 
     /// `copy` is a new file, or an image of zeros. Returns whether it has become a reflink.
     pub(super) fn copy_image(&self, copy: &Path) -> Result<bool, VolumeError> {
-        if let Err(error) = self.trim() {
-            tracing::warn!(volume = self.volume.handle, %error, "cannot trim a local volume");
-        }
+        let bytes = self.trimmed_bytes()?;
         if !copy.exists() {
-            require_room(self.work, written_bytes(self.volume)?)
+            require_room(self.work, bytes)
                 .map_err(|error| unmet(format!("{error}, or {}", advice(self.volume))))?;
         }
         let image = self.volume.image()?;
         self.paused(|check| copy_file(&image.path, copy, check))
+    }
+
+    /// Trims the image, and returns the bytes that a copy of it reads.
+    pub(super) fn trimmed_bytes(&self) -> Result<u64, VolumeError> {
+        if let Err(error) = self.trim() {
+            tracing::warn!(volume = self.volume.handle, %error, "cannot trim a local volume");
+        }
+        written_bytes(self.volume)
     }
 
     /// Makes the blocks of deleted files count as never written. They are not reserved for a moment, so a full disk rules it out.

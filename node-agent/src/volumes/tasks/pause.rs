@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
+use kontiki_api::repository::PAUSE_EXCEEDED;
+
 use crate::volumes::VolumeError;
 use crate::volumes::plugins::program::Program;
 use crate::volumes::plugins::unmet;
@@ -85,7 +87,7 @@ impl Pause {
         if Instant::now() < self.end {
             return Ok(());
         }
-        Err(unmet(format!("copying the volume would pause its pods for more than {} s", self.seconds)))
+        Err(unmet(format!("copying the volume {PAUSE_EXCEEDED} {} s", self.seconds)))
     }
 }
 

@@ -85,6 +85,7 @@ fn remove_if_corrupt(restic: &Restic<'_>, directory: &str, name: &str, aside: &P
             .and_then(|()| fs::write(aside.join(name), content))
             .map_err(VolumeError::io(aside))?;
     }
+    tracing::warn!(path, aside = %aside.display(), "deleting a repository's file whose content twice failed its checksum");
     restic.ask(restic.link.delete(&path)).map(|()| true)
 }
 

@@ -1,12 +1,13 @@
 //! Which of a repository's snapshots a backup lists, and which it deletes.
 //!
 //! Only the good backups of the same claim and cluster count, so neither failures nor another cluster can displace one.
+//! Nor does a default backup displace one that was asked for.
 
 use std::collections::BTreeSet;
 
 use kontiki_api::node_storage::BackupTask;
 use kontiki_api::repository::Session;
-use kontiki_api::snapshot::{DAMAGED, Snapshot};
+use kontiki_api::snapshot::{DAMAGED, DEFAULT, Snapshot};
 
 const DAY_SECONDS: i64 = 24 * 3600;
 
@@ -16,23 +17,41 @@ pub(super) fn is_own(snapshot: &Snapshot, task: &BackupTask, session: &Session) 
     snapshot.hostname == task.claim_uid && snapshot.cluster().is_none_or(is_ours)
 }
 
+/// The places that newer backups have taken.
+#[derive(Default)]
+struct Places {
+    newest: u32,
+    days: BTreeSet<i64>,
+}
+
+impl Places {
+    fn has_room(&self, day: i64, task: &BackupTask) -> bool {
+        self.newest < task.keep.max(1) || (self.days.len() < task.keep_daily as usize && !self.days.contains(&day))
+    }
+
+    fn take(&mut self, day: i64) {
+        self.newest += 1;
+        self.days.insert(day);
+    }
+}
+
 /// Splits the earlier snapshots that are [`is_own`] into the good ones that stay, of which `new` is the last, and those to delete.
 /// A damaged one stays, for what can be salvaged from it, as long as it would if it were good.
 pub(super) fn split(mut earlier: Vec<Snapshot>, new: Snapshot, task: &BackupTask) -> (Vec<Snapshot>, Vec<Snapshot>) {
     // One that is dated after the new one was made under a wrong clock.
     earlier.sort_by_key(|snapshot| (snapshot.time <= new.time, snapshot.time));
-    let (mut kept, mut expired, mut days) = (Vec::new(), Vec::new(), BTreeSet::new());
-    let (keep, keep_daily) = (task.keep.max(1) as usize, task.keep_daily as usize);
-    let mut rank = 0;
+
+    let (mut kept, mut expired) = (Vec::new(), Vec::new());
+    let (mut of_all, mut of_asked) = (Places::default(), Places::default());
     for snapshot in std::iter::once(new).chain(earlier.into_iter().rev()) {
         let day = snapshot.time.as_second().div_euclid(DAY_SECONDS);
-        let is_in_reach = rank < keep || (days.len() < keep_daily && !days.contains(&day));
-        match (snapshot.is_good(), is_in_reach) {
+        let places = if snapshot.has(DEFAULT) { &of_all } else { &of_asked };
+        match (snapshot.is_good(), places.has_room(day, task)) {
             (true, true) => {
-                if days.len() < keep_daily {
-                    days.insert(day);
+                of_all.take(day);
+                if !snapshot.has(DEFAULT) {
+                    of_asked.take(day);
                 }
-                rank += 1;
                 kept.push(snapshot);
             }
             (false, true) if snapshot.has(DAMAGED) => {}
@@ -72,6 +91,13 @@ mod tests {
     fn incomplete_and_damaged_snapshots_displace_no_backup() {
         let earlier = [(1, "files damaged"), (2, "files"), (3, "files damaged"), (4, "")];
         assert_eq!(after(&earlier, 5, 2, 0), [vec![2, 5], vec![4, 1]]);
+    }
+
+    #[test]
+    fn default_backups_displace_only_each_other() {
+        let default = "files default";
+        let earlier = [(1, "files"), (2, "files"), (24, default), (48, default), (72, default)];
+        assert_eq!(after(&earlier, 96, 2, 0), [vec![2, 72, 96], vec![48, 24, 1]]);
     }
 
     #[test]

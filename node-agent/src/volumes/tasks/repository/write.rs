@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use kontiki_api::build;
 use kontiki_api::node_storage::{BackupTask, Outcome};
 use kontiki_api::repository::LISTED_MAX;
-use kontiki_api::snapshot::{self, DAMAGED, Snapshot};
+use kontiki_api::snapshot::{self, DAMAGED, DEFAULT, Snapshot};
 use serde::{Deserialize, Serialize};
 
 use super::repair::{self, Cursor, Finding};
@@ -131,7 +131,8 @@ impl<'a> Writer<'a> {
         self.save_notes();
         let (restic, task) = (&self.restic, self.task);
         restic.attempt.report.set_activity("uploading");
-        let tags = snapshot::tags(task.form, &restic.session.cluster, &task.namespace_uid, task.capacity);
+        let mut tags = snapshot::tags(task.form, &restic.session.cluster, &task.namespace_uid, task.capacity);
+        tags.extend(task.is_default.then(|| DEFAULT.to_owned()));
         // The fraction orders the backups of one second.
         let time = source.time.strftime("%F %T%.f").to_string();
         let mut arguments = vec!["backup", "--host", &task.claim_uid, "--time", &time, DATA];
@@ -208,7 +209,13 @@ impl<'a> Writer<'a> {
         self.save_notes();
         let restic = &self.restic;
         restic.attempt.report.set_activity("deleting the expired backups");
-        expired.iter().try_for_each(|it| restic.ask(restic.link.delete(&format!("snapshots/{}", it.id))))?;
+        for snapshot in expired {
+            restic.ask(restic.link.delete(&format!("snapshots/{}", snapshot.id)))?;
+            let BackupTask { repository, keep, keep_daily, .. } = self.task;
+            let Snapshot { id, time, .. } = snapshot;
+            let is_good = snapshot.is_good();
+            tracing::info!(%repository, id, %time, is_good, keep, keep_daily, "deleted an expired backup");
+        }
         // restic frees nothing while a snapshot lacks data.
         if self.earlier.iter().any(|it| it.has(DAMAGED) && !expired.contains(it)) {
             return Ok(());
