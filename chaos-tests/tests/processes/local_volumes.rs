@@ -46,10 +46,20 @@ fn a_restored_cluster_gets_no_empty_volume_and_an_orphan_no_second_writer() {
     install(&[&m1, &w1], &format!("--disable-agent --backup-to {safe}"), &["busybox"]);
     steps(&m1, &format!("before_the_cluster_backup; cp key {safe}; after_the_cluster_backup"));
     drop(m1);
+    let restore = format!("kontiki install server --restore {safe} --recovery-key {safe}/key");
+    let on_worker = w1.run(&restore);
+    assert!(!on_worker.success && on_worker.err.contains("add --take-over"), "{}", on_worker.all());
+
     let m2 = Host::boot("m2", 0, 2);
-    let printed =
-        m2.ok(&format!("unset KONTIKI_CGROUP_ROOT; kontiki install server --restore {safe} --recovery-key {safe}/key"));
+    let printed = m2.ok(&format!("unset KONTIKI_CGROUP_ROOT; {restore}"));
     assert!(printed.lines().any(|line| line.split_whitespace().eq(["default/gone", "w1", "none"])), "{printed}");
+    let request = "cd /var/lib/kontiki/agent/pki
+        kubectl --kubeconfig /dev/null --server https://10.0.0.2:6443 --certificate-authority cluster-ca.crt \\
+            --client-certificate client.crt --client-key client.key get node w1";
+    let refused = w1.run(request);
+    assert!(!refused.success && !refused.err.contains("Unauthorized"), "a copy serves the worker: {}", refused.all());
+    steps(&m2, "has cronjob/charge .spec.suspend true; kontiki backup take-over; has cronjob/charge .spec.suspend false");
+    w1.ok(request);
     steps(&m2, "after_the_cluster_restore; no_second_writer_beside_an_orphan");
 }
 

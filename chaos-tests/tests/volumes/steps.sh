@@ -387,6 +387,7 @@ before_the_cluster_backup() {
 	claim gone local
 	pod gone gone "$(on w1)"
 	up gone
+	kubectl create cronjob charge --image=busybox:1 --schedule='0 0 29 2 *' -- true
 	kontiki backup key >/root/key
 	kontiki backup save
 }

@@ -74,7 +74,7 @@ enum BackupCommand {
     Restore(RestoreArgs),
     /// Bring a deleted namespace back from a backup, with its volumes, into this cluster or a new one
     RestoreNamespace(NamespaceArgs),
-    /// Make a restored copy the successor of its original, so that it writes and deletes backups in the same place
+    /// Make a restored copy the successor of its original, so that it gets that one's nodes and backups, and runs its CronJobs
     TakeOver(TargetArgs),
     /// Let this cluster use the volume backups of another, by that one's recovery key
     AddKey {
@@ -110,7 +110,7 @@ struct RestoreArgs {
     /// The new master's directory, which must be empty
     #[arg(long, default_value = "/var/lib/kontiki/server", env = "KONTIKI_SERVER_DIR")]
     dir: PathBuf,
-    /// The saved cluster is gone for good: let this one write and delete its backups [default: only read them]
+    /// The saved cluster is gone for good: take its nodes, addresses and backups, and run its CronJobs [default: make a copy]
     #[arg(long)]
     take_over: bool,
     #[command(flatten)]
@@ -153,9 +153,12 @@ async fn connect(target: &TargetArgs) -> Result<crate::cluster::Cluster> {
 }
 
 async fn take_over(cluster: &crate::cluster::Cluster) -> Result<&'static str> {
-    Ok(match catalog::call(cluster, Method::POST, TAKE_OVER_PATH, None).await?["wasCopy"] == true {
+    let was_copy = catalog::call(cluster, Method::POST, TAKE_OVER_PATH, None).await?["wasCopy"] == true;
+    let resumed = restore::cron_jobs::resume_all(cluster).await?;
+    Ok(match was_copy || resumed > 0 {
         true => {
-            "This cluster has taken over: its backups now go to --backup-to, and expire those of the original's volumes."
+            "This cluster has taken over: the original's nodes return to it, and its CronJobs run. Its backups now go to \
+             --backup-to, and expire those of the original's volumes."
         }
         false => "This cluster is no copy, or has taken over already. Nothing was changed.",
     })
@@ -319,6 +322,7 @@ async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     backup.volumes(&args.bucket.access()).await.inspect(|text| say(text));
     let master = backup.saved.plant(&args.dir, &args.master, None, say).await?;
     let settings = backup.settings(&args.dir.join(restore::FILES_DIR), |_| true)?;
+    backup.left_out().inspect(|text| say(text));
     say(&format!(
         "{dir} holds the new master {}. Start it with `kontiki server --dir {dir}`; further masters join it with a token.",
         master.name,

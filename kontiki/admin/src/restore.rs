@@ -28,18 +28,23 @@ use kontiki_pki::{
 };
 use store::{
     View,
+    mvccpb::KeyValue,
     restore::{self, Contents, Heir},
 };
 
 use crate::output::counted;
 
+pub(crate) mod cron_jobs;
+mod rows;
 mod volumes;
 
 /// The directory for the files that a backup's flags name.
 pub const FILES_DIR: &str = "restored";
 /// What a restore without `--take-over` says.
-pub const COPY_NOTE: &str = "This cluster is a copy: it reads the original's --backup-to, but makes no backups there. If the original \
-                             is gone for good, run `kontiki backup take-over`.";
+pub const COPY_NOTE: &str = "This cluster is a copy: it refuses the original's nodes, its CronJobs are suspended, and it makes no \
+                             backups at the original's --backup-to. If the original is gone for good, run `kontiki backup take-over`.";
+/// The saved settings that name addresses which the original may still hold.
+const SHARED_ADDRESSES: [&str; 2] = ["api-vip", "load-balancer-pool"];
 /// A backup that is dated further ahead may be older than others.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(300);
 /// Where a cluster says which authority its pods are to trust. Only administrators write in that namespace.
@@ -173,7 +178,7 @@ pub struct Saved {
 }
 
 impl Saved {
-    /// Whether the restored cluster is the successor of the saved one. By default it is a copy, which only reads that one's backups.
+    /// Whether the restored cluster is the successor of the saved one. By default it is a copy, which leaves that one's backups and nodes alone.
     pub fn set_takes_over(&mut self, takes_over: bool) {
         self.takes_over = takes_over;
     }
@@ -245,7 +250,8 @@ impl Saved {
         // Not on another thread: a caller that is interrupted removes the directory next.
         let made = tokio::task::block_in_place(|| {
             let row = Some((key.as_bytes(), &origin[..]));
-            let planted = restore::plant_with_row(&data, view, &heir, skip, &volumes::without_attached, row)?;
+            let revise = |row: &KeyValue| volumes::without_attached(row).or_else(|| cron_jobs::revise(row, *takes_over));
+            let planted = restore::plant_with_row(&data, view, &heir, skip, &revise, row)?;
             kontiki_master::save(dir, &master, &keys.shared, &keys.master_key).map(|()| planted)
         });
         // So that the same command works once the reason is gone. The reason is worth telling, not what could not be removed.
@@ -380,9 +386,22 @@ impl Backup {
         )
     }
 
+    fn leaves_out(&self, setting: &str) -> bool {
+        !self.saved.takes_over && SHARED_ADDRESSES.contains(&setting)
+    }
+
+    /// Says which saved flags a copy does not get, if there are any.
+    pub fn left_out(&self) -> Option<String> {
+        let left_out = self.manifest.flags.iter().filter(|(key, _)| self.leaves_out(key));
+        let flags = Vec::from_iter(left_out.map(|(key, values)| format!("--{key} {}", values.join(","))));
+        let flags = printable(&flags.join(" "));
+        (!flags.is_empty()).then(|| format!("A copy takes no address of the original. If it takes over, give its masters {flags}"))
+    }
+
     /// The saved flags that are wanted. The files that they name are written to `dir`, unless they are still in their place.
     pub fn settings(&self, dir: &Path, mut is_wanted: impl FnMut(&str) -> bool) -> Result<Config> {
         let mut settings = self.manifest.flags.clone();
+        settings.retain(|key, _| !self.leaves_out(key));
         // A key becomes a file's name.
         let is_plain = |key: &str| key.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
         settings.retain(|key, _| is_plain(key) && is_wanted(key));

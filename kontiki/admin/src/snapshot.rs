@@ -45,7 +45,7 @@ pub(crate) enum SnapshotCommand {
     Restore {
         #[command(flatten)]
         args: RestoreArgs,
-        /// The saved cluster is gone for good: let this one write and delete its backups [default: only read them]
+        /// The saved cluster is gone for good: take its nodes and backups, and run its CronJobs [default: make a copy]
         #[arg(long)]
         take_over: bool,
     },

@@ -1,4 +1,6 @@
 //! After a restore, the nodes know only the addresses of lost masters. A master of such a cluster tells each node its own.
+//!
+//! A copy tells nobody until it has taken over, since its original may only be restarting.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -9,8 +11,11 @@ use futures_util::{StreamExt as _, stream};
 use http::{Request, StatusCode, header};
 use kontiki_access::objects::{self, Node};
 use kontiki_pki::join::service::JoinService;
+use store::Store;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+
+use crate::backups::origin::Origin;
 
 const KUBELET_PORT: u16 = 10250;
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,6 +27,7 @@ const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs
 pub(crate) async fn run(service: Arc<JoinService>, dialer: Arc<dyn NodeDialer>, stop: CancellationToken) -> Result<()> {
     let (kube, own) = (crate::components::reader(&service.api), service.api_address);
     let rounds = async {
+        until_successor(&service.store).await;
         let (mut waiting, mut pause) = (None::<Vec<String>>, PAUSE.0);
         while waiting.as_ref().is_none_or(|names| !names.is_empty()) {
             if let Ok(mut nodes) = objects::nodes(&kube).await {
@@ -45,6 +51,14 @@ pub(crate) async fn run(service: Arc<JoinService>, dialer: Arc<dyn NodeDialer>, 
     Ok(())
 }
 
+/// Returns once a quorum has confirmed that the cluster is no copy. A master that has just joined has no rows yet.
+async fn until_successor(store: &Store) {
+    let is_successor = || Origin::of(&store.view()).is_ok_and(|origin| !origin.is_copy());
+    while !(is_successor() && store.read_index().await.is_ok() && is_successor()) {
+        store::polls::wait(PAUSE.0).await;
+    }
+}
+
 /// The node's name, if it must be told again.
 async fn unless_settled(dialer: &Arc<dyn NodeDialer>, node: Node, own: SocketAddr) -> Option<String> {
     match timeout(TIMEOUT, tell(dialer, &node, own)).await {
@@ -63,7 +77,7 @@ async fn unless_settled(dialer: &Arc<dyn NodeDialer>, node: Node, own: SocketAdd
 async fn tell(dialer: &Arc<dyn NodeDialer>, node: &Node, own: SocketAddr) -> Result<StatusCode> {
     let stream = dialer.connect(&node.name, node.address.parse()?, KUBELET_PORT).await?;
     let (mut sender, connection) = http1::open(stream, HeaderCase::Lower).await?;
-    let path = format!("/masters/{own}").replace('[', "%5B").replace(']', "%5D");
+    let path = format!("/masters/{own}?successor").replace('[', "%5B").replace(']', "%5D");
     let request = Request::put(path).header(header::HOST, &node.name).body(String::new())?;
     tokio::select! {
         biased;

@@ -17,7 +17,7 @@ use std::{convert::Infallible, net::IpAddr, path::Path, sync::Arc, time::Duratio
 
 use anyhow::{Context as _, Result, bail};
 use api::env::Surroundings;
-use apiserver::{ApiServer, DirectDialer, NodeDialer};
+use apiserver::{revocation::Certificate, ApiServer, DirectDialer, NodeDialer};
 use futures_util::FutureExt as _;
 use kontiki_host::{clock_offset, files, machine, runtime::block_on, shutdown};
 use kontiki_pki::{
@@ -185,7 +185,7 @@ async fn serve(
     let api = assembly.api_server(&keys, master_key, nodes.clone())?;
     args.limit_memory(&api);
     api.set_keys_pending(true);
-    let verifier = ClientVerifier::new(&bundle)?;
+    let verifier = client_verifier(&bundle, store.clone())?;
     let signer = &keys.for_masters().cluster.cert;
     let (serving, certificate) = tls::server_config_with(verifier.clone(), signer, &Pair::load(&pki, "apiserver")?)?;
     let join_service = Arc::new(JoinService {
@@ -234,6 +234,12 @@ async fn serve(
     parts.cancel();
     finish(tasks, &api).await;
     stop_store(dir, &store, ended).await
+}
+
+/// A restored copy looks dead to the nodes of its original. A refusal with a reason would tell them that they are deleted.
+fn client_verifier(bundle: &str, store: Store) -> Result<Arc<ClientVerifier>> {
+    let is_shut_out = move |leaf: &Certificate| backups::origin::is_node_of_original(&store.view(), leaf);
+    ClientVerifier::shutting_out(bundle, Some(Box::new(is_shut_out)))
 }
 
 /// Stops the store. If its member has left the cluster, that is how the run has ended.

@@ -68,14 +68,22 @@ fn roots(bundle: &str) -> Result<RootCertStore> {
 }
 
 /// Verifies client certificates against CAs and revocations that change while the port is open.
-#[derive(Debug)]
 pub struct ClientVerifier {
     trusted: RwLock<Trusted>,
     /// Revocation rows by their keys. Only agents have them here: an API server refuses the request instead, with a reason.
     revocations: RwLock<BTreeMap<String, String>>,
+    /// Says which valid certificates get no connection at all.
+    is_shut_out: Option<Box<ShutOut>>,
 }
 
-#[derive(Debug)]
+type ShutOut = dyn Fn(&Certificate) -> bool + Send + Sync;
+
+impl std::fmt::Debug for ClientVerifier {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("ClientVerifier")
+    }
+}
+
 struct Trusted {
     bundle: String,
     verifier: Arc<dyn ClientCertVerifier>,
@@ -93,7 +101,12 @@ impl Trusted {
 impl ClientVerifier {
     /// A verifier that trusts these CAs (PEM), and knows no revocations yet.
     pub fn new(bundle: &str) -> Result<Arc<Self>> {
-        Ok(Arc::new(Self { trusted: RwLock::new(Trusted::new(bundle)?), revocations: RwLock::default() }))
+        Self::shutting_out(bundle, None)
+    }
+
+    /// The same, and the handshake fails for the certificates that `is_shut_out` names. To their holders, the port looks dead.
+    pub fn shutting_out(bundle: &str, is_shut_out: Option<Box<ShutOut>>) -> Result<Arc<Self>> {
+        Ok(Arc::new(Self { trusted: RwLock::new(Trusted::new(bundle)?), revocations: RwLock::default(), is_shut_out }))
     }
 
     /// Trusts exactly these CAs (PEM) from the next handshake on.
@@ -134,6 +147,11 @@ impl ClientCertVerifier for ClientVerifier {
         let row = |key: &str| rows.get(key).map(|value| value.clone().into());
         if !rows.is_empty() && Certificate::parse(leaf).is_none_or(|leaf| leaf.refusal(row).is_some()) {
             return Err(CertificateError::Revoked.into());
+        }
+        if let Some(is_shut_out) = &self.is_shut_out
+            && Certificate::parse(leaf).is_some_and(|leaf| is_shut_out(&leaf))
+        {
+            return Err(CertificateError::ApplicationVerificationFailure.into());
         }
         Ok(verified)
     }

@@ -32,7 +32,7 @@ pub(crate) struct RestoreArgs {
     /// Do not take over the saved masters' flags, such as --api-vip and --backup-to
     #[arg(long = "ignore-saved-settings", requires = "url")]
     pub(super) ignores_settings: bool,
-    /// The saved cluster is gone for good: let this one write and delete its backups [default: only read them]
+    /// The saved cluster is gone for good: take its nodes, addresses and backups, and run its CronJobs [default: make a copy]
     #[arg(long, requires = "url")]
     pub(super) take_over: bool,
     /// Delete the Nodes that do not return, wait until the cluster has so many nodes, and restore the lost volumes

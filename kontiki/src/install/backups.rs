@@ -36,19 +36,18 @@ pub(super) async fn check(plan: &Plan, say: &mut dyn FnMut(&str)) -> Result<()> 
 /// What to do next, for the last lines of `install`.
 pub(super) async fn advice(plan: &Plan, args: &ServerArgs) -> Option<String> {
     if let Some(backup) = &plan.backup {
-        let mut advice =
-            "\nWorkers that still run return by themselves. If `sudo kontiki status` still shows a lost machine, remove its \
-             Node with `sudo kubectl delete node NAME`."
-                .to_owned();
+        let mut advice = match backup.saved.takes_over() {
+            true => "\nWorkers that still run return by themselves. If `sudo kontiki status` still shows a lost machine, remove \
+                     its Node with `sudo kubectl delete node NAME`."
+                .to_owned(),
+            false => format!("\n{}", kontiki_admin::restore::COPY_NOTE),
+        };
         if backup.has_cluster_key {
             kontiki_admin::backup::note_key_exported(&args.dir).await;
         } else if plan.config.get("backup-recipient").is_none() {
             advice.push_str(
                 "\nYour key will not open new backups. Keep theirs:\n  sudo kontiki backup key > recovery.key",
             );
-        }
-        if !backup.saved.takes_over() {
-            advice.push_str(&format!("\n{}", kontiki_admin::restore::COPY_NOTE));
         }
         return Some(advice);
     }

@@ -89,6 +89,11 @@ pub(super) async fn plan(mut args: InstallArgs, say: &mut dyn FnMut(&str)) -> Re
     }
     let (name, is_node) = (machine::name(server.master.name.as_deref())?, given.agent.as_ref().is_some_and(is_node));
     ensure!(
+        source.take_over || is_master || !is_node,
+        "this machine is a node of the saved cluster, whose pods and volumes a copy must not get. If that cluster's masters are \
+         gone for good, add --take-over; otherwise use another machine"
+    );
+    ensure!(
         is_node || given.agent.is_none() || !backup.saved.has_worker(&name),
         "{name} is a worker in the backup, and this machine would take over its Node and its pods: give another --name"
     );
@@ -117,6 +122,7 @@ pub(super) async fn plan(mut args: InstallArgs, say: &mut dyn FnMut(&str)) -> Re
     if !settings.0.is_empty() {
         say(&format!("Settings from the backup: {}", settings.0.keys().cloned().collect::<Vec<_>>().join(", ")));
     }
+    backup.left_out().inspect(|text| say(text));
     args.given.0.extend(settings.0);
     // The bucket's flags may have been given only to read the backup.
     if ["backup-credentials", "backup-ca-file"].iter().any(|key| args.given.0.contains_key(*key))

@@ -1,7 +1,7 @@
 //! What a restore of the cluster means for its volumes.
 
-use api::json::{VALUE_DEPTH, to_exact_value, to_value};
-use api::stored::{self, FORMAT_JSON};
+use api::json::to_value;
+use api::stored::FORMAT_JSON;
 use api::view::{
     View as _,
     core::v1::{Node, NodeMut},
@@ -23,18 +23,8 @@ fn object(row: &KeyValue) -> Option<Value> {
 }
 
 /// A Node's row without its attached volumes. Another node may have got one since, so the attach controller must list them again.
-///
-/// `None` leaves the row as it is, also if it cannot be read.
 pub(super) fn without_attached(row: &KeyValue) -> Option<Vec<u8>> {
-    let json = row.value.strip_prefix(&[FORMAT_JSON]).filter(|_| row.key.starts_with(NODE_OBJECTS.as_bytes()))?;
-    if let Ok(mut node) = to_exact_value(json, VALUE_DEPTH) {
-        detach(Node::edit(&mut node))?;
-        return Some([&[FORMAT_JSON][..], node.to_string().as_bytes()].concat());
-    }
-    // A tree keeps free-form values as text. It is the second choice, because it drops the fields of later releases.
-    let mut node = stored::object(json, 0, Node::TYPE).ok()?;
-    detach(Node::edit(&mut node))?;
-    Some(stored::value(&mut node).to_vec())
+    super::rows::edit(row, NODE_OBJECTS, Node::TYPE, |node| detach(Node::edit(node)))
 }
 
 /// `None` if it has no attached volumes.
@@ -76,6 +66,8 @@ pub(super) async fn describe(view: &View, mut storage: Option<&Storage>) -> Opti
 
 #[cfg(test)]
 mod tests {
+    use api::json::VALUE_DEPTH;
+
     use super::*;
 
     fn revise(key: &str, json: &str) -> Option<String> {

@@ -38,7 +38,7 @@ pub struct UpArgs {
     /// With --restore: a backup's recovery key, or a master directory of the saved cluster
     #[arg(long, requires = "restore")]
     pub(crate) keys_from: Option<PathBuf>,
-    /// With --restore: the saved cluster is gone for good, so let this one write and delete its backups
+    /// With --restore: the saved cluster is gone for good, so take its backups, and run its CronJobs
     #[arg(long, requires = "restore")]
     pub(crate) take_over: bool,
     /// With --restore: delete the Nodes of other machines, and restore the volumes from the masters' --backup-to

@@ -1,10 +1,11 @@
-//! Whether this cluster is a restored copy, which must leave the backups of its original alone (docs/decisions/0113).
+//! Whether this cluster is a restored copy, which must leave the backups and the nodes of its original alone (docs/decisions/0113, 0163).
 //!
 //! The restore itself puts the row into the state, so no master of the copy ever runs without it. A cluster without the row is no copy.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, ensure};
+use apiserver::revocation::{self, Certificate};
 use kontiki_access::backup_record::{MASTERS, Record};
 use kontiki_backup::{
     location::{Lasting, Location},
@@ -25,6 +26,9 @@ pub(crate) struct Origin {
     clusters: BTreeSet<String>,
     /// Their `--backup-to`.
     locations: BTreeSet<String>,
+    /// The IDs of their nodes' keys (format 31). A copy that an earlier release has restored lacks them, and serves those nodes.
+    #[serde(default, rename = "nodeKeys", skip_serializing_if = "Option::is_none")]
+    node_keys: Option<BTreeSet<String>>,
 }
 
 /// A cluster's ID as backups record it.
@@ -41,8 +45,26 @@ pub fn origin_row(saved: &View, settings: &Settings, takes_over: bool) -> Result
         let rows = saved.prefix(MASTERS.as_bytes(), b"", usize::MAX, 0)?.kvs;
         let records = rows.iter().filter_map(|row| serde_json::from_slice::<Record>(&row.value).ok());
         origin.locations.extend(records.filter_map(|record| Some(record.remote?.location)));
+
+        let nodes = saved.prefix(revocation::NODES.as_bytes(), b"", usize::MAX, 0)?.kvs;
+        let keys = nodes.iter().filter_map(|row| revocation::Record::decode(&row.value)).flat_map(|node| node.keys);
+        origin.node_keys.get_or_insert_default().extend(keys);
     }
     Ok((ROW, origin.encode()?))
+}
+
+/// Whether this cluster is a copy, and the certificate is that of a node which has not joined it.
+///
+/// A copy has the original's CA, so such a node would obey it, and erase the volumes that are deleted there.
+pub(crate) fn is_node_of_original(view: &View, certificate: &Certificate) -> bool {
+    if certificate.node().is_none() {
+        return false;
+    }
+    let Ok(Origin { node_keys: Some(keys), .. }) = Origin::of(view) else { return false };
+
+    // A node that has joined the original after the backup has no row here.
+    let is_known = view.get(revocation::name_row(&certificate.name).as_bytes()).is_some();
+    keys.contains(&certificate.key) || !is_known
 }
 
 impl Origin {
@@ -89,7 +111,7 @@ impl Origin {
         if is_copy {
             let changes = vec![records::put(ROW, Self::default().encode()?)];
             store.txn(records::txn(Vec::new(), changes), Proposal::default()).await?;
-            tracing::info!("this cluster has taken over the backups of the one that it was restored from");
+            tracing::info!("this cluster has taken over the backups and the nodes of the one that it was restored from");
         }
         Ok(is_copy)
     }
@@ -111,6 +133,14 @@ mod tests {
             assert!(origin.is_copy());
             assert_kept(&row, &serde_json::json!(origin));
         }
+    }
+
+    #[test]
+    fn a_copy_of_format_31_knows_the_originals_nodes() {
+        let row = include_bytes!("../../../../testing/fixtures/format-31/origin.json");
+        let origin = Origin::decode(row).unwrap();
+        assert_eq!(origin.node_keys, Some(["key-of-w1".to_owned()].into()));
+        assert_eq!(origin.encode().unwrap(), row.trim_ascii_end());
     }
 
     #[test]
