@@ -53,6 +53,7 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
     let former_proxies = Proxies::stored();
     let proxies = former_proxies.clone().with(|name| std::env::var(name).ok())?;
     checks::run(&mut plan, &manager, say).await?;
+    backups::check_key(&plan).await?;
     backups::check(&plan, say).await?;
     let modules = if plan.agent.is_some() { kontiki_preflight::load_modules()? } else { Vec::new() };
     let (stop, mut hangup) = (shutdown::on_signal(), signal(SignalKind::hangup())?);
@@ -80,6 +81,7 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
     }
     restored_files.keep();
     drop(installation.upload_hold);
+    backups::export_key(&plan).await?;
     output::finish(&plan, &manager, say).await?;
     let Some(server) = &plan.server else { return Ok(()) };
     if let Some(count) = replace_nodes {

@@ -256,7 +256,8 @@ fn an_installation_that_is_undone_has_uploaded_no_backup() {
     steps(
         &m1,
         "mkdir share
-        kontiki install server --init --backup-to /root/share >printed 2>&1 &
+        refused 'add --export-key FILE' kontiki install server --init --backup-to /root/share
+        kontiki install server --init --backup-to /root/share --export-key key >printed 2>&1 &
         until [ -e /run/kontiki/server.pid ]; do kill -0 $!; done
         kill -STOP $!
         eventually eval 'ls /var/lib/kontiki/server/backups/*.tar.age'
@@ -265,7 +266,9 @@ fn an_installation_that_is_undone_has_uploaded_no_backup() {
         grep interrupted printed
         same \"$(find share -type f)\" ''
 
-        kontiki install server --init --backup-to /root/share
-        eventually kontiki backup verify /root/share",
+        kontiki install server --init --backup-to /root/share --export-key key
+        same \"$(stat -c %a key)\" 600
+        eventually kontiki backup verify /root/share --recovery-key key
+        kontiki install server --backup-to /root/share",
     );
 }

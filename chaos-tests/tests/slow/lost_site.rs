@@ -139,7 +139,7 @@ fn a_local_cluster_returns_with_its_volumes() {
 /// Three masters, two workers with pods, a Secret, and 10 MB that do not compress.
 fn build(masters: &[Host], workers: &[Host], url: &str, safe: &str) {
     let m1 = &masters[0];
-    let flags = "--tls-san api.example.com --backup-keep 2 --backup-keep-daily 0";
+    let flags = "--tls-san api.example.com --backup-keep 2 --backup-keep-daily 0 --export-key /root/exported.key";
     let init = format!("kontiki install server --init {flags} --backup-to {url} --backup-credentials {safe}/s3");
     let said = m1.run(&init.replace(&format!("{safe}/s3"), &format!("{safe}/wrong")));
     assert!(!said.success && said.err.contains("correct the access key") && m1.files().is_empty(), "{}", said.all());

@@ -21,13 +21,20 @@ pub(crate) fn add_images(host: &Host, names: &[&str]) {
 }
 
 /// Creates a cluster on the first machine, with these flags, and joins the others as workers.
+///
+/// With `--backup-to`, the built-in classes get no default backups, which would begin in the middle of a long test.
 pub(crate) fn install(hosts: &[&Host], flags: &str, images: &[&str]) {
     hosts.iter().for_each(|host| add_images(host, images));
     let unset = if flags.contains("--disable-agent") { "unset KONTIKI_CGROUP_ROOT;" } else { "" };
-    let printed = hosts[0].ok(&format!("{unset} kontiki install server --init {flags}"));
+    let has_location = flags.contains("--backup-to");
+    let export = if has_location { "--export-key /root/exported.key" } else { "" };
+    let printed = hosts[0].ok(&format!("{unset} kontiki install server --init {export} {flags}"));
     let join = printed.lines().find(|line| line.contains("install agent --join")).expect("a join line");
     hosts[1..].iter().for_each(|host| drop(host.ok(join)));
     steps(hosts[0], "eventually kubectl get serviceaccount/default storageclass/local");
+    if has_location {
+        steps(hosts[0], "eventually kubectl annotate --overwrite storageclass local local-path backup.kontiki.io/every=off");
+    }
 }
 
 /// Runs a script that may call the steps of `power.sh`, beside a new cluster whose hosts have disks of their own.

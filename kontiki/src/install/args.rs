@@ -16,6 +16,16 @@ pub(crate) struct InstallArgs {
     /// From the command line and the environment, with absolute paths.
     pub(crate) given: Config,
     pub(crate) restore: Option<RestoreArgs>,
+    pub(crate) key: KeyArgs,
+}
+
+/// The flag of `kontiki install server` that exports the recovery key.
+#[derive(Args, Clone, Debug, Default)]
+#[command(about = None, long_about = None)]
+pub(crate) struct KeyArgs {
+    /// Write the recovery key to this new file; --backup-to needs this, --backup-recipient or an earlier `kontiki backup key`
+    #[arg(long, value_name = "FILE")]
+    pub(super) export_key: Option<PathBuf>,
 }
 
 /// The flags of `kontiki install server` that are no settings.
@@ -85,7 +95,7 @@ impl Args for InstallArgs {
     fn augment_args(command: Command) -> Command {
         let subcommand = |service: Service, about: &'static str| {
             let command = Command::new(service.name()).args(flags(service).into_iter().map(|(_, flag)| flag));
-            if service == Service::Server { RestoreArgs::augment_args(command) } else { command }.about(about)
+            if service == Service::Server { RestoreArgs::augment_args(KeyArgs::augment_args(command)) } else { command }.about(about)
         };
         command
             .subcommand_required(true)
@@ -119,7 +129,9 @@ impl FromArgMatches for InstallArgs {
             given.0.insert(key, values);
         }
         let restores = service == Service::Server && matches.contains_id("url");
-        Ok(Self { service, given, restore: restores.then(|| RestoreArgs::from_arg_matches(matches)).transpose()? })
+        let restore = restores.then(|| RestoreArgs::from_arg_matches(matches)).transpose()?;
+        let key = if service == Service::Server { KeyArgs::from_arg_matches(matches)? } else { KeyArgs::default() };
+        Ok(Self { service, given, restore, key })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

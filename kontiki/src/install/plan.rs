@@ -32,6 +32,8 @@ pub(super) struct Plan {
     pub(super) restore_stamp: String,
     /// Whether this command says where backups go, or how they get there.
     pub(super) sets_backups: bool,
+    /// The file of `--export-key`.
+    pub(super) export_key: Option<std::path::PathBuf>,
 }
 
 impl Plan {
@@ -45,7 +47,7 @@ impl Plan {
         Self::with(args, Config::read(Path::new(kontiki_config::PATH))?)
     }
 
-    fn with(InstallArgs { service, given, .. }: InstallArgs, file: Option<(String, Config)>) -> Result<Self> {
+    fn with(InstallArgs { service, given, key, .. }: InstallArgs, file: Option<(String, Config)>) -> Result<Self> {
         let (former_text, former) = file.unzip();
         let mut config = former.unwrap_or_default();
         let before = config.clone();
@@ -88,6 +90,7 @@ impl Plan {
             backup: None,
             restore_stamp: String::new(),
             sets_backups,
+            export_key: key.export_key,
         })
     }
 
@@ -160,7 +163,7 @@ mod tests {
 
     fn plan(service: Service, given: &[(&str, &str)], file: &[(&str, &str)]) -> Result<Plan> {
         let file = settings(file);
-        Plan::with(InstallArgs { service, given: settings(given), restore: None }, Some((file.to_text(""), file)))
+        Plan::with(InstallArgs { service, given: settings(given), restore: None, key: Default::default() }, Some((file.to_text(""), file)))
     }
 
     #[test]
