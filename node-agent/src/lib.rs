@@ -52,4 +52,4 @@ pub use node_agent_sys::name_service::use_builtin_name_services;
 pub use pod::container_logs::layout::VAR_LOG;
 pub use run::{RunError, clean_up, run, run_with};
 pub use server::ServeError;
-pub use volumes::{KUBELET_DIR, detach_loop_devices};
+pub use volumes::{KUBELET_DIR, LocalVolumes, detach_loop_devices};

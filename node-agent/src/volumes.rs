@@ -46,6 +46,7 @@ pub(crate) use manager::{Ready, VolumeManager, clean_up, is_managed, source_entr
 pub(crate) use mounts::{mount_target, of_container as container_mounts};
 use payload::{Access, Payload};
 pub use plugins::detach_loop_devices;
+pub use plugins::local::inventory::LocalVolumes;
 pub(crate) use pod_view::EMPTY_DIRS;
 pub(crate) use usage::{Readings, VolumeUsage};
 

@@ -83,6 +83,18 @@ script -qec 'kontiki uninstall --purge' /dev/null <<<y
 test ! -e /var/lib/kontiki-keys -a ! -e /var/lib/kontiki
 "#;
 
+/// The worker has the only copy of the volume `bare`.
+const KEEPS_VOLUMES: &str = r#"
+refused 'default/bare (pvc-' script -qec 'kontiki uninstall --purge' /dev/null <<<n
+test -e /var/lib/kontiki/agent/node.json
+kontiki uninstall --purge | tee printed
+grep -F 'default/bare (pvc-' printed
+same "$(cd /var/lib/kontiki/agent && echo * state/*)" 'state state/local-volumes'
+ls -d /var/lib/kontiki/agent/state/local-volumes/pvc-*.dir
+kontiki uninstall --purge --delete-volumes
+test ! -e /var/lib/kontiki
+"#;
+
 #[test]
 fn a_rehearsal_restores_on_another_node_and_its_failure_is_loud() {
     close_network();
@@ -91,4 +103,5 @@ fn a_rehearsal_restores_on_another_node_and_its_failure_is_loud() {
     install(&[&m1, &w1], &format!("--backup-to {safe}"), &["busybox"]);
     steps(&m1, &format!("SAFE={safe}{SUCCEEDS}{FAILS}"));
     steps(&m1, &format!("SAFE={safe}{ROLLS_BACK}"));
+    steps(&w1, KEEPS_VOLUMES);
 }

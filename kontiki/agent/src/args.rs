@@ -96,7 +96,7 @@ impl AgentArgs {
     }
 
     /// For what outlives a reboot.
-    pub(crate) fn state_dir(&self) -> PathBuf {
+    pub fn state_dir(&self) -> PathBuf {
         self.dir.join("state")
     }
 

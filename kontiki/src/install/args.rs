@@ -53,13 +53,16 @@ pub(crate) struct RestoreArgs {
 /// Flags of `kontiki uninstall`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct UninstallArgs {
-    /// Also delete this machine's data, local volumes, keys and configuration; a master first leaves its cluster
+    /// Also delete this machine's data, keys and configuration; a master first leaves its cluster
     #[arg(long)]
     pub(crate) purge: bool,
     /// Delete the keys that open the cluster's backups without asking [default: ask; without a terminal, keep them in
     /// /var/lib/kontiki-keys unless other masters have them]
     #[arg(long, requires = "purge")]
     pub(crate) delete_keys: bool,
+    /// Delete this machine's local volumes without asking [default: ask; without a terminal, keep them]
+    #[arg(long, requires = "purge")]
+    pub(crate) delete_volumes: bool,
 }
 
 /// The flags of one subcommand, with their keys. A master has those of its node too.

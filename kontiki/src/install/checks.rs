@@ -173,7 +173,9 @@ async fn node(
     }
     let Some(node) = Node::load(&args.dir)? else {
         // The default directory may also hold the certificates of registries.
-        if args.dir != Path::new(DATA_DIR).join("agent") {
+        // A purge may have kept volumes in any directory.
+        let has_kept_volumes = super::uninstall::local_volumes(args)?.directory.is_dir();
+        if args.dir != Path::new(DATA_DIR).join("agent") && !has_kept_volumes {
             check_empty(&args.dir, OF_NEW_NODE, if master.is_some() { "--agent-dir" } else { "--dir" })?;
         }
         let joining = master.filter(|master| !master.dir.join("master.json").exists());

@@ -1,4 +1,6 @@
 //! `kontiki uninstall`: stops the services and removes pods, mounts, links and rules. Data and configuration stay unless purged.
+//!
+//! Local volumes and a cluster's last keys cannot be made again, so a purge deletes them only after a flag or a confirmation.
 
 use std::{
     ffi::OsString,
@@ -12,11 +14,12 @@ use kontiki_access::admin::MasterDir;
 use kontiki_admin::leave;
 use kontiki_agent::AgentArgs;
 use kontiki_config::{Config, Service};
-use kontiki_host::files;
+use kontiki_host::{files, text::printable};
 use kontiki_local_cluster::down;
 use kontiki_master::{ServerArgs, leaving};
 use kontiki_pki::{identity::Node, join::token};
 use kube::api::DeleteParams;
+use node_agent::LocalVolumes;
 use tokio::time::timeout;
 
 use super::{
@@ -43,7 +46,13 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
     let agent: AgentArgs = config.args_of(Service::Agent)?;
     let (is_master, node) = (server.dir.join("master.json").exists(), Node::load(&agent.dir)?);
     let has_keys = args.purge && server.dir.join(MASTER_KEY).try_exists()?;
-    let mut keeps_keys = has_keys && !args.delete_keys && !confirm(say)?;
+    let asks_for_keys = has_keys && !args.delete_keys;
+    let asks_for_volumes = args.purge && !args.delete_volumes;
+    let listed = if asks_for_volumes { local_volumes(&agent)?.contents } else { Vec::new() };
+    let is_confirmed = (asks_for_keys || !listed.is_empty()) && confirm(asks_for_keys, &listed, say)?;
+    let mut keeps_keys = asks_for_keys && !is_confirmed;
+    let may_delete_volumes = args.delete_volumes || (is_confirmed && !listed.is_empty());
+
     remove_node(&manager, &agent).await?;
     let mut has_left = false;
     if args.purge && is_master && !leaving::is_requested(&server.dir) {
@@ -72,10 +81,12 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
         ));
     }
     if args.purge {
-        for (dir, is_ours) in [(&agent.dir, node.is_some()), (&server.dir, is_master)] {
-            if is_ours || dir.parent() == Some(Path::new(DATA_DIR)) {
-                remove_data(dir, &[])?;
-            }
+        let is_default = |dir: &Path| dir.parent() == Some(Path::new(DATA_DIR));
+        if node.is_some() || is_default(&agent.dir) {
+            purge_node(&agent, may_delete_volumes, say)?;
+        }
+        if is_master || is_default(&server.dir) {
+            remove_data(&server.dir, &[])?;
         }
         remove_data(Path::new(LOG_DIR), &[])?;
         remove_data(&super::restore::files_dir(), &[])?;
@@ -83,38 +94,79 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
         files::remove_durably(Path::new(kontiki_config::PATH))?;
     }
     remove_empty_dirs();
-    let service = if is_master { Service::Server } else { Service::Agent };
-    say(&match (is_master || node.is_some(), args.purge) {
-        (false, _) => "This machine is neither a master nor a node: nothing is installed.".to_owned(),
-        (true, true) => "Kontiki is uninstalled, and its data, local volumes and configuration are deleted.".to_owned(),
-        (true, false) => format!(
-            "Kontiki is uninstalled. This machine keeps its data and its place in the cluster: `kontiki install {}` brings it \
-             back, and `kontiki uninstall --purge` deletes the data, local volumes included.",
-            service.name()
-        ),
-    });
+    say(&conclusion(is_master, node.is_some(), args.purge));
     if let Some(node) = node.filter(|_| args.purge && !has_left) {
         say(&format!("Remove its Node from the cluster with `kubectl delete node {}`.", node.name));
     }
     Ok(())
 }
 
-/// Asks whether the keys may go, and fails unless they may. False if there is no terminal to ask at.
-fn confirm(say: &mut dyn FnMut(&str)) -> Result<bool> {
+fn conclusion(is_master: bool, is_node: bool, is_purged: bool) -> String {
+    let service = if is_master { Service::Server } else { Service::Agent };
+    match (is_master || is_node, is_purged) {
+        (false, _) => "This machine is neither a master nor a node: nothing is installed.".to_owned(),
+        (true, true) => "Kontiki is uninstalled, and its data and configuration are deleted.".to_owned(),
+        (true, false) => format!(
+            "Kontiki is uninstalled. This machine keeps its data and its place in the cluster: `kontiki install {}` brings it \
+             back, and `kontiki uninstall --purge` deletes the data.",
+            service.name()
+        ),
+    }
+}
+
+/// Asks whether the keys and these volumes may go, and fails unless they may. False if there is no terminal to ask at.
+fn confirm(has_keys: bool, volumes: &[String], say: &mut dyn FnMut(&str)) -> Result<bool> {
     if !(io::stdin().is_terminal() && io::stdout().is_terminal()) {
         return Ok(false);
     }
-    say(
-        "This deletes this master's data, local volumes, local backups and keys. Once no master has the keys, only the recovery key \
-         opens the backups of the cluster and its volumes.\nGo on? [y/N]",
-    );
+
+    let mut fixes = String::new();
+    if !volumes.is_empty() {
+        say(&format!("This deletes the local volumes of this machine, retained ones too:{}", indented(volumes)));
+        fixes.push_str(". To keep a volume, run `kontiki volume move CLAIM`");
+    }
+    if has_keys {
+        say("This deletes this master's data, local backups and keys. Once no master has the keys, only the recovery key opens \
+             the backups of the cluster and its volumes.");
+        fixes.push_str(". To keep the recovery key, run `kontiki backup key > recovery.key`");
+    }
+    say("Go on? [y/N]");
+
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).context("cannot read the answer")?;
-    ensure!(
-        ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()),
-        "nothing was changed. To keep the recovery key, run `kontiki backup key > recovery.key`"
-    );
+    ensure!(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()), "nothing was changed{fixes}");
     Ok(true)
+}
+
+fn indented(lines: &[String]) -> String {
+    lines.iter().flat_map(|line| ["\n  ".to_owned(), printable(line)]).collect()
+}
+
+pub(super) fn local_volumes(agent: &AgentArgs) -> Result<LocalVolumes> {
+    LocalVolumes::of(&agent.state_dir()).context("cannot list this machine's local volumes")
+}
+
+/// Deletes the directory of a stopped agent. The volumes that are kept stay where a later agent looks for them.
+fn purge_node(agent: &AgentArgs, may_delete_volumes: bool, say: &mut dyn FnMut(&str)) -> Result<()> {
+    if may_delete_volumes {
+        return remove_data(&agent.dir, &[]);
+    }
+    let LocalVolumes { directory, contents } = local_volumes(agent)?;
+    if contents.is_empty() {
+        return remove_data(&agent.dir, &[]);
+    }
+
+    let state = agent.state_dir();
+    let name_of = |path: &Path| Vec::from_iter(path.file_name().map(OsString::from));
+    remove_data(&state, &name_of(&directory))?;
+    remove_data(&agent.dir, &name_of(&state))?;
+    say(&format!(
+        "These local volumes are kept in {}:{}\nA node that is installed here finds them again. Otherwise delete that directory; \
+         --delete-volumes keeps none.",
+        directory.display(),
+        indented(&contents)
+    ));
+    Ok(())
 }
 
 /// Copies what backups and snapshots need. The directory is named after the key, so it replaces no other cluster's.
@@ -194,7 +246,8 @@ pub(super) async fn leave(dir: &Path, agent: Option<&AgentArgs>) -> Result<bool>
 pub(super) fn remove_data(dir: &Path, kept: &[OsString]) -> Result<()> {
     let Ok(real) = fs::canonicalize(dir) else { return Ok(()) };
     let mounts = down::mounts_below(&real);
-    if let Some((mount, _)) = mounts.iter().find(|(mount, _)| *mount != real) {
+    let is_kept = |mount: &Path| kept.iter().any(|name| mount.starts_with(real.join(name)));
+    if let Some((mount, _)) = mounts.iter().find(|(mount, _)| *mount != real && !is_kept(mount)) {
         bail!("{} is a mount point, whose files may not be Kontiki's: unmount it, and repeat this", mount.display());
     }
     ensure!(real.parent().is_some(), "refusing to delete /");

@@ -5,6 +5,7 @@
 
 pub(in crate::volumes) mod ext4;
 pub(in crate::volumes) mod image;
+pub(in crate::volumes) mod inventory;
 pub(in crate::volumes) mod pool;
 mod tombstones;
 pub(in crate::volumes) mod wrapper;

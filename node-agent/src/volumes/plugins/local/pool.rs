@@ -74,6 +74,10 @@ impl Pool {
         Self { directory: state_dir.join("local-volumes"), wraps: true, credit: 0 }
     }
 
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
     pub(in crate::volumes) fn wrapping(self, wraps: bool) -> Self {
         Self { wraps, ..self }
     }
