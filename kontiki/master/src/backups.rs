@@ -270,8 +270,10 @@ impl Schedule {
     }
 
     async fn prune(&self, storage: &Storage, entries: Vec<Entry>) -> Result<()> {
-        for entry in self.local.args.retention().expired(entries, api::clock::now() + FOLLOWER_DELAY_MAX, u64::MAX) {
+        let retention = self.local.args.retention();
+        for entry in retention.expired(entries, api::clock::now() + FOLLOWER_DELAY_MAX, u64::MAX) {
             storage.delete(&entry.name).await?;
+            tracing::info!(file = %entry.name, ?retention, "deleted an expired backup at --backup-to");
         }
         Ok(())
     }

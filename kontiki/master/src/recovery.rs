@@ -26,6 +26,7 @@ pub fn finish(dir: &Path) -> Result<()> {
         }
         if data.exists() {
             if before.exists() {
+                tracing::warn!(dir = %before.display(), "deleting the data from before an earlier recovery");
                 fs::remove_dir_all(&before)?;
             }
             fs::rename(&data, &before)?;

@@ -376,6 +376,7 @@ fn set_data_aside(dir: &Path, former: u64) -> Result<()> {
     }
     let moved = || -> std::io::Result<()> {
         if aside.exists() {
+            tracing::warn!(dir = %aside.display(), "deleting the data that an earlier rejoin has set aside");
             fs::remove_dir_all(&aside)?;
         }
         fs::rename(&data, &aside)?;

@@ -18,7 +18,7 @@ use kontiki_backup::{
     retention::newest_first,
 };
 use kontiki_host::files;
-use kontiki_pki::{identity::Master, keys::Keys};
+use kontiki_pki::{identity::{Master, Settings}, keys::Keys};
 use store::Store;
 
 use super::BACKUPS_DIR;
@@ -85,7 +85,7 @@ impl Local {
         directory::remove_unfinished(&dir, Duration::ZERO);
         // The snapshot and its encrypted copy. Compression only makes them smaller.
         let needed = 2 * self.store.status().state_bytes + RESERVE_BYTES;
-        make_room(&dir, needed, space(&dir)?.0)?;
+        make_room(&dir, own_backups(&dir, &self.master.settings)?, needed, space(&dir)?.0)?;
         // The keys come first: those of a rotation in between are in the snapshot.
         let (head, staged) = (self.head()?, dir.join(STAGED[0]));
         let snapshot = self.store.save_snapshot(&staged).and_then(|_| File::open(&staged));
@@ -100,9 +100,11 @@ impl Local {
         let bytes =
             directory::write(&dir, &name.to_string(), |out| archive::write(&head, &snapshot, &recipients, out))?;
         let share = space(&dir)?.1 / DISK_SHARE;
-        for expired in self.args.retention().expired(directory::list(&dir)?, api::clock::now(), share) {
+        let retention = self.args.retention();
+        for expired in retention.expired(own_backups(&dir, &self.master.settings)?, api::clock::now(), share) {
             if expired.name != name {
                 directory::delete(&dir, &expired.name.to_string())?;
+                tracing::info!(file = %expired.name, ?retention, bytes_max = share, "deleted an expired backup");
             }
         }
         Ok(Entry { name, bytes })
@@ -138,6 +140,13 @@ impl Local {
     }
 }
 
+/// The backups of this cluster and its predecessors. Somebody has put any other there, such as for a restore.
+fn own_backups(dir: &Path, settings: &Settings) -> Result<Vec<Entry>> {
+    let mut entries = directory::list(dir)?;
+    entries.retain(|entry| entry.name.cluster_id == settings.cluster_id || settings.predecessors.contains(&entry.name.cluster_id));
+    Ok(entries)
+}
+
 /// The free and the total bytes of a file system.
 fn space(dir: &Path) -> Result<(u64, u64)> {
     let stat = rustix::fs::statvfs(dir).with_context(|| format!("cannot read the free space of {}", dir.display()))?;
@@ -146,8 +155,8 @@ fn space(dir: &Path) -> Result<(u64, u64)> {
 
 /// Deletes the oldest backups until `needed` bytes are free, if that is enough. The newest stays, and so does the newest of those in
 /// the future, because this clock may be behind.
-fn make_room(dir: &Path, needed: u64, mut free: u64) -> Result<()> {
-    let (mut entries, now) = (directory::list(dir)?, api::clock::now());
+fn make_room(dir: &Path, mut entries: Vec<Entry>, needed: u64, mut free: u64) -> Result<()> {
+    let now = api::clock::now();
     newest_first(&mut entries, now);
     let groups = entries.chunk_by(|one, next| (one.name.time > now) == (next.name.time > now));
     let mut entries: Vec<&Entry> = groups.rev().flat_map(|group| &group[1..]).collect();
@@ -176,12 +185,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_backup_of_another_cluster_neither_expires_nor_makes_room() {
+        let dir = tempfile::tempdir().unwrap();
+        for cluster in 1..=3 {
+            fs::write(dir.path().join(Name::new(Timestamp::UNIX_EPOCH, cluster, "m1").to_string()), "").unwrap();
+        }
+        let settings = Settings { cluster_id: 2, predecessors: vec![1], ..Master::sample().settings };
+        let own = own_backups(dir.path(), &settings).unwrap();
+        assert!(own.len() == 2 && own.iter().all(|entry| entry.name.cluster_id != 3));
+    }
+
+    #[test]
     fn old_backups_make_room_only_if_that_is_enough() {
         let dir = tempfile::tempdir().unwrap();
         for second in 1..=4 {
             let name = Name::new(Timestamp::from_second(second).unwrap(), 1, "m1");
             fs::write(dir.path().join(name.to_string()), [0; 10]).unwrap();
         }
+        let make_room = |dir: &Path, needed, free| make_room(dir, directory::list(dir).unwrap(), needed, free);
         let left = || directory::list(dir.path()).unwrap().iter().map(|it| it.name.time.as_second()).sum::<i64>();
         assert!(make_room(dir.path(), 36, 5).unwrap_err().to_string().contains("free space"));
         make_room(dir.path(), 5, 5).unwrap();
