@@ -58,7 +58,10 @@ fn a_restored_cluster_gets_no_empty_volume_and_an_orphan_no_second_writer() {
             --client-certificate client.crt --client-key client.key get node w1";
     let refused = w1.run(request);
     assert!(!refused.success && !refused.err.contains("Unauthorized"), "a copy serves the worker: {}", refused.all());
-    steps(&m2, "has cronjob/charge .spec.suspend true; kontiki backup take-over; has cronjob/charge .spec.suspend false");
+    steps(
+        &m2,
+        "has cronjob/charge .spec.suspend true; kontiki backup take-over; has cronjob/charge .spec.suspend false",
+    );
     w1.ok(request);
     steps(&m2, "after_the_cluster_restore; no_second_writer_beside_an_orphan");
 }

@@ -49,8 +49,9 @@ impl Site {
         let bucket =
             format!("'s3://backups/prod?endpoint={ENDPOINT}' --backup-credentials {}/s3", safe.path().display());
         let server = |line: &str| format!("unset KONTIKI_CGROUP_ROOT; {line} --disable-agent");
-        let printed =
-            masters[0].ok(&server(&format!("kontiki install server --init --export-key /root/key --backup-every off --backup-to {bucket}")));
+        let printed = masters[0].ok(&server(&format!(
+            "kontiki install server --init --export-key /root/key --backup-every off --backup-to {bucket}"
+        )));
         let join =
             |role: &str| printed.lines().find(|line| line.contains(&format!("install {role} --join"))).expect("a line");
         masters[1..].iter().for_each(|master| drop(master.ok(&server(join("server")))));

@@ -33,7 +33,10 @@ pub(crate) fn install(hosts: &[&Host], flags: &str, images: &[&str]) {
     hosts[1..].iter().for_each(|host| drop(host.ok(join)));
     steps(hosts[0], "eventually kubectl get serviceaccount/default storageclass/local");
     if has_location {
-        steps(hosts[0], "eventually kubectl annotate --overwrite storageclass local local-path backup.kontiki.io/every=off");
+        steps(
+            hosts[0],
+            "eventually kubectl annotate --overwrite storageclass local local-path backup.kontiki.io/every=off",
+        );
     }
 }
 

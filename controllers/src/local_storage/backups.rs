@@ -180,7 +180,12 @@ impl NodePlan<'_> {
         self.run_backup(volume, settings, Occasion { name, cause, verify: false, schedule })
     }
 
-    fn run_backup(&mut self, volume: &Value, settings: &BackupSettings, occasion: Occasion) -> Result<Progress, String> {
+    fn run_backup(
+        &mut self,
+        volume: &Value,
+        settings: &BackupSettings,
+        occasion: Occasion,
+    ) -> Result<Progress, String> {
         if let Some(loss) = self.loss_of(volume) {
             return Err(loss);
         }

@@ -177,7 +177,10 @@ mod tests {
         let failing = |name| master(name, 1, Some(place(Some(600), Some("it is gone; create it"))));
         let mut masters = [failing("m1"), failing("m2"), failing("m3")];
         masters[2].responds = false;
-        assert_eq!(judged(&masters, true), format!("10h old, in s3://b {OBJECTS_ONLY} | FAILING on m1, m2: it is gone"));
+        assert_eq!(
+            judged(&masters, true),
+            format!("10h old, in s3://b {OBJECTS_ONLY} | FAILING on m1, m2: it is gone")
+        );
     }
 
     #[test]

@@ -250,7 +250,8 @@ impl Saved {
         // Not on another thread: a caller that is interrupted removes the directory next.
         let made = tokio::task::block_in_place(|| {
             let row = Some((key.as_bytes(), &origin[..]));
-            let revise = |row: &KeyValue| volumes::without_attached(row).or_else(|| cron_jobs::revise(row, *takes_over));
+            let revise =
+                |row: &KeyValue| volumes::without_attached(row).or_else(|| cron_jobs::revise(row, *takes_over));
             let planted = restore::plant_with_row(&data, view, &heir, skip, &revise, row)?;
             kontiki_master::save(dir, &master, &keys.shared, &keys.master_key).map(|()| planted)
         });
@@ -395,7 +396,8 @@ impl Backup {
         let left_out = self.manifest.flags.iter().filter(|(key, _)| self.leaves_out(key));
         let flags = Vec::from_iter(left_out.map(|(key, values)| format!("--{key} {}", values.join(","))));
         let flags = printable(&flags.join(" "));
-        (!flags.is_empty()).then(|| format!("A copy takes no address of the original. If it takes over, give its masters {flags}"))
+        (!flags.is_empty())
+            .then(|| format!("A copy takes no address of the original. If it takes over, give its masters {flags}"))
     }
 
     /// The saved flags that are wanted. The files that they name are written to `dir`, unless they are still in their place.

@@ -17,7 +17,7 @@ use std::{convert::Infallible, net::IpAddr, path::Path, sync::Arc, time::Duratio
 
 use anyhow::{Context as _, Result, bail};
 use api::env::Surroundings;
-use apiserver::{revocation::Certificate, ApiServer, DirectDialer, NodeDialer};
+use apiserver::{ApiServer, DirectDialer, NodeDialer, revocation::Certificate};
 use futures_util::FutureExt as _;
 use kontiki_host::{clock_offset, files, machine, runtime::block_on, shutdown};
 use kontiki_pki::{

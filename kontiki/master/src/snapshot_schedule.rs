@@ -40,7 +40,12 @@ fn is_of(clusters: &[u64], file: &Path) -> bool {
 }
 
 /// Saves until told to end. The snapshots of the cluster's `predecessors` count as its own.
-pub(crate) async fn run(store: Store, schedule: Schedule, predecessors: Vec<u64>, stop: CancellationToken) -> Result<()> {
+pub(crate) async fn run(
+    store: Store,
+    schedule: Schedule,
+    predecessors: Vec<u64>,
+    stop: CancellationToken,
+) -> Result<()> {
     files::private_folder(&schedule.dir)?;
     let clusters = [vec![store.status().cluster_id], predecessors].concat();
     let wait = due_in(&schedule, api::clock::now(), &|file| is_of(&clusters, file));
@@ -80,7 +85,12 @@ fn save(store: &Store, schedule: &Schedule, clusters: &[u64]) -> Result<PathBuf>
 
 /// Writes the next backup, and removes those that are too many. Where the disk is full, one makes room: only one at a turn,
 /// because what fills the disk may be something else.
-fn rotate(schedule: &Schedule, now: Timestamp, is_own: IsOwn<'_>, mut write: impl FnMut(&Path) -> io::Result<()>) -> Result<PathBuf> {
+fn rotate(
+    schedule: &Schedule,
+    now: Timestamp,
+    is_own: IsOwn<'_>,
+    mut write: impl FnMut(&Path) -> io::Result<()>,
+) -> Result<PathBuf> {
     let Schedule { dir, keep, every } = schedule;
     if let Err(error) = remove_unfinished(dir) {
         tracing::warn!(error = format!("{error:#}"), "cannot remove an unfinished backup");
@@ -88,7 +98,8 @@ fn rotate(schedule: &Schedule, now: Timestamp, is_own: IsOwn<'_>, mut write: imp
     let file = dir.join(now.strftime(NAME).to_string());
     let mut written = write(&file);
     if written.as_ref().is_err_and(is_full)
-        && let Some(spare) = newest_first(dir, now, is_own)?.iter_mut().find_map(|group| take_least_needed(group, *every))
+        && let Some(spare) =
+            newest_first(dir, now, is_own)?.iter_mut().find_map(|group| take_least_needed(group, *every))
     {
         tracing::warn!(file = %spare.display(), "no disk space for a backup: removing an old one");
         remove(&spare)?;

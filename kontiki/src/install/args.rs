@@ -98,7 +98,8 @@ impl Args for InstallArgs {
     fn augment_args(command: Command) -> Command {
         let subcommand = |service: Service, about: &'static str| {
             let command = Command::new(service.name()).args(flags(service).into_iter().map(|(_, flag)| flag));
-            if service == Service::Server { RestoreArgs::augment_args(KeyArgs::augment_args(command)) } else { command }.about(about)
+            if service == Service::Server { RestoreArgs::augment_args(KeyArgs::augment_args(command)) } else { command }
+                .about(about)
         };
         command
             .subcommand_required(true)

@@ -17,7 +17,10 @@ pub(super) async fn check_key(plan: &Plan) -> Result<()> {
     let Some(server) = &plan.server else { return Ok(()) };
     let has_recipients = plan.config.get("backup-recipient").is_some();
     if let Some(file) = &plan.export_key {
-        ensure!(!has_recipients, "with --backup-recipient, its private key is the recovery key: leave --export-key out");
+        ensure!(
+            !has_recipients,
+            "with --backup-recipient, its private key is the recovery key: leave --export-key out"
+        );
         return check_key_file(file, &server.dir);
     }
     if has_recipients || server.backup.destination().is_none() || plan.backup.is_some() {
@@ -59,7 +62,8 @@ pub(super) async fn export_key(plan: &Plan) -> Result<()> {
     let Some((server, file)) = plan.server.as_ref().zip(plan.export_key.as_ref()) else { return Ok(()) };
     let text = format!("{}\n", RecoveryKey::read(&server.dir)?.text());
     let written = files::write_durably(&std::path::absolute(file)?, text.as_bytes(), 0o600);
-    written.context("the master runs, but its recovery key is not exported: run `kontiki backup key > recovery.key`")?;
+    written
+        .context("the master runs, but its recovery key is not exported: run `kontiki backup key > recovery.key`")?;
     note_key_exported(&server.dir).await;
     Ok(())
 }

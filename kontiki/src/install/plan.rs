@@ -163,7 +163,10 @@ mod tests {
 
     fn plan(service: Service, given: &[(&str, &str)], file: &[(&str, &str)]) -> Result<Plan> {
         let file = settings(file);
-        Plan::with(InstallArgs { service, given: settings(given), restore: None, key: Default::default() }, Some((file.to_text(""), file)))
+        Plan::with(
+            InstallArgs { service, given: settings(given), restore: None, key: Default::default() },
+            Some((file.to_text(""), file)),
+        )
     }
 
     #[test]

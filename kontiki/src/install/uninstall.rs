@@ -126,8 +126,10 @@ fn confirm(has_keys: bool, volumes: &[String], say: &mut dyn FnMut(&str)) -> Res
         fixes.push_str(". To keep a volume, run `kontiki volume move CLAIM`");
     }
     if has_keys {
-        say("This deletes this master's data, local backups and keys. Once no master has the keys, only the recovery key opens \
-             the backups of the cluster and its volumes.");
+        say(
+            "This deletes this master's data, local backups and keys. Once no master has the keys, only the recovery key opens \
+             the backups of the cluster and its volumes.",
+        );
         fixes.push_str(". To keep the recovery key, run `kontiki backup key > recovery.key`");
     }
     say("Go on? [y/N]");

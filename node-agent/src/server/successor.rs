@@ -5,7 +5,12 @@
 
 use std::net::SocketAddr;
 
-use axum::{Router, extract::{Path, RawQuery}, http::StatusCode, routing::put};
+use axum::{
+    Router,
+    extract::{Path, RawQuery},
+    http::StatusCode,
+    routing::put,
+};
 use client::{Masters, masters::Health};
 
 use super::Api;

@@ -14,7 +14,10 @@ use kontiki_api::condition;
 use kontiki_api::local_storage::{DRIVER, POOL, WRAP};
 use kontiki_api::node_storage::{NewVolume, Outcome, RestoreTask, Task};
 use kontiki_api::repository::{Repository, STATE, State};
-use kontiki_api::volume_backup::{VolumeBackup, VolumeBackupSpec, annotation::{READ_LIVE, RESTORED_FROM}};
+use kontiki_api::volume_backup::{
+    VolumeBackup, VolumeBackupSpec,
+    annotation::{READ_LIVE, RESTORED_FROM},
+};
 use kontiki_api::volume_restore::{RestoredVolume, Step};
 use serde::Deserialize as _;
 use serde_json::{Value, json};

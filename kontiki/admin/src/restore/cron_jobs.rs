@@ -58,7 +58,8 @@ pub(crate) async fn resume_all(cluster: &Cluster) -> Result<usize> {
     for plural in ["cronjobs", "jobs"] {
         let objects = cluster.list(&format!("{API}/{plural}")).await?;
         for object in objects.iter().filter(|object| !annotation(*object, RESTORED).is_empty()) {
-            let path = format!("{API}/namespaces/{}/{plural}/{}", metadata(object).namespace(), metadata(object).name());
+            let path =
+                format!("{API}/namespaces/{}/{plural}/{}", metadata(object).namespace(), metadata(object).name());
             cluster.patch(&path, &patch).await.with_context(|| format!("cannot resume {path}: repeat this command"))?;
             count += 1;
         }

@@ -9,7 +9,12 @@ use store::mvccpb::KeyValue;
 /// The new value of a row whose key has this prefix.
 ///
 /// `None` leaves the row as it is: if it has another prefix, if it cannot be read, or if `change` returns `None`.
-pub(super) fn edit(row: &KeyValue, prefix: &str, ty: Type, change: impl Fn(Place<'_>) -> Option<()>) -> Option<Vec<u8>> {
+pub(super) fn edit(
+    row: &KeyValue,
+    prefix: &str,
+    ty: Type,
+    change: impl Fn(Place<'_>) -> Option<()>,
+) -> Option<Vec<u8>> {
     let json = row.value.strip_prefix(&[FORMAT_JSON]).filter(|_| row.key.starts_with(prefix.as_bytes()))?;
     if let Ok(mut object) = to_exact_value(json, VALUE_DEPTH) {
         change((&mut object).into())?;

@@ -18,7 +18,10 @@ use kontiki_backup::{
     retention::newest_first,
 };
 use kontiki_host::files;
-use kontiki_pki::{identity::{Master, Settings}, keys::Keys};
+use kontiki_pki::{
+    identity::{Master, Settings},
+    keys::Keys,
+};
 use store::Store;
 
 use super::BACKUPS_DIR;
@@ -143,7 +146,9 @@ impl Local {
 /// The backups of this cluster and its predecessors. Somebody has put any other there, such as for a restore.
 fn own_backups(dir: &Path, settings: &Settings) -> Result<Vec<Entry>> {
     let mut entries = directory::list(dir)?;
-    entries.retain(|entry| entry.name.cluster_id == settings.cluster_id || settings.predecessors.contains(&entry.name.cluster_id));
+    entries.retain(|entry| {
+        entry.name.cluster_id == settings.cluster_id || settings.predecessors.contains(&entry.name.cluster_id)
+    });
     Ok(entries)
 }
 

@@ -111,7 +111,9 @@ impl Origin {
         if is_copy {
             let changes = vec![records::put(ROW, Self::default().encode()?)];
             store.txn(records::txn(Vec::new(), changes), Proposal::default()).await?;
-            tracing::info!("this cluster has taken over the backups and the nodes of the one that it was restored from");
+            tracing::info!(
+                "this cluster has taken over the backups and the nodes of the one that it was restored from"
+            );
         }
         Ok(is_copy)
     }

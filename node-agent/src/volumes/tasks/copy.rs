@@ -168,8 +168,7 @@ impl<'a> Source<'a> {
     pub(super) fn copy_image(&self, copy: &Path) -> Result<bool, VolumeError> {
         let bytes = self.trimmed_bytes()?;
         if !copy.exists() {
-            require_room(self.work, bytes)
-                .map_err(|error| unmet(format!("{error}, or {}", advice(self.volume))))?;
+            require_room(self.work, bytes).map_err(|error| unmet(format!("{error}, or {}", advice(self.volume))))?;
         }
         let image = self.volume.image()?;
         self.paused(|check| copy_file(&image.path, copy, check))
