@@ -10,6 +10,12 @@ use crate::{
 
 const HOSTS: [&str; 2] = ["m1", "w1"];
 const CONTAINER: &str = "get pod web -o jsonpath={..containerID}/{..restartCount}";
+/// As 0.4.0 accepted it.
+const INVALID_WORKLOAD: &str = concat!(
+    r#"{"kind":"DaemonSet","apiVersion":"apps/v1","metadata":{"name":"old","namespace":"default","uid":"1"},"#,
+    r#""spec":{"selector":{"matchLabels":{"a":"b"}},"template":{"metadata":{"labels":{"a":"b"}},"#,
+    r#""spec":{"containers":[{"name":"c","image":"c"}],"runtimeClassName":""}}}}"#
+);
 
 #[test]
 fn an_upgrade_and_its_rollback_keep_pods_and_writes() {
@@ -26,7 +32,15 @@ fn an_upgrade_and_its_rollback_keep_pods_and_writes() {
         assert_eq!(kubectl.ok(CONTAINER), container);
     };
 
-    let said = packages.upgrade(&cluster, &packages.newer(), &[]);
+    let newer = packages.newer();
+    cluster.etcdctl(&["put", "/registry/apps/daemonsets/default/old", &format!("J{INVALID_WORKLOAD}")]);
+    let said = packages.upgrade(&cluster, &newer, &[]);
+    let names_it = said.all().contains("DaemonSet default/old (spec.template.spec.runtimeClassName)");
+    assert!(!said.success && names_it, "{}", said.all());
+    serves_with(VERSION);
+    kubectl.ok("delete daemonset old");
+
+    let said = packages.upgrade(&cluster, &newer, &[]);
     assert!(said.success && said.out.contains("the trial ends at"), "{}", said.all());
     assert_eq!(restarts(&said.out), HOSTS);
     serves_with(&newer_version());

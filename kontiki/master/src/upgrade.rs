@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::rejoin::Peers;
 
 pub(crate) mod routes;
+mod templates;
 
 pub(crate) const PLAN: &str = "/kontiki/upgrade/plan";
 /// The last report of each service in the latest upgrade.
@@ -236,5 +237,9 @@ impl Link for Upgrades {
 
     fn is_ready(&self) -> bool {
         self.service.api.is_ready()
+    }
+
+    fn check_stored_data(&self) -> Result<()> {
+        templates::check(&self.store().view())
     }
 }

@@ -43,6 +43,11 @@ pub trait Link: Sync {
 
     /// Whether the service does its work.
     fn is_ready(&self) -> bool;
+
+    /// Fails if the service would be worse off with this binary, which then does not pass its test run.
+    fn check_stored_data(&self) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// Follows orders until one of them restarts the service. With `refuses`, it neither downloads nor runs another binary.
@@ -50,8 +55,15 @@ pub async fn follow(link: &impl Link, restart: Restart, refuses: bool) -> Infall
     let programs = restart.programs.clone();
     if is_test_run() {
         prove_ready(link).await;
-        if let Err(error) = State::update(&programs.dir, State::accept) {
-            tracing::error!(error = format!("{error:#}"), "cannot select this binary");
+        let recorded = match link.check_stored_data() {
+            Ok(()) => {
+                tracing::info!("this binary has passed its test run, and restarts in place of the former");
+                State::update(&programs.dir, State::accept)
+            }
+            Err(error) => State::update(&programs.dir, |state| state.reject(failure_text(&error))),
+        };
+        if let Err(error) = recorded {
+            tracing::error!(error = format!("{error:#}"), "cannot record the result of this test run");
         }
     } else {
         Follower { link, programs, refuses, own: None, fetched: None, failure: None, cleaned: None }.run().await;
@@ -67,11 +79,15 @@ async fn prove_ready(link: &impl Link) {
         let works = matches!(timeout(EXCHANGE_TIMEOUT, link.exchange(None)).await, Ok(Ok(Some(_)))) && link.is_ready();
         since = works.then(|| since.unwrap_or_else(Instant::now));
         if since.is_some_and(|since| since.elapsed() >= READY_FOR) {
-            tracing::info!("this binary has passed its test run, and restarts in place of the former");
             return;
         }
         sleep(PAUSE).await;
     }
+}
+
+/// An error as a report carries it.
+fn failure_text(error: &anyhow::Error) -> String {
+    format!("{error:#}").chars().take(FAILURE_CHARS_MAX).collect()
 }
 
 struct Follower<'a, L> {
@@ -117,7 +133,7 @@ impl<L: Link> Follower<'_, L> {
     }
 
     fn fail(&mut self, order: &Order, error: &anyhow::Error) {
-        let failure: String = format!("{error:#}").chars().take(FAILURE_CHARS_MAX).collect();
+        let failure = failure_text(error);
         if self.failure.replace((order.attempt, failure.clone())).is_none_or(|(_, last)| last != failure) {
             tracing::error!(error = failure, "cannot take part in the upgrade");
         }

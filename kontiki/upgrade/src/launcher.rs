@@ -116,15 +116,8 @@ async fn test_run(programs: &Programs, candidate: &Digest, timeout_seconds: u32)
             }
         },
     };
-    State::update(&programs.dir, |state| {
-        if state.candidate.take().is_some() {
-            let failure =
-                format!("the new binary {outcome}, and the former runs again; the service's log has the details");
-            tracing::error!("{failure}");
-            state.failure = Some(failure);
-            state.disregard_installed();
-        }
-    })?;
+    let failure = format!("the new binary {outcome}, and the former runs again; the service's log has the details");
+    State::update(&programs.dir, |state| state.reject(failure))?;
     Ok(!signal.is_cancelled())
 }
 

@@ -160,6 +160,15 @@ impl State {
         }
     }
 
+    /// The candidate has failed its test run, unless it has already recorded another result.
+    pub(crate) fn reject(&mut self, failure: String) {
+        if self.candidate.take().is_some() {
+            tracing::error!("{failure}");
+            self.failure = Some(failure);
+            self.disregard_installed();
+        }
+    }
+
     pub(crate) fn go_back(&mut self) {
         self.selected = self.former.take().or(self.selected.take());
         self.starts = 0;
