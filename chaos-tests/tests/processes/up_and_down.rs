@@ -30,6 +30,8 @@ fn a_control_plane_alone_serves_kubectl_and_etcdctl_on_every_master_and_leaves_n
         assert_eq!(said, "/mine/key\nvalue\n", "through {address}");
     }
 
+    master_tokens_do_not_lie_around(&cluster);
+
     let again = cluster.kontiki("up", &["--workers", "0"]);
     assert!(again.contains("running already"), "{again}");
     let status = cluster.kontiki("status", &[]);
@@ -40,6 +42,17 @@ fn a_control_plane_alone_serves_kubectl_and_etcdctl_on_every_master_and_leaves_n
     assert_eq!(traces(&tag, &dir), Vec::<String>::new());
     let said = cluster.kontiki("down", &[]);
     assert!(said.contains("no cluster"), "{said}");
+}
+
+/// For a cluster of three masters.
+fn master_tokens_do_not_lie_around(cluster: &Cluster) {
+    let tokens = cluster.kontiki("token", &["list"]);
+    let first = tokens.lines().find(|line| line.contains(" master ")).expect("the first token for masters");
+    assert!(first.contains("used up"), "{tokens}");
+
+    let script = r#"umask 022; "$0" token create --role master --dir . >saved.token; stat -c %a saved.token"#;
+    let mode = succeed(Command::new("sh").args(["-ec", script]).arg(program()).current_dir(cluster.dir()));
+    assert_eq!(mode.trim(), "600");
 }
 
 #[test]

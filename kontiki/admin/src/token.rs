@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::{
     master_dir::AdminArgs,
-    output::{List, OutputArgs, cell},
+    output::{List, OutputArgs, cell, keep_private},
 };
 
 /// Flags of `kontiki token`.
@@ -54,7 +54,10 @@ pub(crate) enum TokenCommand {
 pub async fn run(args: TokenArgs) -> Result<String> {
     let admin = args.target.connect().await?;
     match args.command {
-        TokenCommand::Create { role, hours, uses } => Ok(admin.create_token(role, hours, uses).await?.to_string()),
+        TokenCommand::Create { role, hours, uses } => {
+            keep_private();
+            Ok(admin.create_token(role, hours, uses).await?.to_string())
+        }
         TokenCommand::List(output) => output.render(&list(&admin).await?, table),
         TokenCommand::Delete { token } => delete(&admin, &token).await,
     }

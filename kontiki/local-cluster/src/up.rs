@@ -393,6 +393,7 @@ impl Up {
         if fresh {
             readiness::first_master(self).await?;
             local_credentials::refresh(&self.cluster)?;
+            start::admit_all_masters(&self.cluster).await?;
             say(&format!("first master serves ({})", self.elapsed()));
         }
         self.start_missing()?;

@@ -7,12 +7,12 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use kontiki_access::cluster::{Cluster, Host, PODS_V6, SERVICES_V6};
+use kontiki_access::{admin::Admin, cluster::{Cluster, Host, PODS_V6, SERVICES_V6}};
 use kontiki_host::{
     clock_offset, files, flags, networks,
     process::{self, Process},
 };
-use kontiki_pki::overlaps::free_range;
+use kontiki_pki::{join::token::Role, overlaps::free_range};
 
 use super::{rejoin, settings::Settings};
 use crate::memory;
@@ -166,6 +166,20 @@ fn agent_arguments(cluster: &Cluster, host: &Host, dir: &Path, as_installed: boo
 /// The first master's address and the token for a role, as someone would carry them to another machine.
 fn join_arguments(cluster: &Cluster, role: &str) -> [String; 2] {
     let first = &cluster.hosts[0];
-    let token = cluster.host_dir(&first.name).join("server/tokens").join(role);
-    [format!("--join=https://{}:6443", first.address), format!("--token=@{}", token.display())]
+    [format!("--join=https://{}:6443", first.address), format!("--token=@{}", token_file(cluster, role).display())]
+}
+
+fn token_file(cluster: &Cluster, role: &str) -> PathBuf {
+    cluster.host_dir(&cluster.hosts[0].name).join("server/tokens").join(role)
+}
+
+/// Replaces the first master's token for masters, if it admits too few for this cluster.
+pub(super) async fn admit_all_masters(cluster: &Cluster) -> Result<()> {
+    let joining = u32::try_from(cluster.masters().skip(1).count())?;
+    if joining <= kontiki_master::FIRST_MASTER_TOKEN_USES {
+        return Ok(());
+    }
+
+    let token = Admin::of_cluster(cluster).await?.create_token(Role::Master, 1, joining).await?;
+    files::write_durably(&token_file(cluster, "master"), token.to_string().as_bytes(), 0o600)
 }

@@ -200,7 +200,11 @@ impl JoinService {
     async fn admit_master(&self, body: &[u8], follows_rotations: bool) -> Result<MasterResponse> {
         let request: MasterRequest = decode(body)?;
         machine::check_name(&request.name)?;
-        self.use_token(&request.token, Role::Master).await?;
+        // The use is taken last, because a join that the store defers is repeated.
+        let token: Token = request.token.parse()?;
+        self.store.read_index().await?;
+        token.spend(&self.store.view(), Role::Master, 1)?;
+
         if follows_rotations {
             // Before it is a member: one without this row is taken for a master of release ed5e685.
             let key = MasterStatus::row(request.member_id);
@@ -223,6 +227,7 @@ impl JoinService {
         (options.replaces, options.feature_level) = (replaces, request.feature_level);
         let added = self.store.member_join_with(member, options).await;
         added.context("the store did not accept the new member")?;
+        self.use_master_token(&token).await?;
         tracing::info!(name = request.name, member = format!("{:016x}", request.member_id), "master admitted");
         let Keys { rotation, authorities, service_account_key } = Keys::clone(&self.keys());
         Ok(MasterResponse {
@@ -263,11 +268,10 @@ impl JoinService {
     }
 
     /// Takes one use from a token: compare-and-swap, so that two machines never share one.
-    async fn use_token(&self, text: &str, role: Role) -> Result<()> {
-        let token: Token = text.parse()?;
+    async fn use_master_token(&self, token: &Token) -> Result<()> {
         for _ in 0..RACES_MAX {
             self.store.read_index().await?;
-            let txn = token.spend(&self.store.view(), role, 1)?;
+            let txn = token.spend(&self.store.view(), Role::Master, 1)?;
             if self.store.txn(txn, Proposal::default()).await?.succeeded {
                 return Ok(());
             }
