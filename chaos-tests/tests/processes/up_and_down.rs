@@ -31,6 +31,11 @@ fn a_control_plane_alone_serves_kubectl_and_etcdctl_on_every_master_and_leaves_n
     }
 
     master_tokens_do_not_lie_around(&cluster);
+    let repository = tempfile::tempdir().expect("a directory");
+    let mut git = Command::new("sh");
+    git.args(["-ec", "git init -q; git status --porcelain"]).current_dir(&dir);
+    git.env("GIT_DIR", repository.path()).env("GIT_WORK_TREE", &dir);
+    assert_eq!(succeed(&mut git), "", "`git add .` would stage these");
 
     let again = cluster.kontiki("up", &["--workers", "0"]);
     assert!(again.contains("running already"), "{again}");

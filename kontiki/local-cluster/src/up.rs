@@ -92,6 +92,12 @@ fn list(cluster: &Cluster, say: &mut dyn FnMut(&str)) {
     }
 }
 
+/// The directory holds the administrator's keys, and usually lies in a project's work tree.
+fn hide_from_git(cluster: &Cluster) -> Result<()> {
+    let file = cluster.dir.join(".gitignore");
+    if file.exists() { Ok(()) } else { files::write_durably(&file, b"*\n", 0o644) }
+}
+
 async fn start_cluster(args: &UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> Result<()> {
     let start = Instant::now();
     apiserver::RuntimeConfig::parse(&args.runtime_config).context("--runtime-config")?;
@@ -116,6 +122,7 @@ async fn start_cluster(args: &UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> 
         check_hosts(args, cluster, &former, say)?;
         undo_interruptions(cluster, heal, say)?;
         list(cluster, say);
+        hide_from_git(cluster)?;
         local_credentials::refresh(cluster)?;
         rejoin::forget(cluster)?;
         if settings.memory != former.memory {
@@ -373,6 +380,7 @@ impl Up {
         let first = &self.cluster.hosts.first().context("a cluster has at least one master")?.clone();
         files::private_folder(&self.cluster.dir.join("images"))?;
         list(&self.cluster, say);
+        hide_from_git(&self.cluster)?;
         gateway::open(&self.cluster, &self.settings.gateway(), say)?;
         if let Some((file, keys_from)) = args.restore.clone().zip(args.keys_from.clone())
             && MasterDir::all_of(&self.cluster).is_empty()
