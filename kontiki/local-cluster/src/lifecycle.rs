@@ -25,6 +25,7 @@ pub enum Command {
     Stop(FolderArgs),
     /// Delete the local cluster, with its volumes and everything else that it created
     Down {
+        /// The cluster directory
         #[command(flatten)]
         folder: FolderArgs,
         /// On a terminal: do not ask before deleting volumes

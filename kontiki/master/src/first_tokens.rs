@@ -23,7 +23,9 @@ pub const FIRST_MASTER_TOKEN_USES: u32 = 2;
 pub(crate) async fn first_tokens(dir: &Path, service: &JoinService) -> Result<()> {
     let folder = dir.join("tokens");
     files::private_folder(&folder)?;
-    for (role, name, uses) in [(Role::Master, "master", FIRST_MASTER_TOKEN_USES), (Role::Node, "node", FIRST_NODE_TOKEN_USES)] {
+    for (role, name, uses) in
+        [(Role::Master, "master", FIRST_MASTER_TOKEN_USES), (Role::Node, "node", FIRST_NODE_TOKEN_USES)]
+    {
         let (token, put) = Token::create(&service.keys(), role, FIRST_TOKENS_HOURS, uses)?;
         let stored = service.store.txn(records::txn(Vec::new(), vec![put]), Proposal::default()).await;
         stored.context("the token could not be stored")?;

@@ -65,7 +65,6 @@ impl Work {
             Task::Rehearse(task) => restore::run(self, task, true),
             Task::Provide(task) => shared::provide(self, &task.directory, task.bytes, task.creates),
             Task::Remove(directory) => shared::remove(self, directory),
-            _ => Err(unmet("this agent does not know the task: upgrade it")),
         }
     }
 

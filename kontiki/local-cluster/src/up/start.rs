@@ -7,7 +7,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use kontiki_access::{admin::Admin, cluster::{Cluster, Host, PODS_V6, SERVICES_V6}};
+use kontiki_access::{
+    admin::Admin,
+    cluster::{Cluster, Host, PODS_V6, SERVICES_V6},
+};
 use kontiki_host::{
     clock_offset, files, flags, networks,
     process::{self, Process},
