@@ -16,8 +16,9 @@ use apimachinery::collect::CollectMap as _;
 use client::EventRecorder;
 use client::changes::Change;
 use client::event_recorder::{Note, Severity, node_reference};
-use client::manifests::{Directory, Problem, SCAN_INTERVAL, Warnings};
+use client::manifests::{Directory, File, Problem, SCAN_INTERVAL, Warnings};
 use k8s_openapi::api::core::v1::Pod;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::base::checkpoint::Checkpoint;
@@ -61,6 +62,8 @@ impl Inputs {
 pub(crate) struct StaticPods {
     /// `None` until the directory has been read.
     wanted: watch::Sender<Option<Pods>>,
+    /// The files whose pods are unknown, because they are invalid or cannot be read.
+    broken: Mutex<Vec<Arc<File>>>,
     mirrors: Mirrors,
 }
 
@@ -83,6 +86,11 @@ impl StaticPods {
     /// The pods that are to run.
     pub(crate) fn wanted(&self) -> Pods {
         self.wanted.borrow().clone().unwrap_or_default()
+    }
+
+    /// Whether a broken file may be that of a pod with this name, without the node's suffix.
+    pub(crate) fn may_be_in_broken_file(&self, name: &str) -> bool {
+        self.broken.lock().iter().any(|file| file.may_have(name))
     }
 
     /// Waits until the directory has been read.
@@ -119,6 +127,9 @@ impl StaticPods {
                 reader.read(&directory, &earlier.map(|pod| (uid(&pod).to_owned(), Arc::new(pod))).collect_map());
         }
         loop {
+            let has_problem = |name: &str| problems.iter().any(|problem| problem.file == name);
+            let broken = directory.files().iter().filter(|(name, _)| has_problem(name));
+            *self.broken.lock() = broken.map(|(_, file)| file.clone()).collect();
             self.wanted.send_replace(Some(pods.clone()));
             self.mirrors.wake();
             loop {

@@ -107,6 +107,31 @@ fn a_deleted_node_stops_its_pods_also_if_its_agent_starts_later() {
 }
 
 #[test]
+fn a_static_pod_outlasts_a_broken_file_and_a_lost_checkpoint() {
+    on_a_host(|| async {
+        let mut host = Host::new();
+        let spec = json!({ "terminationGracePeriodSeconds": 1, "containers": [demo(&["serve"])] });
+        let metadata = json!({ "name": "web", "namespace": "shop" });
+        let manifest = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec }).to_string();
+        let file = host.dir.path().join("pod-manifests/web.json");
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(&file, &manifest).unwrap();
+        let container = |pod: Value| pod["status"]["containerStatuses"][0]["containerID"].clone();
+        let before = container(host.until("web-n1", "ready", is_ready).await);
+
+        host.stop().await;
+        std::fs::remove_dir_all(host.dir.path().join("state/checkpoint")).unwrap();
+        std::fs::write(&file, &manifest[..manifest.len() - 1]).unwrap();
+        host.start();
+        host.until("web-n1", "without a mirror", Value::is_null).await;
+
+        std::fs::write(&file, &manifest).unwrap();
+        assert_eq!(container(host.until("web-n1", "ready", is_ready).await), before);
+        host.end().await;
+    });
+}
+
+#[test]
 fn an_outdated_checkpoint_neither_revives_nor_replaces_a_container() {
     on_a_host(|| async {
         let mut host = Host::new();

@@ -8,7 +8,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{Error, Images, Inner, blocking, demo, index::Entry, unfinished};
+use super::{Error, Images, Inner, blocking, demo, index::Entry, is_built_in, unfinished};
 
 /// An image that was asked for so recently is not collected, as its container may not be there yet.
 const ASKED_RECENTLY: Duration = Duration::from_secs(120);
@@ -33,14 +33,14 @@ impl Images {
     /// Removes images that are not in use, by id or by `repository@digest`, and what only they needed. Returns the
     /// bytes freed.
     pub async fn collect(&self, in_use: &HashSet<String>) -> Result<u64, Error> {
-        self.collect_except(in_use, demo::is_demo).await
+        self.collect_except(in_use, demo::is_demo, "all unused images are to go").await
     }
 
     /// As [`Images::collect`], but only images whose reference went to another image. Archives that found no room are
     /// tried again afterwards.
     pub async fn collect_replaced(&self, in_use: &HashSet<String>) -> Result<u64, Error> {
         self.inner.importer.retry();
-        self.collect_except(in_use, |_| true).await
+        self.collect_except(in_use, |_| true, "its name stands for another image").await
     }
 
     /// Gives up the images whose last attempt has ended at least `idle` ago; otherwise they stay for a day. Returns the
@@ -51,7 +51,7 @@ impl Images {
     }
 
     /// Removes unused images one by one, the longest unused first, until `is_enough`. An image that came to this node less than
-    /// `min_age` ago stays. Returns the bytes freed.
+    /// `min_age` ago stays, and so does an import whose archive is gone, since nothing could bring it back. Returns the bytes freed.
     pub async fn collect_oldest(
         &self,
         in_use: &HashSet<String>,
@@ -69,20 +69,20 @@ impl Images {
                 let stays = |reference: Option<&str>, entry: &Entry| {
                     reference.is_some_and(demo::is_demo) || entry.id.to_string() != id
                 };
-                freed += inner.collect(&in_use, stays)?;
+                freed += inner.collect(&in_use, stays, "the disk is nearly full")?;
             }
             Ok(freed)
         })
         .await
     }
 
-    async fn collect_except(&self, in_use: &HashSet<String>, stays: fn(&str) -> bool) -> Result<u64, Error> {
+    async fn collect_except(&self, in_use: &HashSet<String>, stays: fn(&str) -> bool, why: &'static str) -> Result<u64, Error> {
         let inner = Arc::clone(&self.inner);
         let in_use = in_use.clone();
         blocking(move || {
             inner.note_uses(&in_use);
             let discarded = inner.store.discard_unfinished(unfinished::KEPT)?;
-            Ok(discarded + inner.collect(&in_use, |reference, _| reference.is_some_and(stays))?)
+            Ok(discarded + inner.collect(&in_use, |reference, _| reference.is_some_and(stays), why)?)
         })
         .await
     }
@@ -101,11 +101,15 @@ impl Inner {
         uses.needed.extend(used.map(|entry| (entry.id.to_string(), Instant::now())));
     }
 
-    /// The ids of the images that are at least `min_age` old, by their last use. Those without one come first, by their age.
+    /// The ids of the replaceable images that are at least `min_age` old, by their last use. Those without one come first, by their age.
     fn oldest_first(&self, min_age: Duration) -> Vec<String> {
         let needed = self.uses.lock().needed.clone();
+        let index = self.store.index();
+        let only_copies = index.images.iter().filter(|(name, _)| !is_built_in(name) && index.answer(name).is_withdrawn);
+        let irreplaceable = BTreeSet::from_iter(only_copies.map(|(_, entry)| &entry.id));
+
         let mut order = BTreeSet::new();
-        for entry in self.store.index().entries() {
+        for entry in index.entries().filter(|entry| !irreplaceable.contains(&entry.id)) {
             let configuration = self.store.open_blob(&entry.id);
             let arrival = configuration.and_then(|file| file.metadata()?.modified()).unwrap_or(SystemTime::UNIX_EPOCH);
             // An arrival in the future means that the clock was set back.
@@ -118,10 +122,16 @@ impl Inner {
     }
 
     /// Removes the images that are neither in use, nor were just asked for, nor are kept by `stays`.
-    fn collect(&self, in_use: &HashSet<String>, stays: impl Fn(Option<&str>, &Entry) -> bool) -> Result<u64, Error> {
+    fn collect(&self, in_use: &HashSet<String>, stays: impl Fn(Option<&str>, &Entry) -> bool, why: &str) -> Result<u64, Error> {
         let is_asked_for =
             |name: &str| self.uses.lock().asked.get(name).is_some_and(|at| at.elapsed() < ASKED_RECENTLY);
         let is_used = |name: &str| in_use.contains(name) || is_asked_for(name);
-        self.store.collect(|reference, entry| stays(reference, entry) || entry.is_known_as(is_used))
+        self.store.collect(|reference, entry| {
+            let is_kept = stays(reference, entry) || entry.is_known_as(is_used);
+            if !is_kept {
+                tracing::info!(image = reference, id = %entry.id, why, "removing an unused image");
+            }
+            is_kept
+        })
     }
 }

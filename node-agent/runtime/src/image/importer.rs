@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
+    fs, io,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -85,8 +85,8 @@ impl Importer {
         let Some(directory) = &self.directory else { return Vec::new() };
         let (present, index, mut failed) = (archives(directory), store.index(), self.failed.lock());
         failed.retain(|path, (stamp, _)| present.iter().any(|(other, at)| at == path && other == stamp));
-        let is_gone = |path: &&PathBuf| present.iter().all(|(_, other)| other != *path);
-        let mut steps: Vec<_> = index.archives.keys().filter(is_gone).cloned().map(Step::Forget).collect();
+        let unlisted = index.archives.keys().filter(|path| present.iter().all(|(_, other)| other != *path));
+        let mut steps: Vec<_> = unlisted.filter(|path| is_gone(directory, path)).cloned().map(Step::Forget).collect();
         let missing = wanted.filter(|wanted| index.find(wanted).is_none());
         let mut restore = None;
         for (stamp, path) in &present {
@@ -111,6 +111,15 @@ impl Importer {
     pub(super) fn failure(&self) -> Option<Error> {
         self.failed.lock().values().max_by_key(|(stamp, _)| *stamp).map(|(_, error)| error.clone())
     }
+}
+
+/// Whether an archive has certainly left the directory. One that cannot be looked at may still be there.
+fn is_gone(directory: &Path, archive: &Path) -> bool {
+    let is_missing = match fs::metadata(archive) {
+        Ok(found) => !found.is_file(),
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    };
+    is_missing || archive.parent() != Some(directory)
 }
 
 /// The archives in a directory, oldest first.

@@ -116,11 +116,11 @@ impl Store {
         };
         let mut index = Index::read(dir)?;
         index.retain(|reference, entry| {
-            let whole = store.is_whole(entry);
-            if !whole {
+            let is_damaged = store.files_of(entry).iter().any(|file| matches!(file.try_exists(), Ok(false)));
+            if is_damaged {
                 tracing::warn!(image = reference, "parts of the image are missing: removed from the index");
             }
-            whole
+            !is_damaged
         });
         *store.index.lock() = Arc::new(index);
         store.sweep()?;
@@ -133,7 +133,13 @@ impl Store {
     }
 
     fn is_whole(&self, entry: &Entry) -> bool {
-        self.blob(&entry.id).is_file() && chains(&entry.layers).iter().all(|chain| self.has(chain))
+        self.files_of(entry).iter().all(|file| file.is_file())
+    }
+
+    /// One file for each part of an image. If one cannot be looked at, the image is neither whole nor known to be damaged.
+    fn files_of(&self, entry: &Entry) -> Vec<PathBuf> {
+        let layers = chains(&entry.layers).into_iter().map(|chain| self.snapshot(&chain).join(SIZE_FILE));
+        layers.chain([self.blob(&entry.id)]).collect()
     }
 
     fn blob(&self, digest: &Digest) -> PathBuf {
@@ -459,6 +465,23 @@ mod tests {
         store.collect(|_, _| false).unwrap();
         assert!(store.get("a:1").unwrap().is_none() && !store.has(diff));
         assert_eq!(fs::read_dir(dir.path().join("blobs/sha256")).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn an_image_is_dropped_for_a_missing_part_and_not_for_an_unreadable_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let (configuration, layer) = image(0);
+        let store = Store::open(dir.path()).unwrap();
+        store.unpack(layer.as_slice(), &configuration.layers).unwrap();
+        store.commit("a:1", &configuration, None).unwrap();
+        let has_layer = || Store::open(dir.path()).unwrap().has(&configuration.layers[0]);
+
+        let blob = store.blob(&configuration.id);
+        fs::remove_file(&blob).unwrap();
+        std::os::unix::fs::symlink(&blob, &blob).unwrap();
+        assert!(has_layer());
+        fs::remove_file(&blob).unwrap();
+        assert!(!has_layer());
     }
 
     #[test]

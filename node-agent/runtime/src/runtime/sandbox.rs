@@ -172,6 +172,7 @@ impl Runtime {
     pub(super) async fn recover(&self) -> Result<(), Error> {
         let pods_dir = self.inner.config.run_dir.join("pods");
         let mut pods = Vec::new();
+        let mut knows_all_pods = true;
         for dir in folders(&pods_dir)? {
             let uid = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
             match SandboxRecord::read(&dir) {
@@ -180,8 +181,12 @@ impl Runtime {
                 Ok(None) => self.discard(&uid, &dir).await?,
                 Ok(Some(_)) => {
                     tracing::warn!(dir = %dir.display(), "the record of another pod: left alone");
+                    knows_all_pods = false;
                 }
-                Err(error) => tracing::warn!(dir = %dir.display(), %error, "unreadable pod record: left alone"),
+                Err(error) => {
+                    tracing::warn!(dir = %dir.display(), %error, "unreadable pod record: left alone");
+                    knows_all_pods = false;
+                }
             }
         }
         // All at once: a shim that waits for a hook or an OCI runtime takes a moment to give that up.
@@ -193,9 +198,15 @@ impl Runtime {
             known.extend(pod.ids());
             self.inner.pods.write().insert(pod.uid().to_owned(), pod);
         }
+
+        // Any writable layer may be that of a running container whose pod was left alone.
+        if !knows_all_pods {
+            return Ok(());
+        }
         for layer in folders(&self.inner.config.state_dir.join("containers"))? {
             let id = layer.file_name().unwrap_or_default().to_string_lossy().into_owned();
             if !known.contains(&id) {
+                tracing::debug!(container = id, "removing the writable layer of a container that no pod has");
                 blocking(move || files::remove_all(&layer).map_err(Error::io(layer.display().to_string()))).await?;
             }
         }

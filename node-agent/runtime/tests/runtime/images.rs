@@ -82,28 +82,34 @@ async fn an_archive_that_appears_is_found_run_and_collected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_longest_unused_images_go_first_and_only_as_many_as_needed() {
-    let node = node().await;
-    let mut ids = Vec::new();
+    let dir = model::directory();
+    let archives = dir.path().join("archives");
+    fs::create_dir(&archives).unwrap();
     for mark in ["running", "used", "never-used"] {
-        let path = node.dir.path().join("image.tar");
-        fs::write(&path, archive(b"", mark, &format!("local/{mark}:1"))).unwrap();
-        ids.push(node.images.import(&path).await.unwrap()[0].id.clone());
+        fs::write(archives.join(format!("{mark}.tar")), archive(b"", mark, &format!("local/{mark}:1"))).unwrap();
     }
-    node.images.collect_replaced(&HashSet::from([ids[1].clone()])).await.unwrap();
+    let images = model::open(dir.path(), |_| {}).await.unwrap();
+    let id_of = |name: &str| images.list().iter().find(|image| image.reference.ends_with(name)).unwrap().id.clone();
+    images.collect_replaced(&HashSet::from([id_of("/used:1")])).await.unwrap();
 
-    let running = HashSet::from([ids[0].clone()]);
+    let running = HashSet::from([id_of("/running:1")]);
     let collect = async |min_age, count_wanted| {
-        let images = node.images.clone();
-        let is_enough = move || images.list().len() <= count_wanted;
-        node.images.collect_oldest(&running, min_age, is_enough).await.unwrap();
-        let names = node.images.list().into_iter().map(|image| image.reference.replace("docker.io/local/", ""));
+        let counted = images.clone();
+        let is_enough = move || counted.list().len() <= count_wanted;
+        images.collect_oldest(&running, min_age, is_enough).await.unwrap();
+        let names = images.list().into_iter().map(|image| image.reference.replace("docker.io/local/", ""));
         names.filter(|name| !name.contains("demo")).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(collect(std::time::Duration::from_secs(600), 0).await, "never-used:1 running:1 used:1");
     assert_eq!(collect(std::time::Duration::ZERO, 5).await, "never-used:1 running:1 used:1");
     assert_eq!(collect(std::time::Duration::ZERO, 4).await, "running:1 used:1");
     assert_eq!(collect(std::time::Duration::ZERO, 0).await, "running:1");
-    node.finish().await;
+
+    // No archive in the directory could bring this one back.
+    let elsewhere = dir.path().join("image.tar");
+    fs::write(&elsewhere, archive(b"", "only-copy", "local/only-copy:1")).unwrap();
+    images.import(&elsewhere).await.unwrap();
+    assert_eq!(collect(std::time::Duration::ZERO, 0).await, "only-copy:1 running:1");
 }
 
 /// Debian's registry on a free port of this node.

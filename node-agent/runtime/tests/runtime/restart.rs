@@ -64,9 +64,18 @@ async fn a_lost_shim_takes_its_pod_with_it() {
 async fn half_made_things_are_cleared_at_start() {
     let mut node = node().await;
     fs::create_dir_all(node.dir.path().join("run/pods/half/shm")).unwrap();
-    fs::create_dir_all(node.dir.path().join("state/containers/orphan/upper")).unwrap();
+    let layer = node.dir.path().join("state/containers/orphan/upper");
+    fs::create_dir_all(&layer).unwrap();
+
+    let unreadable = node.dir.path().join("run/pods/unreadable");
+    fs::create_dir_all(&unreadable).unwrap();
+    fs::write(unreadable.join("sandbox.json"), "{").unwrap();
     node.restart().await;
-    assert!(node.runtime.pods().is_empty());
+    assert!(layer.exists(), "it may be that pod's");
+
+    fs::remove_dir_all(unreadable).unwrap();
+    node.restart().await;
+    assert!(node.runtime.pods().is_empty() && !layer.exists());
     node.finish().await;
 }
 

@@ -119,6 +119,9 @@ async fn sweep_once(inputs: &Inputs) -> io::Result<()> {
     let existing =
         pod::api::bound_uids(&inputs.config.client, &inputs.config.node_name).await.map_err(io::Error::other)?;
     unknown.retain(|(uid, _)| !existing.contains(uid.as_str()));
+    for (_, directory) in &unknown {
+        tracing::info!(directory = %directory.display(), "removing the logs of a pod that is not among this node's any more");
+    }
     blocking(move || unknown.iter().try_for_each(|(_, directory)| layout::remove(directory))).await
 }
 
@@ -135,7 +138,10 @@ fn pod_directories(root: &Path) -> io::Result<Vec<(String, PathBuf)>> {
 pub(crate) async fn remove_of_finished_pods(inputs: &Inputs) {
     let finished = inputs.table.all().into_iter().filter(Entry::is_finished).map(|entry| entry.pod);
     let directory = |pod: &Pod| inputs.config.pod_log_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod));
-    let directories = Vec::from_iter(finished.map(|pod| directory(&pod)));
+    let directories = Vec::from_iter(finished.map(|pod| directory(&pod)).filter(|directory| directory.exists()));
+    for directory in &directories {
+        tracing::info!(directory = %directory.display(), "the disk is nearly full: removing the logs of a finished pod");
+    }
     if let Err(error) = blocking(move || directories.iter().try_for_each(|directory| layout::remove(directory))).await {
         tracing::warn!(%error, "cannot remove the logs of finished pods");
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use client::changes::Change;
 use k8s_openapi::api::core::v1::Pod;
 use node_agent_network::network_policy::PodChange;
+use node_agent_runtime::runtime::SandboxStatus;
 
 use super::{Manager, Stage, stand_in};
 use crate::pod::{is_host_network, is_static};
@@ -14,7 +15,18 @@ impl Manager {
     /// The static pods that run, or are to run. No list of the API has them.
     pub(super) fn static_uids(&self) -> Vec<String> {
         let running = self.workers.keys().filter(|uid| is_static(uid)).cloned();
-        running.chain(self.context.static_pods.wanted().into_keys()).collect()
+        let in_doubt = self.context.runtime.pods().into_iter().filter(|sandbox| self.is_in_doubt(sandbox));
+        let known = running.chain(self.context.static_pods.wanted().into_keys());
+        known.chain(in_doubt.map(|sandbox| sandbox.spec.uid)).collect()
+    }
+
+    /// Whether an earlier agent's static pod may come from a broken file. It is left as it is, even if the checkpoint lacks it.
+    fn is_in_doubt(&self, sandbox: &SandboxStatus) -> bool {
+        let static_pods = &self.context.static_pods;
+        let suffix = format!("-{}", self.context.config.node_name);
+        let name = sandbox.spec.name.strip_suffix(&suffix).filter(|_| is_static(&sandbox.spec.uid));
+        name.is_some_and(|name| static_pods.may_be_in_broken_file(name))
+            && !static_pods.wanted().values().any(|pod| same_name(pod, &stand_in(sandbox)))
     }
 
     /// Frees the devices of files that changed while the machine was off. Their successors need them, also without a master.
@@ -36,12 +48,14 @@ impl Manager {
         let wanted = self.context.static_pods.wanted();
         for pod in self.static_workers() {
             if !wanted.contains_key(crate::pod::uid(&pod)) {
+                tracing::info!(pod = crate::pod::name(&pod), "stopping a static pod whose file has changed or gone");
                 self.want(Arc::unwrap_or_clone(pod), true);
             }
         }
         for sandbox in self.context.runtime.pods() {
             let uid = &sandbox.spec.uid;
-            if is_static(uid) && !wanted.contains_key(uid) && !self.workers.contains_key(uid) {
+            if is_static(uid) && !wanted.contains_key(uid) && !self.workers.contains_key(uid) && !self.is_in_doubt(&sandbox) {
+                tracing::info!(pod = sandbox.spec.name, "stopping a static pod whose file has changed or gone");
                 self.want(stand_in(&sandbox), true);
             }
         }

@@ -6,6 +6,7 @@ use node_agent_runtime::image::{
     Inventory,
     PullPolicy::{Always, IfNotPresent, Never},
     Settings,
+    peers::Question,
 };
 
 use super::{
@@ -62,6 +63,22 @@ async fn an_imported_latest_stands_in_only_while_the_registry_in_its_name_lacks_
     model.push("latest", "registry", "linux");
     assert_eq!(mark(images.ensure(&name, IfNotPresent, &[]).await), "imported");
     assert_eq!(mark(images.ensure(&name, Always, &[]).await), "registry");
+}
+
+#[tokio::test]
+async fn an_archive_that_cannot_be_looked_at_is_not_taken_for_deleted() {
+    let dir = directory();
+    let archives = dir.path().join("archives");
+    fs::create_dir(&archives).unwrap();
+    fs::write(archives.join("app.tar"), archive(b"tool", "imported", "app:1")).unwrap();
+    let images = open(dir.path(), |_| {}).await.unwrap();
+    let is_withdrawn = async || images.answer(Question::Name("app:1".to_owned())).await.is_withdrawn;
+
+    fs::remove_dir_all(&archives).unwrap();
+    std::os::unix::fs::symlink(&archives, &archives).unwrap();
+    assert!(!is_withdrawn().await);
+    fs::remove_file(&archives).unwrap();
+    assert!(is_withdrawn().await);
 }
 
 #[tokio::test]
