@@ -76,7 +76,12 @@ impl Images {
         .await
     }
 
-    async fn collect_except(&self, in_use: &HashSet<String>, stays: fn(&str) -> bool, why: &'static str) -> Result<u64, Error> {
+    async fn collect_except(
+        &self,
+        in_use: &HashSet<String>,
+        stays: fn(&str) -> bool,
+        why: &'static str,
+    ) -> Result<u64, Error> {
         let inner = Arc::clone(&self.inner);
         let in_use = in_use.clone();
         blocking(move || {
@@ -122,7 +127,12 @@ impl Inner {
     }
 
     /// Removes the images that are neither in use, nor were just asked for, nor are kept by `stays`.
-    fn collect(&self, in_use: &HashSet<String>, stays: impl Fn(Option<&str>, &Entry) -> bool, why: &str) -> Result<u64, Error> {
+    fn collect(
+        &self,
+        in_use: &HashSet<String>,
+        stays: impl Fn(Option<&str>, &Entry) -> bool,
+        why: &str,
+    ) -> Result<u64, Error> {
         let is_asked_for =
             |name: &str| self.uses.lock().asked.get(name).is_some_and(|at| at.elapsed() < ASKED_RECENTLY);
         let is_used = |name: &str| in_use.contains(name) || is_asked_for(name);

@@ -54,7 +54,11 @@ impl Manager {
         }
         for sandbox in self.context.runtime.pods() {
             let uid = &sandbox.spec.uid;
-            if is_static(uid) && !wanted.contains_key(uid) && !self.workers.contains_key(uid) && !self.is_in_doubt(&sandbox) {
+            if is_static(uid)
+                && !wanted.contains_key(uid)
+                && !self.workers.contains_key(uid)
+                && !self.is_in_doubt(&sandbox)
+            {
                 tracing::info!(pod = sandbox.spec.name, "stopping a static pod whose file has changed or gone");
                 self.want(stand_in(&sandbox), true);
             }
