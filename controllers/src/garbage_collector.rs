@@ -23,7 +23,7 @@ use crate::meta;
 
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
-/// An owner of a kind that is not known yet may be gone by the time it is: nobody would be told of that.
+/// While a kind is not served, no change wakes its objects or their dependents.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 /// What controllers create and delete all the time. Its collection is logged, and gets no Event.
 const ROUTINE: [Resource; 6] = [CONTROLLER_REVISIONS, ENDPOINT_SLICES, JOBS, LEASES, PODS, REPLICA_SETS];
@@ -160,7 +160,9 @@ fn finalize(view: &View<'_>) -> Plan {
         let unblocked =
             header.owner_references.iter().map(|owner| OwnerReference { block_owner_deletion: false, ..owner.clone() });
         plan.act(owners_patch(view.resource, view.object, unblocked.collect::<Vec<_>>().iter()));
-    } else if !caches.dependents(&header.uid).iter().any(|(_, dependent)| blocks(dependent, &header.uid)) {
+    } else if caches.dependents(&header.uid).iter().any(|(_, dependent)| blocks(dependent, &header.uid)) {
+        plan.wake(LOOK_AGAIN);
+    } else {
         plan.act(without_finalizer(view, FOREGROUND));
     }
     plan
@@ -316,10 +318,15 @@ fn woken(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use client::source::wire::stored_object;
+    use client::{Resource, SourceEvent};
     use expect_test::expect;
 
     use super::CONTROLLER;
-    use crate::testing::check;
+    use crate::framework::caches::Served;
+    use crate::testing::{caches, check, check_lines, plan_for};
 
     const OWNED: &str = "
 apiVersion: v1
@@ -377,6 +384,45 @@ metadata: {name: p, namespace: a, uid: p1, resourceVersion: '5', ownerReferences
     }
 
     #[test]
+    fn a_cluster_scoped_object_with_a_namespaced_owner_is_kept() {
+        let namespace = "{apiVersion: v1, kind: Namespace, metadata: {name: shop, ownerReferences: \
+                         [{apiVersion: v1, kind: ConfigMap, name: c, uid: c1}]}}";
+        check_lines(&CONTROLLER, "namespaces shop", &[namespace.to_owned()], &["Warning OwnerRefInvalidNamespace"]);
+    }
+
+    #[test]
+    fn a_dependent_is_deleted_as_its_own_finalizer_says_and_with_a_reason() {
+        for (finalizer, policy) in [("orphan", "orphan"), ("foregroundDeletion", "foreground")] {
+            let given = OWNED.replace("kind: Pod", "kind: ConfigMap").replace("p1", &format!("p1, finalizers: [{finalizer}]"));
+            let deletion = format!("delete configmaps a/p {policy}");
+            let event = "GarbageCollected on p: Deleted, because its owners are gone: ReplicaSet r (UID r1)";
+            check_lines(&CONTROLLER, "configmaps a/p", &[given], &["confirm", &deletion, event]);
+        }
+    }
+
+    #[test]
+    fn an_owner_whose_kind_has_gone_counts_as_deleted_only_if_that_was_seen() {
+        let resource = Resource::new("example.com", "v1", "widgets");
+        let widgets = Served { resource: resource.clone(), kind: "Widget".to_owned(), namespaced: true, deletable: true };
+        let widget = r#"{"kind":"Widget","metadata":{"name":"r","namespace":"a","uid":"r1","resourceVersion":"2"}}"#;
+        let widget = Arc::new(stored_object(widget).unwrap());
+        for (is_deleted, expected) in [(false, "wake after 5s\n"), (true, "delete pods a/p\n")] {
+            let caches = caches(&OWNED.replace("apps/v1, kind: ReplicaSet", "example.com/v1, kind: Widget"));
+            let plan = || plan_for(&caches, &CONTROLLER, "pods a/p").to_string();
+            let built_in = caches.served();
+            caches.set_served([built_in.clone(), vec![widgets.clone()]].concat());
+            assert_eq!(plan(), "wake after 5s\n", "a cache that has not been listed says nothing");
+
+            caches.of(&resource).apply(SourceEvent::Reset(vec![widget.clone()], 2));
+            if is_deleted {
+                caches.of(&resource).apply(SourceEvent::Deleted(widget.clone(), 3));
+            }
+            (0..2).for_each(|_| caches.set_served(built_in.clone()));
+            assert_eq!(plan(), expected);
+        }
+    }
+
+    #[test]
     fn an_owner_that_waits_has_its_dependents_deleted_first() {
         let deleting =
             ", resourceVersion: '9', deletionTimestamp: '2026-01-01T00:00:00Z', finalizers: [foregroundDeletion]";
@@ -393,7 +439,7 @@ metadata: {name: p, namespace: a, uid: p1, resourceVersion: '5', ownerReferences
             "replicasets a/r",
             &owner("r1", deleting),
             expect![[r#"
-            nothing to do
+            wake after 5s
         "#]],
         );
         let alone = format!(
@@ -432,7 +478,7 @@ metadata: {name: p, namespace: a, uid: p1, resourceVersion: '5', ownerReferences
             "configmaps a/one",
             &(waiting("one", "other") + &chain),
             expect![[r#"
-            nothing to do
+            wake after 5s
         "#]],
         );
     }

@@ -69,7 +69,7 @@ pub(crate) enum Target {
 /// All objects of a resource, and then every change. After a gap it begins again, and so it does when a resource that
 /// users define comes or changes; it ends when the store stops. Those of `known` that are current are not decoded again.
 ///
-/// A version that is not served has no list, not even an empty one: its objects may live on in another version.
+/// A version that is not served has no bookmarks and no list, not even an empty one: its objects may live on in another version.
 pub(crate) fn stream(
     hubs: Arc<Hubs>,
     target: Target,
@@ -150,27 +150,19 @@ impl State {
         }
     }
 
-    /// While the resource is not served: queues its last changes or a bookmark, or else waits for a change of what is served.
+    /// While the resource is not served: queues its last changes, or else waits for a change of what is served.
     async fn idle(&mut self) -> Option<()> {
-        let requested = *self.requested.borrow_and_update();
-        if let Some(cursor) = &mut self.interrupted {
-            // The deletions of a kind's last objects come just before its end.
+        // The deletions of a kind's last objects come just before its end.
+        if let Some(mut cursor) = self.interrupted.take() {
             cursor.reached();
             while let Some(batch) = cursor.last() {
                 self.ready.extend(batch.events.iter().filter_map(|(_, event)| SourceItem::of(event)));
                 cursor.rewind(batch.revision + 1);
             }
-            if requested > self.bookmarked {
-                self.bookmarked = requested;
-                self.ready.push_back(SourceItem::Bookmark(requested));
-            }
         }
 
         if self.ready.is_empty() {
-            tokio::select! {
-                changed = self.changes.changed() => changed.ok()?,
-                Ok(()) = self.requested.changed() => {}
-            }
+            self.changes.changed().await.ok()?;
         }
         Some(())
     }

@@ -335,7 +335,7 @@ impl Caches {
         let mut soon = 0;
         while let Some(discovered) = shutdown.run_until_cancelled(self.discover(&reader)).await {
             let pause = match discovered {
-                Ok(()) if soon > 0 => DISCOVERY_RETRY,
+                Ok(()) if soon > 0 || self.has_unserved() => DISCOVERY_RETRY,
                 Ok(()) if self.aggregated().iter().any(|api| api.error.is_some()) => DISCOVERY_PERIOD_UNAVAILABLE,
                 Ok(()) => DISCOVERY_PERIOD,
                 Err(error) => {
@@ -407,6 +407,12 @@ impl Caches {
         *self.inner.served.write() = served;
     }
 
+    /// Whether a cache waits to be dropped. It reaches no revision, so it holds up a new leader and every orphaning.
+    fn has_unserved(&self) -> bool {
+        let served = self.served();
+        self.inner.discovered.read().iter().any(|resource| served.iter().all(|one| one.resource != *resource))
+    }
+
     /// Drops the caches of the versions that two discoveries in a row have not shown.
     fn drop_unserved(&self, served: &[Served]) {
         let before = self.served();
@@ -415,8 +421,8 @@ impl Caches {
         for resource in dropped {
             self.inner.tombstones.unfollow(&resource);
             let cache = self.inner.caches.write().remove(&resource);
-            // Wakes whoever waits for its objects. They are now unknown, or in the cache of another version.
-            cache.iter().for_each(|cache| cache.apply(SourceEvent::Reset(Vec::new(), 0)));
+            // Wakes whoever waits for a revision or for its objects. These are now unknown, or in the cache of another version.
+            cache.iter().for_each(|cache| cache.apply(SourceEvent::Reset(Vec::new(), i64::MAX)));
             self.inner.grown.send_modify(|count| *count += 1);
         }
     }

@@ -25,7 +25,6 @@ struct Spec {
 
 #[derive(Deserialize)]
 struct Version {
-    name: String,
     #[serde(default)]
     served: bool,
 }
@@ -79,7 +78,7 @@ async fn catch_up(
     caught_up.map_err(|_| Failed::unconfirmed(format!("the cache of {resource} is behind")))
 }
 
-/// Whether a CRD can have objects, and no listed cache follows a version that it serves.
+/// Whether a CRD can have objects, and they have no listed cache.
 fn lacks_cache(caches: &Caches, entry: &Cached) -> bool {
     let header = entry.object.header();
     let Some((plural, group)) = header.name.split_once('.') else { return false };
@@ -88,11 +87,10 @@ fn lacks_cache(caches: &Caches, entry: &Cached) -> bool {
     let mut conditions = status.conditions.iter().flatten();
     let is_established = conditions.any(|it| it.r#type == "Established" && it.status == "True");
     let is_shadowed = caches.aggregated().iter().any(|api| api.group == group);
-    let served: Vec<&str> = spec.versions.iter().filter(|it| it.served).map(|it| it.name.as_str()).collect();
-    if header.deleting || !is_established || is_shadowed || served.is_empty() {
+    let is_served = spec.versions.iter().any(|version| version.served);
+    if header.deleting || !is_established || is_shadowed || !is_served {
         return false;
     }
 
-    let followed = caches.served_resource(group, plural).filter(|resource| served.contains(&&*resource.version));
-    followed.is_none_or(|resource| !caches.of(&resource).has_synced())
+    caches.served_resource(group, plural).is_none_or(|resource| !caches.of(&resource).has_synced())
 }

@@ -21,7 +21,7 @@ async fn a_cache_that_has_reached_a_revision_shows_every_earlier_write() {
     });
     let catch_up = async || {
         let revision = source.request_bookmarks().unwrap();
-        for cache in &caches {
+        for cache in &caches[..2] {
             timeout(SOON, cache.reach(revision)).await.unwrap();
         }
     };
@@ -35,4 +35,5 @@ async fn a_cache_that_has_reached_a_revision_shows_every_earlier_write() {
         catch_up().await;
         assert!(caches[0].get(&key).is_none());
     }
+    assert!(!caches[2].has_synced(), "what is not served is unknown, and not empty");
 }

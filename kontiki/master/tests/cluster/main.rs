@@ -17,6 +17,8 @@ mod fencing;
 #[cfg(test)]
 mod fixture;
 #[cfg(test)]
+mod garbage_collector;
+#[cfg(test)]
 mod helm;
 #[cfg(test)]
 mod ingress;
