@@ -15,10 +15,10 @@ use serde_json::json;
 
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{DEPLOYMENTS, PODS, REPLICA_SETS};
-use crate::framework::plan::{Act, Action, Pace, Plan, normal};
+use crate::framework::plan::{Act, Action, Plan, normal};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
 use crate::meta::{self, key};
-use crate::shared::pod_control::{PodView, views};
+use crate::shared::pod_control::{reassign, PodView, views};
 
 mod annotations;
 mod budget;
@@ -72,7 +72,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     };
     let (owned, claims) = claim(view, &selector);
     if !claims.is_empty() {
-        plan.step(Pace::Together, claims);
+        reassign(&mut plan, DEPLOYMENTS, &view.deployment.metadata, claims);
         return plan;
     }
     let sets = Sets::new(spec, owned);

@@ -18,7 +18,7 @@ use crate::framework::caches::resources::{JOBS, PODS};
 use crate::framework::caches::{Cached, decode};
 use crate::framework::plan::{Act, Pace, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
-use crate::shared::pod_control::{Claim, Owner, patch_metadata, wake_adopters};
+use crate::shared::pod_control::{reassign, Claim, Owner, patch_metadata, wake_adopters};
 use crate::shared::wall_clock;
 
 mod backoff;
@@ -81,7 +81,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     }
     let (owned, claims) = claim(view, spec);
     if !claims.is_empty() {
-        plan.step(Pace::Together, claims);
+        reassign(&mut plan, JOBS, &view.job.metadata, claims);
         return plan;
     }
     advance(&mut plan, &Facts::new(view, spec, &status, owned));

@@ -21,7 +21,7 @@ use crate::framework::{Context, Controller, Failure, Item, Occurrence, Watch, co
 use crate::meta::{self, Names};
 use crate::pod_digest::PodDigest;
 use crate::shared::batching::pause_left;
-use crate::shared::pod_control::{Claim, Owner, views, wake_adopters};
+use crate::shared::pod_control::{reassign, Claim, Owner, views, wake_adopters};
 use crate::shared::wall_clock;
 
 pub(crate) mod ranking;
@@ -95,7 +95,7 @@ fn reconcile_as(kind: &Kind, view: &View<'_>, pause: Option<Duration>) -> Plan {
         return plan;
     };
     let (owned, claims) = claim(kind.owner(replica_set), view, &selector);
-    plan.step(Pace::Together, claims);
+    reassign(&mut plan, kind.resource.clone(), &replica_set.metadata, claims);
     let active: Vec<PodView<'_>> = owned.iter().copied().filter(|pod| pod.digest.is_active()).collect();
     if replica_set.metadata.deletion_timestamp.is_none() {
         manage(&mut plan, kind.owner(replica_set), view, &active);

@@ -256,6 +256,22 @@ fn object_path(resource: &Resource, key: &Key, subresource: &str) -> String {
 mod tests {
     use super::*;
 
+    impl Acting {
+        /// With empty caches.
+        pub(super) fn with_client(client: kube::Client) -> Self {
+            Self {
+                source: Arc::new(client::HttpSource::new(client.clone())),
+                caches: crate::testing::caches(""),
+                settings: Settings::default(),
+                surroundings: Surroundings::real(),
+                clock: SteadyClock::new(Surroundings::real()),
+                client,
+                watching_since: Mutex::new(Instant::now()),
+                began_at: None,
+            }
+        }
+    }
+
     #[test]
     fn the_name_of_a_role_binding_stays_one_segment_of_its_path() {
         let bindings = Resource::new("rbac.authorization.k8s.io", "v1", "rolebindings");

@@ -22,13 +22,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS};
-use crate::framework::plan::{Pace, Plan};
+use crate::framework::plan::{Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
 use crate::meta::{self, key};
 use crate::pod_digest::Phase;
 use crate::replica_set::available_in;
 use crate::shared::controller_revision;
-use crate::shared::pod_control::{PodView, views};
+use crate::shared::pod_control::{reassign, PodView, views};
 
 mod claims;
 mod identity;
@@ -98,7 +98,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     };
     let own = ownership::claim(view, &selector);
     if !own.claims.is_empty() {
-        plan.step(Pace::Together, own.claims);
+        reassign(&mut plan, STATEFUL_SETS, &view.stateful_set.metadata, own.claims);
         return plan;
     }
     let leaving = view.stateful_set.metadata.deletion_timestamp.is_some();

@@ -128,6 +128,7 @@ fn orphans_that_fit_are_taken_in_and_pods_that_fit_no_longer_are_let_go() {
     check(
         &given,
         expect![[r#"
+        confirm daemonsets.apps a/log is alive
         patch pods a/other {"metadata":{"ownerReferences":[],"resourceVersion":"10","uid":"other"}}
         patch pods a/orphan {"metadata":{"ownerReferences":[{"apiVersion":"apps/v1","blockOwnerDeletion":true,"controller":true,"kind":"DaemonSet","name":"log","uid":"d1"}],"resourceVersion":"10","uid":"orphan"}}
         patch controllerrevisions.apps a/log-old {"metadata":{"ownerReferences":[{"apiVersion":"apps/v1","blockOwnerDeletion":true,"controller":true,"kind":"DaemonSet","name":"log","uid":"d1"}],"resourceVersion":"10","uid":"r-old"}}

@@ -127,6 +127,15 @@ pub enum Confirm {
         /// Its identity; `None`: whichever has the name.
         uid: Option<String>,
     },
+    /// An object exists, and is not being deleted.
+    Alive {
+        /// Of which resource.
+        resource: Resource,
+        /// Which one.
+        key: Key,
+        /// Its identity.
+        uid: String,
+    },
     /// No object names an owner.
     NoDependents {
         /// The owner's UID.
@@ -268,6 +277,7 @@ impl fmt::Display for Action {
             Self::Confirm(Confirm::Absent { resource, key, uid }) => {
                 write!(formatter, "confirm {resource} {key} {} is gone", uid.as_deref().unwrap_or_default())
             }
+            Self::Confirm(Confirm::Alive { resource, key, .. }) => write!(formatter, "confirm {resource} {key} is alive"),
             Self::Confirm(Confirm::NoDependents { uid }) => write!(formatter, "confirm {uid} has no dependents"),
             Self::Confirm(Confirm::Unclaimed { resource, field, values, .. }) => {
                 write!(formatter, "confirm no other of {resource} has {} in {field}", values.join(", "))

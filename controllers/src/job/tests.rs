@@ -134,6 +134,7 @@ fn pods_are_taken_in_and_let_go_with_their_finalizer() {
     check(
         &given,
         expect![[r#"
+        confirm jobs.batch a/sum is alive
         patch pods a/stranger {"metadata":{"finalizers":[],"ownerReferences":[],"resourceVersion":"10","uid":"stranger"}}
         patch pods a/orphan {"metadata":{"finalizers":["batch.kubernetes.io/job-tracking"],"ownerReferences":[{"apiVersion":"batch/v1","blockOwnerDeletion":true,"controller":true,"kind":"Job","name":"sum","uid":"j1"}],"resourceVersion":"10","uid":"orphan"}}
     "#]],

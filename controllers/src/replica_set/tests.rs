@@ -112,6 +112,7 @@ fn pods_are_taken_in_and_let_go_by_their_labels() {
         "replicasets a/web",
         &(replica_set(1, "") + &pods),
         expect![[r#"
+        confirm replicasets.apps a/web is alive
         patch pods a/other {"metadata":{"ownerReferences":[],"resourceVersion":"10","uid":"other"}}
         patch pods a/orphan {"metadata":{"ownerReferences":[{"apiVersion":"apps/v1","blockOwnerDeletion":true,"controller":true,"kind":"ReplicaSet","name":"web","uid":"r1"}],"resourceVersion":"5","uid":"orphan"}}
         patch replicasets.apps/status a/web {"status":{"availableReplicas":1,"fullyLabeledReplicas":1,"observedGeneration":1,"readyReplicas":1,"replicas":1,"terminatingReplicas":0}}

@@ -181,6 +181,12 @@ async fn confirm(acting: &Acting, claim: Confirm) -> Result<(), Failed> {
                 return unconfirmed(format!("{resource} {key} is still there"));
             }
         }
+        Confirm::Alive { resource, key, uid } => {
+            let found = delete::read(acting, &resource, &key, Some(&uid)).await?;
+            if found.is_none_or(|found| view::metadata(&found).deletion_timestamp().is_set()) {
+                return unconfirmed(format!("{resource} {key} has been deleted"));
+            }
+        }
         Confirm::NoDependents { uid } => dependents::confirm_none(acting, &uid).await?,
         Confirm::Unused { key, by, uses } => {
             let first = format!("{}?limit={PAGE_OF_OBJECTS}", by.path(&key.namespace));

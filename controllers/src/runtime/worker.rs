@@ -196,16 +196,14 @@ mod tests {
     use std::convert::Infallible;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use apimachinery::env::Surroundings;
     use client::Key;
     use kube::client::Body;
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::framework::Settings;
     use crate::framework::caches::resources::{NODES, PODS};
     use crate::framework::plan::{Action, Confirm, Pace, Plan};
-    use crate::testing::{caches, parse_item, see};
+    use crate::testing::{parse_item, see};
 
     const IDLE: Controller =
         Controller { name: "test", component: "test", workers: 1, watches: &[], reconcile: |_, _| Plan::default() };
@@ -218,17 +216,7 @@ mod tests {
                 http::Response::builder().status(u16::try_from(body["code"].as_u64().unwrap_or(200)).unwrap());
             std::future::ready(Ok::<_, Infallible>(response.body(Body::from(body.to_string().into_bytes())).unwrap()))
         });
-        let client = kube::Client::new(server, "default");
-        let acting = Arc::new(Acting {
-            source: Arc::new(client::HttpSource::new(client.clone())),
-            caches: caches(""),
-            settings: Settings::default(),
-            surroundings: Surroundings::real(),
-            clock: crate::runtime::SteadyClock::new(Surroundings::real()),
-            client,
-            watching_since: Mutex::new(Instant::now()),
-            began_at: None,
-        });
+        let acting = Arc::new(Acting::with_client(kube::Client::new(server, "default")));
         let queue = queue(controller);
         tokio::spawn(
             Runner::new(controller, acting.clone(), queue.clone(), EventRecorder::new("test", "host").0).run(),

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Digest};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Act, Action, Deletion, normal, warning};
+use crate::framework::plan::{Confirm, Pace, Plan, Act, Action, Deletion, normal, warning};
 use crate::framework::{Item, Occurrence};
 use crate::meta;
 use crate::pod_digest::{PodDigest, condition};
@@ -69,6 +69,16 @@ pub(crate) fn wake_adopters(
         if bytes > ADOPTERS_BYTES_MAX || selector(&entry).is_some_and(|selector| meta::selects(&selector, pod)) {
             wake(Item::new(resource.clone(), Key::of(&entry.object)));
         }
+    }
+}
+
+/// Adds the patches by which an owner adopts and releases objects. The store first confirms that the owner is alive: the garbage
+/// collector would delete whatever a stale cache had given to a deleted one.
+pub(crate) fn reassign(plan: &mut Plan, resource: Resource, owner: &ObjectMeta, patches: Vec<Act>) {
+    if !patches.is_empty() {
+        let uid = owner.uid.clone().unwrap_or_default();
+        plan.act(Action::Confirm(Confirm::Alive { resource, key: meta::key(owner), uid }));
+        plan.step(Pace::Together, patches);
     }
 }
 

@@ -281,6 +281,7 @@ fn pods_are_taken_in_and_let_go_by_name_and_labels() {
         SET,
         &(set.clone() + &orphan + &relabelled + &stranger),
         expect![[r#"
+        confirm statefulsets.apps a/web is alive
         patch pods a/web-1 {"metadata":{"ownerReferences":[],"resourceVersion":"10","uid":"web-1"}}
         patch pods a/web-0 {"metadata":{"ownerReferences":[{"apiVersion":"apps/v1","blockOwnerDeletion":true,"controller":true,"kind":"StatefulSet","name":"web","uid":"s1"}],"resourceVersion":"5","uid":"web-0"}}
     "#]],

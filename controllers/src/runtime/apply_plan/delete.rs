@@ -95,3 +95,103 @@ pub(super) async fn contents(acting: &Acting, resource: &Resource, namespace: &s
     let outcomes: Vec<Result<(), Failed>> = requests.buffer_unordered(CONCURRENT_ACTS).collect().await;
     outcomes.into_iter().collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+
+    use client::EventRecorder;
+    use kube::client::Body;
+    use parking_lot::Mutex;
+
+    use super::*;
+    use crate::framework::caches::resources::PODS;
+    use crate::framework::plan::{Act, Action, Confirm, Plan};
+    use crate::runtime::apply_plan::apply_plan;
+
+    /// Applies the acts in turn against a server that sends these responses. A `code` in a response is its status.
+    /// Returns each request's method with the revision that it requires, and then the reason of the plan's failure.
+    async fn exchange(acts: Vec<Act>, responses: &[Value]) -> String {
+        let requests = Arc::new(Mutex::new(Vec::new()));
+        let (log, mut responses) = (requests.clone(), Vec::from(responses).into_iter());
+        let server = tower::service_fn(move |request: http::Request<Body>| {
+            let (log, response) = (log.clone(), responses.next().unwrap());
+            async move {
+                let (parts, body) = request.into_parts();
+                let options: Value = serde_json::from_slice(&body.collect_bytes().await.unwrap()).unwrap_or_default();
+                let revision = options["preconditions"]["resourceVersion"].as_str().unwrap_or_default();
+                log.lock().push(format!("{}{revision}", parts.method));
+                let code = u16::try_from(response["code"].as_u64().unwrap_or(200)).unwrap();
+                let body = Body::from(response.to_string().into_bytes());
+                Ok::<_, Infallible>(http::Response::builder().status(code).body(body).unwrap())
+            }
+        });
+        let mut plan = Plan::default();
+        acts.into_iter().for_each(|act| plan.act(act));
+
+        let acting = Acting::with_client(kube::Client::new(server, "default"));
+        let applied = apply_plan(&acting, &EventRecorder::new("test", "host").0, plan).await;
+        let mut lines = requests.lock().clone();
+        lines.extend(applied.failure.map(|failed| failed.failure.reason));
+        lines.join(" ")
+    }
+
+    fn pod(uid: &str, revision: u8, owner: &str) -> Value {
+        let revision = revision.to_string();
+        json!({"metadata": {"name": "p", "uid": uid, "resourceVersion": revision, "ownerReferences": [{"uid": owner}]}})
+    }
+
+    fn deletion() -> Deletion {
+        Deletion::new(PODS, &pod("p1", 5, "r1"), "of a test")
+    }
+
+    fn not_found(name: &str) -> Value {
+        json!({"code": 404, "reason": "NotFound", "details": {"name": name}})
+    }
+
+    #[tokio::test]
+    async fn a_change_cancels_a_deletion_unless_only_ownership_counts() {
+        let lenient = || deletion().while_owned_as_observed();
+        for (deletion, current, expected) in [
+            (deletion(), pod("p1", 6, "r1"), "DELETE5 GET Conflict"),
+            (deletion(), pod("p2", 6, "r1"), "DELETE5 GET"),
+            (lenient(), pod("p1", 6, "r1"), "DELETE5 GET DELETE6"),
+            (lenient(), pod("p1", 6, "r2"), "DELETE5 GET Conflict"),
+        ] {
+            let responses = [json!({"code": 409, "reason": "Conflict"}), current, json!({})];
+            assert_eq!(exchange(vec![deletion.into()], &responses).await, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_plans_own_patch_does_not_cancel_its_deletion() {
+        let patch = Action::Patch { resource: PODS, key: Key::new("", "p"), subresource: "status", patch: json!({}) };
+        let responses = [pod("p1", 6, "r1"), json!({})];
+        assert_eq!(exchange(vec![patch.into(), deletion().into()], &responses).await, "PATCH DELETE6");
+    }
+
+    #[tokio::test]
+    async fn a_path_that_is_not_served_says_nothing_of_an_object() {
+        let key = || Key::new("", "owner");
+        for (response, expected) in [(not_found("owner"), "GET DELETE5"), (not_found(""), "GET NotFound")] {
+            let absent = Action::Confirm(Confirm::Absent { resource: PODS, key: key(), uid: None });
+            assert_eq!(exchange(vec![absent.into(), deletion().into()], &[response, json!({})]).await, expected);
+        }
+        let patch = Action::Patch { resource: PODS, key: key(), subresource: "", patch: json!({}) };
+        assert_eq!(exchange(vec![patch.into()], &[not_found("")]).await, "PATCH NotFound");
+    }
+
+    #[tokio::test]
+    async fn a_namesake_stands_in_neither_for_a_terminating_namespace_nor_for_an_owner() {
+        for (uid, emptied, confirmed) in [("old", "GET GET DELETE5", "GET"), ("new", "GET GET Unconfirmed", "GET Unconfirmed")] {
+            let current = json!({"metadata": {"uid": uid}});
+            let all = Action::DeleteAll { resource: PODS, namespace: "a".to_owned(), uid: "old".to_owned() };
+            let responses = [json!({"metadata": {}, "items": [pod("p1", 5, "r1")]}), current.clone(), json!({})];
+            assert_eq!(exchange(vec![all.into()], &responses).await, emptied);
+
+            let alive = Confirm::Alive { resource: PODS, key: Key::new("a", "owner"), uid: "old".to_owned() };
+            assert_eq!(exchange(vec![Action::Confirm(alive).into()], &[current]).await, confirmed);
+        }
+    }
+}

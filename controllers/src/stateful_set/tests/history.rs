@@ -63,6 +63,7 @@ fn revisions_of_nobody_are_taken_in() {
         SET,
         &(Sts::new(1).build() + &orphan),
         expect![[r#"
+        confirm statefulsets.apps a/web is alive
         patch controllerrevisions.apps a/web-v1 {"metadata":{"ownerReferences":[{"apiVersion":"apps/v1","blockOwnerDeletion":true,"controller":true,"kind":"StatefulSet","name":"web","uid":"s1"}],"resourceVersion":"5"}}
     "#]],
     );
