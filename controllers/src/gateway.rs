@@ -26,7 +26,7 @@ use crate::framework::caches::resources::{
     CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, DEPLOYMENTS, ENDPOINT_SLICES, NAMESPACES, NODES, PODS, ROLE_BINDINGS,
     ROLES, SECRETS, SERVICE_ACCOUNTS, SERVICES,
 };
-use crate::framework::caches::{Cached, Caches};
+use crate::framework::caches::{Cached, Caches, Lookup};
 use crate::framework::plan::{Act, Action, Pace, Plan, Step};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::ingress::challenges;
@@ -89,6 +89,14 @@ fn entries(caches: &Caches, plural: &str, term: Option<&str>) -> Vec<Cached> {
 fn find(caches: &Caches, plural: &str, key: &Key) -> Option<(Resource, Cached)> {
     let resource = caches.served_resource(GROUP, plural)?;
     caches.get(&resource, key).map(|entry| (resource, entry))
+}
+
+/// Whether an object is known not to exist. It is not while its CRD serves no version, or a new one has not been listed.
+fn is_absent(caches: &Caches, plural: &str, key: &Key) -> bool {
+    match caches.served_resource(GROUP, plural) {
+        Some(resource) => matches!(caches.find(&resource, key), Lookup::Absent),
+        None => definition(caches, plural).is_none(),
+    }
 }
 
 fn wake_gateways(caches: &Caches, term: Option<&str>, wake: &mut dyn FnMut(Item)) {
@@ -431,10 +439,19 @@ fn reconcile_gateway(context: &Context<'_>, key: &Key, now: &str) -> Option<Plan
     let caches = context.caches;
     let proxy = Proxy { caches, key: Key::new(key.namespace.clone(), proxy_name(&key.name)) };
     let attached = Attached::to(caches, key);
-    let found = find(caches, &GATEWAYS.plural, key).filter(|(_, entry)| !entry.object.header().deleting);
-    let Some((resource, entry)) = found else { return Some(withdraw(&proxy, key, &attached, None)) };
+    let Some((resource, entry)) = find(caches, &GATEWAYS.plural, key) else {
+        return is_absent(caches, &GATEWAYS.plural, key).then(|| withdraw(&proxy, key, &attached, None));
+    };
+    if entry.object.header().deleting {
+        return Some(withdraw(&proxy, key, &attached, None));
+    }
+
     let gateway: Gateway = entry.decode().ok()?;
-    let class = find(caches, &GATEWAY_CLASSES.plural, &Key::new("", gateway.class()));
+    let class_key = Key::new("", gateway.class());
+    let class = find(caches, &GATEWAY_CLASSES.plural, &class_key);
+    if class.is_none() && !is_absent(caches, &GATEWAY_CLASSES.plural, &class_key) {
+        return None;
+    }
     let class: Option<GatewayClass> = class.map(|(_, entry)| entry.decode()).transpose().ok()?;
     let disabled = caches.is_disabled(Component::Gateway);
     let why = match &class {
@@ -528,5 +545,33 @@ fn spec(proxy: &Proxy<'_>, resource: &Resource, gateway: &Gateway, class: &Gatew
         critical: false,
         has_node_ports: true,
         nodes: class.metadata.annotations.get(NODES_ANNOTATION).cloned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use client::SourceEvent;
+    use client::source::wire::stored_object;
+
+    use super::*;
+    use crate::ingress::manifests::PROXY_LABEL;
+    use crate::testing::{caches, plan_for};
+
+    #[test]
+    fn a_proxy_stays_while_its_gateways_crd_serves_no_version() {
+        let metadata = json!({"name": "web-kontiki", "namespace": "a", "labels": {PROXY_LABEL: "web-kontiki"}});
+        let caches = caches(&json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata}).to_string());
+        // The controller takes any key that is no class and no ListenerSet as a Gateway's.
+        let plan = || plan_for(&caches, &CONTROLLER, "services a/web").to_string();
+        assert_eq!(plan(), "delete services a/web-kontiki\n");
+
+        let metadata = json!({"name": GATEWAYS.to_string(), "resourceVersion": "2"});
+        let spec = json!({"versions": [{"name": "v1", "served": false}]});
+        let definition = json!({"kind": "CustomResourceDefinition", "metadata": metadata, "spec": spec});
+        let definition = Arc::new(stored_object(&definition.to_string()).unwrap());
+        caches.of(&CUSTOM_RESOURCE_DEFINITIONS).apply(SourceEvent::Applied(definition));
+        assert_eq!(plan(), "nothing to do\n");
     }
 }

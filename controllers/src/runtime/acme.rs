@@ -33,7 +33,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use self::tasks::Issuer;
-use super::apply_plan::request;
+use super::apply_plan::{delete, request};
 use super::{Acting, object_path};
 use crate::acme::requests::{Requester, can_request};
 use crate::acme::{Options, Survey, Task, WriteErrors, secret, survey};
@@ -43,7 +43,7 @@ use crate::framework::caches::resources::{
     SECRETS,
 };
 use crate::framework::caches::{Caches, Digest, mentions};
-use crate::framework::plan::{normal, warning};
+use crate::framework::plan::{Deletion, normal, warning};
 use crate::ingress::challenges;
 
 mod authority;
@@ -134,8 +134,9 @@ pub(super) async fn run(acting: Arc<Acting>, options: Option<Options>, recorder:
         }
     }
     // The challenges of the last leader's orders are void.
-    if caches.get(&CONFIG_MAPS, &challenges::key()).is_some() {
-        request(&acting.client, Method::DELETE, &object_path(&CONFIG_MAPS, &challenges::key(), ""), None).await.ok();
+    if let Some(void) = caches.get(&CONFIG_MAPS, &challenges::key()) {
+        let deletion = Deletion::new(CONFIG_MAPS, &*void.object, "its orders have ended with the last leader");
+        delete::one(&acting, &deletion).await.ok();
     }
     let issuer = options.map(|options| Arc::new(Issuer::new(acting.clone(), options, recorder.clone())));
     let (mut running, mut errors) = (Running::default(), WriteErrors::new());

@@ -21,7 +21,7 @@ use super::{Acting, object_path};
 use crate::framework::Failure;
 use crate::framework::plan::{Act, Action, Confirm, Pace, Plan, Step, key_of};
 
-mod delete;
+pub(super) mod delete;
 mod dependents;
 
 /// Enough to fill a group commit, few enough not to crowd out others.

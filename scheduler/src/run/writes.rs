@@ -65,6 +65,9 @@ pub(super) async fn claim(client: &kube::Client, write: &ClaimWrite, now: Timest
     }
     match exchange(client, method, &target, kind, &body).await {
         Ok(text) => {
+            if write.action == ClaimAction::Delete {
+                tracing::info!(claim = %key, "deleted the ResourceClaim of an earlier attempt to schedule its pod");
+            }
             let version = client::readable::identity(text.as_bytes()).resource_version;
             ClaimOutcome::Applied(version.and_then(|version| version.parse().ok()).unwrap_or_default())
         }

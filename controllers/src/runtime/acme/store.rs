@@ -86,7 +86,9 @@ async fn write_status(acting: &Acting, mut object: AcmeCertificate) -> Result<Ac
 
 async fn delete(acting: &Acting, resource: &Resource, key: &Key, revision: Option<String>) -> Result<(), kube::Error> {
     let options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"resourceVersion": revision}});
-    request(&acting.client, Method::DELETE, &object_path(resource, key, ""), Some(&options)).await.map(drop)
+    request(&acting.client, Method::DELETE, &object_path(resource, key, ""), Some(&options)).await?;
+    tracing::info!(%resource, object = %key, ?revision, because = "no certificate needs this state", "deleted");
+    Ok(())
 }
 
 /// Returns whether the cache has reached the revision in time.

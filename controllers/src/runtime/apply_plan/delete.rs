@@ -37,7 +37,7 @@ pub(super) async fn read(
 }
 
 /// Succeeds if the object is deleted or already gone. Fails with a conflict if the precondition does not hold.
-pub(super) async fn one(acting: &Acting, deletion: &Deletion) -> Result<(), Failed> {
+pub(in crate::runtime) async fn one(acting: &Acting, deletion: &Deletion) -> Result<(), Failed> {
     let Deletion { resource, observed, reason, .. } = deletion;
     let path = object_path(resource, &observed.key, "");
     let is_hasty = acting.surroundings.has_defect(Defect::DeleteAnyRevision);
