@@ -20,6 +20,7 @@ mod node;
 mod node_loss;
 mod object_history;
 mod overload;
+mod owners;
 mod routes;
 mod seeds;
 mod team;

@@ -16,7 +16,7 @@ use crate::framework::caches::{Cached, decode};
 use crate::framework::plan::{Act, Action, Pace, Plan, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
 use crate::meta;
-use crate::shared::pod_control::{reassign, Claim, Owner, patch_metadata, patch_metadata_of, wake_adopters};
+use crate::shared::pod_control::{Claim, Owner, patch_metadata, patch_metadata_of, reassign, wake_adopters};
 
 mod facts;
 mod history;

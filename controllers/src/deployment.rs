@@ -18,7 +18,7 @@ use crate::framework::caches::resources::{DEPLOYMENTS, PODS, REPLICA_SETS};
 use crate::framework::plan::{Act, Action, Plan, normal};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
 use crate::meta::{self, key};
-use crate::shared::pod_control::{reassign, PodView, views};
+use crate::shared::pod_control::{PodView, reassign, views};
 
 mod annotations;
 mod budget;

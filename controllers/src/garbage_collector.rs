@@ -393,7 +393,8 @@ metadata: {name: p, namespace: a, uid: p1, resourceVersion: '5', ownerReferences
     #[test]
     fn a_dependent_is_deleted_as_its_own_finalizer_says_and_with_a_reason() {
         for (finalizer, policy) in [("orphan", "orphan"), ("foregroundDeletion", "foreground")] {
-            let given = OWNED.replace("kind: Pod", "kind: ConfigMap").replace("p1", &format!("p1, finalizers: [{finalizer}]"));
+            let given =
+                OWNED.replace("kind: Pod", "kind: ConfigMap").replace("p1", &format!("p1, finalizers: [{finalizer}]"));
             let deletion = format!("delete configmaps a/p {policy}");
             let event = "GarbageCollected on p: Deleted, because its owners are gone: ReplicaSet r (UID r1)";
             check_lines(&CONTROLLER, "configmaps a/p", &[given], &["confirm", &deletion, event]);
@@ -403,7 +404,8 @@ metadata: {name: p, namespace: a, uid: p1, resourceVersion: '5', ownerReferences
     #[test]
     fn an_owner_whose_kind_has_gone_counts_as_deleted_only_if_that_was_seen() {
         let resource = Resource::new("example.com", "v1", "widgets");
-        let widgets = Served { resource: resource.clone(), kind: "Widget".to_owned(), namespaced: true, deletable: true };
+        let widgets =
+            Served { resource: resource.clone(), kind: "Widget".to_owned(), namespaced: true, deletable: true };
         let widget = r#"{"kind":"Widget","metadata":{"name":"r","namespace":"a","uid":"r1","resourceVersion":"2"}}"#;
         let widget = Arc::new(stored_object(widget).unwrap());
         for (is_deleted, expected) in [(false, "wake after 5s\n"), (true, "delete pods a/p\n")] {

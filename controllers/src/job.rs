@@ -18,7 +18,7 @@ use crate::framework::caches::resources::{JOBS, PODS};
 use crate::framework::caches::{Cached, decode};
 use crate::framework::plan::{Act, Pace, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
-use crate::shared::pod_control::{reassign, Claim, Owner, patch_metadata, wake_adopters};
+use crate::shared::pod_control::{Claim, Owner, patch_metadata, reassign, wake_adopters};
 use crate::shared::wall_clock;
 
 mod backoff;

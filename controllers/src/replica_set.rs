@@ -21,7 +21,7 @@ use crate::framework::{Context, Controller, Failure, Item, Occurrence, Watch, co
 use crate::meta::{self, Names};
 use crate::pod_digest::PodDigest;
 use crate::shared::batching::pause_left;
-use crate::shared::pod_control::{reassign, Claim, Owner, views, wake_adopters};
+use crate::shared::pod_control::{Claim, Owner, reassign, views, wake_adopters};
 use crate::shared::wall_clock;
 
 pub(crate) mod ranking;

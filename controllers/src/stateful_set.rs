@@ -22,13 +22,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS};
-use crate::framework::plan::{Plan};
+use crate::framework::plan::Plan;
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
 use crate::meta::{self, key};
 use crate::pod_digest::Phase;
 use crate::replica_set::available_in;
 use crate::shared::controller_revision;
-use crate::shared::pod_control::{reassign, PodView, views};
+use crate::shared::pod_control::{PodView, reassign, views};
 
 mod claims;
 mod identity;

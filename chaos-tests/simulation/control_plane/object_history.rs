@@ -8,7 +8,10 @@ use tokio::time::Instant;
 use crate::truth::Story;
 
 /// Kinds whose objects are read; of others it is enough that they changed.
-const READ: [&str; 15] = [
+const READ: [&str; 18] = [
+    "apiextensions.k8s.io/customresourcedefinitions/widgets.",
+    "example.com/widgets/",
+    "rbac.authorization.k8s.io/clusterroles/u",
     "certificates.k8s.io/certificatesigningrequests/",
     "discovery.k8s.io/endpointslices/default/outside-",
     "endpoints/default/outside",

@@ -55,7 +55,7 @@ async fn items(client: &Client, path: &str) -> Option<Vec<Value>> {
 }
 
 /// Repeats a request until it has had its effect.
-async fn insist(client: &Client, method: Method, path: &str, body: Option<&Value>) -> Result<(), String> {
+pub(super) async fn insist(client: &Client, method: Method, path: &str, body: Option<&Value>) -> Result<(), String> {
     within(RECOVERY, POLL, async || match client.send(method.clone(), path, body).await {
         Answer::Done(_) | Answer::Refused(409, _) => Ok(()),
         other => Err(format!("requests are answered: {path}: {other:?}")),

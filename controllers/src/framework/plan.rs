@@ -277,7 +277,9 @@ impl fmt::Display for Action {
             Self::Confirm(Confirm::Absent { resource, key, uid }) => {
                 write!(formatter, "confirm {resource} {key} {} is gone", uid.as_deref().unwrap_or_default())
             }
-            Self::Confirm(Confirm::Alive { resource, key, .. }) => write!(formatter, "confirm {resource} {key} is alive"),
+            Self::Confirm(Confirm::Alive { resource, key, .. }) => {
+                write!(formatter, "confirm {resource} {key} is alive")
+            }
             Self::Confirm(Confirm::NoDependents { uid }) => write!(formatter, "confirm {uid} has no dependents"),
             Self::Confirm(Confirm::Unclaimed { resource, field, values, .. }) => {
                 write!(formatter, "confirm no other of {resource} has {} in {field}", values.join(", "))

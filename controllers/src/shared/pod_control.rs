@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Digest};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Confirm, Pace, Plan, Act, Action, Deletion, normal, warning};
+use crate::framework::plan::{Act, Action, Confirm, Deletion, Pace, Plan, normal, warning};
 use crate::framework::{Item, Occurrence};
 use crate::meta;
 use crate::pod_digest::{PodDigest, condition};

@@ -184,7 +184,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_namesake_stands_in_neither_for_a_terminating_namespace_nor_for_an_owner() {
-        for (uid, emptied, confirmed) in [("old", "GET GET DELETE5", "GET"), ("new", "GET GET Unconfirmed", "GET Unconfirmed")] {
+        for (uid, emptied, confirmed) in
+            [("old", "GET GET DELETE5", "GET"), ("new", "GET GET Unconfirmed", "GET Unconfirmed")]
+        {
             let current = json!({"metadata": {"uid": uid}});
             let all = Action::DeleteAll { resource: PODS, namespace: "a".to_owned(), uid: "old".to_owned() };
             let responses = [json!({"metadata": {}, "items": [pod("p1", 5, "r1")]}), current.clone(), json!({})];

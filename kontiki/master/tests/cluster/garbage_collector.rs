@@ -25,15 +25,14 @@ fn named(name: &str) -> Value {
 
 fn owned(name: &str, owner: &Value) -> Value {
     let metadata = &owner["metadata"];
-    let reference =
-        json!({"apiVersion": owner["apiVersion"], "kind": owner["kind"], "name": metadata["name"], "uid": metadata["uid"]});
+    let reference = json!({"apiVersion": owner["apiVersion"], "kind": owner["kind"], "name": metadata["name"], "uid": metadata["uid"]});
     json!({"metadata": {"name": name, "ownerReferences": [reference]}})
 }
 
 fn definition(served: &str) -> Value {
     let schema = json!({"openAPIV3Schema": {"type": "object"}});
-    let versions =
-        ["v1beta1", "v1"].map(|name| json!({"name": name, "served": name == served, "storage": name == served, "schema": schema}));
+    let versions = ["v1beta1", "v1"]
+        .map(|name| json!({"name": name, "served": name == served, "storage": name == served, "schema": schema}));
     let names = json!({"plural": "databases", "kind": "Database"});
     let spec = json!({"group": "example.com", "scope": "Namespaced", "names": names, "versions": versions});
     json!({"metadata": {"name": "databases.example.com"}, "spec": spec})
@@ -103,7 +102,8 @@ impl Source for Holding {
 async fn a_stale_cache_costs_neither_an_adopted_nor_an_orphaned_object() {
     let (release, is_released) = watch::channel(false);
     let hold = |components: &mut Components| {
-        components.controllers.source = Arc::new(Holding { source: components.controllers.source.clone(), is_released });
+        components.controllers.source =
+            Arc::new(Holding { source: components.controllers.source.clone(), is_released });
     };
     let cluster = Fixture::start_with(&[], hold, &[]).await;
     let former = cluster.post(SECRETS, &named("former")).await;
