@@ -1,6 +1,12 @@
 //! Chooses the ClusterIPs and node ports of Services. They are allocated in the transaction that writes the Service.
+//!
+//! As in Kubernetes, the lowest values of a range are its static band. They are left to Services that name their own, until the
+//! rest is used up.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use api::{
     Object,
@@ -23,6 +29,10 @@ pub(super) mod ranges;
 
 /// Random picks before the range is walked through.
 const PICKS: usize = 64;
+/// The most values that such a walk tries.
+const WALK_MAX: usize = 1 << 20;
+/// A range of at most this size has no static band, and a larger one has a band of at least this size.
+const BAND_MIN: u128 = 16;
 
 pub(super) fn admit(change: &Change<'_>, service: &mut Object) -> Result<()> {
     if !change.is("", "services") || change.operation == Operation::Delete {
@@ -91,8 +101,29 @@ fn free_address_in(change: &Change<'_>, range: &Cidr) -> Option<String> {
     };
     // The first address names the range, the second is the API server's; in IPv4 the last one is broadcast.
     let last = Some(range.size() - u128::from(range.is_ipv4())).filter(|last| *last > 2)?;
-    let picked = (0..PICKS).find_map(|_| free(change.config.surroundings.pick(2..last)));
-    picked.or_else(|| (2..last).take(1 << 20).find_map(free))
+    let band = static_band(range.size(), 16, 256);
+    // The band begins with the second address.
+    first_free(change, 2..last, 1 + band, free)
+}
+
+/// The size of the static band: one in `share` of a range's values, and at most `most`.
+fn static_band(size: u128, share: u128, most: u128) -> u128 {
+    if size <= BAND_MIN { 0 } else { (size / share).clamp(BAND_MIN, most) }
+}
+
+/// What `free` makes of some value of the range: of one from `dynamic_start` on, or else of a lower one.
+fn first_free<T>(
+    change: &Change<'_>,
+    range: Range<u128>,
+    dynamic_start: u128,
+    free: impl Fn(u128) -> Option<T>,
+) -> Option<T> {
+    let split = dynamic_start.max(range.start).min(range.end);
+    let bands = [split..range.end, range.start..split];
+    bands.into_iter().filter(|band| !band.is_empty()).find_map(|band| {
+        let picks = (0..PICKS).map(|_| change.config.surroundings.pick(band.clone()));
+        picks.chain(band.clone().take(WALK_MAX)).find_map(&free)
+    })
 }
 
 /// Addresses a client chose must be in a range. A Service keeps the ones it has.
@@ -191,10 +222,20 @@ fn check_port(change: &Change<'_>, number: i64, path: &Path<'_>, errors: &mut Er
 }
 
 fn free_port(change: &Change<'_>, taken: impl Fn(&i64) -> bool) -> Option<i64> {
-    let range = change.config.node_ports.clone();
-    let width = u64::from(range.end().saturating_sub(*range.start())) + 1;
-    let pick =
-        || i64::from(*range.start()) + i64::try_from(change.config.surroundings.random() % width).unwrap_or_default();
-    let picked = (0..PICKS).map(|_| pick()).find(|port| !taken(port));
-    picked.or_else(|| range.clone().map(i64::from).find(|port| !taken(port)))
+    let ports = &change.config.node_ports;
+    let range = u128::from(*ports.start())..u128::from(*ports.end()) + 1;
+    let band = static_band(range.end.saturating_sub(range.start), 32, 128);
+    let dynamic_start = range.start + band;
+    first_free(change, range, dynamic_start, |port| i64::try_from(port).ok().filter(|port| !taken(port)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn static_bands_have_the_sizes_of_kubernetes() {
+        assert_eq!([16, 32, 256, 4096, 1 << 64].map(|size| static_band(size, 16, 256)), [0, 16, 16, 256, 256]);
+        assert_eq!([16, 2768, 8192].map(|size| static_band(size, 32, 128)), [0, 86, 128]);
+    }
 }

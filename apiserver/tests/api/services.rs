@@ -54,6 +54,16 @@ async fn node_ports_come_and_go_with_the_type() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_lowest_node_ports_are_left_to_services_that_name_them() {
+    let api = Fixture::start().await;
+    let ports: Vec<Value> = (1..=400).map(|port| json!({ "name": format!("p{port}"), "port": port })).collect();
+    let wide = json!({ "metadata": { "name": "wide" }, "spec": { "type": "NodePort", "ports": ports } });
+    let made = api.post(SERVICES, &wide).await.expect(201);
+    let drawn = made["spec"]["ports"].as_array().unwrap().iter().map(|port| port["nodePort"].as_i64().unwrap());
+    assert!(drawn.min().unwrap() > 30085);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_families_of_the_cluster_are_given() {
     let api = Fixture::start().await;
     for (spec, want) in [
@@ -122,6 +132,8 @@ async fn a_service_cidr_adds_addresses() {
     let is_added = |address: &&String| address.starts_with("10.97.0.");
     assert_eq!(addresses.iter().filter(is_added).count(), 4);
     assert_eq!(addresses.iter().rev().take_while(is_added).count(), 4, "the configured range is filled first");
+    let is_static = |address: &String| (1..=16).any(|last| *address == format!("10.96.0.{last}"));
+    assert!(!addresses[..238].iter().any(is_static), "the static band comes last: {addresses:?}");
 
     api.delete(&format!("{RANGES}/more")).await.expect(200);
     api.merge(&format!("{SERVICES}/chosen"), &json!({ "spec": { "sessionAffinity": "ClientIP" } })).await.expect(200);
