@@ -104,6 +104,7 @@ pub(super) const WRITTEN_BY_KONTIKI: &[(&str, &str, &str)] = &[
     ("kontiki.io/per-node kontiki.io/proxy", "the objects of a proxy", "Labels for the pods of its DaemonSet, and with its name"),
     ("kontiki.io/recycled-claim", "Pod", "The claim whose data it erases"),
     ("kontiki.io/restored", "Node, CronJob, Job", "The Node had attached volumes in the backup that the cluster was restored from. The others are suspended until that copy takes over"),
+    ("kontiki.io/scheduled-runs", "CronJob", "The spans of scheduled times that have run, so that a clock that is set back repeats none"),
     ("kontiki.io/simulated", "Node", "The label and taint of a [simulated node](../how-to/simulated-nodes.md)"),
     ("kontiki.io/static-pod-file", "Pod", "The file of a static pod"),
     ("kontiki.io/table-format", "Pod", "A label of a proxy's pods with the newest format of tables that they read"),
