@@ -5,6 +5,7 @@ pub(crate) mod call;
 pub(crate) mod convert;
 pub(crate) mod field_manager;
 pub(crate) mod heartbeat;
+mod past;
 pub(crate) mod prepare;
 pub(crate) mod target;
 pub(crate) mod write;

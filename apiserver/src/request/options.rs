@@ -149,6 +149,17 @@ impl ListOptions {
         parse_revision(&self.resource_version)
     }
 
+    /// The revision of a list's first page, unless a later one will do.
+    pub(crate) fn exact_revision(&self) -> Result<Option<i64>> {
+        let is_exact = match self.version_match {
+            VersionMatch::Exact => true,
+            VersionMatch::NotOlderThan => false,
+            // Upstream's older meaning of a limited list at a revision.
+            VersionMatch::Unset => self.limit > 0,
+        };
+        Ok(self.revision()?.filter(|revision| is_exact && *revision > 0))
+    }
+
     fn check(&self, watch: bool) -> Result<()> {
         let mut errors = Errors::default();
         let forbidden = |errors: &mut Errors, field: &str, why: &str| {

@@ -81,3 +81,66 @@ async fn history_needs_the_rights_to_get_and_to_watch_the_object() {
     assert!(ask("watcher", "s").await.refusal(403).contains("cannot get"));
     assert!(ask("both", "other").await.refusal(403).contains("cannot get"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_reads_nothing_of_a_deleted_namespace_of_the_same_name() {
+    const SHOP: &str = "/api/v1/namespaces/shop";
+    const MAPS: &str = "/api/v1/namespaces/shop/configmaps";
+    const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+    let api = Fixture::start().await;
+    let namespace = json!({ "metadata": { "name": "shop" } });
+    let revision_of = |object: Value| object["metadata"]["resourceVersion"].as_str().unwrap().to_owned();
+
+    let first_created = revision_of(api.post("/api/v1/namespaces", &namespace).await.expect(201));
+    api.post(MAPS, &config_map("a", "previous")).await.expect(201);
+    let filled = revision_of(api.post(MAPS, &config_map("b", "previous")).await.expect(201));
+    let page = api.get(&format!("{MAPS}?limit=1")).await.expect(200);
+    api.delete(MAPS).await.expect(200);
+    let mut terminating = api.delete(SHOP).await.expect(200);
+    terminating["spec"]["finalizers"] = json!([]);
+    api.put(&format!("{SHOP}/finalize"), &terminating).await.expect(200);
+    let absent = revision_of(api.get(MAPS).await.expect(200));
+    api.post(CONFIG_MAPS, &config_map("meanwhile", "")).await.expect(201);
+    api.post("/api/v1/namespaces", &namespace).await.expect(201);
+    api.post(MAPS, &config_map("a", "present")).await.expect(201);
+
+    for (user, bindings) in [("tenant", "namespaces/shop/rolebindings"), ("auditor", "clusterrolebindings")] {
+        let binding = json!({
+            "metadata": { "name": user },
+            "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin" },
+            "subjects": [{ "apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": user }],
+        });
+        api.post(&format!("{RBAC}/{bindings}"), &binding).await.expect(201);
+    }
+    let send = async |user: &str, method: Method, path: &str| {
+        api.send_as(Some(UserInfo::new(user, ["team"])), method, path, "application/json", "").await
+    };
+    let read = async |user: &str, path: &str| send(user, Method::GET, path).await;
+    testing::eventually(SOON, async || {
+        let codes = [read("tenant", MAPS).await.code, read("auditor", MAPS).await.code];
+        if codes == [200, 200] { Ok(()) } else { Err(format!("{codes:?}")) }
+    })
+    .await;
+
+    let history = format!("{MAPS}/a?history=9");
+    assert_eq!(summary(&read("tenant", &history).await.expect(200)), "created=present");
+    assert_eq!(summary(&read("auditor", &history).await.expect(200)), "created=present deleted=null created=previous");
+    assert_eq!(summary(&read("tenant", &format!("{SHOP}?history=9")).await.expect(200)), "created=null");
+
+    let exact = format!("{MAPS}?resourceVersion={filled}&resourceVersionMatch=Exact");
+    for path in [
+        exact.clone(),
+        format!("{MAPS}?resourceVersion={filled}&limit=5"),
+        format!("{MAPS}?limit=1&continue={}", page["metadata"]["continue"].as_str().unwrap()),
+        format!("{MAPS}?watch=true&timeoutSeconds=2&resourceVersion={first_created}"),
+    ] {
+        let refusal = read("tenant", &path).await.text();
+        assert!(refusal.contains("too old resource version") && !refusal.contains("previous"), "{path}: {refusal}");
+        assert!(read("auditor", &path).await.text().contains("previous"), "{path}");
+    }
+    send("tenant", Method::DELETE, &exact).await.refusal(410);
+
+    // A client may list a namespace before it exists, and watch from there.
+    let events = read("tenant", &format!("{MAPS}?watch=true&timeoutSeconds=2&resourceVersion={absent}")).await.text();
+    assert!(events.contains("present"), "{events}");
+}

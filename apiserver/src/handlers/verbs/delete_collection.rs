@@ -23,6 +23,7 @@ pub(super) async fn delete_collection(call: &Call, body: Body) -> Result<Respons
     let list = ListOptions::parse(call.query(), false)?;
     let options = delete::options(call, body).await?;
     let selection = Selection::parse(&call.resource, &list)?;
+    call.check_list_revision(&list).await?;
     let page = call.page(&list, &selection).await?;
     for some in page.objects.chunks(AT_ONCE) {
         try_join_all(some.iter().map(|object| one(call, object, &options))).await?;

@@ -54,6 +54,7 @@ pub(super) async fn history(call: &Call) -> Result<Response> {
     call.authorize_also("watch").await?;
     let (count, before) = options(call.query())?;
     let view = call.server.storage.view_at_least(None).await?;
+    let hidden_until = call.first_readable_after(0, "watch").await.unwrap_or(0);
     let key = call.target().key();
     let now = call.surroundings().now();
     let time_of = |revision| call.server.timeline.time_of(revision, now).map(api::time::format);
@@ -67,7 +68,7 @@ pub(super) async fn history(call: &Call) -> Result<Response> {
     };
     let mut versions = Vec::new();
     let mut bytes = 0;
-    for row in view.versions(key.as_bytes(), before - 1) {
+    for row in view.versions(key.as_bytes(), before - 1).take_while(|row| row.mod_revision > hidden_until) {
         bytes += row.value.len();
         if versions.len() == count || (bytes > BYTES_MAX && versions.len() >= 2) {
             history.more = true;

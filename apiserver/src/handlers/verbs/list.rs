@@ -26,6 +26,7 @@ async fn read(call: &Call, freshness: Freshness) -> Result<Response> {
     }
     let show = Show::parse(&options.include_object, call.encoding)?;
     let selection = Selection::parse(&call.resource, &options)?;
+    call.check_list_revision(&options).await?;
     let (storage, resource) = (&call.server.storage, &call.resource);
     let gzip = negotiation::accepts_gzip(call.headers());
     let size;

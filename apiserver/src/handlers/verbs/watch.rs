@@ -64,6 +64,10 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
         Some(revision) if revision > 0 && !initial => revision,
         _ => storage.view_at_least(asked).await?.revision(),
     };
+    if !initial && let Err(error) = call.check_revision(start).await {
+        // Some clients list again only if this comes as an event.
+        return answer(call, stream::iter([frame::error(&error.0, call.encoding)]));
+    }
     let hub = call.server.hubs.get(&call.resource);
     let seconds = options.timeout_seconds.filter(|seconds| *seconds > 0).map(|seconds| seconds.min(SECONDS_MAX));
     let seconds =

@@ -39,6 +39,25 @@ impl Storage {
         Ok(found.map(|revision| Within { key, revision }))
     }
 
+    /// The revision that last deleted a namespace of this name, if that is later than `revision`. Where the store has
+    /// compacted its history, it is the last revision that may have done so.
+    pub(crate) fn namespace_deleted_after(&self, name: &str, revision: i64) -> Option<i64> {
+        if name.is_empty() {
+            return None;
+        }
+        let key = self.0.resources.get("", "namespaces")?.key("", name);
+        let view = self.view();
+        let last_absent = view.get(key.as_bytes()).map_or(view.revision(), |row| row.create_revision - 1);
+        if last_absent <= revision {
+            return None;
+        }
+
+        // Watches are served from memory for a few seconds after a compaction, so a missing tombstone proves nothing.
+        let tombstone = view.versions(key.as_bytes(), last_absent).next();
+        let deleted = tombstone.map_or(view.compacted().min(last_absent), |row| row.mod_revision);
+        (deleted > revision).then_some(deleted)
+    }
+
     /// A namespace, as the local replica has it.
     pub(crate) fn local_namespace(&self, name: &str) -> Result<Option<Arc<StoredObject>>> {
         let Some(resource) = self.0.resources.get("", "namespaces") else { return Ok(None) };

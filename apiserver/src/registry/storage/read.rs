@@ -16,7 +16,7 @@ use super::{Storage, continue_token::ContinueToken};
 use crate::{
     error::{Error, Result},
     registry::resource::Resource,
-    request::options::{ListOptions, VersionMatch},
+    request::options::ListOptions,
 };
 
 /// How long a read waits for a revision that is not there yet.
@@ -239,16 +239,7 @@ impl Storage {
     /// The same of a list that begins.
     async fn first_page(&self, asked: Option<i64>, options: &ListOptions) -> Result<(View, i64, String)> {
         let view = self.view_at_least(asked).await?;
-        let exact = match options.version_match {
-            VersionMatch::Exact => true,
-            VersionMatch::NotOlderThan => false,
-            // Upstream's older meaning of a limited list at a revision.
-            VersionMatch::Unset => options.limit > 0,
-        };
-        let revision = match asked {
-            Some(revision) if exact && revision > 0 => revision,
-            _ => view.revision(),
-        };
+        let revision = options.exact_revision()?.unwrap_or_else(|| view.revision());
         Ok((view, revision, String::new()))
     }
 
