@@ -1,6 +1,7 @@
 //! The CronJob controller: creates a Job at each scheduled time.
 //!
 //! **A scheduled time starts at most one Job, even across leader changes,** because the Job is named after its minute.
+//! That holds for a clock that is set back too, since [`runs`] remembers the times whose Jobs are gone.
 //! Each reconcile takes one step: it updates the status from the Jobs, or starts the Job that is due. It then sleeps
 //! until the next scheduled time. Rules and messages are upstream's. Time zones come from the database built into the
 //! binary, so that all masters agree; the default is UTC.
@@ -23,6 +24,7 @@ use crate::shared::pod_control::Owner;
 mod children;
 mod due;
 mod history;
+mod runs;
 mod timetable;
 
 use children::Children;
@@ -63,7 +65,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     let children = Children::new(&mut plan, view);
     if let Some(patch) = children.news(view) {
         // The next move follows when this is seen.
-        plan.act(status(view, patch));
+        plan.act(status(view, patch, children.last_schedule));
         return plan;
     }
     history::clean_up(&mut plan, view);
@@ -93,6 +95,10 @@ fn begin(plan: &mut Plan, view: &View<'_>, children: &Children<'_>, timetable: &
     if view.taken.contains(&name) || children.last_schedule == Some(time) {
         return;
     }
+    if runs::has_run(view.cron_job, time) {
+        let message = format!("Not starting job because {} has run already: a clock was set back", seconds(time));
+        return plan.notes.push(warning(&about, "AlreadyRan", message));
+    }
     match spec.concurrency_policy.as_deref() {
         Some("Forbid") if !children.active.is_empty() => {
             let message = "Not starting job because prior execution is running and concurrency policy is Forbid";
@@ -109,17 +115,20 @@ fn begin(plan: &mut Plan, view: &View<'_>, children: &Children<'_>, timetable: &
             .say(normal(&about, "SuccessfulCreate", format!("Created job {name}")))
             .complain(warning(&about, "FailedCreate", "Error creating job: ")),
     );
-    plan.act(status(view, json!({"lastScheduleTime": seconds(time)})));
+    plan.act(status(view, json!({"lastScheduleTime": seconds(time)}), Some(time)));
 }
 
 fn owner(cron_job: &CronJob) -> Owner<'_> {
     Owner { api_version: API_VERSION, kind: KIND, metadata: &cron_job.metadata }
 }
 
-/// Changes the status, if the object still is as it was seen.
-fn status(view: &View<'_>, patch: serde_json::Value) -> Action {
-    let revision = view.cron_job.metadata.resource_version.as_deref();
-    let patch = meta::at_revision(json!({ "status": patch }), revision);
+/// Changes the status, if the object still is as it was seen. `last_schedule` is the last scheduled time afterwards.
+fn status(view: &View<'_>, status: serde_json::Value, last_schedule: Option<Timestamp>) -> Action {
+    let patch = match last_schedule.and_then(|time| runs::annotation_after(view.cron_job, time)) {
+        Some(spans) => json!({"metadata": {"annotations": {runs::ANNOTATION: spans}}, "status": status}),
+        None => json!({"status": status}),
+    };
+    let patch = meta::at_revision(patch, view.cron_job.metadata.resource_version.as_deref());
     Action::Patch { resource: CRON_JOBS, key: owner(view.cron_job).key(), subresource: "status", patch }
 }
 

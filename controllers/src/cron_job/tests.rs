@@ -67,7 +67,7 @@ fn the_job_that_is_due_begins_and_the_next_time_is_slept_for() {
         expect![[r#"
         create jobs.batch a/tick-29453770 labels={"app":"tick"} annotations={"batch.kubernetes.io/cronjob-scheduled-timestamp":"2026-01-01T00:10:00Z"}
           say Normal SuccessfulCreate on tick: Created job tick-29453770
-        patch cronjobs.batch/status a/tick {"metadata":{"resourceVersion":"7"},"status":{"lastScheduleTime":"2026-01-01T00:10:00Z"}}
+        patch cronjobs.batch/status a/tick {"metadata":{"annotations":{"kontiki.io/scheduled-runs":"2026-01-01T00:10:00Z/"},"resourceVersion":"7"},"status":{"lastScheduleTime":"2026-01-01T00:10:00Z"}}
         wake after 300s
     "#]],
     );
@@ -82,7 +82,7 @@ fn the_job_that_is_due_begins_and_the_next_time_is_slept_for() {
         expect![[r#"
         create jobs.batch a/tick-29453770 labels={"app":"tick"} annotations={"batch.kubernetes.io/cronjob-scheduled-timestamp":"2026-01-01T05:40:00+05:30"}
           say Normal SuccessfulCreate on tick: Created job tick-29453770
-        patch cronjobs.batch/status a/tick {"metadata":{"resourceVersion":"7"},"status":{"lastScheduleTime":"2026-01-01T00:10:00Z"}}
+        patch cronjobs.batch/status a/tick {"metadata":{"annotations":{"kontiki.io/scheduled-runs":"2026-01-01T00:00:30Z/2026-01-01T00:02:00Z,2026-01-01T00:10:00Z/"},"resourceVersion":"7"},"status":{"lastScheduleTime":"2026-01-01T00:10:00Z"}}
         wake after 240s
     "#]],
     );
@@ -238,7 +238,7 @@ fn more_than_a_hundred_missed_times_are_complained_of() {
         expect![[r#"
         create jobs.batch a/tick-29453770 labels={"app":"tick"} annotations={"batch.kubernetes.io/cronjob-scheduled-timestamp":"2026-01-01T00:10:00Z"}
           say Normal SuccessfulCreate on tick: Created job tick-29453770
-        patch cronjobs.batch/status a/tick {"metadata":{"resourceVersion":"7"},"status":{"lastScheduleTime":"2026-01-01T00:10:00Z"}}
+        patch cronjobs.batch/status a/tick {"metadata":{"annotations":{"kontiki.io/scheduled-runs":"2025-12-31T22:00:00Z/2025-12-31T22:00:00Z,2026-01-01T00:10:00Z/"},"resourceVersion":"7"},"status":{"lastScheduleTime":"2026-01-01T00:10:00Z"}}
         say Warning TooManyMissedTimes on tick: too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew
         wake after 60s
     "#]],
@@ -249,7 +249,7 @@ fn more_than_a_hundred_missed_times_are_complained_of() {
         expect![[r#"
         create jobs.batch a/tick-29453770 labels={"app":"tick"} annotations={"batch.kubernetes.io/cronjob-scheduled-timestamp":"2026-01-01T00:10:00Z"}
           say Normal SuccessfulCreate on tick: Created job tick-29453770
-        patch cronjobs.batch/status a/tick {"metadata":{"resourceVersion":"7"},"status":{"lastScheduleTime":"2026-01-01T00:10:00Z"}}
+        patch cronjobs.batch/status a/tick {"metadata":{"annotations":{"kontiki.io/scheduled-runs":"2025-12-31T22:00:00Z/2025-12-31T22:00:00Z,2026-01-01T00:10:00Z/"},"resourceVersion":"7"},"status":{"lastScheduleTime":"2026-01-01T00:10:00Z"}}
         wake after 60s
     "#]],
     );
@@ -300,7 +300,11 @@ fn what_cannot_be_read_is_said() {
 fn times_in_the_future_do_not_stop_the_schedule() {
     let plan = |given: &str| testing::plan_soon_after(std::time::Duration::ZERO, &CONTROLLER, "cronjobs a/tick", given);
     let created_ahead = cron_job(EVERY_FIVE, "").replace("2026-01-01T00:00:30Z", "2027-01-01T00:00:30Z");
-    for given in [cron_job(EVERY_FIVE, &last(55)), cron_job("schedule: '@every 5m'", &last(55)), created_ahead] {
+    let jumped = |schedule: &str| {
+        let runs = "kontiki.io/scheduled-runs: '2026-01-01T00:00:30Z/2026-01-01T00:05:00Z,2026-01-01T00:50:00Z/'";
+        cron_job(schedule, &last(55)).replace("uid: c1,", &format!("uid: c1, annotations: {{{runs}}},"))
+    };
+    for given in [jumped(EVERY_FIVE), jumped("schedule: '@every 5m'"), created_ahead] {
         assert!(plan(&given).starts_with("create jobs.batch a/tick-29453770"), "{given}");
     }
     // It may be this clock that is behind, so the status stays and no earlier time runs again.
@@ -312,4 +316,15 @@ fn times_in_the_future_do_not_stop_the_schedule() {
     let keeps_one = cron_job("schedule: '5,55 * * * *', successfulJobsHistoryLimit: 1", &status);
     let planned = plan(&(keeps_one + &complete(5) + &complete(55)));
     assert!(planned.contains("Deleted job tick-29453815") && !planned.contains("patch"), "{planned}");
+}
+
+#[test]
+fn a_clock_that_is_set_back_repeats_no_run_whose_job_is_gone() {
+    check(
+        &cron_job(EVERY_FIVE, &last(55)),
+        expect![[r#"
+        say Warning AlreadyRan on tick: Not starting job because 2026-01-01T00:10:00Z has run already: a clock was set back
+        wake after 300s
+    "#]],
+    );
 }
