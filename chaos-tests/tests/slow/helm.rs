@@ -54,7 +54,10 @@ fn helm_installs_from_https_repositories_and_oci_registries() {
     };
     let mut indexed = https("/oci", "right", &ca);
     indexed["dockerRegistrySecret"] = json!({"name": "right-registry"});
+    let direct = |chart: String| json!({"chart": chart, "authSecret": {"name": "right"}, "repoCA": ca});
     let charts = [
+        ("archive", direct(format!("https://{address}/web-1.0.0.tgz")), None),
+        ("oci-login", direct(format!("oci://{address}:5000/charts/web")), None),
         ("https", https("", "right", &ca), None),
         ("oci", oci("right-registry"), None),
         ("index-to-oci", indexed, None),

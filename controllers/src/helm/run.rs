@@ -365,7 +365,12 @@ mod tests {
 
     /// Runs the script with a shell function for Helm, whose `answers` are arms of a `case`. Returns its success and Helm's commands.
     fn script(spec: &str, action: &str, answers: &str) -> (bool, String) {
-        let (run, home) = (run("", spec).unwrap(), tempfile::tempdir().unwrap());
+        script_in(&tempfile::tempdir().unwrap(), spec, action, answers)
+    }
+
+    /// The same with a directory for its home and its inputs.
+    fn script_in(home: &tempfile::TempDir, spec: &str, action: &str, answers: &str) -> (bool, String) {
+        let run = run("", spec).unwrap();
         let helm = format!(r#"helm() {{ case $1 in {answers} *) echo "$*" ;; esac; }}"#);
         let mut shell = std::process::Command::new("sh");
         shell.arg("-c").arg(format!("{helm}\n{}", include_str!("run.sh"))).arg("helm").args(run.arguments);
@@ -385,18 +390,60 @@ mod tests {
     }
 
     #[test]
-    fn a_release_that_adopts_objects_is_never_repaired_by_uninstalling_it() {
-        for (adopts, state, expected) in [
-            (false, "failed", "uninstall upgrade"),
-            (false, "pending-install", "uninstall upgrade"),
-            (true, "failed", "upgrade"),
-            (true, "pending-upgrade", "rollback upgrade"),
-            (true, "pending-install", ""),
+    fn only_a_first_attempt_without_data_is_repaired_by_uninstalling_it() {
+        let (plain, claim) = ("echo kind: Service", "echo kind: PersistentVolumeClaim");
+        let adopts = "takeOwnership: true";
+        for (fields, state, revision, manifest, expected) in [
+            ("", "failed", "1", plain, "uninstall upgrade"),
+            ("", "pending-install", "1", plain, "uninstall upgrade"),
+            ("", "uninstalling", "1", plain, "uninstall upgrade"),
+            ("", "failed", "2", plain, "upgrade"),
+            ("failurePolicy: reinstall", "failed", "2", plain, "upgrade"),
+            ("failurePolicy: retry", "failed", "1", plain, "upgrade"),
+            ("", "failed", "", plain, "upgrade"),
+            ("", "failed", "1", claim, "upgrade"),
+            ("", "failed", "1", "return 1", ""),
+            ("", "pending-install", "1", claim, ""),
+            ("", "uninstalling", "2", plain, ""),
+            ("", "unknown", "1", plain, ""),
+            (adopts, "failed", "1", plain, "upgrade"),
+            (adopts, "pending-install", "1", plain, ""),
         ] {
-            let spec = format!("chart: 'oci://a.test/web', takeOwnership: {adopts}");
-            let (succeeds, commands) = script(&spec, "install", &format!("status) echo STATUS: {state} ;;"));
+            let spec = format!("chart: 'oci://a.test/web', {fields}");
+            let answers = format!("status) echo STATUS: {state}; echo REVISION: {revision} ;; get) {manifest} ;;");
+            let (succeeds, commands) = script(&spec, "install", &answers);
             let verbs: Vec<_> = commands.lines().filter_map(|line| line.split(' ').next()).collect();
-            assert_eq!((succeeds, verbs.join(" ").as_str()), (!expected.is_empty(), expected), "{adopts}, {state}");
+            assert_eq!((succeeds, verbs.join(" ").as_str()), (!expected.is_empty(), expected), "{fields}, {answers}");
+        }
+    }
+
+    #[test]
+    fn an_interrupted_upgrade_is_rolled_back_without_deleting_what_it_adopted() {
+        for (adopts, target) in [(false, 0), (true, 3)] {
+            let spec = format!("chart: 'oci://a.test/web', takeOwnership: {adopts}");
+            let (_, commands) = script(&spec, "install", "status) echo STATUS: pending-upgrade; echo REVISION: 3 ;;");
+            assert!(commands.starts_with(&format!("rollback --timeout=5m -- web {target}\nupgrade")), "{commands}");
+        }
+    }
+
+    #[test]
+    fn the_password_is_on_no_command_line() {
+        let answers = r#"registry | repo) echo "$*" >"$HOME/login"; cat >"$HOME/input" ;;"#;
+        for (spec, file, expected) in [
+            ("chart: 'oci://a.test:5000/web', plainHTTP: true", "input", "it's secret"),
+            ("chart: web, repo: 'https://a.test'", "input", "it's secret"),
+            ("chart: 'https://a.test/web.tgz'", "repositories.yaml", "password: 'it''s secret'"),
+        ] {
+            let home = tempfile::tempdir().unwrap();
+            let read = |file: &str| std::fs::read_to_string(home.path().join(file)).unwrap_or_default();
+            std::fs::create_dir(home.path().join("auth")).unwrap();
+            std::fs::write(home.path().join("auth/username"), "shop").unwrap();
+            std::fs::write(home.path().join("auth/password"), "it's secret").unwrap();
+
+            let (succeeds, commands) = script_in(&home, spec, "install", answers);
+            let commands = commands + &read("login");
+            assert!(succeeds && !commands.contains("secret"), "{spec}: {commands}");
+            assert!(read(file).contains(expected), "{spec}: {}", read(file));
         }
     }
 

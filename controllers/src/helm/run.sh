@@ -33,6 +33,43 @@ done >"$HOME/ca.pem"
 # Helm ignores HELM_REGISTRY_CONFIG when a repository's index leads it to a registry.
 [ ! -f "$inputs/registry/config.json" ] || export DOCKER_CONFIG="$inputs/registry"
 
+# Every user of the node can read a command line, so the password is on none.
+log_in_to_registry() {
+	host=${CHART#oci://}
+	flags=
+	for flag in $access "$@"; do
+		case $flag in
+		--insecure-skip-tls-verify) flags="$flags --insecure" ;;
+		--plain-http | --ca-file=* | --cert-file=* | --key-file=*) flags="$flags $flag" ;;
+		esac
+	done
+	# shellcheck disable=SC2086
+	helm registry login $flags --username="$(cat "$inputs/auth/username")" --password-stdin -- "${host%%/*}" \
+		<"$inputs/auth/password" >/dev/null
+}
+
+# Its input as a string in YAML.
+quoted() {
+	printf "'%s'" "$(sed "s/'/''/g")"
+}
+
+# Helm downloads an archive with the login of the repository whose cached index lists its URL.
+log_in_for_archive() {
+	export HELM_REPOSITORY_CONFIG="$HOME/repositories.yaml" HELM_REPOSITORY_CACHE="$HOME"
+	url=$(printf %s "$CHART" | quoted)
+	cat >"$HELM_REPOSITORY_CONFIG" <<-END
+		repositories:
+		- name: archive
+		  url: $url
+		  username: $(quoted <"$inputs/auth/username")
+		  password: $(quoted <"$inputs/auth/password")
+	END
+	cat >"$HELM_REPOSITORY_CACHE/archive-index.yaml" <<-END
+		apiVersion: v1
+		entries: {archive: [{apiVersion: v2, name: archive, version: 1.0.0, urls: [$url]}]}
+	END
+}
+
 if [ -n "$REPO" ]; then
 	add() {
 		# shellcheck disable=SC2086
@@ -45,7 +82,10 @@ if [ -n "$REPO" ]; then
 	fi
 	CHART=repository/$CHART
 elif [ -f "$inputs/auth/username" ]; then
-	set -- "$@" --username="$(cat "$inputs/auth/username")" --password="$(cat "$inputs/auth/password")"
+	case $CHART in
+	oci://*) log_in_to_registry "$@" ;;
+	*://*) log_in_for_archive ;;
+	esac
 fi
 for file in "$inputs"/chart/values-*; do
 	[ ! -f "$file" ] || set -- "$@" --values="$file"
@@ -54,23 +94,41 @@ done
 # If the release cannot be read, `helm upgrade` says why.
 release=$(helm status -- "$NAME" 2>/dev/null) || release=
 state=$(printf '%s\n' "$release" | sed -n '/^STATUS: /{s///p;q;}')
-# Uninstalling would also delete the objects that the release has adopted, and their data.
+revision=$(printf '%s\n' "$release" | sed -n '/^REVISION: /{s///p;q;}')
 adopts=false
 for flag; do [ "$flag" != --take-ownership ] || adopts=true; done
-case $state:$FAILURE_POLICY:$adopts in
-:* | deployed:* | superseded:* | uninstalled:* | failed:retry:* | failed:reinstall:true) ;;
-*:abort:*)
+
+# Only a new installation runs the chart's install hooks again. But uninstalling deletes all of a release's objects, so it is for
+# a first revision that has adopted nothing and is known to have no volume or claim.
+discard_first_attempt() {
+	[ "$revision" = 1 ] && [ "$adopts" = false ] || return 1
+	manifest=$(helm get manifest -- "$NAME") || exit 1
+	case $manifest in *PersistentVolume*) return 1 ;; esac
+	echo "Uninstalling revision 1, which is $state and has no claims" >&2
+	uninstall || exit 1
+}
+
+cannot_repair() {
+	echo "Error: the release is $state, and uninstalling it could delete data. Uninstall it yourself, or keep its objects" \
+		"and delete only Helm's records, which have the labels owner=helm,name=$NAME" >&2
+	exit 1
+}
+
+case $state:$FAILURE_POLICY in
+:* | deployed:* | superseded:* | uninstalled:* | failed:retry) ;;
+*:abort)
 	why=$(helm history --max=1 -- "$NAME" | sed 1d | cut -f6-)
 	echo "Error: the release is $state, and failurePolicy is abort; roll it back or uninstall it: $why" >&2
 	exit 1
 	;;
-pending-upgrade:* | pending-rollback:*) helm rollback --timeout="$TIMEOUT" -- "$NAME" ;;
-*:true)
-	echo "Error: the release is $state, and uninstalling it would delete the objects that it has adopted." \
-		"To keep them, delete only Helm's records, which have the labels owner=helm,name=$NAME" >&2
-	exit 1
+failed:*) discard_first_attempt || true ;;
+pending-install:* | uninstalling:*) discard_first_attempt || cannot_repair ;;
+pending-upgrade:* | pending-rollback:*)
+	# The previous revision, 0, lacks the objects that this one has adopted, and a rollback to it would delete them.
+	[ "$adopts" = true ] || revision=0
+	helm rollback --timeout="$TIMEOUT" -- "$NAME" "$revision"
 	;;
-*) uninstall ;;
+*) cannot_repair ;;
 esac
 
 # Helm fails a release that it applies client-side, as all of Helm 3's, if it is told to force conflicts.
