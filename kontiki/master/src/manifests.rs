@@ -1,9 +1,10 @@
-//! Applies the objects in `<dir>/manifests`, keeps them applied, and deletes those that no master lists any more.
+//! Applies the objects in `<dir>/manifests`, keeps them applied, and deletes those that it created and no master lists any more.
 //!
-//! Every master applies its own directory. [`claims`] is how they agree; see docs/decisions/0093.
+//! Every master applies its own directory. [`claims`] is how they agree; see docs/decisions/0093 and 0164.
 
 mod applier;
 mod claims;
+mod pruner;
 mod requests;
 
 use std::{
@@ -70,7 +71,7 @@ impl Manifests {
         }
         let client = components::in_process_as(&self.api, UserInfo::new(USER, [MASTERS]), requests::MANAGER, None);
         let (recorder, writer) = EventRecorder::new(requests::MANAGER, &self.name);
-        let applier = Applier::new(id, self.store.clone(), client.clone(), &self.master_key, GRACE);
+        let applier = Applier::new(id, self.root.clone(), self.store.clone(), client.clone(), &self.master_key, GRACE);
         let keep = Box::pin(self.keep(directory, applier, recorder));
         tokio::join!(keep, Box::pin(writer.run(client, CancellationToken::new())));
     }

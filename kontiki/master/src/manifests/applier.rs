@@ -2,34 +2,26 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
 use anyhow::Result;
 use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
-use client::manifests::{Directory, Object, PRUNE_ANNOTATION, Problem};
+use client::manifests::{Directory, Object, Problem};
 use ring::hmac;
 use store::Store;
 
 use super::{
     claims::{Claim, Index, Key, Ledger, Members},
-    requests::{Requests, Version},
+    pruner::{KEPT, Outcome, Pruner},
+    requests::{Applied, Requests, Version},
 };
 
 /// So many claims fit into one row.
 const OBJECTS_MAX: usize = 3000;
 /// How long a round spends on deletions, and on objects that have failed before. A webhook may hold up each of them.
 const BUDGET: Duration = Duration::from_secs(10);
-/// Deleting one of these destroys data, or objects that others have applied. Helm would do so for a chart that is gone, or
-/// whose values are.
-const KEPT: [(&str, &str); 6] = [
-    ("", "Namespace"),
-    ("", "PersistentVolume"),
-    ("", "PersistentVolumeClaim"),
-    ("apiextensions.k8s.io", "CustomResourceDefinition"),
-    ("helm.cattle.io", "HelmChart"),
-    ("helm.cattle.io", "HelmChartConfig"),
-];
 
 /// What a round has to say.
 #[derive(Default)]
@@ -47,9 +39,10 @@ struct Attempt {
     result: Result<Version, String>,
 }
 
-/// What one master remembers between rounds. Losing it only delays deletions.
+/// What one master remembers between rounds. Losing it only delays or prevents deletions.
 pub(super) struct Applier {
     id: u64,
+    root: PathBuf,
     store: Store,
     client: kube::Client,
     digest_key: hmac::Key,
@@ -59,6 +52,8 @@ pub(super) struct Applier {
     missing: BTreeMap<Key, Instant>,
     /// The UIDs of objects that have just left the files. The last round may have created them after it wrote their claims.
     departed: BTreeMap<Key, String>,
+    /// The UIDs of objects that are known to be created by a master. They are kept here until this master's row has them.
+    created: BTreeSet<String>,
 }
 
 /// What the steps of a round share.
@@ -66,21 +61,29 @@ struct Round<'a> {
     directory: &'a Directory,
     members: &'a Members,
     requests: Requests,
+    pruner: Pruner,
     report: &'a mut Report,
 }
 
 impl Round<'_> {
     fn name(&self, member: u64) -> &str {
-        self.members.get(&member).map_or("", String::as_str)
+        self.members.get(&member).map_or("a master that has left", String::as_str)
     }
 }
 
 impl Applier {
-    pub(super) fn new(id: u64, store: Store, client: kube::Client, master_key: &[u8], grace: Duration) -> Self {
+    pub(super) fn new(
+        id: u64,
+        root: PathBuf,
+        store: Store,
+        client: kube::Client,
+        master_key: &[u8],
+        grace: Duration,
+    ) -> Self {
         let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, master_key), b"kontiki manifests");
         let digest_key = hmac::Key::new(hmac::HMAC_SHA256, derived.as_ref());
         let (attempts, missing, departed) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { id, store, client, digest_key, grace, attempts, missing, departed }
+        Self { id, root, store, client, digest_key, grace, attempts, missing, departed, created: BTreeSet::new() }
     }
 
     /// It fails only if the claims cannot be read or written.
@@ -88,11 +91,19 @@ impl Applier {
         let (mut claims, objects, troubled) = self.list(directory, &mut report.problems);
         let ledger = Ledger::read(&self.store, self.id, members).await?;
         ledger.rank(&mut claims);
-        let mut round = Round { directory, members, requests: Requests::new(self.client.clone()), report };
+        self.created.extend(ledger.created());
+        for claim in &mut claims {
+            claim.created = self.created.contains(&claim.uid);
+        }
+
+        let requests = Requests::new(self.client.clone());
+        let mut round = Round { directory, members, requests, pruner: Pruner::default(), report };
         let kept = self.prune(&mut round, &ledger, &claims, &troubled).await;
         claims.extend(kept);
         ledger.write(&self.store, &claims).await?;
         self.departed.clear();
+        self.created.clear();
+
         let listed: Vec<(&Claim, &Object)> = claims.iter().zip(objects).collect();
         self.apply(&mut round, &ledger.index(&claims), listed).await;
         Ok(())
@@ -147,13 +158,15 @@ impl Applier {
         let (group, version) = object.api_version.split_once('/').unwrap_or(("", object.api_version.as_str()));
         let Object { kind, namespace, name, .. } = object;
         Claim {
-            key: Key { group: group.to_owned(), kind: kind.clone(), namespace: namespace.clone(), name: name.clone() },
+            key: Key::new(group, kind, namespace, name),
             version: version.to_owned(),
             file: file.to_owned(),
             digest: STANDARD_NO_PAD.encode(&hmac::sign(&self.digest_key, &object.json).as_ref()[..12]),
             rank: 0,
             uid: String::new(),
             prune: object.prune.unwrap_or_else(|| !KEPT.contains(&(group, kind.as_str()))),
+            forced: object.prune == Some(true),
+            created: false,
         }
     }
 
@@ -161,7 +174,7 @@ impl Applier {
     async fn prune(
         &mut self,
         round: &mut Round<'_>,
-        ledger: &Ledger,
+        ledger: &Ledger<'_>,
         listed: &[Claim],
         troubled: &BTreeSet<&str>,
     ) -> Vec<Claim> {
@@ -173,15 +186,16 @@ impl Applier {
             if keys.contains(key) || directory.is_skipped(file) {
                 continue;
             }
-            let claim = &Claim { uid: self.departed.get(key).unwrap_or(&claim.uid).clone(), ..claim.clone() };
-            if directory.is_lost() {
-                let message =
-                    "the directory is missing or empty, so its objects stay: to delete them, put any manifest there";
-                round.report.problems.push(Problem::new("", None, message));
+            let uid = self.departed.get(key).unwrap_or(&claim.uid).clone();
+            let claim = &Claim { created: self.created.contains(&uid), uid, ..claim.clone() };
+            if let Some(problem) = self.missing_directory(directory, file).await {
+                round.report.problems.push(problem);
+                kept.push(claim.clone());
+                continue;
             }
             // A typing error can make an object look like another, or like none.
             let may_have = |other: &&str| *other == file.as_str() || directory.files()[*other].may_have(&key.name);
-            if directory.is_lost() || directory.is_changing() || troubled.iter().any(may_have) {
+            if directory.is_changing() || troubled.iter().any(may_have) {
                 kept.push(claim.clone());
                 continue;
             }
@@ -196,21 +210,44 @@ impl Applier {
         kept
     }
 
+    /// A file that is gone with its whole directory may only lack its mount.
+    async fn missing_directory(&self, directory: &Directory, file: &str) -> Option<Problem> {
+        if directory.is_lost() {
+            let message =
+                "the directory is missing or empty, so its objects stay: to delete them, put any manifest there";
+            return Some(Problem::new("", None, message));
+        }
+        let parents = Path::new(file).ancestors().skip(1).filter_map(Path::to_str);
+        let parents: Vec<&str> = parents.filter(|parent| !parent.is_empty()).collect();
+        for parent in parents {
+            if let Ok(mut entries) = tokio::fs::read_dir(self.root.join(parent)).await
+                && !matches!(entries.next_entry().await, Ok(Some(_)))
+            {
+                let message = "the directory is empty, so its objects stay: to delete them, remove it";
+                return Some(Problem::new(parent, None, message));
+            }
+        }
+        None
+    }
+
     /// Deletes the object unless it is to stay. Returns whether the claim can go.
     async fn let_go(&self, round: &mut Round<'_>, index: &Index<'_>, claim: &Claim) -> bool {
         let Claim { key, file, .. } = claim;
-        let (reason, message) = match index.winner(claim) {
+        let members = round.members;
+        let (reason, message) = match index.winner_among(claim, |id| members.contains_key(&id)) {
             Some((member, _)) if member == self.id => return true,
             Some((member, other)) => {
                 ("ManifestKept", format!("{key} stays, because {} lists it in {}", round.name(member), other.file))
             }
             None if claim.uid.is_empty() => return true,
-            None if !claim.prune => {
-                ("ManifestKept", format!("{key} stays, because of its kind or {PRUNE_ANNOTATION}: delete it yourself"))
-            }
-            None => match round.requests.delete(claim).await {
-                Ok(true) => ("ManifestPruned", format!("deleted {key}")),
-                Ok(false) => return true,
+            None => match round.pruner.prune(&mut round.requests, claim).await {
+                Ok(Outcome::Deleted(Version { uid, revision })) => {
+                    let object = format!("{key} (UID {uid}, revision {revision})");
+                    ("ManifestPruned", format!("deleted {object}, because no master lists it"))
+                }
+                Ok(Outcome::Kept(why)) => ("ManifestKept", format!("{key} stays, because {why}: delete it yourself")),
+                Ok(Outcome::Gone) => return true,
+                Ok(Outcome::Changed) => return false,
                 Err(failure) => {
                     let message = format!("cannot delete {key}: {}", failure.message);
                     round.report.problems.push(Problem::new(file, None, message));
@@ -229,11 +266,13 @@ impl Applier {
             let Claim { key, file, digest, .. } = claim;
             if let Some((member, other)) = index.winner(claim).filter(|(_, other)| other.digest != *digest) {
                 self.attempts.remove(key);
-                let message = format!(
-                    "{key} differs in {} on {}, which is in force: make them equal, remove one, or edit this one",
-                    other.file,
-                    round.name(member)
-                );
+                let fix = if round.members.contains_key(&member) {
+                    "make them equal, remove one, or edit this one"
+                } else {
+                    "to apply this one, edit the object in it"
+                };
+                let place = format!("{} on {}", other.file, round.name(member));
+                let message = format!("{key} differs in {place}, which is in force: {fix}");
                 round.report.problems.push(Problem::new(file, Some(object.line), message));
                 continue;
             }
@@ -242,7 +281,11 @@ impl Applier {
                 let last = self.attempts.remove(key).filter(|last| last.digest == *digest);
                 let last = last.and_then(|last| last.result.ok());
                 let is_new = last.is_none();
-                let result = round.requests.apply(claim, &object.json, last).await.map_err(|failure| failure.message);
+                let result = round.requests.apply(claim, &object.json, last).await;
+                if let Ok(Applied { version, has_created: true }) = &result {
+                    self.created.insert(version.uid.clone());
+                }
+                let result = result.map(|applied| applied.version).map_err(|failure| failure.message);
                 if is_new && result.is_ok() {
                     *applied.entry(file.as_str()).or_default() += 1;
                 }

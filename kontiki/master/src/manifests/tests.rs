@@ -63,6 +63,8 @@ struct Master {
     root: std::path::PathBuf,
     directory: Directory,
     applier: Applier,
+    /// The messages of all its Normal Events.
+    news: String,
 }
 
 impl Cluster {
@@ -97,8 +99,9 @@ impl Cluster {
     fn master(&self, id: u64) -> Master {
         let root = self.dir.path().join(id.to_string());
         fs::create_dir_all(&root).unwrap();
-        let applier = Applier::new(id, self.store.clone(), self.client.clone(), &[42; 32], Duration::ZERO);
-        Master { directory: Directory::new(root.clone(), true), root, applier }
+        let applier =
+            Applier::new(id, root.clone(), self.store.clone(), self.client.clone(), &[42; 32], Duration::ZERO);
+        Master { directory: Directory::new(root.clone(), true), root, applier, news: String::new() }
     }
 
     /// Enough rounds for any change to take effect. Returns the problems that are left.
@@ -109,6 +112,7 @@ impl Cluster {
         for _ in 0..3 {
             report = Report::default();
             master.applier.round(&master.directory, &self.members, &mut report).await.unwrap();
+            master.news.extend(report.news.iter().map(|(_, _, message)| format!("{message}\n")));
         }
         let lines = report.problems.iter().map(|it| format!("{}:{}: {}", it.file, it.line.unwrap_or(0), it.message));
         lines.collect::<Vec<_>>().join("\n")
@@ -118,6 +122,13 @@ impl Cluster {
         let content = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
         let request = Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, content);
         self.client.request(request.body(body.as_bytes().to_vec()).unwrap()).await.ok()
+    }
+
+    /// The names in a member's row.
+    fn listed_by(&self, member: u64) -> String {
+        let row = self.store.view().get(claims::row(member).as_bytes());
+        let claims = row.map(|row| claims::decode(&row.value).unwrap()).unwrap_or_default();
+        claims.into_iter().map(|claim| claim.key.name).collect::<Vec<_>>().join(" ")
     }
 
     /// As in `a=1 b=2`.
@@ -320,7 +331,135 @@ async fn masters_with_different_directories_agree() {
     m4.remove("b.yaml");
     cluster.settle(&mut m4).await;
     assert_eq!(cluster.maps().await, "own=1");
-    assert!([1, 2, 4].iter().all(|id| cluster.store.view().get(claims::row(*id).as_bytes()).is_none()));
+    assert_eq!([1, 2, 4].map(|id| cluster.listed_by(id)), ["own", "", ""]);
+    cluster.store.shutdown().await;
+}
+
+#[tokio::test]
+async fn an_overruled_file_stays_overruled_when_the_other_master_leaves() {
+    let mut cluster = Cluster::start().await;
+    let [mut m1, mut m2] = [1, 2].map(|id| cluster.master(id));
+    for master in [&mut m1, &mut m2] {
+        master.write("a.yaml", &map("shop", 1));
+        cluster.settle(master).await;
+    }
+    // m1 is down until m2 has left.
+    m2.write("a.yaml", &map("shop", 2));
+    cluster.settle(&mut m2).await;
+    cluster.members.remove(&2);
+    assert!(cluster.settle(&mut m1).await.contains("on a master that has left"));
+    assert_eq!(cluster.maps().await, "shop=2");
+
+    // As after a restore, all members are new, and the one with the old file comes first.
+    cluster.members = [4, 5].map(|id| (id, format!("m{id}"))).into();
+    let [mut m4, mut m5] = [4, 5].map(|id| cluster.master(id));
+    m4.write("a.yaml", &map("shop", 1));
+    assert!(cluster.settle(&mut m4).await.contains("on a master that has left"));
+    m5.write("a.yaml", &map("shop", 2));
+    assert_eq!(cluster.settle(&mut m5).await, "");
+    assert_eq!(cluster.maps().await, "shop=2");
+    assert_eq!([1, 2].map(|id| cluster.listed_by(id)), ["", ""]);
+
+    m4.write("a.yaml", &map("shop", 3));
+    assert_eq!(cluster.settle(&mut m4).await, "");
+    assert_eq!(cluster.maps().await, "shop=3");
+
+    // The new members know who created it.
+    for master in [&mut m5, &mut m4] {
+        master.remove("a.yaml");
+        cluster.settle(master).await;
+    }
+    assert_eq!(cluster.maps().await, "");
+    cluster.store.shutdown().await;
+}
+
+#[tokio::test]
+async fn only_what_the_directory_created_is_pruned_unless_the_file_asks() {
+    let cluster = Cluster::start().await;
+    let mut m1 = cluster.master(1);
+    for name in ["asked", "older"] {
+        let older = json!({"metadata": {"name": name}, "data": {"v": "0"}});
+        cluster.send(Method::POST, MAPS, &older.to_string()).await.unwrap();
+    }
+    let asked = map("asked", 1).replace("name: asked", "name: asked, annotations: {kontiki.io/prune: 'true'}");
+    m1.write("a.yaml", &[asked, map("created", 1), map("older", 1), map("replaced", 1)].concat());
+    m1.write("none.yaml", "# nothing\n");
+    cluster.settle(&mut m1).await;
+    cluster.send(Method::DELETE, &format!("{MAPS}/replaced"), "").await.unwrap();
+    cluster.send(Method::POST, MAPS, r#"{"metadata": {"name": "replaced"}}"#).await.unwrap();
+    cluster.settle(&mut m1).await;
+
+    m1.remove("a.yaml");
+    let mut m1 = cluster.master(1);
+    assert_eq!(cluster.settle(&mut m1).await, "");
+    assert_eq!(cluster.maps().await, "older=1 replaced=1");
+    assert!(m1.news.contains("ConfigMap older stays, because the directory is not known to have created it"));
+    assert!(m1.news.contains("deleted ConfigMap created (UID "), "{}", m1.news);
+    cluster.store.shutdown().await;
+}
+
+#[tokio::test]
+async fn an_object_stays_if_data_depends_on_it_or_may() {
+    const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
+    const ROLES: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles";
+    let cluster = Cluster::start().await;
+    let owned = async |path: &str, name: &str, owner: Value| {
+        let mut object = json!({"metadata": {"name": name, "ownerReferences": [owner]}});
+        if path == CLAIMS {
+            object["spec"] = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}});
+        }
+        cluster.send(Method::POST, path, &object.to_string()).await.unwrap();
+    };
+    let reference = async |collection: &str, name: &str| {
+        let object = cluster.send(Method::GET, &format!("{collection}/{name}"), "").await.unwrap();
+        json!({"apiVersion": object["apiVersion"], "kind": object["kind"], "name": name, "uid": object["metadata"]["uid"]})
+    };
+    let role = |metadata: &str| {
+        format!("---\napiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRole\nmetadata: {{{metadata}}}\n")
+    };
+    let mut m1 = cluster.master(1);
+    let roles = role("name: top") + &role("name: guarded, finalizers: [example.com/uninstall]");
+    m1.write("a.yaml", &[map("direct", 1), map("plain", 1), roles].concat());
+    m1.write("b.yaml", &map("doubted", 1));
+    cluster.settle(&mut m1).await;
+    owned(CLAIMS, "first", reference(MAPS, "direct").await).await;
+    owned(MAPS, "middle", reference(ROLES, "top").await).await;
+    let mut middle = reference(MAPS, "middle").await;
+    middle["apiVersion"] = "v1alpha1".into();
+    owned(CLAIMS, "second", middle).await;
+
+    m1.remove("a.yaml");
+    assert_eq!(cluster.settle(&mut m1).await, "");
+    assert_eq!(cluster.maps().await, "direct=1 doubted=1");
+    for kept in [
+        "ConfigMap direct stays, because it owns PersistentVolumeClaim first",
+        "ClusterRole top stays, because it owns PersistentVolumeClaim second",
+        "ClusterRole guarded stays, because its finalizer example.com/uninstall",
+    ] {
+        assert!(m1.news.contains(kept), "{kept}: {}", m1.news);
+    }
+
+    owned(CLAIMS, "third", json!({"apiVersion": "example.com/v1", "kind": "Shelf", "name": "top", "uid": "u"})).await;
+    m1.remove("b.yaml");
+    assert!(cluster.settle(&mut m1).await.contains("may own PersistentVolumeClaim third through Shelf top"));
+    assert_eq!(cluster.maps().await, "direct=1 doubted=1");
+    cluster.store.shutdown().await;
+}
+
+#[tokio::test]
+async fn an_empty_subdirectory_may_lack_its_mount() {
+    let cluster = Cluster::start().await;
+    let mut m1 = cluster.master(1);
+    fs::create_dir_all(m1.root.join("mount/apps")).unwrap();
+    m1.write("mount/apps/a.yaml", &map("mounted", 1));
+    m1.write("none.yaml", "# nothing\n");
+    cluster.settle(&mut m1).await;
+    fs::remove_dir_all(m1.root.join("mount/apps")).unwrap();
+    assert!(cluster.settle(&mut m1).await.starts_with("mount:0: the directory is empty"));
+    assert_eq!(cluster.maps().await, "mounted=1");
+    fs::remove_dir(m1.root.join("mount")).unwrap();
+    assert_eq!(cluster.settle(&mut m1).await, "");
+    assert_eq!(cluster.maps().await, "");
     cluster.store.shutdown().await;
 }
 
@@ -329,7 +468,15 @@ fn claims_of_format_7_are_read_and_later_ones_refused() {
     let row = include_str!("../../../../testing/fixtures/format-7/claims.json");
     let claims = claims::decode(row.as_bytes()).unwrap();
     assert_eq!((claims[0].key.to_string().as_str(), claims[0].rank, claims[0].prune), ("Deployment shop/web", 2, true));
+    assert!(!claims[0].created && !claims[0].forced);
     assert!(claims::decode(row.replace("\"format\":7", "\"format\":70").as_bytes()).is_err());
+}
+
+#[test]
+fn claims_of_format_32_say_who_created_their_objects() {
+    let row = include_str!("../../../../testing/fixtures/format-32/claims.json");
+    let claims = claims::decode(row.as_bytes()).unwrap();
+    assert!(claims[0].created && claims[0].forced);
 }
 
 #[test]
