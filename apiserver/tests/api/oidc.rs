@@ -118,8 +118,7 @@ async fn tokens_follow_the_keys_of_their_issuer_through_rotations_and_outages() 
     (oidc.issuer_url, oidc.client_id, oidc.ca_file) = (url.to_owned(), "k8s".into(), Some(ca_file));
     (oidc.groups_claim, oidc.groups_prefix) = (Some("groups".into()), Some("oidc:".into()));
     oidc.signing_algs = vec!["ES256".into(), "RS256".into()];
-    let mut options = AuthenticationOptions::default();
-    options.oidc = Some(oidc);
+    let options = AuthenticationOptions { oidc: Some(oidc), ..AuthenticationOptions::default() };
     api.server.set_authentication(&options).unwrap();
 
     let (old, new) = (Key::new("old"), Key::new("new"));
@@ -163,8 +162,7 @@ async fn the_file_is_reloaded_and_keeps_the_keys_that_are_known() {
     };
     let anonymous = async |path: &str| api.call(Request::get(path).body(Body::empty()).unwrap()).await.code.as_u16();
     write(&Authority::new("another").pem, "claims.sub", false);
-    let mut options = AuthenticationOptions::default();
-    options.file = Some(path.clone());
+    let options = AuthenticationOptions { file: Some(path.clone()), ..AuthenticationOptions::default() };
     api.server.set_authentication(&options).unwrap();
     let token = rsa["tokens"][0].as_str().unwrap();
     until_refused(&api, token, "give the issuer's CA").await;

@@ -101,10 +101,12 @@ impl<'a> Reporter<'a> {
         if level < kontiki_api::FEATURE_LEVEL {
             return Ok(());
         }
-        let mut state = ClusterState::default();
-        state.feature_level = Some(level);
-        state.last_backup_time = report.backup.and_then(|it| Timestamp::from_second(it.last_good?).ok()).map(Time);
-        state.upgrade_commit_time = plan.and_then(|plan| plan.commit_at).map(Time::in_seconds);
+        let state = ClusterState {
+            feature_level: Some(level),
+            last_backup_time: report.backup.and_then(|it| Timestamp::from_second(it.last_good?).ok()).map(Time),
+            upgrade_commit_time: plan.and_then(|plan| plan.commit_at).map(Time::in_seconds),
+            ..ClusterState::default()
+        };
         self.write(state, conditions).await
     }
 

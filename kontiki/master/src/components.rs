@@ -128,10 +128,12 @@ impl Assembly<'_> {
         let pool = controllers::load_balancer::Pool::union(&args.load_balancer_pool);
         crate::creation::check_pool(&pool, &[&master.settings.service_cidr, &master.settings.cluster_cidr])?;
 
-        let mut options = controllers::Options::default();
-        options.unobserved_node_grace = Some(args.node_monitor_grace_period.unwrap_or(KUBERNETES_GRACE));
-        options.terminated_pod_gc_threshold = Some(args.terminated_pod_gc_threshold);
-        options.disabled = args.disabled();
+        let mut options = controllers::Options {
+            unobserved_node_grace: Some(args.node_monitor_grace_period.unwrap_or(KUBERNETES_GRACE)),
+            terminated_pod_gc_threshold: Some(args.terminated_pod_gc_threshold),
+            disabled: args.disabled(),
+            ..controllers::Options::default()
+        };
         options.load_balancer.pool = pool;
         options.load_balancer.master_ports = vec![master.ports.api, master.ports.client, master.ports.peer];
         options.has_backup_location = args.backup.destination().is_some();
@@ -207,8 +209,10 @@ pub(crate) fn resolvers() -> Vec<IpAddr> {
 pub(crate) async fn collect_garbage(api: &ApiServer, store: &Store, host: &str, stop: CancellationToken) -> Result<()> {
     let (term, acting) = watch::channel(None);
     let config = controllers_config(api, acting, host, Surroundings::real());
-    let mut options = controllers::Options::default();
-    options.only = Some(&["garbage_collector", "namespace", "pv_protection", "pvc_protection", "vac_protection"]);
+    let options = controllers::Options {
+        only: Some(&["garbage_collector", "namespace", "pv_protection", "pvc_protection", "vac_protection"]),
+        ..controllers::Options::default()
+    };
     let terms = stop.run_until_cancelled(tell_the_acting_term(store.leadership(), term));
     tokio::join!(controllers::run_with(config, options, stop.clone()), terms).1.unwrap_or(Ok(()))
 }

@@ -212,8 +212,7 @@ fn survey_pool(
             false
         })
     };
-    let mut status = NodeStorageStatus::default();
-    status.pool = pool.open().map_err(failed)?;
+    let mut status = NodeStorageStatus { pool: pool.open().map_err(failed)?, ..NodeStorageStatus::default() };
     // On a full disk, the deletions must still be served.
     pool.allow_wrappers(is_final).ok();
     status.deleted = to_delete.iter().filter(|handle| is_handle(handle)).filter(is_deleted).cloned().collect();

@@ -105,9 +105,11 @@ fn claim(text: &str) -> Result<(String, String), String> {
 impl AuthenticationArgs {
     /// `None` if no flag is given.
     pub(crate) fn options(&self) -> Result<Option<AuthenticationOptions>> {
-        let mut oidc = OidcOptions::default();
-        oidc.issuer_url = self.oidc_issuer_url.clone().unwrap_or_default();
-        oidc.client_id = self.oidc_client_id.clone().unwrap_or_default();
+        let mut oidc = OidcOptions {
+            issuer_url: self.oidc_issuer_url.clone().unwrap_or_default(),
+            client_id: self.oidc_client_id.clone().unwrap_or_default(),
+            ..OidcOptions::default()
+        };
         oidc.ca_file.clone_from(&self.oidc_ca_file);
         oidc.username_claim.clone_from(&self.oidc_username_claim);
         oidc.username_prefix.clone_from(&self.oidc_username_prefix);

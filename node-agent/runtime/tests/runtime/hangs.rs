@@ -55,8 +55,8 @@ async fn a_new_agent_does_not_wait_for_hooks_and_runtimes_that_hang() {
     start_until(&node, "ends", spec, options, &dir.join("last-poststop")).await;
 
     let script = format!(r#"case "$*" in *" create "*|*" delete "*) {};; esac; exec runc "$@""#, hang(&node, "runc"));
-    let mut options = SandboxOptions::default();
-    options.oci_runtime = words(&["/bin/sh", "-c", script.as_str(), "sh"]);
+    let options =
+        SandboxOptions { oci_runtime: words(&["/bin/sh", "-c", script.as_str(), "sh"]), ..SandboxOptions::default() };
     let sandbox = SandboxSpec { uid: "oci".to_owned(), hostname: "oci-host".to_owned(), ..SandboxSpec::default() };
     node.runtime.run_pod_sandbox_with(sandbox, options).await.unwrap();
     let spec = node.spec("delegated", &["exit", "0"]).await;

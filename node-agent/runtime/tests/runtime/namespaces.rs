@@ -59,8 +59,7 @@ fn visible(pid: u32) -> Vec<u32> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shared_pid_namespace_has_a_confined_pid_1_that_reaps() {
     let node = node().await;
-    let mut options = SandboxOptions::default();
-    options.share_pid = true;
+    let options = SandboxOptions { share_pid: true, ..SandboxOptions::default() };
     node.runtime.run_pod_sandbox_with(sandbox("p", &[]), options).await.unwrap();
     let stays = pid(&node.start("p", &node.spec("stays", &["sleep", "600"]).await).await);
     let goes = node.start("p", &node.spec("goes", &["sleep", "600"]).await).await;
@@ -106,8 +105,7 @@ async fn a_container_joins_the_pid_namespace_of_its_target() {
     let spec = node.spec("target", &["sleep", "600"]).await;
     let target = node.start("p", &spec).await;
     node.wrote(&spec, "waiting").await;
-    let mut options = ContainerOptions::default();
-    options.pid_namespace_of = Some(target.id.clone());
+    let options = ContainerOptions { pid_namespace_of: Some(target.id.clone()), ..ContainerOptions::default() };
     let debug = node.spec("debug", &["sleep", "600"]).await;
     let debug = node.runtime.start_container_with("p", debug, options.clone()).await.unwrap();
     assert_eq!(namespace(pid(&debug), "pid"), namespace(pid(&target), "pid"));

@@ -27,8 +27,7 @@ fn sandbox() -> SandboxSpec {
 }
 
 async fn pod(node: &Node, spec: SandboxSpec, command: &[&str]) -> Result<(), Error> {
-    let mut options = SandboxOptions::default();
-    options.oci_runtime = words(command);
+    let options = SandboxOptions { oci_runtime: words(command), ..SandboxOptions::default() };
     node.runtime.run_pod_sandbox_with(spec, options).await
 }
 
@@ -121,8 +120,10 @@ async fn runs_on_the_nodes_kernel(mut node: Node) {
     assert_eq!((exit.code, exit.oom_killed), (137, true));
     let profile = br#"{"defaultAction": "SCMP_ACT_ALLOW",
         "syscalls": [{"name": "listen", "action": "SCMP_ACT_ERRNO", "errnoRet": 122}]}"#;
-    let mut options = ContainerOptions::default();
-    options.seccomp_profile = Some(SeccompProfile::parse(profile).unwrap());
+    let options = ContainerOptions {
+        seccomp_profile: Some(SeccompProfile::parse(profile).unwrap()),
+        ..ContainerOptions::default()
+    };
     let mut spec = node.spec("filtered", &["serve"]).await;
     spec.env = vec![("PORT".to_owned(), "0".to_owned())];
     let (_, text) = node.run_with("pod", &spec, &options).await;

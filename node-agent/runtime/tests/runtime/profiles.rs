@@ -14,8 +14,10 @@ async fn a_seccomp_profile_binds_the_program_and_not_the_runtime() {
         {"names": ["setgroups", "setresuid", "capset"], "action": "SCMP_ACT_KILL_PROCESS"},
         {"names": ["exit_group"], "action": "SCMP_ACT_KILL_PROCESS", "args": [{"index": 0, "value": 5, "op": "SCMP_CMP_GT"}]},
         {"names": ["getcwd"], "action": "SCMP_ACT_ERRNO", "errnoRet": 28}]}"#;
-    let mut options = ContainerOptions::default();
-    options.seccomp_profile = Some(SeccompProfile::parse(profile).unwrap());
+    let options = ContainerOptions {
+        seccomp_profile: Some(SeccompProfile::parse(profile).unwrap()),
+        ..ContainerOptions::default()
+    };
     let (exit, text) = node.run_with("p", &node.spec("errno", &["env"]).await, &options).await;
     assert!(exit.code == 1 && text.contains("No space left"), "{text}");
     for (code, expected) in [("5", 5), ("6", 128 + 31)] {
@@ -61,8 +63,7 @@ async fn a_program_of_32_bits_is_filtered_and_not_killed() {
             let mut spec = node.spec(name, &[]).await;
             spec.command = vec!["/program".to_owned()];
             spec.mounts = vec![node_agent_runtime::runtime::Mount::new(&path, "/program", true)];
-            let mut options = ContainerOptions::default();
-            options.refuse_socketcall = name == "refused";
+            let options = ContainerOptions { refuse_socketcall: name == "refused", ..ContainerOptions::default() };
             assert_eq!(node.run_with(pod, &spec, &options).await.0.code, errno, "{name} under {pod}");
         }
     }
@@ -74,11 +75,7 @@ async fn a_program_of_32_bits_is_filtered_and_not_killed() {
 async fn an_apparmor_profile_is_applied_or_the_container_does_not_start() {
     let node = node().await;
     node.pod("p").await;
-    let with = |apparmor| {
-        let mut options = ContainerOptions::default();
-        options.apparmor = apparmor;
-        options
-    };
+    let with = |apparmor| ContainerOptions { apparmor, ..ContainerOptions::default() };
     let absent = with(AppArmor::Localhost("no-such-profile".to_owned()));
     let error = node.runtime.start_container_with("p", node.spec("absent", &["id"]).await, absent).await.unwrap_err();
     assert!(error.reason() == "CreateContainerError" && error.to_string().contains("not loaded"), "{error}");
@@ -120,8 +117,7 @@ async fn an_apparmor_profile_is_applied_or_the_container_does_not_start() {
 async fn the_pods_stop_signal_replaces_the_images() {
     let node = node().await;
     node.pod("p").await;
-    let mut options = ContainerOptions::default();
-    options.stop_signal = Some("SIGKILL".to_owned());
+    let options = ContainerOptions { stop_signal: Some("SIGKILL".to_owned()), ..ContainerOptions::default() };
     let spec = node.spec("main", &["sleep", "600"]).await;
     let id = node.runtime.start_container_with("p", spec.clone(), options).await.unwrap().id;
     node.wrote(&spec, "waiting").await;
@@ -134,8 +130,7 @@ async fn the_pods_stop_signal_replaces_the_images() {
 async fn an_unfinished_last_line_is_logged_as_partial() {
     let node = node().await;
     node.pod("p").await;
-    let mut options = ContainerOptions::default();
-    options.partial_last_line = true;
+    let options = ContainerOptions { partial_last_line: true, ..ContainerOptions::default() };
     let spec = node.spec("main", &["write", "/dev/stdout", "one\nno end"]).await;
     assert_eq!(node.run_with("p", &spec, &options).await.1, "one\nno end");
     node.finish().await;

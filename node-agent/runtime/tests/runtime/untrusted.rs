@@ -65,8 +65,7 @@ async fn a_link_cannot_send_a_volume_into_proc_or_over_the_root() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_working_directory_outside_the_container_is_refused() {
     let node = node().await;
-    let mut options = SandboxOptions::default();
-    options.share_pid = true;
+    let options = SandboxOptions { share_pid: true, ..SandboxOptions::default() };
     let sandbox = SandboxSpec { uid: "p".to_owned(), hostname: "p".to_owned(), ..SandboxSpec::default() };
     node.runtime.run_pod_sandbox_with(sandbox, options).await.unwrap();
     let mut spec = node.spec("main", &["sleep", "600"]).await;

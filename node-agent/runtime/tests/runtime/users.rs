@@ -87,8 +87,7 @@ async fn the_primary_group_and_mount_options_are_applied() {
     let mut spec = as_user(&node, "main", &["cat", "/proc/self/status", "/proc/self/mounts"]).await;
     spec.security.supplemental_groups = vec![2000];
     spec.mounts = vec![Mount::new(node.dir.path().join("images"), "/data", true)];
-    let mut options = ContainerOptions::default();
-    options.keep_primary_group = true;
+    let mut options = ContainerOptions { keep_primary_group: true, ..ContainerOptions::default() };
     options.mount_options.insert("/data".into(), ["noexec", "nodev", "nosuid"].map(str::to_owned).into());
     let (_, text) = node.run_with("p", &spec, &options).await;
     assert_eq!(status_field(&text, "Groups"), "2000 3000");

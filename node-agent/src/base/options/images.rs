@@ -57,13 +57,15 @@ pub struct ImageOptions {
 impl ImageOptions {
     /// Opens the agent's image store.
     pub(crate) async fn open(&self, config: &Config, peers: Option<Arc<dyn Peers>>) -> Result<Images, image::Error> {
-        let mut settings = Settings::default();
-        settings.registries_file = self.private_registry.clone().or_else(|| self.default_private_registry.clone());
-        settings.registries_file_required = self.private_registry.is_some();
-        settings.default_endpoint = !self.disable_default_registry_endpoint;
-        settings.progress_deadline = self.image_pull_progress_deadline;
-        settings.verify_credentials = self.image_pull_credentials_verification_policy != NEVER_VERIFY;
-        settings.peers = peers;
+        let mut settings = Settings {
+            registries_file: self.private_registry.clone().or_else(|| self.default_private_registry.clone()),
+            registries_file_required: self.private_registry.is_some(),
+            default_endpoint: !self.disable_default_registry_endpoint,
+            progress_deadline: self.image_pull_progress_deadline,
+            verify_credentials: self.image_pull_credentials_verification_policy != NEVER_VERIFY,
+            peers,
+            ..Settings::default()
+        };
         let failed = |message| image::Error::Store { what: "credential providers".to_owned(), message };
         settings.credential_providers = self.credential_providers().map_err(failed)?.map(Arc::new);
         Images::open_with(images_config(config), settings).await

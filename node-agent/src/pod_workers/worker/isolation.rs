@@ -74,9 +74,11 @@ impl Worker {
             shm_bytes: 0,
             labels: pod.metadata.labels.clone().unwrap_or_default(),
         };
-        let mut options = SandboxOptions::default();
-        options.share_pid = spec.and_then(|spec| spec.share_process_namespace).unwrap_or(false);
-        options.user_namespace = security::has_user_namespace(pod);
+        let mut options = SandboxOptions {
+            share_pid: spec.and_then(|spec| spec.share_process_namespace).unwrap_or(false),
+            user_namespace: security::has_user_namespace(pod),
+            ..SandboxOptions::default()
+        };
         match handler {
             Handler::BuiltIn => {}
             Handler::StandIn(program) => {
@@ -108,19 +110,21 @@ impl Worker {
             let message = "the pod was started by an older release, without a user namespace: recreate the pod";
             return Err(ConfigError(message.to_owned()));
         }
-        let mut options = ContainerOptions::default();
-        options.stop_signal = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.stop_signal.clone());
-        options.pid_namespace_of = self.target(pod, container)?;
-        options.seccomp_profile = self.localhost_seccomp(pod, container).await?;
-        options.refuse_socketcall = self.context.options.security.seccomp_refuse_socketcall;
-        options.apparmor = security::apparmor_profile(pod, container)?;
-        options.binary_env = binary_env;
-        options.keep_primary_group = true;
-        options.partial_last_line = true;
-        options.mount_options = mount_options(container);
-        options.block_devices = self.volumes.devices.clone();
-        options.huge_pages = resources::huge_pages_of_container(pod, container);
-        options.pod_huge_pages = resources::huge_pages_of_pod(pod);
+        let options = ContainerOptions {
+            stop_signal: container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.stop_signal.clone()),
+            pid_namespace_of: self.target(pod, container)?,
+            seccomp_profile: self.localhost_seccomp(pod, container).await?,
+            refuse_socketcall: self.context.options.security.seccomp_refuse_socketcall,
+            apparmor: security::apparmor_profile(pod, container)?,
+            binary_env,
+            keep_primary_group: true,
+            partial_last_line: true,
+            mount_options: mount_options(container),
+            block_devices: self.volumes.devices.clone(),
+            huge_pages: resources::huge_pages_of_container(pod, container),
+            pod_huge_pages: resources::huge_pages_of_pod(pod),
+            ..ContainerOptions::default()
+        };
         let devices = self.container_devices(pod, container).await?;
         let unconfined =
             !self.context.options.security.seccomp_default && security::seccomp_profile(pod, container).is_none();

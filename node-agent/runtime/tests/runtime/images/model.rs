@@ -208,8 +208,7 @@ fn large_layer(bytes: &[u8], start: usize, fault: Fault) -> Response {
 
 /// A store in `dir/images`, with archives in `dir/archives` and registries in `dir/registries.yaml`.
 pub(super) async fn open(dir: &Path, change: impl FnOnce(&mut Settings)) -> Result<Images, image::Error> {
-    let mut settings = Settings::default();
-    settings.registries_file = Some(dir.join("registries.yaml"));
+    let mut settings = Settings { registries_file: Some(dir.join("registries.yaml")), ..Settings::default() };
     change(&mut settings);
     let config = image::Config {
         dir: dir.join("images"),
