@@ -439,11 +439,14 @@ fn reconcile_gateway(context: &Context<'_>, key: &Key, now: &str) -> Option<Plan
     let caches = context.caches;
     let proxy = Proxy { caches, key: Key::new(key.namespace.clone(), proxy_name(&key.name)) };
     let attached = Attached::to(caches, key);
+    // Without a Gateway, the proxy is left to the garbage collector, which has the store confirm that its owner is gone.
     let Some((resource, entry)) = find(caches, &GATEWAYS.plural, key) else {
-        return is_absent(caches, &GATEWAYS.plural, key).then(|| withdraw(&proxy, key, &attached, None));
+        return is_absent(caches, &GATEWAYS.plural, key).then(|| detach(Plan::default(), key, &attached));
     };
+    let mut plan = Plan::default();
     if entry.object.header().deleting {
-        return Some(withdraw(&proxy, key, &attached, None));
+        plan.step(Pace::Together, proxy.removal());
+        return Some(detach(plan, key, &attached));
     }
 
     let gateway: Gateway = entry.decode().ok()?;
@@ -454,27 +457,38 @@ fn reconcile_gateway(context: &Context<'_>, key: &Key, now: &str) -> Option<Plan
     }
     let class: Option<GatewayClass> = class.map(|(_, entry)| entry.decode()).transpose().ok()?;
     let disabled = caches.is_disabled(Component::Gateway);
-    let why = match &class {
-        Some(class) if !class.is_built_in() => return Some(withdraw(&proxy, key, &attached, None)),
-        Some(class) if !disabled => return Some(serve(context, &proxy, (&resource, &gateway, class), &attached, now)),
+    let report = |why: &str| Vec::from_iter(unserved_status(&resource, &gateway, now, why).filter(|_| proxy.exists()));
+    match &class {
+        Some(class) if !class.is_built_in() => plan.step(Pace::Together, proxy.removal()),
+        _ if disabled => {
+            plan.step(Pace::Together, report(DISABLED));
+            plan.step(Pace::Together, proxy.removal());
+        }
+        Some(class) => return Some(serve(context, &proxy, (&resource, &gateway, class), &attached, now)),
         // The class is about to be created again, and the Gateway must not lose its address meanwhile.
-        None if !disabled && gateway.class() == CLASS => return None,
-        _ if disabled => DISABLED,
-        _ => "the GatewayClass does not exist",
-    };
-    let old = GatewayStatus::of(&gateway.status).conditions().to_json();
-    let conditions = api::unserved_conditions(&old, gateway.metadata.generation, now, why);
-    let status = json!({"conditions": conditions, "addresses": null, "listeners": null, "attachedListenerSets": null});
-    Some(withdraw(&proxy, key, &attached, Some(status_patch(&resource, &gateway.metadata, &status))))
+        None if gateway.class() == CLASS => return None,
+        None => {
+            plan.step(Pace::Together, report("the GatewayClass does not exist"));
+            proxy.retire(&mut plan);
+        }
+    }
+    Some(detach(plan, key, &attached))
 }
 
-/// Removes the proxy and the statuses of routes and policies. `last_status` is written only if there was a proxy.
-fn withdraw(proxy: &Proxy<'_>, gateway: &Key, attached: &Attached, last_status: Option<Act>) -> Plan {
+/// The write that tells why a Gateway is no longer served, unless its status says so already.
+fn unserved_status(resource: &Resource, gateway: &Gateway, now: &str, why: &str) -> Option<Act> {
+    let old = GatewayStatus::of(&gateway.status).conditions().to_json();
+    let conditions = api::unserved_conditions(&old, gateway.metadata.generation, now, why);
+    if conditions == old {
+        return None;
+    }
+    let status = json!({"conditions": conditions, "addresses": null, "listeners": null, "attachedListenerSets": null});
+    Some(status_patch(resource, &gateway.metadata, &status))
+}
+
+/// Ends a plan with the removal of a Gateway from the statuses of routes and policies.
+fn detach(mut plan: Plan, gateway: &Key, attached: &Attached) -> Plan {
     let Attached { routes, policies, .. } = attached;
-    let mut plan = Plan::default();
-    let removal = proxy.removal();
-    plan.step(Pace::Together, last_status.into_iter().filter(|_| !removal.is_empty()).collect());
-    plan.step(Pace::Together, removal);
     let parents = routes.objects.iter().map(|route| api::detached(route, &gateway.namespace, &gateway.name));
     let ancestors = policies.objects.iter().map(|policy| policy.detached(&gateway.namespace, &gateway.name));
     plan.step(Pace::Together, routes.statuses(parents).into_iter().chain(policies.statuses(ancestors)).collect());
@@ -501,7 +515,7 @@ fn serve(
     let mut output = translate(&state);
     let mut plan = Plan::default();
     if output.ports.is_empty() && output.udp_ports.is_empty() {
-        plan.step(Pace::Together, proxy.removal());
+        proxy.retire(&mut plan);
     } else {
         let about = event_subject(&resource.api_version(), "Gateway", &gateway.metadata);
         let spec = spec(proxy, resource, gateway, class, &output);
@@ -550,28 +564,15 @@ fn spec(proxy: &Proxy<'_>, resource: &Resource, gateway: &Gateway, class: &Gatew
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use client::SourceEvent;
-    use client::source::wire::stored_object;
-
     use super::*;
-    use crate::ingress::manifests::PROXY_LABEL;
     use crate::testing::{caches, plan_for};
 
     #[test]
-    fn a_proxy_stays_while_its_gateways_crd_serves_no_version() {
-        let metadata = json!({"name": "web-kontiki", "namespace": "a", "labels": {PROXY_LABEL: "web-kontiki"}});
-        let caches = caches(&json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata}).to_string());
-        // The controller takes any key that is no class and no ListenerSet as a Gateway's.
-        let plan = || plan_for(&caches, &CONTROLLER, "services a/web").to_string();
-        assert_eq!(plan(), "delete services a/web-kontiki\n");
-
-        let metadata = json!({"name": GATEWAYS.to_string(), "resourceVersion": "2"});
-        let spec = json!({"versions": [{"name": "v1", "served": false}]});
-        let definition = json!({"kind": "CustomResourceDefinition", "metadata": metadata, "spec": spec});
-        let definition = Arc::new(stored_object(&definition.to_string()).unwrap());
-        caches.of(&CUSTOM_RESOURCE_DEFINITIONS).apply(SourceEvent::Applied(definition));
-        assert_eq!(plan(), "nothing to do\n");
+    fn a_gateway_that_the_caches_lack_does_not_lose_its_proxy() {
+        let metadata = "namespace: a, name: gw-kontiki, labels: {kontiki.io/proxy: gw-kontiki}";
+        let without_gateways = caches(&format!("{{kind: Service, metadata: {{{metadata}}}}}"));
+        // These caches know no kind of Gateway API, and the controller takes any other item for a Gateway.
+        let plan = plan_for(&without_gateways, &CONTROLLER, "services a/gw");
+        assert!(plan.steps.is_empty() && plan.wake_after.is_none(), "{plan}");
     }
 }

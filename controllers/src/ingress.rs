@@ -1,7 +1,7 @@
 //! The Ingress controller: keeps the built-in class, the proxies of the Ingresses, and their addresses.
 //!
-//! The shared proxy exists only while an Ingress uses it. That of a separate class exists as long as the class, which owns it, so
-//! that it keeps its address and the operator's restrictions. One item reconciles all proxies, since they share the claims.
+//! The shared proxy exists while an Ingress uses it, or while it has an operator's changes. That of a separate class exists as long
+//! as the class, which owns it, so that it keeps its address. One item reconciles all proxies, since they share the claims.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -177,7 +177,8 @@ fn reconcile_proxies(context: &Context<'_>, classes: &Classes) -> Plan {
     let shared = Proxy { caches, key: proxy_key() };
     let table = caches.get(&SECRETS, &shared.secret_key(Kind::Routes, 0));
     let record = Record::of(&shared, &ingresses);
-    let is_idle = ingresses.is_empty() && table.is_none() && classes.separate().next().is_none();
+    let is_edited = shared.is_edited();
+    let is_idle = ingresses.is_empty() && table.is_none() && !is_edited && classes.separate().next().is_none();
     if is_idle || caches.is_disabled(Component::Ingress) {
         let separate = classes.separate().flat_map(|class| Proxy { caches, key: class.proxy() }.removal());
         plan.step(Pace::Together, shared.removal().into_iter().chain(separate).collect());
@@ -203,13 +204,13 @@ fn reconcile_proxies(context: &Context<'_>, classes: &Classes) -> Plan {
         plan.wake(RELEASE_PERIOD);
     }
     let user = newest(ingresses.iter().filter(|it| is_at(&shared.key, it)));
-    if user.is_some() || table.is_some() {
+    if user.is_some() || table.is_some() || is_edited {
         serve(&mut plan, context, &spec(classes, None), translation, user.as_ref());
     } else {
         plan.step(Pace::Together, shared.removal());
     }
     // Once the table is empty, its age is the time for which the proxy has been unused.
-    if let Some(table) = table.filter(|_| user.is_none() && plan.steps.is_empty()) {
+    if let Some(table) = table.filter(|_| user.is_none() && !is_edited && plan.steps.is_empty()) {
         let unused = context.instant.saturating_duration_since(table.received);
         match UNUSED_FOR.checked_sub(unused).filter(|left| !left.is_zero()) {
             Some(left) => plan.wake(left),

@@ -21,13 +21,13 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::manifests::{FORMAT_LABEL, PROXY_LABEL, RELEASE_ANNOTATION, Spec};
-use crate::framework::Occurrence;
 use crate::framework::caches::resources::{
     DEPLOYMENTS, NODES, PODS, ROLE_BINDINGS, ROLES, SECRETS, SERVICE_ACCOUNTS, SERVICES,
 };
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::merge_diff::merge_diff;
 use crate::framework::plan::{Act, Action, Deletion, Pace, Plan, warning};
+use crate::framework::{IDENTITY, Occurrence};
 
 const LAST_APPLIED: &str = "kontiki.io/last-applied";
 /// The condition in which the built-in load balancer says why a Service has no address.
@@ -92,6 +92,12 @@ pub(super) fn release_for(caches: &Caches, current: Option<&str>) -> String {
     kept.or_else(|| releases.into_iter().min_by_key(|release| numbers(release))).unwrap_or_default().to_owned()
 }
 
+/// What the controller last wanted an object to be.
+fn last_applied(object: &Value) -> Value {
+    let text = view::metadata(object).annotations().get(LAST_APPLIED).unwrap_or_default();
+    serde_json::from_str(text).unwrap_or_else(|_| json!({}))
+}
+
 /// A proxy, which need not exist.
 pub(crate) struct Proxy<'a> {
     pub(crate) caches: &'a Caches,
@@ -126,6 +132,42 @@ impl Proxy<'_> {
         let left =
             self.namesakes().into_iter().filter(|(_, entry)| self.owns(entry) && !entry.object.header().deleting);
         left.map(|(resource, entry)| deletion(&resource, &entry, "its proxy serves nothing")).collect()
+    }
+
+    /// Whether somebody has changed its Service or Deployment. It would come back without those changes, such as source ranges.
+    pub(crate) fn is_edited(&self) -> bool {
+        let has_other_manager = |object: &Value| {
+            let mut entries = view::metadata(object).managed_fields().iter();
+            entries.any(|entry| entry.manager() != IDENTITY.component && entry.subresource() != "status")
+        };
+
+        // A removed port has no manager.
+        let service = self.own(&SERVICES);
+        let count_ports = |service: &Value| Service::like(service).spec().ports().iter().count();
+        let lacks_port = count_ports(&service) < count_ports(&last_applied(&service));
+
+        lacks_port || has_other_manager(&service) || has_other_manager(&self.own(&DEPLOYMENTS))
+    }
+
+    /// Adds the steps that end its service for the time being: an edited proxy gets an empty table, and any other is removed.
+    pub(crate) fn retire(&self, plan: &mut Plan) {
+        if !self.is_edited() {
+            return plan.step(Pace::Together, self.removal());
+        }
+
+        let has_own = |kind: &Kind| self.own_secret(*kind, 0).is_some();
+        for kind in [Kind::Routes, Kind::Certificates].into_iter().filter(has_own) {
+            let empty = Configuration::default().document(kind, self.table_format());
+            // An empty table is never too large, and its Secret keeps the metadata that it has.
+            for acts in self.publish(&|name| json!({"name": name}), kind, &empty).unwrap_or_default() {
+                plan.step(Pace::Together, acts);
+            }
+        }
+    }
+
+    /// Whether any of its objects is left.
+    pub(crate) fn exists(&self) -> bool {
+        !self.removal().is_empty()
     }
 
     /// The IP addresses and host names of its Service.
@@ -166,16 +208,15 @@ impl Proxy<'_> {
             ));
         }
         super::challenges::add(self.caches, &self.key, &mut configuration);
-        let (newest, pods) = (format_of_new_pods(self.caches), self.caches.of(&PODS).in_namespace(&self.key.namespace));
-        let has_old_pod = pods.iter().any(|pod| needs_legacy(pod) == Some(&*self.key.name));
-        let format = if has_old_pod { Format::Legacy } else { newest };
+        let format = self.table_format();
         let mut steps = Vec::new();
         // Certificates come first, so that a new host is never served with the default one.
         for kind in [Kind::Certificates, Kind::Routes] {
-            steps.extend(self.publish(spec, kind, &configuration.document(kind, format))?);
+            steps.extend(self.publish(&|name| spec.metadata(name), kind, &configuration.document(kind, format))?);
         }
         let deployment = self.own(&DEPLOYMENTS);
         let current = Deployment::of(&deployment).spec().template().metadata().annotations().get(RELEASE_ANNOTATION);
+        let newest = format_of_new_pods(self.caches);
         let workload = vec![spec.deployment(&release_for(self.caches, current), newest), spec.service()];
         for objects in spec.access().into_iter().chain([workload]) {
             steps.push(objects.into_iter().filter_map(|(resource, wanted)| self.apply(resource, wanted)).collect());
@@ -191,13 +232,25 @@ impl Proxy<'_> {
         Ok(())
     }
 
+    /// The newest format that all its pods read.
+    fn table_format(&self) -> Format {
+        let pods = self.caches.of(&PODS).in_namespace(&self.key.namespace);
+        let has_old_pod = pods.iter().any(|pod| needs_legacy(pod) == Some(&*self.key.name));
+        if has_old_pod { Format::Legacy } else { format_of_new_pods(self.caches) }
+    }
+
+    fn own_secret(&self, kind: Kind, index: usize) -> Option<Cached> {
+        self.caches.get(&SECRETS, &self.secret_key(kind, index)).filter(|entry| self.owns(entry))
+    }
+
     pub(super) fn secret(&self, kind: Kind, index: usize) -> Option<Secret> {
         let entry = self.caches.get(&SECRETS, &self.secret_key(kind, index))?;
         Some(client::readable::decode(entry.object.json()).unwrap_or_default())
     }
 
     /// The steps that write a document: the first part last, since proxies watch that one. Then surplus parts go.
-    fn publish(&self, spec: &Spec, kind: Kind, document: &Document) -> Result<Vec<Vec<Act>>, String> {
+    /// `metadata` gives that of the Secret with a name.
+    fn publish(&self, metadata: &dyn Fn(&str) -> Value, kind: Kind, document: &Document) -> Result<Vec<Vec<Act>>, String> {
         let present: Vec<Option<Data>> = (0..PARTS_MAX)
             .map(|index| self.secret(kind, index).map(|secret| secret.data.unwrap_or_default()))
             .collect();
@@ -214,7 +267,7 @@ impl Proxy<'_> {
             let mut writes = parts.iter().enumerate().map(|(index, data)| {
                 let key = self.secret_key(kind, index);
                 let body =
-                    json!({"apiVersion": "v1", "kind": "Secret", "metadata": spec.metadata(&key.name), "data": data});
+                    json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata(&key.name), "data": data});
                 Act::from(match present[index] {
                     None => Action::Create { resource: SECRETS, body },
                     Some(_) => Action::Patch { resource: SECRETS, key, subresource: "", patch: body },
@@ -224,7 +277,7 @@ impl Proxy<'_> {
             steps.extend([writes.collect::<Vec<Act>>(), first]);
             parts.len()
         };
-        let surplus = (count..PARTS_MAX).filter_map(|index| self.caches.get(&SECRETS, &self.secret_key(kind, index)));
+        let surplus = (count..PARTS_MAX).filter_map(|index| self.own_secret(kind, index));
         steps.push(surplus.map(|entry| deletion(&SECRETS, &entry, "its proxy's table has fewer parts")).collect());
         Ok(steps)
     }
@@ -237,9 +290,7 @@ impl Proxy<'_> {
             return Some(Action::Create { resource, body }.into());
         };
         let present: Value = entry.decode().ok()?;
-        let last = view::metadata(&present).annotations().get(LAST_APPLIED).unwrap_or_default();
-        let last = serde_json::from_str::<Value>(last).unwrap_or_else(|_| json!({}));
-        let mut patch = merge_diff(&last, &wanted)?;
+        let mut patch = merge_diff(&last_applied(&present), &wanted)?;
         Unstructured::edit(&mut patch).metadata().annotations().insert(LAST_APPLIED, text);
         // A merge patch replaces the list of ports, whose node ports must not change.
         for mut port in Service::edit(&mut patch).spec().ports().iter_mut() {

@@ -164,6 +164,36 @@ fn an_unused_proxy_is_removed_after_a_pause_and_a_disabled_one_at_once() {
 }
 
 #[test]
+fn an_unused_proxy_stays_if_somebody_has_edited_it() {
+    let created = plan_for(&caches(&(own_class(DEFAULT) + &ingress("", "", ""))), &CONTROLLER, TABLE);
+    let unused_with = |kind: &str, pointer: &str, value: Value| {
+        let mut objects = own_class(DEFAULT);
+        for act in created.steps.iter().flat_map(|step| &step.acts) {
+            let Action::Create { body, .. } = &act.action else { continue };
+            let mut body = body.clone();
+            body["metadata"]["managedFields"] = json!([]);
+            if body["kind"] == kind {
+                *body.pointer_mut(pointer).unwrap() = value.clone();
+            }
+            objects += &format!("{body}\n---\n");
+        }
+        objects
+    };
+
+    let managers = "/metadata/managedFields";
+    for edited in [
+        unused_with("Service", managers, json!([{"manager": "kubectl-patch"}])),
+        unused_with("Service", "/spec/ports", json!([{"port": 443}])),
+        unused_with("Deployment", managers, json!([{"manager": "kubectl", "subresource": "scale"}])),
+    ] {
+        check_after(10, &CONTROLLER, TABLE, &edited, expect!["nothing to do\n"]);
+    }
+
+    let reported = unused_with("Service", managers, json!([{"manager": "a-cloud", "subresource": "status"}]));
+    assert!(plan_for(&caches(&reported), &CONTROLLER, TABLE).to_string().starts_with("wake after"));
+}
+
+#[test]
 fn the_pods_carry_the_oldest_release_of_the_agents() {
     let node = |name: &str, release: &str| {
         format!("{{kind: Node, metadata: {{name: {name}, labels: {{kontiki.io/builtin-image: '{release}'}}}}}}\n---\n")

@@ -159,6 +159,18 @@ async fn a_gateway_gets_a_proxy_once_the_crds_exist_and_leaves_nothing_behind() 
     shows(&cluster, &gateway, "/status/listeners/1/attachedRoutes", json!(1)).await;
     shows(&cluster, &gateway, "/status/conditions/0/observedGeneration", json!(2)).await;
 
+    // It also outlasts a mistyped class or listener, under which the proxy serves nothing.
+    let unsupported = json!({"name": "typo", "port": 80, "protocol": "HTPP"});
+    let correct = json!({"gatewayClassName": "kontiki", "listeners": [listener(80)]});
+    for mistake in [json!({"gatewayClassName": "other"}), json!({"listeners": [unsupported]})] {
+        cluster.patch(&gateway, &json!({"spec": mistake})).await;
+        receives(&snapshots, r#""listeners":[]"#).await;
+        cluster.patch(&gateway, &json!({"spec": correct})).await;
+        receives(&snapshots, r#""port":80"#).await;
+        assert_eq!(cluster.get(SERVICE).await["metadata"]["annotations"]["owner"], "me");
+    }
+
+    cluster.patch(SERVICE, &json!({"metadata": {"annotations": {"owner": null}}})).await;
     cluster.patch(&gateway, &json!({"spec": {"gatewayClassName": "other"}})).await;
     shows(&cluster, &gateway, "/status/conditions/0/status", json!("False")).await;
     shows(&cluster, &route, "/status/parents", json!([])).await;
