@@ -72,6 +72,7 @@ mod pebble;
 mod pod_network;
 mod problems;
 mod proxies;
+mod public_addresses;
 mod python_client;
 mod real_machines;
 mod recovery;

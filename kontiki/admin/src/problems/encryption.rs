@@ -43,6 +43,11 @@ fn judge(setting: Result<Encryption, Finding>, nodes: &[Node]) -> Vec<Finding> {
     }
     let mut findings: Vec<Finding> = problems.iter().map(|(problem, nodes)| failure(CHECK, nodes, problem)).collect();
     findings.extend(exposed_paths(nodes));
+    let traffic = PodTraffic::of(nodes);
+    if traffic.down > 0 {
+        let message = format!("these paths need WireGuard, and get no response through it: {}", traffic.named_down());
+        findings.push(Finding::failed(CHECK, message, format!("if the nodes are up, {}", open_ports())));
+    }
     let encryption = match setting {
         Ok(encryption) => encryption,
         Err(finding) => return [vec![finding], findings].concat(),
@@ -54,7 +59,11 @@ fn judge(setting: Result<Encryption, Finding>, nodes: &[Node]) -> Vec<Finding> {
             "upgrade the agents that `kontiki network encryption` shows as too old, and read the logs of the others",
         ));
     }
-    or_ok(findings, CHECK, format!("{}: {}", encryption.as_str(), PodTraffic::of(nodes).summary()))
+    or_ok(findings, CHECK, format!("{}: {}", encryption.as_str(), traffic.summary()))
+}
+
+fn open_ports() -> String {
+    format!("allow UDP ports {DEFAULT_PORT} and {} (or those of --wireguard-port) between them", DEFAULT_PORT + 1)
 }
 
 /// The paths between Ready nodes that are still clear in spite of NAT or a public address.
@@ -64,8 +73,7 @@ fn exposed_paths(nodes: &[Node]) -> Vec<Finding> {
     for from in ready(nodes) {
         for to in from.report.exposed.iter().filter_map(|name| by_name.get(name.as_str())) {
             let fix = if to.record.as_ref().is_some_and(|record| record.encrypts_public) {
-                let next = DEFAULT_PORT + 1;
-                format!("allow UDP ports {DEFAULT_PORT} and {next} (or those of --wireguard-port) between these nodes")
+                open_ports()
             } else {
                 "upgrade the agents that these paths lead to, and start them without --pod-routing=direct".to_owned()
             };
@@ -101,6 +109,14 @@ mod tests {
         let findings = judge(Ok(Encryption::Auto), &nodes);
         findings[0].assert(Level::Failed, &["address: a -> blocked\n", "allow UDP ports 51830 and 51831"]);
         findings[1].assert(Level::Failed, &["address: a -> older\n", "upgrade the agents"]);
+    }
+
+    #[test]
+    fn a_path_without_a_tunnel_fails_with_its_fix() {
+        let record = json!({"port": 51830, "encryptsPublic": true});
+        let report = json!({"paths": [{"kind": "down", "count": 1, "nodes": ["b"]}]});
+        let nodes = [sample("a", &record, &report), sample("b", &record, &json!({}))];
+        judge(Ok(Encryption::Auto), &nodes)[0].assert(Level::Failed, &["through it: a -> b\n", "allow UDP ports 51830"]);
     }
 
     #[test]
