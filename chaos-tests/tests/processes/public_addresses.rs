@@ -11,7 +11,7 @@ use testing::eventually_blocking;
 
 use crate::{
     hosts::Host,
-    traffic::{Flow, HERE, MARKER, Pod, await_paths, await_peer, fetch, shell, HTTP_PORT},
+    traffic::{Flow, HERE, HTTP_PORT, MARKER, Pod, await_paths, await_peer, fetch, shell},
 };
 
 const NODES: [&str; 2] = ["m1", "w1"];

@@ -250,7 +250,12 @@ impl Proxy<'_> {
 
     /// The steps that write a document: the first part last, since proxies watch that one. Then surplus parts go.
     /// `metadata` gives that of the Secret with a name.
-    fn publish(&self, metadata: &dyn Fn(&str) -> Value, kind: Kind, document: &Document) -> Result<Vec<Vec<Act>>, String> {
+    fn publish(
+        &self,
+        metadata: &dyn Fn(&str) -> Value,
+        kind: Kind,
+        document: &Document,
+    ) -> Result<Vec<Vec<Act>>, String> {
         let present: Vec<Option<Data>> = (0..PARTS_MAX)
             .map(|index| self.secret(kind, index).map(|secret| secret.data.unwrap_or_default()))
             .collect();
@@ -266,8 +271,7 @@ impl Proxy<'_> {
             let parts = document.split().map_err(|error| format!("the proxy keeps its last configuration: {error}"))?;
             let mut writes = parts.iter().enumerate().map(|(index, data)| {
                 let key = self.secret_key(kind, index);
-                let body =
-                    json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata(&key.name), "data": data});
+                let body = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata(&key.name), "data": data});
                 Act::from(match present[index] {
                     None => Action::Create { resource: SECRETS, body },
                     Some(_) => Action::Patch { resource: SECRETS, key, subresource: "", patch: body },

@@ -116,7 +116,8 @@ mod tests {
         let record = json!({"port": 51830, "encryptsPublic": true});
         let report = json!({"paths": [{"kind": "down", "count": 1, "nodes": ["b"]}]});
         let nodes = [sample("a", &record, &report), sample("b", &record, &json!({}))];
-        judge(Ok(Encryption::Auto), &nodes)[0].assert(Level::Failed, &["through it: a -> b\n", "allow UDP ports 51830"]);
+        judge(Ok(Encryption::Auto), &nodes)[0]
+            .assert(Level::Failed, &["through it: a -> b\n", "allow UDP ports 51830"]);
     }
 
     #[test]
