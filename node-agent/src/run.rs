@@ -296,10 +296,12 @@ fn start_housekeeping(
         logs,
     };
     tasks.spawn("eviction", eviction::run(eviction, tasks.stop_token()));
+    let kept_free = amounts.storage.abs_diff(context.eviction.allocatable(amounts).storage);
+    tasks.spawn_until_stop("trash", crate::volumes::trash::run(config.dir.clone(), kept_free));
     let local_storage = local_report::Inputs {
         config: config.clone(),
         node: context.node.clone(),
-        kept_free: amounts.storage.abs_diff(context.eviction.allocatable(amounts).storage),
+        kept_free,
         recorder: recorder.clone(),
         pods: (context.volume_manager.clone(), runtime.clone(), table.clone()),
     };

@@ -27,6 +27,7 @@ mod statistics;
 mod sub_path;
 mod tasks;
 mod tmpfs;
+pub(crate) mod trash;
 mod trust_bundle;
 mod usage;
 

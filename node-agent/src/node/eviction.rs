@@ -38,6 +38,7 @@ use crate::pod::Rejection;
 use crate::pod::container_logs::retention;
 use crate::pod::resources::qos_class;
 use crate::pod::table::PodTable;
+use crate::volumes::trash;
 
 /// How often resources and storage limits are checked.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -82,7 +83,7 @@ pub(crate) struct Allocatable {
 impl EvictionManager {
     /// The error names the flag to correct.
     pub(crate) fn new(config: &Config, options: &EvictionOptions) -> Result<Self, String> {
-        let amounts = capacity::of_node(&config.dir, &config.cgroup_root);
+        let amounts = trash::count_as_free(&config.dir, capacity::of_node(&config.dir, &config.cgroup_root));
         let master = options.local_master.as_ref();
         let ballast = master.map_or(0, |master| ballast::size(&config.dir, &master.data_dir, &amounts));
         Self::with(options, &amounts, ballast, master_memory::read(&config.dir.join(master_memory::RECORD)))

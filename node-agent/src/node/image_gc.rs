@@ -4,11 +4,12 @@
 pub(crate) mod prune;
 
 use std::collections::HashSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
-use node_agent_host::capacity::{Amounts, amounts};
+use node_agent_host::capacity::{self, Amounts};
 use node_agent_runtime::image::volumes::mounted_images;
 use node_agent_runtime::image::{Error, Images, Reference};
 use node_agent_runtime::runtime::Runtime;
@@ -18,6 +19,7 @@ use crate::base::checkpoint::Checkpoint;
 use crate::base::config::Config;
 use crate::base::options::ImageOptions;
 use crate::pod::table::PodTable;
+use crate::volumes::trash;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The distance between the kubelet's default thresholds, in per cent.
@@ -143,6 +145,10 @@ fn in_use(inputs: &Inputs) -> HashSet<String> {
 fn images_of(pod: &Pod) -> impl Iterator<Item = String> {
     let lists = pod.status.iter().flat_map(|it| [&it.container_statuses, &it.init_container_statuses]);
     lists.flatten().flatten().map(|container| container.image_id.clone())
+}
+
+fn amounts(state_dir: &Path) -> Amounts {
+    trash::count_as_free(state_dir, capacity::amounts(state_dir))
 }
 
 fn is_above(amounts: &Amounts, percent: u8) -> bool {

@@ -4,7 +4,6 @@
 //! the report then goes to [`compat`]. It leaves that place only when the object is seen to have a status, so the controllers always
 //! find one. Nothing is started or withdrawn before both places have been read.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -126,9 +125,10 @@ impl Reporter {
         bounded(self.secret_tasks.add_to(&mut spec, &config.client, node)).await?;
         let (on_node, in_object) = (compat::report_in(node), self.object.as_ref().and_then(|it| it.status.clone()));
         let sent = in_object.as_ref().or(on_node.as_ref());
-        self.runner.follow(spec.tasks, sent);
-        let status = self.survey(&spec.delete, sent).await;
-        let pause = if status.deleted.len() < spec.delete.len() { RETRY } else { INTERVAL };
+        self.runner.follow(std::mem::take(&mut spec.tasks), sent);
+        let status = self.survey(&spec, sent).await;
+        let is_served = status.deleted.len() == spec.delete.len() && spec.recover.is_empty();
+        let pause = if is_served { INTERVAL } else { RETRY };
         match self.object.clone() {
             Some(mut object) if in_object.as_ref().is_none_or(|sent| differs(sent, &status)) => {
                 object.status = Some(status);
@@ -170,10 +170,10 @@ impl Reporter {
     }
 
     /// The status as it is now. If the pool cannot be read, it is the last one with the reason.
-    async fn survey(&mut self, to_delete: &BTreeSet<String>, sent: Option<&NodeStorageStatus>) -> NodeStorageStatus {
+    async fn survey(&mut self, spec: &NodeStorageSpec, sent: Option<&NodeStorageStatus>) -> NodeStorageStatus {
         let (sent, now) = (sent.cloned().unwrap_or_default(), apimachinery::clock::now());
-        let (inputs, to_delete, is_final) = (self.inputs.clone(), to_delete.clone(), self.object.is_some());
-        let (mut status, ready) = match on_thread(move || survey_pool(&inputs, &to_delete, is_final)).await {
+        let (inputs, spec, is_final) = (self.inputs.clone(), spec.clone(), self.object.is_some());
+        let (mut status, ready) = match on_thread(move || survey_pool(&inputs, &spec, is_final)).await {
             Ok(status) => {
                 (status, Condition::ready(Status::True, "PoolOpen", "the node can use its local volumes", now))
             }
@@ -194,20 +194,25 @@ fn as_on_node(status: &NodeStorageStatus) -> NodeStorageStatus {
     let mut status = status.clone();
     status.conditions.clear();
     status.progress.clear();
+    status.trash.clear();
     status
 }
 
-/// Serves the requests to delete, and describes the pool as it is then. It blocks. `is_final` says that the cluster cannot be
+/// Serves the requests to delete and to recover, and describes the pool as it is then. It blocks. `is_final` says that the cluster cannot be
 /// rolled back to 0.2.0.
 fn survey_pool(
     inputs: &Inputs,
-    to_delete: &BTreeSet<String>,
+    spec: &NodeStorageSpec,
     is_final: bool,
 ) -> Result<NodeStorageStatus, VolumeError> {
     let pool = Pool::of(&inputs.config.dir);
     let failed = |error: std::io::Error| unmet(format!("cannot use the directory of local volumes: {error}"));
     let is_deleted = |handle: &&String| {
-        pool.delete(handle).unwrap_or_else(|error| {
+        let deleted = match spec.trash.iter().find(|volume| volume.handle == **handle) {
+            Some(volume) => pool.put_in_trash(volume),
+            None => pool.erase(handle),
+        };
+        deleted.unwrap_or_else(|error| {
             warn(inputs, "VolumeFailedDelete", format!("cannot delete the local volume {handle}: {error}"));
             false
         })
@@ -215,9 +220,16 @@ fn survey_pool(
     let mut status = NodeStorageStatus { pool: pool.open().map_err(failed)?, ..NodeStorageStatus::default() };
     // On a full disk, the deletions must still be served.
     pool.allow_wrappers(is_final).ok();
-    status.deleted = to_delete.iter().filter(|handle| is_handle(handle)).filter(is_deleted).cloned().collect();
+    for handle in spec.recover.iter().filter(|handle| is_handle(handle)) {
+        if let Err(error) = pool.recover(handle) {
+            warn(inputs, "VolumeFailedRecover", format!("cannot recover the local volume {handle}: {error}"));
+        }
+    }
+    status.deleted = spec.delete.iter().filter(|handle| is_handle(handle)).filter(is_deleted).cloned().collect();
+    status.trash = pool.trash();
     status.images = pool.reserve_images().map_err(failed)?;
-    status.available = pool.available(inputs.kept_free).map_err(failed)?.saturating_sub(pool.owed_bytes());
+    let available = pool.available(inputs.kept_free).map_err(failed)? + pool.trash_usage().bytes.unsigned_abs();
+    status.available = available.saturating_sub(pool.owed_bytes());
     status.unavailable = MKFS_EXT4.find().err().map(|error| error.to_string()).or_else(loop_device::unavailable);
     (status.stored, status.takes_tasks, status.engines) = (pool.stored(), true, tasks::engines());
     status.takes_default_backups = true;

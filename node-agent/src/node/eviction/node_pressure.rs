@@ -17,6 +17,7 @@ use crate::base::metrics::EVICTIONS;
 use crate::pod;
 use crate::pod::container_logs::retention;
 use crate::pod::table::Eviction;
+use crate::volumes::trash;
 
 /// The grace period of a pod that has to go at once.
 pub(super) const IMMEDIATELY: Duration = Duration::from_secs(1);
@@ -79,7 +80,8 @@ async fn reclaim(inputs: &Inputs, monitor: &mut Monitor) -> Option<Shortage> {
 /// Reads the node's levels and brings its conditions up to date.
 async fn observe(inputs: &Inputs, monitor: &mut Monitor) -> Option<Shortage> {
     let (dir, cgroup_root) = (inputs.config.dir.clone(), inputs.config.cgroup_root.clone());
-    let amounts = tokio::task::spawn_blocking(move || capacity::of_node(&dir, &cgroup_root)).await.ok()?;
+    let measure = move || trash::count_as_free(&dir, capacity::of_node(&dir, &cgroup_root));
+    let amounts = tokio::task::spawn_blocking(measure).await.ok()?;
     let mut levels = pressure::levels(&amounts);
     let reserved = inputs.manager.reserved_memory();
     if reserved > 0 {

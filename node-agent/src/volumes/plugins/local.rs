@@ -1,7 +1,7 @@
 //! The node's side of provisioned local volumes (docs/decisions/0069).
 //!
 //! The controller creates the PersistentVolume. Its data is created in the node's [`pool`] when it is first staged, and is
-//! deleted when the controller asks for it through the Node object.
+//! put into the trash, or erased, when the controller asks for it through the NodeStorage.
 
 pub(in crate::volumes) mod ext4;
 pub(in crate::volumes) mod image;

@@ -191,7 +191,7 @@ impl<'a> Source<'a> {
         flush(staging)?;
         let disk = rustix::fs::statvfs(staging).map_err(|error| VolumeError::io(staging)(error.into()))?;
         let used = (disk.f_blocks - disk.f_bfree) * disk.f_frsize;
-        if written_bytes(self.volume)? < used + DELETED_BYTES_MAX || pool.require_room(used).is_err() {
+        if written_bytes(self.volume)? < used + DELETED_BYTES_MAX || !pool.has_room(used) {
             return Ok(());
         }
         let trimmed = FSTRIM.run(FSTRIM.command()?.arg(staging), COPY_TIMEOUT);

@@ -41,7 +41,7 @@ pub(super) fn run(work: &Work, task: &RestoreTask, is_rehearsal: bool) -> Result
     let (directory, pool, kept) = (work.directory(&volume)?, work.pool.clone(), work.pool.file(&volume.handle, PARTS));
     // Only a file system that is not sparse has taken its room before the first download.
     let needed = if task.to.form == Form::FileSystem && volume.pool.credit == 0 { 0 } else { task.to.capacity };
-    let has_room = Box::new(move |bytes: u64| pool.require_room(bytes.saturating_add(needed)).is_ok());
+    let has_room = Box::new(move |bytes: u64| pool.has_room(bytes.saturating_add(needed)));
     let parts = Parts { directory: kept.clone(), has_room };
     let restic = Restic::open_to_read(work.surroundings(&directory), &task.repository, parts)?;
     let snapshot = repository::choose(&restic, task, apimachinery::clock::now())?;

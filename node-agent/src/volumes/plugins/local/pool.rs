@@ -14,15 +14,19 @@
 //! | `HANDLE.sparse` | says that the volume's room is not reserved, and must be before a pod gets it (docs/decisions/0142) |
 //! | `HANDLE.shares` | says that a snapshot shares blocks with its volume, which needs new ones to overwrite them |
 //! | `HANDLE.work` | the directory of a task that works on the volume |
+//! | `HANDLE.trash` | without `HANDLE.used`, says that the volume is in the [`trash`], and describes it: format 30 |
+//! | `HANDLE.erasing` | what is left of a directory whose [`erasure`] has begun |
+//! | `trash-clock` | the seconds that have passed for the trash |
 //! | `deleted` | the [`tombstones`] |
 
+mod erasure;
+pub(in crate::volumes) mod trash;
+
 use std::collections::BTreeMap;
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
-use std::time::Duration;
 
 use apimachinery::collect::CollectMap as _;
 use apimachinery::quantity::Quantity;
@@ -43,8 +47,6 @@ const WRAPS: &str = "wraps";
 const TOMBSTONES: &str = "deleted";
 /// Images leave 15% of the disk free, or this much if that is less. Both are above the default eviction threshold.
 const KEPT_FREE_MAX: u64 = 6 << 30;
-/// The node's report and the start of its tasks wait this long for a directory to be deleted.
-const DELETION_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
 pub(in crate::volumes) struct Pool {
@@ -93,7 +95,7 @@ impl Pool {
         own.filter_map(|path| Some((path.file_stem()?.to_str()?.to_owned(), path))).collect()
     }
 
-    /// The volumes and snapshots.
+    /// The volumes and snapshots, without those in the trash.
     pub(in crate::volumes) fn stored(&self) -> BTreeMap<String, Stored> {
         let of_form = |form: Form| {
             self.files(extension(form)).into_iter().chain(self.files(&wrapped_extension(form))).map(
@@ -103,7 +105,7 @@ impl Pool {
                 },
             )
         };
-        FORMS.into_iter().flat_map(of_form).collect_map()
+        FORMS.into_iter().flat_map(of_form).filter(|(handle, _)| !self.is_in_trash(handle)).collect_map()
     }
 
     fn volume(&self, handle: &str, form: Form) -> Volume {
@@ -143,11 +145,26 @@ impl Pool {
         self.stored().into_iter().filter_map(owed).sum()
     }
 
+    /// Whether so many bytes are free without touching the trash. This is for work that can do without them.
+    pub(in crate::volumes) fn has_room(&self, bytes: u64) -> bool {
+        self.available(0).is_ok_and(|available| bytes <= available)
+    }
+
+    /// Fails unless so many bytes are free, or can be freed from the trash. A request that cannot be met leaves the trash alone.
     pub(in crate::volumes) fn require_room(&self, bytes: u64) -> Result<(), VolumeError> {
-        let available = self.available(0).map_err(VolumeError::io(&self.directory))?;
+        let available_now = || self.available(0).map_err(VolumeError::io(&self.directory));
+        let mut available = available_now()?;
+        if bytes > available {
+            available = available.saturating_add(self.trash_usage().bytes.unsigned_abs());
+            if bytes <= available {
+                self.make_room(&|| !self.has_room(bytes));
+                available = available_now()?;
+            }
+        }
         if bytes <= available {
             return Ok(());
         }
+
         let text = |bytes: u64| Quantity::from_bytes(i64::try_from(bytes >> 20 << 20).unwrap_or(i64::MAX));
         let (needed, available, directory) = (text(bytes), text(available), self.directory.display());
         Err(unmet(format!(
@@ -156,7 +173,18 @@ impl Pool {
     }
 
     fn sync(&self) -> io::Result<()> {
-        File::open(&self.directory)?.sync_all()
+        crash_point();
+        File::open(&self.directory)?.sync_all().inspect(|()| crash_point())
+    }
+
+    /// Removes a file of a volume, if it exists.
+    fn remove(&self, handle: &str, extension: &str) -> io::Result<()> {
+        let path = self.file(handle, extension);
+        if path.try_exists()? {
+            remove_all(&path)?;
+            crash_point();
+        }
+        Ok(())
     }
 
     fn id(&self) -> io::Result<String> {
@@ -217,7 +245,7 @@ impl Pool {
             let (Some((handle, "ext4" | "block")), Ok(image)) = (name.split_once('.'), entry.metadata()) else {
                 continue;
             };
-            if handle.starts_with(SNAPSHOT_PREFIX) {
+            if handle.starts_with(SNAPSHOT_PREFIX) || self.is_in_trash(handle) {
                 continue;
             }
             if image.blocks() * 512 < image.len() && !self.file(handle, "sparse").exists() {
@@ -230,6 +258,9 @@ impl Pool {
         }
         for form in [Form::FileSystem, Form::Block] {
             for (handle, path) in self.files(&wrapped_extension(form)) {
+                if self.is_in_trash(&handle) {
+                    continue;
+                }
                 let volume = self.volume(&handle, form);
                 if volume.file("borrows").exists()
                     && !volume.file("work").exists()
@@ -244,63 +275,12 @@ impl Pool {
         }
         Ok(images)
     }
-
-    /// Deletes a volume's data. Returns false, and deletes nothing, while it is mounted or attached, or a task works on it.
-    /// Also returns false while a large directory is still being deleted.
-    pub(in crate::volumes) fn delete(&self, handle: &str) -> io::Result<bool> {
-        if self.file(handle, "work").try_exists()? {
-            return Ok(false);
-        }
-        for form in FORMS {
-            let path = self.volume(handle, form).path();
-            let is_used = match form {
-                _ if !path.try_exists()? => false,
-                Form::Directory => is_bind_mounted(&format!("/{handle}.{}", extension(form)))?,
-                Form::FileSystem | Form::Block => LoopDevice::find(&path)?.is_some(),
-            };
-            if is_used {
-                return Ok(false);
-            }
-        }
-        if !remove_tree(self.file(handle, extension(Form::Directory)))? {
-            return Ok(false);
-        }
-        FORMS.into_iter().try_for_each(|form| remove_all(&self.file(handle, &wrapped_extension(form))))?;
-        let markers = ["new", "grow", "shares", "borrows", "reading", "sparse"];
-        for extension in FORMS.map(extension).into_iter().chain(markers) {
-            remove_all(&self.file(handle, extension))?;
-        }
-        // After the data, since the disk may be full.
-        if self.file(handle, "used").exists() {
-            tombstones::add(&self.directory.join(TOMBSTONES), handle)?;
-            self.sync()?;
-            remove_all(&self.file(handle, "used"))?;
-        }
-        self.sync().map(|()| true)
-    }
 }
 
-/// Returns whether the directory is gone. A million files take minutes, so a thread goes on with them, and holds a lock meanwhile.
-fn remove_tree(path: PathBuf) -> io::Result<bool> {
-    let lock = match File::open(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
-        opened => opened?,
-    };
-    if let Err(TryLockError::WouldBlock) = lock.try_lock() {
-        return Ok(false);
-    }
-    let (sender, ended) = mpsc::sync_channel(1);
-    std::thread::Builder::new().spawn(move || {
-        let removed = remove_all(&path);
-        drop(lock);
-        sender.send(removed).ok();
-    })?;
-    ended.recv_timeout(DELETION_WAIT).map_or(Ok(false), |removed| removed.map(|()| true))
-}
-
-/// Whether a directory of this name, or a part of it, is the root of a mount.
-fn is_bind_mounted(name: &str) -> io::Result<bool> {
-    Ok(node_agent_host::mountinfo::read()?.iter().any(|mount| mount.root.to_string_lossy().contains(name)))
+/// Marks a moment at which tests cut the power.
+fn crash_point() {
+    #[cfg(test)]
+    super::test_disk::pass_crash_point();
 }
 
 /// One volume of a pool. It need not exist.
@@ -372,6 +352,9 @@ impl Volume {
         provisioned_in: Option<&str>,
         capacity: u64,
     ) -> Result<(), VolumeError> {
+        if self.pool.is_in_trash(&self.handle) {
+            return Err(VolumeError::Waiting("the volume has yet to be recovered from the node's trash".to_owned()));
+        }
         let path = self.path();
         if path.try_exists().map_err(VolumeError::io(&path))? {
             return Ok(());
@@ -460,10 +443,16 @@ impl Volume {
 
     /// Frees what has never been written, unless the volume is in use.
     fn make_sparse(&self) -> io::Result<()> {
-        let (turn, file) = (File::open(self.file("used"))?, File::options().write(true).open(self.path())?);
+        let turn = File::open(self.file("used"))?;
         if turn.try_lock().is_err() || self.file("work").exists() || LoopDevice::find(&self.path())?.is_some() {
             return Ok(());
         }
+        self.free_unwritten()
+    }
+
+    /// Frees the blocks of an unused image that are only reserved.
+    fn free_unwritten(&self) -> io::Result<()> {
+        let file = File::options().write(true).open(self.path())?;
         self.mark("sparse").map_err(io::Error::other)?;
         let written = image::extents(&file)?.into_iter().map(|(start, end)| start..end);
         wrapper::around(&file, written, punch).and_then(|()| file.sync_all())
@@ -477,7 +466,7 @@ impl Volume {
             let file = File::options().write(true).open(self.path())?;
             let (length, taken) = file.metadata().map(|file| (file.len(), file.blocks() * 512))?;
             let needed = length.max(image_size(capacity, self.form == Form::Block)).saturating_sub(taken);
-            if self.pool.require_room(needed).is_err() {
+            if !self.pool.has_room(needed) {
                 self.formers(claim).try_for_each(|former| former.make_sparse())?;
             }
             // Without room to grow, it still works at its old size.

@@ -125,10 +125,10 @@ fn a_volume_is_deleted_only_when_it_is_not_in_use_and_is_never_created_again() {
         let node = Node::new();
         let spec = node.spec("in-use", kind, mode, "1");
         node.stage(&spec).unwrap();
-        assert!(!node.plugin.pool.delete("in-use").unwrap(), "{kind} {mode}");
+        assert!(!node.plugin.pool.erase("in-use").unwrap(), "{kind} {mode}");
         assert_eq!(node.files().len(), 3);
         node.unstage(&spec);
-        assert!(node.plugin.pool.delete("in-use").unwrap());
+        assert!(node.plugin.pool.erase("in-use").unwrap());
         assert!(node.stage(&spec).unwrap_err().contains("was deleted with its claim"));
         assert!(node.files().iter().all(|file| file == "pool" || file == "deleted"));
     }
@@ -137,14 +137,14 @@ fn a_volume_is_deleted_only_when_it_is_not_in_use_and_is_never_created_again() {
 #[test]
 fn a_directory_that_is_being_deleted_is_not_waited_for() {
     let node = Node::new();
-    let directory = node.plugin.pool.file("large", "dir");
+    let directory = node.plugin.pool.file("large", "erasing");
     fs::create_dir_all(directory.join("inner")).unwrap();
     let deleting = File::open(&directory).unwrap();
     deleting.lock().unwrap();
-    assert!(!node.plugin.pool.delete("large").unwrap() && directory.exists());
+    assert!(!node.plugin.pool.erase("large").unwrap() && directory.exists());
     drop(deleting);
     eventually_blocking(Duration::from_secs(60), || {
-        node.plugin.pool.delete("large").unwrap().then_some(()).ok_or("busy")
+        node.plugin.pool.erase("large").unwrap().then_some(()).ok_or("busy")
     });
     assert!(!directory.exists());
 }
@@ -214,7 +214,7 @@ fn a_wrapped_volume_keeps_its_room_on_a_full_disk_and_grows_and_is_deleted() {
     overwrite(&root.join("table"), 40);
     assert!(expand(&volume, 1300 * MIB).unwrap_err().to_string().contains("free some space"));
     disk.empty();
-    assert!(!disk.pool.delete("w").unwrap());
+    assert!(!disk.pool.erase("w").unwrap());
     node.unstage(&spec);
 
     let root = node.stage(&node.spec("w", "image", "Filesystem", "1300Mi")).unwrap();
@@ -222,7 +222,7 @@ fn a_wrapped_volume_keeps_its_room_on_a_full_disk_and_grows_and_is_deleted() {
     assert_eq!(fs::read(root.join("table")).unwrap(), vec![7; 40 << 20]);
     assert!((1350..1550).contains(&(disk.pool.reserve_images().unwrap()["w"] / MIB)));
     node.unstage(&spec);
-    assert!(disk.pool.delete("w").unwrap() && disk.pool.stored().is_empty());
+    assert!(disk.pool.erase("w").unwrap() && disk.pool.stored().is_empty());
 }
 
 #[test]
@@ -236,9 +236,9 @@ fn a_wrapped_block_volume_has_one_device_which_grows_and_is_detached_with_the_ot
     expand(&volume, 1100 * MIB).unwrap();
     assert!(volume.is_wrapped() && attach(&volume).unwrap().path == device);
     assert_eq!(crate::volumes::statistics::of_volume(&device, true).unwrap().bytes.capacity, 1100 * MIB);
-    assert!(!disk.pool.delete("b").unwrap());
+    assert!(!disk.pool.erase("b").unwrap());
     detach_loop_devices(&disk.root()).unwrap();
-    eventually_blocking(Duration::from_secs(60), || disk.pool.delete("b").unwrap().then_some(()).ok_or("attached"));
+    eventually_blocking(Duration::from_secs(60), || disk.pool.erase("b").unwrap().then_some(()).ok_or("attached"));
 }
 
 #[test]
@@ -433,7 +433,7 @@ fn a_restored_volume_takes_over_the_room_of_the_former_one_which_keeps_its_data(
         assert!(node.stage(&old).unwrap_err().contains("free some space"), "no pod gets a sparse volume");
         node.unstage(&new);
         assert!(node.stage(&of_claim("old", "other", "1Gi")).is_err(), "another claim takes no room from this one");
-        assert!(disk.pool.delete("new").unwrap());
+        assert!(disk.pool.erase("new").unwrap());
         assert!(disk.pool.owed_bytes() > 800 * MIB);
         eventually_blocking(Duration::from_secs(60), || node.stage(&old).map(drop));
         assert!(fs::read(node.dir.path().join("staging/old/table")).unwrap() == vec![7; 8 << 20]);

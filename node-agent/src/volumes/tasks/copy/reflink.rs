@@ -103,7 +103,10 @@ impl Reflink {
 
     /// The bytes that the volume can still overwrite. A loan does not count once the disk needs it back.
     fn room(&self) -> io::Result<u64> {
-        let of_pool = self.volume.pool.lendable(self.kept_free)?;
+        let pool = &self.volume.pool;
+        // A wrapper borrows only what exceeds one floor, and needs one and a half.
+        pool.make_room(&|| pool.lendable(self.kept_free).is_ok_and(|bytes| bytes < 3 * self.floor()));
+        let of_pool = pool.lendable(self.kept_free)?;
         let Some(wrapper) = self.image.wrapper.as_ref().filter(|_| of_pool > 0) else { return Ok(of_pool) };
         let (free, wanted) = (wrapper.free()?, LOAN_MAX.min(self.length));
         let more = wanted.saturating_sub(free).min(of_pool.saturating_sub(FLOOR_MAX));
