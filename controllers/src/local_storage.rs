@@ -22,10 +22,11 @@ pub mod restores;
 mod snapshot_data;
 mod snapshots;
 mod sources;
+mod trash;
 mod turns;
 mod volumes;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use apimachinery::view::View as _;
 use apimachinery::view::core::v1::{PersistentVolume, PersistentVolumeClaim as Claim};
@@ -47,7 +48,7 @@ use crate::framework::caches::{self, Caches, mentions};
 use crate::framework::plan::{Act, Pace, Plan, key_of};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::shared::storage_objects::{about, annotation, bytes, delete, is_block, json_of, patch, size};
-use crate::shared::storage_tasks::{self, LOCAL_OWNER, is_reporting, report_of, reporting_nodes};
+use crate::shared::storage_tasks::{self, Deletions, LOCAL_OWNER, is_reporting, report_of, reporting_nodes};
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -131,15 +132,15 @@ impl NodePlan<'_> {
     }
 
     /// Writes the node's tasks, and what it must delete.
-    fn instruct(&mut self, mut to_delete: BTreeSet<String>) {
+    fn instruct(&mut self, mut deletions: Deletions) {
         for task in self.tasks.values().chain(self.turns.waiting()) {
             if let Task::Copy(copy) = task {
-                to_delete.remove(&copy.from);
+                deletions.delete.remove(&copy.from);
             }
         }
         // It comes first, because a plan ends where one namespace's writes are throttled.
         self.acts.splice(0..0, storage_tasks::assign(self.caches, self.name, LOCAL_OWNER, &self.tasks));
-        self.acts.extend(storage_tasks::request_deletions(self.caches, self.name, &to_delete));
+        self.acts.extend(storage_tasks::request_deletions(self.caches, self.name, &deletions));
     }
 }
 
@@ -158,15 +159,17 @@ fn reconcile_node(context: &Context<'_>, name: &str) -> Plan {
     for claim in &claims {
         work.provision(claim);
     }
-    let mut to_delete = BTreeSet::from_iter(contents.iter().filter_map(|content| work.tend_snapshot(content)));
-    to_delete.extend(work.tend_volumes(&volumes));
+    let deleted_snapshots = Vec::from_iter(contents.iter().filter_map(|content| work.tend_snapshot(content, &contents)));
+    let deleted_volumes = work.tend_volumes(&volumes);
+    let mut deletions = trash::deletions(&deleted_volumes, &volumes, work.report.as_ref());
+    deletions.delete.extend(deleted_snapshots);
     work.warn_of_orphans(&volumes, &claims);
     work.rehearse();
     work.suspect_repositories();
     work.tell_waiting();
     work.publish_capacity();
     if !work.node.is_null() {
-        work.instruct(to_delete);
+        work.instruct(deletions);
     }
     work.plan.step(Pace::Together, work.acts);
     work.plan

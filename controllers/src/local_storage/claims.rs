@@ -7,7 +7,7 @@ use apimachinery::view::core::v1::{PersistentVolume, PersistentVolumeClaim as Cl
 use apimachinery::view::storage::v1::StorageClass;
 use client::Key;
 use client::storage::SELECTED_NODE;
-use kontiki_api::local_storage::{DIRECTORY, DRIVER, POOL, PREFILL, TYPE, WRAP, image_size, largest_volume};
+use kontiki_api::local_storage::{DIRECTORY, DRIVER, POOL, PREFILL, TRASH, TYPE, WRAP, image_size, largest_volume};
 use kontiki_api::node_storage::{Outcome, Task};
 use kontiki_api::volume_backup::annotation::RESTORED_FROM;
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::backup_settings::BackupSettings;
 use super::sources::{self, Fill, activity};
 use super::volumes::{FINALIZER, on_node};
-use super::{NodePlan, about, annotation, classes, is_block, json_of, patch, report_of, reporting_nodes, size};
+use super::{NodePlan, about, annotation, classes, is_block, json_of, patch, report_of, reporting_nodes, size, trash};
 use crate::framework::caches::Caches;
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use crate::framework::plan::{Plan, normal, warning};
@@ -155,15 +155,17 @@ impl NodePlan<'_> {
                 )));
             }
         };
-        let mut body = new_volume(claim, &class, FINALIZER, &json!({TYPE: kind, POOL: pool}));
+        let attributes = [
+            (TYPE, Some(kind)),
+            (POOL, Some(pool.as_str())),
+            (WRAP, is_unwrapped.then_some("false")),
+            (PREFILL, StorageClass::of(&class).parameters().get(PREFILL)),
+            (TRASH, trash::is_skipped_by(claim, &class).then_some("false")),
+        ];
+        let attributes = Value::from_iter(attributes.into_iter().filter_map(|(name, value)| Some((name, value?))));
+        let mut body = new_volume(claim, &class, FINALIZER, &attributes);
         let mut volume = PersistentVolume::edit(&mut body);
         volume.spec().node_affinity().set_json(on_node(self.name));
-        if is_unwrapped {
-            volume.spec().csi().volume_attributes().insert(WRAP, "false");
-        }
-        if let Some(prefill) = StorageClass::of(&class).parameters().get(PREFILL) {
-            volume.spec().csi().volume_attributes().insert(PREFILL, prefill);
-        }
         if capacity > requested(claim) {
             volume.spec().capacity().set_json(storage_of_size(capacity));
         }

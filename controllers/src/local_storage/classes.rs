@@ -10,7 +10,7 @@ use apimachinery::view::{self, View as _};
 use client::Key;
 use client::built_in::Component;
 use client::storage::WAIT_FOR_FIRST_CONSUMER;
-use kontiki_api::local_storage::{DIRECTORY, DRIVER, IMAGE, PREFILL, TYPE, WRAP};
+use kontiki_api::local_storage::{DIRECTORY, DRIVER, IMAGE, PREFILL, TRASH, TYPE, WRAP};
 use serde_json::{Value, json};
 
 use super::{annotation, delete, json_of, patch, reporting_nodes};
@@ -39,10 +39,10 @@ pub(super) fn volume_type(class: &Value) -> Result<&str, String> {
     for (key, value) in class.parameters().iter() {
         if !matches!(
             (key, value),
-            (TYPE, IMAGE | DIRECTORY) | (WRAP | PREFILL, "true" | "false") | ("csi.storage.k8s.io/fstype", "ext4")
+            (TYPE, IMAGE | DIRECTORY) | (TRASH | WRAP | PREFILL, "true" | "false") | ("csi.storage.k8s.io/fstype", "ext4")
         ) {
             return Err(format!(
-                "the class {name} has the unknown parameter {key}={value}: use {TYPE}={IMAGE} or {DIRECTORY}, and true or false for {WRAP} and {PREFILL}"
+                "the class {name} has the unknown parameter {key}={value}: use {TYPE}={IMAGE} or {DIRECTORY}, and true or false for {TRASH}, {WRAP} and {PREFILL}"
             ));
         }
     }

@@ -30,14 +30,20 @@ pub(super) fn handle_of(content: &Value) -> String {
     }
 }
 
+/// Whether the data goes with this content. An administrator may have imported the same data as another of `all`.
+fn takes_data_along(content: &Value, all: &[Value]) -> bool {
+    let is_shared = all.iter().any(|other| !is_deleting(other) && handle_of(other) == handle_of(content));
+    VolumeSnapshotContent::of(content).spec().deletion_policy() == "Delete" && !is_shared
+}
+
 impl NodePlan<'_> {
-    /// Takes the next step for a content, and returns its handle if the node must delete its data.
-    pub(super) fn tend_snapshot(&mut self, content: &Value) -> Option<String> {
+    /// Takes the next step for a content, and returns its handle if the node must delete its data. `all` are the node's contents.
+    pub(super) fn tend_snapshot(&mut self, content: &Value, all: &[Value]) -> Option<String> {
         let handle = Some(handle_of(content)).filter(|handle| is_handle(handle) && handle.starts_with(SNAPSHOT_PREFIX));
         if is_deleting(content) {
             let has_data =
                 self.report.as_ref().is_some_and(|it| handle.as_ref().is_some_and(|own| !it.deleted.contains(own)));
-            let deletes = VolumeSnapshotContent::of(content).spec().deletion_policy() == "Delete";
+            let deletes = takes_data_along(content, all);
             if !(has_data && deletes) {
                 self.acts.extend(let_go(VOLUME_SNAPSHOT_CONTENTS, content, FINALIZER));
             }
@@ -75,5 +81,20 @@ impl NodePlan<'_> {
         let claim = format!("{}/{}", snapshot.namespace(), snapshot.name());
         let to = NewVolume { handle: handle.to_owned(), form: form_of(content)?, capacity: 0, claim };
         self.want(Task::Copy(build!(CopyTask { from: from.to_owned(), to, pause_seconds })))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_keeps_its_data_while_another_content_names_it() {
+        let metadata = json!({"uid": "a", "deletionTimestamp": crate::testing::NOW});
+        let deleted = json!({"metadata": metadata, "spec": {"deletionPolicy": "Delete"}});
+        for (imported, goes) in [("snapshot-a@n1", false), ("snapshot-b@n1", true)] {
+            let all = [deleted.clone(), json!({"spec": {"source": {"snapshotHandle": imported}}})];
+            assert_eq!(takes_data_along(&deleted, &all), goes, "{imported}");
+        }
     }
 }

@@ -203,6 +203,67 @@ fn a_volume_goes_only_after_its_data() {
     assert!(!run(&caches, "nodes n1").contains("finalizers"));
 }
 
+/// Gives the node a NodeStorage with these fields in its status.
+fn report(caches: &Caches, mut status: Value) {
+    status["pool"] = "p".into();
+    update(caches, json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1", "uid": "n1-uid"}}));
+    let metadata = json!({"name": "n1"});
+    update(caches, json!({"apiVersion": "kontiki.io/v1", "kind": "NodeStorage", "metadata": metadata, "spec": {}, "status": status}));
+}
+
+#[test]
+fn a_deleted_volume_goes_to_the_trash_and_comes_back_when_a_volume_names_it() {
+    let (caches, mut volume) = released("Delete");
+    report(&caches, json!({}));
+    for part in [r#""delete":["pvc-data"]"#, r#""claim":"a/data""#, r#""capacity":1073741824"#, r#""class":"local""#] {
+        assert_plans(&caches, "nodes n1", part);
+    }
+    report(&caches, json!({"deleted": ["pvc-data"], "trash": [{"handle": "pvc-data"}]}));
+    assert_plans(&caches, "nodes n1", "delete persistentvolumes pvc-data");
+    assert_plans(&caches, "nodes n1", r#""recover":[]"#);
+
+    // The report may still be the one from before the first volume went.
+    volume["spec"]["csi"]["volumeAttributes"]["trash"] = "false".into();
+    update(&caches, volume.clone());
+    let plan = run(&caches, "nodes n1");
+    assert!(plan.contains(r#""trash":[]"#) && !plan.contains("delete persistentvolumes"), "{plan}");
+
+    volume["status"]["phase"] = "Available".into();
+    update(&caches, volume);
+    assert_plans(&caches, "nodes n1", r#""recover":["pvc-data"]"#);
+}
+
+#[test]
+fn a_claim_with_the_name_of_a_deleted_one_gets_nothing_from_the_trash() {
+    let caches = cluster();
+    let trash = json!([{"name": "pvc-old", "handle": "pvc-old", "claim": "a/data"}]);
+    report(&caches, json!({"available": 9 * GIB, "trash": trash}));
+    let mut named = claim("named", "1Gi");
+    named["spec"]["volumeName"] = "pvc-old".into();
+    [claim("data", "1Gi"), named].into_iter().for_each(|claim| see(&caches, claim));
+
+    let plan = run(&caches, "nodes n1") + &run(&caches, "nodes n1");
+    assert!(plan.contains("create persistentvolumes pvc-data") && !plan.contains("pvc-old"), "{plan}");
+}
+
+#[test]
+fn a_volume_skips_the_trash_if_its_class_says_so_or_it_is_ephemeral() {
+    for (parameter, owner, attribute) in
+        [("true", "StatefulSet", None), ("false", "StatefulSet", Some("false")), ("true", "Pod", Some("false"))]
+    {
+        let (caches, mut claim) = (cluster(), claim("data", "1Gi"));
+        let mut class = object(&caches, &STORAGE_CLASSES, "local");
+        class["parameters"] = json!({"trash": parameter});
+        claim["metadata"]["ownerReferences"] =
+            json!([{"apiVersion": "v1", "kind": owner, "name": "app", "uid": "app", "controller": true}]);
+        [class, claim].into_iter().for_each(|object| update(&caches, object));
+
+        run(&caches, "nodes n1");
+        let volume = object(&caches, &PERSISTENT_VOLUMES, "pvc-data");
+        assert_eq!(volume["spec"]["csi"]["volumeAttributes"]["trash"].as_str(), attribute, "{parameter} {owner}");
+    }
+}
+
 #[test]
 fn data_that_is_retained_or_shared_is_not_deleted() {
     let (caches, mut volume) = released("Retain");
@@ -307,7 +368,7 @@ fn a_volume_is_prefilled_only_if_its_class_asks_and_has_images() {
     for (parameters, expected) in [
         (json!({}), Ok(None)),
         (json!({"prefill": "true"}), Ok(Some("true"))),
-        (json!({"prefill": "yes"}), Err("true or false for wrap and prefill")),
+        (json!({"prefill": "yes"}), Err("true or false for trash, wrap and prefill")),
         (json!({"prefill": "true", "type": "directory"}), Err("remove the parameter prefill")),
     ] {
         let (caches, claim) = (cluster(), claim("data", "1Gi"));

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::claims::REPEAT;
 use super::restores::handles_in_exchange;
-use super::{NodePlan, about, annotation, bytes, delete, is_block, patch, size};
+use super::{NodePlan, about, annotation, bytes, delete, is_block, patch, size, trash};
 use crate::framework::caches::local_volumes::HOSTNAME;
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use crate::framework::plan::{normal, warning};
@@ -84,9 +84,9 @@ impl NodePlan<'_> {
         }
     }
 
-    /// Does what each volume needs, and returns the list of those whose data the node must delete.
-    pub(super) fn tend_volumes(&mut self, volumes: &[Value]) -> BTreeSet<String> {
-        let mut to_delete = BTreeSet::new();
+    /// Does what each volume needs, and returns those whose data the node must delete.
+    pub(super) fn tend_volumes<'v>(&mut self, volumes: &'v [Value]) -> Vec<&'v Value> {
+        let mut to_delete = Vec::new();
         for volume in volumes {
             if let Some(claim) = claim_of(self.caches, volume) {
                 self.warn_of_loss(volume, &claim);
@@ -101,7 +101,7 @@ impl NodePlan<'_> {
                 // The VolumeRestore reads the outcome.
                 self.want(Task::Restore(task));
             } else if is_provisioned(volume) && self.reclaim(volume, volumes) {
-                to_delete.insert(handle(volume).to_owned());
+                to_delete.push(volume);
             }
         }
         to_delete
@@ -215,7 +215,7 @@ impl NodePlan<'_> {
             self.let_go(volume);
             return false;
         }
-        if self.report.as_ref().is_some_and(|report| report.deleted.contains(handle(volume))) {
+        if self.report.as_ref().is_some_and(|report| trash::is_disposed_of(report, volume)) {
             match is_deleting(volume) {
                 true => self.let_go(volume),
                 false => self.acts.push(delete(PERSISTENT_VOLUMES, volume, "its node has reclaimed its data")),

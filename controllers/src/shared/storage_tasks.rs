@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::collect::CollectMap as _;
 use client::Key;
+use kontiki_api::local_storage::DeletedVolume;
 use kontiki_api::node_storage::{NodeStorage, NodeStorageStatus, Task};
+use serde::Serialize;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -101,10 +103,20 @@ pub(crate) fn assign(caches: &Caches, name: &str, owner: &str, tasks: &BTreeMap<
     }
 }
 
-/// The writes that have the node delete the data of these volumes and snapshots, and of no others.
-pub(crate) fn request_deletions(caches: &Caches, name: &str, handles: &BTreeSet<String>) -> Vec<Act> {
-    let outdated = storage_of(caches, name).filter(|storage| storage.spec.delete != *handles);
-    let in_object = outdated.map(|_| patch_spec(name, json!({"delete": handles})));
-    let on_node = caches.get(&NODES, &Key::new("", name)).and_then(|node| compat::instruct(caches, &node, handles));
+/// What a node must delete, and what it must take out of its trash. The fields are those of its NodeStorage.
+#[derive(Default, PartialEq, Serialize)]
+pub(crate) struct Deletions {
+    pub(crate) delete: BTreeSet<String>,
+    pub(crate) trash: Vec<DeletedVolume>,
+    pub(crate) recover: BTreeSet<String>,
+}
+
+/// The writes that make these the node's deletions. One patch has them all, or the node might erase what belongs in the trash.
+pub(crate) fn request_deletions(caches: &Caches, name: &str, wanted: &Deletions) -> Vec<Act> {
+    let given = storage_of(caches, name)
+        .map(|NodeStorage { spec, .. }| Deletions { delete: spec.delete, trash: spec.trash, recover: spec.recover });
+    let in_object = given.filter(|given| given != wanted).map(|_| patch_spec(name, json!(wanted)));
+    let node = caches.get(&NODES, &Key::new("", name));
+    let on_node = node.and_then(|node| compat::instruct(caches, &node, &wanted.delete));
     in_object.into_iter().chain(on_node).collect()
 }
