@@ -310,8 +310,23 @@ async fn restore_namespace(args: &NamespaceArgs, say: &mut dyn FnMut(&str)) -> R
     let source = SourceArgs { url: args.from.clone(), bucket: args.bucket.clone(), admin: AdminArgs { dir } };
     let own = || own_master(&source.admin).context("give --recovery-key and --from").map(|master| master.dir);
     let key = RecoveryKey::read(&args.recovery_key.clone().map_or_else(own, Ok)?)?;
+    if args.from.is_none()
+        && source.admin.dir.is_some()
+        && let Err(error) = save_recent_deletion(args, &source).await
+    {
+        say(&format!("warning: cannot save the objects that were deleted last: {error:#}"));
+    }
     let (url, access) = source.resolve().await.context("give --from")?;
     restore_namespace::run(args, &connection, &Source { url, access, key }, say).await
+}
+
+/// Makes a backup if the namespace was deleted after the last one, and the store's history still has its objects.
+async fn save_recent_deletion(args: &NamespaceArgs, source: &SourceArgs) -> Result<()> {
+    let Some(deleted) = restore_namespace::recent_deletion(args, &connect(&args.target).await?).await? else {
+        return Ok(());
+    };
+    let is_saved = list(source).await.is_ok_and(|backups| backups.items.iter().any(|backup| backup.time > deleted));
+    if is_saved { Ok(()) } else { save(&source.admin.connect().await?, &mut |_| ()).await }
 }
 
 async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Result<()> {

@@ -3,12 +3,14 @@
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     path::PathBuf,
+    time::Duration,
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
 use api::view::metadata;
 use clap::Args;
 use http::Method;
+use jiff::Timestamp;
 use kontiki_api::{
     repository::{Catalog, Listed},
     snapshot::Snapshot,
@@ -16,7 +18,9 @@ use kontiki_api::{
 use kontiki_backup::{location::Location, restic::Repository};
 use kontiki_host::text::printable;
 use kontiki_master::BucketArgs;
+use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
 
 pub(crate) use self::saved::Source;
 use self::{
@@ -30,7 +34,7 @@ use crate::{
     cluster::{Cluster, has_code, into_items},
     connection::{Connection, TargetArgs},
     output::counted,
-    volume::catalog,
+    volume::{catalog, trash::NODE_TIMEOUT},
     volume_objects::annotation,
 };
 
@@ -41,6 +45,9 @@ mod plan;
 mod saved;
 #[cfg(test)]
 mod tests;
+
+/// Between two looks at a cluster whose nodes are putting volumes into their trash.
+const SURVEY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Flags of `kontiki backup restore-namespace`.
 #[derive(Args, Clone, Debug)]
@@ -67,7 +74,7 @@ pub(crate) struct NamespaceArgs {
     /// Create these claims without their data
     #[arg(long, value_name = "CLAIM", value_delimiter = ',')]
     empty: Vec<String>,
-    /// Fill these claims from these backups [default: the newest of each]
+    /// Fill each of these claims from this backup [default: its volume in the trash, or else its newest backup]
     #[arg(long, value_name = "CLAIM=ID", value_delimiter = ',')]
     backup: Vec<String>,
     /// Leave these objects out
@@ -82,6 +89,25 @@ pub(crate) struct NamespaceArgs {
 fn namespace_name(text: &str) -> Result<String, &'static str> {
     let rule = "give a namespace's name: at most 63 lowercase letters, digits and inner hyphens";
     api::names::dns1123_label(text).is_empty().then(|| text.to_owned()).ok_or(rule)
+}
+
+/// When the namespace was deleted, if the store's history still shows that. A backup that is made now then holds it.
+pub(crate) async fn recent_deletion(args: &NamespaceArgs, cluster: &Cluster) -> Result<Option<Timestamp>> {
+    #[derive(Deserialize)]
+    struct History {
+        /// The newest is first.
+        versions: Vec<Version>,
+    }
+    #[derive(Deserialize)]
+    struct Version {
+        /// A deletion has none.
+        object: Option<Value>,
+    }
+
+    let history = cluster.get(&format!("{NAMESPACES}/{}?history=2", args.name)).await?;
+    let history = history.and_then(|history| serde_json::from_value::<History>(history).ok());
+    let last = history.and_then(|history| history.versions.into_iter().find_map(|version| version.object));
+    Ok(last.and_then(|namespace| metadata(&namespace).deletion_timestamp().as_time()))
 }
 
 pub(crate) async fn run(
@@ -101,6 +127,11 @@ pub(crate) async fn run(
     say(&format!("Into {} at {}:", names.target, connection.api()?.servers.first().map_or("", String::as_str)));
 
     let mut live = survey(&cluster, &saved, request).await?;
+    let deadline = Instant::now() + NODE_TIMEOUT;
+    while Plan::new(&saved, &live, request).is_early && Instant::now() < deadline {
+        sleep(SURVEY_PAUSE).await;
+        live = survey(&cluster, &saved, request).await?;
+    }
     let needs_key = open_with_saved_key(&mut live.storage, &saved, source).await;
     let chosen = args.backup.iter().map(|choice| live.storage.choose(choice)).collect::<Result<Vec<_>>>()?;
     let mut plan = Plan::new(&saved, &live, request);
@@ -130,6 +161,7 @@ pub(crate) async fn run(
     }
     let mut restore = Restore { cluster: &cluster, names, say };
     let uid = restore.begin(&saved, live.namespace.as_ref()).await?;
+    restore.recover_volumes(&plan).await?;
     let created = restore.create_objects(&plan, &uid).await?;
     (restore.say)(&format!("Created {}.", counted(created, "object")));
     restore.await_volumes(&plan, &uid).await?;
@@ -160,15 +192,16 @@ async fn survey(cluster: &Cluster, saved: &Saved, request: Request<'_>) -> Resul
             absent.insert(path);
         }
     }
-    let mut storage = Storage { volumes: vec![], classes: vec![], nodes: vec![], catalog: Ok(Catalog::default()) };
+    // A PersistentVolume goes only after its node has reported it in the trash, so this order of the lists misses none.
+    let mut storage = Storage {
+        volumes: cluster.list(VOLUMES).await?,
+        nodes: cluster.nodes().await?,
+        classes: cluster.list("/apis/storage.k8s.io/v1/storageclasses").await?,
+        chosen: Vec::new(),
+        catalog: Ok(Catalog::default()),
+    };
     if wanted().any(|object| object.is(CLAIMS)) {
-        let nodes = cluster.list("/api/v1/nodes").await?;
-        storage = Storage {
-            volumes: cluster.list(VOLUMES).await?,
-            classes: cluster.list("/apis/storage.k8s.io/v1/storageclasses").await?,
-            nodes: nodes.iter().map(|node| metadata(node).name().to_owned()).collect(),
-            catalog: catalog::fetch(cluster, Some(source), None).await.map_err(|error| format!("{error:#}")),
-        };
+        storage.catalog = catalog::fetch(cluster, Some(source), None).await.map_err(|error| format!("{error:#}"));
     }
     Ok(Live {
         namespace: cluster.get(&format!("{NAMESPACES}/{target}")).await?,

@@ -1,4 +1,4 @@
-//! `kontiki volume`: lists local volumes, backs them up, restores and moves them.
+//! `kontiki volume`: lists local volumes, backs them up, restores, moves and recovers them.
 
 use std::path::PathBuf;
 
@@ -18,13 +18,14 @@ use crate::{
 
 mod backups;
 pub(crate) mod catalog;
-mod cluster;
+pub(crate) mod cluster;
 mod compat;
-mod inventory;
+pub(crate) mod inventory;
 mod listing;
 pub mod lost_site;
 mod replace;
 mod snapshot_api;
+pub(crate) mod trash;
 
 /// Flags of `kontiki volume`.
 #[derive(Args, Clone, Debug)]
@@ -64,6 +65,30 @@ enum VolumeCommand {
         /// The size that it is to have, such as 20Gi, if that is more than it has
         #[arg(long, value_name = "SIZE")]
         size: Option<String>,
+    },
+    /// List the deleted volumes that can still be recovered
+    Trash {
+        #[command(flatten)]
+        target: TargetArgs,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Take a deleted volume out of the trash, and reserve it for its claim
+    Recover {
+        /// The volume, or its claim as NAMESPACE/NAME, as `kontiki volume trash` shows them
+        volume: String,
+        /// The claim to reserve it for [default: its own, unless that one's namespace was deleted]
+        #[arg(long, value_name = "NAMESPACE/NAME")]
+        claim: Option<String>,
+        #[command(flatten)]
+        target: TargetArgs,
+    },
+    /// Erase a deleted volume from the trash now. This cannot be undone
+    Erase {
+        /// The volume, or its claim as NAMESPACE/NAME, as `kontiki volume trash` shows them
+        volume: String,
+        #[command(flatten)]
+        target: TargetArgs,
     },
     /// Create a PersistentVolume for data that has none
     Adopt {
@@ -156,6 +181,14 @@ pub async fn run(args: VolumeArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
             replace::relocate(&Cluster::of(&args.target).await?, &name(&args.namespace, &args.claim)?, wishes, say)
                 .await
         }
+        VolumeCommand::Trash { target, output } => {
+            let volumes = trash::list(&Cluster::of(&target).await?).await?;
+            output.render(&volumes, trash::table).map(|text| say(&text))
+        }
+        VolumeCommand::Recover { volume, claim, target } => {
+            trash::recover(&Cluster::of(&target).await?, &volume, claim.as_deref(), say).await
+        }
+        VolumeCommand::Erase { volume, target } => trash::erase(&Cluster::of(&target).await?, &volume, say).await,
         VolumeCommand::Adopt { volume, target } => inventory::adopt(&Cluster::of(&target).await?, &volume, say).await,
         VolumeCommand::Password { claim, namespace, recovery_key, admin } => {
             let own = || crate::master_dir::own_master(&admin).context("give --recovery-key").map(|master| master.dir);

@@ -63,6 +63,9 @@ kontiki volume backup data -n shop
 kontiki volume backups data -n shop
 kontiki volume restore data -n shop
 kontiki volume move data -n shop --to w2
+kontiki volume trash
+kontiki volume recover shop/data
+kontiki volume erase shop/data
 kontiki volume adopt pvc-0b5e7c1a-4f2d-4c8e-9a36-d17f20e8b954
 sudo kontiki volume password data -n shop
 kontiki volume enable-snapshots

@@ -97,6 +97,17 @@ impl Restore<'_> {
         Ok(metadata(&own).uid().to_owned())
     }
 
+    /// Takes the claims' volumes out of the trash. The namespace must exist, or somebody else could create it and get them.
+    pub(super) async fn recover_volumes(&self, plan: &Plan<'_>) -> Result<()> {
+        for step in &plan.steps {
+            if let Some(Data::Trash(trashed)) = &step.data {
+                let failed = || format!("cannot recover the volume of {}; repeat the command", step.object.title());
+                trashed.recover(self.cluster).await.with_context(failed)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns how many objects it has created. It fails unless all of the plan's objects exist.
     pub(super) async fn create_objects(&mut self, plan: &Plan<'_>, namespace_uid: &str) -> Result<usize> {
         let restore = plan.volume_restore(self.names, namespace_uid);
@@ -185,7 +196,7 @@ impl Restore<'_> {
                 let wanted = Claim::like(&body).spec();
                 let is_alike = |live: &Value| match &step.data {
                     Some(Data::Backup(_)) => Claim::of(live).spec().data_source_ref() == wanted.data_source_ref(),
-                    Some(Data::Volume(_)) => Claim::of(live).spec().volume_name() == wanted.volume_name(),
+                    Some(Data::Volume(_) | Data::Trash(_)) => Claim::of(live).spec().volume_name() == wanted.volume_name(),
                     _ => true,
                 };
                 let Some(live) = live.filter(is_alike) else { return refused(&status) };

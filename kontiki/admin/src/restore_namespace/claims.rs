@@ -7,7 +7,7 @@ use client::storage::size_text;
 use jiff::Timestamp;
 use kontiki_api::{
     GROUP,
-    local_storage::DRIVER,
+    local_storage::{DRIVER, TRASH},
     repository::{Catalog, Listed},
     snapshot::Snapshot,
 };
@@ -15,13 +15,22 @@ use kontiki_host::text::{age, printable};
 use serde_json::Value;
 
 use super::object::Names;
-use crate::volume_objects::{Claim, Volume, capacity_of, is_local, node_of, origin_of};
+use crate::{
+    volume::{
+        cluster::Node,
+        inventory::is_lost,
+        trash::{self, Trashed},
+    },
+    volume_objects::{Claim, Volume, capacity_of, is_local, node_of, origin_of},
+};
 
 /// What the cluster has for claims.
 pub(super) struct Storage {
     pub(super) volumes: Vec<Value>,
     pub(super) classes: Vec<Value>,
-    pub(super) nodes: Vec<String>,
+    pub(super) nodes: Vec<Node>,
+    /// The claims for which the user has chosen a backup, which then wins over the trash.
+    pub(super) chosen: Vec<String>,
     /// The repositories of the saved namespace, or why they cannot be listed.
     pub(super) catalog: Result<Catalog, String>,
 }
@@ -32,6 +41,8 @@ pub(super) enum Data {
     Backup(Snapshot),
     /// Its PersistentVolume still exists.
     Volume(Value),
+    /// Its volume waits in a node's trash.
+    Trash(Box<Trashed>),
     /// It had no volume.
     Unused,
     /// The user has asked for an empty one.
@@ -42,6 +53,8 @@ pub(super) enum Data {
 #[derive(Debug, PartialEq)]
 pub(super) enum Obstacle {
     NoData(String),
+    /// This node is about to put its volume into the trash.
+    NotYetInTrash(String),
     /// Its class is missing, or does not give local volumes.
     Class(String),
 }
@@ -76,10 +89,21 @@ fn request_of(claim: Claim<'_>) -> Any<'_> {
     claim.spec().resources().requests().get("storage").unwrap_or_default()
 }
 
-/// Whether a volume's `claimRef` has this claim's namespace and name.
-fn refers_to(volume: Volume<'_>, claim: Claim<'_>) -> bool {
+/// Whether a volume's `claimRef` has this namespace, and the claim's name.
+fn refers_to(volume: Volume<'_>, namespace: &str, claim: Claim<'_>) -> bool {
     let holder = volume.spec().claim_ref();
-    holder.namespace() == claim.metadata().namespace() && holder.name() == claim.metadata().name()
+    holder.namespace() == namespace && holder.name() == claim.metadata().name()
+}
+
+/// Whether a saved claim has had the volume of this name. That may have been provisioned after the objects were saved.
+fn has_had(claim: Claim<'_>, volume: &str) -> bool {
+    volume == claim.spec().volume_name() || volume == provisioned_name(claim)
+}
+
+/// Whether a volume in the trash is that of a saved claim. A retained volume may have had another claim since.
+pub(super) fn is_volume_of(trashed: &Trashed, claim: Claim<'_>) -> bool {
+    let holder = format!("{}/{}", claim.metadata().namespace(), claim.metadata().name());
+    has_had(claim, &trashed.volume.name) && trashed.volume.claim == holder
 }
 
 fn bytes(quantity: Any<'_>) -> u64 {
@@ -103,6 +127,7 @@ impl Data {
         match self {
             Self::Backup(backup) => format!("the backup {} of {}", backup.summary().id, when(backup.time)),
             Self::Volume(volume) => format!("its volume {}, which still exists", metadata(volume).name()),
+            Self::Trash(trashed) => format!("its volume in the trash of node {}, as it was at its deletion", trashed.node),
             Self::Unused => "none: it had no volume yet".to_owned(),
             Self::Empty => "none, as --empty asks".to_owned(),
         }
@@ -128,6 +153,7 @@ impl Storage {
         ensure!(listed.backups.len() == 1, unknown);
         // Whether a newer one is unreadable no longer matters.
         listed.error = None;
+        self.chosen.push(claim.to_owned());
         Ok(claim)
     }
 
@@ -153,9 +179,7 @@ impl Storage {
     pub(super) fn has_data_of(&self, present: Claim<'_>, claim: Claim<'_>) -> bool {
         let bound = present.spec().volume_name();
         self.volumes().filter(|volume| volume.metadata().name() == bound).any(|volume| {
-            claim.spec().volume_name() == bound
-                || provisioned_name(claim) == bound
-                || self.backup_named_by(volume.into(), claim).is_some()
+            has_had(claim, bound) || self.backup_named_by(volume.into(), claim).is_some()
         })
     }
 
@@ -165,32 +189,70 @@ impl Storage {
         let found = self.volumes().find(|&volume| {
             let is_of_class = storage_class_of(volume).unwrap_or_default() == class;
             volume.status().phase() == "Available"
-                && (refers_to(volume, claim) || (!volume.spec().claim_ref().is_set() && is_of_class))
+                && (refers_to(volume, claim.metadata().namespace(), claim) || (!volume.spec().claim_ref().is_set() && is_of_class))
                 && bytes(capacity_of(volume)) >= bytes(request_of(claim))
         });
         found.map(|volume| volume.metadata().name())
     }
 
-    /// The claim's volume, if that has outlived it and nobody else has taken it.
-    fn volume_of(&self, claim: Claim<'_>) -> Option<Volume<'_>> {
+    /// The claim's volume, if that has outlived it and nobody else has taken it. A copy gets it only if it is reserved for that.
+    fn volume_of(&self, claim: Claim<'_>, names: Names<'_>) -> Option<Volume<'_>> {
         self.volumes().find(|&volume| {
             let holder = volume.spec().claim_ref();
             let is_doomed = volume.metadata().deletion_timestamp().is_set()
                 || (!holder.uid().is_empty() && volume.spec().persistent_volume_reclaim_policy() != "Retain");
-            let is_reserved = holder.uid().is_empty() && refers_to(volume, claim);
-            let is_named = volume.metadata().name() == claim.spec().volume_name();
-            // The second name is that of a volume which was provisioned after the objects were saved.
-            let is_its_own = is_named || volume.metadata().name() == provisioned_name(claim);
-            let is_free = holder.uid() == claim.metadata().uid() || (is_its_own && (is_reserved || !holder.is_set()));
-            let is_lost = is_local(volume) && !self.nodes.iter().any(|node| node == node_of(volume));
-            is_free && !is_doomed && !is_lost
+            let is_its_own = has_had(claim, volume.metadata().name());
+            let is_reserved = is_its_own && holder.uid().is_empty() && refers_to(volume, names.target, claim);
+            let is_free = holder.uid() == claim.metadata().uid() || (is_its_own && !holder.is_set());
+            let has_data = !is_local(volume) || !is_lost(volume, &self.nodes);
+            (is_reserved || (is_free && !names.differ())) && !is_doomed && has_data
         })
     }
 
+    pub(super) fn trashed_volume_of(&self, claim: Claim<'_>) -> Option<Trashed> {
+        trash::of(&self.nodes).into_iter().rfind(|trashed| is_volume_of(trashed, claim))
+    }
+
+    /// The volume of a deleted claim, while its PersistentVolume waits for the node to put it into the trash.
+    fn departing_volume_of(&self, claim: Claim<'_>) -> Option<Volume<'_>> {
+        self.volumes().find(|&volume| {
+            let is_its_own =
+                has_had(claim, volume.metadata().name()) && refers_to(volume, claim.metadata().namespace(), claim);
+            let goes_to_trash = is_local(volume)
+                && volume.spec().persistent_volume_reclaim_policy() == "Delete"
+                && volume.spec().csi().volume_attributes().get(TRASH) != Some("false");
+            is_its_own && goes_to_trash && !is_lost(volume, &self.nodes)
+        })
+    }
+
+    /// The claim's data in the trash, which is newer than any backup. So it is an obstacle if it cannot be had now.
+    fn data_in_trash(&self, claim: Claim<'_>) -> Result<Option<Data>, Obstacle> {
+        let departing = self.departing_volume_of(claim);
+        let trashed = self.trashed_volume_of(claim);
+        let Some(node) = departing.map(node_of).or(trashed.as_ref().map(|it| it.node.as_str())) else { return Ok(None) };
+
+        if !self.nodes.iter().any(|it| it.name == node && it.is_ready) {
+            return Err(Obstacle::NoData(format!(
+                "its newest data is on node {node}, which is not ready: bring that back, or give --backup {}=ID",
+                claim.metadata().name()
+            )));
+        }
+        if departing.is_some() {
+            return Err(Obstacle::NotYetInTrash(node.to_owned()));
+        }
+        Ok(trashed.map(|trashed| Data::Trash(Box::new(trashed))))
+    }
+
     pub(super) fn data_for(&self, claim: Claim<'_>, names: Names<'_>) -> Result<Data, Obstacle> {
-        if let Some(volume) = self.volume_of(claim).filter(|_| !names.differ()) {
+        if let Some(volume) = self.volume_of(claim, names) {
             return Ok(Data::Volume(volume.to_json()));
         }
+        // A copy would use up the only way to undo the deletion.
+        let takes_trash = !names.differ() && !self.chosen.iter().any(|name| name == claim.metadata().name());
+        if takes_trash && let Some(data) = self.data_in_trash(claim)? {
+            return Ok(data);
+        }
+
         let spec = claim.spec();
         let class = storage_class_of(claim).unwrap_or_default();
         let mut classes = self.classes.iter().map(StorageClass::of);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api::view::{
     List, Place, Unstructured, View as _,
-    batch::v1::{Job, JobMut},
+    batch::v1::{CronJob, Job, JobMut},
     core::v1::{Pod, Secret, Service},
     meta::v1::OwnerReference,
     metadata,
@@ -250,6 +250,8 @@ impl Object {
                 Secret::edit(&mut body).data().unset();
             }
             "jobs.batch" => reset_job(Job::edit(&mut body)),
+            // A copy has the original's Secrets, so its Jobs would act on the same outside world.
+            "cronjobs.batch" if names.differ() => CronJob::edit(&mut body).spec().suspend().set(true),
             "rolebindings.rbac.authorization.k8s.io" => {
                 RoleBinding::edit(&mut body).subjects().iter_mut().for_each(|it| rename_subject(it, names));
             }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use api::view::{
-    Any, List, Unstructured, View as _, apps::v1::Deployment, batch::v1::Job, metadata, rbac::v1::RoleBinding,
+    Any, List, Unstructured, View as _, apps::v1::Deployment, batch::v1::{CronJob, Job}, metadata, rbac::v1::RoleBinding,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kontiki_api::{
@@ -18,11 +18,14 @@ use kontiki_host::text::{align, printable};
 use serde_json::{Value, json};
 
 use super::{
-    claims::{Data, Obstacle, Storage, is_from_restore, origin_text, restore_of, size_for, when},
+    claims::{Data, Obstacle, Storage, is_from_restore, is_volume_of, origin_text, restore_of, size_for, when},
     object::{CLAIMS, Names, Object, RESTORED, mentions, segment},
     saved::Saved,
 };
-use crate::volume_objects::{Claim, Volume, annotation, capacity_of, origin_of};
+use crate::{
+    volume::{inventory::exact_size, trash},
+    volume_objects::{Claim, Volume, annotation, capacity_of, origin_of},
+};
 
 /// The fields that name a class, and the API group and resource of each.
 const CLASSES: [(&str, &str, &str); 5] = [
@@ -75,6 +78,8 @@ pub(super) struct Plan<'a> {
     pub(super) notes: Vec<String>,
     /// Whether a note names a volume's backup that is not restored.
     pub(super) is_partial: bool,
+    /// Whether an obstacle will pass by itself, once a node has put a volume into its trash.
+    pub(super) is_early: bool,
     /// With any of these, nothing is changed.
     pub(super) obstacles: Vec<String>,
 }
@@ -174,6 +179,7 @@ impl<'a> Plan<'a> {
         }
         plan.note_objects(live, request.names);
         plan.note_surroundings(saved, live, request.names);
+        plan.note_trash(saved, &live.storage, request.names);
         plan
     }
 
@@ -238,6 +244,10 @@ impl<'a> Plan<'a> {
                         body.spec().volume_name().set(volume.metadata().name());
                         body.spec().resources().requests().entry("storage").copy_from(capacity_of(volume));
                     }
+                    Data::Trash(trashed) => {
+                        body.spec().volume_name().set(trashed.volume.name.as_str());
+                        body.spec().resources().requests().entry("storage").set_json(exact_size(trashed.volume.capacity));
+                    }
                     Data::Unused => body.spec().selector().copy_from(claim.spec().selector().into()),
                     Data::Empty => {}
                 }
@@ -247,6 +257,13 @@ impl<'a> Plan<'a> {
                 "the claim {name} needs a StorageClass {class} of {}: create it",
                 kontiki_api::local_storage::DRIVER
             )),
+            Err(Obstacle::NotYetInTrash(node)) => {
+                self.is_early = true;
+                self.obstacles.push(format!(
+                    "node {node} has yet to put the volume of the claim {name} into its trash: see `kubectl describe node {node}`, \
+                     or give --backup {name}=ID"
+                ));
+            }
             Err(Obstacle::NoData(why)) => {
                 self.obstacles.push(format!("the data of the claim {name} cannot be restored: {why}"));
                 return false;
@@ -270,7 +287,8 @@ impl<'a> Plan<'a> {
         let is_ours = is_from_restore(present) && origin_of(present).is_some();
         let is_unwanted = request.empty.iter().any(|it| it == name);
         let start_again = "delete first the workload that uses it, which might create an empty one, and then the claim";
-        let replace = storage.backup_of(claim).filter(|_| is_bound && !names.differ()).map(|backup| {
+        let is_replaceable = is_bound && !names.differ() && storage.trashed_volume_of(claim).is_none();
+        let replace = storage.backup_of(claim).filter(|_| is_replaceable).map(|backup| {
             let command = format!("kontiki volume restore -n {} {name} --backup {}", names.target, backup.summary().id);
             format!("for the backup of {}, run `{command}`", when(backup.time))
         });
@@ -316,11 +334,14 @@ impl<'a> Plan<'a> {
             if source != target && mentions(body, source) {
                 stale.push(title.clone());
             }
+            let resume = format!(r#"To run it: kubectl -n {target} patch {title} -p '{{"spec":{{"suspend":false}}}}'"#);
             if object.is("jobs.batch") && Job::of(&object.json).spec().suspend() != Some(true) {
-                self.notes.push(format!(
-                    "{title} was running and may have finished since, so it is suspended. To run it: kubectl -n {target} patch \
-                     {title} -p '{{\"spec\":{{\"suspend\":false}}}}'"
-                ));
+                self.notes.push(format!("{title} was running and may have finished since, so it is suspended. {resume}"));
+            } else if object.is("cronjobs.batch")
+                && source != target
+                && CronJob::of(&object.json).spec().suspend() != Some(true)
+            {
+                self.notes.push(format!("{title} would repeat the original's work, so it is suspended. {resume}"));
             } else if object.is("deployments.apps") && Deployment::of(body).spec().paused() {
                 self.notes.push(format!(
                     "{title} is paused, and has no pods until: kubectl -n {target} rollout resume {title}"
@@ -362,6 +383,23 @@ impl<'a> Plan<'a> {
                 self.notes.push(format!(
                     "a claim {claim} was created after the objects were saved, and its backup {id} is not restored: once the claim \
                      is bound, run `kontiki volume restore -n {source} {claim} --backup {id}`"
+                ));
+            }
+        }
+    }
+
+    /// Names the volumes in the trash that hold newer data of the namespace, and that the plan leaves there.
+    fn note_trash(&mut self, saved: &Saved, storage: &Storage, Names { source, target }: Names<'_>) {
+        for trashed in trash::of(&storage.nodes) {
+            let volume = &trashed.volume;
+            let Some(claim) = volume.claim.strip_prefix(&format!("{source}/")) else { continue };
+            let is_taken = |step: &Step<'_>| matches!(&step.data, Some(Data::Trash(taken)) if **taken == trashed);
+            let is_saved = saved.objects.iter().any(|it| it.is(CLAIMS) && is_volume_of(&trashed, Claim::of(&it.json)));
+            if (is_saved || volume.time.0 > saved.made) && !self.steps.iter().any(is_taken) {
+                self.notes.push(format!(
+                    "a volume of the claim {claim} stays in the trash. To use it, first run `kontiki volume recover {} --claim \
+                     {target}/{claim}`",
+                    volume.name
                 ));
             }
         }

@@ -14,7 +14,7 @@ use kontiki_backup::{
 };
 use kontiki_host::text::printable;
 use serde_json::Value;
-use store::{View, snapshot::SnapshotSink, state_machine::StateMachine};
+use store::{View, mvccpb::KeyValue, snapshot::SnapshotSink, state_machine::StateMachine};
 
 use super::object::{Object, RESTORED, RESTORING};
 use crate::{restore::check_dates, volume_objects::annotation};
@@ -56,7 +56,7 @@ pub(super) async fn find(source: &Source, name: &str, unfinished: Option<&str>) 
     let reader = Reader { storage: location.open(&source.access)?, location, key: &source.key, name };
     let absent = |file: &str| {
         let file = reader.location.join(file);
-        format!("{file} does not hold the namespace {name}, or was made during its deletion: give --from another")
+        format!("{file} does not hold the namespace {name}: give --from another")
     };
     match (named, unfinished) {
         (Some(file), _) => reader.read(&file).await?.with_context(|| absent(&file)),
@@ -129,7 +129,8 @@ impl Reader<'_> {
             }
         }
         newest.with_context(|| match locked.is_empty() {
-            true => format!("no backup in {location} holds a namespace {name}: check the name, or give --from"),
+            true => format!("no backup in {location} holds a namespace {name}: check the name, or give --from. `kontiki volume trash` \
+                 lists the volumes that can be recovered without a backup"),
             false => format!(
                 "no backup in {location} that this key opens holds a namespace {name}, and some are encrypted to another key: \
                  give --recovery-key the file that `kontiki backup key` printed on that cluster"
@@ -137,7 +138,7 @@ impl Reader<'_> {
         })
     }
 
-    /// `None` if the backup lacks the namespace, or was made during its deletion.
+    /// `None` if the backup lacks the namespace.
     async fn read(&self, file: &str) -> Result<Option<Saved>> {
         let (encrypted, file) = (self.storage.get(file).await?, self.location.join(file));
         let (key, name) = (self.key.clone(), self.name.to_owned());
@@ -204,22 +205,48 @@ impl<'a> Place<'a> {
     }
 }
 
+/// The last revision at which a namespace was whole. A backup has the store's history of a few minutes, so one that was made
+/// during a deletion, or soon after it, still holds the namespace.
+fn last_whole_revision(view: &View, name: &str, decode: impl Fn(&KeyValue) -> Result<Value>) -> Result<Option<i64>> {
+    let key = format!("{ROOT}namespaces/{name}");
+    let mut revision = view.revision();
+    for version in view.versions(key.as_bytes(), revision) {
+        let namespace = (version.version > 0).then(|| decode(version)).transpose()?;
+        if let Some(whole) = namespace.filter(|it| !metadata(it).deletion_timestamp().is_set()) {
+            // Whoever deletes an unfinished restore wants to begin again.
+            let is_abandoned = revision < view.revision() && !annotation(&whole, RESTORING).is_empty();
+            return Ok((!is_abandoned).then_some(revision));
+        }
+        revision = version.mod_revision - 1;
+    }
+    Ok(None)
+}
+
 impl Saved {
     fn of(head: &Head, view: &View, name: &str, file: Location) -> Result<Option<Self>> {
-        let rows = |prefix: &str| view.prefix(prefix.as_bytes(), b"", usize::MAX, 0).map(|page| page.kvs);
-        let keys = Reencryption::new(&head.master_key, &rows(DATA_KEYS)?)?;
-        let (mut namespace, mut objects, mut referrers) = (Value::Null, Vec::new(), Vec::new());
-        for row in rows(ROOT)? {
-            let Some(place) = Place::of(&row.key) else { continue };
+        let rows = |prefix: &str, revision| view.prefix(prefix.as_bytes(), b"", usize::MAX, revision).map(|page| page.kvs);
+        let keys_at = |revision| anyhow::Ok(Reencryption::new(&head.master_key, &rows(DATA_KEYS, revision)?)?);
+        let decode = |keys: &Reencryption, row: &KeyValue, is_restored: bool| {
             let key = String::from_utf8_lossy(&row.key);
             let decode = || {
                 let opened = keys.open(&key, &row.value)?;
                 let text = api::stored::text(&opened)?;
                 // The objects of others are only searched, and must not be able to prevent the restore.
-                let is_restored = place.namespace == name || place.is_namespace(name);
                 anyhow::Ok(if is_restored { to_exact_value(&text, VALUE_DEPTH)? } else { to_value(&text)? })
             };
-            let json = decode().with_context(|| format!("cannot read {} in {file}", printable(&key)))?;
+            decode().with_context(|| format!("cannot read {} in {file}", printable(&key)))
+        };
+
+        let newest_keys = keys_at(view.revision())?;
+        let revision = last_whole_revision(view, name, |row| decode(&newest_keys, row, true))?;
+        let Some(revision) = revision else { return Ok(None) };
+
+        // A rotation may have replaced the keys since.
+        let keys = keys_at(revision)?;
+        let (mut namespace, mut objects, mut referrers) = (Value::Null, Vec::new(), Vec::new());
+        for row in rows(ROOT, revision)? {
+            let Some(place) = Place::of(&row.key) else { continue };
+            let json = decode(&keys, &row, place.namespace == name || place.is_namespace(name))?;
             let object = Object { group: place.group.to_owned(), plural: place.plural.to_owned(), json };
             if place.is_namespace(name) {
                 namespace = object.json;
@@ -229,9 +256,8 @@ impl Saved {
                 referrers.push(object);
             }
         }
-        let is_whole = namespace.is_object() && !metadata(&namespace).deletion_timestamp().is_set();
         let (made, key) = (head.manifest.created, RecoveryKey::derive(&head.master_key)?);
-        Ok(is_whole.then_some(Self { file, made, key, namespace, objects, referrers }))
+        Ok(Some(Self { file, made, key, namespace, objects, referrers }))
     }
 
     pub(super) fn uid(&self) -> &str {

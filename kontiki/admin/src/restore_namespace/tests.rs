@@ -1,7 +1,12 @@
 //! Plans for small namespaces.
 
 use api::view::View as _;
-use kontiki_api::{build, local_storage::DRIVER, repository::Repository};
+use kontiki_api::{
+    build,
+    condition::Time,
+    local_storage::{DRIVER, DeletedVolume},
+    repository::Repository,
+};
 use kontiki_backup::key::RecoveryKey;
 use serde_json::json;
 
@@ -11,7 +16,7 @@ use super::{
     plan::Action,
     *,
 };
-use crate::volume_objects::Claim;
+use crate::{volume::cluster::Node, volume_objects::Claim};
 
 const SAME: Request<'static> =
     Request { names: Names { source: "shop", target: "shop" }, merges: false, empty: &[], excluded: &[] };
@@ -60,7 +65,8 @@ fn live(saved: &Saved, request: Request<'_>, backups: &[(&str, &str, i64)]) -> L
         storage: Storage {
             volumes: Vec::new(),
             classes: vec![json!({"metadata": {"name": "local"}, "provisioner": DRIVER})],
-            nodes: vec!["n1".to_owned()],
+            nodes: vec![Node { name: "n1".to_owned(), is_ready: true, ..Node::default() }],
+            chosen: Vec::new(),
             catalog: Ok(build!(Catalog { items: vec![listed] })),
         },
     }
@@ -215,6 +221,79 @@ fn a_retained_volume_wins_over_a_backup_unless_it_is_lost_or_taken_or_a_copy_is_
     assert!(!is_bound_again(SAME, "Delete", "n1", holder("uid-data")));
     assert!(!is_bound_again(SAME, "Retain", "gone", holder("uid-data")));
     assert!(!is_bound_again(COPY, "Retain", "n1", holder("uid-data")));
+}
+
+/// Puts a volume of 3Gi into the trash of the node. It was deleted after the objects were saved.
+fn with_trash(mut live: Live, name: &str, claim: &str) -> Live {
+    let time = Time(jiff::Timestamp::from_second(200).unwrap());
+    let volume = build!(DeletedVolume { name: name.to_owned(), claim: claim.to_owned(), time, capacity: 3 << 30 });
+    live.storage.nodes[0].report.trash.push(volume);
+    live
+}
+
+/// The volume `pv` on the node, with the policy Delete.
+fn volume_for(namespace: &str, uid: &str) -> Value {
+    let place = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [{"values": ["n1"]}]}]}});
+    let holder = json!({"namespace": namespace, "name": "data", "uid": uid});
+    let spec = json!({"persistentVolumeReclaimPolicy": "Delete", "claimRef": holder, "csi": {"driver": DRIVER}, "nodeAffinity": place});
+    json!({"metadata": {"name": "pv"}, "spec": spec})
+}
+
+#[test]
+fn the_claims_own_volume_in_the_trash_wins_over_a_backup_that_was_not_chosen() {
+    let saved = saved(&[CLAIM]);
+    let cluster = |name: &str, claim: &str| with_trash(live(&saved, SAME, &[("a", "uid-data", 1)]), name, claim);
+    let mut live = cluster("pv", "shop/data");
+    let plan = Plan::new(&saved, &live, SAME);
+    let Action::Create(body) = &plan.steps[0].action else { panic!("it is not created") };
+    assert_eq!(body["spec"], json!({"storageClassName": "local", "volumeName": "pv", "resources": {"requests": {"storage": "3Gi"}}}));
+    assert!(plan.notes.is_empty() && plan.obstacles.is_empty() && plan.volume_restore(SAME.names, "u").is_none());
+
+    live.storage.choose("data=a").unwrap();
+    for live in [live, cluster("of-a-later-claim", "shop/data"), cluster("pv", "other/data")] {
+        assert!(matches!(Plan::new(&saved, &live, SAME).steps[0].data, Some(Data::Backup(_))));
+    }
+    let notes = Plan::new(&saved, &cluster("pvc-new", "shop/new"), SAME).notes;
+    assert!(notes[0].contains("`kontiki volume recover pvc-new --claim shop/new`"), "{notes:?}");
+}
+
+#[test]
+fn an_older_backup_is_not_taken_while_the_trash_is_out_of_reach() {
+    let saved = saved(&[CLAIM]);
+    let mut live = live(&saved, SAME, &[("a", "uid-data", 1)]);
+    live.storage.volumes.push(volume_for("shop", "uid-data"));
+    assert!(Plan::new(&saved, &live, SAME).is_early);
+
+    live.storage.volumes.clear();
+    live.storage.nodes[0].is_ready = false;
+    let plan = Plan::new(&saved, &with_trash(live, "pv", "shop/data"), SAME);
+    assert!(!plan.is_early && plan.obstacles[0].contains("give --backup data=ID"), "{:?}", plan.obstacles);
+}
+
+#[test]
+fn a_copy_leaves_the_trash_to_the_original_unless_the_volume_is_recovered_for_it() {
+    let saved = saved(&[CLAIM]);
+    let cluster = || live(&saved, COPY, &[("a", "uid-data", 1)]);
+    let plan = Plan::new(&saved, &with_trash(cluster(), "pv", "shop/data"), COPY);
+    assert!(matches!(plan.steps[0].data, Some(Data::Backup(_))));
+    assert!(plan.notes[0].contains("`kontiki volume recover pv --claim copy/data`"), "{:?}", plan.notes);
+
+    for (namespace, is_taken) in [("copy", true), ("shop", false)] {
+        let mut live = cluster();
+        live.storage.volumes.push(volume_for(namespace, ""));
+        assert_eq!(matches!(Plan::new(&saved, &live, COPY).steps[0].data, Some(Data::Volume(_))), is_taken);
+    }
+}
+
+#[test]
+fn only_the_cron_jobs_of_a_copy_are_suspended() {
+    let lines = ["batch/v1 cronjobs/charge {spec: {suspend: false}}"];
+    assert_eq!(created(&lines, SAME)[0]["spec"]["suspend"], false);
+    assert_eq!(created(&lines, COPY)[0]["spec"]["suspend"], true);
+
+    let saved = saved(&lines);
+    let notes = Plan::new(&saved, &live(&saved, COPY, &[]), COPY).notes;
+    assert!(notes[0].ends_with(r#"patch cronjobs.batch/charge -p '{"spec":{"suspend":false}}'"#), "{notes:?}");
 }
 
 #[test]

@@ -28,12 +28,13 @@ pub(super) const POLL: Duration = Duration::from_millis(200);
 pub(super) const VOLUMES: &str = "/api/v1/persistentvolumes";
 
 /// A node that has local storage.
-pub(super) struct Node {
-    pub(super) name: String,
-    pub(super) is_ready: bool,
+#[derive(Default)]
+pub(crate) struct Node {
+    pub(crate) name: String,
+    pub(crate) is_ready: bool,
     /// New pods can be placed on it without a toleration.
-    pub(super) is_open: bool,
-    pub(super) report: NodeStorageStatus,
+    pub(crate) is_open: bool,
+    pub(crate) report: NodeStorageStatus,
 }
 
 pub(super) fn claims_path(namespace: &str) -> String {
@@ -96,7 +97,7 @@ impl Cluster {
         Ok(self.list(VOLUMES).await?.into_iter().filter(|volume| is_local(Volume::of(volume))).collect())
     }
 
-    pub(super) async fn nodes(&self) -> Result<Vec<Node>> {
+    pub(crate) async fn nodes(&self) -> Result<Vec<Node>> {
         let storages: Vec<NodeStorage> = self.list_of(&NodeStorage::url_path(&(), None)).await?;
         let describe = |node: &Value| {
             let node = v1::Node::of(node);

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use api::view::View as _;
+use api::{quantity::Quantity, view::View as _};
 use client::storage::size_text;
 use jiff::Timestamp;
-use kontiki_api::local_storage::{DRIVER, Form, POOL, SNAPSHOT_PREFIX, Stored, TYPE, largest_volume};
+use kontiki_api::local_storage::{DRIVER, DeletedVolume, Form, POOL, SNAPSHOT_PREFIX, Stored, TYPE, largest_volume};
 use kontiki_host::text::{align, printable};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ fn handle(volume: Volume<'_>) -> &str {
 }
 
 /// Whether the volume's Node was deleted, or has lost its disk.
-pub(super) fn is_lost(volume: Volume<'_>, nodes: &[Node]) -> bool {
+pub(crate) fn is_lost(volume: Volume<'_>, nodes: &[Node]) -> bool {
     nodes.iter().find(|node| node.name == node_of(volume)).is_none_or(|Node { report, .. }| {
         let pool = volume.spec().csi().volume_attributes().get(POOL).unwrap_or_default();
         let has_other_pool = !report.pool.is_empty() && pool != report.pool;
@@ -154,28 +154,52 @@ pub(super) fn table(volumes: &List<Listed>) -> String {
     align(&rows) + &problems
 }
 
+/// A PersistentVolume for data in a node's pool, reserved for the claim that `data` names.
+pub(super) fn persistent_volume(data: &DeletedVolume, node: &str, pool: &str, reclaim_policy: &str) -> Value {
+    let (namespace, claim) = data.claim.split_once('/').unwrap_or_default();
+    let on_node = json!({"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}]});
+    let mut attributes = data.attributes.clone();
+    attributes.insert(TYPE.to_owned(), data.form.kind().to_owned());
+    attributes.insert(POOL.to_owned(), pool.to_owned());
+    json!({
+        "apiVersion": "v1", "kind": "PersistentVolume",
+        "metadata": {
+            "name": data.name, "annotations": {"pv.kubernetes.io/provisioned-by": DRIVER},
+            "finalizers": ["local.kontiki.io/delete-data"],
+        },
+        "spec": {
+            "capacity": {"storage": exact_size(data.capacity)}, "accessModes": data.access_modes, "storageClassName": data.class,
+            "volumeMode": if data.form == Form::Block { "Block" } else { "Filesystem" }, "mountOptions": data.mount_options,
+            "persistentVolumeReclaimPolicy": reclaim_policy, "claimRef": {"namespace": namespace, "name": claim},
+            "csi": {"driver": DRIVER, "volumeHandle": data.handle, "volumeAttributes": attributes},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [on_node]}},
+        },
+    })
+}
+
+/// So many bytes as a quantity.
+pub(crate) fn exact_size(bytes: u64) -> String {
+    Quantity::from_bytes(i64::try_from(bytes).unwrap_or(i64::MAX)).to_string()
+}
+
 pub(super) async fn adopt(cluster: &Cluster, name: &str, say: &mut dyn FnMut(&str)) -> Result<()> {
     let (nodes, volumes) = (cluster.nodes().await?, cluster.local_volumes().await?);
     let found = others(&nodes, &volumes).find(|(_, handle, _)| *handle == name && !name.starts_with(SNAPSHOT_PREFIX));
     let (node, handle, stored) = found.context("no node has orphaned data of this name: see `kontiki volume list`")?;
-    let (size, class) =
-        (capacity(node, handle, stored.form), if stored.form == Form::Directory { "local-path" } else { "local" });
-    let on_node =
-        json!({"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [node.name]}]});
     // Reserved, so that no other claim gets the data.
     let (namespace, claim) = stored.claim.split_once('/').unwrap_or(("default", handle));
-    let size = size_text(size.try_into()?);
-    let volume = json!({
-        "apiVersion": "v1", "kind": "PersistentVolume",
-        "metadata": {"name": handle, "annotations": {"pv.kubernetes.io/provisioned-by": DRIVER}, "finalizers": ["local.kontiki.io/delete-data"]},
-        "spec": {
-            "capacity": {"storage": size}, "accessModes": ["ReadWriteOnce"], "storageClassName": class,
-            "volumeMode": if stored.form == Form::Block { "Block" } else { "Filesystem" }, "persistentVolumeReclaimPolicy": "Retain",
-            "claimRef": {"namespace": namespace, "name": claim},
-            "csi": {"driver": DRIVER, "volumeHandle": handle, "volumeAttributes": {TYPE: stored.form.kind(), POOL: node.report.pool}},
-            "nodeAffinity": {"required": {"nodeSelectorTerms": [on_node]}},
-        },
-    });
+    let data = DeletedVolume {
+        name: handle.clone(),
+        handle: handle.clone(),
+        form: stored.form,
+        claim: format!("{namespace}/{claim}"),
+        capacity: capacity(node, handle, stored.form),
+        class: if stored.form == Form::Directory { "local-path" } else { "local" }.to_owned(),
+        access_modes: vec!["ReadWriteOnce".to_owned()],
+        ..DeletedVolume::default()
+    };
+    let volume = persistent_volume(&data, &node.name, &node.report.pool, "Retain");
+    let size = size_text(data.capacity.try_into()?);
     ensure!(
         cluster.create(VOLUMES, &volume).await?,
         "a PersistentVolume {handle} exists, with other data: delete it first"
