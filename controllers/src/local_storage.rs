@@ -159,7 +159,8 @@ fn reconcile_node(context: &Context<'_>, name: &str) -> Plan {
     for claim in &claims {
         work.provision(claim);
     }
-    let deleted_snapshots = Vec::from_iter(contents.iter().filter_map(|content| work.tend_snapshot(content, &contents)));
+    let deleted_snapshots =
+        Vec::from_iter(contents.iter().filter_map(|content| work.tend_snapshot(content, &contents)));
     let deleted_volumes = work.tend_volumes(&volumes);
     let mut deletions = trash::deletions(&deleted_volumes, &volumes, work.report.as_ref());
     deletions.delete.extend(deleted_snapshots);

@@ -2,7 +2,7 @@
 # Runs the `console` blocks of the manual for `run_page`, and holds each command to the output that its page shows.
 
 # These change nothing, so they are repeated until the cluster has reached the state that the page shows.
-READ_ONLY='^(sudo )?(curl |dig |cat |ls |kubectl .*\b(get|describe|logs|top|events|exec|auth can-i)\b|kontiki (status|why|doctor|store status|volume (list|backups)))'
+READ_ONLY='^(sudo )?(curl |dig |cat |ls |kubectl .*\b(get|describe|logs|top|events|exec|auth can-i)\b|kontiki (status|why|doctor|store status|volume (list|backups|trash)))'
 CHANGES='kubectl .*\b(apply|create|delete|replace)\b|--request|curl .*-[Xd]'
 
 # on_machine NAME COMMAND: runs it in this shell, unless the test has booted a machine of that name.

@@ -1,8 +1,7 @@
 # shellcheck shell=bash
 # Machines: m1
 
-mkdir backups
-installed_cluster --backup-to "$WORK/backups"
+installed_cluster
 kubectl create namespace shop
 kubectl config set-context --current --namespace=shop
 eventually kubectl get serviceaccount default
@@ -13,6 +12,5 @@ create <<<'{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db}, spec: 
     containers: [{name: db, image: "busybox:1", command: [sleep, "9999"], volumeMounts: [{name: data, mountPath: /data}]}]}}}}'
 up db-0
 inside db-0 'echo "order 17: two paddles" >/data/orders'
-on_machine m1 'kontiki volume backup -n shop data; kontiki backup save'
 
-VARIES='[^/]+\.tar\.age' run_page how-to/restore-a-namespace 'delete namespace' /mnt/backups "$WORK/backups"
+VARIES='[^/]+\.tar\.age' run_page how-to/restore-a-namespace 'delete namespace'

@@ -3,3 +3,4 @@
 local_cluster --single
 print_page how-to/storage 'kind: PersistentVolumeClaim' >app.yaml
 VARIES='pvc-\S+' run_page how-to/storage 'apply -f app.yaml'
+VARIES='pvc-\S+' run_page how-to/storage 'volume recover default/data'

@@ -17,4 +17,5 @@ fn a_deleted_namespace_returns_with_its_volumes_and_a_later_one_inherits_nothing
     eprintln!("{}", steps(&m1, &format!("{STEPS}; open_the_shop; a_deleted_namespace_returns")));
     steps(&m1, &format!("{STEPS}; SAFE={}; the_backup_that_filled_a_claim_restores_it", safe.path().display()));
     steps(&m1, &format!("{STEPS}; a_later_namespace_inherits_nothing"));
+    steps(&m1, &format!("{STEPS}; a_young_namespace_returns_as_it_was_deleted"));
 }

@@ -115,6 +115,8 @@ a_deleted_namespace_returns() {
 	kubectl delete namespace shop
 	kontiki backup save
 	refused 'holds a namespace shoq' kontiki backup restore-namespace shoq
+	says 'Data of the claim v-db-0: its volume in the trash' restore --dry-run
+	kontiki volume erase shop/v-db-0
 	says 'Data of the claim v-db-0: the backup' restore --dry-run
 	refused 'give --empty kept' restore --as copy
 	refused NotFound kubectl get namespace shop
@@ -145,6 +147,31 @@ a_later_namespace_inherits_nothing() {
 	refused 'another namespace has the name shop' restore
 	kontiki backup save
 	refused 'was created again' restore
+
+	eventually says shop/v-db-0 kontiki volume trash
+	claim v-db-0 local
+	pod tenant v-db-0
+	up tenant
+	prints tenant 'ls /v' ''
+	refused 'whoever has its name next' kontiki volume recover shop/v-db-0
+	kontiki volume recover shop/v-db-0 --claim shop/found
+	claim found local
+	pod found found
+	eventually prints found 'cat /v/note' orders
+}
+
+# Neither its objects nor its data are in any backup.
+a_young_namespace_returns_as_it_was_deleted() {
+	local NS=young
+	kubectl create namespace young
+	eventually kubectl get serviceaccount default
+	claim data local-path
+	pod app data
+	up app
+	inside app 'echo last >/v/note'
+	kubectl delete namespace young
+	kontiki backup restore-namespace young
+	eventually prints app 'cat /v/note' last
 }
 
 # the_shop_returns_to_a_new_cluster RECOVERY_KEY S3_ENDPOINT S3_CREDENTIALS

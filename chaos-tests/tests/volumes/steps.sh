@@ -382,28 +382,33 @@ mistakes_in_classes() {
 	kubectl delete pvc typo missing
 }
 
-# before_the_cluster_backup: the claim `gone` will be deleted afterwards.
+# before_the_cluster_backup: both claims will be deleted afterwards, and `gone` will be erased from the trash.
 before_the_cluster_backup() {
 	claim gone local
+	claim trashed local
 	pod gone gone "$(on w1)"
-	up gone
+	pod trashed trashed "$(on w1)"
+	up gone trashed
 	kubectl create cronjob charge --image=busybox:1 --schedule='0 0 29 2 *' -- true
 	kontiki backup key >/root/key
 	kontiki backup save
 }
 
 after_the_cluster_backup() {
-	kubectl delete pod gone
-	kubectl delete pvc gone
+	inside trashed 'echo kept >/v/file'
+	kubectl delete pod gone trashed
+	kubectl delete pvc gone trashed
 	claim newer local
 	pod newer newer "$(on w1)"
 	up newer
 	inside newer 'echo kept >/v/file'
-	eventually unlisted gone
+	eventually unlisted 'gone|trashed'
+	kontiki volume erase default/gone
 }
 
 after_the_cluster_restore() {
 	eventually told gone "the volume's data was deleted with its claim"
+	eventually prints trashed 'cat /v/file' kept
 	eventually listed 'default/newer .* orphaned'
 	eventually told w1 OrphanedVolumes
 	kontiki volume adopt "$(listed default/newer | awk '{ print $NF }')"

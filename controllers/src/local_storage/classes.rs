@@ -39,7 +39,9 @@ pub(super) fn volume_type(class: &Value) -> Result<&str, String> {
     for (key, value) in class.parameters().iter() {
         if !matches!(
             (key, value),
-            (TYPE, IMAGE | DIRECTORY) | (TRASH | WRAP | PREFILL, "true" | "false") | ("csi.storage.k8s.io/fstype", "ext4")
+            (TYPE, IMAGE | DIRECTORY)
+                | (TRASH | WRAP | PREFILL, "true" | "false")
+                | ("csi.storage.k8s.io/fstype", "ext4")
         ) {
             return Err(format!(
                 "the class {name} has the unknown parameter {key}={value}: use {TYPE}={IMAGE} or {DIRECTORY}, and true or false for {TRASH}, {WRAP} and {PREFILL}"

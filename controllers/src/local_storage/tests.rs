@@ -208,7 +208,10 @@ fn report(caches: &Caches, mut status: Value) {
     status["pool"] = "p".into();
     update(caches, json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1", "uid": "n1-uid"}}));
     let metadata = json!({"name": "n1"});
-    update(caches, json!({"apiVersion": "kontiki.io/v1", "kind": "NodeStorage", "metadata": metadata, "spec": {}, "status": status}));
+    update(
+        caches,
+        json!({"apiVersion": "kontiki.io/v1", "kind": "NodeStorage", "metadata": metadata, "spec": {}, "status": status}),
+    );
 }
 
 #[test]

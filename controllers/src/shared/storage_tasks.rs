@@ -113,8 +113,11 @@ pub(crate) struct Deletions {
 
 /// The writes that make these the node's deletions. One patch has them all, or the node might erase what belongs in the trash.
 pub(crate) fn request_deletions(caches: &Caches, name: &str, wanted: &Deletions) -> Vec<Act> {
-    let given = storage_of(caches, name)
-        .map(|NodeStorage { spec, .. }| Deletions { delete: spec.delete, trash: spec.trash, recover: spec.recover });
+    let given = storage_of(caches, name).map(|NodeStorage { spec, .. }| Deletions {
+        delete: spec.delete,
+        trash: spec.trash,
+        recover: spec.recover,
+    });
     let in_object = given.filter(|given| given != wanted).map(|_| patch_spec(name, json!(wanted)));
     let node = caches.get(&NODES, &Key::new("", name));
     let on_node = node.and_then(|node| compat::instruct(caches, &node, &wanted.delete));

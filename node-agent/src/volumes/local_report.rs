@@ -200,11 +200,7 @@ fn as_on_node(status: &NodeStorageStatus) -> NodeStorageStatus {
 
 /// Serves the requests to delete and to recover, and describes the pool as it is then. It blocks. `is_final` says that the cluster cannot be
 /// rolled back to 0.2.0.
-fn survey_pool(
-    inputs: &Inputs,
-    spec: &NodeStorageSpec,
-    is_final: bool,
-) -> Result<NodeStorageStatus, VolumeError> {
+fn survey_pool(inputs: &Inputs, spec: &NodeStorageSpec, is_final: bool) -> Result<NodeStorageStatus, VolumeError> {
     let pool = Pool::of(&inputs.config.dir);
     let failed = |error: std::io::Error| unmet(format!("cannot use the directory of local volumes: {error}"));
     let is_deleted = |handle: &&String| {

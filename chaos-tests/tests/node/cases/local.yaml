@@ -23,7 +23,7 @@
   expect: fits No space left neighbour
 
 - name: delete
-  about: Deleting a claim leaves no volume, file, loop device or mount, for a file system, a block device and a directory.
+  about: Deleting a claim leaves no volume, loop device or mount, and no data outside the trash, for a file system, a block device and a directory.
   stock: it has no default class
   run: |
     claim files 8Mi; claim raw 8Mi 'volumeMode: Block'; claim plain 1Ti 'storageClassName: local-path'
@@ -43,7 +43,7 @@
     up p
     k exec p -- sh -c 'touch /a/f /c/f && echo raw >/dev/raw && head -n 1 /dev/raw && blockdev --getsize64 /dev/raw'
     k get pvc -o 'jsonpath={range .items[*]}{.spec.volumeName}{"\n"}{end}' >names
-    traces() { { ls "$KONTIKI_DIR"/hosts/*/agent/state/local-volumes; cat /sys/block/loop*/loop/backing_file /proc/self/mountinfo; } 2>/dev/null | grep -Ff names; }
+    traces() { { ls "$KONTIKI_DIR"/hosts/*/agent/state/local-volumes/*.used; cat /sys/block/loop*/loop/backing_file /proc/self/mountinfo; } 2>/dev/null | grep -Ff names; }
     traces | grep -c 'local-volumes/.*\.\(ext4\|block\)$'
     k delete pod/p pvc/files pvc/raw pvc/plain --wait=false >/dev/null
     gone() { [ -z "$(xargs kubectl get pv --ignore-not-found -o name <names)" ]; }

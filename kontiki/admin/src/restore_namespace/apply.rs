@@ -196,7 +196,9 @@ impl Restore<'_> {
                 let wanted = Claim::like(&body).spec();
                 let is_alike = |live: &Value| match &step.data {
                     Some(Data::Backup(_)) => Claim::of(live).spec().data_source_ref() == wanted.data_source_ref(),
-                    Some(Data::Volume(_) | Data::Trash(_)) => Claim::of(live).spec().volume_name() == wanted.volume_name(),
+                    Some(Data::Volume(_) | Data::Trash(_)) => {
+                        Claim::of(live).spec().volume_name() == wanted.volume_name()
+                    }
                     _ => true,
                 };
                 let Some(live) = live.filter(is_alike) else { return refused(&status) };

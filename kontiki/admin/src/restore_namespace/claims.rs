@@ -127,7 +127,9 @@ impl Data {
         match self {
             Self::Backup(backup) => format!("the backup {} of {}", backup.summary().id, when(backup.time)),
             Self::Volume(volume) => format!("its volume {}, which still exists", metadata(volume).name()),
-            Self::Trash(trashed) => format!("its volume in the trash of node {}, as it was at its deletion", trashed.node),
+            Self::Trash(trashed) => {
+                format!("its volume in the trash of node {}, as it was at its deletion", trashed.node)
+            }
             Self::Unused => "none: it had no volume yet".to_owned(),
             Self::Empty => "none, as --empty asks".to_owned(),
         }
@@ -178,9 +180,9 @@ impl Storage {
     /// Whether the present claim has the saved one's volume, or a volume that was restored from a backup of it.
     pub(super) fn has_data_of(&self, present: Claim<'_>, claim: Claim<'_>) -> bool {
         let bound = present.spec().volume_name();
-        self.volumes().filter(|volume| volume.metadata().name() == bound).any(|volume| {
-            has_had(claim, bound) || self.backup_named_by(volume.into(), claim).is_some()
-        })
+        self.volumes()
+            .filter(|volume| volume.metadata().name() == bound)
+            .any(|volume| has_had(claim, bound) || self.backup_named_by(volume.into(), claim).is_some())
     }
 
     /// A free volume to which this new claim could be bound instead of being filled.
@@ -189,7 +191,8 @@ impl Storage {
         let found = self.volumes().find(|&volume| {
             let is_of_class = storage_class_of(volume).unwrap_or_default() == class;
             volume.status().phase() == "Available"
-                && (refers_to(volume, claim.metadata().namespace(), claim) || (!volume.spec().claim_ref().is_set() && is_of_class))
+                && (refers_to(volume, claim.metadata().namespace(), claim)
+                    || (!volume.spec().claim_ref().is_set() && is_of_class))
                 && bytes(capacity_of(volume)) >= bytes(request_of(claim))
         });
         found.map(|volume| volume.metadata().name())
@@ -229,7 +232,9 @@ impl Storage {
     fn data_in_trash(&self, claim: Claim<'_>) -> Result<Option<Data>, Obstacle> {
         let departing = self.departing_volume_of(claim);
         let trashed = self.trashed_volume_of(claim);
-        let Some(node) = departing.map(node_of).or(trashed.as_ref().map(|it| it.node.as_str())) else { return Ok(None) };
+        let Some(node) = departing.map(node_of).or(trashed.as_ref().map(|it| it.node.as_str())) else {
+            return Ok(None);
+        };
 
         if !self.nodes.iter().any(|it| it.name == node && it.is_ready) {
             return Err(Obstacle::NoData(format!(

@@ -6,7 +6,11 @@ use std::{
 };
 
 use api::view::{
-    Any, List, Unstructured, View as _, apps::v1::Deployment, batch::v1::{CronJob, Job}, metadata, rbac::v1::RoleBinding,
+    Any, List, Unstructured, View as _,
+    apps::v1::Deployment,
+    batch::v1::{CronJob, Job},
+    metadata,
+    rbac::v1::RoleBinding,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kontiki_api::{
@@ -246,7 +250,11 @@ impl<'a> Plan<'a> {
                     }
                     Data::Trash(trashed) => {
                         body.spec().volume_name().set(trashed.volume.name.as_str());
-                        body.spec().resources().requests().entry("storage").set_json(exact_size(trashed.volume.capacity));
+                        body.spec()
+                            .resources()
+                            .requests()
+                            .entry("storage")
+                            .set_json(exact_size(trashed.volume.capacity));
                     }
                     Data::Unused => body.spec().selector().copy_from(claim.spec().selector().into()),
                     Data::Empty => {}
@@ -336,7 +344,8 @@ impl<'a> Plan<'a> {
             }
             let resume = format!(r#"To run it: kubectl -n {target} patch {title} -p '{{"spec":{{"suspend":false}}}}'"#);
             if object.is("jobs.batch") && Job::of(&object.json).spec().suspend() != Some(true) {
-                self.notes.push(format!("{title} was running and may have finished since, so it is suspended. {resume}"));
+                self.notes
+                    .push(format!("{title} was running and may have finished since, so it is suspended. {resume}"));
             } else if object.is("cronjobs.batch")
                 && source != target
                 && CronJob::of(&object.json).spec().suspend() != Some(true)

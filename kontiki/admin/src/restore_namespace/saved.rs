@@ -224,7 +224,8 @@ fn last_whole_revision(view: &View, name: &str, decode: impl Fn(&KeyValue) -> Re
 
 impl Saved {
     fn of(head: &Head, view: &View, name: &str, file: Location) -> Result<Option<Self>> {
-        let rows = |prefix: &str, revision| view.prefix(prefix.as_bytes(), b"", usize::MAX, revision).map(|page| page.kvs);
+        let rows =
+            |prefix: &str, revision| view.prefix(prefix.as_bytes(), b"", usize::MAX, revision).map(|page| page.kvs);
         let keys_at = |revision| anyhow::Ok(Reencryption::new(&head.master_key, &rows(DATA_KEYS, revision)?)?);
         let decode = |keys: &Reencryption, row: &KeyValue, is_restored: bool| {
             let key = String::from_utf8_lossy(&row.key);

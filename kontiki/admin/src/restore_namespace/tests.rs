@@ -246,7 +246,10 @@ fn the_claims_own_volume_in_the_trash_wins_over_a_backup_that_was_not_chosen() {
     let mut live = cluster("pv", "shop/data");
     let plan = Plan::new(&saved, &live, SAME);
     let Action::Create(body) = &plan.steps[0].action else { panic!("it is not created") };
-    assert_eq!(body["spec"], json!({"storageClassName": "local", "volumeName": "pv", "resources": {"requests": {"storage": "3Gi"}}}));
+    assert_eq!(
+        body["spec"],
+        json!({"storageClassName": "local", "volumeName": "pv", "resources": {"requests": {"storage": "3Gi"}}})
+    );
     assert!(plan.notes.is_empty() && plan.obstacles.is_empty() && plan.volume_restore(SAME.names, "u").is_none());
 
     live.storage.choose("data=a").unwrap();

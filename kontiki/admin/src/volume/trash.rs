@@ -19,7 +19,10 @@ use super::{
     inventory::{exact_size, persistent_volume},
     name,
 };
-use crate::{output::List, volume_objects::{Claim, Volume}};
+use crate::{
+    output::List,
+    volume_objects::{Claim, Volume},
+};
 
 /// How long a command waits for a node to put a volume into its trash, or to take it out.
 pub(crate) const NODE_TIMEOUT: Duration = Duration::from_secs(120);

@@ -175,7 +175,8 @@ impl Pool {
 
     /// The pool's clock. If its file is lost, it goes back to the last deletion, which only keeps volumes longer.
     fn clock(&self, records: &[Record]) -> u64 {
-        let written = fs::read_to_string(self.directory.join(CLOCK)).ok().and_then(|text| text.trim().parse::<u64>().ok());
+        let written =
+            fs::read_to_string(self.directory.join(CLOCK)).ok().and_then(|text| text.trim().parse::<u64>().ok());
         records.iter().map(|record| record.since).chain(written).max().unwrap_or(0)
     }
 
@@ -265,7 +266,8 @@ impl Pool {
 fn own_bytes(volume: &Volume, may_share: bool) -> io::Result<u64> {
     let image = File::open(volume.path())?;
     let parts = if may_share { extents::of(&image, 0..u64::MAX >> 1)? } else { Vec::new() };
-    let shared: u64 = parts.iter().filter(|part| part.is_shared()).map(|part| part.in_file().end - part.in_file().start).sum();
+    let shared: u64 =
+        parts.iter().filter(|part| part.is_shared()).map(|part| part.in_file().end - part.in_file().start).sum();
     Ok((image.metadata()?.blocks() * 512).saturating_sub(shared))
 }
 

@@ -209,7 +209,8 @@ fn a_trash_of_format_30_is_read() {
     fs::create_dir(disk.pool.file("pvc-0a1b", "dir")).unwrap();
 
     let records = disk.pool.records();
-    let written: serde_json::Value = serde_json::from_slice(&fs::read(fixture.join("pvc-0a1b.trash")).unwrap()).unwrap();
+    let written: serde_json::Value =
+        serde_json::from_slice(&fs::read(fixture.join("pvc-0a1b.trash")).unwrap()).unwrap();
     assert_eq!(serde_json::to_value(&records[0]).unwrap(), written);
     assert_eq!(disk.pool.clock(&records), 900);
     assert_eq!(disk.pool.trash_usage(), DiskUsage { bytes: 8192, inodes: 2 });
