@@ -150,10 +150,12 @@ impl Captured {
         let usage = disk_usage::of_tree_up_to(&path, u64::from(task.pause_seconds) * FILES_A_SECOND);
         let (files, bytes) = (usage.inodes.unsigned_abs(), usage.bytes.unsigned_abs());
         let copied = if pool.has_reflinks() { 0 } else { bytes };
-        let why = match pool.require_room(bytes) {
-            _ if !fits_in_pause(task, files, copied) => too_long(task, "use the class `local`"),
-            Err(error) => format!("for a copy, {error}"),
-            Ok(()) => return source.copy_directory(&self.data),
+        let why = if !fits_in_pause(task, files, copied) {
+            too_long(task, "use the class `local`")
+        } else if let Err(error) = pool.require_room(bytes) {
+            format!("for a copy, {error}")
+        } else {
+            return source.copy_directory(&self.data);
         };
 
         if !task.may_read_live {
