@@ -53,6 +53,7 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
     let former_proxies = Proxies::stored();
     let proxies = former_proxies.clone().with(|name| std::env::var(name).ok())?;
     checks::run(&mut plan, &manager, say).await?;
+    restore::check_address(&plan)?;
     backups::check_key(&plan).await?;
     backups::check(&plan, say).await?;
     let modules = if plan.agent.is_some() { kontiki_preflight::load_modules()? } else { Vec::new() };

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     fs::{self, File},
+    net::IpAddr,
     os::fd::AsRawFd as _,
     path::Path,
     time::Duration,
@@ -10,6 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use api::view::{View as _, core::v1::ConfigMap};
+use kontiki_access::store_report;
 use kontiki_backup::{
     archive::{self, Head, Manifest},
     key::RecoveryKey,
@@ -27,7 +29,7 @@ use kontiki_pki::{
     keys, master_key, random, records,
 };
 use store::{
-    View,
+    Member, View,
     mvccpb::KeyValue,
     restore::{self, Contents, Heir},
 };
@@ -226,6 +228,11 @@ impl Saved {
             && self.contents.members.iter().all(|member| member.name != name)
     }
 
+    /// The saved master at this address whose peers would stop if they found a restored cluster there.
+    pub fn replicated_master_at(&self, address: IpAddr) -> Option<&str> {
+        replicated_master_at(&self.contents.members, address)
+    }
+
     /// Makes the directory of the only master of a new cluster. `skip` is as `--skip-revisions`.
     pub async fn plant(
         &self,
@@ -277,6 +284,12 @@ impl Saved {
         }
         Ok(master)
     }
+}
+
+fn replicated_master_at(members: &[Member], address: IpAddr) -> Option<&str> {
+    let is_there = |url: &String| store_report::host(url).parse() == Ok(address);
+    let member = members.iter().find(|member| member.peer_urls.iter().any(is_there))?;
+    (members.len() > 1).then_some(member.name.as_str())
 }
 
 /// The store's member of a master.
@@ -478,6 +491,22 @@ mod tests {
         let (newest, older) = entries.split_last().unwrap();
         let predecessors: &[u64] = if newest.name.cluster_id == 2 { &[1] } else { &[] };
         rivals(newest, older, predecessors).iter().map(|entry| entry.name.cluster_id).collect()
+    }
+
+    #[test]
+    fn a_masters_address_matters_only_if_it_has_peers() {
+        let members = [(1, "10.0.0.1"), (2, "[fd00::2]")].map(|(id, host)| Member {
+            id,
+            name: format!("m{id}"),
+            peer_urls: vec![format!("https://{host}:2380")],
+            client_urls: Vec::new(),
+            learner: false,
+        });
+        for (count, address, name) in
+            [(2, "10.0.0.1", Some("m1")), (2, "fd00::2", Some("m2")), (2, "10.0.0.3", None), (1, "10.0.0.1", None)]
+        {
+            assert_eq!(replicated_master_at(&members[..count], address.parse().unwrap()), name);
+        }
     }
 
     #[test]

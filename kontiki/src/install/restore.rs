@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use kontiki_admin::restore::{Backup, FILES_DIR, prepare_dir};
 use kontiki_agent::AgentArgs;
 use kontiki_backup::key::RecoveryKey;
@@ -64,6 +64,18 @@ fn check_master(server: &ServerArgs, stamp: &str) -> Result<bool> {
         prepare_dir(&server.dir)?;
     }
     Ok(is_master)
+}
+
+/// Refuses a copy at the address of one of the original's masters, since the others would take it for their successor.
+pub(super) fn check_address(plan: &Plan) -> Result<()> {
+    let Some(backup) = plan.backup.as_ref().filter(|backup| !backup.saved.takes_over()) else { return Ok(()) };
+    let address = plan.server.as_ref().and_then(|server| server.master.advertise_address);
+    let Some(name) = address.and_then(|address| backup.saved.replicated_master_at(address)) else { return Ok(()) };
+    bail!(
+        "this machine has the address of the saved master {}, so the other masters would stop when they reach a copy here. If \
+         they are gone for good, add --take-over; otherwise use another address",
+        printable(name)
+    )
 }
 
 /// The plan, with the backup that it is to restore. A flag or the present configuration file wins over the backup's settings.
