@@ -82,12 +82,10 @@ the_cluster_is_rolled_back() {
 	inside data-0 'echo later >/v/note'
 	rm recovery.key
 	run_page how-to/back-up-and-restore 'sudo cp' NAME.tar.age "$chosen"
-	run_page how-to/back-up-and-restore 'volume list' NAMESPACE default CLAIM data
 	run_page how-to/back-up-and-restore '--purge'
 	run_page how-to/back-up-and-restore '--restore ./' NAME.tar.age "$chosen"
 	refused NotFound kubectl get configmap later
 	install -D -t /var/lib/kontiki/agent/images "$TREE/target/tools/images/busybox.tar"
-	kontiki volume restore --lost
 	has_note data-0 later
 }
 
