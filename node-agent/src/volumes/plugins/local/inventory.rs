@@ -6,7 +6,7 @@ use std::{fs, io};
 use super::pool::Pool;
 
 /// The entries of a pool that hold no data of a user.
-const BOOKKEEPING: [&str; 5] = ["pool", ".pool", "wraps", "deleted", "lost+found"];
+const BOOKKEEPING: [&str; 6] = ["pool", ".pool", "wraps", "trash-clock", "deleted", "lost+found"];
 
 /// The directory of a node's local volumes, and what is in it.
 #[derive(Debug)]
