@@ -1,5 +1,6 @@
 //! What a node's pool holds, for `kontiki uninstall`. No agent needs to run. All functions block.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -13,7 +14,7 @@ const BOOKKEEPING: [&str; 6] = ["pool", ".pool", "wraps", "trash-clock", "delete
 pub struct LocalVolumes {
     /// The directory.
     pub directory: PathBuf,
-    /// A line for each volume and snapshot, and for anything else that may hold data.
+    /// A line for each volume and snapshot, also in the trash, and for anything else that may hold data.
     pub contents: Vec<String>,
 }
 
@@ -24,12 +25,13 @@ impl LocalVolumes {
     /// If the pool exists and cannot be listed. It then does not count as empty.
     pub fn of(state_dir: &Path) -> io::Result<Self> {
         let pool = Pool::of(state_dir);
-        let stored = pool.stored();
+        let mut claims = BTreeMap::from_iter(pool.stored().into_iter().map(|(handle, stored)| (handle, stored.claim)));
+        claims.extend(pool.trash().into_iter().map(|volume| (volume.handle, format!("{}, in the trash", volume.claim))));
         let describe = |(handle, claim): (&String, &String)| match claim.is_empty() {
             true => handle.clone(),
             false => format!("{claim} ({handle})"),
         };
-        let mut contents = Vec::from_iter(stored.iter().map(|(handle, stored)| describe((handle, &stored.claim))));
+        let mut contents = Vec::from_iter(claims.iter().map(describe));
 
         let entries = match fs::read_dir(pool.directory()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
@@ -37,7 +39,7 @@ impl LocalVolumes {
         };
         for entry in entries {
             let name = entry.file_name().to_string_lossy().into_owned();
-            let is_listed = name.split_once('.').is_some_and(|(handle, _)| stored.contains_key(handle));
+            let is_listed = name.split_once('.').is_some_and(|(handle, _)| claims.contains_key(handle));
             let is_empty = fs::read_dir(entry.path()).is_ok_and(|mut entries| entries.next().is_none());
             if !(is_listed || is_empty || BOOKKEEPING.contains(&name.as_str())) {
                 contents.push(name);
@@ -49,6 +51,8 @@ impl LocalVolumes {
 
 #[cfg(test)]
 mod tests {
+    use kontiki_api::local_storage::DeletedVolume;
+
     use super::*;
 
     #[test]
@@ -64,5 +68,9 @@ mod tests {
         fs::write(pool.file("pvc-a", "used"), "shop/data").unwrap();
         fs::write(pool.file("pvc-b", "of-a-later-release"), "").unwrap();
         assert_eq!(contents(), ["shop/data (pvc-a)", "pvc-b.of-a-later-release"]);
+
+        let deleted = DeletedVolume { handle: "pvc-a".into(), claim: "shop/data".into(), ..DeletedVolume::default() };
+        assert!(pool.put_in_trash(&deleted).unwrap());
+        assert_eq!(contents(), ["shop/data, in the trash (pvc-a)", "pvc-b.of-a-later-release"]);
     }
 }
