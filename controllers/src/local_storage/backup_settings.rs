@@ -8,7 +8,7 @@ use std::time::Duration;
 use client::Key;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim as Claim;
 use k8s_openapi::api::storage::v1::StorageClass;
-use kontiki_api::local_storage::WRAP;
+use kontiki_api::local_storage::{TRASH, WRAP};
 use kontiki_api::volume_backup::annotation::{EVERY, KEEP, KEEP_DAILY, MAX_PAUSE, READ_LIVE};
 use kontiki_api::volume_backup::{VolumeBackupPolicy, VolumeBackupPolicySpec, parse_every, parse_max_pause};
 use kube::ResourceExt as _;
@@ -68,11 +68,18 @@ impl BackupSettings {
         self.policy.every.as_deref().or_else(|| self.annotation(EVERY))
     }
 
-    /// Whether the claim is backed up although nobody has chosen a schedule. An ephemeral volume is not: it ends with its pod.
+    /// Whether the claim is backed up although nobody has chosen a schedule.
+    ///
+    /// Backups outlive their claim, so there are none of an ephemeral volume, or of a class whose data must vanish.
     pub(super) fn has_default_schedule(&self) -> bool {
         let is_ephemeral =
             self.claim.owner_references().iter().any(|owner| owner.kind == "Pod" && owner.controller == Some(true));
-        self.has_location && self.chosen_interval().is_none() && !is_ephemeral
+        let must_vanish = self.class_parameter(TRASH) == Some("false");
+        self.has_location && self.chosen_interval().is_none() && !is_ephemeral && !must_vanish
+    }
+
+    fn class_parameter(&self, name: &str) -> Option<&str> {
+        self.class.parameters.as_ref()?.get(name).map(String::as_str)
     }
 
     /// The interval as it was written, or the default one.
@@ -86,8 +93,7 @@ impl BackupSettings {
 
     /// Whether a new image gets a wrapper on a disk without reflinks: as its class says, or else if it has a schedule.
     pub(super) fn wants_wrapper(&self) -> bool {
-        let of_class = self.class.parameters.as_ref().and_then(|parameters| parameters.get(WRAP));
-        of_class.map_or(self.every() != "off", |wrap| wrap == "true")
+        self.class_parameter(WRAP).map_or(self.every() != "off", |wrap| wrap == "true")
     }
 
     pub(super) fn interval(&self) -> Result<Option<Duration>, String> {

@@ -244,6 +244,15 @@ fn an_ephemeral_volume_and_one_on_an_older_agent_get_no_default_backup() {
 }
 
 #[test]
+fn data_that_must_vanish_gets_no_default_backup() {
+    let (caches, _) = with_location();
+    let mut class = object(&caches, &STORAGE_CLASSES, "local");
+    class["parameters"] = json!({"trash": "false"});
+    update(&caches, class);
+    assert_eq!(backup_task(&caches), None);
+}
+
+#[test]
 fn a_failed_default_backup_is_a_problem_and_leaves_the_node_alone_until_the_owner_chooses() {
     for (error, is_repeated_within_hours) in [("the bucket is full", true), (PAUSE_EXCEEDED, false)] {
         let (caches, mut claim) = with_location();
