@@ -39,13 +39,12 @@ local_cluster() {
 # installed_cluster [FLAG OF `kontiki install server`]...: installs the script's machines, with the image busybox:1.
 # Those named m1 to m9 become masters, and w1 to w9 workers. kubectl then works on each master, and in this shell.
 installed_cluster() {
-	local machine printed export_key=
+	local machine printed
 	for machine in "$MACHINES"/[mw][1-9]; do
 		"$machine" "install -D -t /var/lib/kontiki/agent/images $IMAGES/busybox.tar"
 	done
 
-	[[ $* != *--backup-to* ]] || export_key='--export-key /root/exported.key'
-	printed=$(on_machine m1 "kontiki install server --init $export_key $*")
+	printed=$(on_machine m1 "kontiki install server --init $*")
 	for machine in "$MACHINES"/[mw][1-9]; do
 		case ${machine##*/} in
 		m1) ;;

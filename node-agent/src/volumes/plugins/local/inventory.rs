@@ -26,7 +26,8 @@ impl LocalVolumes {
     pub fn of(state_dir: &Path) -> io::Result<Self> {
         let pool = Pool::of(state_dir);
         let mut claims = BTreeMap::from_iter(pool.stored().into_iter().map(|(handle, stored)| (handle, stored.claim)));
-        claims.extend(pool.trash().into_iter().map(|volume| (volume.handle, format!("{}, in the trash", volume.claim))));
+        claims
+            .extend(pool.trash().into_iter().map(|volume| (volume.handle, format!("{}, in the trash", volume.claim))));
         let describe = |(handle, claim): (&String, &String)| match claim.is_empty() {
             true => handle.clone(),
             false => format!("{claim} ({handle})"),
