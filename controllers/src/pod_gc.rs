@@ -153,18 +153,20 @@ fn remove_orphan(context: &Context<'_>, pod: &Pod, node: &str) -> Plan {
 /// and its volumes.
 fn await_stop(context: &Context<'_>, pod: &Pod, entry: &Cached, node: &str, wait: Duration) -> Plan {
     let mut plan = Plan::default();
-    let gone = Action::Confirm(Confirm::Absent { resource: NODES, key: Key::new("", node), uid: None });
     let target = pod.status.as_ref().and_then(|status| condition(status, DISRUPTION_TARGET));
     let is_marked = target.is_some_and(|target| target.reason.as_deref() == Some(REASON));
     if !is_marked || pod.metadata.deletion_timestamp.is_none() {
-        plan.act(gone);
+        plan.act(Action::Confirm(Confirm::Absent { resource: NODES, key: Key::new("", node), uid: None }));
         plan.act(forced_deletion::patch_status(pod, &disrupted(pod, REASON, NODE_GONE, context.now)));
         plan.act(delete_gracefully(pod, "its Node has been deleted"));
         return plan;
     }
+
     let waited = context.instant.saturating_duration_since(entry.received);
-    if let Some(evidence) = Evidence::of_fence(&mut plan, waited, wait) {
-        plan.act(gone);
+    if waited < wait {
+        plan.wake(wait - waited);
+    } else {
+        let evidence = Evidence::of_deleted_node(&mut plan, node);
         plan.steps.extend(remove(pod, &evidence).steps);
     }
     plan

@@ -41,7 +41,7 @@ impl Evidence {
         Self("its Node has been deleted")
     }
 
-    /// The pod's fence or its deleted node's agent has stopped it, `wait` after the last renewal. Otherwise the plan wakes then.
+    /// The pod's fence has expired, `wait` after the last renewal. Otherwise the plan wakes when it will have.
     pub(crate) fn of_fence(plan: &mut Plan, lease_age: Duration, wait: Duration) -> Option<Self> {
         if lease_age < wait {
             plan.wake(wait - lease_age);
