@@ -106,7 +106,7 @@ async fn respond(request: Request<Incoming>, log: Log) -> Result<Response<Body>,
         [_, _, _, "namespaces", namespace, "flunders", name @ ..] => {
             return Ok(flunders(request, &log, namespace, name.first().copied()).await);
         }
-        _ => return Ok(not_found()),
+        _ => return Ok(not_found("")),
     };
     Ok(ok(&value))
 }
@@ -115,8 +115,11 @@ fn ok(value: &Value) -> Response<Body> {
     Response::builder().header("content-type", "application/json").body(value.to_string().into()).unwrap()
 }
 
-fn not_found() -> Response<Body> {
-    let mut response = ok(&json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 404 }));
+/// As in Kubernetes' library for API servers, the details name a missing object, and nothing for a path that is not served.
+fn not_found(name: &str) -> Response<Body> {
+    let mut response = ok(
+        &json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 404, "details": { "name": name } }),
+    );
     *response.status_mut() = http::StatusCode::NOT_FOUND;
     response
 }
@@ -166,8 +169,8 @@ async fn flunders(request: Request<Incoming>, log: &Log, namespace: &str, name: 
             Response::new(Body::from_stream(events))
         }
         ("GET", None) => ok(&json!({ "metadata": { "resourceVersion": revision.to_string() }, "items": items })),
-        ("GET", Some(_)) => found.map_or_else(not_found, |object| ok(&object)),
-        ("DELETE", _) => found.map_or_else(not_found, |object| append("DELETED", object)),
+        ("GET", Some(name)) => found.map_or_else(|| not_found(name), |object| ok(&object)),
+        ("DELETE", Some(name)) => found.map_or_else(|| not_found(name), |object| append("DELETED", object)),
         _ => {
             let mut object: Value = serde_json::from_slice(&to_bytes(Body::new(body), 1 << 20).await.unwrap()).unwrap();
             object["metadata"]["namespace"] = namespace.into();
