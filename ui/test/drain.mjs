@@ -7,7 +7,7 @@ import { act, checkAccessible, exactly } from "./page.mjs";
 
 const NODE = "/api/v1/nodes/drained";
 const PODS = "/api/v1/namespaces/drain/pods";
-const LONG_NAME = "a-name-as-long-as-a-helm-chart-makes-92x2z";
+const LONG_NAME = "a-name-as-long-as-those-that-a-helm-chart-makes-92x2z";
 
 async function prepare(cluster) {
   const volumes = [{ name: "v", persistentVolumeClaim: { claimName: "data" } }];
@@ -35,14 +35,15 @@ async function prepare(cluster) {
   );
   const guarded = await eventually(async () => (await cluster.api("GET", `${PODS}?labelSelector=app=guarded`)).items[0].metadata.name);
   await cluster.api("PATCH", `${PODS}/${guarded}/status`, { status: { phase: "Running" } });
+  return guarded;
 }
 
-/** In a laptop's window, a node's pods have whole names, and its status does not break within a word. */
+/** In a laptop's window, the names of a node's pods keep their ends, and its status does not break within a word. */
 async function checkLayout(page, origin) {
   await page.setViewportSize({ width: 1280, height: 800 });
   await page.goto(`${origin}/resources/nodes/-/drained/pods`);
   const name = page.getByRole("cell", { name: LONG_NAME });
-  await eventually(async () => assert.ok(await name.evaluate((it) => it.scrollWidth <= it.clientWidth), "the name is cut short"));
+  await eventually(async () => assert.ok(await name.evaluate((it) => it.scrollWidth <= it.clientWidth), "the end of the name is cut off"));
   assert.equal(await name.evaluate((it) => getComputedStyle(it).fontVariantLigatures), "none");
   assert.equal(await page.getByRole("columnheader", exactly("Node")).count(), 0);
 
@@ -58,7 +59,7 @@ async function checkLayout(page, origin) {
 }
 
 export async function checkDrain(cluster, page, origin) {
-  await prepare(cluster);
+  const guarded = await prepare(cluster);
   const dialog = page.getByRole("dialog");
   const drain = () => dialog.getByRole("button", exactly("Drain")).click();
   await page.goto(`${origin}/resources/nodes/-/drained`);
@@ -75,6 +76,9 @@ export async function checkDrain(cluster, page, origin) {
 
   await cluster.api("DELETE", "/apis/policy/v1/namespaces/drain/poddisruptionbudgets/keep-one");
   await drain();
+  // A pod with a claim waits for its node to confirm that it has stopped.
+  await dialog.locator("li", { hasText: guarded }).getByText("Terminating").waitFor();
+  await cluster.api("DELETE", `${PODS}/${guarded}?gracePeriodSeconds=0`);
   await page.getByText("Drained drained.").waitFor();
 
   await checkLayout(page, origin);

@@ -26,8 +26,8 @@ export async function checkPalette(cluster, page, origin) {
   await input.press("Enter");
   await page.waitForURL("**/configmaps/typed/redis?namespace=typed");
 
-  await cluster.api("DELETE", "/api/v1/namespaces/typed/configmaps/redis");
   await page.goto(`${origin}/resources/configmaps?namespace=typed&q=redis`);
+  await cluster.api("DELETE", "/api/v1/namespaces/typed/configmaps/redis");
   await page.getByRole("link", exactly("a0-redis")).waitFor();
   await page.getByRole("link", exactly("history of redis")).click();
   await page.getByRole("list", exactly("Revisions")).getByText("Deleted").waitFor();

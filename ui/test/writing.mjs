@@ -94,6 +94,7 @@ export async function checkCreate(cluster, page, origin) {
   await reviewOf(page).waitFor();
   await cluster.create(object("v1", "ConfigMap", "typed/app", { data: { a: "theirs" } }));
   await confirm(page, "Apply", "The ConfigMap app exists by now.");
+  assert.equal(await page.getByText("Nothing has changed yet").count(), 0);
   assert.deepEqual((await cluster.api("GET", `${CORE}/services/app`)).spec.ports.map(({ port }) => port), [81]);
   assert.deepEqual((await cluster.api("GET", `${CORE}/secrets/app`)).data, { pw: base64("first") });
   assert.deepEqual((await cluster.api("GET", DEPLOYMENT)).spec.template.spec.containers[0].env, [{ name: "A" }]);

@@ -29,7 +29,8 @@ export function Review({ changes, confirm, task, onConfirm, onBack }: Props) {
     <section class="panel" aria-label="Review">
       <div class="toolbar">
         <span class="grow">
-          <strong>Dry run.</strong> <span class="muted">Nothing has changed yet. The cluster would store this.</span>
+          <strong>Dry run.</strong>{" "}
+          <span class="muted">{!task.error && "Nothing has changed yet. "}The cluster would store this.</span>
         </span>
         <button type="button" onClick={onBack}>
           Back

@@ -19,6 +19,7 @@ const CHARACTER_WIDTH = 7.4;
 const CELL_PADDING = 28;
 /** Below this, a shortened name tells too little. */
 const TEXT_WIDTH_MIN = 110;
+const NAME_END_LENGTH = 6;
 const BADGE_COLUMNS = ["Status", "Ready", "Type"];
 
 interface Props {
@@ -108,6 +109,16 @@ function Head({ columns, sort, onSort }: Pick<Props, "columns" | "sort" | "onSor
         );
       })}
     </tr>
+  );
+}
+
+/** Gives way in the middle, because the names of a workload's pods differ only at their ends. */
+function Shortened({ name }: { name: string }) {
+  return (
+    <span class="shortened">
+      <span>{name.slice(0, -NAME_END_LENGTH)}</span>
+      {name.slice(-NAME_END_LENGTH)}
+    </span>
   );
 }
 
@@ -207,9 +218,10 @@ export function Table(props: Props) {
                       <a
                         href={hrefOf(row)}
                         tabIndex={row.key === tabStop ? 0 : -1}
+                        aria-label={title}
                         onFocus={() => setCursorKey(row.key)}
                       >
-                        {text || printable(row.object.metadata.name)}
+                        {title ? <Shortened name={text} /> : text || printable(row.object.metadata.name)}
                       </a>
                     )}
                   </td>

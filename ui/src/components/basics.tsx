@@ -139,9 +139,9 @@ export function Meter({ label, value, max, text }: { label: string; value: numbe
   );
 }
 
-/** Lets a line break after a comma, rather than within a word. */
+/** Lets a line break after a comma, colon or slash, rather than within a word. */
 function breakable(text: string): ComponentChildren {
-  return text.split(/(?<=,)/).flatMap((part) => [part, <wbr />]);
+  return text.split(/(?<=[,:/])/).flatMap((part) => [part, <wbr />]);
 }
 
 /** Names and values; those without a value are left out. */

@@ -123,7 +123,13 @@ export function FormDialog({ title, confirm, danger, wide, disabled, onSubmit, c
           <button type="button" onClick={closeDialog}>
             Cancel
           </button>
-          <button type="submit" class={danger ? "danger" : "primary"} disabled={disabled} aria-busy={task.busy}>
+          <button
+            type="submit"
+            class={danger ? "danger" : "primary"}
+            disabled={disabled}
+            aria-busy={task.busy}
+            aria-disabled={task.busy}
+          >
             {confirm}
           </button>
         </footer>

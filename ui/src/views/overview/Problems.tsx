@@ -46,7 +46,7 @@ export function Problems() {
   const [all, setAll] = useState(false);
   const unchecked = value?.unchecked.length ? <Prose text={`Not checked: ${value.unchecked.join(". ")}.`} /> : null;
   const age = (
-    <span class="muted">
+    <span class="muted" aria-live="off">
       Checked <Age of={value?.checked} />
     </span>
   );
