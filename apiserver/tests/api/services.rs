@@ -56,11 +56,13 @@ async fn node_ports_come_and_go_with_the_type() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_lowest_node_ports_are_left_to_services_that_name_them() {
     let api = Fixture::start().await;
-    let ports: Vec<Value> = (1..=400).map(|port| json!({ "name": format!("p{port}"), "port": port })).collect();
-    let wide = json!({ "metadata": { "name": "wide" }, "spec": { "type": "NodePort", "ports": ports } });
-    let made = api.post(SERVICES, &wide).await.expect(201);
-    let drawn = made["spec"]["ports"].as_array().unwrap().iter().map(|port| port["nodePort"].as_i64().unwrap());
-    assert!(drawn.min().unwrap() > 30085);
+    let ports: Vec<Value> = (1..=100).map(|port| json!({ "name": format!("p{port}"), "port": port })).collect();
+    for name in ["a", "b", "c", "d"] {
+        let wide = json!({ "metadata": { "name": name }, "spec": { "type": "NodePort", "ports": ports } });
+        let made = api.post(SERVICES, &wide).await.expect(201);
+        let drawn = made["spec"]["ports"].as_array().unwrap().iter().map(|port| port["nodePort"].as_i64().unwrap());
+        assert!(drawn.min().unwrap() > 30085);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
