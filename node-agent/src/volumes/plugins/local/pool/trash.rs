@@ -232,6 +232,7 @@ impl Pool {
     fn shrink(&self, record: &Record) {
         let volume = self.volume_of(record);
         if volume.form != Form::Directory
+            && self.is_in_use(&volume.handle).is_ok_and(|is_in_use| !is_in_use)
             && let Err(error) = volume.free_unwritten()
         {
             tracing::warn!(volume = record.volume.name, %error, "cannot shrink a volume in the trash");
