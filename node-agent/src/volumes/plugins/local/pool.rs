@@ -33,7 +33,7 @@ use apimachinery::quantity::Quantity;
 use kontiki_api::local_storage::{Form, SNAPSHOT_PREFIX, Stored, image_size};
 use node_agent_host::files::remove_all;
 use ring::rand::SystemRandom;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{Advice, Mode, OFlags};
 
 use super::super::loop_device::LoopDevice;
 use super::super::unmet;
@@ -454,6 +454,8 @@ impl Volume {
     fn free_unwritten(&self) -> io::Result<()> {
         let file = File::options().write(true).open(self.path())?;
         self.mark("sparse").map_err(io::Error::other)?;
+        // Reserved blocks that are in the page cache pass for written ones.
+        rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?;
         let written = image::extents(&file)?.into_iter().map(|(start, end)| start..end);
         wrapper::around(&file, written, punch).and_then(|()| file.sync_all())
     }
