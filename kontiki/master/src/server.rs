@@ -221,8 +221,7 @@ async fn serve(
     tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()).boxed());
     tasks.spawn(backups::run(backups, api.clone(), parts.clone()).boxed());
     tasks.spawn(crate::failure_metrics::run(api.clone(), store.clone(), parts.clone()).boxed());
-    let predecessors = master.settings.predecessors.clone();
-    tasks.extend(schedule.map(|schedule| snapshot_schedule::run(store.clone(), schedule, predecessors, parts.clone())));
+    tasks.extend(schedule.map(|schedule| snapshot_schedule::run(join_service.clone(), schedule, parts.clone())));
     tracing::info!(name = master.name, url = master.url(master.ports.api), "serving");
     let ended = tokio::select! {
         never = initialize(dir, &api, &join_service), if master.first => match never {},

@@ -9,12 +9,14 @@
 use std::{
     fs, io,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
 use anyhow::{Context as _, Result};
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 use kontiki_host::files;
+use kontiki_pki::join::service::JoinService;
 use store::{Store, world::RealDisk};
 use tokio_util::sync::CancellationToken;
 
@@ -39,15 +41,11 @@ fn is_of(clusters: &[u64], file: &Path) -> bool {
     clusters.iter().any(|id| store::snapshot::peek(&RealDisk, file, *id).is_ok())
 }
 
-/// Saves until told to end. The snapshots of the cluster's `predecessors` count as its own.
-pub(crate) async fn run(
-    store: Store,
-    schedule: Schedule,
-    predecessors: Vec<u64>,
-    stop: CancellationToken,
-) -> Result<()> {
+/// Saves until told to end. The snapshots of the cluster's predecessors count as its own.
+pub(crate) async fn run(service: Arc<JoinService>, schedule: Schedule, stop: CancellationToken) -> Result<()> {
     files::private_folder(&schedule.dir)?;
-    let clusters = [vec![store.status().cluster_id], predecessors].concat();
+    let JoinService { store, settings, .. } = &*service;
+    let clusters = [&[settings.cluster_id][..], &settings.predecessors].concat();
     let wait = due_in(&schedule, api::clock::now(), &|file| is_of(&clusters, file));
     let first = tokio::time::Instant::now() + wait;
     let mut ticks = tokio::time::interval_at(first, schedule.every);
