@@ -1,9 +1,10 @@
-//! The `cluster.json`, `node.json` and `settings.json` that the released programs wrote (testing/fixtures) are read whole.
+//! The files of local clusters and nodes that the released programs wrote (testing/fixtures) are read whole.
 
 use std::{fs, path::Path};
 
 use anyhow::Result;
 use kontiki_access::cluster::Cluster;
+use kontiki_admin::local_credentials::contexts;
 use kontiki_local_cluster::up::Settings;
 use kontiki_pki::identity::Node;
 use serde::Serialize;
@@ -43,7 +44,26 @@ fn the_released_node_file_is_read_and_an_unknown_format_is_refused() {
 #[test]
 fn the_released_settings_are_read_and_an_unknown_format_is_refused() {
     let of_machines = Release::WITH_FORMATS_TO_20.iter().map(|release| release.dir().join("machines"));
-    for released in Release::WITH_NUMBERED_FORMATS.iter().map(|release| release.dir()).chain(of_machines) {
+    let published = Release::WITH_FORMATS_TO_25.iter().map(|release| release.dir().join("published"));
+    let plain = Release::WITH_NUMBERED_FORMATS.iter().map(|release| release.dir());
+    for released in plain.chain(of_machines).chain(published) {
         assert_read_whole(&released, "settings.json", |dir| Settings::load(dir).map(Some));
+    }
+}
+
+#[test]
+fn a_context_that_a_release_added_is_removed() {
+    for release in Release::WITH_FORMATS_TO_25 {
+        let written = release.json("lasting-cluster.json");
+        let dir = tempfile::tempdir().unwrap();
+        let cluster = Cluster::plan(dir.path().to_owned(), 7, 40_000, 1, 0, true);
+        let config = dir.path().join("config");
+        fs::write(&config, format!("current-context: {}", contexts::name_of(&cluster))).unwrap();
+        let released_dir = Path::new(written["dir"].as_str().unwrap()).parent().unwrap().to_str().unwrap();
+        let used_by = written["used-by.json"].to_string().replace(released_dir, dir.path().to_str().unwrap());
+        fs::write(dir.path().join("used-by.json"), used_by).unwrap();
+
+        contexts::remove(&cluster).unwrap();
+        assert!(!fs::read_to_string(config).unwrap().contains("kontiki@"));
     }
 }

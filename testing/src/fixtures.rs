@@ -16,9 +16,9 @@ impl Release {
     /// The oldest release.
     pub const FIRST: Self = Self("ed5e685");
     /// The newest release.
-    pub const LAST: Self = Self("2e538b19");
+    pub const LAST: Self = Self("eb119c09");
     /// Every release, oldest first.
-    pub const ALL: &[Self] = &[Self::FIRST, Self("63ce3151"), Self("8b1dca0d"), Self("c56ce3ae"), Self::LAST];
+    pub const ALL: &[Self] = &[Self::FIRST, Self("63ce3151"), Self("8b1dca0d"), Self("c56ce3ae"), Self("2e538b19"), Self::LAST];
     /// The releases that have an agent's directory among their files.
     pub const WITH_AGENT: &[Self] = Self::ALL.split_at(1).1;
     /// The releases whose command line, resources and routes are recorded.
@@ -29,6 +29,8 @@ impl Release {
     pub const WITH_FORMATS_TO_20: &[Self] = Self::ALL.split_at(3).1;
     /// The releases that have files of format 21.
     pub const WITH_FORMAT_21: &[Self] = Self::ALL.split_at(4).1;
+    /// The releases that have files of formats 22 to 25.
+    pub const WITH_FORMATS_TO_25: &[Self] = Self::ALL.split_at(5).1;
 
     /// The feature level at which its new clusters begin.
     pub fn feature_level(self) -> u32 {

@@ -110,3 +110,25 @@ fn start(cluster: &Cluster) -> Result<()> {
     ensure!(output.status.success(), "`kontiki up` failed: {}", String::from_utf8_lossy(&output.stderr).trim());
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use testing::fixtures::Release;
+
+    use super::*;
+
+    #[test]
+    fn a_state_that_a_release_saved_is_found_whole() {
+        for release in Release::WITH_FORMATS_TO_25 {
+            let dir = tempfile::tempdir().unwrap();
+            let cluster = Cluster::plan(dir.path().to_owned(), 7, 40_000, 1, 0, true);
+            for part in release.json("lasting-cluster.json")["saved"].as_array().unwrap() {
+                fs::create_dir_all(cluster.dir.join(part.as_str().unwrap())).unwrap();
+            }
+
+            assert_eq!(names(&cluster), ["seeded"]);
+            let copied = copy(&cluster, &path(&cluster, "seeded").unwrap()).unwrap();
+            assert_eq!(fs::read_dir(copied).unwrap().count(), 2);
+        }
+    }
+}

@@ -33,7 +33,7 @@ fn run(checkout: &Checkout, variables: &[&str]) -> String {
 fn a_run_goes_on_after_a_failure_and_the_next_repeats_only_that() {
     let (checkout, commit) = repository();
     // The stages `machines` and `guides` build these releases.
-    for release in ["8b1dca0d", "2e538b19"] {
+    for release in ["8b1dca0d", "eb119c09"] {
         checkout.sh(&format!("git update-ref refs/tags/{release} HEAD && mkdir testing/fixtures/{release}"));
     }
     checkout.script("after-vm-test", "false");

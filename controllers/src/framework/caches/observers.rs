@@ -74,3 +74,21 @@ impl Caches {
         observers.reports.lock().iter().map(|(agent, report)| (agent.clone(), report.get(node).copied())).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use testing::fixtures::Release;
+
+    use super::*;
+    use crate::testing::caches;
+
+    #[test]
+    fn the_observations_of_a_released_agent_are_read() {
+        for release in Release::WITH_FORMATS_TO_25 {
+            let caches = caches(&release.json("lease.json").to_string());
+            let lease = caches.of(&LEASES).list().remove(0);
+            let report = read(&lease, &Report::new());
+            assert!(matches!(report.values().collect::<Vec<_>>()[..], [Observation::Heard, Observation::Missed(_)]));
+        }
+    }
+}

@@ -98,7 +98,20 @@ pub fn current() -> PathBuf {
 
 #[cfg(test)]
 mod tests {
+    use testing::fixtures::Release;
+
     use super::*;
+
+    #[test]
+    fn a_released_cluster_keeps_its_name() {
+        for release in Release::WITH_FORMATS_TO_25 {
+            let written = release.json("lasting-cluster.json");
+            let cluster = Cluster::plan(written["dir"].as_str().unwrap().into(), 7, 40_000, 1, 0, true);
+            let link = Path::new(written["link"].as_str().unwrap());
+            let name = link.strip_prefix(LINKS).unwrap().to_str().unwrap();
+            assert_eq!(choose_name(&cluster, &BTreeMap::from([(name.to_owned(), cluster.dir.clone())])), name);
+        }
+    }
 
     #[test]
     fn a_cluster_is_named_after_its_directory_unless_another_is() {

@@ -59,3 +59,18 @@ impl PodNetwork {
         self.lost_nodes.send_if_modified(|known| std::mem::replace(known, lost) != *known);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use testing::fixtures::Release;
+
+    use super::*;
+
+    #[test]
+    fn the_verdict_of_a_released_leader_is_read() {
+        for release in Release::WITH_FORMATS_TO_25 {
+            let node = serde_json::from_value(release.json("lost-node.json")).unwrap();
+            assert_eq!(LostNode::of(&node), Some(LostNode("w3".to_owned())));
+        }
+    }
+}

@@ -308,6 +308,14 @@ fn with_prefill(mut spec: VolumeSpec, value: &str) -> VolumeSpec {
 }
 
 #[test]
+fn a_volume_that_a_release_prefilled_still_asks_for_it() {
+    for release in Release::WITH_FORMATS_TO_25 {
+        let volume = release.json("prefilled-volume.json");
+        assert_eq!(volume["spec"]["csi"]["volumeAttributes"][local_storage::PREFILL], "true");
+    }
+}
+
+#[test]
 fn only_the_journal_of_a_new_image_is_written_and_not_even_that_of_a_sparse_one() {
     let disk = Disk::new("mkfs.ext4 -m0", 2000);
     disk.pool.allow_wrappers(false).unwrap();
