@@ -18,7 +18,8 @@ impl Release {
     /// The newest release.
     pub const LAST: Self = Self("eb119c09");
     /// Every release, oldest first.
-    pub const ALL: &[Self] = &[Self::FIRST, Self("63ce3151"), Self("8b1dca0d"), Self("c56ce3ae"), Self("2e538b19"), Self::LAST];
+    pub const ALL: &[Self] =
+        &[Self::FIRST, Self("63ce3151"), Self("8b1dca0d"), Self("c56ce3ae"), Self("2e538b19"), Self::LAST];
     /// The releases that have an agent's directory among their files.
     pub const WITH_AGENT: &[Self] = Self::ALL.split_at(1).1;
     /// The releases whose command line, resources and routes are recorded.
