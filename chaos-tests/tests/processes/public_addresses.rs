@@ -48,7 +48,7 @@ fn a_new_pair_sends_nothing_in_the_clear_and_an_earlier_one_switches_without_a_b
     let home = tempfile::tempdir().expect("a directory");
     let kubeconfig = home.path().join("kubeconfig");
     fs::write(&kubeconfig, master.ok("kontiki kubeconfig")).expect("the kubeconfig is written");
-    let kubectl = Kubectl::new("kubectl", kubeconfig);
+    let kubectl = Kubectl::new("kubectl", kubeconfig).against("m1");
     let agent_dir = |node: &str| hosts[usize::from(node == "w1")].root().join("var/lib/kontiki/agent");
     let [near, far] = Pod::on_each(&kubectl, NODES, agent_dir);
 
