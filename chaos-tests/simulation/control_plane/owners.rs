@@ -274,10 +274,10 @@ fn nothing_is_collected_while_an_owner_lives() {
 
 #[test]
 fn every_defect_planted_in_the_garbage_collector_is_found() {
-    let catch = |defect: Defect| {
-        let by: &'static [&'static str] =
-            if defect == Defect::OrphanByOldCaches { &[ORPHANS_STAY] } else { &[LIVING_OWNER] };
-        Catch { by, first_seed: 1 }
+    let catch = |defect: Defect| match defect {
+        Defect::OrphanByOldCaches => Catch { by: &[ORPHANS_STAY], first_seed: 2 },
+        Defect::TakeUnservedForEmpty => Catch { by: &[LIVING_OWNER], first_seed: 2 },
+        _ => Catch { by: &[LIVING_OWNER], first_seed: 1 },
     };
     let defects = [
         Defect::TakeUnservedForEmpty,

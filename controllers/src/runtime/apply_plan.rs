@@ -275,7 +275,7 @@ pub(super) async fn request(
 /// Returns the identity of what was written. The rest of the response is not decoded.
 async fn write(client: &kube::Client, method: Method, path: &str, body: &Value) -> Result<ObjectMeta, kube::Error> {
     let mut request = build(method, path, Some(body))?;
-    request.extensions_mut().insert(client::readable::Unrepaired::default());
+    request.extensions_mut().insert(client::readable::Unrepaired);
     let response = client.request_text(request);
     let text = timeout(REQUEST_TIMEOUT, response).await.map_err(|_| timed_out())??;
     Ok(client::readable::identity(text.as_bytes()))

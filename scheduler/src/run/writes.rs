@@ -206,7 +206,7 @@ async fn exchange(
         .uri(path)
         .header(header::CONTENT_TYPE, kind)
         .header(header::ACCEPT, JSON)
-        .extension(client::readable::Unrepaired::default())
+        .extension(client::readable::Unrepaired)
         .body(body.to_string().into_bytes())
         .map_err(kube::Error::HttpError)?;
     match timeout(WRITE_TIMEOUT, client.request_text(request)).await {

@@ -41,7 +41,7 @@ pub(in crate::runtime) async fn one(acting: &Acting, deletion: &Deletion) -> Res
     let Deletion { resource, observed, reason, .. } = deletion;
     let path = object_path(resource, &observed.key, "");
     let is_hasty = acting.surroundings.has_defect(Defect::DeleteAnyRevision);
-    let mut resource_version = Some(observed.resource_version.clone()).filter(|_| !is_hasty);
+    let mut resource_version = (!is_hasty).then(|| observed.resource_version.clone());
     let mut attempts = 0;
 
     loop {
