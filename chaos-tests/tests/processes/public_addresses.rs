@@ -29,10 +29,10 @@ fn boot(name: &'static str, number: u8) -> Host {
     host
 }
 
-/// Waits until `kontiki status` says all of this.
+/// Waits until `kontiki status` and `kontiki why`, which has the fixes, say all of this.
 fn await_status(master: &Host, parts: &[&str]) {
     eventually_blocking(TIMEOUT, || {
-        let status = master.run("kontiki status").all();
+        let status = master.run("kontiki status || true; kontiki why").all();
         if parts.iter().all(|part| status.contains(part)) { Ok(()) } else { Err(status) }
     });
 }
