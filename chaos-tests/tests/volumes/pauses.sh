@@ -6,7 +6,14 @@ DEVICE='volumeDevices: [{name: v, devicePath: /dev/v}]'
 
 data_of() { ls "$POOL/$(field "pv/$(field "pvc/$1" .spec.volumeName)" .spec.csi.volumeHandle)".{ext4,block}* 2>/dev/null || true; }
 is_wrapped() { [[ $(data_of "$1") = *-xfs ]]; }
-forget() { kubectl delete pod "$@" >/dev/null && kubectl delete pvc "$@" >/dev/null; }
+
+# The volumes leave the trash too, whose room a later backup could take.
+forget() {
+	local name
+	kubectl delete pod "$@" >/dev/null
+	kubectl delete pvc "$@" >/dev/null
+	for name; do eventually kontiki volume erase "default/$name"; done
+}
 
 wrapped_volumes_are_backed_up_cloned_and_restored() {
 	# shellcheck disable=SC2034 # `claim` reads it
