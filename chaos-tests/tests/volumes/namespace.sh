@@ -137,6 +137,8 @@ a_deleted_namespace_returns() {
 }
 
 a_later_namespace_inherits_nothing() {
+	local deleted
+	deleted=$(field namespace/shop .metadata.uid)
 	kubectl delete namespace shop
 	kubectl create namespace shop
 	eventually kubectl get serviceaccount default
@@ -144,9 +146,9 @@ a_later_namespace_inherits_nothing() {
 	pod stolen stolen
 	eventually told stolen 'earlier namespace'
 	has pvc/stolen .status.phase Pending
-	refused 'another namespace has the name shop' restore
-	kontiki backup save
-	refused 'was created again' restore
+	refused "$deleted  (created at" restore
+	refused 'another namespace has the name shop' restore --uid "$deleted"
+	refused 'check the name and --uid' restore --uid 7
 
 	eventually says shop/v-db-0 kontiki volume trash
 	claim v-db-0 local

@@ -62,6 +62,9 @@ pub(crate) struct NamespaceArgs {
     /// The file with the recovery key, or - for the standard input [default: the key of this machine's master]
     #[arg(long, value_name = "FILE")]
     pub(crate) recovery_key: Option<PathBuf>,
+    /// If several namespaces have had the name, the UID of the one to restore
+    #[arg(long)]
+    uid: Option<String>,
     /// Restore it under this name
     #[arg(long = "as", value_name = "NAME", value_parser = namespace_name)]
     other_name: Option<String>,
@@ -91,7 +94,7 @@ fn namespace_name(text: &str) -> Result<String, &'static str> {
     api::names::dns1123_label(text).is_empty().then(|| text.to_owned()).ok_or(rule)
 }
 
-/// When the namespace was deleted, if the store's history still shows that. A backup that is made now then holds it.
+/// When a namespace of the name was last deleted, if the store's history still shows that. A backup that is made now then holds it.
 pub(crate) async fn recent_deletion(args: &NamespaceArgs, cluster: &Cluster) -> Result<Option<Timestamp>> {
     #[derive(Deserialize)]
     struct History {
@@ -104,10 +107,10 @@ pub(crate) async fn recent_deletion(args: &NamespaceArgs, cluster: &Cluster) -> 
         object: Option<Value>,
     }
 
-    let history = cluster.get(&format!("{NAMESPACES}/{}?history=2", args.name)).await?;
+    let history = cluster.get(&format!("{NAMESPACES}/{}?history=100", args.name)).await?;
     let history = history.and_then(|history| serde_json::from_value::<History>(history).ok());
-    let last = history.and_then(|history| history.versions.into_iter().find_map(|version| version.object));
-    Ok(last.and_then(|namespace| metadata(&namespace).deletion_timestamp().as_time()))
+    let mut namespaces = history.into_iter().flat_map(|history| history.versions).filter_map(|version| version.object);
+    Ok(namespaces.find_map(|namespace| metadata(&namespace).deletion_timestamp().as_time()))
 }
 
 pub(crate) async fn run(
@@ -122,7 +125,7 @@ pub(crate) async fn run(
     let path = format!("{NAMESPACES}/{}", names.target);
     let present = cluster.get(&path).await?;
     let unfinished = present.as_ref().map(|it| annotation(it, RESTORING)).filter(|file| !file.is_empty());
-    let saved = saved::find(source, names.source, unfinished).await?;
+    let saved = saved::find(source, names.source, args.uid.as_deref(), unfinished).await?;
     say(&format!("Objects of {}: {}, made {}", names.source, saved.file, when(saved.made)));
     say(&format!("Into {} at {}:", names.target, connection.api()?.servers.first().map_or("", String::as_str)));
 

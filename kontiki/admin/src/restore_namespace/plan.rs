@@ -397,14 +397,14 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Names the volumes in the trash that hold newer data of the namespace, and that the plan leaves there.
+    /// Names the volumes in the trash that hold data of the namespace, and that the plan leaves there.
     fn note_trash(&mut self, saved: &Saved, storage: &Storage, Names { source, target }: Names<'_>) {
         for trashed in trash::of(&storage.nodes) {
             let volume = &trashed.volume;
             let Some(claim) = volume.claim.strip_prefix(&format!("{source}/")) else { continue };
             let is_taken = |step: &Step<'_>| matches!(&step.data, Some(Data::Trash(taken)) if **taken == trashed);
             let is_saved = saved.objects.iter().any(|it| it.is(CLAIMS) && is_volume_of(&trashed, Claim::of(&it.json)));
-            if (is_saved || volume.time.0 > saved.made) && !self.steps.iter().any(is_taken) {
+            if (is_saved || volume.time.0 >= saved.began()) && !self.steps.iter().any(is_taken) {
                 self.notes.push(format!(
                     "a volume of the claim {claim} stays in the trash. To use it, first run `kontiki volume recover {} --claim \
                      {target}/{claim}`",

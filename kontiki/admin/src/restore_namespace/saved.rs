@@ -37,6 +37,8 @@ pub(super) struct Saved {
     /// The key of that cluster's volume backups.
     pub(super) key: RecoveryKey,
     pub(super) namespace: Value,
+    /// The earlier namespaces of the name that this backup's history holds too.
+    pub(super) predecessors: Vec<Value>,
     pub(super) objects: Vec<Object>,
     /// The objects elsewhere that name it.
     pub(super) referrers: Vec<Object>,
@@ -50,10 +52,10 @@ pub(crate) struct Source {
 }
 
 /// Reads the backup that the URL names, or the one that an unfinished restore began with, or else the newest that holds the
-/// namespace whole.
-pub(super) async fn find(source: &Source, name: &str, unfinished: Option<&str>) -> Result<Saved> {
+/// namespace whole. With a UID, no other namespace of the name counts.
+pub(super) async fn find(source: &Source, name: &str, uid: Option<&str>, unfinished: Option<&str>) -> Result<Saved> {
     let (location, named) = source.url.split();
-    let reader = Reader { storage: location.open(&source.access)?, location, key: &source.key, name };
+    let reader = Reader { storage: location.open(&source.access)?, location, key: &source.key, name, uid };
     let absent = |file: &str| {
         let file = reader.location.join(file);
         format!("{file} does not hold the namespace {name}: give --from another")
@@ -79,13 +81,15 @@ struct Reader<'a> {
     storage: Storage,
     key: &'a RecoveryKey,
     name: &'a str,
+    uid: Option<&'a str>,
 }
 
 impl Reader<'_> {
     /// If the backups hold two namespaces of the name, the later one may be an empty replacement. Then the user must choose.
     async fn newest(&self) -> Result<Saved> {
         let (name, location) = (self.name, &self.location);
-        let entries = self.storage.list().await?;
+        let listed = self.storage.list().await;
+        let entries = listed.context("give --from another place, such as the directory `backups` of a master")?;
         ensure!(!entries.is_empty(), "there is no backup in {location}: give --from the masters' --backup-to");
         check_dates(location, &entries).context("give --from")?;
         let (mut locked, mut newest) = (BTreeSet::new(), None::<Saved>);
@@ -107,9 +111,10 @@ impl Reader<'_> {
                         location.join(&printable(origin)),
                         saved.file
                     );
-                    if !annotation(&saved.namespace, RESTORED).is_empty() {
+                    if self.uid.is_some() || !annotation(&saved.namespace, RESTORED).is_empty() {
                         return Ok(saved);
                     }
+                    saved.require_only_one()?;
                     newest = Some(saved);
                 }
                 (Ok(Some(earlier)), Some(later)) if earlier.uid() != later.uid() => bail!(
@@ -129,7 +134,7 @@ impl Reader<'_> {
             }
         }
         newest.with_context(|| match locked.is_empty() {
-            true => format!("no backup in {location} holds a namespace {name}: check the name, or give --from. `kontiki volume trash` \
+            true => format!("no backup in {location} holds a namespace {name}: check the name and --uid, or give --from. `kontiki volume trash` \
                  lists the volumes that can be recovered without a backup"),
             false => format!(
                 "no backup in {location} that this key opens holds a namespace {name}, and some are encrypted to another key: \
@@ -142,9 +147,10 @@ impl Reader<'_> {
     async fn read(&self, file: &str) -> Result<Option<Saved>> {
         let (encrypted, file) = (self.storage.get(file).await?, self.location.join(file));
         let (key, name) = (self.key.clone(), self.name.to_owned());
+        let uid = self.uid.map(str::to_owned);
         let read = move || {
             let (head, view) = excerpt(&encrypted, &key, &name).with_context(|| file.to_string())?;
-            Saved::of(&head, &view, &name, file)
+            Saved::of(&head, &view, &name, uid.as_deref(), file)
         };
         tokio::task::spawn_blocking(read).await?
     }
@@ -205,25 +211,36 @@ impl<'a> Place<'a> {
     }
 }
 
-/// The last revision at which a namespace was whole. A backup has the store's history of a few minutes, so one that was made
-/// during a deletion, or soon after it, still holds the namespace.
-fn last_whole_revision(view: &View, name: &str, decode: impl Fn(&KeyValue) -> Result<Value>) -> Result<Option<i64>> {
+/// A namespace that a backup holds.
+struct Whole {
+    namespace: Value,
+    /// The last revision before its deletion began.
+    revision: i64,
+}
+
+/// The namespaces of a name, newest first. A backup has the store's history of a few minutes, so one that was made during a
+/// deletion, or soon after it, still holds the namespace.
+fn namespaces_named(view: &View, name: &str, decode: impl Fn(&KeyValue) -> Result<Value>) -> Result<Vec<Whole>> {
     let key = format!("{ROOT}namespaces/{name}");
+    let mut found: Vec<Whole> = Vec::new();
     let mut revision = view.revision();
     for version in view.versions(key.as_bytes(), revision) {
         let namespace = (version.version > 0).then(|| decode(version)).transpose()?;
-        if let Some(whole) = namespace.filter(|it| !metadata(it).deletion_timestamp().is_set()) {
-            // Whoever deletes an unfinished restore wants to begin again.
-            let is_abandoned = revision < view.revision() && !annotation(&whole, RESTORING).is_empty();
-            return Ok((!is_abandoned).then_some(revision));
+        if let Some(namespace) = namespace.filter(|it| !metadata(it).deletion_timestamp().is_set())
+            && found.last().is_none_or(|later| metadata(&later.namespace).uid() != metadata(&namespace).uid())
+        {
+            found.push(Whole { namespace, revision });
         }
         revision = version.mod_revision - 1;
     }
-    Ok(None)
+
+    // Whoever deletes an unfinished restore wants to begin again.
+    found.retain(|it| it.revision == view.revision() || annotation(&it.namespace, RESTORING).is_empty());
+    Ok(found)
 }
 
 impl Saved {
-    fn of(head: &Head, view: &View, name: &str, file: Location) -> Result<Option<Self>> {
+    fn of(head: &Head, view: &View, name: &str, uid: Option<&str>, file: Location) -> Result<Option<Self>> {
         let rows =
             |prefix: &str, revision| view.prefix(prefix.as_bytes(), b"", usize::MAX, revision).map(|page| page.kvs);
         let keys_at = |revision| anyhow::Ok(Reencryption::new(&head.master_key, &rows(DATA_KEYS, revision)?)?);
@@ -239,8 +256,10 @@ impl Saved {
         };
 
         let newest_keys = keys_at(view.revision())?;
-        let revision = last_whole_revision(view, name, |row| decode(&newest_keys, row, true))?;
-        let Some(revision) = revision else { return Ok(None) };
+        let all = namespaces_named(view, name, |row| decode(&newest_keys, row, true))?;
+        let mut candidates = all.into_iter().filter(|it| uid.is_none_or(|uid| metadata(&it.namespace).uid() == uid));
+        let Some(Whole { revision, .. }) = candidates.next() else { return Ok(None) };
+        let predecessors = candidates.map(|it| it.namespace).collect();
 
         // A rotation may have replaced the keys since.
         let keys = keys_at(revision)?;
@@ -258,7 +277,22 @@ impl Saved {
             }
         }
         let (made, key) = (head.manifest.created, RecoveryKey::derive(&head.master_key)?);
-        Ok(Some(Self { file, made, key, namespace, objects, referrers }))
+        Ok(Some(Self { file, made, key, namespace, predecessors, objects, referrers }))
+    }
+
+    /// Fails with the choice, if the backup holds several namespaces of the name.
+    fn require_only_one(&self) -> Result<()> {
+        let describe = |namespace: &Value| {
+            let created = metadata(namespace).creation_timestamp().as_time().unwrap_or(Timestamp::MIN);
+            format!("\n  {}  (created at {created:.0})", printable(metadata(namespace).uid()))
+        };
+        ensure!(
+            self.predecessors.is_empty(),
+            "{} was deleted, and was created again. Give --uid one of these, of which the last is the latest:{}",
+            metadata(&self.namespace).name(),
+            self.predecessors.iter().rev().chain([&self.namespace]).map(describe).collect::<String>()
+        );
+        Ok(())
     }
 
     pub(super) fn uid(&self) -> &str {
@@ -266,7 +300,7 @@ impl Saved {
     }
 
     /// When the namespace was created.
-    fn began(&self) -> Timestamp {
+    pub(super) fn began(&self) -> Timestamp {
         metadata(&self.namespace).creation_timestamp().as_time().unwrap_or(Timestamp::MIN)
     }
 }

@@ -44,6 +44,7 @@ fn saved(lines: &[&str]) -> Saved {
         made: jiff::Timestamp::from_second(100).unwrap(),
         key: RecoveryKey::derive(&[1; 32]).unwrap(),
         namespace: json!({"metadata": {"name": "shop", "uid": "uid-shop"}}),
+        predecessors: Vec::new(),
         objects: lines.iter().copied().map(object).collect(),
         referrers: Vec::new(),
     }
@@ -258,6 +259,10 @@ fn the_claims_own_volume_in_the_trash_wins_over_a_backup_that_was_not_chosen() {
     }
     let notes = Plan::new(&saved, &cluster("pvc-new", "shop/new"), SAME).notes;
     assert!(notes[0].contains("`kontiki volume recover pvc-new --claim shop/new`"), "{notes:?}");
+
+    // The claim was deleted before its namespace, and before the backup was made.
+    let saved = Saved { made: jiff::Timestamp::from_second(300).unwrap(), ..saved };
+    assert_eq!(Plan::new(&saved, &with_trash(self::live(&saved, SAME, &[("a", "uid-data", 1)]), "pvc-new", "shop/new"), SAME).notes, notes);
 }
 
 #[test]

@@ -144,7 +144,10 @@ pub(super) fn table(volumes: &List<Listed>) -> String {
 async fn find(cluster: &Cluster, wanted: &str) -> Result<Trashed> {
     let mut found = of(&cluster.nodes().await?);
     found.retain(|Trashed { volume, .. }| volume.name == wanted || volume.claim == wanted);
-    let last = found.pop().context("no such volume is in the trash: see `kontiki volume trash`")?;
+    let last = found.pop().context(
+        "no such volume is in the trash: see `kontiki volume trash`. One that was recovered is in `kubectl get pv`, and its \
+         spec.claimRef says which claim gets it",
+    )?;
     // A StatefulSet replaces a deleted claim with an empty one, so the last is not always the one that is meant.
     ensure!(
         found.iter().all(|other| other.volume.name == last.volume.name),
