@@ -35,7 +35,7 @@ fn an_upgrade_and_its_rollback_keep_pods_and_writes() {
     let newer = packages.newer();
     cluster.etcdctl(&["put", "/registry/apps/daemonsets/default/old", &format!("J{INVALID_WORKLOAD}")]);
     let said = packages.upgrade(&cluster, &newer, &[]);
-    let names_it = said.all().contains("DaemonSet default/old (spec.template.spec.runtimeClassName)");
+    let names_it = said.all().contains("DaemonSet default/old has an invalid spec.template.spec.runtimeClassName");
     assert!(!said.success && names_it, "{}", said.all());
     serves_with(VERSION);
     kubectl.ok("delete daemonset old");

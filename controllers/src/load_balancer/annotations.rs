@@ -1,6 +1,7 @@
 //! The annotations that Services have for other load balancers.
 
 use apimachinery::facts::service::{SOURCE_RANGES_ANNOTATION, source_ranges};
+use client::load_balancer::CONDITION;
 use k8s_openapi::api::core::v1::Service;
 
 use super::Outcome;
@@ -48,6 +49,12 @@ pub(super) fn withheld(service: &Service) -> Option<Outcome> {
          spec.loadBalancerSourceRanges, or remove the annotation"
     );
     Some(Outcome::pending("NoSourceRanges", message))
+}
+
+/// Whether a Service has an address from the built-in load balancer, and would now be denied one.
+pub fn would_lose_address(service: &Service) -> bool {
+    let mut conditions = service.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|it| it.type_ == CONDITION && it.status == "True") && withheld(service).is_some()
 }
 
 /// A sentence for each annotation that has no effect here.

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::rejoin::Peers;
 
 pub(crate) mod routes;
-mod templates;
+mod stored_objects;
 
 pub(crate) const PLAN: &str = "/kontiki/upgrade/plan";
 /// The last report of each service in the latest upgrade.
@@ -240,6 +240,6 @@ impl Link for Upgrades {
     }
 
     fn check_stored_data(&self) -> Result<()> {
-        templates::check(&self.store().view())
+        stored_objects::check(&self.store().view())
     }
 }

@@ -107,8 +107,7 @@ impl Link {
         range: Option<Range>,
         body: Bytes,
     ) -> Result<Option<Response>, Failure> {
-        let mut request =
-            http::Request::builder().method(method).uri([&self.prefix, path].concat()).extension(Bulk);
+        let mut request = http::Request::builder().method(method).uri([&self.prefix, path].concat()).extension(Bulk);
         if let Some((first, last)) = range {
             let last = last.map_or_else(String::new, |last| last.to_string());
             request = request.header(header::RANGE, format!("bytes={first}-{last}"));
