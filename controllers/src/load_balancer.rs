@@ -28,7 +28,7 @@ mod annotations;
 mod node_addresses;
 mod sharing;
 
-pub use self::annotations::would_lose_address;
+pub use self::annotations::is_withheld;
 pub(crate) use self::node_addresses::{NO_NODES, NODES_MAX};
 pub use crate::address_pool::{Options, Pool};
 

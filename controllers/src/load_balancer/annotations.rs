@@ -1,7 +1,6 @@
 //! The annotations that Services have for other load balancers.
 
 use apimachinery::facts::service::{SOURCE_RANGES_ANNOTATION, source_ranges};
-use client::load_balancer::CONDITION;
 use k8s_openapi::api::core::v1::Service;
 
 use super::Outcome;
@@ -51,10 +50,9 @@ pub(super) fn withheld(service: &Service) -> Option<Outcome> {
     Some(Outcome::pending("NoSourceRanges", message))
 }
 
-/// Whether a Service has an address from the built-in load balancer, and would now be denied one.
-pub fn would_lose_address(service: &Service) -> bool {
-    let mut conditions = service.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|it| it.type_ == CONDITION && it.status == "True") && withheld(service).is_some()
+/// Whether the built-in load balancer is responsible for a Service, and denies it an address for being internal.
+pub fn is_withheld(service: &Service) -> bool {
+    client::load_balancer::condition(service).is_some() && withheld(service).is_some()
 }
 
 /// A sentence for each annotation that has no effect here.

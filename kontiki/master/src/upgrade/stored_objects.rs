@@ -1,4 +1,4 @@
-//! Finds the stored objects that work now, and that would stop working after an upgrade to this binary.
+//! Finds the stored objects that this binary would not serve, so that an upgrade to it stops instead.
 
 use anyhow::{Result, ensure};
 use api::{
@@ -10,7 +10,7 @@ use api::{
     stored,
     view::{View as _, networking::v1::IngressClass},
 };
-use controllers::load_balancer::would_lose_address;
+use controllers::load_balancer::is_withheld;
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
 use store::{View, mvccpb::KeyValue};
@@ -48,9 +48,9 @@ pub(super) fn check(view: &View) -> Result<()> {
     Ok(())
 }
 
+/// Its present address cannot decide: a single master's controllers have already taken that in the test run.
 fn internal_service(row: &KeyValue) -> Option<String> {
-    let service =
-        client::readable::decode::<Service>(&stored::text(&row.value).ok()?).ok().filter(would_lose_address)?;
+    let service = client::readable::decode::<Service>(&stored::text(&row.value).ok()?).ok().filter(is_withheld)?;
     Some(format!("the internal Service {}/{} needs loadBalancerSourceRanges", service.namespace()?, service.name_any()))
 }
 
@@ -78,6 +78,7 @@ fn refusal(kind: &Kind, template: &str, row: &KeyValue) -> Result<Option<String>
 
 #[cfg(test)]
 mod tests {
+    use client::load_balancer::CONDITION;
     use serde_json::{Value, json};
 
     use super::*;
@@ -107,14 +108,14 @@ mod tests {
 
     #[test]
     fn what_would_lose_its_traffic_stops_an_upgrade() {
-        let service = |is_served: &str, ranges: &[&str]| {
+        let service = |condition: &str, ranges: &[&str]| {
             let annotations = json!({"service.beta.kubernetes.io/azure-load-balancer-internal": "true"});
-            let condition = json!({"type": client::load_balancer::CONDITION, "status": is_served});
+            let condition = json!({"type": condition, "status": "False"});
             internal_service(&row(&json!({"metadata": {"name": "db", "namespace": "shop", "annotations": annotations},
                 "spec": {"loadBalancerSourceRanges": ranges}, "status": {"conditions": [condition]}})))
         };
-        assert!(service("True", &[]).unwrap().contains("shop/db"));
-        assert_eq!([service("False", &[]), service("True", &["10.0.0.0/8"])], [None, None]);
+        assert!(service(CONDITION, &[]).unwrap().contains("shop/db"));
+        assert_eq!([service("OfAnotherLoadBalancer", &[]), service(CONDITION, &["10.0.0.0/8"])], [None, None]);
 
         let class = |is_marked: &str| {
             let metadata = json!({"name": "internal", "annotations": {"kontiki.io/shared-address": is_marked}});
