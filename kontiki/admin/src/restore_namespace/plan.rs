@@ -406,8 +406,9 @@ impl<'a> Plan<'a> {
             let is_saved = saved.objects.iter().any(|it| it.is(CLAIMS) && is_volume_of(&trashed, Claim::of(&it.json)));
             if (is_saved || volume.time.0 >= saved.began()) && !self.steps.iter().any(is_taken) {
                 self.notes.push(format!(
-                    "a volume of the claim {claim} stays in the trash. To use it, first run `kontiki volume recover {} --claim \
-                     {target}/{claim}`",
+                    "a volume of the claim {claim}, deleted {}, stays in the trash. To use it, first run `kontiki volume recover {} \
+                     --claim {target}/{claim}`",
+                    when(volume.time.0),
                     volume.name
                 ));
             }

@@ -262,11 +262,9 @@ fn the_claims_own_volume_in_the_trash_wins_over_a_backup_that_was_not_chosen() {
 
     // The claim was deleted before its namespace, and before the backup was made.
     let saved = Saved { made: jiff::Timestamp::from_second(300).unwrap(), ..saved };
-    assert_eq!(
-        Plan::new(&saved, &with_trash(self::live(&saved, SAME, &[("a", "uid-data", 1)]), "pvc-new", "shop/new"), SAME)
-            .notes,
-        notes
-    );
+    let live = with_trash(self::live(&saved, SAME, &[("a", "uid-data", 1)]), "pvc-new", "shop/new");
+    let notes = Plan::new(&saved, &live, SAME).notes;
+    assert!(notes[0].contains("the claim new, deleted 1970-01-01T00:03:20Z"), "{notes:?}");
 }
 
 #[test]

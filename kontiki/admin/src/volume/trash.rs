@@ -141,8 +141,8 @@ pub(super) fn table(volumes: &List<Listed>) -> String {
 }
 
 /// `wanted` is a volume's name, or NAMESPACE/NAME of its claim.
-async fn find(cluster: &Cluster, wanted: &str) -> Result<Trashed> {
-    let mut found = of(&cluster.nodes().await?);
+fn find(nodes: &[Node], wanted: &str) -> Result<Trashed> {
+    let mut found = of(nodes);
     found.retain(|Trashed { volume, .. }| volume.name == wanted || volume.claim == wanted);
     let last = found.pop().context(
         "no such volume is in the trash: see `kontiki volume trash`. One that was recovered is in `kubectl get pv`, and its \
@@ -153,6 +153,9 @@ async fn find(cluster: &Cluster, wanted: &str) -> Result<Trashed> {
         found.iter().all(|other| other.volume.name == last.volume.name),
         "the trash has several volumes of this claim: name one from `kontiki volume trash`"
     );
+    // The request would stay in force, and take effect whenever the node returns.
+    let is_ready = nodes.iter().any(|node| node.name == last.node && node.is_ready);
+    ensure!(is_ready, "node {} has the volume, and is not ready: bring it back first. Nothing was changed", last.node);
     Ok(last)
 }
 
@@ -163,7 +166,7 @@ pub(super) async fn recover(
     other_claim: Option<&str>,
     say: &mut dyn FnMut(&str),
 ) -> Result<()> {
-    let mut trashed = find(cluster, wanted).await?;
+    let mut trashed = find(&cluster.nodes().await?, wanted)?;
     let parts = other_claim.unwrap_or(&trashed.volume.claim).split_once('/');
     let claim = parts.and_then(|(namespace, claim)| name(namespace, claim).ok());
     let claim = claim.context("give --claim as NAMESPACE/NAME")?;
@@ -193,7 +196,7 @@ pub(super) async fn recover(
 }
 
 pub(super) async fn erase(cluster: &Cluster, wanted: &str, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let mut trashed = find(cluster, wanted).await?;
+    let mut trashed = find(&cluster.nodes().await?, wanted)?;
     trashed.volume.attributes.insert(TRASH.to_owned(), "false".to_owned());
     let mut released = trashed.persistent_volume();
     // No claim has this UID, so the volume is released at once.
@@ -207,4 +210,23 @@ pub(super) async fn erase(cluster: &Cluster, wanted: &str, say: &mut dyn FnMut(&
     }
     say(&printable(&format!("Erased the volume {} on node {}.", trashed.volume.name, trashed.node)));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_api::build;
+
+    use super::*;
+
+    #[test]
+    fn nothing_is_asked_of_a_node_that_is_not_ready() {
+        let mut nodes = [Node { name: "n1".to_owned(), is_ready: true, ..Node::default() }];
+        nodes[0].report.trash.push(build!(DeletedVolume { name: "pv".to_owned(), claim: "shop/data".to_owned() }));
+        assert_eq!(find(&nodes, "shop/data").unwrap().volume.name, "pv");
+
+        nodes[0].is_ready = false;
+        assert!(
+            find(&nodes, "shop/data").unwrap_err().to_string().contains("node n1 has the volume, and is not ready")
+        );
+    }
 }
