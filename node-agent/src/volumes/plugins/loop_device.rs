@@ -113,6 +113,11 @@ fn attached() -> io::Result<Vec<(String, PathBuf)>> {
 /// Detaches the loop devices of all local volumes below `directory`, whose pods must have ended. The volumes keep their data.
 pub fn detach_loop_devices(directory: &Path) -> io::Result<()> {
     let (Ok(directory), Ok(attached)) = (directory.canonicalize(), attached()) else { return Ok(()) };
+    let detach = |device: LoopDevice| {
+        // A disk that has failed or lost its power cannot be flushed, and must be released all the same.
+        device.file.sync_all().ok();
+        sys::detach(&device.file)
+    };
     let detach_with_content = |device: LoopDevice| {
         // The image in a wrapper has no path.
         let number = device.file.metadata()?.rdev();
@@ -121,8 +126,8 @@ pub fn detach_loop_devices(directory: &Path) -> io::Result<()> {
         others
             .filter_map(|(name, _)| LoopDevice::open(name).ok())
             .filter(is_inside)
-            .try_for_each(LoopDevice::detach)?;
-        device.detach()
+            .try_for_each(detach)?;
+        detach(device)
     };
     for (_, image) in attached.iter().filter(|(_, file)| file.starts_with(&directory)) {
         // Looked up again by its file: the device's number may belong to somebody else by now.

@@ -308,6 +308,21 @@ fn with_prefill(mut spec: VolumeSpec, value: &str) -> VolumeSpec {
 }
 
 #[test]
+fn a_device_is_detached_although_its_disk_has_lost_its_power() {
+    let disk = Disk::new("mkfs.ext4", 64);
+    let image = disk.create("a", Form::Block, 4 * MIB).path();
+    // The stopped disk could not look its name up again.
+    let _pinned = File::open(&image).unwrap();
+    LoopDevice::attach(&image, true).unwrap();
+    node_agent_sys::extents::shut_down(&File::open(disk.root()).unwrap()).unwrap();
+
+    detach_loop_devices(&disk.root()).unwrap();
+    eventually_blocking(Duration::from_secs(60), || {
+        LoopDevice::find(&image).unwrap().map_or(Ok(()), |_| Err("it is still attached"))
+    });
+}
+
+#[test]
 fn a_volume_that_a_release_prefilled_still_asks_for_it() {
     for release in Release::WITH_FORMATS_TO_25 {
         let volume = release.json("prefilled-volume.json");
