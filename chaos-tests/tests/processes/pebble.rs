@@ -94,7 +94,7 @@ impl Pebble {
         flags.map(|flag| format!("--acme-{flag}"))
     }
 
-    fn file(&self, name: &str) -> PathBuf {
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 

@@ -90,6 +90,12 @@ fn an_ingress_gets_a_certificate_by_acme_and_asks_for_a_password() {
     kubectl.ok("create secret generic staff --from-literal=auth=ann:{PLAIN}sesame");
     let prefix = "nginx.ingress.kubernetes.io";
     kubectl.ok(&format!("annotate ingress hello {prefix}/auth-type=basic {prefix}/auth-secret=staff"));
-    await_response("hello.test", &["--user", "ann:guess"], "HTTP/1.1 401");
-    await_response("hello.test", &["--user", "ann:sesame"], GREETING);
+    let root = pebble.file("root.crt");
+    let address = format!("hello.test:443:{MACHINE}");
+    let over_https = |user| {
+        ["--location-trusted", "--cacert", root.to_str().expect("a path"), "--resolve", &address, "--user", user]
+    };
+    await_response("hello.test", &over_https("ann:guess"), " 401 ");
+    await_response("hello.test", &over_https("ann:sesame"), GREETING);
+    await_response("hello.test", &["--user", "ann:sesame"], "HTTP/1.1 308");
 }

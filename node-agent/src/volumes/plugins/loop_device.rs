@@ -123,10 +123,7 @@ pub fn detach_loop_devices(directory: &Path) -> io::Result<()> {
         let number = device.file.metadata()?.rdev();
         let others = attached.iter().filter(|(_, file)| file.parent() == Some(Path::new("/")));
         let is_inside = |it: &LoopDevice| sys::attached_file(&it.file).is_ok_and(|(disk, _)| disk == number);
-        others
-            .filter_map(|(name, _)| LoopDevice::open(name).ok())
-            .filter(is_inside)
-            .try_for_each(detach)?;
+        others.filter_map(|(name, _)| LoopDevice::open(name).ok()).filter(is_inside).try_for_each(detach)?;
         detach(device)
     };
     for (_, image) in attached.iter().filter(|(_, file)| file.starts_with(&directory)) {
