@@ -1,13 +1,16 @@
 //! The files of local clusters and nodes that the released programs wrote (testing/fixtures) are read whole.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use anyhow::Result;
 use kontiki_access::cluster::Cluster;
 use kontiki_admin::local_credentials::contexts;
 use kontiki_local_cluster::up::Settings;
 use kontiki_pki::identity::Node;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use testing::fixtures::Release;
 
@@ -51,16 +54,23 @@ fn the_released_settings_are_read_and_an_unknown_format_is_refused() {
     }
 }
 
+#[derive(Deserialize)]
+struct Lasting {
+    dir: PathBuf,
+    #[serde(rename = "used-by.json")]
+    used_by: Value,
+}
+
 #[test]
 fn a_context_that_a_release_added_is_removed() {
     for release in Release::WITH_FORMATS_TO_25 {
-        let written = release.json("lasting-cluster.json");
+        let written: Lasting = serde_json::from_value(release.json("lasting-cluster.json")).unwrap();
         let dir = tempfile::tempdir().unwrap();
         let cluster = Cluster::plan(dir.path().to_owned(), 7, 40_000, 1, 0, true);
         let config = dir.path().join("config");
         fs::write(&config, format!("current-context: {}", contexts::name_of(&cluster))).unwrap();
-        let released_dir = Path::new(written["dir"].as_str().unwrap()).parent().unwrap().to_str().unwrap();
-        let used_by = written["used-by.json"].to_string().replace(released_dir, dir.path().to_str().unwrap());
+        let released_dir = written.dir.parent().unwrap().to_str().unwrap();
+        let used_by = written.used_by.to_string().replace(released_dir, dir.path().to_str().unwrap());
         fs::write(dir.path().join("used-by.json"), used_by).unwrap();
 
         contexts::remove(&cluster).unwrap();
