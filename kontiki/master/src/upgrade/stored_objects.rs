@@ -110,7 +110,7 @@ mod tests {
     fn what_would_lose_its_traffic_stops_an_upgrade() {
         let service = |condition: &str, ranges: &[&str]| {
             let annotations = json!({"service.beta.kubernetes.io/azure-load-balancer-internal": "true"});
-            let condition = json!({"type": condition, "status": "False"});
+            let condition = json!({"type": condition, "status": "False", "lastTransitionTime": "2026-01-01T00:00:00Z"});
             internal_service(&row(&json!({"metadata": {"name": "db", "namespace": "shop", "annotations": annotations},
                 "spec": {"loadBalancerSourceRanges": ranges}, "status": {"conditions": [condition]}})))
         };
