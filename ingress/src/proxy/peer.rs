@@ -22,7 +22,7 @@ pub(super) struct Peer(pub(super) Weak<OwnedFd>);
 
 impl Peer {
     fn unacknowledged_for(&self) -> Option<Duration> {
-        node_agent_sys::tcp::unacknowledged_for(self.0.upgrade()?.as_fd()).ok()?
+        sys::tcp::unacknowledged_for(self.0.upgrade()?.as_fd()).ok()?
     }
 
     /// Whether it fails to acknowledge what was sent.

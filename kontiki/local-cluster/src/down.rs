@@ -21,7 +21,7 @@ use nix::{
     sys::signal::Signal,
 };
 use node_agent_host::mountinfo;
-use node_agent_sys::extents::shut_down;
+use sys::extents::shut_down;
 
 pub use crate::volumes::mounts_below;
 use crate::{

@@ -9,7 +9,7 @@ use std::{
 use kontiki_access::cluster::Cluster;
 use nix::sys::stat::{major, minor};
 use node_agent_host::mountinfo;
-use node_agent_sys::loop_device::attached_file;
+use sys::loop_device::attached_file;
 
 /// Mount points below a directory with their filesystem types, the deepest and latest first.
 pub fn mounts_below(dir: &Path) -> Vec<(PathBuf, String)> {

@@ -22,7 +22,7 @@ pub(crate) struct Handle(AsyncFd<OwnedFd>);
 impl Handle {
     pub(crate) fn open(pid: Option<i32>) -> io::Result<Self> {
         let pid = pid.and_then(Pid::from_raw).ok_or_else(|| io::Error::other("the process has no pid"))?;
-        Ok(Self(node_agent_sys::poll::register(pidfd_open(pid, PidfdFlags::empty())?)?))
+        Ok(Self(sys::poll::register(pidfd_open(pid, PidfdFlags::empty())?)?))
     }
 
     pub(crate) fn signal(&self, signal: Signal) {

@@ -23,7 +23,7 @@ const EDGES: &str = "
     demo:;
     differential: testing;
     fuzz: apimachinery corefile node-agent-host;
-    ingress: apimachinery client kontiki-api node-agent-sys;
+    ingress: apimachinery client kontiki-api sys;
     kontiki: api client kontiki-access kontiki-admin kontiki-agent kontiki-allocator kontiki-chaos kontiki-config
         kontiki-host kontiki-inspect kontiki-local-cluster kontiki-master kontiki-pki kontiki-preflight kontiki-proxy
         kontiki-backup kontiki-simulate kontiki-upgrade node-agent;
@@ -39,20 +39,20 @@ const EDGES: &str = "
     kontiki-host: apimachinery;
     kontiki-inspect: api client node-agent ingress kontiki-access kontiki-admin kontiki-api kontiki-host scheduler store;
     kontiki-local-cluster: api apiserver client controllers kontiki-access kontiki-admin kontiki-agent kontiki-config
-        kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-proxy node-agent node-agent-host node-agent-sys;
+        kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-proxy node-agent node-agent-host sys;
     kontiki-master: api apiserver client controllers ingress kontiki-access kontiki-host kontiki-pki node-agent proto
-        scheduler store kontiki-api kontiki-backup kontiki-upgrade node-agent-host node-agent-sys;
+        scheduler store kontiki-api kontiki-backup kontiki-upgrade node-agent-host sys;
     kontiki-pki: api apiserver client kontiki-host store;
     kontiki-preflight: apimachinery node-agent-host;
     kontiki-proxy: client ingress kontiki-access kontiki-host kontiki-pki;
     kontiki-shim:;
     kontiki-simulate: api apimachinery client kontiki-access kontiki-host;
     kontiki-upgrade: kontiki-access kontiki-host store;
-    node-agent: apimachinery client kontiki-api node-agent-host node-agent-network node-agent-runtime node-agent-sys proto;
+    node-agent: apimachinery client kontiki-api node-agent-host node-agent-network node-agent-runtime sys proto;
     node-agent-host:;
-    node-agent-network: apimachinery client corefile node-agent-host node-agent-sys node-agent-wireguard;
-    node-agent-runtime: apimachinery node-agent-host node-agent-sys tls-verifier;
-    node-agent-sys:;
+    node-agent-network: apimachinery client corefile node-agent-host sys node-agent-wireguard;
+    node-agent-runtime: apimachinery node-agent-host sys tls-verifier;
+    sys:;
     node-agent-wireguard: apimachinery;
     proto:;
     scheduler: apimachinery cel client;

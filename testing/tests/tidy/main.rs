@@ -114,11 +114,11 @@ fn nothing_is_left_over() {
 
 #[test]
 fn unsafe_code_stands_only_where_the_kernel_is_called() {
-    let allowed = |name: &Path| name.starts_with("node-agent/src/sys") || name.starts_with("node-agent/shim");
+    let allowed = |name: &Path| name.starts_with("sys") || name.starts_with("node-agent/shim");
     let mut offences = Vec::new();
     for (name, text) in sources().into_iter().filter(|(name, _)| !allowed(name) && !name.starts_with("testing")) {
         let is_unsafe = |line: &&str| !line.trim_start().starts_with("//") && line.contains("unsafe ");
         offences.extend(text.lines().filter(is_unsafe).map(|line| format!("{}: {}", name.display(), line.trim())));
     }
-    complain("unsafe code outside node-agent/src/sys and the shim", &offences);
+    complain("unsafe code outside sys and the shim", &offences);
 }

@@ -16,7 +16,7 @@ async fn deafen(address: SocketAddr) -> Vec<TcpStream> {
 /// Drops all packets that arrive for a socket, so that the kernel acknowledges none.
 fn unplug(socket: &impl AsFd) {
     const RETURN: u16 = 6;
-    node_agent_sys::packet::attach_filter(socket.as_fd(), &[(RETURN, 0, 0, 0)]).unwrap();
+    sys::packet::attach_filter(socket.as_fd(), &[(RETURN, 0, 0, 0)]).unwrap();
 }
 
 /// Accepts one connection, and responds to its first request.

@@ -8,9 +8,9 @@ use std::net::{IpAddr, Ipv6Addr, UdpSocket};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::time::{Duration, Instant};
 
-use node_agent_sys::packet;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, eth};
+use sys::packet;
 use tokio::sync::watch;
 
 use super::election::{Action, Claim, Election, Heartbeat, Standing};

@@ -2,7 +2,7 @@
 
 use std::{fs, io, os::fd::AsFd, path::Path};
 
-use node_agent_sys::bpf;
+use sys::bpf;
 
 use super::Version;
 use crate::resources::BlockDevice;

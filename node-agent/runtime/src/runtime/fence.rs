@@ -4,7 +4,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use node_agent_sys::clock::boot_time;
+use sys::clock::boot_time;
 
 use super::{
     Error, Runtime, SandboxState,

@@ -117,7 +117,7 @@ impl Shim {
         tasks: &TaskTracker,
         stop: CancellationToken,
     ) -> io::Result<Self> {
-        let socket = node_agent_sys::poll::register(open(pod_dir)?)?;
+        let socket = sys::poll::register(open(pod_dir)?)?;
         let (calls, queue) = mpsc::channel(QUEUE);
         let connection = Connection { socket, queue, waiting: HashMap::new(), serial: 0, listener };
         tasks.spawn(connection.run(stop).boxed());

@@ -17,7 +17,7 @@ impl Stream {
     pub(super) fn new(end: OwnedFd) -> io::Result<Self> {
         let flags = rustix::fs::fcntl_getfl(&end)?;
         rustix::fs::fcntl_setfl(&end, flags | OFlags::NONBLOCK)?;
-        Ok(Self(Arc::new(node_agent_sys::poll::register(end)?)))
+        Ok(Self(Arc::new(sys::poll::register(end)?)))
     }
 
     /// Reads what is there, and waits while nothing is; 0 is the end.

@@ -160,7 +160,7 @@ fn git(scratch: &Path, arguments: &[String], limits: Limits) -> Result<(), Volum
     command.env("GIT_CONFIG_NOSYSTEM", "1").env("GIT_CONFIG_GLOBAL", "/dev/null");
     command.envs(PROXY_VARIABLES.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
     // A file that reaches this limit is also beyond the one that `check` reports.
-    node_agent_sys::child::limit(&mut command, MEMORY_MAX, limits.bytes + 1);
+    sys::child::limit(&mut command, MEMORY_MAX, limits.bytes + 1);
     confine(scratch).map_err(|error| unmet(format!("cannot isolate git: {error}")))?;
     let mut check = || {
         let usage = disk_usage::of_tree(Path::new(INSIDE));

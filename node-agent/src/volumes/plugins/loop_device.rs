@@ -5,9 +5,9 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use node_agent_sys::loop_device as sys;
 use rustix::fs::{CWD, FileType, Mode};
 use rustix::io::Errno;
+use sys::loop_device as sys;
 
 const CONTROL: &str = "/dev/loop-control";
 /// How often an unused device may be taken by somebody else first.

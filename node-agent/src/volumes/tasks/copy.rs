@@ -104,7 +104,7 @@ pub(super) fn written_bytes(volume: &Volume) -> Result<u64, VolumeError> {
 /// What would shorten the pause for a copy of this volume.
 pub(super) fn advice(volume: &Volume) -> String {
     const CONVERT: &str = "schedule its backups and convert the volume with `kontiki volume move CLAIM --to ITS_NODE`";
-    let pieces = || node_agent_sys::extents::of(&File::open(&volume.image().ok()?.path).ok()?, 0..u64::MAX >> 1).ok();
+    let pieces = || sys::extents::of(&File::open(&volume.image().ok()?.path).ok()?, 0..u64::MAX >> 1).ok();
     let is_small = fs::metadata(volume.path()).is_ok_and(|image| image.len() < wrapper::IMAGE_LEAST);
     match wrapper::unavailable() {
         _ if volume.form == Form::Directory => "use the class `local`, with a backup schedule".to_owned(),

@@ -10,8 +10,8 @@ use std::{
 };
 
 use axum::body::Bytes;
-use node_agent_sys::mapped_file::{MappedFile, Slice};
 use parking_lot::Mutex;
+use sys::mapped_file::{MappedFile, Slice};
 
 const FILE_BYTES: usize = 16 << 20;
 /// A shorter value would save hardly more than its handle takes.

@@ -32,7 +32,7 @@ impl Echo {
         sockopt::set_socket_send_buffer_size_force(&socket, BUFFER_BYTES).ok();
         // Classic BPF: keeps the start of a packet if the first byte of its source is that of the inner addresses.
         let filter = [(0x30, 0, 0, 12), (0x15, 0, 1, INNER.0.octets()[0].into()), (0x06, 0, 0, 128), (0x06, 0, 0, 0)];
-        node_agent_sys::packet::attach_filter(socket.as_fd(), &filter)?;
+        sys::packet::attach_filter(socket.as_fd(), &filter)?;
         Ok(Self { socket, token: node_agent_wireguard::config::random()? })
     }
 

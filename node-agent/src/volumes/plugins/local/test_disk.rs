@@ -35,7 +35,7 @@ impl PowerCut {
         if self.unflushed == Unflushed::Kept {
             rustix::fs::syncfs(&self.root).unwrap();
         }
-        node_agent_sys::extents::shut_down(&self.root).unwrap();
+        sys::extents::shut_down(&self.root).unwrap();
     }
 }
 

@@ -314,7 +314,7 @@ fn a_device_is_detached_although_its_disk_has_lost_its_power() {
     // The stopped disk could not look its name up again.
     let _pinned = File::open(&image).unwrap();
     LoopDevice::attach(&image, true).unwrap();
-    node_agent_sys::extents::shut_down(&File::open(disk.root()).unwrap()).unwrap();
+    sys::extents::shut_down(&File::open(disk.root()).unwrap()).unwrap();
 
     detach_loop_devices(&disk.root()).unwrap();
     eventually_blocking(Duration::from_secs(60), || {

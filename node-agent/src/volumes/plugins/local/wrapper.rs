@@ -15,10 +15,10 @@ use std::path::{Path, PathBuf};
 
 use kontiki_api::local_storage::Form;
 use node_agent_host::mount_point;
-use node_agent_sys::{extents, loop_device::AUTOCLEAR};
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 use rustix::mount::{self, FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags};
+use sys::{extents, loop_device::AUTOCLEAR};
 
 use super::super::device::FORMAT_TIMEOUT;
 use super::super::loop_device::LoopDevice;

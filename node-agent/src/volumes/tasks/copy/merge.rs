@@ -10,8 +10,8 @@ use std::ops::Range;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileExt as _;
 
-use node_agent_sys::extents::{self, Extent};
 use rustix::fs::Advice;
+use sys::extents::{self, Extent};
 
 use crate::volumes::plugins::local::wrapper::{punch, reserve};
 

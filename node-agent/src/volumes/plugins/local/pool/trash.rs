@@ -13,8 +13,8 @@ use std::time::Duration;
 use kontiki_api::local_storage::{DeletedVolume, Form, IMAGES_MAX};
 use node_agent_host::disk_usage::{self, DiskUsage};
 use node_agent_host::files::write_durably;
-use node_agent_sys::extents;
 use serde::{Deserialize, Serialize};
+use sys::extents;
 
 use super::{FORMS, Pool, Volume, crash_point};
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kontiki_api::local_storage::Form;
-use node_agent_sys::extents;
+use sys::extents;
 use testing::eventually_blocking;
 
 use super::*;
