@@ -8,7 +8,7 @@ use rustls::sign::CertifiedKey;
 use crate::route_table::Certificate;
 
 const UNSUPPORTED_KEY: &str =
-    "tls.key is not supported: use RSA of 2048, 3072 or 4096 bits, ECDSA with P-256 or P-384 (not P-521), or Ed25519";
+    "tls.key is not supported: use RSA of 2048 to 8192 bits, ECDSA with P-256, P-384 or P-521, or Ed25519";
 
 /// The error is for the Secret's owner.
 pub(crate) fn load(certificate: &Certificate) -> Result<Arc<CertifiedKey>, &'static str> {
@@ -16,7 +16,7 @@ pub(crate) fn load(certificate: &Certificate) -> Result<Arc<CertifiedKey>, &'sta
     let (Ok(chain), Ok(key)) = (chain, PrivateKeyDer::from_pem_slice(certificate.key.as_bytes())) else {
         return Err("tls.crt or tls.key is not in PEM format, or the key is encrypted");
     };
-    let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(|_| UNSUPPORTED_KEY)?;
+    let key = tls_provider::provider().key_provider.load_private_key(key).map_err(|_| UNSUPPORTED_KEY)?;
     // rustls can compare the keys too, but refuses certificates of version 1.
     let leaf = chain.first().and_then(|leaf| x509_parser::parse_x509_certificate(leaf).ok());
     let (_, leaf) = leaf.ok_or("tls.crt must begin with an X.509 certificate in PEM format")?;
@@ -45,20 +45,17 @@ MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQg2Q9u/nd6HIohmcxE
 aXlAXWLPQktojSOeOfn/8PDzcmehRANCAASvhSMcF5xpJutT4fAiSGqzyZ4s0eX3
 Shwi2dk1nvPFpntGoBEvqKAEQFWkG7EXD9P4MVFEe6eJ6gks/rmcaYQ9
 -----END PRIVATE KEY-----";
-    const P521_KEY: &str = "-----BEGIN PRIVATE KEY-----
-MIHuAgEAMBAGByqGSM49AgEGBSuBBAAjBIHWMIHTAgEBBEIBekLKFqT6HRLXPRI6
-WswY2ur2ls34EFablnagQV1kn2+sXT3aSkbkOEDo4CtTGjVYSUTXr6TVaEM1zNON
-fJUu6Z6hgYkDgYYABAB9PU0jdq7DedQL+Rq/bvKRLfULmUZpqVuZArXhFOsjXuIC
-cf5Auu16DqcE4udShxLzEaPEaKJxLiZ7U6ixZnOEwgBnv7g0C08mahNmcNdymgfB
-MQ5cOTis9VBU6NqWbb9yWg9YF9JqYo8LEGvA/RPBFplhS5Gg+NAhlNrADTlGbseJ
-7w==
+    const SECP256K1_KEY: &str = "-----BEGIN PRIVATE KEY-----
+MIGEAgEAMBAGByqGSM49AgEGBSuBBAAKBG0wawIBAQQgnra93AuFDxu20hQbKOzl
+J575Axc9HMuWNKdd7iZsPQihRANCAASPK3uyTo2JH85tB9Kcv+YP0e9yD+FZkwWg
+c1O7YRLQdwA8FwtnoRH5nn+LxboA1zoG6xhEyJhW69FQlguSgbXr
 -----END PRIVATE KEY-----";
 
     #[test]
     fn a_certificate_of_version_1_is_loaded_and_a_bad_key_is_explained() {
         let with = |key: &str| load(&Certificate { chain: VERSION_1.to_owned(), key: key.to_owned() }).map(drop);
         assert_eq!(with(ITS_KEY), Ok(()));
-        assert_eq!(with(P521_KEY), Err(UNSUPPORTED_KEY));
+        assert_eq!(with(SECP256K1_KEY), Err(UNSUPPORTED_KEY));
         let other = rcgen::KeyPair::generate().unwrap().serialize_pem();
         assert!(with(&other).unwrap_err().contains("the key of the first certificate"));
     }

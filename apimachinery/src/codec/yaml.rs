@@ -39,7 +39,10 @@ pub fn duplicate_keys(yaml: &str) -> Vec<String> {
 
 fn parse<T: de::DeserializeOwned + Send>(yaml: &str) -> Result<T, Error> {
     let read = |depth| -> Result<T, Error> {
-        serde_saphyr::from_str_with_options(yaml, options(depth)).map_err(|error| Error(Box::new(error)))
+        let mut options = options(depth);
+        // As upstream's reader, take a bare key such as `on` for a boolean.
+        options.no_schema = true;
+        serde_saphyr::from_str_with_options(yaml, options).map_err(|error| Error(Box::new(error)))
     };
     match read(SHALLOW) {
         Err(error) if error.is_for_depth() => thread::scope(|scope| {
@@ -227,6 +230,7 @@ mod tests {
         assert_eq!(read("a: 1\na: 2"), r#"{"a":1,"a":2}"#);
         assert_eq!(read("a: 0644"), r#"{"a":420}"#);
         assert_eq!(read("a: yes"), r#"{"a":true}"#);
+        assert_eq!(read("on: a"), r#"{"true":"a"}"#);
         assert_eq!(read("a: \"yes\"\nb: on x\n1: c"), r#"{"a":"yes","b":"on x","1":"c"}"#);
     }
 

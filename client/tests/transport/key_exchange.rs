@@ -1,4 +1,4 @@
-//! The key exchange of a new TLS connection: the cheap one by default, and without a second round trip.
+//! The key exchange of a new TLS connection: post-quantum by default, and without a second round trip.
 
 use std::sync::Arc;
 
@@ -30,17 +30,17 @@ async fn handshake(authority: &Authority, client: Arc<ClientConfig>) -> (NamedGr
 }
 
 #[tokio::test]
-async fn our_client_and_server_agree_on_x25519() {
+async fn our_client_and_server_agree_on_a_post_quantum_group() {
     let authority = Authority::new();
-    assert_eq!(handshake(&authority, authority.client()).await, (NamedGroup::X25519, HandshakeKind::Full));
+    assert_eq!(handshake(&authority, authority.client()).await, (NamedGroup::X25519MLKEM768, HandshakeKind::Full));
 }
 
 #[tokio::test]
 async fn a_server_takes_the_key_share_that_a_client_has_sent() {
     let authority = Authority::new();
-    let browser = [NamedGroup::X25519, NamedGroup::secp256r1, NamedGroup::secp384r1];
+    let browser = [NamedGroup::X25519MLKEM768, NamedGroup::X25519, NamedGroup::secp256r1, NamedGroup::secp384r1];
 
-    for groups in [&browser[..], &browser[1..], &browser[2..]] {
+    for groups in [&browser[..], &browser[1..], &browser[2..], &browser[3..]] {
         let client = client_offering(&authority, groups);
         assert_eq!(handshake(&authority, client).await, (groups[0], HandshakeKind::Full));
     }

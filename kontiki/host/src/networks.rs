@@ -1,16 +1,14 @@
 //! The networks that this machine uses, which a cluster's address ranges must leave alone.
 
-use std::{
-    fmt, fs,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-};
+use std::{fmt, fs, net::IpAddr};
 
 use anyhow::{Context as _, Result};
 use apimachinery::cidr::Cidr;
-use futures_util::TryStreamExt as _;
+use futures_util::StreamExt as _;
 use rtnetlink::{
-    RouteMessageBuilder,
+    packet_route::AddressFamily,
     packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteType},
+    proto::NetlinkProtoError,
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -75,10 +73,13 @@ pub async fn read() -> Result<Vec<Network>> {
     let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
 
     let mut networks = name_servers();
-    for family in [RouteMessageBuilder::<Ipv4Addr>::new().build(), RouteMessageBuilder::<Ipv6Addr>::new().build()] {
-        let mut routes = handle.route().get(family).execute();
-        while let Some(route) = routes.try_next().await.context("cannot read this machine's routes")? {
-            networks.extend(of_route(&route));
+    for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+        let mut routes = handle.route().dump().match_family(family).execute();
+        while let Some(route) = routes.next().await {
+            match route {
+                Err(rtnetlink::Error::NetlinkProtoError(NetlinkProtoError::MalformedMessage { .. })) => {}
+                route => networks.extend(of_route(&route.context("cannot read this machine's routes")?)),
+            }
         }
     }
     networks.retain(|network| !network.link.starts_with(OWN_LINKS));

@@ -72,9 +72,6 @@ pub enum NetworkError {
     /// The kernel refused a change of links, addresses or routes.
     #[error("the kernel refused a network change: {0}")]
     Netlink(rtnetlink::Error),
-    /// A route could not be expressed: mixed address families.
-    #[error("cannot build the route: {0}")]
-    Route(String),
     /// An operation on a namespace, a file or the packet filter failed.
     #[error("{0}")]
     Io(io::Error),
@@ -510,11 +507,6 @@ fn namespace_path(run_dir: &Path, uid: &str) -> PathBuf {
     run_dir.join("netns").join(uid)
 }
 
-/// The route builder's error type has no public name.
-fn routable<T>(result: Result<T, impl std::fmt::Display>) -> Result<T, NetworkError> {
-    result.map_err(|error| NetworkError::Route(error.to_string()))
-}
-
 /// Whether the kernel answered with `errno`.
 fn is_errno(error: &rtnetlink::Error, errno: nix::errno::Errno) -> bool {
     match error {
@@ -585,7 +577,7 @@ pub(crate) mod tests {
         netlink::set_up(&handle, "up1").await.unwrap();
         let index = netlink::set_up(&handle, "up0").await.unwrap();
         netlink::set_up(&handle, "lo").await.unwrap();
-        handle.address().add(index, address.parse().unwrap(), 24).execute().await.unwrap();
+        handle.address().add_ip(index, address.parse().unwrap(), 24).execute().await.unwrap();
     }
 
     fn listen(namespace: &Path) -> std::net::TcpListener {

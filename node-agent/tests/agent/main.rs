@@ -208,9 +208,9 @@ fn on_a_host<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 'static) 
                 let up = rtnetlink::LinkUnspec::new_with_name(name).up().build();
                 handle.link().set(up).execute().await.unwrap();
             }
-            let mut links = handle.link().get().match_name("up0").execute();
+            let mut links = handle.link().dump().match_name("up0").execute();
             let uplink = links.try_next().await.unwrap().unwrap().header.index;
-            handle.address().add(uplink, ADDRESS.parse().unwrap(), 24).execute().await.unwrap();
+            handle.address().add_ip(uplink, ADDRESS.parse().unwrap(), 24).execute().await.unwrap();
             connection.abort();
             test().await;
         });

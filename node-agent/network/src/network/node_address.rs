@@ -64,7 +64,7 @@ impl PodNetwork {
     async fn find_second_address(&self) -> Result<Option<IpAddr>, NetworkError> {
         let Some(uplink) = &self.uplink else { return Ok(None) };
         let Some(index) = veth::index_of(self.host.handle(), uplink).await? else { return Ok(None) };
-        let all = self.host.list(|handle| handle.address().get().set_link_index_filter(index).execute()).await?;
+        let all = self.host.list(|handle| handle.address().dump().match_ifindex(index).execute()).await?;
         let present = self.node_addresses().get(1).copied();
         let usable =
             all.iter().filter_map(lasting).filter(|(address, _)| address.is_ipv4() != self.settings.node_ip.is_ipv4());

@@ -192,7 +192,7 @@ async fn free_second_addresses(network: &PodNetwork, table: &Table, own: Cidr) -
     let holder = |cidr: &Cidr| cidr.nth(1).and_then(|address| Some((address, table.link_with(address)?)));
     let of_peer = || network.peer_cidrs.borrow().iter().find_map(|(cidr, _)| holder(cidr));
     let Some((address, index)) = holder(&own).or_else(of_peer) else { return Ok(()) };
-    let links = network.host.list(|handle| handle.link().get().execute()).await?;
+    let links = network.host.list(|handle| handle.link().dump().execute()).await?;
     let Some(link) = links.iter().find(|link| link.header.index == index) else { return Ok(()) };
     let name =
         link.attributes.iter().find_map(|it| if let LinkAttribute::IfName(name) = it { Some(name) } else { None });

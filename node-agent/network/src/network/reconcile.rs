@@ -263,7 +263,7 @@ impl PodNetwork {
         if matches!(scope, Scope::All) {
             table.remove_outdated(&self.host, &hops).await?;
         }
-        let mut refused = table.add(&self.host, &hops).await?;
+        let mut refused = table.add(&self.host, &hops).await;
         for peer in peers.iter_mut().filter(|peer| peer.refused.is_none()) {
             peer.refused = match (peer.path, &index, refused.remove(&peer.cidr)) {
                 (Path::Vxlan, Err(why), _) => Some(why.clone()),

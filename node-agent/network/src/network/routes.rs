@@ -3,20 +3,19 @@
 //! No route of another program is ever replaced or deleted, so each applies again once Kontiki's are removed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
-use futures_util::StreamExt as _;
+use netlink_packet_route::AddressFamily;
 use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteScope, RouteType,
 };
-use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use rtnetlink::RouteMessageBuilder;
-use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
+use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST};
 
 use super::cidr::Cidr;
 use super::netfilter::Family;
 use super::netlink::Host;
-use super::{NetworkError, ROUTE_PROTOCOL, is_errno, routable};
+use super::{NetworkError, ROUTE_PROTOCOL, is_errno};
 
 /// Higher than that of any usual route, so that those take precedence.
 const FALLBACK_METRIC: u32 = 1 << 20;
@@ -61,8 +60,8 @@ pub(super) struct Table {
 impl Table {
     pub(super) async fn read(host: &Host) -> Result<Self, NetworkError> {
         let mut table = Self::default();
-        for family in [RouteMessageBuilder::<Ipv4Addr>::new().build(), RouteMessageBuilder::<Ipv6Addr>::new().build()] {
-            let routes = host.list(|handle| handle.route().get(family).execute()).await?;
+        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+            let routes = host.list(|handle| handle.route().dump().match_family(family).execute()).await?;
             let counts = |it: &RouteHeader| it.table == RouteHeader::RT_TABLE_MAIN || it.kind == RouteType::Local;
             routes.into_iter().filter(|route| counts(&route.header)).for_each(|route| table.take(route));
         }
@@ -194,7 +193,7 @@ impl Table {
     /// Sets these routes to other nodes, and returns those that the kernel refused, with its reason.
     ///
     /// A range that is the network of one of this host's links gets no route, since that would cut the host off from it.
-    pub(super) async fn add(&self, host: &Host, wanted: &Hops) -> Result<BTreeMap<Cidr, String>, NetworkError> {
+    pub(super) async fn add(&self, host: &Host, wanted: &Hops) -> BTreeMap<Cidr, String> {
         let mut refused = BTreeMap::new();
         for (cidr, hop) in wanted {
             if self.attached.contains(cidr) {
@@ -206,14 +205,14 @@ impl Table {
             }
 
             let route = match hop {
-                Hop::Direct(node) => routable(to(*cidr)?.gateway(*node))?,
+                Hop::Direct(node) => to(*cidr).gateway(*node),
                 Hop::Tunnel(index, end) => {
-                    let route = routable(to(*cidr)?.gateway(*end))?.output_interface(*index);
+                    let route = to(*cidr).gateway(*end).output_interface(*index);
                     if end.is_ipv4() { route.onlink() } else { route }
                 }
             };
             let added = match (self.foreign.contains(cidr), cidr.network()) {
-                (false, _) => host.handle().route().add(route.build()).replace().execute().await,
+                (false, _) => host.handle().route().replace(route.build()).execute().await,
                 (true, IpAddr::V4(_)) => add_beside(host, route.build()).await,
                 // IPv6 would merge two routes of one metric into a multipath route, so this fails for such a pair.
                 (true, IpAddr::V6(_)) => host.handle().route().add(route.build()).execute().await,
@@ -222,21 +221,21 @@ impl Table {
                 refused.insert(*cidr, format!("the kernel refused the route to {cidr}: {error}"));
             }
         }
-        Ok(refused)
+        refused
     }
 }
 
 /// Answers "unreachable" for addresses of our own range that no pod has. Without it such packets would leave over the
 /// default route and a client of a dead pod would wait for a timeout instead of failing at once.
 pub(super) async fn refuse_unused(host: &Host, cidr: Cidr) -> Result<(), NetworkError> {
-    let route = to(cidr)?.kind(RouteType::Unreachable).priority(FALLBACK_METRIC).build();
-    Ok(host.handle().route().add(route).replace().execute().await?)
+    let route = to(cidr).kind(RouteType::Unreachable).priority(FALLBACK_METRIC).build();
+    Ok(host.handle().route().replace(route).execute().await?)
 }
 
 /// Routes a Service range over a link. An administrator's route to the same range takes precedence.
 pub(super) async fn add_service_route(host: &Host, range: Cidr, link: u32) -> Result<(), NetworkError> {
-    let route = to(range)?.output_interface(link).scope(RouteScope::Link).priority(FALLBACK_METRIC).build();
-    Ok(host.handle().route().add(route).replace().execute().await?)
+    let route = to(range).output_interface(link).scope(RouteScope::Link).priority(FALLBACK_METRIC).build();
+    Ok(host.handle().route().replace(route).execute().await?)
 }
 
 /// Removes every route this agent has set, to peers and for its own range.
@@ -249,17 +248,10 @@ pub(super) async fn remove_all(host: &Host) -> Result<(), NetworkError> {
 
 /// Adds a route unless it is there, and keeps all others to its destination. For IPv4, it precedes those of the same metric.
 pub(super) async fn add_beside(host: &Host, route: RouteMessage) -> Result<(), rtnetlink::Error> {
-    let mut request = NetlinkMessage::from(RouteNetlinkMessage::NewRoute(route));
-    request.header.flags = NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE;
-    let mut responses = host.handle().clone().request(request)?;
-    while let Some(response) = responses.next().await {
-        if let NetlinkPayload::Error(error) = response.payload
-            && error.raw_code() != -(nix::errno::Errno::EEXIST as i32)
-        {
-            return Err(rtnetlink::Error::NetlinkError(error));
-        }
+    match host.handle().route().add(route).set_flags(NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE).execute().await {
+        Err(error) if is_errno(&error, nix::errno::Errno::EEXIST) => Ok(()),
+        added => added,
     }
-    Ok(())
 }
 
 async fn delete(host: &Host, route: RouteMessage) -> Result<(), NetworkError> {
@@ -269,9 +261,8 @@ async fn delete(host: &Host, route: RouteMessage) -> Result<(), NetworkError> {
     }
 }
 
-fn to(cidr: Cidr) -> Result<RouteMessageBuilder<IpAddr>, NetworkError> {
-    let route = routable(RouteMessageBuilder::<IpAddr>::new().destination_prefix(cidr.network(), cidr.prefix()))?;
-    Ok(route.protocol(ROUTE_PROTOCOL))
+fn to(cidr: Cidr) -> RouteMessageBuilder<IpAddr> {
+    RouteMessageBuilder::<IpAddr>::new().destination_prefix(cidr.network(), cidr.prefix()).protocol(ROUTE_PROTOCOL)
 }
 
 fn address(found: &RouteAddress) -> Option<IpAddr> {
@@ -297,7 +288,7 @@ mod tests {
     /// One pass. Returns the ranges that were refused.
     async fn sync(host: &Host, wanted: &[(&str, &str)]) -> Vec<String> {
         let table = Table::read(host).await.unwrap();
-        table.remove_outdated(host, &hops(wanted)).await.unwrap();
+        table.remove_outdated(host, &hops(wanted)).await;
         let refused = table.add(host, &hops(wanted)).await.unwrap();
         refused.keys().map(ToString::to_string).collect()
     }

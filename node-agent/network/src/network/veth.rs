@@ -13,11 +13,11 @@ use futures_util::TryStreamExt;
 use netlink_packet_route::address::{AddressHeaderFlags, AddressScope};
 use netlink_packet_route::link::{InfoData, InfoVeth, LinkAttribute};
 use netlink_packet_route::route::RouteScope;
-use rtnetlink::{Handle, LinkMessageBuilder, LinkUnspec, LinkVeth, RouteMessageBuilder};
+use rtnetlink::{Handle, LinkMessageBuilder, LinkUnspec, LinkVeth, NeighbourMessageBuilder, RouteMessageBuilder};
 use sha2::{Digest, Sha256};
 
 use super::netlink::Host;
-use super::{NetworkError, ROUTE_PROTOCOL, is_errno, netns, routable, sysctl};
+use super::{NetworkError, ROUTE_PROTOCOL, is_errno, netns, sysctl};
 
 /// The hardware address of every host end; pods know it as their gateway's.
 const HOST_MAC: [u8; 6] = [0xee; 6];
@@ -70,15 +70,16 @@ async fn route_to(
 ) -> Result<(), NetworkError> {
     for address in addresses {
         if let Some(mac) = pod_mac.as_ref().filter(|_| address.is_ipv6()) {
-            host.handle().neighbours().add(index, *address).link_layer_address(mac).replace().execute().await?;
+            set_neighbour(host.handle(), index, *address, mac).await?;
         }
         let width = host_prefix(*address);
-        let mut route = routable(RouteMessageBuilder::<IpAddr>::new().destination_prefix(*address, width))?
+        let mut route = RouteMessageBuilder::<IpAddr>::new()
+            .destination_prefix(*address, width)
             .output_interface(index)
             .scope(RouteScope::Link)
             .protocol(ROUTE_PROTOCOL);
         if let Some(source) = node_ip.filter(|source| source.is_ipv4() == address.is_ipv4()) {
-            route = routable(route.pref_source(source))?;
+            route = route.pref_source(source);
         }
         super::routes::add_beside(host, route.build()).await?;
     }
@@ -95,7 +96,7 @@ pub(super) async fn reconnect(
     node_ip: Option<IpAddr>,
 ) -> Result<(), NetworkError> {
     if let Some(index) = index_of(host.handle(), name).await? {
-        host.handle().link().set(LinkUnspec::new_with_index(index).up().build()).execute().await?;
+        host.handle().link().set(LinkUnspec::new_with_ifindex(index).up().build()).execute().await?;
     }
     connect(host, name, namespace, addresses, mtu, node_ip).await
 }
@@ -112,9 +113,9 @@ pub(super) async fn reconnect_pod(
     if let Some(index) = index_of(host.handle(), name).await? {
         let (pod, _connection) = super::netlink::within(namespace).await?;
         if let Some(own) = index_of(&pod, POD_LINK).await? {
-            let held: Vec<_> = pod.address().get().set_link_index_filter(own).execute().try_collect().await?;
+            let held: Vec<_> = pod.address().dump().match_ifindex(own).execute().try_collect().await?;
             if held.iter().all(|address| address.header.scope != AddressScope::Universe) {
-                host.handle().link().set(LinkUnspec::new_with_index(index).up().build()).execute().await?;
+                host.handle().link().set(LinkUnspec::new_with_ifindex(index).up().build()).execute().await?;
                 return route_to(host, index, addresses, None, node_ip).await;
             }
         }
@@ -125,7 +126,7 @@ pub(super) async fn reconnect_pod(
 /// Removes a link, and its peer if it has one; a missing one is fine.
 pub(crate) async fn disconnect(host: &Host, name: &str) -> Result<(), NetworkError> {
     let Some(index) = index_of(host.handle(), name).await? else { return Ok(()) };
-    match host.handle().link().del(index).execute().await {
+    match host.handle().link().del_ifindex(index).execute().await {
         Err(error) if !is_errno(&error, nix::errno::Errno::ENODEV) => Err(error.into()),
         Ok(()) | Err(_) => Ok(()),
     }
@@ -133,7 +134,7 @@ pub(crate) async fn disconnect(host: &Host, name: &str) -> Result<(), NetworkErr
 
 /// The names of all host ends that carry `prefix`.
 pub(crate) async fn links_with_prefix(host: &Host, prefix: &str) -> Result<Vec<String>, NetworkError> {
-    let links = host.list(|handle| handle.link().get().execute()).await?;
+    let links = host.list(|handle| handle.link().dump().execute()).await?;
     let names = links.into_iter().flat_map(|link| link.attributes).filter_map(|attribute| match attribute {
         LinkAttribute::IfName(name) if name.starts_with(prefix) => Some(name),
         _ => None,
@@ -143,7 +144,7 @@ pub(crate) async fn links_with_prefix(host: &Host, prefix: &str) -> Result<Vec<S
 
 /// The index of a link, or `None` if there is none of that name.
 pub(crate) async fn index_of(handle: &Handle, name: &str) -> Result<Option<u32>, NetworkError> {
-    let mut links = handle.link().get().match_name(name).execute();
+    let mut links = handle.link().dump().match_name(name).execute();
     match links.try_next().await {
         Ok(link) => Ok(link.map(|link| link.header.index)),
         Err(error) if is_errno(&error, nix::errno::Errno::ENODEV) => Ok(None),
@@ -158,7 +159,7 @@ async fn create_pair(host: &Host, name: &str, namespace: &Path, mtu: u32) -> Res
         .mtu(mtu)
         .address(HOST_MAC.to_vec())
         .up()
-        .set_info_data(InfoData::Veth(InfoVeth::Peer(peer)))
+        .set_info_data(InfoData::Veth(vec![InfoVeth::Peer(peer)]))
         .build();
     host.handle().link().add(pair).execute().await?;
     index_of(host.handle(), name).await?.ok_or_else(|| {
@@ -173,9 +174,15 @@ pub(super) fn host_prefix(address: IpAddr) -> u8 {
 
 /// Gives a link a single address that is usable at once.
 pub(super) async fn add_address(handle: &Handle, index: u32, address: IpAddr) -> Result<(), NetworkError> {
-    let mut request = handle.address().add(index, address, host_prefix(address)).replace();
+    let mut request = handle.address().replace_ip(index, address, host_prefix(address));
     request.message_mut().header.flags.set(AddressHeaderFlags::Nodad, address.is_ipv6());
     Ok(request.execute().await?)
+}
+
+/// Makes a permanent neighbour entry.
+async fn set_neighbour(handle: &Handle, index: u32, address: IpAddr, mac: &[u8]) -> Result<(), rtnetlink::Error> {
+    let entry = NeighbourMessageBuilder::new().ifindex(index).destination(address).link_layer_address(mac);
+    handle.neighbour().replace(entry.build()).execute().await
 }
 
 /// Returns the pod's MAC address if it has IPv6.
@@ -188,22 +195,23 @@ async fn configure_pod_side(namespace: &Path, addresses: &[IpAddr]) -> Result<Op
     }
     if addresses.iter().any(IpAddr::is_ipv4) {
         let gateway = IpAddr::V4(GATEWAY);
-        pod.neighbours().add(index, gateway).link_layer_address(&HOST_MAC).replace().execute().await?;
-        let link = routable(RouteMessageBuilder::<IpAddr>::new().destination_prefix(gateway, 32))?
+        set_neighbour(&pod, index, gateway, &HOST_MAC).await?;
+        let link = RouteMessageBuilder::<IpAddr>::new()
+            .destination_prefix(gateway, 32)
             .output_interface(index)
             .scope(RouteScope::Link)
             .build();
-        pod.route().add(link).replace().execute().await?;
+        pod.route().replace(link).execute().await?;
         let everywhere = RouteMessageBuilder::<IpAddr>::new().destination_prefix(Ipv4Addr::UNSPECIFIED.into(), 0);
-        let default = routable(routable(everywhere)?.gateway(gateway))?.output_interface(index).build();
-        pod.route().add(default).replace().execute().await?;
+        let default = everywhere.gateway(gateway).output_interface(index).build();
+        pod.route().replace(default).execute().await?;
     }
     let mut mac = None;
     if addresses.iter().any(IpAddr::is_ipv6) {
-        pod.neighbours().add(index, GATEWAY_V6.into()).link_layer_address(&HOST_MAC).replace().execute().await?;
+        set_neighbour(&pod, index, GATEWAY_V6.into(), &HOST_MAC).await?;
         let default = RouteMessageBuilder::<Ipv6Addr>::new().gateway(GATEWAY_V6).output_interface(index).build();
-        pod.route().add(default).replace().execute().await?;
-        let link = pod.link().get().match_index(index).execute().try_next().await?;
+        pod.route().replace(default).execute().await?;
+        let link = pod.link().dump().match_ifindex(index).execute().try_next().await?;
         mac = link.into_iter().flat_map(|link| link.attributes).find_map(|attribute| match attribute {
             LinkAttribute::Address(mac) => Some(mac),
             _ => None,

@@ -5,13 +5,10 @@
 use std::io;
 use std::net::IpAddr;
 
-use futures_util::TryStreamExt as _;
-use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
-use rtnetlink::Handle;
-use tokio_util::task::AbortOnDropHandle;
+use netlink_packet_route::address::{AddressAttribute, AddressCacheInfo, AddressFlags, AddressMessage};
 
 use super::announce::{self, Announcer, Link};
-use super::netlink;
+use super::netlink::{Host, assignments};
 
 /// How many seconds the address stays without a renewal.
 pub const LIFETIME_SECONDS: u32 = 2;
@@ -53,8 +50,7 @@ pub struct VirtualAddress {
     address: IpAddr,
     link: Link,
     announcer: Announcer,
-    handle: Handle,
-    _connection: AbortOnDropHandle<()>,
+    host: Host,
 }
 
 impl VirtualAddress {
@@ -63,12 +59,12 @@ impl VirtualAddress {
     /// # Errors
     /// If it cannot.
     pub async fn open(address: IpAddr) -> Result<Self, Error> {
-        let (handle, connection) = netlink::open().map_err(Error::Io)?;
-        if !assignments(&handle, address).await?.iter().all(is_virtual) {
+        let host = Host::open().map_err(Error::Io)?;
+        if !assignments(&host, address).await.map_err(Error::Netlink)?.iter().all(is_virtual) {
             return Err(Error::InUse);
         }
         let (link, announcer) = (link_towards(address)?, Announcer::open().map_err(Error::Io)?);
-        Ok(Self { address, link, announcer, handle, _connection: connection })
+        Ok(Self { address, link, announcer, host })
     }
 
     /// The interface that holds it.
@@ -82,9 +78,9 @@ impl VirtualAddress {
     /// If the kernel refuses.
     pub async fn renew(&self) -> Result<(), Error> {
         let prefix = if self.address.is_ipv4() { 32 } else { 128 };
-        let mut request = self.handle.address().add(self.link.index(), self.address, prefix).replace();
+        let mut request = self.host.handle().address().replace_ip(self.link.index(), self.address, prefix);
         // Never preferred, so that the machine's own connections do not start from it.
-        let mut lifetimes = CacheInfo::default();
+        let mut lifetimes = AddressCacheInfo::default();
         lifetimes.ifa_valid = LIFETIME_SECONDS;
         let attributes = &mut request.message_mut().attributes;
         attributes.push(AddressAttribute::CacheInfo(lifetimes));
@@ -110,8 +106,9 @@ impl VirtualAddress {
     /// # Errors
     /// If the kernel refuses.
     pub async fn release(&self) -> Result<(), Error> {
-        for assignment in assignments(&self.handle, self.address).await?.into_iter().filter(is_virtual) {
-            self.handle.address().del(assignment).execute().await.map_err(Error::Netlink)?;
+        let assignments = assignments(&self.host, self.address).await.map_err(Error::Netlink)?;
+        for assignment in assignments.into_iter().filter(is_virtual) {
+            self.host.handle().address().del(assignment).execute().await.map_err(Error::Netlink)?;
         }
         Ok(())
     }
@@ -119,10 +116,6 @@ impl VirtualAddress {
 
 fn link_towards(address: IpAddr) -> Result<Link, Error> {
     Link::towards(address).map_err(Error::Io)?.ok_or(Error::NoLink)
-}
-
-async fn assignments(handle: &Handle, address: IpAddr) -> Result<Vec<AddressMessage>, Error> {
-    handle.address().get().set_address_filter(address).execute().try_collect().await.map_err(Error::Netlink)
 }
 
 /// Whether [`VirtualAddress::renew`] made it, and not an administrator or a DHCP client.

@@ -14,10 +14,10 @@ use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
 use nix::errno::Errno;
-use rtnetlink::{LinkUnspec, LinkVxlan};
+use rtnetlink::{LinkUnspec, LinkVxlan, NeighbourMessageBuilder};
 
 use super::announce::checksum;
-use super::netlink::{Host, find_link};
+use super::netlink::{Host, assignments, find_link};
 use super::{NetworkError, is_errno, sysctl, veth};
 
 /// The UDP port: Linux's default, which flannel and k3s use too.
@@ -61,13 +61,10 @@ impl Device<'_> {
         };
         let index = link.header.index;
         if !link.header.flags.contains(LinkFlags::Up) || !link.attributes.contains(&LinkAttribute::Mtu(self.mtu)) {
-            host.handle().link().set(LinkUnspec::new_with_index(index).mtu(self.mtu).up().build()).execute().await?;
+            host.handle().link().set(LinkUnspec::new_with_ifindex(index).mtu(self.mtu).up().build()).execute().await?;
         }
         for address in [IpAddr::V4(self.address)].into_iter().chain(self.ipv6_address) {
-            let found = host.list(|handle| {
-                handle.address().get().set_link_index_filter(index).set_address_filter(address).execute()
-            });
-            if found.await?.is_empty() {
+            if assignments(host, address).await?.iter().all(|assignment| assignment.header.index != index) {
                 veth::add_address(host.handle(), index, address).await?;
             }
         }
@@ -179,12 +176,12 @@ async fn remove_other_entries(
     family: AddressFamily,
     missing: &mut Entries,
 ) -> Result<(), NetworkError> {
-    let entries = host.list(|handle| handle.neighbours().get().set_address_family(family).execute()).await?;
+    let entries = host.list(|handle| handle.neighbour().dump().match_family(family).execute()).await?;
     let is_ours = |entry: &NeighbourMessage| entry.header.ifindex == index;
     for entry in entries.into_iter().filter(is_ours) {
         let Some((mac, address)) = read(&entry) else { continue };
         // The kernel adds NOARP to the state of some entries of the forwarding database.
-        let is_permanent = u16::from(entry.header.state) & u16::from(NeighbourState::Permanent) != 0;
+        let is_permanent = entry.header.state.contains(NeighbourState::Permanent);
         if !is_permanent {
             continue;
         }
@@ -192,7 +189,7 @@ async fn remove_other_entries(
             missing.remove(&mac);
             continue;
         }
-        match host.handle().neighbours().del(entry).execute().await {
+        match host.handle().neighbour().del(entry).execute().await {
             Err(error) if !is_errno(&error, Errno::ENOENT) => return Err(error.into()),
             Ok(()) | Err(_) => {}
         }
@@ -202,12 +199,10 @@ async fn remove_other_entries(
 
 async fn add_entries(host: &Host, index: u32, family: AddressFamily, entries: Entries) -> Result<(), NetworkError> {
     for (mac, address) in entries {
-        let neighbours = host.handle().neighbours();
-        let request = match family == AddressFamily::Bridge {
-            true => neighbours.add_bridge(index, &mac).destination(address).flags(NeighbourFlags::Own),
-            false => neighbours.add(index, address).link_layer_address(&mac),
-        };
-        request.replace().execute().await?;
+        let entry = NeighbourMessageBuilder::new().ifindex(index).family(family);
+        let entry = entry.destination(address).link_layer_address(&mac);
+        let entry = if family == AddressFamily::Bridge { entry.flags(NeighbourFlags::Own) } else { entry };
+        host.handle().neighbour().replace(entry.build()).execute().await?;
     }
     Ok(())
 }

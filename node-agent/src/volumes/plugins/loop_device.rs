@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, FileType, Mode};
 use rustix::io::Errno;
-use sys::loop_device as sys;
+use sys::loop_device as ioctl;
 
 const CONTROL: &str = "/dev/loop-control";
 /// How often an unused device may be taken by somebody else first.
@@ -26,7 +26,7 @@ impl LoopDevice {
         let wanted = fs::metadata(image)?;
         // The path is that of the mount namespace in which the file was attached, so only its last part is compared.
         for (name, _) in attached()?.into_iter().filter(|(_, file)| file.file_name() == image.file_name()) {
-            match Self::open(&name).and_then(|device| Ok((sys::attached_file(&device.file)?, device))) {
+            match Self::open(&name).and_then(|device| Ok((ioctl::attached_file(&device.file)?, device))) {
                 Ok((identity, device)) if identity == (wanted.dev(), wanted.ino()) => return Ok(Some(device)),
                 Err(error) if !is_detached(&error) => return Err(error),
                 Ok(_) | Err(_) => {}
@@ -38,7 +38,7 @@ impl LoopDevice {
     /// Attaches `image` unless it is attached: two devices for one file system would destroy it. The device of a file system
     /// is detached when that is unmounted; that of a block volume stays until [`Self::detach`].
     pub(in crate::volumes) fn attach(image: &Path, is_block: bool) -> io::Result<Self> {
-        if is_block { Self::attach_with(image, 512, 0) } else { Self::attach_with(image, 4096, sys::AUTOCLEAR) }
+        if is_block { Self::attach_with(image, 512, 0) } else { Self::attach_with(image, 4096, ioctl::AUTOCLEAR) }
     }
 
     pub(super) fn attach_with(image: &Path, block_size: u32, flags: u32) -> io::Result<Self> {
@@ -48,8 +48,8 @@ impl LoopDevice {
         let file = File::options().read(true).write(true).open(image)?;
         let control = File::open(CONTROL)?;
         for _ in 0..ATTEMPTS {
-            let device = Self::open(&format!("loop{}", sys::free_number(&control)?));
-            let attach = |it: Self| sys::attach(&it.file, &file, block_size, flags | sys::DIRECT_IO).map(|()| it);
+            let device = Self::open(&format!("loop{}", ioctl::free_number(&control)?));
+            let attach = |it: Self| ioctl::attach(&it.file, &file, block_size, flags | ioctl::DIRECT_IO).map(|()| it);
             match device.and_then(attach) {
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy || is_detached(&error) => {}
                 result => return result,
@@ -60,13 +60,13 @@ impl LoopDevice {
 
     /// Makes the device as large as its file.
     pub(in crate::volumes) fn update_size(&self) -> io::Result<()> {
-        sys::update_size(&self.file)
+        ioctl::update_size(&self.file)
     }
 
     /// Detaches the device now, or when its last user closes it.
     pub(in crate::volumes) fn detach(self) -> io::Result<()> {
         self.file.sync_all()?;
-        sys::detach(&self.file)
+        ioctl::detach(&self.file)
     }
 
     fn open(name: &str) -> io::Result<Self> {
@@ -116,13 +116,13 @@ pub fn detach_loop_devices(directory: &Path) -> io::Result<()> {
     let detach = |device: LoopDevice| {
         // A disk that has failed or lost its power cannot be flushed, and must be released all the same.
         device.file.sync_all().ok();
-        sys::detach(&device.file)
+        ioctl::detach(&device.file)
     };
     let detach_with_content = |device: LoopDevice| {
         // The image in a wrapper has no path.
         let number = device.file.metadata()?.rdev();
         let others = attached.iter().filter(|(_, file)| file.parent() == Some(Path::new("/")));
-        let is_inside = |it: &LoopDevice| sys::attached_file(&it.file).is_ok_and(|(disk, _)| disk == number);
+        let is_inside = |it: &LoopDevice| ioctl::attached_file(&it.file).is_ok_and(|(disk, _)| disk == number);
         others.filter_map(|(name, _)| LoopDevice::open(name).ok()).filter(is_inside).try_for_each(detach)?;
         detach(device)
     };

@@ -203,15 +203,15 @@ pub(super) async fn sync_link(
     let link = netlink::find_link(host, name).await?.ok_or_else(|| io::Error::other("its link has vanished"))?;
     let index = link.header.index;
     if !link.header.flags.contains(LinkFlags::Up) || !link.attributes.contains(&LinkAttribute::Mtu(mtu)) {
-        handle.link().set(LinkUnspec::new_with_index(index).mtu(mtu).up().build()).execute().await?;
+        handle.link().set(LinkUnspec::new_with_ifindex(index).mtu(mtu).up().build()).execute().await?;
     }
-    let present = host.list(|handle| handle.address().get().set_link_index_filter(index).execute()).await?;
+    let present = host.list(|handle| handle.address().dump().match_ifindex(index).execute()).await?;
     let has = |wanted: &IpAddr| present.iter().any(|message| address_of(message) == Some(*wanted));
     for address in ends.iter().filter(|address| !has(address)) {
         veth::add_address(handle, index, *address).await?;
     }
     for address in inner.iter().filter(|address| !has(address)) {
-        let mut request = handle.address().add(index, *address, PREFIX).replace();
+        let mut request = handle.address().replace_ip(index, *address, PREFIX);
         request.message_mut().header.scope = AddressScope::Link;
         request.execute().await?;
     }
