@@ -16,7 +16,10 @@ use clap::Args;
 use client::{Kubeconfig, kubeconfig::Parts};
 use kontiki_access::{admin::Admin, api_access::host_and_port, kubeconfig, vip_record};
 use kontiki_host::flags::long_duration;
-use kontiki_pki::{Pair, identity, join::service::MASTERS, random, records};
+use kontiki_pki::{
+    Pair, identity, random,
+    records::{self, MASTERS},
+};
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
 use serde::Deserialize;
 

@@ -14,9 +14,8 @@ use clap::{Args, Subcommand};
 use kontiki_access::admin::Admin;
 use kontiki_pki::{
     Leaf, identity,
-    join::service::{MASTERS, api_addresses},
     keys::{self, Keys},
-    records::{self, MasterStatus},
+    records::{self, MASTERS, MasterStatus, api_addresses},
 };
 use proto::etcdserverpb::RequestOp;
 use serde_json::Value;

@@ -22,7 +22,7 @@ use kontiki_access::{
 };
 use kontiki_pki::{
     identity::Master,
-    join::service::{JoinService, MASTERS, api_addresses},
+    records::{MASTERS, api_addresses},
 };
 use proto::etcdserverpb::SnapshotRequest;
 use serde_json::json;
@@ -30,7 +30,7 @@ use store::{SNAPSHOT_UP_TO_DATE, Store};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::io::ReaderStream;
 
-use crate::{args::ServerArgs, backups::Local};
+use crate::{args::ServerArgs, backups::Local, join::JoinService};
 
 /// These routes are outside flow control, so they have their own limits.
 const REPORTS_MAX: usize = 16;

@@ -10,12 +10,11 @@ use client::http1::{self, HeaderCase};
 use futures_util::{StreamExt as _, stream};
 use http::{Request, StatusCode, header};
 use kontiki_access::objects::{self, Node};
-use kontiki_pki::join::service::JoinService;
 use store::Store;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::backups::origin::Origin;
+use crate::{backups::origin::Origin, join::JoinService};
 
 const KUBELET_PORT: u16 = 10250;
 const TIMEOUT: Duration = Duration::from_secs(5);

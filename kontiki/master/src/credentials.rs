@@ -14,7 +14,6 @@ use jiff::Timestamp;
 use kontiki_pki::{
     Authority, Leaf, Pair, Validity,
     identity::Master,
-    join::{service::JoinService, serving_names},
     keys::{self, Keys},
     records::{self, MasterStatus},
     tls::{self, ClientVerifier},
@@ -29,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     certificates::{self, store_tls},
     first_tokens::first_tokens,
+    join::{JoinService, serving_names},
 };
 
 mod lifetimes;

@@ -5,13 +5,12 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use kontiki_host::files;
 use kontiki_pki::{
-    join::{
-        service::JoinService,
-        token::{Role, Token},
-    },
+    join::token::{Role, Token},
     records,
 };
 use store::Proposal;
+
+use crate::join::JoinService;
 
 /// The tokens of a new cluster are good for this long.
 const FIRST_TOKENS_HOURS: u32 = 24;

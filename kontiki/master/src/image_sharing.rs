@@ -23,7 +23,6 @@ use axum::{
 };
 use futures_util::{FutureExt, StreamExt as _, stream};
 use k8s_openapi::api::core::v1::{ContainerImage, NodeAddress};
-use kontiki_pki::join::service::JoinService;
 use node_agent::image::peers::{self, Answer, Claim, Findings, Peer, Question, Reader, Survey, Want};
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::{
@@ -31,7 +30,10 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use crate::admin_routes::{body_holding, failure, respond};
+use crate::{
+    admin_routes::{body_holding, failure, respond},
+    join::JoinService,
+};
 
 /// These routes are outside flow control, so they have their own limits.
 const SURVEYS_MAX: usize = 64;

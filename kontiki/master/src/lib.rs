@@ -21,6 +21,7 @@ pub mod envtest;
 mod failure_metrics;
 mod first_tokens;
 mod image_sharing;
+mod join;
 pub mod leaving;
 mod manifests;
 mod notice;

@@ -21,11 +21,10 @@ use client::{
     manifests::{Directory, Problem, SCAN_INTERVAL, Warnings},
 };
 use k8s_openapi::api::core::v1::ObjectReference;
-use kontiki_pki::join::service::JoinService;
 use store::Store;
 use tokio_util::sync::CancellationToken;
 
-use crate::components;
+use crate::{components, join::JoinService};
 use applier::Applier;
 
 /// In a master's directory.

@@ -9,9 +9,11 @@ use std::{
 use axum::{body::Body, response::Response};
 use client::masters::{Beats, EDITION};
 use http::{HeaderValue, StatusCode, header};
-use kontiki_pki::{join::service::JoinService, records};
+use kontiki_pki::records;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use crate::join::JoinService;
 
 /// The rows that the list of masters, a node's trust and its orders are made from.
 const POLLED: [&str; 3] =

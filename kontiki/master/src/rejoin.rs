@@ -30,7 +30,6 @@ use kontiki_pki::{
     identity::Master,
     join::{
         MasterResponse,
-        service::JoinService,
         token::{self, Role, Token},
     },
     keys::Keys,
@@ -41,7 +40,7 @@ use store::{Departure, world::RealDisk};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::{args::ServerArgs, creation};
+use crate::{args::ServerArgs, creation, join::JoinService};
 
 const REJOINING: &str = "rejoining.json";
 const SET_ASIDE: &str = "data.set-aside";

@@ -23,7 +23,6 @@ use kontiki_host::{clock_offset, files, machine, runtime::block_on, shutdown};
 use kontiki_pki::{
     Pair, Validity,
     identity::Master,
-    join::{self, service::JoinService},
     keys::Keys,
     master_key,
     tls::{self, ClientVerifier},
@@ -48,7 +47,9 @@ use crate::{
     credentials::CredentialManager,
     damaged_files, diverged,
     first_tokens::first_tokens,
-    image_sharing, leaving, manifests, recovery,
+    image_sharing,
+    join::{self, JoinService},
+    leaving, manifests, recovery,
     rejoin::{self, Loss},
     signer,
     snapshot_schedule::{self, Schedule},
@@ -285,7 +286,7 @@ fn own_routes(
         .merge(upgrade::routes::routes(upgrades.clone()))
         .merge(image_sharing::routes(service.clone(), nodes.clone()))
         .merge(volume_backups::routes(service, &args.backup)?)
-        .merge(join::service::routes(service.clone())))
+        .merge(join::routes(service.clone())))
 }
 
 /// Waits for the components, and for the audit events of their last requests.

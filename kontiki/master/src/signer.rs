@@ -12,12 +12,12 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use client::Identity;
 use futures_util::StreamExt as _;
 use http::{Method, header};
-use kontiki_pki::{Requested, join::service::JoinService};
+use kontiki_pki::Requested;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::components;
+use crate::{components, join::JoinService};
 
 mod issue;
 mod rules;

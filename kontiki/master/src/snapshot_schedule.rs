@@ -16,9 +16,10 @@ use std::{
 use anyhow::{Context as _, Result};
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 use kontiki_host::files;
-use kontiki_pki::join::service::JoinService;
 use store::{Store, world::RealDisk};
 use tokio_util::sync::CancellationToken;
+
+use crate::join::JoinService;
 
 /// Backups are called after their time, in UTC; other files of the directory are somebody else's.
 const NAME: &str = "%Y-%m-%dT%H-%M-%SZ.snapshot";

@@ -7,7 +7,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use kontiki_access::{api_access::ApiAccess, culprits::GroupReport, store_report::MemberReport, target::Target};
-use kontiki_pki::{Pair, identity::Master, join::service::JoinService, records};
+use kontiki_pki::{Pair, identity::Master, records};
 use kontiki_upgrade::{
     follower::{self, Link},
     launcher::Restart,
@@ -19,7 +19,7 @@ use store::{Proposal, Store, etcdserverpb::RequestOp, mvccpb::KeyValue};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::rejoin::Peers;
+use crate::{join::JoinService, rejoin::Peers};
 
 pub(crate) mod routes;
 mod stored_objects;

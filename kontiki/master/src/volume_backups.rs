@@ -27,7 +27,6 @@ use kontiki_backup::{
     location::{Lasting, Location, Storage},
     restic::{self, CONFIG, is_id},
 };
-use kontiki_pki::join::service::JoinService;
 use kube::api::ListParams;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -38,6 +37,7 @@ use crate::{
     admin_routes::{self, failure},
     args::BackupArgs,
     backups::origin::{Origin, id_text},
+    join::JoinService,
 };
 
 mod administration;

@@ -39,7 +39,7 @@ const LEAF_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
 const CLOCK_SKEW: Duration = Duration::from_secs(2 * 3600);
 /// 2025-01-01. A clock that says less has not been set, and no certificate begins earlier. Those of CAs and nodes all begin here,
 /// because nothing could replace them if they began in the future.
-pub(crate) const EARLIEST: Timestamp = Timestamp::constant(1_735_689_600, 0);
+pub const EARLIEST: Timestamp = Timestamp::constant(1_735_689_600, 0);
 
 /// A certificate and its key, PEM.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
@@ -232,7 +232,7 @@ pub fn request_for(key: &str) -> Result<String> {
 }
 
 /// The ID of the key that a signing request is for and is signed with.
-pub(crate) fn requested_key(request_pem: &str) -> Result<String> {
+pub fn requested_key(request_pem: &str) -> Result<String> {
     let request = CertificateSigningRequestParams::from_pem(request_pem).context("not a PEM signing request")?;
     Ok(revocation::key_id(request.public_key.der_bytes()))
 }

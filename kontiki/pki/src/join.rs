@@ -12,10 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{certificates::AuthorityPairs, identity::Settings, keys::Rotation};
 
 pub mod client;
-mod nodes;
 pub mod preview;
-pub mod service;
-pub mod serving_names;
 pub mod token;
 
 /// Where masters are admitted.
@@ -25,7 +22,7 @@ pub const FOLLOWS_ROTATIONS: &str = "rotations=true";
 /// Where nodes are admitted.
 pub const NODE_PATH: &str = "/kontiki/v1/join/node";
 /// Where a future master asks whether its node could join.
-pub(crate) const NAME_PATH: &str = "/kontiki/v1/join/name";
+pub const NAME_PATH: &str = "/kontiki/v1/join/name";
 
 /// Where nodes that were admitted get their next certificates.
 pub const RENEWAL_PATH: &str = "/kontiki/v1/renew/node";
@@ -75,10 +72,11 @@ pub struct MasterResponse {
 
 /// A machine asks whether a new node could have a name. The response is the refusal, or `null`.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct NameRequest {
+pub struct NameRequest {
     /// A token for a master, which is not used up.
-    token: String,
-    name: String,
+    pub token: String,
+    /// The name that its node would have.
+    pub name: String,
 }
 
 /// A machine asks to be a node.

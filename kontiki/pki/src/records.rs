@@ -1,5 +1,10 @@
 //! Kontiki's own rows in the store, and the transactions that change them.
 
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, SocketAddr},
+};
+
 use anyhow::{Context as _, Result};
 use apiserver::revocation::{self, Certificate, Record};
 use bytes::Bytes;
@@ -18,6 +23,8 @@ pub const MASTER_STATUS: &str = "/kontiki/credentials/masters/";
 pub const MOVED_NODES: &str = "/kontiki/credentials/nodes/";
 /// The join tokens, by ID.
 pub const TOKENS: &str = "/kontiki/tokens/";
+/// The directory of the masters' API addresses in the store.
+pub const MASTERS: &str = "/kontiki/masters/";
 /// The Node objects, by name.
 pub const NODE_OBJECTS: &str = "/registry/nodes/";
 
@@ -105,4 +112,26 @@ pub fn exempt(certificate: &Certificate, row: &KeyValue) -> Result<TxnRequest> {
     let (key, mut record) = (revocation::name_row(&certificate.name), revocation(row)?);
     record.keys.push(certificate.key.clone());
     Ok(txn(vec![unchanged(&key, Some(row))], vec![put(&key, record.encode())]))
+}
+
+/// The part of a row below [`MASTERS`] that says where the master's API is.
+#[derive(Deserialize)]
+pub struct MasterRecord {
+    /// The address that it advertises.
+    pub address: IpAddr,
+    /// The port of its API.
+    pub port: u16,
+    /// Its address from outside the masters' network.
+    #[serde(default)]
+    pub external_address: Option<IpAddr>,
+}
+
+/// The addresses in the rows below [`MASTERS`], and `own`, as `host:port`.
+pub fn api_addresses(rows: &[KeyValue], own: SocketAddr) -> Result<Vec<String>> {
+    let mut masters = BTreeSet::from([own]);
+    for row in rows {
+        let record: MasterRecord = serde_json::from_slice(&row.value).context("a master's record is damaged")?;
+        masters.insert((record.address, record.port).into());
+    }
+    Ok(masters.iter().map(SocketAddr::to_string).collect())
 }

@@ -3,13 +3,15 @@
 use std::{fmt, sync::Arc};
 
 use api::clock;
-use kontiki_pki::{Signed, Validity, join::service::JoinService, keys::Keys};
+use kontiki_pki::{Signed, Validity, keys::Keys};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric as _},
     metrics::{MetricType, gauge::ConstGauge},
 };
 use tokio::sync::watch;
+
+use crate::join::JoinService;
 
 struct Lifetimes {
     own: watch::Receiver<Validity>,

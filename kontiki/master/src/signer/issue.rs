@@ -8,10 +8,6 @@ use apiserver::{NODE_PREFIX, revocation};
 use jiff::{SignedDuration, Timestamp};
 use kontiki_pki::{
     Authority, Requested, Signed, Validity,
-    join::{
-        service::JoinService,
-        serving_names::{self, Reserved},
-    },
     records::{self, NODE_OBJECTS},
 };
 use store::{Proposal, View};
@@ -19,6 +15,10 @@ use store::{Proposal, View};
 use super::{
     parse,
     rules::{self, NodeState, Signer},
+};
+use crate::join::{
+    JoinService,
+    serving_names::{self, Reserved},
 };
 
 const REQUESTS: &str = "/registry/certificates.k8s.io/certificatesigningrequests/";

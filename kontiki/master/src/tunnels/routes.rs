@@ -17,11 +17,10 @@ use client::{
 use futures_util::FutureExt;
 use http::{HeaderValue, StatusCode, header};
 use hyper_util::rt::TokioIo;
-use kontiki_pki::join::service::JoinService;
 use tower::ServiceExt as _;
 
 use super::Tunnels;
-use crate::{admin_routes::failure, probes::Probes};
+use crate::{admin_routes::failure, join::JoinService, probes::Probes};
 
 struct Routes {
     tunnels: Arc<Tunnels>,

@@ -134,7 +134,7 @@ impl Signed {
     }
 
     /// The ID of its public key.
-    pub(crate) fn key_id(&self) -> String {
+    pub fn key_id(&self) -> String {
         key_id(&self.key)
     }
 }

@@ -35,9 +35,9 @@ pub struct Preview {
     /// The cluster's address ranges.
     pub ranges: Ranges,
     /// Where it will dial the masters, as `host:port`: their API for a node, and Raft for a master.
-    pub(super) masters: Vec<String>,
+    pub masters: Vec<String>,
     /// The addresses of the machine that responds.
-    pub(super) addresses: Vec<IpAddr>,
+    pub addresses: Vec<IpAddr>,
 }
 
 /// Fails if the cluster's ranges overlap this machine's networks, if the master has this machine's `address` too, or if this machine

@@ -87,7 +87,7 @@ impl Token {
     }
 
     /// Checks it against its record, and returns the compare-and-swap that takes `uses` (0 or 1) from it.
-    pub(crate) fn spend(&self, view: &View, role: Role, uses: u32) -> Result<TxnRequest> {
+    pub fn spend(&self, view: &View, role: Role, uses: u32) -> Result<TxnRequest> {
         let key = format!("{TOKENS}{}", self.id);
         let unknown = "the token is not known here: create a new one with `kontiki token create` on a master";
         let row = view.get(key.as_bytes()).context(unknown)?;

@@ -8,14 +8,14 @@ use std::{collections::BTreeSet, net::IpAddr};
 use anyhow::Result;
 use apiserver::{Cidr, revocation::Certificate};
 use kontiki_host::files::Format;
+use kontiki_pki::{
+    identity::Master,
+    records::{self, MASTER_STATUS, MASTERS, MasterStatus, api_addresses},
+};
 use serde::{Deserialize, Serialize};
 use store::{View, etcdserverpb::RequestOp};
 
-use super::service::{JoinService, MASTERS, api_addresses};
-use crate::{
-    identity::Master,
-    records::{self, MASTER_STATUS, MasterStatus},
-};
+use super::JoinService;
 
 /// A [`Holder`] for each name and address that a node was given. Deleting the Node leaves it: clients check no revocations.
 const HOLDERS: &str = "/kontiki/credentials/serving-names/";
@@ -30,7 +30,7 @@ struct Holder {
 }
 
 /// What belongs to the masters.
-pub struct Reserved {
+pub(crate) struct Reserved {
     names: BTreeSet<String>,
     addresses: BTreeSet<IpAddr>,
     services: Vec<Cidr>,
@@ -38,7 +38,7 @@ pub struct Reserved {
 
 impl Reserved {
     /// According to the local replica: learners, masters that are down, and former masters' names too.
-    pub fn of(service: &JoinService) -> Result<Self> {
+    pub(crate) fn of(service: &JoinService) -> Result<Self> {
         let view = service.store.view();
         let rows = |prefix: &str| view.prefix(prefix.as_bytes(), b"", usize::MAX, 0).map(|page| page.kvs);
         let (mut names, mut hosts) = (BTreeSet::new(), api_addresses(&rows(MASTERS)?, service.api_address)?);
@@ -49,7 +49,7 @@ impl Reserved {
         let statuses = rows(MASTER_STATUS)?;
         let statuses = statuses.iter().filter_map(|row| serde_json::from_slice::<MasterStatus>(&row.value).ok());
         names.extend(statuses.flat_map(|status| status.extra_names.into_iter().chain([status.name])));
-        let services = crate::ranges::services(&service.settings)?;
+        let services = kontiki_pki::ranges::services(&service.settings)?;
         Ok(Self::new(names, &hosts, services))
     }
 
@@ -79,14 +79,14 @@ impl Reserved {
     }
 
     /// The same for a canonical name that may be a wildcard.
-    pub fn is_covered_by(&self, name: &str) -> bool {
+    pub(crate) fn is_covered_by(&self, name: &str) -> bool {
         // `*.default.svc` is valid for `kubernetes.default.svc`.
         let is_of_service = name.strip_prefix("*.").is_some_and(|parent| parent.split('.').next() == Some("default"));
         is_of_service || self.has_name(name) || self.names.iter().any(|own| covers(name, own))
     }
 
     /// Whether no node may get a certificate for this address.
-    pub fn has_address(&self, address: IpAddr) -> bool {
+    pub(crate) fn has_address(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         address.is_loopback()
             || address.is_unspecified()
@@ -96,23 +96,23 @@ impl Reserved {
 }
 
 /// A DNS name in lower case, without a trailing dot.
-pub fn canonical(name: &str) -> String {
+pub(crate) fn canonical(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
 /// Whether a certificate for `pattern`, which may be a wildcard, is valid for `name`. Both are canonical.
-pub fn covers(pattern: &str, name: &str) -> bool {
+pub(crate) fn covers(pattern: &str, name: &str) -> bool {
     pattern == name || name.split_once('.').is_some_and(|(_, parent)| pattern.strip_prefix("*.") == Some(parent))
 }
 
 /// The write that records that the CA with the key ID `issuer` gave `node` this name or address.
-pub fn record(name: &str, node: &str, issuer: &str) -> Result<RequestOp> {
+pub(crate) fn record(name: &str, node: &str, issuer: &str) -> Result<RequestOp> {
     let holder = Holder { format: Format, node: node.to_owned(), issuer: issuer.to_owned() };
     Ok(records::put(&format!("{HOLDERS}{name}"), serde_json::to_vec(&holder)?))
 }
 
 /// Warns if a node has a certificate of a trusted CA for this master's name or address.
-pub fn warn_if_given_away(master: &Master, view: &View, bundle: &str) {
+pub(crate) fn warn_if_given_away(master: &Master, view: &View, bundle: &str) {
     let authorities = Certificate::all_in(bundle);
     let own = [master.name.clone(), master.address.to_canonical().to_string()];
     let own: Vec<String> = own.into_iter().chain(master.extra_names.clone()).collect();

@@ -19,57 +19,49 @@ use axum::{
     routing::post,
 };
 use kontiki_host::machine;
-use serde::{Deserialize, de::DeserializeOwned};
-use store::{JoinOptions, Member, Proposal, Store, mvccpb::KeyValue};
-use tokio::sync::watch;
-
-use super::{
-    FOLLOWS_ROTATIONS, MASTER_PATH, MasterRequest, MasterResponse, NAME_PATH, NODE_PATH, RENEWAL_PATH, TRUST_PATH,
-    nodes::RevokedNodes,
-    preview::{self, Preview},
-    token::{Role, Token},
-};
-use crate::{
+use kontiki_pki::{
     identity::Settings,
+    join::{
+        FOLLOWS_ROTATIONS, MASTER_PATH, MasterRequest, MasterResponse, NAME_PATH, NODE_PATH, RENEWAL_PATH, TRUST_PATH,
+        preview::{self, Preview},
+        token::{Role, Token},
+    },
     keys::Keys,
     overlaps::Ranges,
-    records::{self, MasterStatus},
+    records::{self, MASTERS, MasterRecord, MasterStatus, api_addresses},
 };
+use serde::de::DeserializeOwned;
+use store::{JoinOptions, Member, Proposal, Store};
+use tokio::sync::watch;
+
+use nodes::RevokedNodes;
+
+mod nodes;
+pub(crate) mod serving_names;
 
 /// The largest request that is read.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// How often a use of a token is tried again when another machine used it at the same moment.
-pub(super) const RACES_MAX: usize = 32;
-/// The directory of the masters' API addresses in the store.
-pub const MASTERS: &str = "/kontiki/masters/";
-
-/// Of what a master says about itself in the store, the part that nodes need.
-#[derive(Deserialize)]
-struct MasterRecord {
-    address: IpAddr,
-    port: u16,
-    #[serde(default)]
-    external_address: Option<IpAddr>,
-}
+const RACES_MAX: usize = 32;
 
 /// What a master admits others with.
-pub struct JoinService {
+pub(crate) struct JoinService {
     /// This master's store.
-    pub store: Store,
+    pub(crate) store: Store,
     /// Where this master's API server is reached.
-    pub api_address: SocketAddr,
+    pub(crate) api_address: SocketAddr,
     /// This master's API server.
-    pub api: ApiServer,
+    pub(crate) api: ApiServer,
     /// The shared keys as they are now.
-    pub keys: watch::Sender<Arc<Keys>>,
+    pub(crate) keys: watch::Sender<Arc<Keys>>,
     /// The settings that a joining master receives.
-    pub settings: Settings,
+    pub(crate) settings: Settings,
     /// The key that wraps the encryption keys of Secrets.
-    pub master_key: [u8; 32],
+    pub(crate) master_key: [u8; 32],
 }
 
 /// The routes that a machine without a certificate may use, and those of nodes that have one.
-pub fn routes(service: Arc<JoinService>) -> Router {
+pub(crate) fn routes(service: Arc<JoinService>) -> Router {
     Router::new()
         .route(MASTER_PATH, post(master))
         .route(NODE_PATH, post(node))
@@ -177,12 +169,12 @@ fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
 
 impl JoinService {
     /// The current shared keys.
-    pub fn keys(&self) -> Arc<Keys> {
+    pub(crate) fn keys(&self) -> Arc<Keys> {
         self.keys.borrow().clone()
     }
 
     /// The name of the node that makes a request, or the refusal.
-    pub fn calling_node_name(&self, request: &Extensions) -> Result<String, Box<Status>> {
+    pub(crate) fn calling_node_name(&self, request: &Extensions) -> Result<String, Box<Status>> {
         self.calling_node(request)?;
         Ok(request.get::<Arc<UserInfo>>().and_then(|user| user.node_name()).unwrap_or_default().to_owned())
     }
@@ -247,12 +239,12 @@ impl JoinService {
     }
 
     /// The API addresses of all masters that say where they are, and of this one.
-    pub async fn masters(&self) -> Result<Vec<String>> {
+    pub(crate) async fn masters(&self) -> Result<Vec<String>> {
         api_addresses(&self.store.range(records::all(MASTERS)).await?.kvs, self.api_address)
     }
 
     /// The API addresses of the masters from outside their network, for those that have one, by the local replica.
-    pub fn external_addresses(&self) -> Result<Vec<String>> {
+    pub(crate) fn external_addresses(&self) -> Result<Vec<String>> {
         let rows = self.store.view().prefix(MASTERS.as_bytes(), b"", usize::MAX, 0)?.kvs;
         let records = rows.iter().filter_map(|row| serde_json::from_slice::<MasterRecord>(&row.value).ok());
         let all = records.map(|record| (record.external_address, record.port));
@@ -278,16 +270,6 @@ impl JoinService {
         }
         anyhow::bail!("many machines join with this token at once: try again")
     }
-}
-
-/// The addresses in the rows below [`MASTERS`], and `own`, as `host:port`.
-pub fn api_addresses(rows: &[KeyValue], own: SocketAddr) -> Result<Vec<String>> {
-    let mut masters = BTreeSet::from([own]);
-    for row in rows {
-        let record: MasterRecord = serde_json::from_slice(&row.value).context("a master's record is damaged")?;
-        masters.insert((record.address, record.port).into());
-    }
-    Ok(masters.iter().map(SocketAddr::to_string).collect())
 }
 
 /// The members, with the peer URLs of member `id` at `address`.

@@ -14,19 +14,22 @@ use apiserver::{
     revocation::{self, Certificate, Record},
 };
 use kontiki_host::machine;
+use kontiki_pki::{
+    Authority, EARLIEST, Leaf, Signed, Validity,
+    join::{
+        NameRequest, NodeRequest, NodeResponse, RenewalRequest, RenewalResponse, Trust, TrustRequest,
+        token::{Role, Token},
+    },
+    keys::Keys,
+    records::{self, MOVED_NODES, NODE_OBJECTS},
+    requested_key,
+};
 use parking_lot::Mutex;
 use store::{Proposal, View, mvccpb::KeyValue};
 
 use super::{
-    NameRequest, NodeRequest, NodeResponse, RenewalRequest, RenewalResponse, Trust, TrustRequest,
-    service::{JoinService, RACES_MAX},
+    JoinService, RACES_MAX,
     serving_names::{self, Reserved},
-    token::{Role, Token},
-};
-use crate::{
-    certificates::{self, Authority, EARLIEST, Leaf, Signed, Validity},
-    keys::Keys,
-    records::{self, MOVED_NODES, NODE_OBJECTS},
 };
 
 /// In every node's serving certificate, and asked for only by other nodes (RFC 2606). Without any DNS name some clients would match the
@@ -74,10 +77,7 @@ impl JoinService {
         machine::check_name(name)?;
         let (keys, token): (_, Token) = (self.keys(), request.token.parse()?);
         let mut claim = Record::default();
-        claim.keys = vec![
-            certificates::requested_key(&request.client_request)?,
-            certificates::requested_key(&request.serving_request)?,
-        ];
+        claim.keys = vec![requested_key(&request.client_request)?, requested_key(&request.serving_request)?];
         // With the address, so that a token that is used up gives no certificate for another.
         claim.token = format!("{} {}", token.id, request.address);
         let former = request.former_cert.as_deref().and_then(|pem| Signed::read(pem, &keys.cluster_bundle()).ok());
@@ -185,7 +185,7 @@ impl JoinService {
         let own_name = (!reserved.has_name(name)).then(|| name.to_owned());
         serving.dns_names.extend(own_name.clone());
         serving.addresses = addresses.into_iter().filter(|address| !reserved.has_address(*address)).collect();
-        let issuer = certificates::certificate(authority.cert())?.key;
+        let issuer = kontiki_pki::certificate(authority.cert())?.key;
         let given = own_name.into_iter().chain(serving.addresses.iter().map(|it| it.to_canonical().to_string()));
         let puts = given.map(|given| serving_names::record(&given, name, &issuer)).collect::<Result<_>>()?;
         self.store.txn(records::txn(Vec::new(), puts), Proposal::default()).await?;
@@ -207,7 +207,7 @@ impl JoinService {
         if let Some(rotation) = &keys.rotation.authorities {
             let key = format!("{MOVED_NODES}{name}");
             let is_noted = view.get(key.as_bytes()).is_some_and(|row| row.value == request.issuer);
-            if !is_noted && certificates::certificate(&rotation.next.cluster.cert)?.key == request.issuer {
+            if !is_noted && kontiki_pki::certificate(&rotation.next.cluster.cert)?.key == request.issuer {
                 let txn = records::txn(Vec::new(), vec![records::put(&key, request.issuer)]);
                 self.store.txn(txn, Proposal::default()).await?;
             }
@@ -215,7 +215,7 @@ impl JoinService {
         let mut trust = Trust {
             epoch: keys.rotation.epoch,
             authorities: keys.cluster_bundle(),
-            signer: certificates::certificate(&keys.for_clients().cluster.cert)?.key,
+            signer: kontiki_pki::certificate(&keys.for_clients().cluster.cert)?.key,
             ..Trust::default()
         };
         for prefix in [revocation::KEYS, revocation::USERS] {
@@ -239,8 +239,7 @@ fn check_renewal<'a>(keys: &Keys, caller: &'a Certificate, request: &RenewalRequ
     let name = caller.node().context("renewing a node's certificates requires its current certificate")?;
     let serving = Signed::read(&request.serving_cert, &keys.cluster_bundle())?;
     ensure!(serving.common_name == caller.name, "the serving certificate is not that of {name}");
-    let requested =
-        [certificates::requested_key(&request.client_request)?, certificates::requested_key(&request.serving_request)?];
+    let requested = [requested_key(&request.client_request)?, requested_key(&request.serving_request)?];
     ensure!(
         requested == [caller.key.clone(), serving.key_id()],
         "a renewal keeps the node's keys: for new ones, run `kontiki revoke node {name}` and join again"
@@ -265,14 +264,15 @@ fn node_certificates(name: &str, former: Option<Validity>) -> [Leaf; 2] {
 
 #[cfg(test)]
 mod tests {
+    use kontiki_pki::Pair;
+
     use super::*;
-    use crate::certificates::Pair;
 
     #[test]
     fn agents_refuse_a_deleted_or_replaced_node_and_get_no_row_of_a_healthy_one() {
         let [client, _] = node_certificates("w1", None);
         let pair = Authority::generate("cluster").unwrap().issue(&client).unwrap();
-        let node = certificates::certificate(&pair.cert).unwrap();
+        let node = kontiki_pki::certificate(&pair.cert).unwrap();
         let (own, other) = (vec![node.key.clone()], vec!["other".to_owned()]);
         for (version, keys, is_refused) in [
             (1, own.clone(), None),
@@ -302,7 +302,7 @@ mod tests {
                 serving_request: serving.signing_request().unwrap(),
                 serving_cert: shown.cert.clone(),
             };
-            check_renewal(&keys, &certificates::certificate(&caller.cert).unwrap(), &request).is_ok()
+            check_renewal(&keys, &kontiki_pki::certificate(&caller.cert).unwrap(), &request).is_ok()
         };
         let ([client, serving], [w2, _]) = (issue(&authority, "w1"), issue(&authority, "w2"));
         let user = authority.issue(&Leaf { common_name: "w1".into(), ..Leaf::default() }).unwrap();
