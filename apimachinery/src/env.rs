@@ -46,13 +46,13 @@ impl Surroundings {
         Self { clock: Arc::new(clock), random: Arc::new(random), planted: None, defect: None }
     }
 
-    /// The same with a bug on purpose, which means nothing without the feature `planted-bugs`.
+    /// The same with a bug on purpose, which means nothing without the feature `injected-bugs`.
     #[must_use]
     pub fn with(self, planted: Option<Planted>) -> Self {
         Self { planted, ..self }
     }
 
-    /// The same with a planted defect, which likewise needs the feature `planted-bugs`.
+    /// The same with a planted defect, which likewise needs the feature `injected-bugs`.
     #[must_use]
     pub fn with_defect(self, defect: Option<Defect>) -> Self {
         Self { defect, ..self }
@@ -60,7 +60,7 @@ impl Surroundings {
 
     /// Whether this defect is planted.
     pub fn has_defect(&self, defect: Defect) -> bool {
-        cfg!(feature = "planted-bugs") && self.defect == Some(defect)
+        cfg!(feature = "injected-bugs") && self.defect == Some(defect)
     }
 
     /// The time of day.
@@ -88,7 +88,7 @@ impl Surroundings {
 
     /// Whether there is this bug on purpose.
     pub fn has(&self, bug: Planted) -> bool {
-        cfg!(feature = "planted-bugs") && self.planted == Some(bug)
+        cfg!(feature = "injected-bugs") && self.planted == Some(bug)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proto::etcdserverpb::{PutRequest, RangeRequest};
-use store::{Proposal, world::Planted};
+use store::{Proposal, env::InjectedBug};
 
 use crate::{
     cluster::{Cluster, Crash, LIMITS, Settings},
@@ -17,9 +17,9 @@ const FLUSH: Duration = Duration::from_millis(30);
 const SEEDS: u64 = 10;
 
 /// Whether the write is there when the power is back.
-fn survives(seed: u64, planted: Option<Planted>) -> bool {
+fn survives(seed: u64, injected_bug: Option<InjectedBug>) -> bool {
     let story = async {
-        let settings = Settings { members: 3, limits: LIMITS, planted, tenant: None };
+        let settings = Settings { members: 3, limits: LIMITS, injected_bug, tenant: None };
         let cluster = Cluster::create(&Rng::new(seed), settings).await;
         let _closing = cluster.net.closing();
         let (member, places) = (|| cluster.member(1).expect("it runs"), cluster.places());
@@ -38,11 +38,14 @@ fn survives(seed: u64, planted: Option<Planted>) -> bool {
         .await?;
         Ok(found == 1)
     };
-    in_simulated_time(seed, planted.is_some(), story).expect("the story goes as it is told")
+    in_simulated_time(seed, injected_bug.is_some(), story).expect("the story goes as it is told")
 }
 
 #[test]
 fn what_is_acknowledged_survives_a_blackout_at_that_moment() {
     assert!((1..=SEEDS).all(|seed| survives(seed, None)));
-    assert!(!(1..=SEEDS).all(|seed| survives(seed, Some(Planted::AcknowledgeBeforeFlush))), "the story shows the bug");
+    assert!(
+        !(1..=SEEDS).all(|seed| survives(seed, Some(InjectedBug::AcknowledgeBeforeFlush))),
+        "the story shows the bug"
+    );
 }

@@ -13,8 +13,8 @@ use std::{
 
 use parking_lot::Mutex;
 use store::{
-    Config, Departure, Limits, Start, StartError, StateError, Store, Timing, Tls, WalError,
-    world::{Hold, Planted, Threads, World},
+    Config, Limits, RemovalReason, Start, StartError, StateError, Store, Timing, Tls, WalError,
+    env::{Env, Hold, InjectedBug, Threads},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -71,7 +71,7 @@ pub(crate) type Tenant = Arc<dyn Fn(&Net, Process) + Send + Sync>;
 pub(crate) struct Settings {
     pub(crate) members: u64,
     pub(crate) limits: Limits,
-    pub(crate) planted: Option<Planted>,
+    pub(crate) injected_bug: Option<InjectedBug>,
     pub(crate) tenant: Option<Tenant>,
 }
 
@@ -221,15 +221,15 @@ impl Cluster {
         let (alive, hold) = (CancellationToken::new(), Hold::default());
         self.net.belongs_to(member, hold.clone());
         let rng = self.rng.fork();
-        let world = World {
+        let env = Env {
             disk: disk.mount(alive.clone()),
             network: self.net.of_member(member),
             random: Arc::new(move || rng.bits()),
             threads: Threads::None,
             hold: Some(hold.clone()),
-            planted: self.settings.planted,
+            injected_bug: self.settings.injected_bug,
         };
-        let store = Store::start_in(config(member, self.settings.limits, start, introduced), world).await?;
+        let store = Store::start_in(config(member, self.settings.limits, start, introduced), env).await?;
         let generation = self.rng.bits();
         let end = alive.child_token();
         if let Some(tenant) = &self.settings.tenant {
@@ -259,7 +259,7 @@ impl Cluster {
             let mut state = self.state.lock();
             let machine = state.machines.get_mut(&member).expect("the machine is there");
             let running = machine.running.take_if(|running| running.generation == generation);
-            let removed = |running: &Running| running.store.departure() == Some(Departure::Removed);
+            let removed = |running: &Running| running.store.removal_reason() == Some(RemovalReason::Removed);
             if running.as_ref().is_some_and(removed) {
                 machine.gone = true;
                 state.left += 1;
@@ -307,7 +307,7 @@ impl Cluster {
 
     /// While no disk forgets, no delay and no fault may make a member believe that it differs from the leader.
     pub(crate) fn expect_sound(&self, member: Place, store: &Store) {
-        if self.settings.planted.is_none() && store.check_sound().is_err() {
+        if self.settings.injected_bug.is_none() && store.check_sound().is_err() {
             self.fail(format!("no false alarm: {member} believes that it has diverged"));
         }
     }

@@ -144,7 +144,7 @@ async fn simulate(
     let rng = Rng::new(seed);
     let started = Instant::now();
     let masters = Masters::new(&rng, planted).with_defect(defect);
-    let settings = Settings { members: 3, limits: LIMITS, planted: None, tenant: Some(masters.tenant()) };
+    let settings = Settings { members: 3, limits: LIMITS, injected_bug: None, tenant: Some(masters.tenant()) };
     let cluster = Cluster::create(&rng, settings).await;
     let _closing = cluster.net.closing();
     let (truth, leaders, journal) = (Truth::default(), Leaders::default(), Journal::default());

@@ -16,7 +16,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use store::world::{Disk, DiskFile, Engine, EngineError};
+use store::env::{Disk, DiskFile, Engine, EngineError};
 use tokio_util::sync::CancellationToken;
 
 use crate::rng::Rng;

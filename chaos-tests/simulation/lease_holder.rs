@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, lease_client::LeaseClient};
-use store::world::PeerChannel;
+use store::env::PeerChannel;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 

@@ -3,7 +3,7 @@
 use std::{pin::pin, time::Duration};
 
 use proto::etcdserverpb::{PutRequest, RangeRequest};
-use store::{Proposal, Status, Store, world::Planted};
+use store::{Proposal, Status, Store, env::InjectedBug};
 use tokio::time::timeout;
 
 use crate::{
@@ -20,9 +20,9 @@ const MOMENT: Duration = Duration::from_millis(30);
 pub(crate) async fn settled(
     rng: &Rng,
     members: u64,
-    planted: Option<Planted>,
+    injected_bug: Option<InjectedBug>,
 ) -> Result<(Cluster, Place, Vec<Place>), String> {
-    let cluster = Cluster::create(rng, Settings { members, limits: LIMITS, planted, tenant: None }).await;
+    let cluster = Cluster::create(rng, Settings { members, limits: LIMITS, injected_bug, tenant: None }).await;
     let (places, pause) = (cluster.places(), Duration::from_millis(100));
     within(Duration::from_secs(30), pause, async || {
         let mut statuses = places.iter().map(|place| cluster.member(*place).expect("it runs").status());
@@ -59,9 +59,9 @@ async fn count(member: Store, key: &'static str) -> Option<i64> {
 }
 
 /// What a follower finds of the majority's key, when it is cut off together with a leader of five.
-fn read_by_the_follower(planted: Option<Planted>) -> Option<i64> {
+fn read_by_the_follower(injected_bug: Option<InjectedBug>) -> Option<i64> {
     let story = async {
-        let (cluster, leader, others) = settled(&Rng::new(1), 5, planted).await?;
+        let (cluster, leader, others) = settled(&Rng::new(1), 5, injected_bug).await?;
         let _closing = cluster.net.closing();
         let member = |place| cluster.member(place).expect("it runs");
         let (follower, majority) = (others[0], &others[1..]);
@@ -78,13 +78,13 @@ fn read_by_the_follower(planted: Option<Planted>) -> Option<i64> {
 #[test]
 fn two_of_five_serve_no_read() {
     assert_eq!(read_by_the_follower(None), None);
-    assert_eq!(read_by_the_follower(Some(Planted::TwoAreAQuorum)), Some(0), "the story shows the bug");
+    assert_eq!(read_by_the_follower(Some(InjectedBug::TwoAreAQuorum)), Some(0), "the story shows the bug");
 }
 
 /// What a deposed leader finds of its successor's key, when the answers to its last entries arrive during the read.
-fn read_while_late_answers_come(planted: Option<Planted>) -> Option<i64> {
+fn read_while_late_answers_come(injected_bug: Option<InjectedBug>) -> Option<i64> {
     let story = async {
-        let (cluster, leader, followers) = settled(&Rng::new(1), 3, planted).await?;
+        let (cluster, leader, followers) = settled(&Rng::new(1), 3, injected_bug).await?;
         let _closing = cluster.net.closing();
         let member = |place| cluster.member(place).expect("it runs");
         followers.iter().for_each(|follower| cluster.net.cut(*follower, leader));
@@ -108,13 +108,13 @@ fn read_while_late_answers_come(planted: Option<Planted>) -> Option<i64> {
 #[test]
 fn late_answers_confirm_no_read() {
     assert_eq!(read_while_late_answers_come(None), None);
-    assert_eq!(read_while_late_answers_come(Some(Planted::LateAnswerConfirms)), Some(0), "the story shows the bug");
+    assert_eq!(read_while_late_answers_come(Some(InjectedBug::LateAnswerConfirms)), Some(0), "the story shows the bug");
 }
 
 /// Whether a new leader begins to remove its predecessor while it can send heartbeats, but no entries.
-fn changes_before_its_first_commit(planted: Option<Planted>) -> bool {
+fn changes_before_its_first_commit(injected_bug: Option<InjectedBug>) -> bool {
     let story = async {
-        let (cluster, former, _) = settled(&Rng::new(1), 3, planted).await?;
+        let (cluster, former, _) = settled(&Rng::new(1), 3, injected_bug).await?;
         let _closing = cluster.net.closing();
         cluster.net.refuse_entries();
         cluster.crash(former, Crash::Process);
@@ -136,7 +136,7 @@ fn changes_before_its_first_commit(planted: Option<Planted>) -> bool {
 #[test]
 fn a_new_leader_commits_an_entry_before_it_changes_the_voters() {
     assert!(!changes_before_its_first_commit(None));
-    assert!(changes_before_its_first_commit(Some(Planted::ChangeBeforeFirstCommit)), "the story shows the bug");
+    assert!(changes_before_its_first_commit(Some(InjectedBug::ChangeBeforeFirstCommit)), "the story shows the bug");
 }
 
 #[test]

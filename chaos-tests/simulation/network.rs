@@ -19,7 +19,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use store::{
     StartError, Tls, TlsError,
-    world::{Audience, BoxError, Hold, Network, PeerChannel, Routes, Serving, Subject, Traffic},
+    env::{Audience, BoxError, Hold, Network, PeerChannel, Routes, Serving, Subject, Traffic},
 };
 use tokio::{
     sync::{mpsc, watch},

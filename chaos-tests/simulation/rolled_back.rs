@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use proto::etcdserverpb::PutRequest;
-use store::{Departure, Proposal, View, world::Planted};
+use store::{Proposal, RemovalReason, View, env::InjectedBug};
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -97,7 +97,7 @@ async fn leaves(cluster: &Cluster, member: Place, lost: &[Bytes], is_exact: bool
     let before = store.view().hash();
     timeout(LIMIT, store.stopped()).await.map_err(|_| format!("{member} does not leave: {:?}", cluster.failures()))?;
     let writes = store.writes_in_doubt().ok_or("it names no writes")?;
-    if store.departure() != Some(Departure::Corrupt) || store.view().hash() != before {
+    if store.removal_reason() != Some(RemovalReason::Corrupt) || store.view().hash() != before {
         return Err(format!("{member} has not left with its state intact"));
     }
     let has_all = lost.iter().all(|key| writes.keys.contains_key(key));
@@ -114,8 +114,8 @@ async fn leaves(cluster: &Cluster, member: Place, lost: &[Bytes], is_exact: bool
     if stopped.len() == 1 { Ok(()) } else { Err(format!("only {member} stops: {stopped:?}")) }
 }
 
-async fn simulate(seed: u64, story: Story, planted: Option<Planted>) -> Result<(), String> {
-    let (cluster, holder, others) = settled(&Rng::new(seed), 3, planted).await?;
+async fn simulate(seed: u64, story: Story, injected_bug: Option<InjectedBug>) -> Result<(), String> {
+    let (cluster, holder, others) = settled(&Rng::new(seed), 3, injected_bug).await?;
     let _closing = cluster.net.closing();
     let (copied, absent) = (others[0], others[1]);
     // Of the copy and the absent member, the one with the longer log will lead.
@@ -161,9 +161,9 @@ async fn simulate(seed: u64, story: Story, planted: Option<Planted>) -> Result<(
     }
 }
 
-fn run(seed: u64, planted: Option<Planted>) -> Result<(), String> {
+fn run(seed: u64, injected_bug: Option<InjectedBug>) -> Result<(), String> {
     let story = Story::of(seed);
-    in_simulated_time(seed, planted.is_some(), simulate(seed, story, planted))
+    in_simulated_time(seed, injected_bug.is_some(), simulate(seed, story, injected_bug))
         .map_err(|what| format!("{what}; {story:?}"))
 }
 
@@ -176,6 +176,7 @@ fn ready_members_agree_after_a_rollback_under_every_seed() {
 #[test]
 fn without_the_guard_ready_members_disagree() {
     // Any planted bug turns the guard off. This one concerns leases, and there are none here.
-    let violation = (1..=20).find_map(|seed| run(seed, Some(Planted::ExpireUnfenced)).err()).expect("a seed shows it");
+    let violation =
+        (1..=20).find_map(|seed| run(seed, Some(InjectedBug::ExpireUnfenced)).err()).expect("a seed shows it");
     assert!(violation.starts_with(AGREE), "{violation}");
 }

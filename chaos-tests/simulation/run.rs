@@ -11,7 +11,7 @@ use std::{
 
 use parking_lot::Mutex;
 use proto::etcdserverpb::{HashKvRequest, maintenance_client::MaintenanceClient};
-use store::{Store, world::Planted};
+use store::{Store, env::InjectedBug};
 use tokio::{runtime::RngSeed, task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -68,9 +68,9 @@ pub(crate) fn schedule_of(seed: u64) -> Schedule {
 }
 
 /// Runs one seed with the faults given. An error names what was violated.
-pub(crate) fn run(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Result<Report, String> {
+pub(crate) fn run(seed: u64, schedule: Schedule, injected_bug: Option<InjectedBug>) -> Result<Report, String> {
     let before = core_time();
-    let report = in_simulated_time(seed, planted.is_some(), simulate(seed, schedule, planted))?;
+    let report = in_simulated_time(seed, injected_bug.is_some(), simulate(seed, schedule, injected_bug))?;
     Ok(Report { core: core_time().saturating_sub(before), ..report })
 }
 
@@ -135,11 +135,11 @@ pub(crate) async fn within(
 
 pub(crate) type Leaders = Arc<Mutex<BTreeMap<u64, Vec<u64>>>>;
 
-async fn simulate(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Result<Report, String> {
+async fn simulate(seed: u64, schedule: Schedule, injected_bug: Option<InjectedBug>) -> Result<Report, String> {
     let rng = Rng::new(seed);
     let started = Instant::now();
     let members = if rng.one_in(4) { 5 } else { 3 };
-    let cluster = Cluster::create(&rng, Settings { members, limits: LIMITS, planted, tenant: None }).await;
+    let cluster = Cluster::create(&rng, Settings { members, limits: LIMITS, injected_bug, tenant: None }).await;
     let _closing = cluster.net.closing();
     let (history, truth, leaders) = (History::default(), Truth::default(), Leaders::default());
     let stop = CancellationToken::new();

@@ -12,7 +12,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use store::world::Planted;
+use store::env::InjectedBug;
 use tracing_subscriber::{
     EnvFilter,
     fmt::{format::Writer, time::FormatTime},
@@ -294,28 +294,28 @@ fn the_same_seed_is_the_same_run() {
 
 #[test]
 fn every_planted_bug_is_found() {
-    assert_found("store-planted", Planted::ALL, catch, |seed, bug| run(seed, schedule_for(bug, seed), Some(bug)));
+    assert_found("store-planted", InjectedBug::ALL, catch, |seed, bug| run(seed, schedule_for(bug, seed), Some(bug)));
 }
 
-fn catch(bug: Planted) -> Catch {
+fn catch(bug: InjectedBug) -> Catch {
     let (by, first_seed): (&[&str], u64) = match bug {
-        Planted::AcknowledgeBeforeFlush => (&["acknowledged writes are there"], 3),
-        Planted::ForgetVote => (&["members go on"], 1),
-        Planted::ReadWithoutQuorum => (&["time goes forward"], 3),
-        Planted::ReadWhatIsThere => (&["time goes forward"], 1),
-        Planted::ProposeAnew => (&["an operation takes effect once or not at all", "each key is linearizable"], 1),
-        Planted::ResumeTooLate | Planted::ProgressAheadOfEvents => (&[WATCHES], 1),
-        Planted::ApplyOutOfOrder => (&["members tell one story", "everybody catches up"], 2),
-        Planted::ExpireUnfenced => (&["a lease lives as long as it was told"], 2),
+        InjectedBug::AcknowledgeBeforeFlush => (&["acknowledged writes are there"], 3),
+        InjectedBug::ForgetVote => (&["members go on"], 1),
+        InjectedBug::ReadWithoutQuorum => (&["time goes forward"], 3),
+        InjectedBug::ReadWhatIsThere => (&["time goes forward"], 1),
+        InjectedBug::ProposeAnew => (&["an operation takes effect once or not at all", "each key is linearizable"], 1),
+        InjectedBug::ResumeTooLate | InjectedBug::ProgressAheadOfEvents => (&[WATCHES], 1),
+        InjectedBug::ApplyOutOfOrder => (&["members tell one story", "everybody catches up"], 2),
+        InjectedBug::ExpireUnfenced => (&["a lease lives as long as it was told"], 2),
         other => panic!("name the invariant that must catch {other:?}"),
     };
     Catch { by, first_seed }
 }
 
 /// A bug that few schedules expose gets only the faults that do, so that the search is short whatever the seeds stand for.
-fn schedule_for(bug: Planted, seed: u64) -> Schedule {
+fn schedule_for(bug: InjectedBug, seed: u64) -> Schedule {
     match bug {
-        Planted::AcknowledgeBeforeFlush => {
+        InjectedBug::AcknowledgeBeforeFlush => {
             faults::draw_from(&Rng::new(!seed), TORMENT, |rng| *rng.pick(&[Fault::PowerLossOfAll, Fault::SlowDisk]))
         }
         _ => schedule_of(seed),

@@ -77,7 +77,7 @@ fn scenarios<C: Copy + Debug>(members: u64, cases: &[C], run: impl AsyncFn(&Clus
             let story = async {
                 let rng = Rng::new(seed);
                 let cluster =
-                    Cluster::create(&rng, Settings { members, limits: ROOMY, planted: None, tenant: None }).await;
+                    Cluster::create(&rng, Settings { members, limits: ROOMY, injected_bug: None, tenant: None }).await;
                 let _closing = cluster.net.closing();
                 serves(&cluster, GRACE).await?;
                 // The fault comes at any phase of the members' timers.

@@ -61,7 +61,7 @@ fn scenario(what: impl std::fmt::Debug, run: impl AsyncFn(&Cluster, &Rng) -> Res
         let story = async {
             let rng = Rng::new(seed);
             let cluster =
-                Cluster::create(&rng, Settings { members: 3, limits: LIMITS, planted: None, tenant: None }).await;
+                Cluster::create(&rng, Settings { members: 3, limits: LIMITS, injected_bug: None, tenant: None }).await;
             let _closing = cluster.net.closing();
             serves(&cluster, Duration::from_secs(5)).await?;
             run(&cluster, &rng).await

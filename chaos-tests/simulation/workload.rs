@@ -7,7 +7,7 @@ use proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest, compare,
     kv_client::KvClient, request_op::Request, response_op::Response,
 };
-use store::world::PeerChannel;
+use store::env::PeerChannel;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};

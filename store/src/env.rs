@@ -3,13 +3,13 @@
 //! A member never reaches around these, so a simulation that gives others in their place decides everything that happens to
 //! it, and the same seed gives the same run. The real ones are what `Store::start` uses.
 
+mod deferred_drop;
 mod disk;
 pub(crate) mod engine;
 mod hold;
+mod injected_bug;
 mod network;
-mod planted;
 mod real_disk;
-mod release;
 mod sockets;
 pub(crate) mod throttle;
 
@@ -17,15 +17,15 @@ use std::{fmt, io, sync::Arc, thread::JoinHandle};
 
 use futures_util::FutureExt;
 
+pub(crate) use deferred_drop::DeferredDrop;
 pub use disk::{Disk, DiskFile};
 pub(crate) use disk::{DiskReader, GrowingFile, write_durably};
 pub use engine::{Changes, Engine, EngineError};
 pub use hold::Hold;
+pub use injected_bug::InjectedBug;
 pub(crate) use network::Answer;
 pub use network::{Audience, BoxError, ClientFilter, Network, PeerChannel, Routes, Serving, Subject, Traffic};
-pub use planted::Planted;
 pub use real_disk::RealDisk;
-pub(crate) use release::Released;
 pub(crate) use sockets::RealSockets;
 pub use sockets::{Port, Socket, Sockets};
 
@@ -41,9 +41,9 @@ pub enum Threads {
     None,
 }
 
-/// See the module's documentation.
+/// Everything outside a member that it depends on, except time.
 #[derive(Clone)]
-pub struct World {
+pub struct Env {
     /// Where files are.
     pub disk: Arc<dyn Disk>,
     /// How other members are reached.
@@ -54,17 +54,17 @@ pub struct World {
     pub threads: Threads,
     /// Stops the member for a while, where that is simulated; a real process is stopped by its machine.
     pub hold: Option<Hold>,
-    /// A bug on purpose; means nothing without the feature `planted-bugs`.
-    pub planted: Option<Planted>,
+    /// The bug that a simulation injects. It has no effect without the feature `injected-bugs`.
+    pub injected_bug: Option<InjectedBug>,
 }
 
-impl fmt::Debug for World {
+impl fmt::Debug for Env {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("World").field("disk", &self.disk).field("threads", &self.threads).finish_non_exhaustive()
+        f.debug_struct("Env").field("disk", &self.disk).field("threads", &self.threads).finish_non_exhaustive()
     }
 }
 
-impl World {
+impl Env {
     /// The machine this process runs on.
     pub(crate) fn real(network: Arc<dyn Network>) -> Self {
         Self {
@@ -73,7 +73,7 @@ impl World {
             random: Arc::new(rand::random::<u64>),
             threads: Threads::System,
             hold: None,
-            planted: None,
+            injected_bug: None,
         }
     }
 
@@ -90,9 +90,9 @@ impl World {
         }
     }
 
-    /// Whether the member has this bug on purpose.
-    pub(crate) fn has(&self, bug: Planted) -> bool {
-        cfg!(feature = "planted-bugs") && self.planted == Some(bug)
+    /// Whether this bug is injected into the member.
+    pub(crate) fn has(&self, bug: InjectedBug) -> bool {
+        cfg!(feature = "injected-bugs") && self.injected_bug == Some(bug)
     }
 
     /// A number that is not zero.

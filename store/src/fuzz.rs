@@ -103,7 +103,7 @@ fn commands() -> Vec<Command> {
             Body::Alarm(AlarmRequest { action: 1, member_id: number.cast_unsigned(), alarm: 2 }),
         ]);
     }
-    let stamped = |(n, body): (u64, Body)| Command {
+    let with_request_id = |(n, body): (u64, Body)| Command {
         session: n % 5,
         sequence: n.wrapping_mul(u64::MAX / 3),
         acknowledged_below: n,
@@ -111,7 +111,7 @@ fn commands() -> Vec<Command> {
         fence_term: None,
         body: Some(body),
     };
-    (0..).zip(bodies).map(stamped).collect()
+    (0..).zip(bodies).map(with_request_id).collect()
 }
 
 /// A state that holds some of everything.

@@ -29,7 +29,7 @@
 pub mod command;
 mod config;
 mod consensus;
-mod env;
+pub mod env;
 mod error;
 #[cfg(test)]
 mod fuzz;
@@ -62,7 +62,7 @@ pub use error::{
 };
 pub use member::{
     quorum_status::{QuorumStatus, UnreachableVoter},
-    removal::Departure,
+    removal::RemovalReason,
     status::Status,
     store::Store,
 };
@@ -76,16 +76,11 @@ pub use proto::{etcdserverpb, mvccpb};
 pub use service::{FSYNC_P99_MICROS, IMPAIRMENTS, LOG_END, SNAPSHOT_UP_TO_DATE, VERSION};
 pub use state_machine::{
     Page, View, lease,
-    session::{ANSWERS_PER_SESSION_MAX, Stamp},
+    session::{ANSWERS_PER_SESSION_MAX, RequestId},
     watch::{self, WatchBatch, WatchItem, WatchRange, WatchStream},
 };
 pub use storage::{checkpoint, data_dir::has_log, snapshot};
-pub use transport::coalescing::Gathering;
-
-/// The disk, network, randomness and threads of a member, which a simulation replaces.
-pub mod world {
-    pub use crate::{env::*, transport::tcp::Tcp};
-}
+pub use transport::{coalescing::WriteCoalescer, tcp::Tcp};
 
 // These are dependencies only so that their versions are pinned.
 use {openraft_macros as _, openraft_rt as _};

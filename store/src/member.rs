@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use self::removal::Departure;
+use self::removal::RemovalReason;
 use crate::{
     consensus::{divergence::WritesInDoubt, replica::Replica},
     maintenance::log_compaction::Compactor,
@@ -36,8 +36,8 @@ pub(crate) struct Inner {
     /// Cancelled when all parts have stopped.
     pub(crate) over: CancellationToken,
     /// Why the member left the cluster, if it did.
-    pub(crate) departure: watch::Sender<Option<Departure>>,
-    /// Set before the departure, if a leader contradicted the member.
+    pub(crate) removal_reason: watch::Sender<Option<RemovalReason>>,
+    /// Set before the removal reason, if a leader contradicted the member.
     pub(crate) writes_in_doubt: OnceLock<WritesInDoubt>,
 }
 
@@ -53,7 +53,7 @@ impl Inner {
             servers: Mutex::default(),
             last_call: replica.shutdown.child_token(),
             over: CancellationToken::new(),
-            departure: watch::Sender::new(None),
+            removal_reason: watch::Sender::new(None),
             writes_in_doubt: OnceLock::new(),
             replica,
         }

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     consensus::{leadership::Leadership, lessor::Lessor, progress::ALIVE, replica::Replica},
-    env::{Planted, Traffic},
+    env::{InjectedBug, Traffic},
     error::Error,
     membership::disk_reports::Space,
     raft::{
@@ -238,7 +238,7 @@ impl Cluster {
         condition: Option<Precondition<Types>>,
     ) -> Result<(), Failure> {
         let Leadership { term, acting, .. } = *self.replica.leadership.borrow();
-        if !acting && !self.replica.world.has(Planted::ChangeBeforeFirstCommit) {
+        if !acting && !self.replica.env.has(InjectedBug::ChangeBeforeFirstCommit) {
             return Err(Failure::Busy);
         }
         let same_term =

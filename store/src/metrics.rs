@@ -45,7 +45,7 @@ impl Store {
 fn register(store: &Arc<Inner>, registry: &mut Registry) {
     let help = "Latency of the log's fsync calls";
     registry.register("etcd_disk_wal_fsync_duration_seconds", help, store.replica.wal.fsync_histogram());
-    store.replica.peers.greetings.register(registry);
+    store.replica.peers.rtt_samples.register(registry);
     registry.register_collector(Box::new(Member(Arc::downgrade(store))));
     registry.register_collector(Box::new(Calls));
     registry.register_collector(Box::new(Process));
@@ -82,7 +82,7 @@ fn gauges(store: &Inner) -> [Value<i64>; 16] {
     let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     // etcd holds the size of its database against the quota. Here that is what counts, and not what the checkpoint takes.
     let size = number(status.state_bytes);
-    let authority_end = store.replica.world.network.authority_end().unwrap_or_default();
+    let authority_end = store.replica.env.network.authority_end().unwrap_or_default();
     // Raft remembers its last leader until another is elected, and without a quorum none is.
     let has_leader = status.leader.is_some() && *store.replica.peers.quorum.subscribe().borrow();
     [

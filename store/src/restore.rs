@@ -20,7 +20,7 @@ use proto::{mvccpb::KeyValue, raftpb::Command};
 use crate::{
     command::FIRST_FEATURE_LEVEL,
     config::{Limits, Owner},
-    env::{RealDisk, World},
+    env::{Env, RealDisk},
     error::{start::StartError, storage::LoadError},
     membership::{Member, listed},
     mvcc::Mvcc,
@@ -118,7 +118,7 @@ pub enum RestoreError {
     Membership(#[source] serde_json::Error),
     /// The new group's only member.
     #[error("the new member cannot form a cluster: {0}")]
-    Heir(String),
+    SeedMember(String),
     /// The skipped revisions.
     #[error("{skipped} revisions cannot be skipped after revision {revision}: give a number from 0 to {}", i64::MAX / 2)]
     Skip {
@@ -131,7 +131,7 @@ pub enum RestoreError {
 
 /// The only member of a group that begins with a restored state.
 #[derive(Clone, Debug)]
-pub struct Heir {
+pub struct SeedMember {
     /// Drawn for the new group.
     pub cluster_id: u64,
     /// Drawn for the member.
@@ -171,15 +171,15 @@ pub struct Stopped {
 /// The state of a stopped member, with everything of its log that may follow: an entry there may have been acknowledged,
 /// whether or not the member learned of it.
 pub async fn of_stopped_member(dir: &Path, owner: Owner) -> Result<Stopped, RestoreError> {
-    let world = World::unreachable();
-    let (machine, persistence) = Persistence::open(world.clone(), dir, owner).map_err(StartError::from)?;
+    let env = Env::unreachable();
+    let (machine, persistence) = Persistence::open(env.clone(), dir, owner).map_err(StartError::from)?;
     let identity = Identity { cluster_id: owner.cluster_id, member_id: owner.member_id };
     let (log, state) = (dir.join("wal"), machine.view().position());
     let mut salvage = Salvage::after(state);
     let damage =
-        if data_dir::has_log(&*world.disk, dir).map_err(|source| RestoreError::Io { path: log.clone(), source })? {
-            let damage = damage(&world, &log, identity, state).await?;
-            salvage = salvage.read(&*world.disk, &log, identity).map_err(StartError::from)?;
+        if data_dir::has_log(&*env.disk, dir).map_err(|source| RestoreError::Io { path: log.clone(), source })? {
+            let damage = damage(&env, &log, identity, state).await?;
+            salvage = salvage.read(&*env.disk, &log, identity).map_err(StartError::from)?;
             damage
         } else {
             // None is made: the member would go on with it at its next start, and vote again where it has voted.
@@ -200,12 +200,12 @@ pub async fn of_stopped_member(dir: &Path, owner: Owner) -> Result<Stopped, Rest
 
 /// Why a log does not tell everything that was in it.
 async fn damage(
-    world: &World,
+    env: &Env,
     log: &Path,
     identity: Identity,
     state: Option<Position>,
 ) -> Result<Option<String>, RestoreError> {
-    match Wal::open(world, log, identity, Limits::default().into()) {
+    match Wal::open(env, log, identity, Limits::default().into()) {
         Ok(wal) => {
             wal.close().await;
             let index = state.unwrap_or_default().index;
@@ -258,26 +258,26 @@ fn apply(machine: &StateMachine, entry: Entry) -> Result<(), Failure> {
 
 /// Makes the state the beginning of a new group in an empty directory: its only member starts there as after a restart.
 /// The directory is complete once this returns, and no member can start in it before.
-pub fn plant(dir: &Path, view: &View, heir: &Heir, skip: i64) -> Result<Contents, RestoreError> {
-    plant_revised(dir, view, heir, skip, &|_| None)
+pub fn plant(dir: &Path, view: &View, seed_member: &SeedMember, skip: i64) -> Result<Contents, RestoreError> {
+    plant_revised(dir, view, seed_member, skip, &|_| None)
 }
 
 /// The same, with the values that `revise` returns in place of the current ones.
 pub fn plant_revised(
     dir: &Path,
     view: &View,
-    heir: &Heir,
+    seed_member: &SeedMember,
     skip: i64,
     revise: &dyn Fn(&KeyValue) -> Option<Vec<u8>>,
 ) -> Result<Contents, RestoreError> {
-    plant_with_row(dir, view, heir, skip, revise, None)
+    plant_with_row(dir, view, seed_member, skip, revise, None)
 }
 
 /// The same, and a key has the given value whether or not the state has it.
 pub fn plant_with_row(
     dir: &Path,
     view: &View,
-    heir: &Heir,
+    seed_member: &SeedMember,
     skip: i64,
     revise: &dyn Fn(&KeyValue) -> Option<Vec<u8>>,
     row: Option<(&[u8], &[u8])>,
@@ -290,10 +290,10 @@ pub fn plant_with_row(
     if fs::read_dir(dir).map_err(at(dir))?.next().is_some() {
         return Err(RestoreError::NotEmpty { path: dir.to_path_buf() });
     }
-    let owner = Owner { cluster_id: heir.cluster_id, member_id: heir.member_id };
+    let owner = Owner { cluster_id: seed_member.cluster_id, member_id: seed_member.member_id };
     let revise = |kv: &KeyValue| row.filter(|(key, _)| kv.key == key).map(|it| it.1.to_vec()).or_else(|| revise(kv));
     let added = row.filter(|(key, _)| view.get(key).is_none());
-    let machine = StateMachine::with_state(inherited(view.state(), heir, skip, &revise, added)?);
+    let machine = StateMachine::with_state(inherited(view.state(), seed_member, skip, &revise, added)?);
     let file = dir.join("state.snapshot");
     snapshot::save(&RealDisk, &file, machine.view(), owner).map_err(at(&file))?;
     // Last: without it the directory holds no member.
@@ -304,7 +304,7 @@ pub fn plant_with_row(
 /// The state with which the new group begins.
 fn inherited(
     state: &State,
-    heir: &Heir,
+    seed_member: &SeedMember,
     skip: i64,
     revise: &dyn Fn(&KeyValue) -> Option<Vec<u8>>,
     added: Option<(&[u8], &[u8])>,
@@ -336,15 +336,16 @@ fn inherited(
     // Term 0 is before every election, so whoever is elected first may go on from here.
     let position = Position { term: 0, index: state.position.map_or(0, |position| position.index) };
     let info = MemberInfo {
-        name: heir.name.clone(),
-        peer_urls: vec![heir.peer_url.clone()],
-        client_urls: vec![heir.client_url.clone()],
+        name: seed_member.name.clone(),
+        peer_urls: vec![seed_member.peer_url.clone()],
+        client_urls: vec![seed_member.client_url.clone()],
         ..MemberInfo::default()
     }
     .at_feature_level(feature_level(state)?);
-    let voters: BTreeSet<u64> = [heir.member_id].into();
-    let nodes: BTreeMap<u64, MemberInfo> = [(heir.member_id, info)].into();
-    let membership = Membership::new(vec![voters], nodes).map_err(|error| RestoreError::Heir(error.to_string()))?;
+    let voters: BTreeSet<u64> = [seed_member.member_id].into();
+    let nodes: BTreeMap<u64, MemberInfo> = [(seed_member.member_id, info)].into();
+    let membership =
+        Membership::new(vec![voters], nodes).map_err(|error| RestoreError::SeedMember(error.to_string()))?;
     let stored = StoredMembership::new(Some(LogId::new_term_index(0, position.index)), membership);
     Ok(State {
         position: Some(position),
@@ -419,9 +420,9 @@ mod tests {
         machine
     }
 
-    fn heir() -> Heir {
+    fn seed_member() -> SeedMember {
         let url = "https://10.0.0.1:2380".to_owned();
-        Heir { cluster_id: 3, member_id: 4, name: "m1".into(), peer_url: url.clone(), client_url: url }
+        SeedMember { cluster_id: 3, member_id: 4, name: "m1".into(), peer_url: url.clone(), client_url: url }
     }
 
     #[test]
@@ -431,12 +432,12 @@ mod tests {
         snapshot::save(&RealDisk, &file, state().view(), OLD).unwrap();
         let (restored, before) = inspect(&file).unwrap();
         assert_eq!((before.owner, before.revision, before.keys, before.past), (OLD, 4, 2, 1));
-        let after = plant(&dir.path().join("data"), &restored, &heir(), REVISIONS_SKIPPED).unwrap();
+        let after = plant(&dir.path().join("data"), &restored, &seed_member(), REVISIONS_SKIPPED).unwrap();
         assert_eq!((after.revision, after.compacted), (4 + REVISIONS_SKIPPED, 4 + REVISIONS_SKIPPED));
         assert_eq!((after.keys, after.past, after.leases), (2, 0, 1));
         assert_eq!(after.members.len(), 1);
         let owner = Owner { cluster_id: 3, member_id: 4 };
-        let (machine, _) = Persistence::open(World::unreachable(), &dir.path().join("data"), owner).unwrap();
+        let (machine, _) = Persistence::open(Env::unreachable(), &dir.path().join("data"), owner).unwrap();
         let view = machine.view();
         let row = view.state().mvcc.get(b"a").unwrap();
         assert_eq!((&row.kv.value[..], row.kv.mod_revision, row.kv.version), (&b"2"[..], 3, 2));
@@ -454,9 +455,9 @@ mod tests {
         for (key, skip, keys, revision) in [(b"a", 0, 2, 4), (b"c", 0, 3, 5), (b"c", 9, 3, 13)] {
             let dir = tempfile::tempdir().unwrap();
             let row = Some((&key[..], &b"given"[..]));
-            let after = plant_with_row(dir.path(), &state().view(), &heir(), skip, &|_| None, row).unwrap();
+            let after = plant_with_row(dir.path(), &state().view(), &seed_member(), skip, &|_| None, row).unwrap();
             assert_eq!((after.keys, after.revision), (keys, revision));
-            let (machine, _) = Persistence::open(World::unreachable(), dir.path(), after.owner).unwrap();
+            let (machine, _) = Persistence::open(Env::unreachable(), dir.path(), after.owner).unwrap();
             assert_eq!(machine.view().get(key).unwrap().value, "given");
         }
     }
@@ -467,7 +468,7 @@ mod tests {
         let nodes = BTreeMap::from([(1, MemberInfo::default().at_feature_level(7))]);
         let stored = StoredMembership::new(None, Membership::new(vec![[1].into()], nodes).unwrap());
         old.membership = serde_json::to_vec(&stored).unwrap().into();
-        assert_eq!(feature_level(&inherited(&old, &heir(), 0, &|_| None, None).unwrap()).unwrap(), 7);
+        assert_eq!(feature_level(&inherited(&old, &seed_member(), 0, &|_| None, None).unwrap()).unwrap(), 7);
     }
 
     #[test]
@@ -486,7 +487,7 @@ mod tests {
     /// What a member leaves behind whose snapshot file holds the first entries of its log.
     async fn stop_member(dir: &Path, saved: u64, logged: u64) {
         let identity = Identity { cluster_id: OLD.cluster_id, member_id: OLD.member_id };
-        let wal = Wal::open(&World::unreachable(), &dir.join("wal"), identity, Limits::default().into()).unwrap();
+        let wal = Wal::open(&Env::unreachable(), &dir.join("wal"), identity, Limits::default().into()).unwrap();
         let machine = StateMachine::new();
         for index in 1..=logged {
             let command = Command { body: Some(put(&format!("key-{index:02}"), "value", 0)), ..Command::default() };
@@ -551,11 +552,11 @@ mod tests {
         let file = dir.path().join("backup");
         snapshot::save(&RealDisk, &file, state().view(), OLD).unwrap();
         let (restored, _) = inspect(&file).unwrap();
-        let refused = plant(dir.path(), &restored, &heir(), 0);
+        let refused = plant(dir.path(), &restored, &seed_member(), 0);
         assert!(matches!(refused, Err(RestoreError::NotEmpty { .. })));
         for skip in [-1, i64::MAX] {
             let target = dir.path().join("data");
-            assert!(matches!(plant(&target, &restored, &heir(), skip), Err(RestoreError::Skip { .. })));
+            assert!(matches!(plant(&target, &restored, &seed_member(), skip), Err(RestoreError::Skip { .. })));
             assert_eq!(fs::read_dir(target).unwrap().count(), 0);
         }
         let mut bytes = fs::read(&file).unwrap();

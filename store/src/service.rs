@@ -15,8 +15,8 @@ mod lock;
 mod maintenance;
 mod monitoring;
 mod queue;
+mod request_id;
 mod snapshot;
-mod stamp;
 mod watch;
 
 use futures_util::FutureExt as _;

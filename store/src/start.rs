@@ -29,7 +29,7 @@ use crate::{
         read_index::{self, Confirmations},
         replica::Replica,
     },
-    env::{Audience, RealSockets, Routes, Serving, Subject, World},
+    env::{Audience, Env, RealSockets, Routes, Serving, Subject},
     error::start::StartError,
     maintenance::{disk_space, leader_tasks, log_compaction, scrub},
     member::{Inner, peer_service::Server, read_service::ReadService, removal, store::Store},
@@ -66,9 +66,9 @@ impl Store {
         boxed(config, None).await
     }
 
-    /// The same in a world of the caller's: what simulations do.
-    pub async fn start_in(config: Config, world: World) -> Result<Self, StartError> {
-        boxed(config, Some(world)).await
+    /// The same in an environment of the caller's: what simulations do.
+    pub async fn start_in(config: Config, env: Env) -> Result<Self, StartError> {
+        boxed(config, Some(env)).await
     }
 }
 
@@ -82,13 +82,13 @@ struct Channels {
     report_closed: mpsc::Sender<Subject>,
 }
 
-/// Starts a member in `world`, or else in the real one.
+/// Starts a member in `env`, or else in the real one.
 ///
 /// An `async fn` is compiled in every crate that awaits it; behind this function, consensus is compiled once, here.
 #[inline(never)]
-fn boxed(config: Config, world: Option<World>) -> Pin<Box<dyn Future<Output = Result<Store, StartError>> + Send>> {
-    match world {
-        Some(world) => Box::pin(start_in(config, world, Features::CURRENT)),
+fn boxed(config: Config, env: Option<Env>) -> Pin<Box<dyn Future<Output = Result<Store, StartError>> + Send>> {
+    match env {
+        Some(env) => Box::pin(start_in(config, env, Features::CURRENT)),
         None => Box::pin(start(config)),
     }
 }
@@ -100,7 +100,7 @@ async fn start(config: Config) -> Result<Store, StartError> {
     // The ports belong to the thread, too: a process that is busy otherwise keeps no member waiting.
     let starting = async move {
         let network = Tcp::bind(&config, Arc::new(RealSockets), clients).await?;
-        start_in(config, World::real(Arc::new(network)), Features::CURRENT).await
+        start_in(config, Env::real(Arc::new(network)), Features::CURRENT).await
     };
     let store = thread.run(starting).await.map_err(did_not_start)??;
     let over = store.inner.over.clone();
@@ -112,10 +112,10 @@ async fn start(config: Config) -> Result<Store, StartError> {
     Ok(store)
 }
 
-/// Starts a member in the world given.
-async fn start_in(config: Config, world: World, features: Features) -> Result<Store, StartError> {
-    let dir = DataDir::open(&*world.disk, &config)?;
-    let (inner, channels) = assemble(config, world, features, &dir).await?;
+/// Starts a member in the environment given.
+async fn start_in(config: Config, env: Env, features: Features) -> Result<Store, StartError> {
+    let dir = DataDir::open(&*env.disk, &config)?;
+    let (inner, channels) = assemble(config, env, features, &dir).await?;
     let inner = Arc::new(inner);
     if let Err(error) = feature_level::admit(&inner.replica.config.name, features.level, inner.replica.feature_level())
     {
@@ -141,16 +141,16 @@ async fn start_in(config: Config, world: World, features: Features) -> Result<St
 /// Reads the state and the log back, side by side.
 async fn open_files(
     config: &Config,
-    world: &World,
+    env: &Env,
     dir: &DataDir,
 ) -> Result<(Wal, StateMachine, Arc<Persistence>), StartError> {
     let identity = Identity { cluster_id: config.cluster_id, member_id: config.member_id };
     let owner = Owner { cluster_id: config.cluster_id, member_id: config.member_id };
-    Persistence::check_version(&*world.disk, dir.path(), owner)?;
-    let (files, path) = (world.clone(), dir.path().to_path_buf());
-    let state = world.threads.run(move || Persistence::open(files, &path, owner));
-    let (files, path, options) = (world.clone(), dir.wal(), config.limits.into());
-    let wal = world.threads.run(move || Wal::open(&files, &path, identity, options));
+    Persistence::check_version(&*env.disk, dir.path(), owner)?;
+    let (files, path) = (env.clone(), dir.path().to_path_buf());
+    let state = env.threads.run(move || Persistence::open(files, &path, owner));
+    let (files, path, options) = (env.clone(), dir.wal(), config.limits.into());
+    let wal = env.threads.run(move || Wal::open(&files, &path, identity, options));
     let (state, wal) = tokio::join!(biased; state, wal);
     let ((state, persistence), wal) = (state.map_err(did_not_start)??, wal.map_err(did_not_start)??);
     persistence.check_log(&state.view(), &wal)?;
@@ -158,9 +158,9 @@ async fn open_files(
 }
 
 /// Times one flush, so that the timeouts of the first election fit the disk. A disk that fails is reported by `open_files`.
-async fn time_a_flush(world: &World, dir: &DataDir) -> Duration {
-    let (disk, path) = (world.disk.clone(), dir.path().to_path_buf());
-    let flush = world.threads.run(move || {
+async fn time_a_flush(env: &Env, dir: &DataDir) -> Duration {
+    let (disk, path) = (env.disk.clone(), dir.path().to_path_buf());
+    let flush = env.threads.run(move || {
         let begun = Instant::now();
         disk.flush_folder(&path).map_or(Duration::ZERO, |()| begun.elapsed() + disk.flush_time())
     });
@@ -169,21 +169,21 @@ async fn time_a_flush(world: &World, dir: &DataDir) -> Duration {
 
 async fn assemble(
     config: Config,
-    world: World,
+    env: Env,
     features: Features,
     dir: &DataDir,
 ) -> Result<(Inner, Channels), StartError> {
     let raft_config = Arc::new(raft::config(config.cluster_id, config.timing).map_err(StartError::Timing)?);
-    let (first_flush, opened) = tokio::join!(biased; time_a_flush(&world, dir), open_files(&config, &world, dir));
+    let (first_flush, opened) = tokio::join!(biased; time_a_flush(&env, dir), open_files(&config, &env, dir));
     let (wal, state, persistence) = opened?;
     state.set_feature_level(features.level);
     let machine = Machine::new(state.clone(), persistence.clone());
     let (applied, awaited) = (machine.applied(), machine.awaited());
-    let peers = Peers::new(world.network.clone(), config.introduced.clone());
+    let peers = Peers::new(env.network.clone(), config.introduced.clone());
     let (id, log) = (config.member_id, LogStorage::new(wal.clone()));
-    let network = Network::new(peers.clone(), wal.clone(), world.threads);
+    let network = Network::new(peers.clone(), wal.clone(), env.threads);
     let raft =
-        Runtime::within(world.clone(), peers.latency.clock.clone(), Raft::new(id, raft_config, network, log, machine));
+        Runtime::within(env.clone(), peers.latency.clock.clone(), Raft::new(id, raft_config, network, log, machine));
     let raft = raft.await.map_err(did_not_start)?;
     let (reads, rounds) = read_index::queue();
     let (batcher, batches) = batch::queue();
@@ -203,10 +203,10 @@ async fn assemble(
         leadership: led,
         election: Arc::default(),
         health: Health::default(),
-        proposals: Proposals::new(world.identifier()),
+        proposals: Proposals::new(env.identifier()),
         leader_changes: Arc::default(),
         batcher,
-        forwarder: Forwarder::new(world.clone(), awaited, tasks.clone(), shutdown.clone()),
+        forwarder: Forwarder::new(env.clone(), awaited, tasks.clone(), shutdown.clone()),
         reads,
         confirmations: Confirmations::default(),
         deferred,
@@ -214,7 +214,7 @@ async fn assemble(
         tasks,
         shutdown,
         runtime: Handle::current(),
-        world,
+        env,
     };
     let channels = Channels { rounds, batches, deferred: deferred_rounds, leadership, closed, report_closed };
     Ok((Inner::new(Arc::new(replica), persistence), channels))
@@ -284,7 +284,7 @@ fn serve(
         Audience::Peers => inner.replica.shutdown.clone(),
     };
     let serving = Serving { audience, routes, last_call, shutdown: inner.replica.shutdown.clone(), closed };
-    let served = inner.replica.world.network.serve(serving)?;
+    let served = inner.replica.env.network.serve(serving)?;
     inner.servers.lock().spawn(served);
     Ok(())
 }

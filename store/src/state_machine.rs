@@ -218,8 +218,8 @@ impl StateMachine {
         let body = command.body.as_ref().ok_or(Fatal::UnknownCommand { index: position.index })?;
         debug_assert!(state.position.is_none_or(|last| last < position), "entries come once, in order");
         state.position = Some(position);
-        let stamped = command.session != 0;
-        if stamped {
+        let has_request_id = command.session != 0;
+        if has_request_id {
             match state.sessions.look_up(command.session, command.sequence) {
                 Seen::Answered(response) => return Ok((*response).clone()),
                 Seen::Forgotten => return Ok(Error::AnswerForgotten.into()),
@@ -240,7 +240,7 @@ impl StateMachine {
             }
             Err(error) => error.into(),
         };
-        if stamped {
+        if has_request_id {
             let Command { session, sequence, acknowledged_below, .. } = *command;
             state.sessions.record(session, sequence, acknowledged_below, position.index, &response);
         }

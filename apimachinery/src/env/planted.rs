@@ -1,6 +1,6 @@
 //! Planted bugs, which prove that the simulation's invariants detect violations.
 //!
-//! They are compiled only with the feature `planted-bugs`, which released builds do not have.
+//! They are compiled only with the feature `injected-bugs`, which released builds do not have.
 
 /// A bug that API server, controllers and scheduler can be given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -201,7 +201,7 @@ async fn simulate(seed: u64, schedule: Schedule, defect: Option<Defect>) -> Resu
     let rng = Rng::new(seed);
     let agents = Arc::new(Agents { load: Mutex::new(Load::Idle), lives: OnceLock::new() });
     let masters = Masters::new(&rng, None).with_defect(defect).dialing(agents.clone());
-    let settings = Settings { members: 3, limits: LIMITS, planted: None, tenant: Some(masters.tenant()) };
+    let settings = Settings { members: 3, limits: LIMITS, injected_bug: None, tenant: Some(masters.tenant()) };
     let cluster = Cluster::create(&rng, settings).await;
     let _closing = cluster.net.closing();
     let (truth, stop, mut observers) = (Truth::default(), CancellationToken::new(), JoinSet::new());

@@ -7,7 +7,7 @@ use apimachinery::fence;
 use apiserver::{MASTERS, UserInfo};
 use http::Method;
 use serde_json::{Value, json};
-use store::{Store, world::Planted};
+use store::{Store, env::InjectedBug};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -70,8 +70,8 @@ fn run(seed: u64, story: Story, bug: Option<Bug>) -> Result<(), String> {
         let rng = Rng::new(seed);
         let forgotten = (bug == Some(Bug::NewLeaderForgets)).then(Arc::default);
         let masters = Masters::new(&rng, None).forgetting(forgotten.clone());
-        let planted = (bug == Some(Bug::NoQuorum)).then_some(Planted::ReadWithoutQuorum);
-        let settings = Settings { members: 3, limits: LIMITS, planted, tenant: Some(masters.tenant()) };
+        let injected_bug = (bug == Some(Bug::NoQuorum)).then_some(InjectedBug::ReadWithoutQuorum);
+        let settings = Settings { members: 3, limits: LIMITS, injected_bug, tenant: Some(masters.tenant()) };
         let cluster = Cluster::create(&rng, settings).await;
         let _closing = cluster.net.closing();
         until_ready(&cluster, &rng).await?;

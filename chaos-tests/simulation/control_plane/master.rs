@@ -33,7 +33,7 @@ use kontiki_pki::{
 };
 use parking_lot::Mutex;
 use rcgen::KeyPair;
-use store::world::Hold;
+use store::env::Hold;
 use tokio::{sync::watch, time::Instant};
 use tonic::service::Routes;
 

@@ -278,7 +278,7 @@ fn run(seed: u64, schedule: Schedule, bug: Option<Bug>) -> Result<(), String> {
             Some(Bug::KeepTooMuchHistory) => Some(2 * BUDGET),
             _ => Some(BUDGET),
         }));
-        let settings = Settings { members: 3, limits: LIMITS, planted: None, tenant: Some(masters.tenant()) };
+        let settings = Settings { members: 3, limits: LIMITS, injected_bug: None, tenant: Some(masters.tenant()) };
         let cluster = Cluster::create(&rng, settings).await;
         let _closing = cluster.net.closing();
         until_ready(&cluster, &rng).await?;

@@ -227,7 +227,7 @@ fn run(seed: u64, schedule: Schedule, defect: Option<Defect>) -> Result<usize, S
 async fn simulate(seed: u64, schedule: Schedule, defect: Option<Defect>) -> Result<usize, String> {
     let rng = Rng::new(seed);
     let masters = Masters::new(&rng, None).with_defect(defect);
-    let settings = Settings { members: 3, limits: LIMITS, planted: None, tenant: Some(masters.tenant()) };
+    let settings = Settings { members: 3, limits: LIMITS, injected_bug: None, tenant: Some(masters.tenant()) };
     let cluster = Cluster::create(&rng, settings).await;
     let _closing = cluster.net.closing();
     let (truth, stop, mut observers) = (Truth::default(), CancellationToken::new(), JoinSet::new());

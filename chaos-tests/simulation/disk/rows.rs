@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
-use store::world::{Changes, Engine, EngineError};
+use store::env::{Changes, Engine, EngineError};
 use tokio_util::sync::CancellationToken;
 
 use crate::rng::Rng;

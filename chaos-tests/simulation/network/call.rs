@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, future::BoxFuture};
 use http::{Request, Response};
 use http_body_util::{BodyExt, StreamBody};
-use store::world::{Hold, Routes, Subject, Traffic};
+use store::env::{Hold, Routes, Subject, Traffic};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;

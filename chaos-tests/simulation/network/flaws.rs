@@ -167,7 +167,7 @@ impl Net {
 
 #[cfg(test)]
 mod tests {
-    use store::world::Traffic;
+    use store::env::Traffic;
 
     use super::*;
     use crate::rng::Rng;

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, pin::pin};
 use bytes::Bytes;
 use http_body::Frame;
 use http_body_util::BodyExt;
-use store::world::Hold;
+use store::env::Hold;
 use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, body::Body};

@@ -12,8 +12,8 @@ use jiff::Timestamp;
 use kontiki::pki::{Authorities, Leaf, Pair, member_uri};
 use parking_lot::Mutex;
 use store::{
-    Config, Start, Store, Timing, Tls,
-    world::{Hold, Tcp, Threads, World},
+    Config, Start, Store, Tcp, Timing, Tls,
+    env::{Env, Hold, Threads},
 };
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -87,16 +87,16 @@ impl Machine {
         let alive = CancellationToken::new();
         let config = self.store_config(start);
         let rng = self.rng.fork();
-        let world = World {
+        let env = Env {
             disk: self.disk.mount(alive.clone()),
             network: Arc::new(Tcp::bind(&config, Arc::new(Simulated), Handle::current()).await?),
             random: Arc::new(move || rng.bits()),
             threads: Threads::None,
             hold: None,
-            planted: None,
+            injected_bug: None,
         };
         let port = Port::bind((Ipv4Addr::UNSPECIFIED, API_PORT).into()).await?;
-        let store = Store::start_in(config, world).await?;
+        let store = Store::start_in(config, env).await?;
         *self.running.lock() = Some(Running { store: store.clone(), alive: alive.clone() });
         let process = Process { member: self.id, store: store.clone(), hold: Hold::default(), end: alive.clone() };
         let api = Masters::new(&self.rng, None).start(process, turmoil::lookup(name(self.id)), self.surroundings());

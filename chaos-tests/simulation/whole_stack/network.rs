@@ -4,19 +4,19 @@ use std::{io, net::SocketAddr};
 
 use client::Socket;
 use futures_util::future::{BoxFuture, FutureExt};
-use store::world::{self, Sockets};
+use store::env::{self, Sockets};
 use turmoil::net::{TcpListener, TcpStream};
 
 /// Of the host that asks.
 pub(crate) struct Simulated;
 
 impl Sockets for Simulated {
-    fn bind(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn world::Port>>> {
-        async move { Ok(Box::new(Port::bind(address).await?) as Box<dyn world::Port>) }.boxed()
+    fn bind(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn env::Port>>> {
+        async move { Ok(Box::new(Port::bind(address).await?) as Box<dyn env::Port>) }.boxed()
     }
 
-    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn world::Socket>>> {
-        async move { Ok(Box::new(TcpStream::connect(address).await?) as Box<dyn world::Socket>) }.boxed()
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn env::Socket>>> {
+        async move { Ok(Box::new(TcpStream::connect(address).await?) as Box<dyn env::Socket>) }.boxed()
     }
 }
 
@@ -34,9 +34,9 @@ impl Port {
     }
 }
 
-impl world::Port for Port {
-    fn accept(&self) -> BoxFuture<'_, io::Result<Box<dyn world::Socket>>> {
-        async move { Ok(Box::new(self.0.accept().await?.0) as Box<dyn world::Socket>) }.boxed()
+impl env::Port for Port {
+    fn accept(&self) -> BoxFuture<'_, io::Result<Box<dyn env::Socket>>> {
+        async move { Ok(Box::new(self.0.accept().await?.0) as Box<dyn env::Socket>) }.boxed()
     }
 }
 

@@ -12,7 +12,7 @@ use proto::{
     etcdserverpb::PutRequest,
     raftpb::{self, command::Body},
 };
-use store::{Owner, checkpoint, world::RealDisk};
+use store::{Owner, checkpoint, env::RealDisk};
 use testing::eventually_blocking;
 
 use crate::program;

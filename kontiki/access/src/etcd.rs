@@ -10,7 +10,7 @@ use proto::etcdserverpb::{
     kv_client::KvClient, maintenance_client::MaintenanceClient,
 };
 use serde_json::Value;
-use store::{Gathering, Impairment, state_machine::Position};
+use store::{Impairment, WriteCoalescer, state_machine::Position};
 use tokio::net::TcpStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tower::ServiceExt as _;
@@ -138,6 +138,7 @@ fn connect(endpoint: &Endpoint) -> Channel {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
-    let gathering = tcp.map_response(|stream: TokioIo<TcpStream>| TokioIo::new(Gathering::new(stream.into_inner())));
-    endpoint.connect_with_connector_lazy(gathering)
+    let coalescing =
+        tcp.map_response(|stream: TokioIo<TcpStream>| TokioIo::new(WriteCoalescer::new(stream.into_inner())));
+    endpoint.connect_with_connector_lazy(coalescing)
 }

@@ -182,12 +182,12 @@ fn left_out(contents: &Contents, LeftOut { entries, first, last }: LeftOut) -> S
 async fn prepare(dir: &Path, master: &Master, view: View) -> Result<()> {
     let settings = master.settings.succeeded(random::random_id()?);
     let new = Master::new(settings, random::random_id()?, master.name.clone(), master.address, master.ports, true);
-    let (data, heir) = (dir.join(RECOVERED), crate::restore::heir(&new));
+    let (data, seed_member) = (dir.join(RECOVERED), crate::restore::seed_member(&new));
     if data.exists() {
         fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
     }
     let skip = restore::revisions_to_skip(view.revision(), api::clock::system_time());
-    tokio::task::spawn_blocking(move || restore::plant(&data, &view, &heir, skip)).await??;
+    tokio::task::spawn_blocking(move || restore::plant(&data, &view, &seed_member, skip)).await??;
     new.save_as(&dir.join(IDENTITY))
 }
 

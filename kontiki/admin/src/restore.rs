@@ -31,7 +31,7 @@ use kontiki_pki::{
 use store::{
     Member, View,
     mvccpb::KeyValue,
-    restore::{self, Contents, Heir},
+    restore::{self, Contents, SeedMember},
 };
 
 use crate::output::counted;
@@ -248,7 +248,7 @@ impl Saved {
             settings.predecessors.push(contents.owner.cluster_id);
         }
         let master = kontiki_master::describe(args, settings, random::random_id()?, true)?;
-        let (data, heir) = (dir.join("data"), heir(&master));
+        let (data, seed_member) = (dir.join("data"), seed_member(&master));
         let skip = skip.unwrap_or_else(|| restore::revisions_to_skip(contents.revision, api::clock::system_time()));
         let (key, origin) = kontiki_master::origin_row(view, &master.settings, *takes_over)?;
         files::private_folder(dir)?;
@@ -259,7 +259,7 @@ impl Saved {
             let row = Some((key.as_bytes(), &origin[..]));
             let revise =
                 |row: &KeyValue| volumes::without_attached(row).or_else(|| cron_jobs::revise(row, *takes_over));
-            let planted = restore::plant_with_row(&data, view, &heir, skip, &revise, row)?;
+            let planted = restore::plant_with_row(&data, view, &seed_member, skip, &revise, row)?;
             kontiki_master::save(dir, &master, &keys.shared, &keys.master_key).map(|()| planted)
         });
         // So that the same command works once the reason is gone. The reason is worth telling, not what could not be removed.
@@ -293,8 +293,8 @@ fn replicated_master_at(members: &[Member], address: IpAddr) -> Option<&str> {
 }
 
 /// The store's member of a master.
-pub(crate) fn heir(master: &Master) -> Heir {
-    Heir {
+pub(crate) fn seed_member(master: &Master) -> SeedMember {
+    SeedMember {
         cluster_id: master.settings.cluster_id,
         member_id: master.member_id,
         name: master.name.clone(),

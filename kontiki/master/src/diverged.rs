@@ -16,7 +16,7 @@ use std::{
 use anyhow::Result;
 use apiserver::{ApiServer, MASTERS, UserInfo};
 use kontiki_host::files;
-use store::{Owner, Status, Store, WritesInDoubt, world::RealDisk};
+use store::{Owner, Status, Store, WritesInDoubt, env::RealDisk};
 use tokio_util::sync::CancellationToken;
 
 use crate::{

@@ -36,7 +36,7 @@ use kontiki_pki::{
     random, records,
 };
 use serde::{Deserialize, Serialize};
-use store::{Departure, world::RealDisk};
+use store::{RemovalReason, env::RealDisk};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -69,12 +69,12 @@ pub(crate) enum Loss {
     Damaged(anyhow::Error),
 }
 
-impl From<Departure> for Loss {
-    fn from(departure: Departure) -> Self {
-        match departure {
-            Departure::Removed => Self::Removed,
-            Departure::Succeeded(by) => Self::Succeeded(by),
-            Departure::Corrupt => Self::Differs,
+impl From<RemovalReason> for Loss {
+    fn from(reason: RemovalReason) -> Self {
+        match reason {
+            RemovalReason::Removed => Self::Removed,
+            RemovalReason::Succeeded(by) => Self::Succeeded(by),
+            RemovalReason::Corrupt => Self::Differs,
         }
     }
 }

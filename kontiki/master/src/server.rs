@@ -247,8 +247,8 @@ fn client_verifier(bundle: &str, store: Store) -> Result<Arc<ClientVerifier>> {
 async fn stop_store(dir: &Path, store: &Store, ended: Result<()>) -> Result<End> {
     store.shutdown().await;
     diverged::record(dir, store)?;
-    match store.departure() {
-        Some(departure) => Ok(End::Lost(departure.into())),
+    match store.removal_reason() {
+        Some(reason) => Ok(End::Lost(reason.into())),
         None => ended.map(|()| End::Stopped),
     }
 }

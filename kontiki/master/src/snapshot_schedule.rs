@@ -16,7 +16,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 use kontiki_host::files;
-use store::{Store, world::RealDisk};
+use store::{Store, env::RealDisk};
 use tokio_util::sync::CancellationToken;
 
 use crate::join::JoinService;

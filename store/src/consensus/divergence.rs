@@ -24,13 +24,13 @@ use super::replica::Replica;
 use crate::{
     error::Error,
     raft::{
-        marks,
+        fingerprints,
         snapshot::Received,
         state_machine::Applied,
         type_config::{LogId, Types, Vote},
     },
     state_machine::State,
-    storage::wal::{EntryKind, Mark},
+    storage::wal::{EntryFingerprint, EntryKind},
 };
 
 /// A leader notices within so many election timeouts that it has lost its quorum. Its claim to have one lapses after as many.
@@ -68,51 +68,51 @@ impl Replica {
     pub(crate) fn check_append(
         &self,
         request: &AppendEntriesRequest<Types>,
-        mut theirs: Vec<Mark>,
+        mut theirs: Vec<EntryFingerprint>,
         has_quorum: Option<bool>,
     ) -> Result<(), Error> {
         let end = self.wal.last().map_or(0, |last| last.index);
-        theirs.extend([request.prev_log_id, request.leader_commit].into_iter().flatten().map(marks::of_id));
-        theirs.extend(request.entries.iter().take_while(|entry| entry.log_id.index <= end).map(marks::of_entry));
+        theirs.extend([request.prev_log_id, request.leader_commit].into_iter().flatten().map(fingerprints::of_id));
+        theirs.extend(request.entries.iter().take_while(|entry| entry.log_id.index <= end).map(fingerprints::of_entry));
         self.compare_logs(request.vote, request.leader_commit, &theirs);
         self.refuse_disputed(request.vote, has_quorum)
     }
 
     /// The same for a snapshot that ends at this entry, before it is received.
     pub(crate) fn check_snapshot_end(&self, vote: Vote, end: Option<LogId>) -> Result<(), Error> {
-        self.compare_logs(vote, end, end.map(marks::of_id).as_slice());
+        self.compare_logs(vote, end, end.map(fingerprints::of_id).as_slice());
         self.refuse_disputed(vote, None)
     }
 
     /// The same for the contents of a snapshot. Installing it would destroy what may be the last copy of acknowledged writes.
     pub(crate) async fn check_snapshot(&self, vote: Vote, received: &Received) -> Result<(), Error> {
         let (ours, theirs) = (self.state.view(), received.state().clone());
-        let differs = self.world.threads.run(move || cannot_lead_to(ours.state(), &theirs)).await;
+        let differs = self.env.threads.run(move || cannot_lead_to(ours.state(), &theirs)).await;
         if differs.map_err(|error| Error::Internal(error.to_string()))? {
             self.dispute(vote, None);
         }
         self.refuse_disputed(vote, None)
     }
 
-    fn compare_logs(&self, vote: Vote, committed: Option<LogId>, theirs: &[Mark]) {
+    fn compare_logs(&self, vote: Vote, committed: Option<LogId>, theirs: &[EntryFingerprint]) {
         // In this order: a term is logged before anything that was committed in it is applied.
         let (applied, own_vote) = (self.applied.last(), self.wal.vote());
         let (term, leader) = leader_of(vote);
         // A deposed leader may have entries that were rightly overwritten. Only what it calls committed binds it.
         let is_current = term >= own_vote.map_or(0, |own| own.term).max(applied.term);
         let binding = if is_current { Some(u64::MAX) } else { committed.map(|id| id.index) };
-        let first = first_contradiction(|index| self.wal.mark(index), applied, theirs, binding);
+        let first = first_contradiction(|index| self.wal.entry_fingerprint(index), applied, theirs, binding);
         let is_second_leader = own_vote.is_some_and(|own| own.committed && own.term == term && own.node_id != leader);
         if first.is_some() || is_second_leader {
-            let before = theirs.iter().filter(|mark| first.is_none_or(|first| mark.index < first));
-            let shared = before.filter(|mark| self.wal.mark(mark.index) == Some(**mark));
-            self.dispute(vote, shared.map(|mark| mark.index).max());
+            let before = theirs.iter().filter(|entry| first.is_none_or(|first| entry.index < first));
+            let shared = before.filter(|entry| self.wal.entry_fingerprint(entry.index) == Some(**entry));
+            self.dispute(vote, shared.map(|entry| entry.index).max());
         }
     }
 
     fn dispute(&self, vote: Vote, shared: Option<u64>) {
-        // The guard would hide a planted bug from the invariant that has to find it.
-        if self.world.planted.is_some_and(|bug| self.world.has(bug)) {
+        // The guard would hide an injected bug from the invariant that has to find it.
+        if self.env.injected_bug.is_some_and(|bug| self.env.has(bug)) {
             return;
         }
         let (term, leader) = leader_of(vote);
@@ -192,21 +192,21 @@ fn written_keys(txn: TxnRequest) -> Vec<Bytes> {
 /// The lowest index at which a leader's entry cannot belong to this member's history. Up to the index `binding`, the leader's log
 /// has to contain what is applied here.
 fn first_contradiction(
-    log: impl Fn(u64) -> Option<Mark>,
+    log: impl Fn(u64) -> Option<EntryFingerprint>,
     applied: Applied,
-    theirs: &[Mark],
+    theirs: &[EntryFingerprint],
     binding: Option<u64>,
 ) -> Option<u64> {
     // Just after a snapshot is installed, the log still has the entries that it replaces.
     let log_is_applied = log(applied.index).is_some_and(|own| own.term == applied.term);
-    let contradicts = |mark: &&Mark| match log(mark.index) {
-        Some(own) if own.term == mark.term => own.fingerprint.zip(mark.fingerprint).is_some_and(|(a, b)| a != b),
-        _ if Some(mark.index) > binding || applied == Applied::default() => false,
+    let contradicts = |entry: &&EntryFingerprint| match log(entry.index) {
+        Some(own) if own.term == entry.term => own.fingerprint.zip(entry.fingerprint).is_some_and(|(a, b)| a != b),
+        _ if Some(entry.index) > binding || applied == Applied::default() => false,
         // Terms never fall along a log.
-        _ if mark.index > applied.index => mark.term < applied.term,
-        own => mark.term > applied.term || own.is_some() && log_is_applied,
+        _ if entry.index > applied.index => entry.term < applied.term,
+        own => entry.term > applied.term || own.is_some() && log_is_applied,
     };
-    theirs.iter().filter(contradicts).map(|mark| mark.index).min()
+    theirs.iter().filter(contradicts).map(|entry| entry.index).min()
 }
 
 /// Whether a later state shows that it did not grow out of an earlier one. Compaction can erase the evidence.

@@ -241,7 +241,7 @@ impl Campaign {
         let (term, now) = (vote.leader_id.term, Instant::now());
         let settled = *self.settled.insert(self.settled.filter(|_| !vote.committed).unwrap_or(term));
         let timing = backed_off(timing, term.saturating_sub(settled));
-        let retry = || now + random_between(replica.world.random.as_ref(), timing.election_min, timing.election_max);
+        let retry = || now + random_between(replica.env.random.as_ref(), timing.election_min, timing.election_max);
         let is_new_term = std::mem::replace(&mut self.term, term) < term;
         if is_new_term && term > settled && vote.leader_id.voted_for == replica.id() {
             // The pre-vote passed. Another attempt would void the votes that are on their way.

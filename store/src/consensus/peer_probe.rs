@@ -1,6 +1,6 @@
 //! Announces this member's address.
 //!
-//! Every member greets every other one now and then, and says where it is. So members that have moved are found even when nobody
+//! Every member probes every other one now and then, and says where it is. So members that have moved are found even when nobody
 //! leads, and a new one that was added at a wrong address is found at all.
 
 use std::{
@@ -15,12 +15,12 @@ use tokio::time::{Instant, timeout};
 
 use crate::{consensus::replica::Replica, env::Traffic, raft::network::CallKind};
 
-/// How often members greet each other.
-const GREET_EVERY: Duration = Duration::from_secs(1);
+/// How often members probe each other.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Greets all members until the store ends.
+/// Probes all members until the store ends.
 pub(crate) async fn run(replica: Weak<Replica>) {
-    let mut ticks = crate::polls::every(GREET_EVERY);
+    let mut ticks = crate::polls::every(PROBE_INTERVAL);
     loop {
         ticks.tick().await;
         let Some(replica) = replica.upgrade() else { return };
@@ -30,20 +30,20 @@ pub(crate) async fn run(replica: Weak<Replica>) {
         }
         others.remove(&replica.id());
         let here = bytes::Bytes::from(replica.config.peer_url.clone());
-        let greetings = others.into_iter().map(|id| {
+        let probes = others.into_iter().map(|id| {
             let client = replica.client(id, Traffic::Control);
             let hello = Frame { kind: CallKind::Hello as u32, body: here.clone() };
-            let limit = replica.peers.latency.at_least(GREET_EVERY);
-            let greetings = &replica.peers.greetings;
+            let limit = replica.peers.latency.at_least(PROBE_INTERVAL);
+            let rtt_samples = &replica.peers.rtt_samples;
             async move {
                 let Some(mut client) = client else { return };
                 let begun = Instant::now();
-                // Who does not answer now is greeted again; who needs an answer asks by itself.
+                // Who does not answer now is probed again; who needs an answer asks by itself.
                 let answered = matches!(timeout(limit, client.call(hello)).await, Ok(Ok(_)));
-                greetings.note(id, answered.then(|| begun.elapsed()));
+                rtt_samples.note(id, answered.then(|| begun.elapsed()));
             }
         });
-        futures_util::future::join_all(greetings).await;
+        futures_util::future::join_all(probes).await;
     }
 }
 

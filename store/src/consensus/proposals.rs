@@ -1,6 +1,6 @@
 //! Proposal options, and the session and sequence numbers of this member's requests in flight.
 //!
-//! A stamp is (session, sequence): the session is one run of this member. The state machine answers a repeated stamp with the
+//! A request ID is (session, sequence): the session is one run of this member. The state machine answers a repeated request ID with the
 //! first answer and refuses one below the mark, so that a request given up can never be applied later.
 
 use std::{
@@ -13,7 +13,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::{
     error::Error,
-    state_machine::session::{ANSWERS_PER_SESSION_MAX, Stamp},
+    state_machine::session::{ANSWERS_PER_SESSION_MAX, RequestId},
 };
 
 use std::time::Duration;
@@ -29,13 +29,13 @@ pub struct Proposal {
     pub fence: Option<u64>,
     /// After this the outcome is unknown, and the write is applied now or never.
     pub timeout: Duration,
-    /// The caller's own stamp. A write with one that was seen before is not applied again, and gets the first answer.
-    pub stamp: Option<Stamp>,
+    /// The caller's own request ID. A write with one that was seen before is not applied again, and gets the first answer.
+    pub request_id: Option<RequestId>,
 }
 
 impl Default for Proposal {
     fn default() -> Self {
-        Self { fence: None, timeout: TIMEOUT, stamp: None }
+        Self { fence: None, timeout: TIMEOUT, request_id: None }
     }
 }
 
@@ -56,8 +56,8 @@ struct State {
     under_way: BTreeSet<u64>,
 }
 
-/// One request under way; its stamp is settled when this is dropped.
-pub(crate) struct OwnStamp<'a> {
+/// One request under way; its request ID is settled when this is dropped.
+pub(crate) struct OwnRequestId<'a> {
     proposals: &'a Proposals,
     _slot: SemaphorePermit<'a>,
     pub(crate) session: u64,
@@ -71,15 +71,15 @@ impl Proposals {
         Self { session, slots: Semaphore::new(UNDER_WAY_MAX), state: Mutex::new(state), failures: AtomicU64::new(0) }
     }
 
-    /// The next stamp, once there is room; `None` when the store stops.
-    pub(crate) async fn stamp(&self) -> Option<OwnStamp<'_>> {
+    /// The next request ID, once there is room; `None` when the store stops.
+    pub(crate) async fn next_request_id(&self) -> Option<OwnRequestId<'_>> {
         let slot = self.slots.acquire().await.ok()?;
         let mut state = self.state.lock();
         let sequence = state.next;
         state.next += 1;
         state.under_way.insert(sequence);
         let acknowledged_below = state.under_way.first().copied().unwrap_or(sequence);
-        Some(OwnStamp { proposals: self, _slot: slot, session: self.session, sequence, acknowledged_below })
+        Some(OwnRequestId { proposals: self, _slot: slot, session: self.session, sequence, acknowledged_below })
     }
 
     /// How many requests are under way.
@@ -103,7 +103,7 @@ impl Proposals {
     }
 }
 
-impl Drop for OwnStamp<'_> {
+impl Drop for OwnRequestId<'_> {
     fn drop(&mut self) {
         self.proposals.state.lock().under_way.remove(&self.sequence);
     }
@@ -116,29 +116,29 @@ mod tests {
     #[tokio::test]
     async fn the_mark_follows_the_oldest_request_under_way() {
         let proposals = Proposals::new(9);
-        let first = proposals.stamp().await.unwrap();
-        let second = proposals.stamp().await.unwrap();
+        let first = proposals.next_request_id().await.unwrap();
+        let second = proposals.next_request_id().await.unwrap();
         assert_eq!((second.session, second.sequence, second.acknowledged_below), (9, 2, 1));
         drop(first);
-        let third = proposals.stamp().await.unwrap();
+        let third = proposals.next_request_id().await.unwrap();
         assert_eq!((third.sequence, third.acknowledged_below), (3, 2));
         drop((second, third));
-        assert_eq!(proposals.stamp().await.unwrap().acknowledged_below, 4);
+        assert_eq!(proposals.next_request_id().await.unwrap().acknowledged_below, 4);
     }
 
     #[tokio::test]
     async fn requests_under_way_are_bounded() {
         let proposals = Proposals::new(1);
-        let mut stamps = Vec::new();
+        let mut request_ids = Vec::new();
         for _ in 0..UNDER_WAY_MAX {
-            stamps.push(proposals.stamp().await.unwrap());
+            request_ids.push(proposals.next_request_id().await.unwrap());
         }
         // Tokio makes a task that has taken this many at once pause, which is not what is tested.
-        let at_once = || futures_util::FutureExt::now_or_never(tokio::task::unconstrained(proposals.stamp()));
+        let at_once = || futures_util::FutureExt::now_or_never(tokio::task::unconstrained(proposals.next_request_id()));
         assert!(at_once().is_none());
-        stamps.pop();
+        request_ids.pop();
         assert!(at_once().is_some());
         proposals.close();
-        assert!(proposals.stamp().await.is_none());
+        assert!(proposals.next_request_id().await.is_none());
     }
 }

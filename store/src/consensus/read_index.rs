@@ -1,7 +1,7 @@
 //! Linearizable reads by ReadIndex: one request to the leader serves a batch of reads.
 //!
-//! A read may use an index only if the leader was confirmed after the read began. So reads that come while a question is out
-//! wait for the next one, which serves them all. The leader does the same with the questions of the members: one round of
+//! A read may use an index only if the leader was confirmed after the read began. So reads that come while a request is out
+//! wait for the next one, which serves them all. The leader does the same with the requests of the members: one round of
 //! heartbeats confirms whatever was asked before it began. Three voters need none: see [`Witness`].
 
 use std::sync::{Arc, Weak};
@@ -17,13 +17,13 @@ use tokio::sync::{mpsc, oneshot};
 use crate::{consensus::replica::Replica, error::Error};
 
 mod exchange;
-mod questions;
+mod streams;
 mod witness;
 
-use questions::Questions;
+use streams::ReadIndexStreams;
 pub(crate) use witness::Witness;
 
-/// Reads waiting for the next question.
+/// Reads waiting for the next request.
 const QUEUE_MAX: usize = 4096;
 
 type Waiter = oneshot::Sender<Result<(), Error>>;
@@ -51,16 +51,16 @@ impl ReadIndexQueue {
 impl ReadIndexRounds {
     /// Asks, as long as the store lives.
     pub(crate) async fn run(mut self, replica: Weak<Replica>) {
-        let mut questions = Questions::default();
+        let mut streams = ReadIndexStreams::default();
         while let Some(first) = self.0.recv().await {
             let Some(replica) = replica.upgrade() else { return };
             let mut waiters = vec![first];
             while let Ok(waiter) = self.0.try_recv() {
                 waiters.push(waiter);
             }
-            match confirm(&replica, &mut questions, &mut waiters).await {
+            match confirm(&replica, &mut streams, &mut waiters).await {
                 Ok(index) if replica.applied.last().index < index => {
-                    // The next question need not wait for it.
+                    // The next request need not wait for it.
                     let waiting = replica.clone();
                     replica.spawn(async move {
                         waiting.wait_applied(index).await;
@@ -80,7 +80,7 @@ fn answer(waiters: Vec<Waiter>, result: &Result<(), Error>) {
     }
 }
 
-/// What a leader's question to its followers gives.
+/// What a leader's request to its followers gives.
 type Confirmation = Shared<BoxFuture<'static, Result<ReadIndexResponse, Error>>>;
 
 /// The leader's rounds of heartbeats for reads.
@@ -126,14 +126,14 @@ impl Confirmations {
 }
 
 /// Asks until somebody answers, or nobody waits any more.
-async fn confirm(replica: &Replica, questions: &mut Questions, waiters: &mut Vec<Waiter>) -> Result<u64, Error> {
+async fn confirm(replica: &Replica, streams: &mut ReadIndexStreams, waiters: &mut Vec<Waiter>) -> Result<u64, Error> {
     let mut leadership = replica.leadership.clone();
     loop {
         let seen = *leadership.borrow_and_update();
         if let Some(leader) = seen.leader {
             let index = tokio::select! {
                 biased;
-                index = questions.read_index(replica, leader) => index,
+                index = streams.read_index(replica, leader) => index,
                 _ = leadership.wait_for(|now| now.leader.is_some_and(|now| now != leader)) => None,
             };
             if let Some(index) = index {

@@ -34,7 +34,7 @@ use crate::{
         proposals::{Proposal, Proposals},
         read_index::{Confirmations, ReadIndexQueue, Witness},
     },
-    env::{PeerChannel, Planted, Traffic, World},
+    env::{Env, InjectedBug, PeerChannel, Traffic},
     error::Error,
     raft::{
         Raft,
@@ -45,7 +45,7 @@ use crate::{
         peers::Peers,
         type_config::MemberInfo,
     },
-    state_machine::{StateMachine, session::Stamp},
+    state_machine::{StateMachine, session::RequestId},
     storage::wal::Wal,
 };
 
@@ -60,7 +60,7 @@ const BRIEF_ANSWER_BYTES_MAX: usize = 1 << 20;
 pub(crate) struct Replica {
     pub(crate) config: Config,
     pub(crate) features: Features,
-    pub(crate) world: World,
+    pub(crate) env: Env,
     pub(crate) peers: Peers,
     pub(crate) wal: Wal,
     /// How long a flush took at start, before the log was written.
@@ -122,7 +122,7 @@ impl Replica {
     /// Not generic, so that tokio's task code is compiled once.
     fn spawn_boxed(&self, task: futures_util::future::BoxFuture<'static, ()>) {
         let shutdown = self.shutdown.clone();
-        let task = self.world.part(async move {
+        let task = self.env.part(async move {
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => {}
@@ -147,21 +147,23 @@ impl Replica {
             self.check_sound()?;
         }
         self.require_feature_level((self.features.needed_by)(&body)).await?;
-        let is_repeated = proposal.stamp.is_some_and(|stamp| self.state.view().state().sessions.knows(stamp));
-        if proposal.stamp.is_some_and(|stamp| !self.state.view().state().sessions.admits(stamp)) {
+        let is_repeated =
+            proposal.request_id.is_some_and(|request_id| self.state.view().state().sessions.knows(request_id));
+        if proposal.request_id.is_some_and(|request_id| !self.state.view().state().sessions.admits(request_id)) {
             return Err(Error::TooManyRequests);
         }
         let deadline = Instant::now() + proposal.timeout;
-        let own = match tokio::time::timeout_at(deadline, self.proposals.stamp()).await {
-            Ok(stamp) => stamp.ok_or(Error::Stopped)?,
+        let own = match tokio::time::timeout_at(deadline, self.proposals.next_request_id()).await {
+            Ok(request_id) => request_id.ok_or(Error::Stopped)?,
             Err(_) => return Err(Error::TooManyRequests),
         };
-        let given = Stamp { session: own.session, sequence: own.sequence, acknowledged_below: own.acknowledged_below };
-        let stamp = proposal.stamp.unwrap_or(given);
-        let bytes = self.encode(body, stamp, proposal.fence, is_repeated)?;
+        let given =
+            RequestId { session: own.session, sequence: own.sequence, acknowledged_below: own.acknowledged_below };
+        let request_id = proposal.request_id.unwrap_or(given);
+        let bytes = self.encode(body, request_id, proposal.fence, is_repeated)?;
         let mut maybe_logged = false;
         let applied =
-            tokio::time::timeout_at(deadline, self.propose_until_applied(stamp, bytes, &mut maybe_logged)).await;
+            tokio::time::timeout_at(deadline, self.propose_until_applied(request_id, bytes, &mut maybe_logged)).await;
         let response = match applied {
             Ok(applied) => applied?,
             Err(_) if maybe_logged => return Err(self.proposals.failed(Error::Timeout)),
@@ -171,8 +173,8 @@ impl Replica {
             // Found out meanwhile: what the others have made of the command is not known.
             _ if tells_of_keys && self.state.is_corrupt() => Err(self.proposals.failed(Error::Timeout)),
             Some(command_response::Body::Error(error)) => Err(match error.into() {
-                // Its client knows of no stamps, but knows what to do about an outcome that is unknown.
-                Error::AnswerForgotten if proposal.stamp.is_none() => self.proposals.failed(Error::Timeout),
+                // Its client knows of no request IDs, but knows what to do about an outcome that is unknown.
+                Error::AnswerForgotten if proposal.request_id.is_none() => self.proposals.failed(Error::Timeout),
                 error => error,
             }),
             _ => Ok(response),
@@ -180,8 +182,14 @@ impl Replica {
     }
 
     /// The command for the log, if it may go there. The request is let go, and with it the buffer of its connection.
-    fn encode(&self, body: command::Body, stamp: Stamp, fence: Option<u64>, is_repeated: bool) -> Result<Bytes, Error> {
-        let Stamp { session, sequence, acknowledged_below } = stamp;
+    fn encode(
+        &self,
+        body: command::Body,
+        request_id: RequestId,
+        fence: Option<u64>,
+        is_repeated: bool,
+    ) -> Result<Bytes, Error> {
+        let RequestId { session, sequence, acknowledged_below } = request_id;
         let command = Command {
             session,
             sequence,
@@ -200,7 +208,7 @@ impl Replica {
     /// Applied by this member, that is: a client sees its own write on the member it wrote to.
     async fn propose_until_applied(
         &self,
-        mut stamp: Stamp,
+        mut request_id: RequestId,
         mut bytes: Bytes,
         maybe_logged: &mut bool,
     ) -> Result<CommandResponse, Error> {
@@ -213,7 +221,7 @@ impl Replica {
                     // A leader may be gone without a word, and its log stuck: the successor is asked at once.
                     tokio::select! {
                         biased;
-                        attempt = self.propose_to(leader, stamp, bytes.clone()) => attempt,
+                        attempt = self.propose_to(leader, request_id, bytes.clone()) => attempt,
                         _ = leadership.wait_for(|now| now.leader.is_some_and(|now| now != leader)) => Attempt::Unknown,
                     }
                 }
@@ -222,9 +230,9 @@ impl Replica {
             match attempt {
                 Attempt::Applied { response, .. } => return Ok(response),
                 Attempt::Stopped => return Err(Error::Stopped),
-                Attempt::Unknown if self.world.has(Planted::ProposeAnew) => {
-                    stamp.session = self.world.identifier();
-                    bytes = with_session(&bytes, stamp.session);
+                Attempt::Unknown if self.env.has(InjectedBug::ProposeAnew) => {
+                    request_id.session = self.env.identifier();
+                    bytes = with_session(&bytes, request_id.session);
                 }
                 Attempt::Unknown | Attempt::Refused => {}
             }
@@ -245,11 +253,11 @@ impl Replica {
         }
     }
 
-    async fn propose_to(&self, leader: u64, stamp: Stamp, bytes: Bytes) -> Attempt {
+    async fn propose_to(&self, leader: u64, request_id: RequestId, bytes: Bytes) -> Attempt {
         if leader == self.id() {
             self.batcher.propose(bytes).await.await.unwrap_or(Attempt::Stopped)
         } else {
-            self.forwarder.propose(leader, || self.client(leader, Traffic::Bulk), stamp, bytes).await
+            self.forwarder.propose(leader, || self.client(leader, Traffic::Bulk), request_id, bytes).await
         }
     }
 
@@ -266,14 +274,14 @@ impl Replica {
             answers.push(match attempt.await.unwrap_or(Attempt::Stopped) {
                 Attempt::Applied { response, index } => {
                     if response.encoded_len() > BRIEF_ANSWER_BYTES_MAX {
-                        drop(self.world.threads.release(response));
+                        drop(self.env.threads.defer_drop(response));
                     }
                     if request.refusals_only {
                         continue;
                     }
                     ForwardedAnswer { index, ..answer }
                 }
-                // The member asks again with the same stamp, so not knowing the outcome does no harm.
+                // The member asks again with the same request ID, so not knowing the outcome does no harm.
                 Attempt::Refused | Attempt::Unknown => {
                     let leader = self.leadership.borrow().leader.unwrap_or_default();
                     ForwardedAnswer { not_leader: true, leader, ..answer }
@@ -290,7 +298,7 @@ impl Replica {
 
     /// A commit index that a quorum confirmed after this call began, if this member leads.
     pub(crate) async fn leader_read_index(&self) -> Result<ReadIndexResponse, Error> {
-        if self.world.has(Planted::ReadWithoutQuorum) {
+        if self.env.has(InjectedBug::ReadWithoutQuorum) {
             let not_leader = self.leadership.borrow().leader != Some(self.id());
             return Ok(ReadIndexResponse {
                 index: self.state.view().position().map_or(0, |at| at.index),
@@ -299,7 +307,7 @@ impl Replica {
             });
         }
         let (raft, acknowledgements) = (self.raft.clone(), self.peers.acknowledgements.clone());
-        let takes_any = self.world.has(Planted::LateAnswerConfirms);
+        let takes_any = self.env.has(InjectedBug::LateAnswerConfirms);
         self.confirmations.ask(move || Box::pin(confirm(raft, acknowledgements, takes_any))).await
     }
 
@@ -337,7 +345,7 @@ impl Replica {
     /// After it, the local view holds every write acknowledged before the call.
     pub(crate) async fn read_barrier(&self, timeout: Duration) -> Result<(), Error> {
         self.check_sound()?;
-        if self.world.has(Planted::ReadWhatIsThere) {
+        if self.env.has(InjectedBug::ReadWhatIsThere) {
             return Ok(());
         }
         let wait = async { self.reads.wait().await };

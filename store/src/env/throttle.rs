@@ -24,12 +24,12 @@ const SMALL_STEPS: u32 = 256;
 
 /// A lock whose holder may take its time for as long as nobody else wants it.
 #[derive(Debug, Default)]
-pub(crate) struct PacedLock<T> {
+pub(crate) struct RateLimitedLock<T> {
     value: Mutex<T>,
     waiting: AtomicUsize,
 }
 
-impl<T> PacedLock<T> {
+impl<T> RateLimitedLock<T> {
     pub(crate) fn new(value: T) -> Self {
         Self { value: Mutex::new(value), waiting: AtomicUsize::new(0) }
     }
@@ -43,14 +43,14 @@ impl<T> PacedLock<T> {
     }
 
     /// For a holder that nobody waits for.
-    pub(crate) fn leisure(&self) -> Pace<'_> {
-        Pace { waiting: Some(&self.waiting), ..Pace::full() }
+    pub(crate) fn leisure(&self) -> RateLimit<'_> {
+        RateLimit { waiting: Some(&self.waiting), ..RateLimit::unlimited() }
     }
 }
 
-/// How quickly one piece of blocking work goes.
+/// Slows one piece of blocking work down, by rests between its steps.
 #[derive(Debug)]
-pub(crate) struct Pace<'a> {
+pub(crate) struct RateLimit<'a> {
     /// How many wait for it; `None` if it never rests.
     waiting: Option<&'a AtomicUsize>,
     working_since: Instant,
@@ -58,9 +58,9 @@ pub(crate) struct Pace<'a> {
     small_steps: u32,
 }
 
-impl Pace<'_> {
-    /// As quickly as it can.
-    pub(crate) fn full() -> Self {
+impl RateLimit<'_> {
+    /// Never rests.
+    pub(crate) fn unlimited() -> Self {
         Self { waiting: None, working_since: Instant::now(), rested: Duration::ZERO, small_steps: 0 }
     }
 
@@ -99,19 +99,19 @@ mod tests {
 
     #[test]
     fn rests_follow_the_work_and_are_bounded() {
-        let lock = PacedLock::new(());
-        let mut pace = lock.leisure();
-        let rests = [STRETCH / 2, STRETCH, RESTS_MAX].map(|worked| pace.rest_after(worked));
+        let lock = RateLimitedLock::new(());
+        let mut rate_limit = lock.leisure();
+        let rests = [STRETCH / 2, STRETCH, RESTS_MAX].map(|worked| rate_limit.rest_after(worked));
         assert_eq!(rests, [None, Some(STRETCH * REST_FACTOR), Some(REST_MAX)]);
-        pace.rested = RESTS_MAX;
-        for pace in [pace, Pace::full()] {
-            assert_eq!(pace.rest_after(STRETCH), None);
+        rate_limit.rested = RESTS_MAX;
+        for rate_limit in [rate_limit, RateLimit::unlimited()] {
+            assert_eq!(rate_limit.rest_after(STRETCH), None);
         }
     }
 
     #[test]
     fn nobody_rests_while_another_waits() {
-        let lock = PacedLock::new(());
+        let lock = RateLimitedLock::new(());
         let rests = || lock.leisure().rest_after(STRETCH).is_some();
         std::thread::scope(|threads| {
             let (_held, start) = (lock.lock(), Instant::now());

@@ -94,7 +94,7 @@ async fn is_short(replica: &Replica, before: bool) -> bool {
     let least = replica.config.limits.disk_free_min_bytes;
     // Somewhat more must be free again, so that the alarm does not come and go.
     let least = if before { least / 4 * 5 } else { least };
-    let short = replica.world.disk.free_bytes(&replica.config.dir).is_some_and(|free| free < least);
+    let short = replica.env.disk.free_bytes(&replica.config.dir).is_some_and(|free| free < least);
     short || !whole
 }
 

@@ -13,7 +13,7 @@ use tokio::{task::JoinSet, time::Instant};
 
 use crate::{
     consensus::proposals::Proposal,
-    env::Planted,
+    env::InjectedBug,
     error::Error,
     maintenance::{alarms::StateChecks, disk_handover::DiskHandover},
     membership::Cluster,
@@ -87,7 +87,7 @@ fn expire_leases(cluster: &Arc<Cluster>, term: u64, revocations: &mut JoinSet<()
         return;
     }
     // It may be deposed without knowing. Then its successor has renewed what seems to have run out, and must not take this on.
-    let fence = (!cluster.replica.world.has(Planted::ExpireUnfenced)).then(|| clock.term());
+    let fence = (!cluster.replica.env.has(InjectedBug::ExpireUnfenced)).then(|| clock.term());
     for id in clock.expired(now, room) {
         clock.retry_at(id, now + REVOKE_AGAIN);
         let cluster = cluster.clone();

@@ -121,7 +121,7 @@ impl Checkpoints {
 /// The file is smaller than the state, which is compressed in it.
 pub(super) fn has_room_for_snapshot(compactor: &Compactor) -> bool {
     let bytes = compactor.replica.state.view().bytes();
-    compactor.replica.world.disk.free_bytes(&compactor.replica.config.dir).is_none_or(|free| free >= bytes)
+    compactor.replica.env.disk.free_bytes(&compactor.replica.config.dir).is_none_or(|free| free >= bytes)
 }
 
 /// When the log has grown, a snapshot file is written; what the file holds may go, but for a part that members a little

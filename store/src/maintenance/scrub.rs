@@ -52,7 +52,7 @@ pub(crate) async fn run(compactor: Weak<Compactor>) {
 /// One pass over the files, with its repairs.
 async fn scrub(compactor: &Compactor, had_snapshot: bool, with_checkpoint: bool) -> io::Result<()> {
     let Compactor { replica, persistence, .. } = compactor;
-    replica.wal.verify(&replica.world).await;
+    replica.wal.verify(&replica.env).await;
     let mut damaged = replica.wal.damaged();
     if let Err(error) = persistence.check_file().await
         && (had_snapshot || !matches!(&error, LoadError::Io(error) if error.kind() == io::ErrorKind::NotFound))
@@ -61,8 +61,8 @@ async fn scrub(compactor: &Compactor, had_snapshot: bool, with_checkpoint: bool)
     }
     let needs_snapshot =
         !damaged.is_empty() || persistence.saved().map(|at| at.index) < replica.wal.purged().map(|at| at.index);
-    let (disk, config) = (replica.world.disk.clone(), replica.config.clone());
-    if let Err(error) = replica.world.threads.run(move || data_dir::verify_stamp(&*disk, &config)).await?
+    let (disk, config) = (replica.env.disk.clone(), replica.config.clone());
+    if let Err(error) = replica.env.threads.run(move || data_dir::verify_stamp(&*disk, &config)).await?
         && !is_shortage(&error)
     {
         damaged.insert(replica.config.dir.join(data_dir::STAMP), error.to_string());
@@ -86,7 +86,7 @@ async fn replace_snapshot_and_log(compactor: &Compactor) -> io::Result<()> {
         return Err(io::ErrorKind::StorageFull.into());
     }
     if !cluster.space.is_low() {
-        replica.wal.leave_damaged(&replica.world).await?;
+        replica.wal.leave_damaged(&replica.env).await?;
     }
     let Some(last) = replica.wal.last() else { return Ok(()) };
     for _ in 0..REPAIR_STEPS {

@@ -20,9 +20,8 @@ use crate::{
     error::Error,
     member::Inner,
     raft::{
-        codec,
+        codec, fingerprints,
         guards::snapshot_install::Installer,
-        marks,
         network::{CallKind, SnapshotHeader},
         type_config::{Types, Vote},
     },
@@ -91,7 +90,8 @@ impl raft_server::Raft for Server {
     async fn append(&self, request: Request<Streaming<Frame>>) -> Result<Response<Out<Frame>>, Status> {
         let sender = sender(&request)?;
         let replica = Arc::downgrade(&self.store.replica);
-        let mut marks = marks::of_call(&request).ok_or_else(|| invalid("the marks of the log cannot be read"))?;
+        let mut fingerprints =
+            fingerprints::of_call(&request).ok_or_else(|| invalid("the fingerprints of the log cannot be read"))?;
         // Of the requests under way, in their order: whether the sender waits to hear that they were accepted.
         let waited_for = Arc::<Mutex<VecDeque<bool>>>::default();
         let asked = waited_for.clone();
@@ -104,7 +104,7 @@ impl raft_server::Raft for Server {
             let has_quorum = (!is_notice).then_some(kind != CallKind::AppendWithoutQuorum as u32);
             let request = decode_append(frame, sender).and_then(|request| {
                 let replica = replica.upgrade().ok_or(Error::Stopped)?;
-                let checked = replica.check_append(&request, std::mem::take(&mut marks), has_quorum);
+                let checked = replica.check_append(&request, std::mem::take(&mut fingerprints), has_quorum);
                 checked.inspect_err(|error| *refused.lock() = Some(unavailable(error)))?;
                 replica.election.heard(request.vote);
                 if let Some(has_quorum) = has_quorum {
@@ -173,7 +173,7 @@ impl raft_server::Raft for Server {
             }
             Some(CallKind::Hello) => {
                 self.store.replica.peers.hear(sender, std::str::from_utf8(&body).map_err(invalid)?);
-                // Who greets is there, and need not wait for the next attempt to reach it.
+                // Who probes is there, and need not wait for the next attempt to reach it.
                 raft.trigger().reset_backoff([sender]).await.map_err(unavailable)?;
                 Bytes::new()
             }

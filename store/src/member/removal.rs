@@ -29,7 +29,7 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// Why a member belongs to its group no more. Its data is of no use to the group then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Departure {
+pub enum RemovalReason {
     /// It was removed.
     Removed,
     /// Its group was replaced by another one, of this cluster id.
@@ -38,7 +38,7 @@ pub enum Departure {
     Corrupt,
 }
 
-impl std::fmt::Display for Departure {
+impl std::fmt::Display for RemovalReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Removed => f.write_str("it was removed from the cluster"),
@@ -53,7 +53,7 @@ impl std::fmt::Display for Departure {
 /// Looks until the member's time is over.
 pub(crate) async fn run(store: Weak<Inner>) {
     let mut ticks = crate::polls::every(TICK);
-    let Some(successor) = store.upgrade().map(|store| store.replica.world.network.successor()) else { return };
+    let Some(successor) = store.upgrade().map(|store| store.replica.env.network.successor()) else { return };
     let mut asked_at: Option<Instant> = None;
     let mut agreement = Agreement::default();
     loop {
@@ -61,15 +61,15 @@ pub(crate) async fn run(store: Weak<Inner>) {
         let Some(store) = store.upgrade() else { return };
         let by = successor.as_ref().and_then(|successor| *successor.borrow());
         if let Some(by) = by {
-            return store.depart(Departure::Succeeded(by)).await;
+            return store.depart(RemovalReason::Succeeded(by)).await;
         }
         if store.replica.settle_disputes() {
-            return store.depart(Departure::Corrupt).await;
+            return store.depart(RemovalReason::Corrupt).await;
         }
         if agreement.is_outvoted(&store.replica).await {
             // It must neither answer nor vote any more; if it leads, one of the others does first.
             store.replica.resign().await;
-            return store.depart(Departure::Corrupt).await;
+            return store.depart(RemovalReason::Corrupt).await;
         }
         let now = Instant::now();
         let nodes = store.replica.nodes();
@@ -83,7 +83,7 @@ pub(crate) async fn run(store: Weak<Inner>) {
         }
         asked_at = Some(now);
         if is_removed(&store).await {
-            return store.depart(Departure::Removed).await;
+            return store.depart(RemovalReason::Removed).await;
         }
     }
 }
@@ -102,16 +102,16 @@ async fn is_removed(store: &Arc<Inner>) -> bool {
 
 impl Inner {
     /// Ends the member: it neither answers nor votes any more.
-    async fn depart(&self, why: Departure) {
+    async fn depart(&self, why: RemovalReason) {
         if let Some(writes) = self.replica.writes_in_doubt().await {
             self.writes_in_doubt.get_or_init(|| writes);
         }
         tracing::error!(member = format!("{:016x}", self.replica.id()), %why, "this member is stopping");
-        self.departure.send_replace(Some(why));
+        self.removal_reason.send_replace(Some(why));
         self.replica.shutdown.cancel();
         // Not in the task that asks, which has just been cancelled: once a wait for openraft's end is given up, each call of it panics.
         let raft = self.replica.raft.clone();
-        self.replica.tasks.spawn(FutureExt::boxed(self.replica.world.part(async move {
+        self.replica.tasks.spawn(FutureExt::boxed(self.replica.env.part(async move {
             if let Err(error) = raft.shutdown().await {
                 tracing::error!(%error, "consensus did not stop cleanly");
             }

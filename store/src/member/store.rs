@@ -29,7 +29,7 @@ use crate::{
     env::ClientFilter,
     error::{Error, start::TlsError},
     maintenance::physical_compaction::forget_compacted,
-    member::{Inner, removal::Departure, status::Status},
+    member::{Inner, removal::RemovalReason, status::Status},
     membership::{JoinOptions, Member, Request},
     raft::type_config::MemberInfo,
     state_machine::{
@@ -76,8 +76,8 @@ impl Store {
     }
 
     /// Why this member belongs to its group no more, if so: it has stopped then, and does not start again.
-    pub fn departure(&self) -> Option<Departure> {
-        *self.inner.departure.borrow()
+    pub fn removal_reason(&self) -> Option<RemovalReason> {
+        *self.inner.removal_reason.borrow()
     }
 
     /// The writes that the cluster may have lost, if this member left while the leader's history contradicted its own.
@@ -90,7 +90,7 @@ impl Store {
         self.inner.replica.check_sound().map_err(std::io::Error::other)?;
         let Config { cluster_id, member_id, .. } = self.inner.replica.config;
         crate::storage::snapshot::save(
-            &*self.inner.replica.world.disk,
+            &*self.inner.replica.env.disk,
             file,
             self.view(),
             Owner { cluster_id, member_id },
@@ -120,7 +120,7 @@ impl Store {
         if is_brief {
             return read();
         }
-        self.inner.replica.world.threads.run(read).await.map_err(|error| Error::Internal(error.to_string()))?
+        self.inner.replica.env.threads.run(read).await.map_err(|error| Error::Internal(error.to_string()))?
     }
 
     /// Applies a transaction; one that only reads does not touch the log.
@@ -177,7 +177,7 @@ impl Store {
     /// Grants a lease; its id is drawn here when the request has none.
     pub async fn lease_grant(&self, mut request: LeaseGrantRequest) -> Result<LeaseGrantResponse, Error> {
         if request.id == 0 {
-            request.id = i64::try_from(self.inner.replica.world.identifier() >> 1).unwrap_or(1).max(1);
+            request.id = i64::try_from(self.inner.replica.env.identifier() >> 1).unwrap_or(1).max(1);
         }
         let body = command::Body::LeaseGrant(request);
         let mut response = answer!(self.inner.replica.propose(body, Proposal::default()).await?, LeaseGrant)?;
@@ -365,12 +365,12 @@ impl Store {
 
     /// Closes the connections to the client port whose certificate the filter refuses, and refuses such ones from now on.
     pub fn set_client_filter(&self, accepts: ClientFilter) {
-        self.inner.replica.world.network.set_client_filter(accepts);
+        self.inner.replica.env.network.set_client_filter(accepts);
     }
 
     /// Presents another certificate and trusts other CAs, from the next connection on.
     pub fn replace_certificate(&self, tls: &Tls) -> Result<(), TlsError> {
-        self.inner.replica.world.network.replace_certificate(tls)
+        self.inner.replica.env.network.replace_certificate(tls)
     }
 
     /// The header of an answer given now.

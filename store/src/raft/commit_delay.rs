@@ -88,7 +88,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        env::World,
+        env::Env,
         raft::type_config::{Entry, Vote},
     };
 
@@ -140,7 +140,7 @@ mod tests {
     async fn sent(events: &[(u64, Event)]) -> Vec<(u128, usize)> {
         let (start, log) = (Instant::now(), tokio::sync::watch::Sender::new(Log::default()));
         let at = |millis| sleep_until(start + Duration::from_millis(millis));
-        let follower = Follower::new(ID, Peers::new(World::unreachable().network, BTreeMap::new()));
+        let follower = Follower::new(ID, Peers::new(Env::unreachable().network, BTreeMap::new()));
         let sent = follower.clone().thin_out(Box::pin(requests(log.clone())));
         let sent = sent.map(move |request| (start.elapsed().as_millis(), request.entries.len()));
         let sent = tokio::spawn(sent.take_until(at(100)).collect());

@@ -3,7 +3,7 @@
 //! One stream to the member that leads, with any number of proposals on it; what is at hand at one moment is one message. The
 //! leader only says when it refuses. What a command gave, this member finds when it applies it, which its client has to wait for
 //! anyway (docs/decisions/0032).
-//! Losing the stream loses no proposal: whoever waits learns that the outcome is unknown, and proposes the same stamp again.
+//! Losing the stream loses no proposal: whoever waits learns that the outcome is unknown, and proposes the same request ID again.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -19,9 +19,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    env::{PeerChannel, World},
+    env::{Env, PeerChannel},
     raft::batch::Attempt,
-    state_machine::session::Stamp,
+    state_machine::session::RequestId,
 };
 
 /// Proposals handed to the stream and not yet taken by the connection.
@@ -50,20 +50,20 @@ struct Waiter<'a> {
 }
 
 impl Awaited {
-    fn wait(&self, stamp: Stamp) -> Waiter<'_> {
+    fn wait(&self, request_id: RequestId) -> Waiter<'_> {
         let (done, attempt) = oneshot::channel();
         let mut waiters = self.0.lock();
         waiters.count += 1;
-        let key = (stamp.session, stamp.sequence, waiters.count);
+        let key = (request_id.session, request_id.sequence, waiters.count);
         waiters.waiting.insert(key, done);
         Waiter { awaited: self, key, attempt }
     }
 
     /// Hands what a command gave to those who wait for it. Readers must see it by now.
     pub(crate) fn answer(&self, command: &Command, index: u64, response: CommandResponse) {
-        let of_stamp = (command.session, command.sequence, 0)..=(command.session, command.sequence, u64::MAX);
+        let same_request = (command.session, command.sequence, 0)..=(command.session, command.sequence, u64::MAX);
         let mut waiters = self.0.lock();
-        let mut waiting = waiters.waiting.extract_if(of_stamp, |_, _| true).map(|(_, done)| done);
+        let mut waiting = waiters.waiting.extract_if(same_request, |_, _| true).map(|(_, done)| done);
         let (Some(first), others) = (waiting.next(), waiting.collect::<Vec<_>>()) else { return drop(waiters) };
         // An answer may be long: it is neither copied nor freed under the lock.
         drop(waiters);
@@ -97,7 +97,7 @@ struct Link {
 
 /// Sends proposals to whoever leads.
 pub(crate) struct Forwarder {
-    world: World,
+    env: Env,
     awaited: Awaited,
     link: Mutex<Option<Arc<Link>>>,
     tasks: TaskTracker,
@@ -107,8 +107,8 @@ pub(crate) struct Forwarder {
 }
 
 impl Forwarder {
-    pub(crate) fn new(world: World, awaited: Awaited, tasks: TaskTracker, shutdown: CancellationToken) -> Self {
-        Self { world, awaited, link: Mutex::default(), tasks, runtime: Handle::current(), shutdown }
+    pub(crate) fn new(env: Env, awaited: Awaited, tasks: TaskTracker, shutdown: CancellationToken) -> Self {
+        Self { env, awaited, link: Mutex::default(), tasks, runtime: Handle::current(), shutdown }
     }
 
     /// Returns when this member has applied the command, or the stream has ended. `client` is asked for when there is no stream.
@@ -116,11 +116,11 @@ impl Forwarder {
         &self,
         leader: u64,
         client: impl FnOnce() -> Option<RaftClient<PeerChannel>>,
-        stamp: Stamp,
+        request_id: RequestId,
         command: Bytes,
     ) -> Attempt {
         let Some(link) = self.link(leader, client) else { return Attempt::Refused };
-        let mut waiter = self.awaited.wait(stamp);
+        let mut waiter = self.awaited.wait(request_id);
         tokio::select! {
             biased;
             attempt = async {
@@ -137,7 +137,7 @@ impl Forwarder {
             let (client, (requests, queue)) = (client()?, mpsc::channel(QUEUE_MAX));
             let ended = self.shutdown.child_token();
             *link = Some(Arc::new(Link { leader, requests, ended: ended.clone() }));
-            let stream = self.world.part(async move {
+            let stream = self.env.part(async move {
                 ended.run_until_cancelled(run(client, queue)).await;
                 ended.cancel();
             });
@@ -174,14 +174,14 @@ mod tests {
         storage::persistence::Persistence,
     };
 
-    fn stamp(sequence: u64) -> Stamp {
-        Stamp { session: 7, sequence, acknowledged_below: 0 }
+    fn request_id(sequence: u64) -> RequestId {
+        RequestId { session: 7, sequence, acknowledged_below: 0 }
     }
 
     #[test]
-    fn all_who_wait_for_a_stamp_are_answered_and_nobody_else() {
+    fn all_who_wait_for_a_request_id_are_answered_and_nobody_else() {
         let awaited = Awaited::default();
-        let [mut first, mut again, mut other] = [1, 1, 2].map(|sequence| awaited.wait(stamp(sequence)));
+        let [mut first, mut again, mut other] = [1, 1, 2].map(|sequence| awaited.wait(request_id(sequence)));
         awaited.answer(&Command { session: 7, sequence: 1, ..Command::default() }, 40, CommandResponse::default());
         for waiter in [&mut first, &mut again] {
             assert!(matches!(waiter.attempt.try_recv(), Ok(Attempt::Applied { index: 40, .. })));
@@ -194,13 +194,13 @@ mod tests {
     #[tokio::test]
     async fn who_waits_when_a_snapshot_comes_has_to_ask_again() {
         let (dir, owner) = (tempfile::tempdir().unwrap(), Owner { cluster_id: 1, member_id: 1 });
-        let (state, persistence) = Persistence::open(World::unreachable(), dir.path(), owner).unwrap();
+        let (state, persistence) = Persistence::open(Env::unreachable(), dir.path(), owner).unwrap();
         let ahead = StateMachine::new();
         ahead.advance(Position { term: 1, index: 9 }, None);
         let snapshot = SnapshotData::Source(persistence.source(ahead.view()));
         let mut machine = Machine::new(state, persistence.into());
         let awaited = machine.awaited();
-        let mut waiter = awaited.wait(stamp(1));
+        let mut waiter = awaited.wait(request_id(1));
         machine.install_snapshot(&meta(&ahead.view()).unwrap(), snapshot).await.unwrap();
         assert!(matches!(waiter.attempt.try_recv(), Err(TryRecvError::Closed)));
     }

@@ -25,8 +25,8 @@ use tonic::{Code, Request, Streaming};
 use super::{
     codec,
     commit_delay::Follower,
+    fingerprints,
     heartbeat::Heartbeats,
-    marks,
     snapshot::{SnapshotSource, blocks},
     state_machine::SnapshotData,
     type_config::{MemberInfo, SnapshotMeta, Types, Vote},
@@ -211,8 +211,8 @@ impl Peer {
         let mut exchange = match self.heartbeats.take() {
             Some(exchange) => exchange,
             None => {
-                let marked = marks::call(&self.wal, &request).map_err(|error| broken(&error))?;
-                Box::new(Heartbeats::new(self.client()?, marked))
+                let opening = fingerprints::call(&self.wal, &request).map_err(|error| broken(&error))?;
+                Box::new(Heartbeats::new(self.client()?, opening))
             }
         };
         let sent = self.peers.acknowledgements.send(request.vote.leader_id.term);
@@ -363,7 +363,7 @@ impl RaftNetworkV2<Types> for Peer {
             let Some(first) = Pin::new(&mut input).peek().await else {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
             };
-            let marked = marks::call(&self.wal, first).map_err(|error| broken(&error))?;
+            let opening = fingerprints::call(&self.wal, first).map_err(|error| broken(&error))?;
             let follower = Follower::new(id, self.peers.clone());
             let input = follower.clone().thin_out(input);
             let quorum = self.peers.quorum.clone();
@@ -378,7 +378,7 @@ impl RaftNetworkV2<Types> for Peer {
                 let frame = frame.inspect_err(|error| tracing::error!(member = id, %error, "cannot encode entries"));
                 std::future::ready(frame.ok())
             });
-            let (mut client, frames) = (self.client()?, marked.map(|()| frames));
+            let (mut client, frames) = (self.client()?, opening.map(|()| frames));
             let call = self.peers.open_calls.open(id);
             let opened =
                 call.run(tokio::time::timeout(self.peers.latency.at_least(CALL_TIMEOUT), client.append(frames))).await;

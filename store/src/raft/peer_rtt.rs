@@ -14,14 +14,14 @@ use prometheus_client::{
 /// The member that was spoken to, as etcd writes it.
 type To = [(&'static str, String); 1];
 
-/// One measurement for each greeting.
+/// One measurement for each probe.
 #[derive(Clone, Debug)]
-pub(crate) struct Greetings {
+pub(crate) struct RttSamples {
     round_trips: Family<To, Histogram, fn() -> Histogram>,
     failures: Family<To, Counter>,
 }
 
-impl Default for Greetings {
+impl Default for RttSamples {
     fn default() -> Self {
         // etcd's classes: from 0.1 ms, doubling.
         let classes = || Histogram::new(exponential_buckets(0.0001, 2.0, 16));
@@ -29,7 +29,7 @@ impl Default for Greetings {
     }
 }
 
-impl Greetings {
+impl RttSamples {
     pub(crate) fn register(&self, registry: &mut Registry) {
         let help = "Round-trip time of probes to other members";
         registry.register("etcd_network_peer_round_trip_time_seconds", help, self.round_trips.clone());

@@ -13,7 +13,7 @@ use super::guards::{failed_transfer::Transfers, log_reversion::OpenCalls};
 use crate::{
     env::{BoxError, Network, PeerChannel, Traffic},
     raft::{
-        acknowledgements::Acknowledgements, latency::Latency, peer_rtt::Greetings, quorum::Quorum,
+        acknowledgements::Acknowledgements, latency::Latency, peer_rtt::RttSamples, quorum::Quorum,
         type_config::MemberInfo,
     },
 };
@@ -51,7 +51,7 @@ pub(crate) struct Peers {
     newly_asked: Arc<Notify>,
     /// Connections run on it, whoever uses them first.
     runtime: Handle,
-    pub(crate) greetings: Greetings,
+    pub(crate) rtt_samples: RttSamples,
     pub(crate) acknowledgements: Acknowledgements,
     pub(crate) quorum: Quorum,
     pub(crate) open_calls: OpenCalls,
@@ -67,7 +67,7 @@ impl Peers {
             state: Arc::default(),
             newly_asked: Arc::default(),
             runtime: Handle::current(),
-            greetings: Greetings::default(),
+            rtt_samples: RttSamples::default(),
             acknowledgements: Acknowledgements::default(),
             quorum: Quorum::default(),
             open_calls: OpenCalls::default(),

@@ -10,14 +10,14 @@ use openraft_rt_tokio::TokioRuntime;
 use rand::{SeedableRng, rngs::SmallRng};
 
 use super::clock::{Clock, Instant};
-use crate::env::World;
+use crate::env::Env;
 
 /// openraft bounds its calls by the heartbeat interval or the election timeout, which may be less than a round trip. `network` sets
 /// the real timeouts; this only replaces openraft's.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 tokio::task_local! {
-    static WORLD: World;
+    static ENV: Env;
 }
 
 /// See the module's documentation.
@@ -25,9 +25,9 @@ tokio::task_local! {
 pub(crate) struct Runtime(TokioRuntime);
 
 impl Runtime {
-    /// Whatever the future starts runs in this world, by this clock.
-    pub(crate) async fn within<F: Future>(world: World, clock: Clock, future: F) -> F::Output {
-        WORLD.scope(world, clock.scope(future)).await
+    /// Whatever the future starts runs in this environment, by this clock.
+    pub(crate) async fn within<F: Future>(env: Env, clock: Clock, future: F) -> F::Output {
+        ENV.scope(env, clock.scope(future)).await
     }
 }
 
@@ -51,15 +51,15 @@ impl AsyncRuntime for Runtime {
     {
         // Each wrapper would copy it, on the stack of the core, whose every command then pays for the room.
         let future = futures_util::FutureExt::boxed(future);
-        match WORLD.try_with(World::clone).ok().zip(Clock::current()) {
-            Some((world, clock)) => TokioRuntime::spawn(world.part(WORLD.scope(world.clone(), clock.scope(future)))),
+        match ENV.try_with(Env::clone).ok().zip(Clock::current()) {
+            Some((env, clock)) => TokioRuntime::spawn(env.part(ENV.scope(env.clone(), clock.scope(future)))),
             // Started by a call from outside: nothing is left to chance in there.
             None => TokioRuntime::spawn(future),
         }
     }
 
     fn thread_rng() -> SmallRng {
-        SmallRng::seed_from_u64(WORLD.try_with(|world| (world.random)()).unwrap_or_else(|_| rand::random()))
+        SmallRng::seed_from_u64(ENV.try_with(|env| (env.random)()).unwrap_or_else(|_| rand::random()))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
@@ -71,7 +71,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(WORLD.try_with(|_| duration.max(CALL_TIMEOUT)).unwrap_or(duration), future)
+        TokioRuntime::timeout(ENV.try_with(|_| duration.max(CALL_TIMEOUT)).unwrap_or(duration), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {

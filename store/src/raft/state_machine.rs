@@ -20,7 +20,7 @@ use super::{
     type_config::{Answer, LogId, SnapshotMeta, StoredMembership, Types},
 };
 use crate::{
-    env::{Planted, Released},
+    env::{DeferredDrop, InjectedBug},
     raft::{applied::Progress, forward::Awaited},
     state_machine::{Position, StateMachine, View},
     storage::persistence::{Persistence, incoming::Transfer},
@@ -74,7 +74,7 @@ impl Machine {
         if batch.is_empty() {
             return Ok(());
         }
-        if self.persistence.world().has(Planted::ApplyOutOfOrder)
+        if self.persistence.env().has(InjectedBug::ApplyOutOfOrder)
             && let [first, second, ..] = batch.as_mut_slice()
         {
             std::mem::swap(&mut first.1, &mut second.1);
@@ -96,7 +96,7 @@ impl Machine {
             Ok(())
         };
         // Heartbeats do not wait for what takes long; freeing an answer that nobody waits for may, too.
-        if is_brief { apply() } else { self.persistence.world().threads.run(apply).await? }
+        if is_brief { apply() } else { self.persistence.env().threads.run(apply).await? }
     }
 
     async fn apply_chunk(&self, chunk: Vec<io::Result<EntryResponder<Types>>>) -> io::Result<()> {
@@ -171,7 +171,7 @@ fn snapshot(view: View, persistence: &Persistence) -> io::Result<Snapshot> {
 
 /// Writes the snapshot file, so that the log behind it can be purged.
 pub(crate) struct Builder {
-    view: Released<View>,
+    view: DeferredDrop<View>,
     persistence: Arc<Persistence>,
 }
 
@@ -219,7 +219,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        let view = self.persistence.world().threads.release(self.state.view());
+        let view = self.persistence.env().threads.defer_drop(self.state.view());
         Builder { view, persistence: self.persistence.clone() }
     }
 
@@ -229,7 +229,7 @@ impl RaftStateMachine<Types> for Machine {
             // Our own view, given back by openraft at start: it is what the state is already.
             SnapshotData::Source(source) if source.position() == self.state.view().position() => {}
             SnapshotData::Source(source) => {
-                let blocks = super::snapshot::blocks(source, self.persistence.world().threads);
+                let blocks = super::snapshot::blocks(source, self.persistence.env().threads);
                 let received = self.persistence.receive(Transfer::default(), 0, blocks, self.state.view()).await?;
                 self.persistence.install(&self.state, received).await?;
             }

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     config::{Limits, Owner},
-    env::World,
+    env::Env,
     storage::{
         persistence::Persistence,
         wal::{Identity, Wal},
@@ -32,10 +32,10 @@ impl StoreBuilder<Types, LogStorage, Machine, TempDir> for Builder {
         let dir = tempfile::tempdir().unwrap();
         let identity = Identity { cluster_id: 1, member_id: 1 };
         let options = Limits { segment_bytes_first: 64 << 10, ..Limits::default() }.into();
-        let world = World::unreachable();
-        let wal = Wal::open(&world, &dir.path().join("wal"), identity, options).unwrap();
+        let env = Env::unreachable();
+        let wal = Wal::open(&env, &dir.path().join("wal"), identity, options).unwrap();
         let owner = Owner { cluster_id: 1, member_id: 1 };
-        let (state, persistence) = Persistence::open(world.clone(), dir.path(), owner).unwrap();
+        let (state, persistence) = Persistence::open(env.clone(), dir.path(), owner).unwrap();
         let machine = Machine::new(state, persistence.into());
         Ok((dir, LogStorage::new(wal), machine))
     }

@@ -38,7 +38,7 @@ impl Cluster for Service {
     async fn member_add(&self, request: Request<MemberAddRequest>) -> Result<Response<MemberAddResponse>, Status> {
         let peer_urls = request.into_inner().peer_urls;
         check_urls(&peer_urls)?;
-        let id = self.store.inner.replica.world.identifier();
+        let id = self.store.inner.replica.env.identifier();
         let member = Member { id, peer_urls: peer_urls.clone(), is_learner: true, ..Member::default() };
         self.store.member_add(id, String::new(), peer_urls, Vec::new()).await?;
         let members = self.members();

@@ -11,7 +11,7 @@ use proto::etcdserverpb::{
 };
 use tonic::{Status, body::Body};
 
-use super::{grpc, stamp::proposal};
+use super::{grpc, request_id::proposal};
 use crate::{
     command::validate_range, consensus::proposals::Proposal, member::store::Store, mvcc::range::KeyRange,
     state_machine::View,

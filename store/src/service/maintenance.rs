@@ -96,7 +96,7 @@ impl Maintenance for Service {
         let revision = view.state().mvcc.readable(request.into_inner().revision)?;
         let (present, compacted) = (view.revision(), view.compacted());
         // Every record is looked at, which would hold this thread's other requests up.
-        let hash = self.store.inner.replica.world.threads.run(move || view.hash_at(revision)).await;
+        let hash = self.store.inner.replica.env.threads.run(move || view.hash_at(revision)).await;
         let hash = hash.map_err(|error| Error::Internal(error.to_string()))?;
         Ok(Response::new(HashKvResponse {
             header: Some(self.store.header_at(present)),

@@ -8,7 +8,7 @@ use proto::etcdserverpb::SnapshotResponse;
 use tonic::{Response, Status};
 
 use super::{ETCD_VERSION, SNAPSHOT_UP_TO_DATE};
-use crate::{error::Error, member::store::Store, raft::snapshot::blocks, storage::snapshot::seal::Sealer};
+use crate::{error::Error, member::store::Store, raft::snapshot::blocks, storage::snapshot::trailer::TrailerWriter};
 
 /// How long a quorum is waited for. Without one, a snapshot of what this member has is worth more than none.
 const QUORUM_WAIT: Duration = Duration::from_secs(2);
@@ -27,8 +27,8 @@ pub(super) async fn stream(
     let expected = view.bytes();
     let source = store.inner.persistence.source(view);
     let header = store.header();
-    let blocks = blocks(source, store.inner.replica.world.threads);
-    let pieces = sealed(blocks).scan(0, move |sent, piece| {
+    let blocks = blocks(source, store.inner.replica.env.threads);
+    let pieces = with_trailer(blocks).scan(0, move |sent, piece| {
         let piece = piece.map(|(blob, last)| {
             *sent += blob.len() as u64;
             // How well it packs is not known beforehand: clients want to see that there is more, and the end.
@@ -42,22 +42,22 @@ pub(super) async fn stream(
     Ok(response)
 }
 
-/// The blocks, and then the seal by which etcd's clients know that they have everything.
-fn sealed(
+/// The blocks, and then the trailer by which etcd's clients know that they have everything.
+fn with_trailer(
     blocks: impl Stream<Item = io::Result<Bytes>> + Send,
 ) -> impl Stream<Item = io::Result<(Bytes, bool)>> + Send {
     let ends = blocks.map(Some).chain(stream::iter([None]));
-    ends.scan(Some(Sealer::default()), |sealer, block| {
-        let piece = match (block, sealer.as_mut()) {
-            (Some(Ok(block)), Some(sealer)) => {
-                sealer.take(&block);
+    ends.scan(Some(TrailerWriter::default()), |writer, block| {
+        let piece = match (block, writer.as_mut()) {
+            (Some(Ok(block)), Some(writer)) => {
+                writer.take(&block);
                 Some(Ok((block, false)))
             }
             (Some(Err(error)), _) => {
-                *sealer = None;
+                *writer = None;
                 Some(Err(error))
             }
-            (None, _) => sealer.take().map(|sealer| Ok((sealer.seal(), true))),
+            (None, _) => writer.take().map(|writer| Ok((writer.finish(), true))),
             (Some(Ok(_)), None) => None,
         };
         ready(piece)

@@ -19,7 +19,7 @@ use tonic::{Status, Streaming};
 
 use super::{Service, leader::LeaderRequired};
 use crate::{
-    env::Planted,
+    env::InjectedBug,
     error::Error,
     state_machine::watch::{
         Step, Wake, WatchRange, WatchStream,
@@ -228,8 +228,8 @@ impl Session {
         }
         let watch_id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
         let mut range = range_of(&request);
-        let world = &self.service.store.inner.replica.world;
-        if world.has(Planted::ResumeTooLate) && range.start_revision > 1 {
+        let env = &self.service.store.inner.replica.env;
+        if env.has(InjectedBug::ResumeTooLate) && range.start_revision > 1 {
             range.start_revision += 1;
         }
         // "From now on" is after the revision that the client is told, whatever has been written since.
@@ -293,7 +293,7 @@ impl Session {
     /// first revision nothing is said: the client would take it for a place to go on from, and be sent what it did not want.
     fn tell_all_progress(&mut self) {
         let Some(mut revision) = self.cursors.values().map(|cursor| cursor.stream.reached()).min() else { return };
-        if self.service.store.inner.replica.world.has(Planted::ProgressAheadOfEvents) {
+        if self.service.store.inner.replica.env.has(InjectedBug::ProgressAheadOfEvents) {
             revision += 1;
         }
         if self.cursors.values().all(|cursor| cursor.start <= revision) {

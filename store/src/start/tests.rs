@@ -17,7 +17,7 @@ use super::start_in;
 use crate::{
     Config, Error, JoinOptions, Limits, Member, Proposal, Start, StartError, Store, Timing, Tls, TlsError,
     command::Features,
-    env::{Audience, BoxError, Network, PeerChannel, Routes, Serving, Subject, Threads, Traffic, World},
+    env::{Audience, BoxError, Env, Network, PeerChannel, Routes, Serving, Subject, Threads, Traffic},
 };
 
 const COMMIT: &str = "run `kontiki upgrade --commit`";
@@ -114,8 +114,8 @@ impl Cluster {
             timing: Timing::default(),
             limits: Limits { segment_bytes_first: 64 << 10, ..Limits::default() },
         };
-        let world = World::real(Arc::new(InProcess { id, ports: self.ports.clone() }));
-        let store = Box::pin(start_in(config, World { threads: Threads::None, ..world }, build(level))).await?;
+        let env = Env::real(Arc::new(InProcess { id, ports: self.ports.clone() }));
+        let store = Box::pin(start_in(config, Env { threads: Threads::None, ..env }, build(level))).await?;
         self.members.insert(id, store);
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! Request deduplication: no command is applied twice.
 //!
-//! The member that accepts a request stamps it with its session and a sequence number, and may propose it again until
-//! it knows the outcome. A repeated stamp gets the first answer. Answers are kept until the member says that it has
-//! them; a stamp below that mark is refused and never applied, so a member can also give a request up for good.
+//! The member that accepts a request gives it an ID, its session and a sequence number, and may propose it again until
+//! it knows the outcome. A repeated request ID gets the first answer. Answers are kept until the member says that it has
+//! them; a request ID below that mark is refused and never applied, so a member can also give a request up for good.
 //!
 //! No session makes room for another. The leader ends those that have been idle for long, by a command in the log; of an
 //! ended one the mark stays, so that what comes even later is refused (docs/decisions/0031).
@@ -38,7 +38,7 @@ const LONG_BYTES_MAX: usize = 256 << 20;
 
 /// Tells a write from all others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamp {
+pub struct RequestId {
     /// Drawn at random by whoever writes. Its answers are kept until it has been idle for [`crate::Timing::session_idle`].
     pub session: u64,
     /// Counts the writes of the session from 1.
@@ -110,14 +110,14 @@ fn long_bytes(response: &CommandResponse) -> usize {
     Some(response.encoded_len()).filter(|bytes| *bytes > SHORT_BYTES_MAX).unwrap_or(0)
 }
 
-/// What is known of a stamp.
+/// What is known of a request ID.
 pub(crate) enum Seen {
     Never,
     Answered(Arc<CommandResponse>),
     Forgotten,
 }
 
-/// The stamps of all members.
+/// The request IDs of all members.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sessions {
     pub(crate) sessions: Tree<Session>,
@@ -170,7 +170,7 @@ impl Sessions {
         self.keep(Answer { session: id, sequence, response: Arc::new(response) });
     }
 
-    /// Takes in an answer whose stamp has none.
+    /// Takes in an answer whose request ID has none.
     pub(crate) fn keep(&mut self, answer: Answer) {
         self.long_bytes += long_bytes(&answer.response);
         self.answers.insert(answer);
@@ -180,16 +180,17 @@ impl Sessions {
         self.answers.rank((id, u64::MAX), true) - self.answers.rank((id, 0), false)
     }
 
-    /// Whether a command with this stamp would change nothing: it has been applied, or never will be.
-    pub(crate) fn knows(&self, stamp: Stamp) -> bool {
-        !matches!(self.look_up(stamp.session, stamp.sequence), Seen::Never)
+    /// Whether a command with this request ID would change nothing: it has been applied, or never will be.
+    pub(crate) fn knows(&self, request_id: RequestId) -> bool {
+        !matches!(self.look_up(request_id.session, request_id.sequence), Seen::Never)
     }
 
-    /// Whether a client may propose with this stamp. Members always may.
-    pub(crate) fn admits(&self, stamp: Stamp) -> bool {
-        let has_place = self.sessions.len() < SESSIONS_MAX || self.sessions.get(stamp.session).is_some();
-        let acknowledges = || self.oldest(stamp.session).is_some_and(|oldest| oldest < stamp.acknowledged_below);
-        has_place && (self.answers.len() < ANSWERS_MAX || acknowledges() || self.knows(stamp))
+    /// Whether a client may propose with this request ID. Members always may.
+    pub(crate) fn admits(&self, request_id: RequestId) -> bool {
+        let has_place = self.sessions.len() < SESSIONS_MAX || self.sessions.get(request_id.session).is_some();
+        let acknowledges =
+            || self.oldest(request_id.session).is_some_and(|oldest| oldest < request_id.acknowledged_below);
+        has_place && (self.answers.len() < ANSWERS_MAX || acknowledges() || self.knows(request_id))
     }
 
     /// Whether [`Self::end`] would end one.
@@ -240,8 +241,8 @@ mod tests {
 
     const LAST: u64 = SESSIONS_MAX as u64;
 
-    fn stamp(session: u64, sequence: u64, acknowledged_below: u64) -> Stamp {
-        Stamp { session, sequence, acknowledged_below }
+    fn request_id(session: u64, sequence: u64, acknowledged_below: u64) -> RequestId {
+        RequestId { session, sequence, acknowledged_below }
     }
 
     /// Session n has written once, at index n.
@@ -255,18 +256,18 @@ mod tests {
     fn a_crowd_keeps_newcomers_out_and_pushes_nobody_out() {
         let sessions = crowded();
         assert!(matches!(sessions.look_up(1, 1), Seen::Answered(_)));
-        assert!(sessions.admits(stamp(1, 2, 0)) && !sessions.admits(stamp(LAST + 1, 1, 0)));
+        assert!(sessions.admits(request_id(1, 2, 0)) && !sessions.admits(request_id(LAST + 1, 1, 0)));
     }
 
     #[test]
     fn with_too_many_answers_only_what_adds_none_is_admitted() {
         let mut sessions = Sessions::default();
         for n in 0..ANSWERS_MAX as u64 {
-            assert!(sessions.admits(stamp(1 + n % 32, 1 + n / 32, 0)));
+            assert!(sessions.admits(request_id(1 + n % 32, 1 + n / 32, 0)));
             sessions.record(1 + n % 32, 1 + n / 32, 0, n, &CommandResponse::default());
         }
-        let (new, repeated, acknowledging) = (stamp(1, 9999, 1), stamp(1, 7, 0), stamp(1, 9999, 2));
-        assert_eq!([new, repeated, acknowledging].map(|stamp| sessions.admits(stamp)), [false, true, true]);
+        let (new, repeated, acknowledging) = (request_id(1, 9999, 1), request_id(1, 7, 0), request_id(1, 9999, 2));
+        assert_eq!([new, repeated, acknowledging].map(|request_id| sessions.admits(request_id)), [false, true, true]);
     }
 
     #[test]
@@ -293,7 +294,7 @@ mod tests {
         let mut sessions = crowded();
         assert!(sessions.has_idle(LAST));
         sessions.end(LAST);
-        assert!(!sessions.has_idle(LAST) && sessions.admits(stamp(LAST + 1, 1, 0)));
+        assert!(!sessions.has_idle(LAST) && sessions.admits(request_id(LAST + 1, 1, 0)));
         assert_eq!((sessions.sessions.len(), sessions.answers.len()), (ENDED_MAX + 1, 1));
         assert!(matches!(sessions.look_up(LAST, 1), Seen::Answered(_)));
         assert!(matches!(sessions.look_up(LAST - 1, 1), Seen::Forgotten));

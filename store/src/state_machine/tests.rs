@@ -230,33 +230,33 @@ fn keys_go_with_their_lease_in_one_revision() {
 }
 
 #[test]
-fn a_repeated_stamp_gets_the_first_answer() {
+fn a_repeated_request_id_gets_the_first_answer() {
     let mut bench = Bench::default();
-    let stamped = |sequence, acknowledged_below| Command {
+    let with_request_id = |sequence, acknowledged_below| Command {
         session: 3,
         sequence,
         acknowledged_below,
         body: Some(put("a", "1")),
         ..Command::default()
     };
-    let first = bench.run_command(stamped(1, 0)).unwrap();
-    assert_eq!(bench.run_command(stamped(1, 0)).unwrap(), first);
+    let first = bench.run_command(with_request_id(1, 0)).unwrap();
+    assert_eq!(bench.run_command(with_request_id(1, 0)).unwrap(), first);
     assert_eq!(bench.machine.view().revision(), 2);
-    bench.run_command(stamped(2, 2)).unwrap();
-    assert_eq!(bench.run_command(stamped(1, 0)).unwrap_err(), Error::AnswerForgotten);
+    bench.run_command(with_request_id(2, 2)).unwrap();
+    assert_eq!(bench.run_command(with_request_id(1, 0)).unwrap_err(), Error::AnswerForgotten);
     assert_eq!(bench.machine.view().revision(), 3);
 }
 
 #[test]
 fn a_session_keeps_a_bounded_number_of_answers() {
     let mut bench = Bench::default();
-    let stamped = |sequence| Command { session: 3, sequence, body: Some(put("a", "1")), ..Command::default() };
+    let with_request_id = |sequence| Command { session: 3, sequence, body: Some(put("a", "1")), ..Command::default() };
     let max = u64::try_from(crate::state_machine::session::ANSWERS_PER_SESSION_MAX).unwrap();
     for sequence in 1..=max + 1 {
-        bench.run_command(stamped(sequence)).unwrap();
+        bench.run_command(with_request_id(sequence)).unwrap();
     }
-    assert_eq!(bench.run_command(stamped(1)).unwrap_err(), Error::AnswerForgotten);
-    bench.run_command(stamped(2)).unwrap();
+    assert_eq!(bench.run_command(with_request_id(1)).unwrap_err(), Error::AnswerForgotten);
+    bench.run_command(with_request_id(2)).unwrap();
     assert_eq!(bench.machine.view().revision(), crate::state_machine::session::ANSWERS_PER_SESSION_MAX as i64 + 2);
 }
 

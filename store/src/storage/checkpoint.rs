@@ -32,7 +32,7 @@ use crate::{
     env::{
         Disk,
         engine::{Changes, Engine, EngineError},
-        throttle::Pace,
+        throttle::RateLimit,
     },
     error::storage::Damage,
     mvcc::{
@@ -120,13 +120,18 @@ impl Checkpoint {
 
     /// Checks that a restart would find the same rows. Only reopening shows that: sled has a cache, and silently drops whatever
     /// follows damage in its log. After an error the checkpoint must be given up.
-    pub(crate) fn verify(&mut self, pace: &mut Pace<'_>, disk: &dyn Disk, dir: &Path) -> Result<(), CheckpointError> {
+    pub(crate) fn verify(
+        &mut self,
+        rate_limit: &mut RateLimit<'_>,
+        disk: &dyn Disk,
+        dir: &Path,
+    ) -> Result<(), CheckpointError> {
         let mut checksum = |engine: &dyn Engine| {
             let mut hasher = crc32fast::Hasher::new();
             let scanned = engine.scan(&mut |key, value| {
                 hasher.update(key);
                 hasher.update(value);
-                pace.step();
+                rate_limit.step();
                 true
             });
             scanned.map(|()| hasher.finalize())
@@ -155,11 +160,15 @@ impl Checkpoint {
     /// After a snapshot has replaced the state, everything is written again, and a crash on the way leaves no
     /// checkpoint: the snapshot's file must be there until this returns.
     pub fn write(&mut self, view: &View) -> Result<(), CheckpointError> {
-        self.write_at(&mut Pace::full(), &Outline::of(view))
+        self.write_at(&mut RateLimit::unlimited(), &Outline::of(view))
     }
 
-    /// [`Self::write`], at a pace.
-    pub(crate) fn write_at(&mut self, pace: &mut Pace<'_>, outline: &Outline) -> Result<(), CheckpointError> {
+    /// [`Self::write`], with a rate limit.
+    pub(crate) fn write_at(
+        &mut self,
+        rate_limit: &mut RateLimit<'_>,
+        outline: &Outline,
+    ) -> Result<(), CheckpointError> {
         let (state, empty) = (&outline.state, Outline::default());
         let before = match self.written.as_ref().filter(|written| written.state.lineage == state.lineage) {
             // Overtaken while it waited for its turn.
@@ -174,15 +183,15 @@ impl Checkpoint {
             }
         };
         // New records first: without the meta that follows they do not count.
-        let Differences { new, gone } = Differences::between(before, outline, pace);
+        let Differences { new, gone } = Differences::between(before, outline, rate_limit);
         let ahead = Ahead { engine: &mut *self.engine, packs: &mut self.packs, changes: Changes::new(), bytes: 0 };
-        ahead.put_all(new.into_iter().map(|(_, record)| record), pace)?;
+        ahead.put_all(new.into_iter().map(|(_, record)| record), rate_limit)?;
         let mut changes = Changes::new();
         for record in gone {
             if !self.packs.remove(record) {
                 delete_record(&mut changes, record);
             }
-            pace.small_step();
+            rate_limit.small_step();
         }
         self.packs.note(&mut changes);
         let sweep = Sweep::put_off(&mut changes);
@@ -190,10 +199,10 @@ impl Checkpoint {
         changes.push((META.to_vec(), Some(sealed(&Meta::of(state, self.owner).encode()))));
         self.engine.write(changes)?;
         self.engine.sync()?;
-        pace.step();
+        rate_limit.step();
         self.written = Some(outline.clone());
-        sweep.run(&mut *self.engine, pace)?;
-        self.packs.tidy(&mut *self.engine, pace)
+        sweep.run(&mut *self.engine, rate_limit)?;
+        self.packs.tidy(&mut *self.engine, rate_limit)
     }
 }
 
@@ -210,7 +219,7 @@ impl Ahead<'_> {
     fn put_all<'r>(
         mut self,
         records: impl Iterator<Item = &'r Record>,
-        pace: &mut Pace<'_>,
+        rate_limit: &mut RateLimit<'_>,
     ) -> Result<(), EngineError> {
         let mut filling = Filling::default();
         for record in records {
@@ -225,7 +234,7 @@ impl Ahead<'_> {
             self.bytes += record.size();
             if self.bytes >= AHEAD_BATCH_BYTES {
                 self.flush()?;
-                pace.step();
+                rate_limit.step();
             }
         }
         self.packs.close(&mut filling, &mut self.changes);

@@ -28,9 +28,9 @@ use parking_lot::Mutex;
 use crate::{
     config::Owner,
     env::{
-        Disk, Threads, World,
+        Disk, Env, Threads,
         engine::EngineError,
-        throttle::{Pace, PacedLock},
+        throttle::{RateLimit, RateLimitedLock},
     },
     error::storage::{CheckpointError, Damage, LoadError, StateError},
     state_machine::{Position, StateMachine, View},
@@ -58,18 +58,18 @@ const SNAPSHOT_FILE: &str = "state.snapshot";
 
 /// The state of one member on disk.
 pub(crate) struct Persistence {
-    world: World,
+    env: Env,
     pub(crate) snapshot: PathBuf,
     owner: Owner,
     /// The directory of the checkpoint.
     pub(crate) rows: PathBuf,
-    checkpoint: PacedLock<Rows>,
+    checkpoint: RateLimitedLock<Rows>,
     /// Bytes that the checkpoint takes.
     size_on_disk: AtomicU64,
     /// What the snapshot file holds.
     saved: Mutex<Option<Position>>,
     /// Held by whoever puts another snapshot file in place.
-    naming: PacedLock<()>,
+    naming: RateLimitedLock<()>,
     incoming: incoming::Slot,
     pub(crate) findings: Mutex<Findings>,
 }
@@ -97,9 +97,9 @@ impl Persistence {
     }
 
     /// Reads back what there is. Blocks.
-    pub(crate) fn open(world: World, dir: &Path, owner: Owner) -> Result<(StateMachine, Self), StateError> {
+    pub(crate) fn open(env: Env, dir: &Path, owner: Owner) -> Result<(StateMachine, Self), StateError> {
         let (state_dir, snapshot) = (dir.join("state"), dir.join(SNAPSHOT_FILE));
-        let disk = &*world.disk;
+        let disk = &*env.disk;
         // A snapshot's name may be there in memory alone, when the process before this one died right after giving it.
         disk.flush_folder(dir).map_err(|source| StateError::Io { path: dir.to_path_buf(), source })?;
         Self::check_version(disk, dir, owner)?;
@@ -125,13 +125,10 @@ impl Persistence {
             checkpoint = Rows::Lost { closing: None };
         }
         let size_on_disk = AtomicU64::new(if let Rows::Open(rows) = &checkpoint { rows.size_on_disk() } else { 0 });
-        let (checkpoint, saved) = (PacedLock::new(checkpoint), Mutex::new(saved));
+        let (checkpoint, saved) = (RateLimitedLock::new(checkpoint), Mutex::new(saved));
         let (naming, incoming, findings) = Default::default();
         let rows = state_dir;
-        Ok((
-            machine,
-            Self { world, snapshot, owner, rows, checkpoint, size_on_disk, saved, naming, incoming, findings },
-        ))
+        Ok((machine, Self { env, snapshot, owner, rows, checkpoint, size_on_disk, saved, naming, incoming, findings }))
     }
 
     /// Checks that the log goes on where the state ends. It does not when the snapshot file that the log was shortened for is
@@ -148,8 +145,8 @@ impl Persistence {
         }
     }
 
-    pub(crate) fn world(&self) -> &World {
-        &self.world
+    pub(crate) fn env(&self) -> &Env {
+        &self.env
     }
 
     /// What the snapshot file holds: the log up to there may go.
@@ -159,20 +156,20 @@ impl Persistence {
 
     /// A state to be sent.
     pub(crate) fn source(&self, view: View) -> snapshot::SnapshotSource {
-        snapshot::SnapshotSource::new(view, self.owner).released_on(self.world.threads)
+        snapshot::SnapshotSource::new(view, self.owner).released_on(self.env.threads)
     }
 
     /// Brings the checkpoint up to the view, durably.
     pub(crate) async fn checkpoint(self: &Arc<Self>, view: View) -> Result<(), CheckpointError> {
         let this = self.clone();
-        self.run(move || this.write_rows(&Outline::of(&view), &mut Pace::full())).await
+        self.run(move || this.write_rows(&Outline::of(&view), &mut RateLimit::unlimited())).await
     }
 
     /// Writes the checkpoint again, without the holes that deleted rows left. Whoever reads or writes the state notices
     /// nothing.
     pub(crate) async fn rewrite(self: &Arc<Self>, view: View) -> Result<(), CheckpointError> {
         let this = self.clone();
-        self.run(move || this.rewrite_rows(&Outline::of(&view), &mut Pace::full())).await
+        self.run(move || this.rewrite_rows(&Outline::of(&view), &mut RateLimit::unlimited())).await
     }
 
     /// Either of the two, with rests for as long as nobody waits. Returns how long those were.
@@ -184,27 +181,27 @@ impl Persistence {
         let this = self.clone();
         let write = if anew { Self::rewrite_rows } else { Self::write_rows };
         self.run(move || {
-            let mut pace = this.pace(&this.checkpoint, outline.bytes());
-            write(&this, &outline, &mut pace).map(|()| pace.rested())
+            let mut rate_limit = this.rate_limit(&this.checkpoint, outline.bytes());
+            write(&this, &outline, &mut rate_limit).map(|()| rate_limit.rested())
         })
         .await
     }
 
     /// For writing a state that nobody waits for. Without threads a rest would stop everything.
-    fn pace<'a, T>(&self, lock: &'a PacedLock<T>, state_bytes: u64) -> Pace<'a> {
-        let may_rest = self.world.threads == Threads::System && self.has_room(state_bytes + ROOM_TO_REST);
-        if may_rest { lock.leisure() } else { Pace::full() }
+    fn rate_limit<'a, T>(&self, lock: &'a RateLimitedLock<T>, state_bytes: u64) -> RateLimit<'a> {
+        let may_rest = self.env.threads == Threads::System && self.has_room(state_bytes + ROOM_TO_REST);
+        if may_rest { lock.leisure() } else { RateLimit::unlimited() }
     }
 
     fn has_room(&self, bytes: u64) -> bool {
-        self.rows.parent().and_then(|dir| self.world.disk.free_bytes(dir)).is_none_or(|free| free > bytes)
+        self.rows.parent().and_then(|dir| self.env.disk.free_bytes(dir)).is_none_or(|free| free > bytes)
     }
 
     async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, CheckpointError> + Send + 'static,
     ) -> Result<T, CheckpointError> {
-        let done = self.world.threads.run(work).await;
+        let done = self.env.threads.run(work).await;
         done.unwrap_or_else(|error| Err(CheckpointError::Engine(error.into())))
     }
 
@@ -223,22 +220,22 @@ impl Persistence {
     pub(crate) async fn verify_checkpoint(self: &Arc<Self>) -> Result<(), CheckpointError> {
         let this = self.clone();
         let verify = move || {
-            let mut pace = this.pace(&this.checkpoint, 0);
-            this.use_rows(&mut this.checkpoint.lock(), |rows| rows.verify(&mut pace, &*this.world.disk, &this.rows))
+            let mut rate_limit = this.rate_limit(&this.checkpoint, 0);
+            this.use_rows(&mut this.checkpoint.lock(), |rows| rows.verify(&mut rate_limit, &*this.env.disk, &this.rows))
         };
         self.run(verify).await
     }
 
-    fn write_rows(&self, outline: &Outline, pace: &mut Pace<'_>) -> Result<(), CheckpointError> {
+    fn write_rows(&self, outline: &Outline, rate_limit: &mut RateLimit<'_>) -> Result<(), CheckpointError> {
         let mut rows = self.checkpoint.lock();
         if let Rows::Lost { closing } = &*rows {
             if closing.as_ref().is_some_and(|thread| !thread.is_finished()) {
                 return Err(EngineError::new("its files are still being closed after a failure").into());
             }
-            self.world.disk.remove_folder(&self.rows).map_err(EngineError::from)?;
-            *rows = Rows::Open(Box::new(checkpoint::open(&*self.world.disk, &self.rows, self.owner)?.1));
+            self.env.disk.remove_folder(&self.rows).map_err(EngineError::from)?;
+            *rows = Rows::Open(Box::new(checkpoint::open(&*self.env.disk, &self.rows, self.owner)?.1));
         }
-        self.use_rows(&mut rows, |checkpoint| checkpoint.write_at(pace, outline))
+        self.use_rows(&mut rows, |checkpoint| checkpoint.write_at(rate_limit, outline))
     }
 
     /// A checkpoint that fails is given up: what became of its files is unknown then.
@@ -255,20 +252,20 @@ impl Persistence {
         if written.is_err()
             && let Rows::Open(failed) = std::mem::replace(&mut *rows, Rows::Lost { closing: None })
         {
-            *rows = Rows::Lost { closing: self.world.threads.close(failed) };
+            *rows = Rows::Lost { closing: self.env.threads.close(failed) };
         }
         written
     }
 
-    fn rewrite_rows(&self, outline: &Outline, pace: &mut Pace<'_>) -> Result<(), CheckpointError> {
-        let (disk, fresh) = (&*self.world.disk, fresh(&self.rows));
+    fn rewrite_rows(&self, outline: &Outline, rate_limit: &mut RateLimit<'_>) -> Result<(), CheckpointError> {
+        let (disk, fresh) = (&*self.env.disk, fresh(&self.rows));
         let mut rows = self.checkpoint.lock();
         if !matches!(*rows, Rows::Open(_)) {
             return Ok(());
         }
         disk.remove_folder(&fresh).map_err(EngineError::from)?;
         let (_, mut written) = checkpoint::open(disk, &fresh, self.owner)?;
-        written.write_at(pace, outline)?;
+        written.write_at(rate_limit, outline)?;
         // A crash from here on costs the next start a longer replay, and nothing else.
         *rows = Rows::Lost { closing: None };
         let resumed = written.moved(|| {
@@ -289,7 +286,7 @@ impl Persistence {
     /// Closes the checkpoint's files, so that another process may open them.
     pub(crate) async fn close(self: &Arc<Self>) {
         let this = self.clone();
-        let closed = self.world.threads.run(move || {
+        let closed = self.env.threads.run(move || {
             // A snapshot file that is under way must not be given its name among the files of whoever comes next.
             let _naming = this.naming.lock();
             *this.checkpoint.lock() = Rows::Closed;
@@ -302,15 +299,15 @@ impl Persistence {
     /// Writes the snapshot file again, durably.
     pub(crate) async fn save(self: &Arc<Self>, view: View) -> io::Result<()> {
         let this = self.clone();
-        let written = self.world.threads.run(move || {
+        let written = self.env.threads.run(move || {
             let _naming = this.naming.lock();
             let position = view.position();
             // The leader may have sent a newer one meanwhile, and the log behind that is gone.
             if *this.saved.lock() > position {
                 return Ok(());
             }
-            let pace = this.pace(&this.naming, view.bytes());
-            let bytes = snapshot::save_at(pace, &*this.world.disk, &this.snapshot, view, this.owner)?;
+            let rate_limit = this.rate_limit(&this.naming, view.bytes());
+            let bytes = snapshot::save_at(rate_limit, &*this.env.disk, &this.snapshot, view, this.owner)?;
             *this.saved.lock() = position;
             tracing::info!(bytes, ?position, "wrote a snapshot file");
             Ok(())
@@ -333,9 +330,9 @@ impl Persistence {
     }
 
     async fn read_file(&self) -> Result<(), LoadError> {
-        let (disk, path, cluster_id) = (self.world.disk.clone(), self.snapshot.clone(), self.owner.cluster_id);
-        let mut check = self.world.threads.run(move || Check::new(&*disk, &path, cluster_id)).await??;
-        while let Some(rest) = self.world.threads.run(move || check.step()).await?? {
+        let (disk, path, cluster_id) = (self.env.disk.clone(), self.snapshot.clone(), self.owner.cluster_id);
+        let mut check = self.env.threads.run(move || Check::new(&*disk, &path, cluster_id)).await??;
+        while let Some(rest) = self.env.threads.run(move || check.step()).await?? {
             check = rest;
             tokio::time::sleep(READ_PAUSE).await;
         }
@@ -345,9 +342,9 @@ impl Persistence {
     /// Makes a received snapshot the state.
     pub(crate) async fn install(self: &Arc<Self>, machine: &StateMachine, received: Received) -> io::Result<()> {
         let (this, machine) = (self.clone(), machine.clone());
-        let installed = self.world.threads.run(move || {
+        let installed = self.env.threads.run(move || {
             let _naming = this.naming.lock();
-            let disk = &*this.world.disk;
+            let disk = &*this.env.disk;
             disk.rename(&this.received_path(), &this.snapshot)?;
             drop(received.file);
             if let Some(dir) = this.snapshot.parent() {

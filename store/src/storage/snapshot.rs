@@ -5,12 +5,12 @@
 //! block    0x01 | raw length u32 | length u32 | crc32 u32 | zstd of at most 256 KiB of rows
 //! ...
 //! trailer  0x02 | rows u64 | xxh3-128 of all raw bytes | crc32 u32
-//! seal     0x03 | zeros up to a multiple of 512 | sha256 of all before: when it was saved over etcd's API
+//! trailer  0x03 | zeros up to a multiple of 512 | sha256 of all before: when it was saved over etcd's API
 //! ```
 //! A row may span blocks. The source holds a view and one block; the sink takes any pieces of the stream, and gives a
 //! state out only after the trailer has confirmed all of it.
 
-pub(crate) mod seal;
+pub(crate) mod trailer;
 
 use std::{
     io::{self, Read},
@@ -20,11 +20,11 @@ use std::{
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::Xxh3;
 
-use self::seal::Seal;
+use self::trailer::ChecksumTrailer;
 pub use crate::error::storage::LoadError;
 use crate::{
     config::Owner,
-    env::{Disk, DiskReader, GrowingFile, Released, Threads, throttle::Pace},
+    env::{DeferredDrop, Disk, DiskReader, GrowingFile, Threads, throttle::RateLimit},
     error::storage::Damage,
     state_machine::{Position, State, StateMachine, View},
     storage::rows::{Collector, KeyFilter, Meta, RowCursor},
@@ -43,7 +43,7 @@ const ZSTD_LEVEL: i32 = 1;
 /// A view as snapshot blocks.
 #[derive(Debug)]
 pub struct SnapshotSource {
-    view: Released<View>,
+    view: DeferredDrop<View>,
     owner: Owner,
     cursor: RowCursor,
     raw: Vec<u8>,
@@ -74,7 +74,7 @@ impl SnapshotSource {
     /// The snapshot of a view.
     pub fn new(view: View, owner: Owner) -> Self {
         let hash = ContentHash(Box::new(Xxh3::new()));
-        let view = Threads::None.release(view);
+        let view = Threads::None.defer_drop(view);
         Self {
             view,
             owner,
@@ -89,7 +89,7 @@ impl SnapshotSource {
 
     /// Has the view freed where these run.
     pub(crate) fn released_on(mut self, threads: Threads) -> Self {
-        self.view = threads.release(self.view.take());
+        self.view = threads.defer_drop(self.view.take());
         self
     }
 
@@ -183,10 +183,10 @@ pub struct SnapshotSink {
     meta: Option<Meta>,
     /// Raw bytes that do not make a whole row yet.
     raw: BytesMut,
-    collector: Released<Collector>,
+    collector: DeferredDrop<Collector>,
     hash: ContentHash,
     complete: bool,
-    seal: Seal,
+    trailer: ChecksumTrailer,
 }
 
 impl SnapshotSink {
@@ -202,10 +202,10 @@ impl SnapshotSink {
             input: BytesMut::new(),
             meta: None,
             raw: BytesMut::new(),
-            collector: Threads::None.release(Collector::default()),
+            collector: Threads::None.defer_drop(Collector::default()),
             hash: ContentHash(Box::new(Xxh3::new())),
             complete: false,
-            seal: Seal::default(),
+            trailer: ChecksumTrailer::default(),
         }
     }
 
@@ -225,14 +225,14 @@ impl SnapshotSink {
 
     /// Has what has arrived freed where these run, if nobody takes it.
     pub(crate) fn released_on(mut self, threads: Threads) -> Self {
-        self.collector = threads.release(self.collector.take());
+        self.collector = threads.defer_drop(self.collector.take());
         self
     }
 
     /// Takes the next piece, cut anywhere.
     pub fn push(&mut self, piece: &[u8]) -> Result<(), Damage> {
         if self.complete {
-            return self.seal.push(piece);
+            return self.trailer.push(piece);
         }
         self.input.extend_from_slice(piece);
         if self.meta.is_none() && !self.take_header()? {
@@ -249,7 +249,7 @@ impl SnapshotSink {
                 return Ok(());
             }
         }
-        self.seal.push(&std::mem::take(&mut self.input))
+        self.trailer.push(&std::mem::take(&mut self.input))
     }
 
     fn take_header(&mut self) -> Result<bool, Damage> {
@@ -336,10 +336,10 @@ impl SnapshotSink {
     /// The state, once everything has arrived.
     pub fn finish(mut self) -> Result<Restored, Damage> {
         let meta = self.meta.filter(|_| self.complete).ok_or_else(|| Damage::new("the snapshot ends early"))?;
-        self.seal.finish()?;
+        self.trailer.finish()?;
         let owner = meta.owner;
         let state = Box::new(self.collector.take().finish(meta)?);
-        Ok(Restored { owner, state: self.collector.threads().release(state) })
+        Ok(Restored { owner, state: self.collector.threads().defer_drop(state) })
     }
 }
 
@@ -351,7 +351,7 @@ fn check_crc(bytes: &[u8], crc: u32) -> Result<(), Damage> {
 #[derive(Debug)]
 pub struct Restored {
     owner: Owner,
-    pub(super) state: Released<Box<State>>,
+    pub(super) state: DeferredDrop<Box<State>>,
 }
 
 impl Restored {
@@ -380,13 +380,19 @@ impl StateMachine {
 
 /// Writes a snapshot file: all of it, durably, or nothing. Returns its length.
 pub fn save(disk: &dyn Disk, path: &Path, view: View, owner: Owner) -> io::Result<u64> {
-    save_at(Pace::full(), disk, path, view, owner)
+    save_at(RateLimit::unlimited(), disk, path, view, owner)
 }
 
-/// [`save`], at a pace.
-pub(crate) fn save_at(pace: Pace<'_>, disk: &dyn Disk, path: &Path, view: View, owner: Owner) -> io::Result<u64> {
+/// [`save`], with a rate limit.
+pub(crate) fn save_at(
+    rate_limit: RateLimit<'_>,
+    disk: &dyn Disk,
+    path: &Path,
+    view: View,
+    owner: Owner,
+) -> io::Result<u64> {
     let unfinished = path.with_extension("unfinished");
-    match write_blocks(pace, disk, &unfinished, view, owner) {
+    match write_blocks(rate_limit, disk, &unfinished, view, owner) {
         Ok(len) => {
             disk.rename(&unfinished, path)?;
             if let Some(dir) = path.parent() {
@@ -402,11 +408,17 @@ pub(crate) fn save_at(pace: Pace<'_>, disk: &dyn Disk, path: &Path, view: View, 
     }
 }
 
-fn write_blocks(mut pace: Pace<'_>, disk: &dyn Disk, path: &Path, view: View, owner: Owner) -> io::Result<u64> {
+fn write_blocks(
+    mut rate_limit: RateLimit<'_>,
+    disk: &dyn Disk,
+    path: &Path,
+    view: View,
+    owner: Owner,
+) -> io::Result<u64> {
     let mut file = GrowingFile::new(disk.create(path)?);
     for block in SnapshotSource::new(view, owner) {
         file.append(&block?)?;
-        pace.step();
+        rate_limit.step();
     }
     file.finish()
 }
@@ -444,7 +456,7 @@ impl Check {
     /// Checks the next piece. There is nothing left to do once all of the file is as it was written.
     pub(crate) fn step(mut self) -> Result<Option<Self>, LoadError> {
         match self.file.read(&mut self.buffer)? {
-            0 if self.sink.complete => Ok(self.sink.seal.finish().map(|_| None)?),
+            0 if self.sink.complete => Ok(self.sink.trailer.finish().map(|_| None)?),
             0 => Err(Damage::new("the snapshot ends early").into()),
             n => {
                 self.sink.push(&self.buffer[..n])?;
@@ -473,8 +485,8 @@ pub(super) fn read_into(disk: &dyn Disk, path: &Path, mut sink: SnapshotSink) ->
             n => sink.push(&buffer[..n])?,
         }
     }
-    if sink.seal.finish()? {
-        seal::verify(disk, path)?;
+    if sink.trailer.finish()? {
+        trailer::verify(disk, path)?;
     }
     Ok(sink.finish()?)
 }

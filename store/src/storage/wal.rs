@@ -25,7 +25,7 @@ mod writer;
 
 pub(crate) use crate::error::wal::WalError;
 pub(crate) use latency::{Flushes, SLOW_FLUSH};
-pub(crate) use record::{Entry, EntryKind, Mark, Position, Vote, fingerprint};
+pub(crate) use record::{Entry, EntryFingerprint, EntryKind, Position, Vote, fingerprint};
 pub(crate) use recovery::salvage::{Part, salvage};
 
 use std::{
@@ -49,7 +49,7 @@ use writer::{Job, Writer};
 
 use crate::{
     config::Limits,
-    env::{Planted, Threads, World},
+    env::{Env, InjectedBug, Threads},
 };
 
 /// Who the log belongs to; written into every segment, so that a foreign file is never replayed.
@@ -106,28 +106,28 @@ pub(crate) struct Wal {
 
 impl Wal {
     /// Opens or creates the log in `dir`, replaying what is there.
-    pub(crate) fn open(world: &World, dir: &Path, identity: Identity, options: Options) -> Result<Self, WalError> {
-        let mut recovered = recovery::recover(&*world.disk, dir, identity, options)?;
-        if world.has(Planted::ForgetVote) {
+    pub(crate) fn open(env: &Env, dir: &Path, identity: Identity, options: Options) -> Result<Self, WalError> {
+        let mut recovered = recovery::recover(&*env.disk, dir, identity, options)?;
+        if env.has(InjectedBug::ForgetVote) {
             recovered.index.vote = None;
         }
         let shared = Arc::new(Shared { index: Mutex::new(recovered.index), latency: Latency::default() });
         let (jobs, queue) = mpsc::channel(QUEUE_JOBS_MAX);
-        let reserve = Arc::new(Reserve::open(&world.disk, dir, options.segment_bytes_first));
-        let writer = Writer::new(world, dir, identity, options, recovered.tail, shared.clone(), reserve.clone())?;
+        let reserve = Arc::new(Reserve::open(&env.disk, dir, options.segment_bytes_first));
+        let writer = Writer::new(env, dir, identity, options, recovered.tail, shared.clone(), reserve.clone())?;
         // The writer is not told: it must remove no segment before a snapshot file holds its entries.
         if let Some(lost) = recovered.lost {
             shared.index.lock().purge(lost);
         }
-        let running = match world.threads {
+        let running = match env.threads {
             Threads::System => {
                 let thread = std::thread::Builder::new().name("wal".into()).spawn(move || writer.run(queue));
                 Running::Thread(thread.map_err(|source| WalError::io(dir, source))?)
             }
-            Threads::None => Running::Task(tokio::spawn(world.part(writer.run_as_task(queue)).boxed())),
+            Threads::None => Running::Task(tokio::spawn(env.part(writer.run_as_task(queue)).boxed())),
         };
         let (writer, dir) = (Arc::new(Mutex::new(Some(running))), Arc::new(dir.to_path_buf()));
-        Ok(Self { shared, jobs, writer, reserve, dir, threads: world.threads })
+        Ok(Self { shared, jobs, writer, reserve, dir, threads: env.threads })
     }
 
     /// Makes what is missing of the segments kept for a full disk; says whether none is, afterwards.
@@ -167,12 +167,12 @@ impl Wal {
     }
 
     /// Reads every segment back from the disk.
-    pub(crate) async fn verify(&self, world: &World) {
+    pub(crate) async fn verify(&self, env: &Env) {
         // Weak, so that a purge can free or reuse them meanwhile.
         let segments: Vec<_> = self.shared.index.lock().segments.values().map(Arc::downgrade).collect();
         for (at, segment) in segments.iter().enumerate() {
             if let Some(segment) = segment.upgrade()
-                && let Err(error) = segment.verify(world, at + 1 == segments.len()).await
+                && let Err(error) = segment.verify(env, at + 1 == segments.len()).await
                 && !super::verify::is_shortage(&error)
             {
                 segment.damage.get_or_init(|| error.to_string());
@@ -187,9 +187,9 @@ impl Wal {
     }
 
     /// Goes on in a new segment if the active one is damaged.
-    pub(crate) async fn leave_damaged(&self, world: &World) -> io::Result<()> {
+    pub(crate) async fn leave_damaged(&self, env: &Env) -> io::Result<()> {
         // Without its directory the writer would end the process, and with it the state in memory.
-        let (disk, dir) = (world.disk.clone(), self.dir.clone());
+        let (disk, dir) = (env.disk.clone(), self.dir.clone());
         self.threads.run(move || disk.list(&dir)).await??;
         let active = self.shared.index.lock().segments.values().next_back().cloned();
         if active.is_some_and(|active| active.damage.get().is_some()) { self.submit(Job::Roll).await } else { Ok(()) }
@@ -235,14 +235,14 @@ impl Wal {
     }
 
     /// The entry at this index, if it is in the log or the last purged one.
-    pub(crate) fn mark(&self, index: u64) -> Option<Mark> {
-        self.shared.index.lock().mark(index)
+    pub(crate) fn entry_fingerprint(&self, index: u64) -> Option<EntryFingerprint> {
+        self.shared.index.lock().entry_fingerprint(index)
     }
 
     /// The first two entries and the last one of each recent term. Two histories part where one of them begins a term, and a term's
     /// first entry is blank.
-    pub(crate) fn term_marks(&self) -> Vec<Mark> {
-        self.shared.index.lock().term_marks()
+    pub(crate) fn term_fingerprints(&self) -> Vec<EntryFingerprint> {
+        self.shared.index.lock().term_fingerprints()
     }
 
     /// Bytes of entries not purged yet.

@@ -16,28 +16,28 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::transport::traffic::{Carried, Meter};
 
-/// Bytes gathered at most: a few records of TLS.
-const GATHERED_MAX: usize = 64 * 1024;
+/// Bytes buffered at most: a few records of TLS.
+const BUFFER_MAX: usize = 64 * 1024;
 /// A write that fills most of a record by itself gains nothing by being copied.
 const LARGE: usize = 12 * 1024;
 /// How often others may run before the first byte leaves.
 const YIELDS_MAX: usize = 16;
 
-/// Gathers the writes of one moment to the stream below.
+/// Coalesces the writes of one moment into one write to the stream below.
 #[derive(Debug)]
-pub struct Gathering<S> {
+pub struct WriteCoalescer<S> {
     stream: S,
-    gathered: BytesMut,
+    buffer: BytesMut,
     /// Something was written since others last ran.
     has_grown: bool,
     yields: usize,
     meter: Option<Meter>,
 }
 
-impl<S> Gathering<S> {
-    /// Has gathered nothing yet.
+impl<S> WriteCoalescer<S> {
+    /// Wraps `stream`, with an empty buffer.
     pub fn new(stream: S) -> Self {
-        Self { stream, gathered: BytesMut::new(), has_grown: false, yields: 0, meter: None }
+        Self { stream, buffer: BytesMut::new(), has_grown: false, yields: 0, meter: None }
     }
 
     /// Adds what it carries to a sum.
@@ -46,14 +46,14 @@ impl<S> Gathering<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> Gathering<S> {
-    /// Hands bytes to the stream as they are, in one write with what was gathered before them.
+impl<S: AsyncWrite + Unpin> WriteCoalescer<S> {
+    /// Hands bytes to the stream as they are, in one write with what was buffered before them.
     fn poll_pass(&mut self, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         loop {
-            let both = [IoSlice::new(&self.gathered), IoSlice::new(bytes)];
+            let both = [IoSlice::new(&self.buffer), IoSlice::new(bytes)];
             let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, &both))?;
-            let passed = written.saturating_sub(self.gathered.len());
-            self.gathered.advance(written - passed);
+            let passed = written.saturating_sub(self.buffer.len());
+            self.buffer.advance(written - passed);
             if passed > 0 || written == 0 {
                 if let Some(meter) = &mut self.meter {
                     meter.sent(passed);
@@ -64,21 +64,21 @@ impl<S: AsyncWrite + Unpin> Gathering<S> {
         }
     }
 
-    /// Hands what was gathered to the stream.
+    /// Hands what was buffered to the stream.
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while !self.gathered.is_empty() {
-            let written = ready!(Pin::new(&mut self.stream).poll_write(context, &self.gathered))?;
+        while !self.buffer.is_empty() {
+            let written = ready!(Pin::new(&mut self.stream).poll_write(context, &self.buffer))?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            self.gathered.advance(written);
+            self.buffer.advance(written);
         }
         (self.has_grown, self.yields) = (false, 0);
         Poll::Ready(Ok(()))
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Gathering<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for WriteCoalescer<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -93,19 +93,19 @@ impl<S: AsyncRead + Unpin> AsyncRead for Gathering<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for WriteCoalescer<S> {
     // Not vectored: then HTTP/2 puts messages of up to 1 KiB together by itself.
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         if bytes.len() >= LARGE {
             return self.poll_pass(context, bytes);
         }
-        if self.gathered.len() + bytes.len() > GATHERED_MAX {
+        if self.buffer.len() + bytes.len() > BUFFER_MAX {
             ready!(self.poll_drain(context))?;
         }
         if let Some(meter) = &mut self.meter {
             meter.sent(bytes.len());
         }
-        self.gathered.extend_from_slice(bytes);
+        self.buffer.extend_from_slice(bytes);
         self.has_grown = true;
         Poll::Ready(Ok(bytes.len()))
     }
@@ -118,7 +118,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
         }
         ready!(self.poll_drain(context))?;
         // A connection may be quiet for long, and there may be thousands.
-        self.gathered = BytesMut::new();
+        self.buffer = BytesMut::new();
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
@@ -159,7 +159,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_written_before_a_flush_leaves_at_once() {
-        let mut stream = Gathering::new(Counting::default());
+        let mut stream = WriteCoalescer::new(Counting::default());
         stream.write_all(b"one").await.unwrap();
         stream.write_all(b"two").await.unwrap();
         assert!(stream.stream.writes.is_empty());
@@ -169,7 +169,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_written_while_a_flush_yields_leaves_with_it() {
-        let mut stream = Gathering::new(Counting::default());
+        let mut stream = WriteCoalescer::new(Counting::default());
         stream.write_all(b"one").await.unwrap();
         let first = poll_fn(|context| Poll::Ready(Pin::new(&mut stream).poll_flush(context).is_pending())).await;
         assert!(first, "others may run first");
@@ -183,7 +183,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_trickle_holds_the_first_byte_back_for_a_few_turns_only() {
-        let mut stream = Gathering::new(Counting::default());
+        let mut stream = WriteCoalescer::new(Counting::default());
         for turn in 0..=YIELDS_MAX {
             stream.write_all(b".").await.unwrap();
             let flushed = poll_fn(|context| Poll::Ready(Pin::new(&mut stream).poll_flush(context).is_ready())).await;
@@ -193,22 +193,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn large_writes_follow_what_was_gathered() {
-        let mut stream = Gathering::new(Counting::default());
+    async fn large_writes_follow_what_was_buffered() {
+        let mut stream = WriteCoalescer::new(Counting::default());
         stream.write_all(b"one").await.unwrap();
-        stream.write_all(&vec![7; GATHERED_MAX + 1]).await.unwrap();
+        stream.write_all(&vec![7; BUFFER_MAX + 1]).await.unwrap();
         stream.flush().await.unwrap();
-        assert_eq!(stream.stream.writes, [b"one".to_vec(), vec![7; GATHERED_MAX + 1]]);
+        assert_eq!(stream.stream.writes, [b"one".to_vec(), vec![7; BUFFER_MAX + 1]]);
     }
 
     #[tokio::test]
-    async fn gathered_bytes_are_bounded() {
-        let mut stream = Gathering::new(Counting::default());
-        for _ in 0..=GATHERED_MAX / 1024 {
+    async fn buffered_bytes_are_bounded() {
+        let mut stream = WriteCoalescer::new(Counting::default());
+        for _ in 0..=BUFFER_MAX / 1024 {
             stream.write_all(&[7; 1024]).await.unwrap();
         }
         assert_eq!(stream.stream.writes.len(), 1, "what is more than fits has left");
-        assert_eq!(stream.stream.writes[0].len(), GATHERED_MAX);
+        assert_eq!(stream.stream.writes[0].len(), BUFFER_MAX);
     }
 
     #[tokio::test]
@@ -216,7 +216,7 @@ mod tests {
         let (near, mut far) = tokio::io::duplex(1000);
         let writes = [vec![1; 2500], vec![2; 2 * LARGE], vec![3; 9], vec![4; LARGE]];
         let write = async {
-            let mut stream = Gathering::new(near);
+            let mut stream = WriteCoalescer::new(near);
             for bytes in &writes {
                 stream.write_all(bytes).await?;
             }
@@ -232,7 +232,7 @@ mod tests {
         let (near, mut far) = tokio::io::duplex(64);
         far.write_all(b"hello").await.unwrap();
         let mut read = [0; 5];
-        Gathering::new(near).read_exact(&mut read).await.unwrap();
+        WriteCoalescer::new(near).read_exact(&mut read).await.unwrap();
         assert_eq!(&read, b"hello");
     }
 }

@@ -24,7 +24,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use crate::{
     env::{Audience, ClientFilter, Port, Socket, Subject},
     transport::{
-        coalescing::Gathering,
+        coalescing::WriteCoalescer,
         tls::Credentials,
         traffic::{BETWEEN_MEMBERS, WITH_CLIENTS},
     },
@@ -45,7 +45,7 @@ const ACCEPTED_MAX: usize = 16;
 
 /// A connection whose other end is known.
 pub(crate) struct Connection {
-    stream: Gathering<TlsStream<Box<dyn Socket>>>,
+    stream: WriteCoalescer<TlsStream<Box<dyn Socket>>>,
     subject: Subject,
     /// A client's entry in [`Clients`], which lasts as long as the connection.
     _client: Option<Arc<Client>>,
@@ -244,7 +244,7 @@ impl Listener {
         let client = certificate.filter(|_| self.audience == Audience::Clients);
         let client = client.map(|certificate| self.clients.lock().admit(certificate, close.clone())).transpose()?;
         let closing = Box::pin(close.cancelled_owned());
-        let stream = Gathering::new(stream).counted(match self.audience {
+        let stream = WriteCoalescer::new(stream).counted(match self.audience {
             Audience::Peers => &BETWEEN_MEMBERS,
             Audience::Clients => &WITH_CLIENTS,
         });

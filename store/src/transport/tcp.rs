@@ -21,7 +21,7 @@ use crate::{
     env::{Audience, BoxError, ClientFilter, Network, PeerChannel, Port, Serving, Socket, Sockets, Traffic},
     error::start::{StartError, TlsError},
     transport::{
-        coalescing::Gathering,
+        coalescing::WriteCoalescer,
         listener::{Clients, Listener},
         stall::Watched,
         tls::Credentials,
@@ -142,11 +142,11 @@ async fn connect(
     sockets: &dyn Sockets,
     connector: &TlsConnector,
     address: &str,
-) -> std::io::Result<Gathering<TlsStream<Watched<Box<dyn Socket>>>>> {
+) -> std::io::Result<WriteCoalescer<TlsStream<Watched<Box<dyn Socket>>>>> {
     let stream = tokio::time::timeout(DIAL_TIMEOUT, dial(address, || sockets.connect(address))).await??;
     // The name only fills the handshake's field: the verifier checks who answers, not where.
     let name = ServerName::try_from("member").map_err(std::io::Error::other)?;
-    Ok(Gathering::new(connector.connect(name, Watched::new(stream)).await?).counted(&BETWEEN_MEMBERS))
+    Ok(WriteCoalescer::new(connector.connect(name, Watched::new(stream)).await?).counted(&BETWEEN_MEMBERS))
 }
 
 /// Starts handshakes until one of them ends, and returns its outcome.

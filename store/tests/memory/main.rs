@@ -11,9 +11,9 @@ use proto::{
 };
 use store::{
     Owner, View,
+    env::{Disk as _, RealDisk},
     snapshot::{SnapshotSink, SnapshotSource},
     state_machine::StateMachine,
-    world::{Disk as _, RealDisk},
 };
 
 const OWNER: Owner = Owner { cluster_id: 1, member_id: 2 };

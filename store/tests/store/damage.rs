@@ -11,8 +11,8 @@ use proto::{
     raftpb::{Command, command::Body},
 };
 use store::{
-    Config, Departure, DirError, Error, Limits, Owner, StartError, View, snapshot, state_machine::StateMachine,
-    world::RealDisk,
+    Config, DirError, Error, Limits, Owner, RemovalReason, StartError, View, env::RealDisk, snapshot,
+    state_machine::StateMachine,
 };
 
 use crate::cluster::{Cluster, get, put, until};
@@ -334,12 +334,12 @@ async fn a_leader_whose_state_differs_leaves_and_not_the_majority() {
 
     // The third one decides.
     cluster.restart(silent).await;
-    until(async || cluster.store(odd).departure() == Some(Departure::Corrupt)).await;
+    until(async || cluster.store(odd).removal_reason() == Some(RemovalReason::Corrupt)).await;
     for id in others {
         // Who came back differs from the log's checks, too, until the two have compared what they hold.
         until(async || get(cluster.store(id), "k").await.is_ok_and(|value| value.as_deref() == Some("right"))).await;
         until(async || put(cluster.store(id), &format!("by{id}"), "x").await.is_ok()).await;
-        assert_eq!(cluster.store(id).departure(), None);
+        assert_eq!(cluster.store(id).removal_reason(), None);
     }
 }
 

@@ -7,9 +7,9 @@ use prost::Message as _;
 use serde_json::Value;
 use store::{
     Config, Error, Owner, Start, View, checkpoint,
+    env::RealDisk,
     etcdserverpb::{RangeRequest, RangeResponse},
     restore,
-    world::RealDisk,
 };
 use tempfile::TempDir;
 use testing::fixtures::Release;

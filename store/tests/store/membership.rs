@@ -9,7 +9,7 @@ use proto::etcdserverpb::{
     MemberAddRequest, MemberRemoveRequest, SnapshotRequest, cluster_client::ClusterClient,
     maintenance_client::MaintenanceClient,
 };
-use store::{Config, Departure, Error, Limits, Start, Store};
+use store::{Config, Error, Limits, RemovalReason, Start, Store};
 use testing::free_address;
 
 use crate::cluster::{Cluster, Node, get, put, put_within, until};
@@ -281,7 +281,7 @@ async fn a_member_that_is_removed_before_it_was_told_of_anything_stops() {
     assert_eq!(store.members(), []);
     cluster.store(1).member_remove(2).await.unwrap();
     tokio::time::timeout(Duration::from_secs(10), store.stopped()).await.unwrap();
-    assert_eq!(store.departure(), Some(Departure::Removed));
+    assert_eq!(store.removal_reason(), Some(RemovalReason::Removed));
     store.shutdown().await;
 }
 
@@ -322,7 +322,7 @@ async fn a_removed_member_learns_of_it_and_stops() {
     let (gone, absent) = (1 + leader % 3, 1 + (1 + leader % 3) % 3);
     cluster.store(leader).member_remove(gone).await.unwrap();
     tokio::time::timeout(Duration::from_secs(30), cluster.store(gone).stopped()).await.unwrap();
-    assert_eq!(cluster.store(gone).departure(), Some(Departure::Removed));
+    assert_eq!(cluster.store(gone).removal_reason(), Some(RemovalReason::Removed));
     // Of the two that are left one votes, so the other can be lost at no cost.
     cluster.kill(gone).await;
     cluster.until_voters(1).await;
@@ -332,8 +332,8 @@ async fn a_removed_member_learns_of_it_and_stops() {
     cluster.store(leader).member_remove(absent).await.unwrap();
     cluster.restart(absent).await;
     tokio::time::timeout(Duration::from_secs(30), cluster.store(absent).stopped()).await.unwrap();
-    assert_eq!(cluster.store(absent).departure(), Some(Departure::Removed));
-    assert_eq!(cluster.store(leader).departure(), None);
+    assert_eq!(cluster.store(absent).removal_reason(), Some(RemovalReason::Removed));
+    assert_eq!(cluster.store(leader).removal_reason(), None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -345,7 +345,7 @@ async fn a_removed_member_learns_of_it_under_a_leader_that_it_has_never_heard_of
     cluster.until_voters(3).await;
     until(async || cluster.store(cluster.leader().await).move_leader(4).await.is_ok()).await;
     cluster.restart(3).await;
-    until(async || cluster.store(3).departure() == Some(Departure::Removed)).await;
+    until(async || cluster.store(3).removal_reason() == Some(RemovalReason::Removed)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -359,7 +359,7 @@ async fn of_two_members_the_one_that_votes_can_leave() {
         cluster.until_equal().await;
         cluster.store(gone).member_remove(gone).await.unwrap();
         tokio::time::timeout(Duration::from_secs(30), cluster.store(gone).stopped()).await.unwrap();
-        assert_eq!(cluster.store(gone).departure(), Some(Departure::Removed));
+        assert_eq!(cluster.store(gone).removal_reason(), Some(RemovalReason::Removed));
         cluster.kill(gone).await;
         put(cluster.store(heir), "goes", "on").await.unwrap();
         let members = cluster.store(heir).members();

@@ -13,8 +13,8 @@ use futures_util::future::BoxFuture;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use store::{
     Config, Limits, Proposal, Start, StartError, Store, Tls, TlsError,
+    env::{BoxError, Disk, Env, Network, PeerChannel, RealDisk, Serving, Threads, Traffic},
     etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest},
-    world::{BoxError, Disk, Network, PeerChannel, RealDisk, Serving, Threads, Traffic, World},
 };
 use tempfile::TempDir;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -100,8 +100,8 @@ impl Machine {
     /// Starts the member, and compares its keys with the changes up to its revision.
     async fn boot(&mut self, disk: Arc<dyn Disk>) -> Result<Store, String> {
         let (network, random) = (Arc::new(Alone), Arc::new(rand::random::<u64>));
-        let world = World { disk, network, random, threads: Threads::System, hold: None, planted: None };
-        let started = timeout(TIMEOUT, Store::start_in(self.config.clone(), world)).await.expect("the start hangs");
+        let env = Env { disk, network, random, threads: Threads::System, hold: None, injected_bug: None };
+        let started = timeout(TIMEOUT, Store::start_in(self.config.clone(), env)).await.expect("the start hangs");
         let store = started.map_err(|error| format!("it does not start: {error}"))?;
         until(async || store.read_index().await.is_ok()).await;
         let (view, acknowledged) = (store.view(), self.acknowledged);

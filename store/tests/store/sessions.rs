@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use store::{Error, Proposal, Stamp, Store, etcdserverpb::PutRequest};
+use store::{Error, Proposal, RequestId, Store, etcdserverpb::PutRequest};
 
 use crate::cluster::{Cluster, put, until};
 
 /// The revision of the write.
 async fn write(store: &Store, session: u64, sequence: u64) -> Result<i64, Error> {
     let put = PutRequest { key: session.to_string().into(), ..PutRequest::default() };
-    let proposal = Proposal { stamp: Some(Stamp { session, sequence, acknowledged_below: 0 }), ..Proposal::default() };
+    let proposal =
+        Proposal { request_id: Some(RequestId { session, sequence, acknowledged_below: 0 }), ..Proposal::default() };
     Ok(store.put(put, proposal).await?.header.unwrap().revision)
 }
 

@@ -203,7 +203,7 @@ async fn the_queries_of_etcds_dashboard_and_alerts_find_something() {
     let mut kv = KvClient::new(channel.clone());
     kv.put(PutRequest { key: "k".into(), ..PutRequest::default() }).await.unwrap();
     kv.put(PutRequest::default()).await.unwrap_err();
-    // Members greet each other once a second.
+    // Members probe each other once a second.
     let find = async |queried: &[(&str, &[&str])]| {
         eventually(Duration::from_secs(60), async || {
             let (_, metrics) = fetch(&channel, "/metrics").await;

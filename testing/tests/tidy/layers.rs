@@ -19,7 +19,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("node-agent", "run server pod_workers node devices volumes pod compat base"),
     (
         "store",
-        "world fuzz start metrics service member maintenance restore membership consensus raft storage state_machine command \
+        "fuzz start metrics service member maintenance restore membership consensus raft storage state_machine command \
          mvcc transport polls env error config",
     ),
     (

@@ -54,7 +54,7 @@ pub(super) fn run(
         let rng = Rng::new(seed);
         let https = Https::new(bug == Some(Bug::ReadyWithoutQuorum));
         let masters = Masters::new(&rng, None).serving(https.clone());
-        let settings = Settings { members: 3, limits: LIMITS, planted: None, tenant: Some(masters.tenant()) };
+        let settings = Settings { members: 3, limits: LIMITS, injected_bug: None, tenant: Some(masters.tenant()) };
         let cluster = Cluster::create(&rng, settings).await;
         let _closing = cluster.net.closing();
         until_ready(&cluster, &rng).await?;

@@ -43,7 +43,7 @@ pub(super) fn run(seed: u64, series: Series, timeline: &Timeline, bug: Option<Bu
         let masters = Masters::new(&rng, None);
         let masters = if bug == Some(Bug::LeaseAloneDecides) { masters } else { masters.with_default_times() };
         let settings =
-            Settings { members: MASTER_MACHINES, limits: LIMITS, planted: None, tenant: Some(masters.tenant()) };
+            Settings { members: MASTER_MACHINES, limits: LIMITS, injected_bug: None, tenant: Some(masters.tenant()) };
         let cluster = Cluster::create(&rng, settings).await;
         let _closing = cluster.net.closing();
 

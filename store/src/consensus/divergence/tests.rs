@@ -6,8 +6,8 @@ use super::*;
 use crate::state_machine::StateMachine;
 
 /// Entries 10 to 19 are of term 2, and 20 to 29 of term 4. Those before are purged.
-fn log(index: u64) -> Option<Mark> {
-    (10..30).contains(&index).then_some(Mark { term: index / 10 * 2, index, fingerprint: Some(1) })
+fn log(index: u64) -> Option<EntryFingerprint> {
+    (10..30).contains(&index).then_some(EntryFingerprint { term: index / 10 * 2, index, fingerprint: Some(1) })
 }
 
 #[test]
@@ -27,15 +27,19 @@ fn only_what_no_correct_leader_can_have_is_a_contradiction() {
         ("an applied ID with other contents", (4, 22, Some(2)), None, true),
         ("an unapplied ID with other contents", (4, 28, Some(2)), current, true),
     ] {
-        let found =
-            first_contradiction(log, Applied { term: 4, index: 25 }, &[Mark { term, index, fingerprint }], binding);
+        let found = first_contradiction(
+            log,
+            Applied { term: 4, index: 25 },
+            &[EntryFingerprint { term, index, fingerprint }],
+            binding,
+        );
         assert_eq!(found, expected.then_some(index), "{what}");
     }
 }
 
 #[test]
 fn a_log_that_a_snapshot_has_replaced_is_no_evidence() {
-    let theirs = [Mark { term: 5, index: 22, fingerprint: Some(2) }];
+    let theirs = [EntryFingerprint { term: 5, index: 22, fingerprint: Some(2) }];
     for index in [25, 50] {
         assert_eq!(first_contradiction(log, Applied { term: 5, index }, &theirs, Some(u64::MAX)), None);
     }

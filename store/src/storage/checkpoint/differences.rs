@@ -5,7 +5,7 @@
 //! replaced or as its deletion. And the log of events changes at its two ends only.
 
 use crate::{
-    env::throttle::Pace,
+    env::throttle::RateLimit,
     mvcc::{
         Mvcc,
         index::Tree,
@@ -46,13 +46,13 @@ pub(super) struct Differences<'a> {
 
 impl<'a> Differences<'a> {
     /// `after` has grown out of `before`, or that is empty.
-    pub(super) fn between(before: &'a Outline, after: &'a Outline, pace: &mut Pace<'_>) -> Self {
-        let found = Self::of_key_spaces(&before.state.mvcc, &after.state.mvcc, pace);
+    pub(super) fn between(before: &'a Outline, after: &'a Outline, rate_limit: &mut RateLimit<'_>) -> Self {
+        let found = Self::of_key_spaces(&before.state.mvcc, &after.state.mvcc, rate_limit);
         debug_assert_eq!(before.records + found.new.len(), after.records + found.gone.len());
         found
     }
 
-    fn of_key_spaces(before: &'a Mvcc, after: &'a Mvcc, pace: &mut Pace<'_>) -> Self {
+    fn of_key_spaces(before: &'a Mvcc, after: &'a Mvcc, rate_limit: &mut RateLimit<'_>) -> Self {
         let mut found = Self::default();
         // Live before and old now: they are in the rows already.
         let mut aged = Vec::new();
@@ -71,13 +71,13 @@ impl<'a> Differences<'a> {
                     }
                 }
             }
-            pace.small_step();
+            rate_limit.small_step();
         });
         aged.sort_unstable();
         before.current.diff(&after.current, |was, is| {
             found.gone.extend(was.map(|was| &*was.0).filter(|was| aged.binary_search(&was.at()).is_err()));
             found.new.extend(is.map(|is| (is.0.at(), &*is.0)));
-            pace.small_step();
+            rate_limit.small_step();
         });
         found.new.sort_unstable_by_key(|(at, _)| *at);
         found

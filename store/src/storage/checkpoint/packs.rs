@@ -20,7 +20,7 @@ use super::{CheckpointError, ROW_BYTES_MAX, opened, sealed};
 use crate::{
     env::{
         engine::{Changes, Engine, EngineError},
-        throttle::Pace,
+        throttle::RateLimit,
     },
     error::storage::Damage,
     mvcc::revision::{Record, RecordAt},
@@ -152,7 +152,11 @@ impl Packs {
     }
 
     /// Writes the packs again of whose records most are gone. What the rows say stays the same, at every step.
-    pub(super) fn tidy(&mut self, engine: &mut dyn Engine, pace: &mut Pace<'_>) -> Result<(), CheckpointError> {
+    pub(super) fn tidy(
+        &mut self,
+        engine: &mut dyn Engine,
+        rate_limit: &mut RateLimit<'_>,
+    ) -> Result<(), CheckpointError> {
         let mut changes = Changes::new();
         for first in mem::take(&mut self.sparse) {
             let Some(pack) = self.packs.get_mut(&first) else { continue };
@@ -172,7 +176,7 @@ impl Packs {
             changes.extend([(key(PACK, first), Some(sealed(&kept))), (key(NOTE, first), None)]);
             if changes.len() >= TIDY_CHANGES {
                 engine.write(mem::take(&mut changes))?;
-                pace.step();
+                rate_limit.step();
             }
         }
         if !changes.is_empty() {

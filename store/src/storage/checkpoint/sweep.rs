@@ -14,7 +14,7 @@ use super::sealed;
 use crate::{
     env::{
         engine::{Changes, Engine, EngineError},
-        throttle::Pace,
+        throttle::RateLimit,
     },
     error::storage::Damage,
 };
@@ -46,10 +46,10 @@ impl Sweep {
     }
 
     /// Deletes rows and lists.
-    pub(super) fn run(self, engine: &mut dyn Engine, pace: &mut Pace<'_>) -> Result<(), EngineError> {
+    pub(super) fn run(self, engine: &mut dyn Engine, rate_limit: &mut RateLimit<'_>) -> Result<(), EngineError> {
         for batch in self.0 {
             engine.write(batch)?;
-            pace.step();
+            rate_limit.step();
         }
         Ok(())
     }

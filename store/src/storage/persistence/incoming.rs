@@ -67,7 +67,7 @@ impl Persistence {
         at_hand: View,
     ) -> io::Result<Received> {
         // It may be the last to hold the state that is replaced.
-        let at_hand = self.world.threads.release(at_hand);
+        let at_hand = self.env.threads.defer_drop(at_hand);
         if first == 0 {
             self.begin(transfer, &at_hand).await?;
         }
@@ -98,12 +98,12 @@ impl Persistence {
         if slot.as_ref().is_none_or(|incoming| incoming.heard.elapsed() < KEPT_FOR) {
             return Ok(());
         }
-        let (disk, path) = (self.world.disk.clone(), self.received_path());
+        let (disk, path) = (self.env.disk.clone(), self.received_path());
         let forget = move || {
             *slot = None;
             disk.remove(&path)
         };
-        self.world.threads.run(forget).await?
+        self.env.threads.run(forget).await?
     }
 
     pub(super) fn received_path(&self) -> PathBuf {
@@ -111,8 +111,8 @@ impl Persistence {
     }
 
     async fn begin(&self, transfer: Transfer, at_hand: &View) -> io::Result<()> {
-        let sink = SnapshotSink::new(self.owner.cluster_id).sharing(at_hand).released_on(self.world.threads);
-        let (disk, path, heard) = (self.world.disk.clone(), self.received_path(), Instant::now());
+        let sink = SnapshotSink::new(self.owner.cluster_id).sharing(at_hand).released_on(self.env.threads);
+        let (disk, path, heard) = (self.env.disk.clone(), self.received_path(), Instant::now());
         self.with_slot(move |mut slot| {
             if slot.as_ref().is_some_and(|incoming| incoming.transfer.term > transfer.term) {
                 return Err(io::Error::other("a snapshot from a later leader is being received"));
@@ -148,6 +148,6 @@ impl Persistence {
         work: impl FnOnce(OwnedMutexGuard<Option<Incoming>>) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let slot = self.incoming.clone().lock_owned().await;
-        self.world.threads.run(move || work(slot)).await?
+        self.env.threads.run(move || work(slot)).await?
     }
 }

@@ -29,8 +29,8 @@ fn put(machine: &StateMachine, index: u64) -> View {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_checkpoint_that_fails_holds_nobody_up_and_the_next_one_begins_anew() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), FailingDisk::default());
-    let world = World { disk: Arc::new(disk.clone()), ..World::unreachable() };
-    let (machine, persistence) = Persistence::open(world, dir.path(), OWNER).unwrap();
+    let env = Env { disk: Arc::new(disk.clone()), ..Env::unreachable() };
+    let (machine, persistence) = Persistence::open(env, dir.path(), OWNER).unwrap();
     let persistence = Arc::new(persistence);
     persistence.checkpoint(put(&machine, 1)).await.unwrap();
 
@@ -44,15 +44,15 @@ async fn a_checkpoint_that_fails_holds_nobody_up_and_the_next_one_begins_anew() 
     let view = put(&machine, 4);
     testing::eventually(DEADLINE, async || persistence.checkpoint(view.clone()).await).await;
     persistence.close().await;
-    let (machine, _) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
+    let (machine, _) = Persistence::open(Env::unreachable(), dir.path(), OWNER).unwrap();
     assert_eq!(machine.view().position(), Some(Position { term: 1, index: 4 }));
 }
 
 #[tokio::test]
 async fn a_checkpoint_whose_engine_panics_is_given_up_too() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), FailingDisk::default());
-    let world = World { disk: Arc::new(disk.clone()), ..World::unreachable() };
-    let (machine, persistence) = Persistence::open(world, dir.path(), OWNER).unwrap();
+    let env = Env { disk: Arc::new(disk.clone()), ..Env::unreachable() };
+    let (machine, persistence) = Persistence::open(env, dir.path(), OWNER).unwrap();
     let (persistence, view) = (Arc::new(persistence), put(&machine, 1));
     disk.fail(Failing::OnePanic);
     persistence.checkpoint(view.clone()).await.unwrap_err();
@@ -63,7 +63,7 @@ async fn a_checkpoint_whose_engine_panics_is_given_up_too() {
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_file_that_has_changed_is_noticed_and_keeps_the_log_until_it_is_written_anew() {
     let dir = tempfile::tempdir().unwrap();
-    let (machine, persistence) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
+    let (machine, persistence) = Persistence::open(Env::unreachable(), dir.path(), OWNER).unwrap();
     let (persistence, view) = (Arc::new(persistence), put(&machine, 1));
     persistence.save(view.clone()).await.unwrap();
     persistence.check_file().await.unwrap();
@@ -86,7 +86,7 @@ async fn a_snapshot_file_that_has_changed_is_noticed_and_keeps_the_log_until_it_
 #[tokio::test]
 async fn a_snapshot_file_of_a_newer_version_is_no_damage() {
     let dir = tempfile::tempdir().unwrap();
-    let (machine, persistence) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
+    let (machine, persistence) = Persistence::open(Env::unreachable(), dir.path(), OWNER).unwrap();
     let persistence = Arc::new(persistence);
     persistence.save(put(&machine, 1)).await.unwrap();
     persistence.close().await;
@@ -98,22 +98,22 @@ async fn a_snapshot_file_of_a_newer_version_is_no_damage() {
     let sum = crc32fast::hash(&bytes[12..end]);
     bytes[end..end + 4].copy_from_slice(&sum.to_be_bytes());
     std::fs::write(&file, bytes).unwrap();
-    let Err(refused) = Persistence::open(World::unreachable(), dir.path(), OWNER) else { panic!("it was taken") };
+    let Err(refused) = Persistence::open(Env::unreachable(), dir.path(), OWNER) else { panic!("it was taken") };
     assert!(matches!(refused, StateError::Newer { .. }), "{refused}");
     assert!(!StartError::from(refused).is_damage());
 }
 
 #[tokio::test]
 async fn a_checkpoint_of_a_newer_version_is_refused_and_kept() {
-    let (dir, world) = (tempfile::tempdir().unwrap(), World::unreachable());
+    let (dir, env) = (tempfile::tempdir().unwrap(), Env::unreachable());
     let version = 2_u32.to_be_bytes();
     let meta = [crc32fast::hash(&version).to_be_bytes(), version].concat();
-    let open_rows = || world.disk.rows(&dir.path().join("state")).unwrap();
+    let open_rows = || env.disk.rows(&dir.path().join("state")).unwrap();
     let mut rows = open_rows();
     rows.write(vec![(b"m".to_vec(), Some(meta.clone()))]).unwrap();
     rows.sync().unwrap();
     drop(rows);
-    let Err(refused) = Persistence::open(world.clone(), dir.path(), OWNER) else { panic!("it was taken") };
+    let Err(refused) = Persistence::open(env.clone(), dir.path(), OWNER) else { panic!("it was taken") };
     assert!(matches!(refused, StateError::Newer { .. }), "{refused}");
     assert_eq!(open_rows().get(b"m").unwrap(), Some(meta));
 }
@@ -122,7 +122,7 @@ async fn a_checkpoint_of_a_newer_version_is_refused_and_kept() {
 #[tokio::test]
 async fn a_snapshot_file_never_takes_the_place_of_a_newer_one() {
     let dir = tempfile::tempdir().unwrap();
-    let (machine, persistence) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
+    let (machine, persistence) = Persistence::open(Env::unreachable(), dir.path(), OWNER).unwrap();
     let persistence = Arc::new(persistence);
     let (older, newer) = (put(&machine, 1), put(&machine, 2));
     let pieces = crate::raft::snapshot::blocks(persistence.source(newer.clone()), Threads::System);
@@ -131,7 +131,7 @@ async fn a_snapshot_file_never_takes_the_place_of_a_newer_one() {
     persistence.save(older).await.unwrap();
     assert_eq!(persistence.saved(), newer.position());
     persistence.close().await;
-    let (machine, _) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
+    let (machine, _) = Persistence::open(Env::unreachable(), dir.path(), OWNER).unwrap();
     assert_eq!(machine.view().position(), newer.position());
 }
 
@@ -139,13 +139,13 @@ async fn a_snapshot_file_never_takes_the_place_of_a_newer_one() {
 #[tokio::test]
 async fn a_checkpoint_never_goes_back() {
     let dir = tempfile::tempdir().unwrap();
-    let (machine, persistence) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
+    let (machine, persistence) = Persistence::open(Env::unreachable(), dir.path(), OWNER).unwrap();
     let persistence = Arc::new(persistence);
     let (older, newer) = (put(&machine, 1), put(&machine, 2));
     persistence.checkpoint(newer.clone()).await.unwrap();
     persistence.checkpoint_at_leisure(Outline::of(&older), false).await.unwrap();
     persistence.close().await;
-    let (machine, _) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
+    let (machine, _) = Persistence::open(Env::unreachable(), dir.path(), OWNER).unwrap();
     assert_eq!(machine.view().position(), newer.position());
 }
 
@@ -159,7 +159,7 @@ struct Receiver {
 impl Receiver {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (machine, persistence) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
+        let (machine, persistence) = Persistence::open(Env::unreachable(), dir.path(), OWNER).unwrap();
         Self { source: persistence.source(put(&machine, 1)), persistence, _dir: dir }
     }
 
@@ -181,7 +181,7 @@ async fn a_snapshot_goes_on_from_any_piece_that_has_arrived() {
         assert!(member.gets(7, 0, arrived).await.is_none());
         assert_eq!(member.has(7).await, arrived as u64);
         assert!(member.gets(7, first, 3).await.is_some(), "from {first} of {arrived}");
-        snapshot::load(&*member.persistence.world.disk, &member.persistence.received_path(), 1).unwrap();
+        snapshot::load(&*member.persistence.env.disk, &member.persistence.received_path(), 1).unwrap();
     }
 }
 
@@ -242,7 +242,7 @@ async fn a_large_value_on_a_slow_link_is_no_stall() {
 #[tokio::test]
 async fn a_checkpoint_that_has_changed_on_the_disk_is_noticed_and_written_again() {
     let dir = tempfile::tempdir().unwrap();
-    let (machine, persistence) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
+    let (machine, persistence) = Persistence::open(Env::unreachable(), dir.path(), OWNER).unwrap();
     let persistence = Arc::new(persistence);
     for index in 1..=3 {
         persistence.checkpoint(put(&machine, index)).await.unwrap();
@@ -251,13 +251,13 @@ async fn a_checkpoint_that_has_changed_on_the_disk_is_noticed_and_written_again(
     let view = put(&machine, 123_456_789);
     persistence.checkpoint(view.clone()).await.unwrap();
     let path = dir.path().join("state/db");
-    let (bytes, file) = (std::fs::read(&path).unwrap(), persistence.world.disk.open(&path).unwrap());
+    let (bytes, file) = (std::fs::read(&path).unwrap(), persistence.env.disk.open(&path).unwrap());
     for (at, _) in bytes.windows(9).enumerate().filter(|(_, key)| key == b"123456789") {
         file.write_at(b"0", at as u64).unwrap();
     }
     persistence.verify_checkpoint().await.unwrap_err();
     testing::eventually(DEADLINE, async || persistence.checkpoint(view.clone()).await).await;
     persistence.close().await;
-    let (machine, _) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
+    let (machine, _) = Persistence::open(Env::unreachable(), dir.path(), OWNER).unwrap();
     assert_eq!(machine.view().hash(), view.hash());
 }

@@ -8,7 +8,7 @@ use std::{
 
 use super::{
     blocks::Blocks,
-    record::{Entry, EntryKind, Mark, Position, Vote, fingerprint},
+    record::{Entry, EntryFingerprint, EntryKind, Position, Vote, fingerprint},
     segment::{Run, Segment},
 };
 
@@ -101,24 +101,26 @@ impl Index {
         Position { term: self.slots[slot].term, index: self.first + slot as u64 }
     }
 
-    pub(super) fn mark(&self, index: u64) -> Option<Mark> {
+    pub(super) fn entry_fingerprint(&self, index: u64) -> Option<EntryFingerprint> {
         if let Some(purged) = self.purged.filter(|purged| purged.index == index) {
-            return Some(Mark { term: purged.term, index, fingerprint: None });
+            return Some(EntryFingerprint { term: purged.term, index, fingerprint: None });
         }
         let at = usize::try_from(index.checked_sub(self.first)?).ok().filter(|at| *at < self.slots.len())?;
         let Slot { term, fingerprint, .. } = self.slots[at];
-        Some(Mark { term, index, fingerprint: Some(fingerprint) })
+        Some(EntryFingerprint { term, index, fingerprint: Some(fingerprint) })
     }
 
-    pub(super) fn term_marks(&self) -> Vec<Mark> {
-        let (mut marks, mut end) = (Vec::new(), self.slots.len());
+    pub(super) fn term_fingerprints(&self) -> Vec<EntryFingerprint> {
+        let (mut fingerprints, mut end) = (Vec::new(), self.slots.len());
         for _ in 0..MARKED_TERMS {
             let Some(last) = end.checked_sub(1) else { break };
             let start = self.start_of_term(last);
-            marks.extend([start, start + 1, last].into_iter().filter_map(|at| self.mark(self.first + at as u64)));
+            fingerprints.extend(
+                [start, start + 1, last].into_iter().filter_map(|at| self.entry_fingerprint(self.first + at as u64)),
+            );
             end = start;
         }
-        marks
+        fingerprints
     }
 
     /// The first slot that has the term of this one.

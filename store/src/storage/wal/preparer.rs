@@ -16,7 +16,7 @@ use std::{
 use parking_lot::Mutex;
 
 use super::reserve::{Reserve, is_full};
-use crate::env::{Disk, DiskFile, GrowingFile, Threads, World};
+use crate::env::{Disk, DiskFile, Env, GrowingFile, Threads};
 
 const ZEROS: usize = 256 << 10;
 /// After each piece of zeros, while there is time: without it the log has a third of its flushes until the segment is made.
@@ -47,10 +47,10 @@ struct Thread {
 }
 
 impl Preparer {
-    pub(super) fn start(world: &World, dir: &Path, reserve: Arc<Reserve>) -> io::Result<Self> {
+    pub(super) fn start(env: &Env, dir: &Path, reserve: Arc<Reserve>) -> io::Result<Self> {
         let recycled: Arc<Mutex<Option<Spare>>> = Arc::default();
-        let (disk, dir) = (world.disk.clone(), dir.to_path_buf());
-        let thread = match world.threads {
+        let (disk, dir) = (env.disk.clone(), dir.to_path_buf());
+        let thread = match env.threads {
             Threads::System => Some(Thread::start(disk.clone(), dir.clone(), recycled.clone())?),
             Threads::None => None,
         };

@@ -26,7 +26,7 @@ pub(crate) struct Position {
 
 /// What identifies an entry, even if a rolled-back disk has caused its term to be used twice. Members exchange it as JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Mark {
+pub(crate) struct EntryFingerprint {
     pub(crate) term: u64,
     pub(crate) index: u64,
     /// `None` if only the position is known.

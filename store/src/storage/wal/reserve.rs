@@ -118,20 +118,20 @@ pub(super) fn is_full(error: &io::Error) -> bool {
 mod tests {
     use super::super::{Identity, Options};
     use super::*;
-    use crate::env::World;
+    use crate::env::Env;
 
     #[tokio::test]
     async fn extra_segments_outlast_a_restart_and_are_used_first() {
         let dir = tempfile::tempdir().unwrap();
         let options = Options::from(crate::config::Limits { segment_bytes_first: 8 << 10, ..Default::default() });
-        let world = World::unreachable();
-        let wal = Wal::open(&world, dir.path(), Identity { cluster_id: 7, member_id: 1 }, options).unwrap();
+        let env = Env::unreachable();
+        let wal = Wal::open(&env, dir.path(), Identity { cluster_id: 7, member_id: 1 }, options).unwrap();
         assert!(wal.fill_reserve().await.unwrap() && !wal.has_extra_reserve());
         for _ in 0..=EXTRA_SEGMENTS {
             wal.extend_reserve().await.unwrap();
         }
         assert!(wal.has_extra_reserve());
-        let reserve = Reserve::open(&world.disk, dir.path(), 8 << 10);
+        let reserve = Reserve::open(&env.disk, dir.path(), 8 << 10);
         let taken = [1, 33, 32, 32, 32, 9, 8, 8, 1].map(|kib| reserve.take(kib << 10).map_or(0, |it| it.length >> 10));
         assert_eq!(taken, [32, 0, 32, 32, 32, 0, 8, 8, 0]);
     }

@@ -20,7 +20,7 @@ use super::{
     record::{Entry, HEADER, Header, Place, Record},
 };
 use crate::{
-    env::{DiskFile, World},
+    env::{DiskFile, Env},
     storage::verify::READ_PAUSE,
 };
 
@@ -111,16 +111,16 @@ impl Segment {
     }
 
     /// Compares what a restart would read under this name with what was flushed.
-    pub(super) async fn verify(&self, world: &World, is_active: bool) -> io::Result<()> {
+    pub(super) async fn verify(&self, env: &Env, is_active: bool) -> io::Result<()> {
         let (length, expected) = self.flushed.lock().clone();
-        let (disk, path) = (world.disk.clone(), self.path.clone());
+        let (disk, path) = (env.disk.clone(), self.path.clone());
         let open = move || {
             let file = disk.open(&path)?;
             // The pages ahead of the writer stay, or it would have to read each before it writes to it.
             file.evict(if is_active { length } else { file.length()? });
             io::Result::Ok(file)
         };
-        let (file, mut found) = (world.threads.run(open).await??, Hasher::new());
+        let (file, mut found) = (env.threads.run(open).await??, Hasher::new());
         for offset in (0..length).step_by(VERIFIED_AT_ONCE) {
             let file = file.clone();
             let read = move || {
@@ -129,7 +129,7 @@ impl Segment {
                 found.update(&piece);
                 io::Result::Ok(found)
             };
-            found = world.threads.run(read).await??;
+            found = env.threads.run(read).await??;
             tokio::time::sleep(READ_PAUSE).await;
         }
         if found.finalize() == expected.finalize() { Ok(()) } else { Err(io::Error::other("its checksum has changed")) }

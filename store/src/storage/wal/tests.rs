@@ -8,10 +8,10 @@ use super::{
     segment::SEGMENT_HEADER,
     *,
 };
-use crate::env::World;
+use crate::env::Env;
 
-fn world() -> World {
-    World::unreachable()
+fn env() -> Env {
+    Env::unreachable()
 }
 
 const IDENTITY: Identity = Identity { cluster_id: 7, member_id: 1 };
@@ -44,7 +44,7 @@ async fn all(wal: &Wal) -> Vec<Entry> {
 }
 
 fn open(dir: &TempDir) -> Result<Wal, WalError> {
-    Wal::open(&world(), dir.path(), IDENTITY, SMALL)
+    Wal::open(&env(), dir.path(), IDENTITY, SMALL)
 }
 
 fn segments(dir: &TempDir) -> Vec<PathBuf> {
@@ -55,19 +55,19 @@ fn segments(dir: &TempDir) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
-async fn marks_sample_each_term_and_outlast_a_restart() {
+async fn fingerprints_sample_each_term_and_outlast_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let wal = open(&dir).unwrap();
     append(&wal, (0..30).map(|index| entry(index / 10, index)).collect()).await;
     wal.purge(position(0, 4)).await.unwrap();
-    let marks = wal.term_marks();
-    assert_eq!(Vec::from_iter(marks.iter().map(|mark| mark.index)), [20, 21, 29, 10, 11, 19, 5, 6, 9]);
+    let fingerprints = wal.term_fingerprints();
+    assert_eq!(Vec::from_iter(fingerprints.iter().map(|entry| entry.index)), [20, 21, 29, 10, 11, 19, 5, 6, 9]);
     assert_eq!(
-        [3, 4, 30].map(|index| wal.mark(index)),
-        [None, Some(Mark { term: 0, index: 4, fingerprint: None }), None]
+        [3, 4, 30].map(|index| wal.entry_fingerprint(index)),
+        [None, Some(EntryFingerprint { term: 0, index: 4, fingerprint: None }), None]
     );
     wal.close().await;
-    assert_eq!(open(&dir).unwrap().term_marks(), marks);
+    assert_eq!(open(&dir).unwrap().term_fingerprints(), fingerprints);
     assert_eq!(fingerprint(Some(b"123456789")), 0xCBF4_3926, "other releases compute the same");
 }
 
@@ -211,8 +211,8 @@ async fn damage_in_what_was_acknowledged_last_is_no_torn_write() {
 #[tokio::test]
 async fn a_busy_log_is_not_flushed_for_a_seal_and_a_quiet_one_is_sealed() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let world = World { random: Arc::new(|| 7), ..world() };
-    let [asked, unasked] = dirs.each_ref().map(|dir| Wal::open(&world, dir.path(), IDENTITY, SMALL).unwrap());
+    let env = Env { random: Arc::new(|| 7), ..env() };
+    let [asked, unasked] = dirs.each_ref().map(|dir| Wal::open(&env, dir.path(), IDENTITY, SMALL).unwrap());
     let differ = || fs::read(&segments(&dirs[0])[0]).unwrap() != fs::read(&segments(&dirs[1])[0]).unwrap();
     for wal in [&asked, &unasked] {
         wal.save_vote(Vote { term: 1, node_id: 1, committed: true }).await.unwrap();
@@ -256,7 +256,7 @@ async fn foreign_and_newer_files_are_refused() {
     append(&wal, vec![entry(1, 0)]).await;
     wal.close().await;
     let other = Identity { member_id: 2, ..IDENTITY };
-    assert!(matches!(Wal::open(&world(), dir.path(), other, SMALL), Err(WalError::Foreign { found_member: 1, .. })));
+    assert!(matches!(Wal::open(&env(), dir.path(), other, SMALL), Err(WalError::Foreign { found_member: 1, .. })));
     let file = fs::OpenOptions::new().write(true).open(&segments(&dir)[0]).unwrap();
     file.write_all_at(&2u32.to_le_bytes(), 8).unwrap();
     assert!(matches!(open(&dir), Err(WalError::Corrupt { .. })), "nothing but the number has changed");
@@ -272,7 +272,7 @@ async fn foreign_and_newer_files_are_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_appends_share_a_flush_and_complete_in_order() {
     let dir = tempfile::tempdir().unwrap();
-    let wal = Wal::open(&world(), dir.path(), IDENTITY, crate::config::Limits::default().into()).unwrap();
+    let wal = Wal::open(&env(), dir.path(), IDENTITY, crate::config::Limits::default().into()).unwrap();
     let (tx, mut rx) = mpsc::channel(5000);
     for index in 0..5000 {
         let tx = tx.clone();
@@ -298,7 +298,7 @@ async fn what_could_not_be_written_or_flushed_is_never_acknowledged_and_ends_the
     {
         let dir = tempfile::tempdir().unwrap();
         let disk = FailingDisk::default();
-        let failing = World { disk: Arc::new(disk.clone()), threads, ..world() };
+        let failing = Env { disk: Arc::new(disk.clone()), threads, ..env() };
         let wal = Wal::open(&failing, dir.path(), IDENTITY, SMALL).unwrap();
         append(&wal, (0..10).map(|index| entry(1, index)).collect()).await;
         disk.fail(what);
@@ -363,7 +363,7 @@ async fn a_log_of_any_bytes_gives_what_was_written_or_is_refused() {
 #[tokio::test]
 async fn a_torn_batch_that_purges_what_it_appends_is_no_damage() {
     let dir = tempfile::tempdir().unwrap();
-    let wal = Wal::open(&World { threads: Threads::None, ..world() }, dir.path(), IDENTITY, SMALL).unwrap();
+    let wal = Wal::open(&Env { threads: Threads::None, ..env() }, dir.path(), IDENTITY, SMALL).unwrap();
     append(&wal, (0..20).map(|index| entry(2, index)).collect()).await;
     let first = segments(&dir).pop().unwrap();
     let before = fs::read(&first).unwrap();
@@ -402,7 +402,7 @@ fn vote(term: u64) -> Vote {
 async fn a_start_passes_over_damage_only_with_the_last_vote_and_every_uncommitted_entry() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options { segment_bytes_first: 4096, segment_bytes_max: 4096, ..SMALL };
-    let open = || Wal::open(&World { threads: Threads::None, ..world() }, dir.path(), IDENTITY, options);
+    let open = || Wal::open(&Env { threads: Threads::None, ..env() }, dir.path(), IDENTITY, options);
     let wal = open().unwrap();
     // Each leader replaces the last two entries of the one before.
     for term in 1..=6 {
@@ -475,15 +475,15 @@ async fn a_segment_that_is_changed_cut_or_deleted_is_found_and_purged() {
         append(&wal, vec![entry(1, 0)]).await;
         let files = segments(&dir);
         fault(&files[0]);
-        wal.verify(&world()).await;
+        wal.verify(&env()).await;
         assert_eq!(Vec::from_iter(wal.damaged().into_keys()), files);
-        wal.leave_damaged(&world()).await.unwrap();
+        wal.leave_damaged(&env()).await.unwrap();
         append(&wal, vec![entry(1, 1)]).await;
         wal.purge(position(1, 0)).await.unwrap();
         wal.close().await;
         assert!(!files[0].exists() && !files[0].with_extension("spare").exists());
         let wal = open(&dir).unwrap();
-        wal.verify(&world()).await;
+        wal.verify(&env()).await;
         assert_eq!((wal.damaged().len(), wal.vote(), all(&wal).await), (0, Some(vote(1)), vec![entry(1, 1)]));
     }
 }
@@ -501,7 +501,7 @@ async fn writes_truncations_and_purges_during_a_check_are_no_damage() {
     };
     let verify = async {
         while wal.purged() < Some(position(1, 3000)) {
-            wal.verify(&world()).await;
+            wal.verify(&env()).await;
             assert_eq!(wal.damaged(), BTreeMap::new());
         }
     };

@@ -19,7 +19,7 @@ use super::{
     reserve::{Reserve, is_full},
     segment::{SEGMENT_HEADER, Segment, SegmentHeader, path_of},
 };
-use crate::env::{Disk, Planted, World};
+use crate::env::{Disk, Env, InjectedBug};
 
 /// One write holds about this much at most, so that its flush stays short.
 const BATCH_BYTES_MAX: usize = 8 << 20;
@@ -88,7 +88,7 @@ struct Active {
 }
 
 pub(super) struct Writer {
-    world: World,
+    env: Env,
     dir: PathBuf,
     identity: Identity,
     options: Options,
@@ -125,7 +125,7 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn new(
-        world: &World,
+        env: &Env,
         dir: &Path,
         identity: Identity,
         options: Options,
@@ -134,7 +134,7 @@ impl Writer {
         reserve: Arc<Reserve>,
     ) -> Result<Self, WalError> {
         let io = |source| WalError::io(dir, source);
-        let mut preparer = Preparer::start(world, dir, reserve).map_err(io)?;
+        let mut preparer = Preparer::start(env, dir, reserve).map_err(io)?;
         let first = options.segment_bytes_first;
         let (active, batch, crc, highest) = match tail {
             Some(tail) => {
@@ -143,8 +143,8 @@ impl Writer {
             }
             None => {
                 let spare = preparer.take(first, first).map_err(io)?;
-                let header = SegmentHeader { identity, sequence: 1, salt: (world.random)(), previous: 0, batch: 1 };
-                let active = install(&*world.disk, dir, spare, header).map_err(io)?;
+                let header = SegmentHeader { identity, sequence: 1, salt: (env.random)(), previous: 0, batch: 1 };
+                let active = install(&*env.disk, dir, spare, header).map_err(io)?;
                 shared.index.lock().add_segment(1, active.segment.clone());
                 (active, 0, 0, BTreeMap::from([(1, None)]))
             }
@@ -155,7 +155,7 @@ impl Writer {
             (index.vote, index.committed, index.purged, index.last())
         };
         Ok(Self {
-            world: world.clone(),
+            env: env.clone(),
             dir: dir.to_path_buf(),
             identity,
             options,
@@ -214,7 +214,7 @@ impl Writer {
             }
             loop {
                 let written = self.write();
-                tokio::time::sleep(self.world.disk.flush_time()).await;
+                tokio::time::sleep(self.env.disk.flush_time()).await;
                 match written.and_then(|()| Ok(self.flush()?)) {
                     Ok(()) => break,
                     Err(Failure::Disk(error)) => return self.give_up(&error),
@@ -231,7 +231,7 @@ impl Writer {
     fn give_up(&self, error: &io::Error) {
         let path = self.active.segment.path.display();
         tracing::error!(%path, %error, "the log cannot be written; ending the process, because no later write would be durable");
-        self.world.disk.give_up(error);
+        self.env.disk.give_up(error);
     }
 
     /// The disk and the reserve are full, and nothing of the batch is written. More may be asked meanwhile, even to stop: then
@@ -340,7 +340,7 @@ impl Writer {
         records.splice(0..0, state);
         self.encode(&records);
         self.shared.latency.begin();
-        if self.world.has(Planted::AcknowledgeBeforeFlush) {
+        if self.env.has(InjectedBug::AcknowledgeBeforeFlush) {
             self.completions.drain(..).for_each(Completion::succeed);
         }
         Ok(self.active.segment.file.write_at(&self.buffer, self.active.offset)?)
@@ -415,11 +415,11 @@ impl Writer {
         let header = SegmentHeader {
             identity: self.identity,
             sequence,
-            salt: (self.world.random)(),
+            salt: (self.env.random)(),
             previous: self.crc,
             batch: self.batch + 1,
         };
-        self.active = install(&*self.world.disk, &self.dir, spare, header)?;
+        self.active = install(&*self.env.disk, &self.dir, spare, header)?;
         self.next_length =
             (self.active.length * 2).clamp(self.options.segment_bytes_first, self.options.segment_bytes_max);
         self.highest.insert(sequence, None);
@@ -440,20 +440,20 @@ impl Writer {
             // A reader that still holds the file goes on reading it: then it is removed, not reused. So is a damaged one.
             match segment.and_then(Arc::into_inner).filter(|segment| segment.damage.get().is_none()) {
                 Some(segment) => self.recycle(segment)?,
-                None => match self.world.disk.remove(&path_of(&self.dir, sequence)) {
+                None => match self.env.disk.remove(&path_of(&self.dir, sequence)) {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     removed => removed?,
                 },
             }
             // One at a time and oldest first, so that a gap between segments always means damage.
-            self.world.disk.flush_folder(&self.dir)?;
+            self.env.disk.flush_folder(&self.dir)?;
         }
         Ok(())
     }
 
     fn recycle(&self, segment: Segment) -> io::Result<()> {
         let path = segment.path.with_extension("spare");
-        self.world.disk.rename(&segment.path, &path)?;
+        self.env.disk.rename(&segment.path, &path)?;
         let length = segment.file.length()?;
         self.preparer.recycle(Spare { path, file: segment.file, length })
     }

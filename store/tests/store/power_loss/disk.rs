@@ -16,7 +16,7 @@ use std::{
 
 use parking_lot::Mutex;
 use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom as _};
-use store::world::{Changes, Disk, DiskFile, Engine, EngineError, RealDisk};
+use store::env::{Changes, Disk, DiskFile, Engine, EngineError, RealDisk};
 
 /// An operation during which the power may fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

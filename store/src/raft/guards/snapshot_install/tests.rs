@@ -11,7 +11,7 @@ use super::*;
 use crate::{
     Limits, Timing,
     config::Owner,
-    env::{Threads, World},
+    env::{Env, Threads},
     raft::{
         self,
         log_storage::LogStorage,
@@ -66,14 +66,13 @@ fn append(from: u64, to: u64, committed: u64) -> AppendEntriesRequest<Types> {
 impl Follower {
     async fn start() -> Self {
         let (dir, disk) = (tempfile::tempdir().unwrap(), FailingDisk::default());
-        let world = World { disk: Arc::new(disk.clone()), threads: Threads::None, ..World::unreachable() };
+        let env = Env { disk: Arc::new(disk.clone()), threads: Threads::None, ..Env::unreachable() };
         let options = Limits { segment_bytes_first: 64 << 10, ..Limits::default() }.into();
-        let wal =
-            Wal::open(&world, &dir.path().join("wal"), Identity { cluster_id: 1, member_id: 2 }, options).unwrap();
+        let wal = Wal::open(&env, &dir.path().join("wal"), Identity { cluster_id: 1, member_id: 2 }, options).unwrap();
         let (state, persistence) =
-            Persistence::open(world.clone(), dir.path(), Owner { cluster_id: 1, member_id: 2 }).unwrap();
+            Persistence::open(env.clone(), dir.path(), Owner { cluster_id: 1, member_id: 2 }).unwrap();
         let persistence = Arc::new(persistence);
-        let network = Network::new(Peers::new(world.network.clone(), BTreeMap::new()), wal.clone(), world.threads);
+        let network = Network::new(Peers::new(env.network.clone(), BTreeMap::new()), wal.clone(), env.threads);
         let config = Arc::new(raft::config(1, Timing::default()).unwrap());
         let machine = Machine::new(state.clone(), persistence.clone());
         let raft = Raft::new(2, config, network, LogStorage::new(wal), machine).await.unwrap();

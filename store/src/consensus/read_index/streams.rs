@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 use super::{exchange::Exchange, witness::Witness};
 use crate::{
     consensus::replica::{LEADER_ANSWER_TIMEOUT, Replica},
-    env::{PeerChannel, Planted, Traffic},
+    env::{InjectedBug, PeerChannel, Traffic},
 };
 
 /// So long after two round trips to its witness, the leader sends heartbeats to all followers.
@@ -20,7 +20,7 @@ const TRY_STREAMS_AGAIN: Duration = Duration::from_secs(10);
 
 /// The streams of one member.
 #[derive(Default)]
-pub(super) struct Questions {
+pub(super) struct ReadIndexStreams {
     to_leader: Option<Exchange<ReadIndexRequest, ReadIndexResponse>>,
     to_witness: Option<Exchange<Empty, Term>>,
     /// Counts the witnesses that failed or were slow; it chooses the next one.
@@ -29,7 +29,7 @@ pub(super) struct Questions {
     without_streams: BTreeMap<u64, Instant>,
 }
 
-impl Questions {
+impl ReadIndexStreams {
     /// One attempt, here or at the leader.
     pub(super) async fn read_index(&mut self, replica: &Replica, leader: u64) -> Option<u64> {
         if leader == replica.id() {
@@ -48,7 +48,7 @@ impl Questions {
             Some(exchange) => exchange,
             None => {
                 let mut client = self.client(replica, leader)?;
-                Exchange::new(leader, |questions| async move { client.indexes(questions).await })
+                Exchange::new(leader, |requests| async move { client.indexes(requests).await })
             }
         };
         let asked = exchange.ask(ReadIndexRequest { term: replica.logged_term() }).await;
@@ -79,7 +79,7 @@ impl Questions {
 
     /// A follower that is a quorum with this member, if one is enough.
     fn witness(&self, replica: &Replica) -> Option<u64> {
-        if replica.world.has(Planted::ReadWithoutQuorum) {
+        if replica.env.has(InjectedBug::ReadWithoutQuorum) {
             return None;
         }
         let metrics = replica.raft.server_metrics();
@@ -94,7 +94,7 @@ impl Questions {
             Some(exchange) => exchange,
             None => {
                 let mut client = self.client(replica, id)?;
-                Exchange::new(id, |questions| async move { client.terms(questions).await })
+                Exchange::new(id, |requests| async move { client.terms(requests).await })
             }
         };
         let (Term { term }, exchange) =

@@ -1,10 +1,10 @@
-//! Planted bugs, which prove that the simulation's checks can fail.
+//! Injected bugs, which prove that the simulation's checks can fail.
 //!
-//! They exist only with the feature `planted-bugs`, which no build for users has.
+//! They exist only with the feature `injected-bugs`, which no build for users has.
 
 /// A bug that a member can be given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Planted {
+pub enum InjectedBug {
     /// The log says that entries are durable before they are flushed (etcd #14370).
     AcknowledgeBeforeFlush,
     /// A restarted member does not know whom it voted for.
@@ -31,7 +31,7 @@ pub enum Planted {
     ChangeBeforeFirstCommit,
 }
 
-impl Planted {
+impl InjectedBug {
     /// Those that random faults have to find. The others have stories of their own.
     pub const ALL: &[Self] = &[
         Self::AcknowledgeBeforeFlush,

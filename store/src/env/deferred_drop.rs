@@ -6,19 +6,19 @@ use super::Threads;
 
 /// A value that may be the last to hold something large. It is freed where blocking work runs.
 #[derive(Debug)]
-pub(crate) struct Released<T: Default + Send + 'static> {
+pub(crate) struct DeferredDrop<T: Default + Send + 'static> {
     value: T,
     threads: Threads,
 }
 
 impl Threads {
     /// Has the value freed where it holds up no other task.
-    pub(crate) fn release<T: Default + Send + 'static>(self, value: T) -> Released<T> {
-        Released { value, threads: self }
+    pub(crate) fn defer_drop<T: Default + Send + 'static>(self, value: T) -> DeferredDrop<T> {
+        DeferredDrop { value, threads: self }
     }
 }
 
-impl<T: Default + Send + 'static> Released<T> {
+impl<T: Default + Send + 'static> DeferredDrop<T> {
     /// Where it is freed.
     pub(crate) fn threads(&self) -> Threads {
         self.threads
@@ -30,7 +30,7 @@ impl<T: Default + Send + 'static> Released<T> {
     }
 }
 
-impl<T: Default + Send + 'static> Deref for Released<T> {
+impl<T: Default + Send + 'static> Deref for DeferredDrop<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -38,13 +38,13 @@ impl<T: Default + Send + 'static> Deref for Released<T> {
     }
 }
 
-impl<T: Default + Send + 'static> DerefMut for Released<T> {
+impl<T: Default + Send + 'static> DerefMut for DeferredDrop<T> {
     fn deref_mut(&mut self) -> &mut T {
         &mut self.value
     }
 }
 
-impl<T: Default + Send + 'static> Drop for Released<T> {
+impl<T: Default + Send + 'static> Drop for DeferredDrop<T> {
     fn drop(&mut self) {
         // Without a runtime there are no tasks to hold up.
         if self.threads == Threads::System
@@ -79,7 +79,7 @@ mod tests {
     async fn a_large_value_is_freed_on_another_thread_if_there_is_one() {
         for (threads, elsewhere) in [(Threads::System, true), (Threads::None, false)] {
             let (freed, at) = channel();
-            drop(threads.release(Large(Some(freed))));
+            drop(threads.defer_drop(Large(Some(freed))));
             let at = tokio::task::spawn_blocking(move || at.recv()).await.unwrap().unwrap();
             assert_eq!(at != current().id(), elsewhere, "{threads:?}");
         }
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn it_is_freed_at_once_where_no_runtime_is() {
         let (freed, at) = channel();
-        drop(Threads::System.release(Large(Some(freed))));
+        drop(Threads::System.defer_drop(Large(Some(freed))));
         assert_eq!(at.try_recv(), Ok(current().id()));
     }
 }

@@ -1,13 +1,13 @@
-//! Request IDs (stamps) that clients supply for deduplication.
+//! Request IDs that clients supply for deduplication.
 //!
-//! A client that gets no answer does not know whether its write was applied. One that stamps its writes sends the same again, to
+//! A client that gets no answer does not know whether its write was applied. One that gives its writes IDs sends the same again, to
 //! any member, and gets the first answer: `kontiki-session` is a number drawn at random once, `kontiki-sequence` counts its writes
 //! from 1, and `kontiki-acknowledged-below` says of which of them it has the answers, so that those are forgotten.
 
 use http::HeaderMap;
 use tonic::Status;
 
-use crate::{consensus::proposals::Proposal, state_machine::session::Stamp};
+use crate::{consensus::proposals::Proposal, state_machine::session::RequestId};
 
 const SESSION: &str = "kontiki-session";
 const SEQUENCE: &str = "kontiki-sequence";
@@ -15,7 +15,7 @@ const ACKNOWLEDGED_BELOW: &str = "kontiki-acknowledged-below";
 
 /// How a write with these metadata is proposed.
 pub(super) fn proposal(metadata: &HeaderMap) -> Result<Proposal, Status> {
-    let stamp = match (number(metadata, SESSION)?, number(metadata, SEQUENCE)?) {
+    let request_id = match (number(metadata, SESSION)?, number(metadata, SEQUENCE)?) {
         (None, None) => None,
         // No mark lies above it, so it could never be refused as answered.
         (_, Some(u64::MAX)) => {
@@ -23,7 +23,7 @@ pub(super) fn proposal(metadata: &HeaderMap) -> Result<Proposal, Status> {
         }
         (Some(session), Some(sequence)) if session > 0 && sequence > 0 => {
             let acknowledged_below = number(metadata, ACKNOWLEDGED_BELOW)?.unwrap_or_default();
-            Some(Stamp { session, sequence, acknowledged_below })
+            Some(RequestId { session, sequence, acknowledged_below })
         }
         _ => {
             return Err(Status::invalid_argument(format!(
@@ -31,7 +31,7 @@ pub(super) fn proposal(metadata: &HeaderMap) -> Result<Proposal, Status> {
             )));
         }
     };
-    Ok(Proposal { stamp, ..Proposal::default() })
+    Ok(Proposal { request_id, ..Proposal::default() })
 }
 
 fn number(metadata: &HeaderMap, name: &str) -> Result<Option<u64>, Status> {
@@ -45,16 +45,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stamp_is_whole_or_absent() {
+    fn a_request_id_is_whole_or_absent() {
         let of = |pairs: &[(&'static str, &str)]| {
             let mut metadata = HeaderMap::new();
             pairs.iter().for_each(|(name, value)| drop(metadata.insert(*name, value.parse().unwrap())));
-            proposal(&metadata).map(|proposal| proposal.stamp)
+            proposal(&metadata).map(|proposal| proposal.request_id)
         };
         assert_eq!(of(&[]).unwrap(), None);
         assert!(of(&[(SESSION, "7"), (SEQUENCE, &u64::MAX.to_string())]).is_err());
-        let stamp = Stamp { session: 7, sequence: 3, acknowledged_below: 2 };
-        assert_eq!(of(&[(SESSION, "7"), (SEQUENCE, "3"), (ACKNOWLEDGED_BELOW, "2")]).unwrap(), Some(stamp));
+        let request_id = RequestId { session: 7, sequence: 3, acknowledged_below: 2 };
+        assert_eq!(of(&[(SESSION, "7"), (SEQUENCE, "3"), (ACKNOWLEDGED_BELOW, "2")]).unwrap(), Some(request_id));
         for bad in [
             &[(SESSION, "7")][..],
             &[(SEQUENCE, "1")],

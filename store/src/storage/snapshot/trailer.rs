@@ -12,20 +12,20 @@ use super::{BLOCK_BYTES, Damage, DiskReader, LoadError};
 use crate::env::Disk;
 
 /// The first byte.
-pub(super) const SEAL: u8 = 3;
+pub(super) const TRAILER_TAG: u8 = 3;
 const SECTOR: usize = 512;
 const SUM: usize = 32;
-/// Of a seal.
+/// The greatest length of a trailer.
 const BYTES_MAX: usize = SECTOR + SUM;
 
-/// Makes the seal of what goes by.
+/// Makes the trailer of what goes by.
 #[derive(Debug, Default)]
-pub(crate) struct Sealer {
+pub(crate) struct TrailerWriter {
     sum: Sha256,
     length: usize,
 }
 
-impl Sealer {
+impl TrailerWriter {
     /// Takes note of the next piece.
     pub(crate) fn take(&mut self, piece: &[u8]) {
         self.sum.update(piece);
@@ -33,25 +33,25 @@ impl Sealer {
     }
 
     /// The last piece.
-    pub(crate) fn seal(mut self) -> Bytes {
+    pub(crate) fn finish(mut self) -> Bytes {
         let filled = (self.length + 1).next_multiple_of(SECTOR);
-        let mut seal = vec![0; filled - self.length];
-        seal[0] = SEAL;
-        self.sum.update(&seal);
-        seal.extend_from_slice(&self.sum.finalize());
-        seal.into()
+        let mut trailer = vec![0; filled - self.length];
+        trailer[0] = TRAILER_TAG;
+        self.sum.update(&trailer);
+        trailer.extend_from_slice(&self.sum.finalize());
+        trailer.into()
     }
 }
 
-/// The seal of a snapshot that is being read, as far as it has come.
+/// The trailer of a snapshot that is being read, as far as it has come.
 #[derive(Debug, Default)]
-pub(super) struct Seal(Vec<u8>);
+pub(super) struct ChecksumTrailer(Vec<u8>);
 
-impl Seal {
+impl ChecksumTrailer {
     /// Takes what comes after the snapshot.
     pub(super) fn push(&mut self, bytes: &[u8]) -> Result<(), Damage> {
         let first = self.0.first().or(bytes.first());
-        if first.is_some_and(|first| *first != SEAL) || self.0.len() + bytes.len() > BYTES_MAX {
+        if first.is_some_and(|first| *first != TRAILER_TAG) || self.0.len() + bytes.len() > BYTES_MAX {
             return Err(Damage::new("bytes after the end"));
         }
         self.0.extend_from_slice(bytes);
@@ -69,7 +69,7 @@ impl Seal {
     }
 }
 
-/// Checks the sum at the end of a sealed file.
+/// Checks the sum at the end of a file with a trailer.
 pub(super) fn verify(disk: &dyn Disk, path: &Path) -> Result<(), LoadError> {
     let mut file = DiskReader::open(disk, path)?;
     let (mut sum, mut length, mut buffer, mut kept) = (Sha256::new(), 0, vec![0; BLOCK_BYTES], 0);
@@ -110,20 +110,20 @@ mod tests {
 
     const OWNER: Owner = Owner { cluster_id: 1, member_id: 2 };
 
-    fn sealed(keys: u64) -> (Vec<u8>, usize) {
+    fn with_trailer(keys: u64) -> (Vec<u8>, usize) {
         let state = StateMachine::new();
         for n in 1..=keys {
             let put = PutRequest { key: n.to_string().into(), ..PutRequest::default() };
             state.apply(1, n, &Command { body: Some(Body::Put(put)), ..Command::default() }).unwrap();
         }
-        let (mut sealer, mut file) = (Sealer::default(), Vec::new());
+        let (mut writer, mut file) = (TrailerWriter::default(), Vec::new());
         for block in SnapshotSource::new(state.view(), OWNER) {
             let block = block.unwrap();
-            sealer.take(&block);
+            writer.take(&block);
             file.extend_from_slice(&block);
         }
         let end = file.len();
-        file.extend_from_slice(&sealer.seal());
+        file.extend_from_slice(&writer.finish());
         (file, end)
     }
 
@@ -135,9 +135,9 @@ mod tests {
     }
 
     #[test]
-    fn a_sealed_file_looks_whole_to_etcds_clients_and_is_read_back() {
+    fn a_file_with_a_trailer_looks_whole_to_etcds_clients_and_is_read_back() {
         for keys in 0..40 {
-            let (file, _) = sealed(keys);
+            let (file, _) = with_trailer(keys);
             assert_eq!(file.len() % SECTOR, SUM);
             read(&file).unwrap();
         }
@@ -145,12 +145,12 @@ mod tests {
 
     #[test]
     fn no_byte_of_it_changes_and_no_part_is_missing_without_notice() {
-        let (file, end) = sealed(3);
+        let (file, end) = with_trailer(3);
         for at in 0..file.len() {
             let mut damaged = file.clone();
             damaged[at] ^= 1;
             assert!(read(&damaged).is_err(), "a changed byte at {at} went unnoticed");
-            // Without any seal it is a whole snapshot too.
+            // Without any trailer it is a whole snapshot too.
             assert_eq!(read(&file[..at]).is_ok(), at == end, "{at} of {} bytes", file.len());
         }
         assert!(read(&[&file[..], b"x"].concat()).is_err());
