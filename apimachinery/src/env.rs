@@ -3,13 +3,13 @@
 //! Components never get these from the system, so a simulation can control them and reproduce a run from its seed.
 //! Timeouts use tokio's clock, which a simulation also controls.
 
-mod planted;
+mod injected_bug;
 
 use std::{fmt, ops::Range, sync::Arc};
 
 use jiff::Timestamp;
 
-pub use planted::{Defect, Planted};
+pub use injected_bug::InjectedBug;
 
 /// Reads a clock.
 pub type Clock = dyn Fn() -> Timestamp + Send + Sync;
@@ -17,50 +17,38 @@ pub type Clock = dyn Fn() -> Timestamp + Send + Sync;
 /// Draws 64 bits.
 pub type Random = dyn Fn() -> u64 + Send + Sync;
 
-/// See the module's documentation. Clones share both.
+/// The clock and the source of randomness of a component. Clones share both.
 #[derive(Clone)]
-pub struct Surroundings {
+pub struct Env {
     clock: Arc<Clock>,
     random: Arc<Random>,
-    planted: Option<Planted>,
-    defect: Option<Defect>,
+    injected_bug: Option<InjectedBug>,
 }
 
-impl fmt::Debug for Surroundings {
+impl fmt::Debug for Env {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Surroundings").field("planted", &self.planted).finish_non_exhaustive()
+        f.debug_struct("Env").field("injected_bug", &self.injected_bug).finish_non_exhaustive()
     }
 }
 
-impl Surroundings {
-    /// This process's clock, and this machine's chance.
+impl Env {
+    /// The system's clock and randomness.
     pub fn real() -> Self {
         Self::new(crate::clock::now, rand::random::<u64>)
     }
 
-    /// The caller's.
+    /// An environment with the given clock and randomness.
     pub fn new(
         clock: impl Fn() -> Timestamp + Send + Sync + 'static,
         random: impl Fn() -> u64 + Send + Sync + 'static,
     ) -> Self {
-        Self { clock: Arc::new(clock), random: Arc::new(random), planted: None, defect: None }
+        Self { clock: Arc::new(clock), random: Arc::new(random), injected_bug: None }
     }
 
-    /// The same with a bug on purpose, which means nothing without the feature `injected-bugs`.
+    /// Injects a bug, which has no effect without the feature `injected-bugs`.
     #[must_use]
-    pub fn with(self, planted: Option<Planted>) -> Self {
-        Self { planted, ..self }
-    }
-
-    /// The same with a planted defect, which likewise needs the feature `injected-bugs`.
-    #[must_use]
-    pub fn with_defect(self, defect: Option<Defect>) -> Self {
-        Self { defect, ..self }
-    }
-
-    /// Whether this defect is planted.
-    pub fn has_defect(&self, defect: Defect) -> bool {
-        cfg!(feature = "injected-bugs") && self.defect == Some(defect)
+    pub fn with(self, injected_bug: Option<InjectedBug>) -> Self {
+        Self { injected_bug, ..self }
     }
 
     /// The time of day.
@@ -86,9 +74,9 @@ impl Surroundings {
         (self.random() >> 11) as f64 / (1_u64 << 53) as f64
     }
 
-    /// Whether there is this bug on purpose.
-    pub fn has(&self, bug: Planted) -> bool {
-        cfg!(feature = "injected-bugs") && self.planted == Some(bug)
+    /// Whether this bug is injected.
+    pub fn has(&self, bug: InjectedBug) -> bool {
+        cfg!(feature = "injected-bugs") && self.injected_bug == Some(bug)
     }
 }
 
@@ -99,9 +87,9 @@ mod tests {
     #[test]
     fn what_is_drawn_lies_in_its_range() {
         for bits in [0, 1, u64::MAX / 2, u64::MAX] {
-            let surroundings = Surroundings::new(|| Timestamp::UNIX_EPOCH, move || bits);
-            assert!((5..9).contains(&surroundings.pick(5..9)));
-            assert!((0.0..1.0).contains(&surroundings.share()));
+            let env = Env::new(|| Timestamp::UNIX_EPOCH, move || bits);
+            assert!((5..9).contains(&env.pick(5..9)));
+            assert!((0.0..1.0).contains(&env.share()));
         }
     }
 }

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use api::env::Surroundings;
+use api::env::Env;
 
 use apimachinery::cidr::Cidr;
 
@@ -52,7 +52,7 @@ pub struct Config {
     /// Which of the built-in kinds are served.
     pub runtime_config: RuntimeConfig,
     /// The time of day and chance.
-    pub surroundings: Surroundings,
+    pub env: Env,
     /// The way to the nodes.
     pub dialer: Arc<dyn NodeDialer>,
 }

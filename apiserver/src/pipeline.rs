@@ -46,7 +46,7 @@ pub(crate) async fn handle(server: Arc<Server>, request: Request<Body>) -> Respo
     };
 
     let known = server.storage.resources().served(info.group(), info.version(), info.resource()).is_some();
-    let wishes = headers::Wishes::new(&parts.headers, info.query(), &server.config.surroundings);
+    let wishes = headers::Wishes::new(&parts.headers, info.query(), &server.config.env);
     let (mut ticket, mut record) = (None, None);
     if server.auditor.get().is_some() {
         parts.headers.insert(audit::ID_HEADER, wishes.audit_id());
@@ -83,7 +83,7 @@ async fn caller(
     record: &mut Option<Box<Record>>,
 ) -> Result<Arc<UserInfo>> {
     if let Some(peer) = parts.extensions.get::<Arc<Peer>>() {
-        server.metrics.certificate_used(peer.certificate().not_after - server.config.surroundings.now().as_second());
+        server.metrics.certificate_used(peer.certificate().not_after - server.config.env.now().as_second());
     }
     let user = server.authenticator.identify(info, parts).await;
     if let Some(auditor) = server.auditor.get() {

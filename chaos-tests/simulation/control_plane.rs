@@ -33,7 +33,7 @@ use std::{
     time::Duration,
 };
 
-use api::{env::Defect, surroundings::Planted};
+use api::env::InjectedBug;
 use apiserver::{MASTERS, UserInfo};
 use http::Method;
 use store::{Limits, Store};
@@ -73,7 +73,7 @@ const TORMENT: Duration = Duration::from_secs(30);
 const RECOVERY: Duration = Duration::from_secs(90);
 /// For how long users work then, with nothing wrong.
 const CALM: Duration = Duration::from_secs(6);
-/// These three times in a run with a planted defect.
+/// These three times in a run of the team alone.
 const SHORT_RUN: [Duration; 3] = [Duration::from_secs(10), Duration::from_secs(5), Duration::ZERO];
 /// For how long it stays so when they rest.
 const STABLE: Duration = Duration::from_secs(6);
@@ -126,24 +126,34 @@ pub(crate) fn schedule_of(seed: u64) -> Schedule {
 }
 
 /// Runs one seed with the faults given. An error has one line for each violated invariant.
-pub(crate) fn run(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Result<Report, String> {
-    in_simulated_time(seed, planted.is_some(), simulate(seed, schedule, planted, None))
+pub(crate) fn run(seed: u64, schedule: Schedule, injected_bug: Option<InjectedBug>) -> Result<Report, String> {
+    // The users are enough to expose their bugs.
+    let workload = if injected_bug.is_some() { Workload::Users } else { Workload::All };
+    in_simulated_time(seed, injected_bug.is_some(), simulate(seed, schedule, injected_bug, workload))
 }
 
-/// The same with a planted defect. Only the team works, which is enough to expose one and much cheaper.
-pub(crate) fn run_defective(seed: u64, schedule: Schedule, defect: Defect) -> Result<Report, String> {
-    in_simulated_time(seed, true, simulate(seed, schedule, None, Some(defect)))
+/// The same for a bug that the team alone exposes, which is much cheaper.
+pub(crate) fn run_team(seed: u64, schedule: Schedule, bug: InjectedBug) -> Result<Report, String> {
+    in_simulated_time(seed, true, simulate(seed, schedule, Some(bug), Workload::Team))
+}
+
+/// Who works during a run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Workload {
+    All,
+    Users,
+    Team,
 }
 
 async fn simulate(
     seed: u64,
     schedule: Schedule,
-    planted: Option<Planted>,
-    defect: Option<Defect>,
+    injected_bug: Option<InjectedBug>,
+    workload: Workload,
 ) -> Result<Report, String> {
     let rng = Rng::new(seed);
     let started = Instant::now();
-    let masters = Masters::new(&rng, planted).with_defect(defect);
+    let masters = Masters::new(&rng, injected_bug);
     let settings = Settings { members: 3, limits: LIMITS, injected_bug: None, tenant: Some(masters.tenant()) };
     let cluster = Cluster::create(&rng, settings).await;
     let _closing = cluster.net.closing();
@@ -161,11 +171,10 @@ async fn simulate(
         observers.spawn(watcher::watch(client, rng.fork(), path, log.clone(), stop.clone()));
     }
     let user = |id| User::new(&cluster, rng.fork(), journal.clone(), id, started);
-    let mut users: Vec<User> = (0..USERS).filter(|_| defect.is_none()).map(user).collect();
+    let mut users: Vec<User> = (0..USERS).filter(|_| workload != Workload::Team).map(user).collect();
     let victims = Victims { cluster: cluster.clone(), masters, nodes };
-    // The other users are enough to expose their bugs.
-    let team = planted.is_none().then(|| Team::new(&cluster, rng.fork()));
-    let [during, recovery, calm_for] = if defect.is_some() { SHORT_RUN } else { [TORMENT, RECOVERY, CALM] };
+    let team = (workload != Workload::Users).then(|| Team::new(&cluster, rng.fork()));
+    let [during, recovery, calm_for] = if workload == Workload::Team { SHORT_RUN } else { [TORMENT, RECOVERY, CALM] };
     let (injected, healed) = work_during(&mut users, torment(&victims, team, schedule, during)).await;
     let healed = healed - started;
     let settled = settle(&cluster, &truth, &victims.nodes, recovery).await;

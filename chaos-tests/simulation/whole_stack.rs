@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use api::surroundings::Planted;
+use api::env::InjectedBug;
 use store::Start;
 use tokio_util::sync::CancellationToken;
 use turmoil::Sim;
@@ -177,8 +177,8 @@ fn clients() -> impl Iterator<Item = String> {
 }
 
 /// The hosts of the masters, each as it is started again and again.
-fn masters<'a>(sim: &mut Sim<'a>, rng: &Rng, planted: Option<Planted>) -> Vec<Machine> {
-    let machines: Vec<Machine> = (1..=MASTERS).map(|id| Machine::new(id, rng, planted)).collect();
+fn masters<'a>(sim: &mut Sim<'a>, rng: &Rng, injected_bug: Option<InjectedBug>) -> Vec<Machine> {
+    let machines: Vec<Machine> = (1..=MASTERS).map(|id| Machine::new(id, rng, injected_bug)).collect();
     for machine in &machines {
         let (machine, first, has_run) = (machine.clone(), machines[0].clone(), Arc::new(AtomicBool::new(false)));
         sim.host(name(machine.id), move || {
@@ -200,33 +200,33 @@ fn masters<'a>(sim: &mut Sim<'a>, rng: &Rng, planted: Option<Planted>) -> Vec<Ma
 }
 
 /// A cluster in which all masters vote.
-fn start<'a>(seed: u64, planted: Option<Planted>) -> Result<Run<'a>, String> {
+fn start<'a>(seed: u64, injected_bug: Option<InjectedBug>) -> Result<Run<'a>, String> {
     let rng = Rng::new(seed);
     let mut builder = turmoil::Builder::new();
     builder.rng_seed(rng.bits()).simulation_duration(LONGEST).tcp_capacity(SEGMENTS).enable_random_order();
     builder.min_message_latency(Duration::from_millis(1)).max_message_latency(Duration::from_millis(6));
     let mut sim = builder.build();
-    let machines = masters(&mut sim, &rng, planted);
+    let machines = masters(&mut sim, &rng, injected_bug);
     let mut run = Run { sim, rng, machines };
     run.until(CREATION, "all masters vote", Run::all_vote)?;
     Ok(run)
 }
 
 /// Runs one seed. An error names what was violated.
-fn run(seed: u64, planted: Option<Planted>) -> Result<Report, String> {
-    let mut run = start(seed, planted)?;
+fn run(seed: u64, injected_bug: Option<InjectedBug>) -> Result<Report, String> {
+    let mut run = start(seed, injected_bug)?;
     let (seen, stop_writers, stop_watchers) = (Seen::default(), CancellationToken::new(), CancellationToken::new());
     for id in 0..WRITERS {
         run.sim.client(format!("writer-{id}"), users::write(id, seen.clone(), stop_writers.clone()));
     }
     for id in 0..WATCHERS {
-        let surroundings = run.machines[0].surroundings();
-        run.sim.client(format!("watcher-{id}"), users::watch(id, surroundings, seen.clone(), stop_watchers.clone()));
+        let env = run.machines[0].env();
+        run.sim.client(format!("watcher-{id}"), users::watch(id, env, seen.clone(), stop_watchers.clone()));
     }
     run.sim.client("deployer", users::deploy(PODS, stop_watchers.clone()));
     for _ in 0..FAULTS {
         // The planted bug needs a watch that breaks, and a kill breaks it soonest.
-        let fault = if planted.is_some() { Fault::Kill } else { *run.rng.pick(&ALL) };
+        let fault = if injected_bug.is_some() { Fault::Kill } else { *run.rng.pick(&ALL) };
         run.inject(fault)?;
         seen.check_for_gaps()?;
     }
@@ -271,7 +271,7 @@ fn the_whole_stack_keeps_its_promises_over_simulated_connections() {
 #[test]
 fn a_watch_that_is_resumed_too_late_is_found_over_connections_too() {
     let found = (1..=SEEDS)
-        .filter_map(|seed| run(seed, Some(Planted::ResumeTooLate)).err())
+        .filter_map(|seed| run(seed, Some(InjectedBug::ResumeTooLate)).err())
         .find(|found| found.contains("watcher "));
     assert!(found.is_some(), "no watcher noticed the planted bug in {SEEDS} seeds");
 }

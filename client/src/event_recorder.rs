@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
-use apimachinery::env::Surroundings;
+use apimachinery::env::Env;
 use futures_util::future::join_all;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
@@ -92,7 +92,7 @@ pub struct EventWriter {
     notes: mpsc::Receiver<(Instant, Note)>,
     component: String,
     host: String,
-    surroundings: Surroundings,
+    env: Env,
     remembered: BTreeMap<Identity, Remembered>,
     buckets: BTreeMap<String, Bucket>,
     /// The time of the latest Event. Names are made from it, and sort in the order of recording.
@@ -134,7 +134,7 @@ impl EventRecorder {
             notes,
             component: component.to_owned(),
             host: host.to_owned(),
-            surroundings: Surroundings::real(),
+            env: Env::real(),
             remembered: BTreeMap::new(),
             buckets: BTreeMap::new(),
             latest: Timestamp::MIN,
@@ -157,8 +157,8 @@ impl EventRecorder {
 impl EventWriter {
     /// The same with another time of day.
     #[must_use]
-    pub fn surrounded_by(self, surroundings: Surroundings) -> Self {
-        Self { surroundings, ..self }
+    pub fn with_env(self, env: Env) -> Self {
+        Self { env, ..self }
     }
 
     /// Writes through `client` until `shutdown`, or until all recorders are gone.
@@ -204,7 +204,7 @@ impl EventWriter {
     }
 
     fn event(&mut self, note: Note, recorded: Instant) -> Event {
-        let now = self.surroundings.now().saturating_sub(recorded.elapsed()).unwrap_or(self.latest);
+        let now = self.env.now().saturating_sub(recorded.elapsed()).unwrap_or(self.latest);
         self.latest = now.max(self.latest.saturating_add(Duration::from_nanos(1)).unwrap_or(now));
         let namespace = note.about.namespace.as_deref().unwrap_or("default");
         let object = note.about.name.as_deref().unwrap_or_default();

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use apimachinery::back_off::BackOff;
 use apimachinery::codec::json;
-use apimachinery::env::Surroundings;
+use apimachinery::env::Env;
 use apimachinery::stored::StoredObject;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};
@@ -150,20 +150,20 @@ pub trait Source: Send + Sync {
 #[derive(Clone)]
 pub struct HttpSource {
     client: kube::Client,
-    surroundings: Surroundings,
+    env: Env,
     discards: bool,
 }
 
 impl HttpSource {
     /// Asks through `client`, usually one over the balancer.
     pub fn new(client: kube::Client) -> Self {
-        Self { client, surroundings: Surroundings::real(), discards: false }
+        Self { client, env: Env::real(), discards: false }
     }
 
     /// The same with other chances.
     #[must_use]
-    pub fn surrounded_by(self, surroundings: Surroundings) -> Self {
-        Self { surroundings, ..self }
+    pub fn with_env(self, env: Env) -> Self {
+        Self { env, ..self }
     }
 
     /// For a simulated node on Kontiki: makes the same requests, but decodes no objects. Its only events are empty lists.
@@ -175,9 +175,8 @@ impl HttpSource {
 
 impl Source for HttpSource {
     fn list_and_watch(&self, selection: Selection) -> BoxStream<'static, SourceEvent> {
-        let Self { client, surroundings, discards } = self.clone();
-        let watcher =
-            Watcher { client, surroundings, discards, selection, stage: Stage::List, back_off: BACK_OFF.first };
+        let Self { client, env, discards } = self.clone();
+        let watcher = Watcher { client, env, discards, selection, stage: Stage::List, back_off: BACK_OFF.first };
         stream::unfold(watcher, |mut watcher| async move {
             let event = watcher.next().await;
             Some((event, watcher))
@@ -209,7 +208,7 @@ enum Error {
 
 struct Watcher {
     client: kube::Client,
-    surroundings: Surroundings,
+    env: Env,
     discards: bool,
     selection: Selection,
     stage: Stage,
@@ -277,7 +276,7 @@ impl Watcher {
             Stage::List => {}
         }
         // Half to full, so that a thousand agents do not come back in step.
-        tokio::time::sleep(self.back_off.mul_f64(0.5 + self.surroundings.share() / 2.0)).await;
+        tokio::time::sleep(self.back_off.mul_f64(0.5 + self.env.share() / 2.0)).await;
         self.back_off = BACK_OFF.next(self.back_off);
     }
 

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use apimachinery::env::Defect;
+use apimachinery::env::InjectedBug;
 use apimachinery::view::{Unstructured, View as _};
 use client::Key;
 use client::storage::{CsiVolume, RESTORED};
@@ -126,13 +126,13 @@ impl View<'_> {
 
     /// A node that has the volume, or may have it.
     fn holder(&self) -> Option<&str> {
-        let hasty = self.context.surroundings.has_defect(Defect::AttachBeforeDetached);
+        let hasty = self.context.env.has(InjectedBug::AttachBeforeDetached);
         let holds = |place: &Place| place.attachment.as_ref().is_some_and(|it| !(hasty && it.is_deleting()));
         self.places.iter().find(|(_, place)| holds(place)).map(|(node, _)| node.as_str())
     }
 
     fn attach(&self, plan: &mut Plan, node: &str, used: &Use, exclusive: bool) {
-        if exclusive && !self.context.surroundings.has_defect(Defect::AttachBeforeDetached) {
+        if exclusive && !self.context.env.has(InjectedBug::AttachBeforeDetached) {
             let uses = |attachment: &Value, volume: &Key| {
                 Unstructured::of(attachment).metadata().annotations().get(ATTACHED_VOLUME) == Some(&*volume.name)
             };
@@ -196,7 +196,7 @@ impl View<'_> {
     /// No pod on the node needs the volume.
     fn detach(&self, plan: &mut Plan, name: &str, place: &Place) {
         let attachment = place.attachment.as_ref().filter(|attachment| !attachment.is_deleting());
-        let hasty = self.context.surroundings.has_defect(Defect::DetachWhileInUse);
+        let hasty = self.context.env.has(InjectedBug::DetachWhileInUse);
         match &place.node {
             Some(node) if attachment.is_some() && node.may_use(self.name) && !hasty => match &place.fence {
                 None => return,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use apimachinery::env::Defect;
+use apimachinery::env::InjectedBug;
 use apimachinery::view;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
@@ -40,7 +40,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         expiry(&context.caches.typed(&CERTIFICATE_SIGNING_REQUESTS, &item.key)?)?
     };
 
-    let is_hasty = context.surroundings.has_defect(Defect::CleanPendingRequests);
+    let is_hasty = context.env.has(InjectedBug::CleanPendingRequests);
     let mut plan = Plan::default();
     let skew = wall_clock::skew(context, item, created);
     match Duration::try_from(end.duration_since(context.now) - skew) {

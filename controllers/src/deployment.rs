@@ -5,7 +5,7 @@
 //! because `kubectl rollout` reads them. kubectl does rollbacks by patching the template, which makes the matching old
 //! ReplicaSet the new one.
 
-use apimachinery::env::Planted;
+use apimachinery::env::InjectedBug;
 use apimachinery::view::{self, View as _};
 use client::matching::label_selector;
 use client::{Key, Resource};
@@ -235,7 +235,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
             pods.extend(caches.of(&PODS).owned_by(&header.uid));
         }
     }
-    if context.surroundings.has(Planted::BelieveInPods) {
+    if context.env.has(InjectedBug::BelieveInPods) {
         for set in &mut replica_sets {
             let asked = set.spec.replicas;
             set.status.get_or_insert_default().available_replicas = asked;

@@ -28,9 +28,9 @@ use crate::pod_digest::backend::Backend;
 use crate::shared::batching::pause_left;
 
 mod hints;
+mod injected_bugs;
 pub mod mirroring;
 mod packing;
-mod planted;
 pub(crate) mod pods;
 pub(crate) mod ports;
 
@@ -203,7 +203,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         return Some(Plan { wake_after, ..Plan::default() });
     }
     let pods = caches.backends(&pods);
-    if planted::leaves_alone(context.surroundings, &slices, &pods) {
+    if injected_bugs::leaves_alone(context.env, &slices, &pods) {
         return None;
     }
     let view =

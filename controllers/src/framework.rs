@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use apimachinery::env::Surroundings;
+use apimachinery::env::Env;
 use client::{Identity, Key, Resource};
 use jiff::Timestamp;
 use tokio::time::Instant;
@@ -111,8 +111,8 @@ impl<'a> Occurrence<'a> {
 pub struct Context<'a> {
     /// What the cluster looks like.
     pub caches: &'a Caches,
-    /// Where a bug on purpose is planted.
-    pub surroundings: &'a Surroundings,
+    /// Holds the injected bug, if there is one.
+    pub env: &'a Env,
     /// What an operator chose.
     pub settings: &'a Settings,
     /// The time of day.

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use apimachinery::env::Defect;
+use apimachinery::env::InjectedBug;
 use apimachinery::stored::OwnerReference;
 use client::event_recorder::subject;
 use client::{Key, Resource};
@@ -184,7 +184,7 @@ fn orphan(plan: &mut Plan, view: &View<'_>) {
     plan.step(Pace::Together, view.context.caches.dependents(uid).iter().map(forget).collect());
 
     // A dependent that the caches do not show yet would be collected once the owner is gone.
-    if !view.context.surroundings.has_defect(Defect::OrphanByOldCaches) {
+    if !view.context.env.has(InjectedBug::OrphanByOldCaches) {
         let confirmation = Act::from(Action::Confirm(Confirm::NoDependents { uid: uid.to_string() }));
         plan.act(confirmation.complain(normal(&view.about(), "Orphaning", "Its deletion waits, because ")));
     }
@@ -239,7 +239,7 @@ fn owner(context: &Context<'_>, namespace: &str, reference: &OwnerReference) -> 
     let Some(served) = caches.resource_of(&reference.api_version, &reference.kind) else {
         return if caches.saw_deletion(&reference.uid, namespace) { Owner::Deleted } else { Owner::Unknown };
     };
-    let is_hasty = context.surroundings.has_defect(Defect::SeekOwnerWithoutNamespace);
+    let is_hasty = context.env.has(InjectedBug::SeekOwnerWithoutNamespace);
     if served.namespaced && namespace.is_empty() && !is_hasty {
         return Owner::Unresolvable;
     }

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use apimachinery::env::Planted;
+use apimachinery::env::InjectedBug;
 use apimachinery::heartbeat;
 use apimachinery::node_loss::{LOST_ANNOTATION, MISSED_ANNOTATION};
 use client::storage::annotation;
@@ -73,7 +73,7 @@ pub struct View<'a> {
     pub taint_age: &'a dyn Fn(&Taint) -> Duration,
     /// For pods that do not say.
     pub eviction_after: Duration,
-    /// Whether a pod that another one of its name follows is given up with its node at once; only a planted bug does that.
+    /// Whether a pod that another one of its name follows is given up with its node at once; only an injected bug does that.
     pub gives_up_named: bool,
     /// The time of day.
     pub now: Timestamp,
@@ -193,7 +193,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         pods: &pods,
         taint_age: &taint_age,
         eviction_after: context.settings.eviction_after,
-        gives_up_named: context.surroundings.has(Planted::GiveUpNamedPods),
+        gives_up_named: context.env.has(InjectedBug::GiveUpNamedPods),
         now: context.now,
     };
     let why_silent = if missed_the_start(context, &entry, &node) { disruption::NOT_BACK } else { STOPPED };

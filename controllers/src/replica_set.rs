@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use apimachinery::env::Defect;
+use apimachinery::env::InjectedBug;
 use apimachinery::selector::LabelSelector;
 use client::matching::label_selector;
 use client::{Key, Resource};
@@ -170,7 +170,7 @@ pub(crate) fn gather(kind: &Kind, context: &Context<'_>, item: &Item) -> Option<
     let pause = pause_left(context, &entry, entries.len());
     entries.extend(caches.orphan_pods(&item.key.namespace));
     let mut pods = views(&entries);
-    if kind.name == "ReplicationController" && context.surroundings.has_defect(Defect::IgnorePendingReplicas) {
+    if kind.name == "ReplicationController" && context.env.has(InjectedBug::IgnorePendingReplicas) {
         // Only a few, or there would be no end of new pods.
         let mut ignored = 0..4;
         pods.retain(|pod| pod.digest.ready_since.is_some() || ignored.next().is_none());

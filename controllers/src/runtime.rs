@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::env::{Planted, Surroundings};
+use apimachinery::env::{Env, InjectedBug};
 use client::cache::BOOKMARK_TIMEOUT;
 use client::{EventRecorder, Key, Resource, Source};
 use futures_util::FutureExt as _;
@@ -67,7 +67,7 @@ pub struct Config {
     /// The settings that each reconcile gets. That struct cannot gain fields, so later settings are in [`Options`].
     pub settings: Settings,
     /// The wall clock and the random numbers. A simulation replaces them, and can plant bugs here.
-    pub surroundings: Surroundings,
+    pub env: Env,
 }
 
 /// Everything that lives as long as one term of acting.
@@ -75,7 +75,7 @@ struct Acting {
     source: Arc<dyn Source>,
     caches: Caches,
     settings: Settings,
-    surroundings: Surroundings,
+    env: Env,
     clock: SteadyClock,
     client: kube::Client,
     watching_since: Mutex<Instant>,
@@ -135,7 +135,7 @@ async fn note_first_quorum(caches: Caches, mut quorum: watch::Receiver<bool>, sh
 /// Acts under `term`. It returns only when a worker has broken, the feature level has risen or the clock was set, and is then called again.
 async fn act(config: &Config, caches: &Caches, term: u64) {
     let mut began_at = None;
-    if !config.surroundings.has(Planted::ActByOldCaches) {
+    if !config.env.has(InjectedBug::ActByOldCaches) {
         began_at = config.source.request_bookmarks();
         catch_up(caches, began_at).await;
     }
@@ -146,13 +146,13 @@ async fn act(config: &Config, caches: &Caches, term: u64) {
     let client = (config.client_for)(term);
     let watching_since = Mutex::new(Instant::now());
     let settings = config.settings.clone();
-    let surroundings = config.surroundings.clone();
-    let clock = SteadyClock::new(surroundings.clone());
+    let env = config.env.clone();
+    let clock = SteadyClock::new(env.clone());
     let acting = Acting {
         source: config.source.clone(),
         caches: caches.clone(),
         settings,
-        surroundings,
+        env,
         clock,
         client: client.clone(),
         watching_since,
@@ -163,7 +163,7 @@ async fn act(config: &Config, caches: &Caches, term: u64) {
     tasks.spawn(watch_the_clock(acting.clone(), caches.options().quorum.clone()).boxed());
     let recorder_of = |component, tasks: &mut JoinSet<()>| {
         let (recorder, writer) = EventRecorder::new(component, &config.host);
-        let writer = writer.surrounded_by(config.surroundings.clone());
+        let writer = writer.with_env(config.env.clone());
         tasks.spawn(writer.run(client.clone(), CancellationToken::new()).boxed());
         recorder
     };
@@ -263,8 +263,8 @@ mod tests {
                 source: Arc::new(client::HttpSource::new(client.clone())),
                 caches: crate::testing::caches(""),
                 settings: Settings::default(),
-                surroundings: Surroundings::real(),
-                clock: SteadyClock::new(Surroundings::real()),
+                env: Env::real(),
+                clock: SteadyClock::new(Env::real()),
                 client,
                 watching_since: Mutex::new(Instant::now()),
                 began_at: None,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::env::Surroundings;
+use apimachinery::env::Env;
 use client::source::wire::stored_object;
 use client::{Key, Resource, SourceEvent, resource_claims};
 use expect_test::Expect;
@@ -94,7 +94,7 @@ fn reconcile_between(
 ) -> Plan {
     let context = Context {
         caches,
-        surroundings: &Surroundings::real(),
+        env: &Env::real(),
         settings: &settings(),
         now: NOW.parse::<Timestamp>().unwrap(),
         instant,

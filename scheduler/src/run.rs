@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::env::{Defect, Planted, Surroundings};
+use apimachinery::env::{Env, InjectedBug};
 use client::event_recorder::{Note, Severity};
 use client::kube_client::retry_after;
 use client::{EventRecorder, Key, Source, panics};
@@ -55,7 +55,7 @@ pub struct Config {
     /// The name of this master, as the source of Events.
     pub host: String,
     /// The time of day and chance.
-    pub surroundings: Surroundings,
+    pub env: Env,
 }
 
 /// What the feeds and the loop share.
@@ -65,7 +65,7 @@ struct Shared {
     wake: Notify,
     caches: Caches,
     configuration: Arc<SchedulerConfiguration>,
-    surroundings: Surroundings,
+    env: Env,
 }
 
 impl Sink for Shared {
@@ -101,7 +101,7 @@ async fn run_until(config: Config, configuration: Arc<SchedulerConfiguration>, s
         wake: Notify::new(),
         caches: Caches::new(),
         configuration,
-        surroundings: config.surroundings.clone(),
+        env: config.env.clone(),
     });
     let _subscriptions = shared.caches.subscribe(&shared);
     let mut feeds = shared.caches.spawn(&config.source, &shutdown);
@@ -153,16 +153,13 @@ impl Job {
 /// Acts under `term`; returns only when a task broke.
 async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
     // What the last leader bound must count before anything is placed beside it.
-    let has_devices =
-        shared.surroundings.has_defect(Defect::ScheduleByOldCaches) || shared.caches.catch_up(&*config.source).await;
+    let has_devices = shared.env.has(InjectedBug::ScheduleByOldCaches) || shared.caches.catch_up(&*config.source).await;
     tracing::info!(term, "scheduler started on this leader");
     let client = (config.client_for)(term);
     let (mut background, mut recorders) = (JoinSet::new(), BTreeMap::new());
     for profile in &shared.configuration.profiles {
         let (recorder, events) = EventRecorder::new(&profile.name, &config.host);
-        background.spawn(
-            events.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()).boxed(),
-        );
+        background.spawn(events.with_env(config.env.clone()).run(client.clone(), CancellationToken::new()).boxed());
         recorders.insert(profile.name.as_str().into(), recorder);
     }
     shared.state.lock().snapshot.devices.stale = !has_devices;
@@ -179,7 +176,7 @@ async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
     }
     loop {
         while writes.len() < BINDINGS_MAX {
-            let seed = || shared.surroundings.random();
+            let seed = || shared.env.random();
             let Some((job, verdict)) = next(&mut shared.state.lock(), &shared.caches, seed, Instant::now()) else {
                 break;
             };
@@ -297,7 +294,7 @@ impl Writer {
         job.ended(Attempt::Scheduled);
         let message = format!("Successfully assigned {key} to {}", decision.node);
         self.record(job, (key, uid), Severity::Normal, "Scheduled", message);
-        if shared.surroundings.has(Planted::BindAgain) {
+        if shared.env.has(InjectedBug::BindAgain) {
             let nodes: Vec<_> = shared.state.lock().snapshot.nodes().map(|(facts, _)| facts.name.clone()).collect();
             if let Some(other) = nodes.into_iter().find(|name| *name != decision.node) {
                 drop(writes::bind(client, key, uid, &other).await);
@@ -336,7 +333,7 @@ impl Writer {
 
     async fn write_claim(&self, job: &Job, write: &ClaimWrite) -> ClaimOutcome {
         let Queued { key, uid, .. } = &job.queued;
-        let outcome = writes::claim(&self.client, write, self.shared.surroundings.now()).await;
+        let outcome = writes::claim(&self.client, write, self.shared.env.now()).await;
         if let ClaimOutcome::Refused(why) | ClaimOutcome::Uncertain(why) = &outcome {
             job.ended(Attempt::Error);
             let message = format!("DynamicResources could not write {}: {why}", write.key);
@@ -360,7 +357,7 @@ impl Writer {
         let (Queued { key, uid, .. }, Self { shared, client, .. }) = (&job.queued, self);
         job.ended(Attempt::Unschedulable);
         metrics::victims_chosen(waiting.victims.len());
-        if let Err(error) = writes::explain(client, key, &job.pod, waiting, shared.surroundings.now()).await {
+        if let Err(error) = writes::explain(client, key, &job.pod, waiting, shared.env.now()).await {
             tracing::debug!(%key, %error, "the status of a waiting pod was not written");
             self.back_off(key, &error);
             let node = waiting.nominated.as_deref().unwrap_or_default();
@@ -375,7 +372,7 @@ impl Writer {
         for (victim_uid, victim) in &waiting.victims {
             let version = (&**victim_uid, victim.generation);
             let victim = Key::new(&*victim.placed.namespace, &*victim.name);
-            match writes::preempt(client, &victim, version, &job.info.scheduler, shared.surroundings.now()).await {
+            match writes::preempt(client, &victim, version, &job.info.scheduler, shared.env.now()).await {
                 Ok(()) => {
                     tracing::info!(%victim, preemptor = %key, %node, "preempted a pod");
                     let message = format!("Preempted by pod {uid} on node {node}");
@@ -389,7 +386,7 @@ impl Writer {
                 }
             }
         }
-        if shared.surroundings.has_defect(Defect::BindBeforeVictimsEnd) {
+        if shared.env.has(InjectedBug::BindBeforeVictimsEnd) {
             drop(writes::bind(client, key, uid, node).await);
         }
     }
@@ -397,7 +394,7 @@ impl Writer {
     async fn reprieve(&self, key: &Key) {
         let entry = self.shared.caches.pods.get(key).filter(|entry| entry.projection.as_deref().is_some_and(is_spared));
         let Some(revision) = entry.map(|entry| entry.object.revision()) else { return };
-        if let Err(error) = writes::reprieve(&self.client, key, revision, self.shared.surroundings.now()).await {
+        if let Err(error) = writes::reprieve(&self.client, key, revision, self.shared.env.now()).await {
             tracing::debug!(%key, %error, "the condition DisruptionTarget was not taken back");
         }
     }

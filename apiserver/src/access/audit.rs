@@ -4,7 +4,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use api::env::Surroundings;
+use api::env::Env;
 use arc_swap::ArcSwap;
 use http::request::Parts;
 use prometheus_client::{
@@ -102,14 +102,14 @@ pub(crate) struct Auditor {
     authorizer: Authorizer,
     mode: AuditMode,
     rejected: Counter,
-    surroundings: Surroundings,
+    env: Env,
 }
 
 impl Auditor {
     /// Opens the log. The future reloads the policy.
     pub(crate) fn start(
         options: &AuditOptions,
-        surroundings: Surroundings,
+        env: Env,
         dialer: &ServiceDialer,
         authorizer: &Authorizer,
         registry: &mut Registry,
@@ -119,7 +119,7 @@ impl Auditor {
         let remote = options.webhook.as_ref().map(|webhook| dialer.remote(&webhook.config_file)).transpose()?;
         let lost = Family::<[(&'static str, &'static str); 1], Counter>::default();
         let lost_by = |plugin: &'static str| lost.get_or_create_owned(&[("plugin", plugin)]);
-        let writer = Writer::start(options, surroundings.clone(), lost_by("log"), registry)
+        let writer = Writer::start(options, env.clone(), lost_by("log"), registry)
             .map_err(|error| ConfigError::in_file(&options.path, format!("cannot open the audit log: {error}")))?;
         let webhook = remote.zip(options.webhook.as_ref());
         let webhook = webhook.map(|(remote, options)| Webhook::start(remote, options, lost_by("webhook")));
@@ -133,8 +133,7 @@ impl Auditor {
         let help = "Requests that were rejected because their audit event could not be written";
         registry.register("apiserver_audit_requests_rejected", help, rejected.clone());
         let (policy, authorizer) = (ArcSwap::from_pointee(policy), authorizer.clone());
-        let auditor =
-            Arc::new(Self { policy, writer, webhook, authorizer, mode: options.mode, rejected, surroundings });
+        let auditor = Arc::new(Self { policy, writer, webhook, authorizer, mode: options.mode, rejected, env });
         let shared = auditor.clone();
         let reload = move |text: &str| Policy::parse(text).map(|policy| shared.policy.store(Arc::new(policy)));
         Ok((auditor, file::follow(options.policy_file.clone(), text, reload)))

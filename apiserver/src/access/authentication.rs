@@ -12,7 +12,7 @@ use std::{
 };
 
 use api::{
-    env::Surroundings,
+    env::Env,
     status::{Reason, Status},
     stored::{Part, StoredObject},
     view::{View as _, core::v1::Secret},
@@ -84,18 +84,13 @@ pub(crate) struct Authenticator {
     keys: Arc<TokenKeys>,
     audiences: Vec<String>,
     storage: Storage,
-    surroundings: Surroundings,
+    env: Env,
     remembered: Mutex<SweptMap<[u8; 32], (Verified, Instant), MAX_REMEMBERED>>,
 }
 
 impl Authenticator {
     /// An authenticator for tokens of these keys that name one of these audiences.
-    pub(crate) fn new(
-        keys: Arc<TokenKeys>,
-        audiences: Vec<String>,
-        storage: Storage,
-        surroundings: Surroundings,
-    ) -> Self {
+    pub(crate) fn new(keys: Arc<TokenKeys>, audiences: Vec<String>, storage: Storage, env: Env) -> Self {
         let (peers, authorities) = (Peers::new(storage.store().clone()), watch::Sender::new(None));
         let (issuers, logged_at) = (ArcSwapOption::empty(), AtomicI64::new(0));
         Self {
@@ -107,7 +102,7 @@ impl Authenticator {
             keys,
             audiences,
             storage,
-            surroundings,
+            env,
             remembered: Mutex::default(),
         }
     }
@@ -196,7 +191,7 @@ impl Authenticator {
 
     /// The caller is not told why. The administrator is, at most once a second.
     fn refuse(&self, error: &TokenError) -> Error {
-        let now = self.surroundings.now().as_second();
+        let now = self.env.now().as_second();
         if matches!(error, TokenError::Issuer(_)) && self.logged_at.swap(now, Ordering::Relaxed) != now {
             tracing::warn!(%error, "refused an OIDC token");
         } else if matches!(error, TokenError::Webhook(_)) {
@@ -233,7 +228,7 @@ impl Authenticator {
 
     /// With the time for which the result may be remembered.
     fn verify_uncached(&self, token: &str) -> Result<(Verified, Duration), TokenError> {
-        let now = self.surroundings.now();
+        let now = self.env.now();
         let seconds = now.as_duration().as_secs_f64();
         if let Some(result) = self.issuers.load().as_ref().and_then(|issuers| issuers.verify(token, seconds)) {
             let (user, left) = result.map_err(TokenError::Issuer)?;
@@ -302,7 +297,7 @@ impl Authenticator {
     /// Looks for what a token depends on.
     fn exists(&self, plural: &str, namespace: &str, reference: &Reference) -> Result<(), TokenError> {
         let found = self.storage.local("", plural, namespace, &reference.name);
-        let now = self.surroundings.now();
+        let now = self.env.now();
         if found.is_some_and(|object| *object.header().uid == *reference.uid && !is_over(&object, now)) {
             return Ok(());
         }

@@ -34,7 +34,7 @@ pub(super) fn mutate(change: &Change<'_>, object: &mut Object) {
     }
     match (change.operation, change.subresource) {
         (Operation::Create, "") => note_requestor(change, object),
-        (Operation::Update, "approval" | "status") => note_times(change.old, object, change.config.surroundings.now()),
+        (Operation::Update, "approval" | "status") => note_times(change.old, object, change.config.env.now()),
         _ => {}
     }
 }
@@ -89,7 +89,7 @@ pub(super) fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
         }
         (POD_REQUESTS, Operation::Create, "") => change.refuse_invalid(object, &pod_certificate::check_stub(object)),
         (POD_REQUESTS, Operation::Update, "status") if has_new_conditions => {
-            let mut errors = pod_certificate::check_issued(object, change.config.surroundings.now().as_second());
+            let mut errors = pod_certificate::check_issued(object, change.config.env.now().as_second());
             let signer = signer_of(object);
             if !is_allowed(change, signer, "sign") {
                 let why = format!("User {:?} is not permitted to \"sign\" for signer {signer:?}", change.user.name);

@@ -16,7 +16,7 @@ use super::Change;
 const GROUP: &str = "resource.k8s.io";
 
 pub(super) fn admit(change: &Change<'_>, object: &mut Object) {
-    let now = || api::time::format(change.config.surroundings.now());
+    let now = || api::time::format(change.config.env.now());
     if change.is(GROUP, "devicetaintrules") {
         of_rule(object, change.old, &now());
     } else if change.is(GROUP, "resourceslices") {

@@ -40,7 +40,7 @@ pub(super) async fn admit(change: &Change<'_>, pod: &mut Object) -> Result<()> {
         // A container that a webhook has added shares the volume of the others.
         let mut names = spec.volumes().iter().map(|volume| volume.name());
         let present = names.find(|name| name.starts_with(VOLUME)).map(str::to_owned);
-        let generate = || format!("{VOLUME}{}", crate::registry::random::suffix(&change.config.surroundings));
+        let generate = || format!("{VOLUME}{}", crate::registry::random::suffix(&change.config.env));
         mount(pod, &present.unwrap_or_else(generate));
     }
     let mut pod = Pod::edit(pod);

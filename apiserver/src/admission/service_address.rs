@@ -121,7 +121,7 @@ fn first_free<T>(
     let split = dynamic_start.max(range.start).min(range.end);
     let bands = [split..range.end, range.start..split];
     bands.into_iter().filter(|band| !band.is_empty()).find_map(|band| {
-        let picks = (0..PICKS).map(|_| change.config.surroundings.pick(band.clone()));
+        let picks = (0..PICKS).map(|_| change.config.env.pick(band.clone()));
         picks.chain(band.clone().take(WALK_MAX)).find_map(&free)
     })
 }

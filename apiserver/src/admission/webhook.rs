@@ -178,7 +178,7 @@ impl Webhook {
     async fn review(&self, invocation: &Invocation<'_>, mutating: bool) -> Result<Verdict, String> {
         let change = &invocation.request.change;
         let client = self.client.get_or_init(|| change.webhooks.dialer.webhook(&self.client_config));
-        let uid = random::uuid(&change.config.surroundings);
+        let uid = random::uuid(&change.config.env);
         let request = review::request(self.protocol, &uid, invocation);
         let response = client.post(request.into(), self.timeout_seconds).await;
         let response = response.map_err(|error| format!("failed to call webhook: {error}"))?;

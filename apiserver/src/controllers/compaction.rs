@@ -36,7 +36,7 @@ pub(crate) async fn run(server: &Server) {
             () = store::polls::wait(pause) => {}
         }
         let (revision, compacted) = (store.view().revision(), store.view().compacted());
-        server.timeline.record(revision, compacted, server.config.surroundings.now());
+        server.timeline.record(revision, compacted, server.config.env.now());
         let due = history.due(revision, compacted, Instant::now());
         let excess = server.memory.look(store);
         pause = if revision - seen >= BUSY || excess.bytes > 0 && revision > seen { LOOK_BUSY } else { LOOK };

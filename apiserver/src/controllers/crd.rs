@@ -69,7 +69,7 @@ async fn pass(server: &Server, writer: &Writer, ahead: &mut Ahead) -> bool {
         let Some(definition) = definitions.get(&name).cloned() else { continue };
         let others = definitions.values().map(Arc::as_ref);
         let built_in = KINDS.iter().copied().filter(|kind| kind.group != KIND.group);
-        let settled = settle(&definition, others, built_in, &api::time::format(server.config.surroundings.now()));
+        let settled = settle(&definition, others, built_in, &api::time::format(server.config.env.now()));
         if CustomResourceDefinition::of(&settled).status() != CustomResourceDefinition::of(&*definition).status() {
             // The write comes back as a change, and so does whatever was in its way.
             match write_status(writer, &settled).await {

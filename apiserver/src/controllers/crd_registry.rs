@@ -56,7 +56,7 @@ impl Registry {
         match definition.conversion_webhook().filter(|_| definition.is_established()) {
             Some(webhook) => {
                 let kinds = self.compiler.all_kinds(&definition);
-                let converter = Converter::new(&webhook, &kinds, &server.services, server.config.surroundings.clone());
+                let converter = Converter::new(&webhook, &kinds, &server.services, server.config.env.clone());
                 self.converters.insert(name.clone(), Arc::new(converter));
             }
             None => drop(self.converters.remove(&name)),

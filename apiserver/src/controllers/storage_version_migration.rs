@@ -93,7 +93,7 @@ impl Migrator<'_> {
         const RUNNING: &str = "StorageVersionMigrationInProgress";
         let target = migration.spec().resource();
         let created = migration.metadata().creation_timestamp().as_time();
-        let now = self.server.config.surroundings.now();
+        let now = self.server.config.env.now();
         let is_young = created.is_some_and(|created| now.duration_since(created) < DISCOVERY_TIME);
         if is_young && self.server.storage.resources().get(target.group(), target.resource()).is_none() {
             return false;
@@ -126,7 +126,7 @@ impl Migrator<'_> {
     async fn report(&self, migration: Migration<'_>, kind: &str, reason: &str, message: &str) -> bool {
         let Some(current) = self.current(migration) else { return true };
         let before = Migration::of(&current).status();
-        let now = api::time::format(self.server.config.surroundings.now());
+        let now = api::time::format(self.server.config.env.now());
         let mut patch =
             json!({ "metadata": { "uid": current.uid() }, "status": { "conditions": before.conditions().to_json() } });
         let mut after = Migration::edit(&mut patch);

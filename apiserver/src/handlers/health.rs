@@ -52,7 +52,7 @@ pub(crate) fn path(server: &Arc<Server>, info: &RequestInfo, headers: &HeaderMap
             return Some(axum::Json(server.memory.report(server.storage.store())?).into_response());
         }
         _ if path.starts_with("/debug/") => {
-            let now = server.config.surroundings.now();
+            let now = server.config.env.now();
             let table = crate::request::flow_control::debug::dump(&server.flow_control, path, info.query(), now)?;
             return Some(plain(StatusCode::OK, table));
         }

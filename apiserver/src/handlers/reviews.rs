@@ -44,7 +44,7 @@ pub(crate) async fn create(call: &Call, body: Body) -> Result<Response> {
     match (kind.group, kind.plural) {
         ("authentication.k8s.io", "selfsubjectreviews") => {
             let mut review = SelfSubjectReview::edit(&mut review);
-            review.metadata().creation_timestamp().set(api::time::format(call.surroundings().now()));
+            review.metadata().creation_timestamp().set(api::time::format(call.env().now()));
             set_user(&mut review.status().user_info(), call.user());
         }
         ("authentication.k8s.io", "tokenreviews") => Box::pin(token(call, &mut review)).await?,

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use api::{
     Object,
-    env::Surroundings,
+    env::Env,
     kind::Kind,
     status::{Reason, Status},
     stored::StoredObject,
@@ -87,19 +87,14 @@ pub(crate) struct Converter {
     protocol: &'static str,
     /// Every version of the CRD, served or not.
     versions: Vec<Arc<Resource>>,
-    surroundings: Surroundings,
+    env: Env,
     /// Held while watch events are converted, so that one watcher does it for all.
     watchers: Mutex<()>,
 }
 
 impl Converter {
     /// The converter for a CRD's `spec.conversion.webhook`, and the kinds of all its versions.
-    pub(crate) fn new(
-        webhook: &Value,
-        kinds: &[&'static Kind],
-        dialer: &ServiceDialer,
-        surroundings: Surroundings,
-    ) -> Self {
+    pub(crate) fn new(webhook: &Value, kinds: &[&'static Kind], dialer: &ServiceDialer, env: Env) -> Self {
         let webhook = WebhookConversion::of(webhook);
         let mut accepted = webhook.conversion_review_versions().iter();
         let protocol = accepted.find_map(|version| ["v1", "v1beta1"].into_iter().find(|known| version == *known));
@@ -107,7 +102,7 @@ impl Converter {
             webhook: dialer.webhook(webhook.client_config()),
             protocol: protocol.unwrap_or("v1"),
             versions: kinds.iter().map(|&kind| Arc::new(Resource::new(kind, false))).collect(),
-            surroundings,
+            env,
             watchers: Mutex::new(()),
         }
     }
@@ -143,7 +138,7 @@ impl Converter {
             let (api_version, kind) = (&first.api_version, &first.kind);
             Error::from(Status::unknown(format!("conversion webhook for {api_version}, Kind={kind} {problem}")))
         };
-        let uid = random::uuid(&self.surroundings);
+        let uid = random::uuid(&self.env);
         let request = review::request(self.protocol, &uid, objects, to);
         let response = self.webhook.post(request.into(), TIMEOUT_SECONDS).await;
         let response = response.map_err(|error| failed(format!("failed: {error}")))?;

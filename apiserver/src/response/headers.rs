@@ -1,6 +1,6 @@
 //! Response post-processing: the common headers, and errors as a Status in the negotiated encoding.
 
-use api::{env::Surroundings, status::Status};
+use api::{env::Env, status::Status};
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -34,7 +34,7 @@ pub(crate) struct Wishes {
 
 impl Wishes {
     /// Reads them from a request's head.
-    pub(crate) fn new(headers: &HeaderMap, query: &Query, chance: &Surroundings) -> Self {
+    pub(crate) fn new(headers: &HeaderMap, query: &Query, chance: &Env) -> Self {
         let audit_id = headers.get("audit-id").map(HeaderValue::as_bytes).filter(|id| !id.is_empty());
         let audit_id = audit_id.and_then(|id| HeaderValue::from_bytes(&id[..id.len().min(AUDIT_ID)]).ok());
         let audit_id = audit_id.or_else(|| HeaderValue::from_str(&random::uuid(chance)).ok());

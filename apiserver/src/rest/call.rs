@@ -4,7 +4,7 @@ use std::{ops::Deref, sync::Arc};
 
 use api::{
     Object,
-    env::{Planted, Surroundings},
+    env::{Env, InjectedBug},
     kind::{CREATE_ONLY, Subresource},
     status::Status,
 };
@@ -179,13 +179,13 @@ impl Call {
     }
 
     /// The time of day and chance.
-    pub(crate) fn surroundings(&self) -> &Surroundings {
-        &self.server.config.surroundings
+    pub(crate) fn env(&self) -> &Env {
+        &self.server.config.env
     }
 
     pub(crate) fn fence(&self) -> Option<Fence> {
         let fence = self.extensions().get::<Fence>().copied();
-        fence.filter(|_| !self.surroundings().has(Planted::ActUnfenced))
+        fence.filter(|_| !self.env().has(InjectedBug::ActUnfenced))
     }
 }
 

@@ -53,8 +53,8 @@ pub(crate) fn create(call: &Call, name: &str, object: &mut Object) {
     if !call.namespace().is_empty() {
         metadata.namespace().set(call.namespace());
     }
-    metadata.uid().set(random::uuid(call.surroundings()));
-    metadata.creation_timestamp().set(api::time::format(call.surroundings().now()));
+    metadata.uid().set(random::uuid(call.env()));
+    metadata.creation_timestamp().set(api::time::format(call.env().now()));
     call.resource.kind.prepare_for_create(object);
 }
 

@@ -1,7 +1,7 @@
 //! The steps of every create and update: field management, mutating admission, validation, validating admission, quota,
 //! compare-and-swap. Verbs describe a change, and only this file defines the order of the steps.
 
-use api::{Object, env::Planted, managed_fields, status::Status};
+use api::{Object, env::InjectedBug, managed_fields, status::Status};
 use bytes::Bytes;
 
 use crate::{
@@ -104,7 +104,7 @@ pub(crate) async fn write_as(
             Err(error) => Err(error),
         };
         match attempt {
-            Ok(Attempt::Done(written)) if !written.created && call.surroundings().has(Planted::RefuseWhatIsDone) => {
+            Ok(Attempt::Done(written)) if !written.created && call.env().has(InjectedBug::RefuseWhatIsDone) => {
                 return Err(Status::modified(call.resource.kind.resource(), target.name()).into());
             }
             Ok(Attempt::Done(written)) => return Ok(written),
@@ -192,7 +192,7 @@ async fn attempt(
         return Err(Status::method_not_allowed().into());
     }
     let Draft { mut object, owned, revision } = draft(live.as_ref())?;
-    let overwrites = call.surroundings().has(Planted::OverwriteOthers);
+    let overwrites = call.env().has(InjectedBug::OverwriteOthers);
     if live.as_ref().is_some_and(|live| revision.is_some_and(|revision| revision != live.revision)) && !overwrites {
         return Err(Status::modified(kind.resource(), target.name()).into());
     }

@@ -102,8 +102,8 @@ fn start(store: Store, config: Config, admission: Option<AdmissionOptions>) -> R
     let resources = Arc::new(Resources::new(&config.runtime_config));
     let (mut registry, mut indicators) = (Registry::default(), Registry::default());
     store.register_metrics(&mut registry);
-    let surroundings = config.surroundings.clone();
-    store.compare_clocks(move || surroundings.now().into());
+    let env = config.env.clone();
+    store.compare_clocks(move || env.now().into());
     let storage = Storage::new(store, Keyring::new(&config.master_key), resources);
     let metrics = Metrics::register(&mut registry, &mut indicators);
     let roles = Arc::new(RwLock::new(RoleIndex::default()));
@@ -112,14 +112,14 @@ fn start(store: Store, config: Config, admission: Option<AdmissionOptions>) -> R
     let tasks = TaskTracker::new();
     let services = ServiceDialer::new(storage.clone(), config.dialer.clone(), tasks.clone(), shutdown.clone());
     let server = ApiServer(Arc::new(Server {
-        hubs: Hubs::new(storage.clone(), config.surroundings.clone(), tasks.clone(), shutdown.clone()),
+        hubs: Hubs::new(storage.clone(), config.env.clone(), tasks.clone(), shutdown.clone()),
         webhooks: crate::admission::webhook::Webhooks::new(services.clone(), &mut registry),
         services,
         authenticator: Authenticator::new(
             keys.clone(),
             vec![config.issuer.clone()],
             storage.clone(),
-            config.surroundings.clone(),
+            config.env.clone(),
         ),
         authorizer: Authorizer::new(roles, NodeAuthorizer::new(storage.clone())),
         config,

@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use api::{env::Surroundings, stored::StoredObject};
+use api::{env::Env, stored::StoredObject};
 use futures_util::{FutureExt as _, Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -22,7 +22,7 @@ use crate::registry::{resource::Resource, storage::Storage};
 /// Starts hubs on demand.
 pub(crate) struct Hubs {
     pub(super) storage: Storage,
-    pub(super) surroundings: Surroundings,
+    pub(super) env: Env,
     /// The highest revision for which sources were asked for a bookmark.
     pub(super) requested: watch::Sender<i64>,
     pub(crate) space: Arc<RingSpace>,
@@ -33,15 +33,10 @@ pub(crate) struct Hubs {
 }
 
 impl Hubs {
-    pub(crate) fn new(
-        storage: Storage,
-        surroundings: Surroundings,
-        tasks: TaskTracker,
-        shutdown: CancellationToken,
-    ) -> Arc<Self> {
+    pub(crate) fn new(storage: Storage, env: Env, tasks: TaskTracker, shutdown: CancellationToken) -> Arc<Self> {
         Arc::new(Self {
             storage,
-            surroundings,
+            env,
             requested: watch::Sender::new(0),
             space: Arc::default(),
             tasks,

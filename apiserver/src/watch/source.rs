@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use api::{env::Defect, stored::StoredObject};
+use api::{env::InjectedBug, stored::StoredObject};
 use futures_util::Stream;
 use tokio::{sync::watch, task::yield_now};
 
@@ -176,8 +176,7 @@ impl State {
             Target::Custom(group, version, plural) => storage.resources().served(group, version, plural),
         };
         let Some(resource) = resource else {
-            let lies =
-                self.hubs.surroundings.has_defect(Defect::TakeUnservedForEmpty) && self.interrupted.take().is_some();
+            let lies = self.hubs.env.has(InjectedBug::TakeUnservedForEmpty) && self.interrupted.take().is_some();
             return Ok(lies.then(|| SourceEvent::Reset(Vec::new(), storage.view().revision())));
         };
         self.interrupted = None;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
-use api::surroundings::Surroundings;
+use api::env::Env;
 use apiserver::{ApiServer, Config, Connection, Fence, MASTERS, NodeDialer, RuntimeConfig, UserInfo};
 use async_trait::async_trait;
 use axum::body::Body;
@@ -132,17 +132,17 @@ impl Fixture {
         Self::over(store, dir, RuntimeConfig::parse(switches).unwrap(), None).await
     }
 
-    /// The masters of a cluster of three. The last has these surroundings.
-    pub(crate) async fn three(last: Surroundings) -> Vec<Self> {
+    /// The masters of a cluster of three. The last has this environment.
+    pub(crate) async fn three(last: Env) -> Vec<Self> {
         let (authority, mut masters) = (Authority::new("store"), Vec::<Self>::new());
-        for (id, surroundings) in (MEMBER..).zip([Surroundings::real(), Surroundings::real(), last]) {
+        for (id, env) in (MEMBER..).zip([Env::real(), Env::real(), last]) {
             let dir = tempfile::tempdir().unwrap();
             let config = store_config(dir.path().join("store"), &authority, id);
             let store = Store::start(config.clone()).await.unwrap();
             if let Some(first) = masters.first() {
                 first.store.member_add(id, config.name, vec![config.peer_url], vec![config.client_url]).await.unwrap();
             }
-            masters.push(Self::within(surroundings, store, dir, RuntimeConfig::default(), None).await);
+            masters.push(Self::within(env, store, dir, RuntimeConfig::default(), None).await);
         }
         masters
     }
@@ -164,11 +164,11 @@ impl Fixture {
         runtime_config: RuntimeConfig,
         options: Option<apiserver::AdmissionOptions>,
     ) -> Self {
-        Self::within(Surroundings::real(), store, dir, runtime_config, options).await
+        Self::within(Env::real(), store, dir, runtime_config, options).await
     }
 
     async fn within(
-        surroundings: Surroundings,
+        env: Env,
         store: Store,
         dir: TempDir,
         runtime_config: RuntimeConfig,
@@ -190,7 +190,7 @@ impl Fixture {
             unreachable_toleration_seconds: Config::UNREACHABLE_TOLERATION_SECONDS,
             retention: Config::RETENTION,
             runtime_config,
-            surroundings,
+            env,
             dialer: Arc::new(Echo),
         };
         let server = match options {

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicI64, Ordering},
 };
 
-use api::surroundings::Surroundings;
+use api::env::Env;
 use axum::body::Body as HttpBody;
 use http::{Method, Request, header};
 use jiff::SignedDuration;
@@ -136,10 +136,10 @@ async fn a_replica_that_differs_from_the_leaders_is_shown_to_nobody() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_master_with_a_wrong_clock_sends_clients_elsewhere_until_it_is_set() {
-    let (hours, clock, chance) = (Arc::new(AtomicI64::new(0)), Surroundings::real(), Surroundings::real());
+    let (hours, clock, chance) = (Arc::new(AtomicI64::new(0)), Env::real(), Env::real());
     let ahead = hours.clone();
     let now = move || clock.now() + SignedDuration::from_hours(ahead.load(Ordering::SeqCst));
-    let masters = Fixture::three(Surroundings::new(now, move || chance.random())).await;
+    let masters = Fixture::three(Env::new(now, move || chance.random())).await;
     let (healthy, sick) = (&masters[0], &masters[2]);
     let becomes = async |is_in_service: bool| {
         eventually(SOON, async || {

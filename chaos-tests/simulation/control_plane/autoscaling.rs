@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use api::env::Defect;
+use api::env::InjectedBug;
 use apiserver::{Connection, MASTERS, NodeDialer, UserInfo};
 use async_trait::async_trait;
 use http::Method;
@@ -193,14 +193,14 @@ impl Scenario {
     }
 }
 
-fn run(seed: u64, schedule: Schedule, defect: Option<Defect>) -> Result<(), String> {
-    in_simulated_time(seed, defect.is_some(), simulate(seed, schedule, defect))
+fn run(seed: u64, schedule: Schedule, bug: Option<InjectedBug>) -> Result<(), String> {
+    in_simulated_time(seed, bug.is_some(), simulate(seed, schedule, bug))
 }
 
-async fn simulate(seed: u64, schedule: Schedule, defect: Option<Defect>) -> Result<(), String> {
+async fn simulate(seed: u64, schedule: Schedule, bug: Option<InjectedBug>) -> Result<(), String> {
     let rng = Rng::new(seed);
     let agents = Arc::new(Agents { load: Mutex::new(Load::Idle), lives: OnceLock::new() });
-    let masters = Masters::new(&rng, None).with_defect(defect).dialing(agents.clone());
+    let masters = Masters::new(&rng, bug).dialing(agents.clone());
     let settings = Settings { members: 3, limits: LIMITS, injected_bug: None, tenant: Some(masters.tenant()) };
     let cluster = Cluster::create(&rng, settings).await;
     let _closing = cluster.net.closing();
@@ -215,7 +215,7 @@ async fn simulate(seed: u64, schedule: Schedule, defect: Option<Defect>) -> Resu
     let scenario = Scenario { client, agents };
     let mut played = scenario.rise_and_vary(&victims, schedule, &rng.fork()).await;
     // The planted bug shows during the faults.
-    if played.is_ok() && defect.is_none() {
+    if played.is_ok() && bug.is_none() {
         played = scenario.recover_and_fall().await;
     }
     stop.cancel();
@@ -258,7 +258,7 @@ fn an_autoscaler_keeps_its_promises_under_faults() {
 #[test]
 fn a_new_leader_that_forgets_the_window_is_found() {
     let schedule = |seed: u64| draw_from(&Rng::new(!seed), TORMENT / 6, |_| Fault::Store(TransferLeader));
-    let catch = |_: Defect| Catch { by: &[KEEPS_WINDOW], first_seed: 2 };
-    let planted = |seed: u64, defect: Defect| run(seed, schedule(seed), Some(defect));
-    assert_found("autoscaler-planted", &[Defect::ForgetRecommendations], catch, planted);
+    let catch = |_: InjectedBug| Catch { by: &[KEEPS_WINDOW], first_seed: 2 };
+    let run_with_bug = |seed: u64, bug: InjectedBug| run(seed, schedule(seed), Some(bug));
+    assert_found("autoscaler-planted", &[InjectedBug::ForgetRecommendations], catch, run_with_bug);
 }

@@ -11,9 +11,8 @@ use std::{
 };
 
 use api::{
-    env::Defect,
+    env::{Env, InjectedBug},
     stored::StoredObject,
-    surroundings::{Planted, Surroundings},
 };
 use apiserver::{ApiServer, Connection, NodeDialer};
 use async_trait::async_trait;
@@ -82,8 +81,7 @@ type Forgotten = Arc<OnceLock<&'static str>>;
 pub(crate) struct Masters {
     rng: Rng,
     started: Instant,
-    planted: Option<Planted>,
-    defect: Option<Defect>,
+    injected_bug: Option<InjectedBug>,
     /// Whether nodes are lost and pods evicted sooner than by default.
     has_short_times: bool,
     dialer: Arc<dyn NodeDialer>,
@@ -98,12 +96,11 @@ pub(crate) struct Masters {
 }
 
 impl Masters {
-    pub(crate) fn new(rng: &Rng, planted: Option<Planted>) -> Self {
+    pub(crate) fn new(rng: &Rng, injected_bug: Option<InjectedBug>) -> Self {
         Self {
             rng: rng.fork(),
             started: Instant::now(),
-            planted,
-            defect: None,
+            injected_bug,
             has_short_times: true,
             dialer: Arc::new(NoNodes),
             budgets: Arc::new(|_| None),
@@ -112,11 +109,6 @@ impl Masters {
             forgotten: None,
             https: None,
         }
-    }
-
-    /// The same, with a planted defect.
-    pub(crate) fn with_defect(self, defect: Option<Defect>) -> Self {
-        Self { defect, ..self }
     }
 
     /// The same, but they wait for silent nodes as long as `kontiki server` does by default.
@@ -151,9 +143,9 @@ impl Masters {
     }
 
     /// What a user or a node has around.
-    pub(crate) fn surroundings(&self, place: Place) -> Surroundings {
+    pub(crate) fn env(&self, place: Place) -> Env {
         let (rng, clocks) = (self.rng.fork(), self.clone());
-        Surroundings::new(move || clocks.now(place), move || rng.bits())
+        Env::new(move || clocks.now(place), move || rng.bits())
     }
 
     /// From now on the caches of a master are late by so much.
@@ -181,9 +173,9 @@ impl Masters {
 
     fn begin(&self, net: &Net, process: Process) {
         let member = process.member;
-        let surroundings = self.surroundings(member).with(self.planted).with_defect(self.defect);
+        let env = self.env(member).with(self.injected_bug);
         let end = process.end.clone();
-        let api = self.start(process, address_of(member), surroundings);
+        let api = self.start(process, address_of(member), env);
         if let Some(bytes) = (self.budgets)(member) {
             api.set_memory_budget(bytes);
         }
@@ -195,11 +187,10 @@ impl Masters {
     }
 
     /// Starts API server, controllers and scheduler on a store. The caller serves the API.
-    pub(crate) fn start(&self, process: Process, address: IpAddr, surroundings: Surroundings) -> ApiServer {
+    pub(crate) fn start(&self, process: Process, address: IpAddr, env: Env) -> ApiServer {
         let master = identity(process.member, address);
         let args = self.flags();
-        let assembly =
-            Assembly { store: &process.store, master: &master, args: &args, surroundings, resolvers: Vec::new() };
+        let assembly = Assembly { store: &process.store, master: &master, args: &args, env, resolvers: Vec::new() };
         let api = assembly.api_server(&KEYS, [42; 32], self.dialer.clone()).expect("an API server");
 
         let mut components = assembly.components(&api).expect("controllers and a scheduler");

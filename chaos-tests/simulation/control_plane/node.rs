@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use api::surroundings::Surroundings;
+use api::env::Env;
 use apimachinery::{fence, heartbeat};
 use apiserver::{NODE_PREFIX, NODES, UserInfo};
 use client::{Cache, HttpSource, Key, Resource, Selection, WorkQueue, work_queue::BackOff};
@@ -101,10 +101,9 @@ impl Nodes {
             client = client.rotating();
         }
 
-        let surroundings = self.masters.surroundings(place);
+        let env = self.masters.env(place);
         let (lives, routes, rng) = (self.lives.clone(), self.routes.clone(), self.rng.fork());
-        let agent =
-            Agent { name, place, client, surroundings, lives, routes, renewals: self.renewals.clone(), rng, observer };
+        let agent = Agent { name, place, client, env, lives, routes, renewals: self.renewals.clone(), rng, observer };
         tokio::spawn(token.run_until_cancelled_owned(agent.run()));
     }
 
@@ -157,7 +156,7 @@ struct Agent {
     name: String,
     place: Place,
     client: Client,
-    surroundings: Surroundings,
+    env: Env,
     lives: Lives,
     routes: Routes,
     renewals: Renewals,
@@ -192,7 +191,7 @@ impl Agent {
 
     async fn post_status(&self) -> bool {
         let amounts = json!({"cpu": "8", "memory": "8Gi", "pods": "110", SEAT: SEATS_PER_NODE.to_string()});
-        let now = api::time::format(self.surroundings.now());
+        let now = api::time::format(self.env.now());
         let conditions: Vec<Value> = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"]
             .iter()
             .map(|kind| json!({"type": kind, "status": if *kind == "Ready" { "True" } else { "False" }, "lastTransitionTime": now}))
@@ -203,7 +202,7 @@ impl Agent {
     }
 
     async fn renew(&self) -> bool {
-        let (sent, now) = (Instant::now(), api::time::format_micro(self.surroundings.now()));
+        let (sent, now) = (Instant::now(), api::time::format_micro(self.env.now()));
         let mut lease = json!({
             "metadata": {"name": self.name, "annotations": {fence::HEARTBEAT_ANNOTATION: now}},
             "spec": {"holderIdentity": self.name, "leaseDurationSeconds": LEASE_DURATION.as_secs(), "renewTime": now},
@@ -258,7 +257,7 @@ impl Agent {
         let queue = WorkQueue::new(BackOff { first: Duration::from_millis(100), most: Duration::from_secs(2) });
         let wake = queue.clone();
         let _subscription = cache.subscribe(move |change| wake.add(change.key.clone()));
-        let source = HttpSource::new(self.client.kube()).surrounded_by(self.surroundings.clone());
+        let source = HttpSource::new(self.client.kube()).with_env(self.env.clone());
         let work = async {
             loop {
                 let key = queue.get().await;
@@ -293,7 +292,7 @@ impl Agent {
             if is_ready(pod) && pod["status"]["podIP"] == address.to_string() {
                 return true;
             }
-            let now = api::time::format(self.surroundings.now());
+            let now = api::time::format(self.env.now());
             let condition = |kind: &str| json!({"type": kind, "status": "True", "lastTransitionTime": now});
             let conditions: Vec<Value> =
                 ["PodScheduled", "Initialized", "ContainersReady", "Ready"].map(condition).into();

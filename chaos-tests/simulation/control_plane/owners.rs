@@ -7,7 +7,7 @@ mod invariants;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use api::env::Defect;
+use api::env::InjectedBug;
 use apiserver::{MASTERS, UserInfo};
 use http::Method;
 use parking_lot::Mutex;
@@ -46,7 +46,7 @@ const SERVED: [&[&str]; 4] = [&["v1"], &["v1", "v2"], &["v2"], &[]];
 /// Every object of a graph has this label.
 const LABEL: &str = "graph";
 const USERS: usize = 3;
-/// How long the users work, and how long with a planted defect.
+/// How long the users work, and how long with an injected bug.
 const TORMENT: Duration = Duration::from_secs(15);
 const SHORT_RUN: Duration = Duration::from_secs(5);
 /// They make caches stale, change the leader, and start masters whose caches are not listed yet.
@@ -220,13 +220,13 @@ fn schedule_of(seed: u64) -> Schedule {
 }
 
 /// Returns how many objects were collected.
-fn run(seed: u64, schedule: Schedule, defect: Option<Defect>) -> Result<usize, String> {
-    in_simulated_time(seed, defect.is_some(), simulate(seed, schedule, defect))
+fn run(seed: u64, schedule: Schedule, bug: Option<InjectedBug>) -> Result<usize, String> {
+    in_simulated_time(seed, bug.is_some(), simulate(seed, schedule, bug))
 }
 
-async fn simulate(seed: u64, schedule: Schedule, defect: Option<Defect>) -> Result<usize, String> {
+async fn simulate(seed: u64, schedule: Schedule, bug: Option<InjectedBug>) -> Result<usize, String> {
     let rng = Rng::new(seed);
-    let masters = Masters::new(&rng, None).with_defect(defect);
+    let masters = Masters::new(&rng, bug);
     let settings = Settings { members: 3, limits: LIMITS, injected_bug: None, tenant: Some(masters.tenant()) };
     let cluster = Cluster::create(&rng, settings).await;
     let _closing = cluster.net.closing();
@@ -248,10 +248,10 @@ async fn simulate(seed: u64, schedule: Schedule, defect: Option<Defect>) -> Resu
         users.spawn(User { client: client(), rng: rng.fork(), id, created: 0, members: Vec::new(), requested }.run());
     }
     let victims = Victims { cluster: cluster.clone(), masters, nodes };
-    faults::torment(&victims, schedule, if defect.is_some() { SHORT_RUN } else { TORMENT }).await;
+    faults::torment(&victims, schedule, if bug.is_some() { SHORT_RUN } else { TORMENT }).await;
     users.shutdown().await;
 
-    let recovered = if defect.is_none() { recover(&client(), &truth).await } else { Ok(()) };
+    let recovered = if bug.is_none() { recover(&client(), &truth).await } else { Ok(()) };
     stop.cancel();
     while observers.join_next().await.is_some() {}
     if let Some(failure) = cluster.failures().first() {
@@ -274,16 +274,16 @@ fn nothing_is_collected_while_an_owner_lives() {
 
 #[test]
 fn every_defect_planted_in_the_garbage_collector_is_found() {
-    let catch = |defect: Defect| match defect {
-        Defect::OrphanByOldCaches => Catch { by: &[ORPHANS_STAY], first_seed: 2 },
-        Defect::TakeUnservedForEmpty => Catch { by: &[LIVING_OWNER], first_seed: 2 },
+    let catch = |bug: InjectedBug| match bug {
+        InjectedBug::OrphanByOldCaches => Catch { by: &[ORPHANS_STAY], first_seed: 2 },
+        InjectedBug::TakeUnservedForEmpty => Catch { by: &[LIVING_OWNER], first_seed: 2 },
         _ => Catch { by: &[LIVING_OWNER], first_seed: 1 },
     };
-    let defects = [
-        Defect::TakeUnservedForEmpty,
-        Defect::SeekOwnerWithoutNamespace,
-        Defect::DeleteAnyRevision,
-        Defect::OrphanByOldCaches,
+    let bugs = [
+        InjectedBug::TakeUnservedForEmpty,
+        InjectedBug::SeekOwnerWithoutNamespace,
+        InjectedBug::DeleteAnyRevision,
+        InjectedBug::OrphanByOldCaches,
     ];
-    assert_found("owners-planted", &defects, catch, |seed: u64, defect: Defect| run(seed, Vec::new(), Some(defect)));
+    assert_found("owners-planted", &bugs, catch, |seed: u64, bug: InjectedBug| run(seed, Vec::new(), Some(bug)));
 }

@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeSet, time::Instant};
 
-use api::{env::Defect, surroundings::Planted};
+use api::env::InjectedBug;
 
 use super::{
     TORMENT,
     evidence::Totals,
     faults::{Fault, Schedule},
-    run, run_defective, schedule_of,
+    run, run_team, schedule_of,
 };
 use crate::{
     faults::{
@@ -63,33 +63,49 @@ fn without_faults_everything_is_as_it_should_be() {
     assert!(report.unknown == 0 && report.pods > 0 && !report.team.contains(&0), "{report:?}");
 }
 
+/// The bugs that the users expose without the team.
+const USER_BUGS: [InjectedBug; 12] = [
+    InjectedBug::ActUnfenced,
+    InjectedBug::ForgetOwnWrites,
+    InjectedBug::ResumeTooLate,
+    InjectedBug::BookmarkAhead,
+    InjectedBug::OverwriteOthers,
+    InjectedBug::ActByOldCaches,
+    InjectedBug::RefuseWhatIsDone,
+    InjectedBug::BelieveInPods,
+    InjectedBug::BindAgain,
+    InjectedBug::GiveUpNamedPods,
+    InjectedBug::KeepPodsThatWent,
+    InjectedBug::MissNewAddresses,
+];
+
 #[test]
 fn every_bug_planted_in_the_control_plane_is_found() {
     let run = |seed, bug| run(seed, schedule_for(bug, seed), Some(bug));
-    assert_found("control-plane-planted", &sample(Planted::ALL), catch, run);
+    assert_found("control-plane-planted", &sample(&USER_BUGS), catch, run);
 }
 
-/// Each defect with the invariant that catches it, and the first seed to try.
-const DEFECTS: [(Defect, &[&str], u64); 6] = [
-    (Defect::IgnorePendingReplicas, &[NO_SURPLUS], 1),
-    (Defect::MirrorOnlyOnce, &["mirrored slices follow their Endpoints"], 1),
-    (Defect::CollectLivePods, &["only surplus terminated pods are collected"], 1),
-    (Defect::CleanPendingRequests, &["only old signing requests are deleted"], 1),
-    (Defect::BindBeforeVictimsEnd, &["no node is overcommitted"], 1),
-    (Defect::ScheduleByOldCaches, &["no node is overcommitted"], 3),
+/// Each bug that the team exposes, with the invariant that catches it, and the first seed to try.
+const TEAM_BUGS: [(InjectedBug, &[&str], u64); 6] = [
+    (InjectedBug::IgnorePendingReplicas, &[NO_SURPLUS], 1),
+    (InjectedBug::MirrorOnlyOnce, &["mirrored slices follow their Endpoints"], 1),
+    (InjectedBug::CollectLivePods, &["only surplus terminated pods are collected"], 1),
+    (InjectedBug::CleanPendingRequests, &["only old signing requests are deleted"], 1),
+    (InjectedBug::BindBeforeVictimsEnd, &["no node is overcommitted"], 1),
+    (InjectedBug::ScheduleByOldCaches, &["no node is overcommitted"], 3),
 ];
 
 #[test]
 fn every_defect_planted_for_the_team_is_found() {
-    let catch = |defect: Defect| {
-        let (_, by, first_seed) = DEFECTS.into_iter().find(|(known, ..)| *known == defect).expect("a listed defect");
+    let catch = |bug: InjectedBug| {
+        let (_, by, first_seed) = TEAM_BUGS.into_iter().find(|(known, ..)| *known == bug).expect("a listed bug");
         Catch { by, first_seed }
     };
-    let run = |seed: u64, defect: Defect| {
-        let schedule = if defect == Defect::ScheduleByOldCaches { lag_and_change_leaders(seed) } else { Vec::new() };
-        run_defective(seed, schedule, defect)
+    let run = |seed: u64, bug: InjectedBug| {
+        let schedule = if bug == InjectedBug::ScheduleByOldCaches { lag_and_change_leaders(seed) } else { Vec::new() };
+        run_team(seed, schedule, bug)
     };
-    assert_found("control-plane-defects", &sample(&DEFECTS.map(|(defect, ..)| defect)), catch, run);
+    assert_found("control-plane-defects", &sample(&TEAM_BUGS.map(|(bug, ..)| bug)), catch, run);
 }
 
 /// Leaders change in quick succession while most caches lag.
@@ -99,31 +115,32 @@ fn lag_and_change_leaders(seed: u64) -> Schedule {
     faults.map(|fault| Step { pause: rng.millis(100..300), fault, seed: rng.bits(), heals: false }).collect()
 }
 
-fn catch(bug: Planted) -> Catch {
+fn catch(bug: InjectedBug) -> Catch {
     const END_STATE: &str = "controllers reach the end state";
     let (by, first_seed): (&[&str], u64) = match bug {
-        Planted::ActUnfenced => (&["one leader acts"], 2),
-        Planted::ForgetOwnWrites => (&[NO_SURPLUS], 1),
-        Planted::ResumeTooLate => (&[WATCHES], 4),
-        Planted::BookmarkAhead => (&[WATCHES], 2),
-        Planted::OverwriteOthers => (&["acknowledged writes are there"], 2),
-        Planted::ActByOldCaches => (&[NO_SURPLUS], 3),
-        Planted::RefuseWhatIsDone => (&["what was refused was not done"], 1),
-        Planted::BelieveInPods => (&["a rolling update keeps its budget"], 4),
-        Planted::BindAgain => (&["a pod is bound once"], 1),
-        Planted::GiveUpNamedPods => (&["a pod's name has one container at a time"], 2),
-        Planted::KeepPodsThatWent => (&[END_STATE, "Services lead to ready pods"], 1),
-        Planted::MissNewAddresses => (&[END_STATE, "Services lead to ready pods"], 1),
+        InjectedBug::ActUnfenced => (&["one leader acts"], 2),
+        InjectedBug::ForgetOwnWrites => (&[NO_SURPLUS], 1),
+        InjectedBug::ResumeTooLate => (&[WATCHES], 4),
+        InjectedBug::BookmarkAhead => (&[WATCHES], 2),
+        InjectedBug::OverwriteOthers => (&["acknowledged writes are there"], 2),
+        InjectedBug::ActByOldCaches => (&[NO_SURPLUS], 3),
+        InjectedBug::RefuseWhatIsDone => (&["what was refused was not done"], 1),
+        InjectedBug::BelieveInPods => (&["a rolling update keeps its budget"], 4),
+        InjectedBug::BindAgain => (&["a pod is bound once"], 1),
+        InjectedBug::GiveUpNamedPods => (&["a pod's name has one container at a time"], 2),
+        InjectedBug::KeepPodsThatWent => (&[END_STATE, "Services lead to ready pods"], 1),
+        InjectedBug::MissNewAddresses => (&[END_STATE, "Services lead to ready pods"], 1),
+        _ => panic!("{bug:?} is none of the users' bugs"),
     };
     Catch { by, first_seed }
 }
 
 /// A bug that few schedules expose gets only the faults that do, so that the search is short whatever the seeds stand for.
-fn schedule_for(bug: Planted, seed: u64) -> Schedule {
+fn schedule_for(bug: InjectedBug, seed: u64) -> Schedule {
     let faults: &[Fault] = match bug {
-        Planted::ActUnfenced => &[Fault::Store(PauseLeader), Fault::Store(TransferLeader), Fault::CachesLag],
-        Planted::ActByOldCaches => &[Fault::Store(TransferLeader), Fault::CachesLag],
-        Planted::MissNewAddresses => &[Fault::NodeDies, Fault::Store(Compact), Fault::Store(Compact)],
+        InjectedBug::ActUnfenced => &[Fault::Store(PauseLeader), Fault::Store(TransferLeader), Fault::CachesLag],
+        InjectedBug::ActByOldCaches => &[Fault::Store(TransferLeader), Fault::CachesLag],
+        InjectedBug::MissNewAddresses => &[Fault::NodeDies, Fault::Store(Compact), Fault::Store(Compact)],
         _ => return schedule_of(seed),
     };
     draw_from(&Rng::new(!seed), TORMENT, |rng| *rng.pick(faults))

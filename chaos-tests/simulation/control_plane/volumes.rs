@@ -7,7 +7,7 @@ mod storage_system;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use api::env::Defect;
+use api::env::InjectedBug;
 use apiserver::{MASTERS, UserInfo};
 use http::Method;
 use serde_json::{Value, json};
@@ -44,7 +44,7 @@ const POOL: [(&str, &str); 3] = [("v0", "manual"), ("v1", "manual"), ("v2", "lat
 const TENANTS: [(&str, &str); 6] =
     [("manual", ""), ("manual", ""), ("manual", "v0"), ("manual", "v0"), ("late", ""), ("late", "")];
 const POLL: Duration = Duration::from_millis(500);
-/// How long the tenants work in a run with a planted defect.
+/// How long the tenants work in a run with an injected bug.
 const SHORT_RUN: Duration = Duration::from_secs(5);
 
 async fn items(client: &Client, path: &str) -> Option<Vec<Value>> {
@@ -163,13 +163,13 @@ async fn recover(client: &Client, system: &StorageSystem) -> Result<(), String> 
 }
 
 /// Returns how often a volume was mounted while the faults lasted.
-fn run(seed: u64, schedule: Schedule, defect: Option<Defect>) -> Result<usize, String> {
-    in_simulated_time(seed, defect.is_some(), simulate(seed, schedule, defect))
+fn run(seed: u64, schedule: Schedule, bug: Option<InjectedBug>) -> Result<usize, String> {
+    in_simulated_time(seed, bug.is_some(), simulate(seed, schedule, bug))
 }
 
-async fn simulate(seed: u64, schedule: Schedule, defect: Option<Defect>) -> Result<usize, String> {
+async fn simulate(seed: u64, schedule: Schedule, bug: Option<InjectedBug>) -> Result<usize, String> {
     let rng = Rng::new(seed);
-    let masters = Masters::new(&rng, None).with_defect(defect);
+    let masters = Masters::new(&rng, bug);
     let settings = Settings { members: 3, limits: LIMITS, injected_bug: None, tenant: Some(masters.tenant()) };
     let cluster = Cluster::create(&rng, settings).await;
     let _closing = cluster.net.closing();
@@ -190,10 +190,10 @@ async fn simulate(seed: u64, schedule: Schedule, defect: Option<Defect>) -> Resu
         tenants.spawn(tenant(user(), rng.fork(), id));
     }
     let victims = Victims { cluster: cluster.clone(), masters, nodes };
-    faults::torment(&victims, schedule, if defect.is_some() { SHORT_RUN } else { TORMENT }).await;
+    faults::torment(&victims, schedule, if bug.is_some() { SHORT_RUN } else { TORMENT }).await;
     tenants.shutdown().await;
     let mounts = system.mounts();
-    let recovered = if defect.is_none() { recover(&user(), &system).await } else { Ok(()) };
+    let recovered = if bug.is_none() { recover(&user(), &system).await } else { Ok(()) };
     models.shutdown().await;
     stop.cancel();
     while observers.join_next().await.is_some() {}
@@ -255,14 +255,14 @@ fn volumes_have_one_claim_and_one_node_under_faults() {
 
 #[test]
 fn every_defect_planted_in_the_volume_controllers_is_found() {
-    let catch = |defect: Defect| {
-        let by: &'static [&'static str] = match defect {
-            Defect::BindByOldVolume => &[ONE_CLAIM],
-            Defect::AttachBeforeDetached => &[ONE_NODE],
+    let catch = |bug: InjectedBug| {
+        let by: &'static [&'static str] = match bug {
+            InjectedBug::BindByOldVolume => &[ONE_CLAIM],
+            InjectedBug::AttachBeforeDetached => &[ONE_NODE],
             _ => &[WHILE_MOUNTED],
         };
         Catch { by, first_seed: 1 }
     };
-    let defects = [Defect::BindByOldVolume, Defect::AttachBeforeDetached, Defect::DetachWhileInUse];
-    assert_found("volumes-planted", &defects, catch, |seed: u64, defect: Defect| run(seed, Vec::new(), Some(defect)));
+    let bugs = [InjectedBug::BindByOldVolume, InjectedBug::AttachBeforeDetached, InjectedBug::DetachWhileInUse];
+    assert_found("volumes-planted", &bugs, catch, |seed: u64, bug: InjectedBug| run(seed, Vec::new(), Some(bug)));
 }

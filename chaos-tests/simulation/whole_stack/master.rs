@@ -7,13 +7,13 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use api::surroundings::{Planted, Surroundings};
+use api::env::{Env, InjectedBug};
 use jiff::Timestamp;
 use kontiki::pki::{Authorities, Leaf, Pair, member_uri};
 use parking_lot::Mutex;
 use store::{
     Config, Start, Store, Tcp, Timing, Tls,
-    env::{Env, Hold, Threads},
+    env::{Hold, Threads},
 };
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -44,7 +44,7 @@ pub(crate) struct Machine {
     pub(crate) id: u64,
     pub(super) disk: Platter,
     rng: Rng,
-    planted: Option<Planted>,
+    injected_bug: Option<InjectedBug>,
     certificates: Arc<Certificates>,
     running: Arc<Mutex<Option<Running>>>,
 }
@@ -69,7 +69,7 @@ fn url(id: u64, port: u16) -> String {
 }
 
 impl Machine {
-    pub(crate) fn new(id: u64, rng: &Rng, planted: Option<Planted>) -> Self {
+    pub(crate) fn new(id: u64, rng: &Rng, injected_bug: Option<InjectedBug>) -> Self {
         let uris = vec![member_uri(CLUSTER, id)];
         let store = Leaf { common_name: name(id), uris, server: true, client: true, ..Leaf::default() };
         let dns_names = vec![client::masters::SERVER_NAME.to_owned()];
@@ -79,7 +79,7 @@ impl Machine {
             api: AUTHORITIES.cluster.issue(&api).expect("a certificate"),
         };
         let (rng, certificates) = (rng.fork(), Arc::new(certificates));
-        Self { id, disk: Platter::new(rng.fork()), rng, planted, certificates, running: Arc::default() }
+        Self { id, disk: Platter::new(rng.fork()), rng, injected_bug, certificates, running: Arc::default() }
     }
 
     /// The process that runs there, from its start on; it ends with its host only.
@@ -87,7 +87,7 @@ impl Machine {
         let alive = CancellationToken::new();
         let config = self.store_config(start);
         let rng = self.rng.fork();
-        let env = Env {
+        let store_env = store::env::Env {
             disk: self.disk.mount(alive.clone()),
             network: Arc::new(Tcp::bind(&config, Arc::new(Simulated), Handle::current()).await?),
             random: Arc::new(move || rng.bits()),
@@ -96,10 +96,10 @@ impl Machine {
             injected_bug: None,
         };
         let port = Port::bind((Ipv4Addr::UNSPECIFIED, API_PORT).into()).await?;
-        let store = Store::start_in(config, env).await?;
+        let store = Store::start_in(config, store_env).await?;
         *self.running.lock() = Some(Running { store: store.clone(), alive: alive.clone() });
         let process = Process { member: self.id, store: store.clone(), hold: Hold::default(), end: alive.clone() };
-        let api = Masters::new(&self.rng, None).start(process, turmoil::lookup(name(self.id)), self.surroundings());
+        let api = Masters::new(&self.rng, None).start(process, turmoil::lookup(name(self.id)), self.env());
         let (serving, _) = kontiki::server_tls(AUTHORITIES.cluster.cert(), &self.certificates.api)?;
         tokio::select! {
             served = apiserver::serve(port, serving, api.router(), alive) => Ok(served?),
@@ -121,14 +121,14 @@ impl Machine {
         self.running.lock().as_ref().map(|running| running.store.clone())
     }
 
-    pub(crate) fn surroundings(&self) -> Surroundings {
+    pub(crate) fn env(&self) -> Env {
         let rng = self.rng.fork();
         let now = || {
             let passed = turmoil::sim_elapsed().unwrap_or_default();
             let millis = i64::try_from(passed.as_millis()).unwrap_or(i64::MAX);
             Timestamp::from_millisecond(BEGINNING * 1000 + millis).expect("a time of this century")
         };
-        Surroundings::new(now, move || rng.bits()).with(self.planted)
+        Env::new(now, move || rng.bits()).with(self.injected_bug)
     }
 
     fn store_config(&self, start: Start) -> Config {

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use api::surroundings::Surroundings;
+use api::env::Env;
 use client::{Balancer, HttpSource, Masters, Resource, Selection, Source, SourceEvent, kube_client};
 use futures_util::StreamExt;
 use http::{Method, Request, header};
@@ -129,8 +129,8 @@ pub(crate) async fn write(id: u64, seen: Seen, stop: CancellationToken) -> turmo
 }
 
 /// Mirrors the objects through a watch that is resumed as often as need be.
-pub(crate) async fn watch(id: u64, surroundings: Surroundings, seen: Seen, stop: CancellationToken) -> turmoil::Result {
-    let source = HttpSource::new(kube(1..=MASTERS, &stop)).surrounded_by(surroundings);
+pub(crate) async fn watch(id: u64, env: Env, seen: Seen, stop: CancellationToken) -> turmoil::Result {
+    let source = HttpSource::new(kube(1..=MASTERS, &stop)).with_env(env);
     let mut events = source.list_and_watch(Selection::all(CONFIG_MAPS).in_namespace("default"));
     let mut last = 0;
     while let Some(Some(event)) = stop.run_until_cancelled(events.next()).await {

@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use apimachinery::env::Defect;
+use apimachinery::env::InjectedBug;
 use client::Key;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
@@ -152,7 +152,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     if has_selector || endpoints.object.header().label(SKIP) == Some("true") {
         return Some(reconcile(None, &slices, context.seed));
     }
-    if context.surroundings.has_defect(Defect::MirrorOnlyOnce) && !slices.is_empty() {
+    if context.env.has(InjectedBug::MirrorOnlyOnce) && !slices.is_empty() {
         return None;
     }
     let endpoints: Endpoints = decode(&ENDPOINTS, &endpoints)?;

@@ -43,7 +43,7 @@ pub(super) fn plan(plan: &mut Plan, view: &View<'_>, standing: &Standing, mobili
         let due = if digest.deletion.is_some() { Due::Never } else { due(view, standing, pod, mobility) };
         match due {
             _ if view.gives_up_named && has_identity(pod) && readiness(view.node) == "Unknown" => {
-                first.push(delete_now(pod, &Evidence::planted()).into());
+                first.push(delete_now(pod, &Evidence::injected_bug()).into());
             }
             Due::Eviction if is_marked(pod) => first.push(evict(pod)),
             Due::Eviction => {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use apimachinery::env::Planted;
+use apimachinery::env::InjectedBug;
 use apimachinery::heartbeat;
 use apimachinery::node_loss::{KUBERNETES_GRACE, MISSED_AFTER};
 use client::Key;
@@ -66,8 +66,8 @@ pub(super) fn judge(context: &Context<'_>, entry: &Cached, node: &Node) -> Judge
     let grace = context.settings.node_grace;
     let silent_for = silent_for(context, entry);
 
-    // The planted bug is hasty: under faults, few leaders last a whole grace period.
-    if context.surroundings.has(Planted::GiveUpNamedPods) {
+    // The injected bug is hasty: under faults, few leaders last a whole grace period.
+    if context.env.has(InjectedBug::GiveUpNamedPods) {
         return Judgement::by_lease(silent_for, grace / 3);
     }
 

@@ -1,6 +1,6 @@
 //! The writes that bind a claim and a volume, and what a bound claim's status shows.
 
-use apimachinery::env::Defect;
+use apimachinery::env::InjectedBug;
 use apimachinery::view::core::v1::PersistentVolumeClaimStatus as ClaimStatus;
 use apimachinery::view::{Unstructured, View as _};
 use client::Key;
@@ -73,7 +73,7 @@ pub(super) fn reserved_for(context: &Context<'_>, claim: &Claim) -> Option<Volum
 /// Gives a volume that was free at this revision to the claim.
 pub(super) fn reserve(context: &Context<'_>, volume: &str, revision: i64, claim: &Claim) -> Action {
     let mut patch = claim.reservation(revision);
-    if context.surroundings.has_defect(Defect::BindByOldVolume) {
+    if context.env.has(InjectedBug::BindByOldVolume) {
         Unstructured::edit(&mut patch).metadata().resource_version().set_json(Value::Null);
     }
     Action::Patch { resource: PERSISTENT_VOLUMES, key: Key::new("", volume), subresource: "", patch }

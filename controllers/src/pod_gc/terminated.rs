@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use apimachinery::env::Defect;
+use apimachinery::env::InjectedBug;
 use apimachinery::stored::Part;
 use apimachinery::view::View as _;
 use apimachinery::view::core::v1::PodStatus;
@@ -53,7 +53,7 @@ fn collect(context: &Context<'_>) -> Plan {
     if count <= threshold {
         return plan;
     }
-    let counts_all = context.surroundings.has_defect(Defect::CollectLivePods);
+    let counts_all = context.env.has(InjectedBug::CollectLivePods);
     let entries = if counts_all { cache.list() } else { context.caches.finished_pods() };
     let mut pods = views(&entries);
     pods.retain(|pod| pod.digest.deletion.is_none());

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::env::Defect;
+use apimachinery::env::InjectedBug;
 use apimachinery::selector::LabelSelector;
 use apimachinery::view::autoscaling::v1::Scale;
 use apimachinery::view::{self, View as _};
@@ -203,7 +203,7 @@ impl Autoscalers {
         }
         let samples = stream::iter(requests).buffered(CONCURRENT_METRICS).collect().await;
         let (now, instant) = (self.acting.clock.now(), Instant::now());
-        if self.acting.surroundings.has_defect(Defect::ForgetRecommendations) {
+        if self.acting.env.has(InjectedBug::ForgetRecommendations) {
             memory.history.get_or_insert_default();
         }
         let history = memory.history.get_or_insert_with(|| History::starting_at(replicas, instant));

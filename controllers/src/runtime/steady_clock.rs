@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use apimachinery::env::Surroundings;
+use apimachinery::env::Env;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -15,14 +15,14 @@ const JUMP: Duration = Duration::from_secs(30);
 const SETTLE: Duration = Duration::from_secs(10);
 
 pub(super) struct SteadyClock {
-    surroundings: Surroundings,
+    env: Env,
     /// The last reading of the wall clock that was no jump.
     trusted: Mutex<(Timestamp, Instant)>,
 }
 
 impl SteadyClock {
-    pub(super) fn new(surroundings: Surroundings) -> Self {
-        Self { trusted: Mutex::new((surroundings.now(), Instant::now())), surroundings }
+    pub(super) fn new(env: Env) -> Self {
+        Self { trusted: Mutex::new((env.now(), Instant::now())), env }
     }
 
     pub(super) fn now(&self) -> Timestamp {
@@ -37,7 +37,7 @@ impl SteadyClock {
     /// The time, and for how long the wall clock has disagreed with it.
     fn read(&self) -> (Timestamp, Duration) {
         let mut trusted = self.trusted.lock();
-        let (wall, passed) = (self.surroundings.now(), trusted.1.elapsed());
+        let (wall, passed) = (self.env.now(), trusted.1.elapsed());
         let expected = trusted.0.checked_add(passed).unwrap_or(wall);
         if wall.duration_since(expected).unsigned_abs() > JUMP {
             return (expected, passed);
@@ -57,7 +57,7 @@ mod tests {
     async fn a_jump_is_not_followed_and_is_reported_once_it_has_lasted() {
         static WALL: AtomicI64 = AtomicI64::new(9000);
         let wall = || Timestamp::from_second(WALL.load(Ordering::Relaxed)).unwrap();
-        let clock = SteadyClock::new(Surroundings::new(wall, || 0));
+        let clock = SteadyClock::new(Env::new(wall, || 0));
         for (wall, expected) in [
             (9020, (9020, false)),
             (99_000, (9026, false)),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::env::Planted;
+use apimachinery::env::InjectedBug;
 use client::work_queue::BackOff;
 use client::{EventRecorder, WorkQueue, panics};
 use futures_util::FutureExt as _;
@@ -102,7 +102,7 @@ impl Runner {
         loop {
             let (item, waited) = self.queue.get_timed().await;
             let began = self.metrics.begin(waited, self.queue.len());
-            let forgets = self.acting.surroundings.has(Planted::ForgetOwnWrites);
+            let forgets = self.acting.env.has(InjectedBug::ForgetOwnWrites);
             if let Some(left) = self.held_for(&item) {
                 self.queue.add_after(item.clone(), left);
             } else if forgets || self.expectations.met(&item, &self.acting.caches) {
@@ -146,12 +146,12 @@ impl Runner {
         let acting = &self.acting;
         let context = Context {
             caches: &acting.caches,
-            surroundings: &acting.surroundings,
+            env: &acting.env,
             settings: &acting.settings,
             now: acting.clock.now(),
             instant: Instant::now(),
             watching_since: *acting.watching_since.lock(),
-            seed: acting.surroundings.random(),
+            seed: acting.env.random(),
             last_failure: self.failures.lock().get(item).cloned(),
         };
         let plan = (self.controller.reconcile)(&context, item);

@@ -50,9 +50,9 @@ impl Evidence {
         Some(Self("its fence has expired"))
     }
 
-    /// Only a bug that the simulation has planted uses this.
-    pub(crate) fn planted() -> Self {
-        Self("of a planted bug")
+    /// Only a bug that the simulation has injected uses this.
+    pub(crate) fn injected_bug() -> Self {
+        Self("of an injected bug")
     }
 }
 

@@ -11,7 +11,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use anyhow::{Context as _, Result};
 use api::node_loss::{KUBERNETES_GRACE, MISSED_AFTER};
-use api::{env::Surroundings, stored::StoredObject};
+use api::{env::Env, stored::StoredObject};
 use apiserver::{
     AdmissionOptions, ApiServer, Fence, NodeDialer, RuntimeConfig, SourceEvent as Change, SourceItem, UserInfo,
 };
@@ -50,7 +50,7 @@ pub struct Assembly<'a> {
     /// The flags of `kontiki server`.
     pub args: &'a ServerArgs,
     /// The wall clock and the random numbers.
-    pub surroundings: Surroundings,
+    pub env: Env,
     /// The name servers of the machine.
     pub resolvers: Vec<IpAddr>,
 }
@@ -74,7 +74,7 @@ impl Assembly<'_> {
             unreachable_toleration_seconds: args.default_unreachable_toleration_seconds,
             retention: args.auto_compaction_retention,
             runtime_config: RuntimeConfig::parse(&args.runtime_config)?,
-            surroundings: self.surroundings.clone(),
+            env: self.env.clone(),
             dialer,
         };
 
@@ -100,7 +100,7 @@ impl Assembly<'_> {
     pub fn components(&self, api: &ApiServer) -> Result<Components> {
         let Self { store, master, args, .. } = *self;
         let (term, acting) = watch::channel(None);
-        let mut controllers = controllers_config(api, acting, &master.name, self.surroundings.clone());
+        let mut controllers = controllers_config(api, acting, &master.name, self.env.clone());
         controllers.settings.node_grace = args.node_monitor_grace_period.unwrap_or(MISSED_AFTER);
         for (range, node_prefix) in ranges::pods(&master.settings)? {
             let range = controllers::cidr::Cidr { address: range.address(), prefix: range.prefix() };
@@ -152,7 +152,7 @@ impl Assembly<'_> {
 
 /// Controllers and scheduler, ready to run. A test can wrap their source and clients to inject faults.
 pub struct Components {
-    /// The scheduler shares the source, the leadership and the surroundings of the controllers.
+    /// The scheduler shares the source, the leadership and the environment of the controllers.
     pub controllers: controllers::Config,
     /// What the flags say about the controllers.
     pub options: controllers::Options,
@@ -167,8 +167,8 @@ impl Components {
     /// Runs them until `stop`, on the runtime that polls this. They act whenever this master leads.
     pub async fn run(self, mut keys: watch::Receiver<Arc<Keys>>, stop: CancellationToken) -> Result<()> {
         let mut config = self.controllers;
-        let controllers::Config { source, leadership, host, surroundings, .. } = config.clone();
-        let scheduler = scheduler::Config { source, client_for: self.scheduler_client, leadership, host, surroundings };
+        let controllers::Config { source, leadership, host, env, .. } = config.clone();
+        let scheduler = scheduler::Config { source, client_for: self.scheduler_client, leadership, host, env };
 
         let mut tasks = JoinSet::new();
         tasks.spawn(scheduler::run_with(scheduler, self.profiles, stop.clone()).map(Ok).boxed());
@@ -208,7 +208,7 @@ pub(crate) fn resolvers() -> Vec<IpAddr> {
 /// Runs only the controllers that finish deletions, until `stop`.
 pub(crate) async fn collect_garbage(api: &ApiServer, store: &Store, host: &str, stop: CancellationToken) -> Result<()> {
     let (term, acting) = watch::channel(None);
-    let config = controllers_config(api, acting, host, Surroundings::real());
+    let config = controllers_config(api, acting, host, Env::real());
     let options = controllers::Options {
         only: Some(&["garbage_collector", "namespace", "pv_protection", "pvc_protection", "vac_protection"]),
         ..controllers::Options::default()
@@ -217,7 +217,7 @@ pub(crate) async fn collect_garbage(api: &ApiServer, store: &Store, host: &str, 
     tokio::join!(controllers::run_with(config, options, stop.clone()), terms).1.unwrap_or(Ok(()))
 }
 
-fn controllers_config(api: &ApiServer, acting: Term, host: &str, surroundings: Surroundings) -> controllers::Config {
+fn controllers_config(api: &ApiServer, acting: Term, host: &str, env: Env) -> controllers::Config {
     controllers::Config {
         source: Arc::new(LocalSource(api.clone(), Handle::current())),
         reader: client_apart(api, &Handle::current(), &controllers::IDENTITY, None),
@@ -225,7 +225,7 @@ fn controllers_config(api: &ApiServer, acting: Term, host: &str, surroundings: S
         leadership: acting,
         host: host.to_owned(),
         settings: controllers::Settings::default(),
-        surroundings,
+        env,
     }
 }
 

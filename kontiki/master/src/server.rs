@@ -16,7 +16,7 @@
 use std::{convert::Infallible, net::IpAddr, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
-use api::env::Surroundings;
+use api::env::Env;
 use apiserver::{ApiServer, DirectDialer, NodeDialer, revocation::Certificate};
 use futures_util::FutureExt as _;
 use kontiki_host::{clock_offset, files, machine, runtime::block_on, shutdown};
@@ -182,7 +182,7 @@ async fn serve(
     let dialer = DirectDialer::new(tls::kubelet_client(&bundle, &pki, &store)?);
     let tunnels = Tunnels::new(dialer.clone());
     let nodes: Arc<dyn NodeDialer> = tunnels.clone();
-    let assembly = Assembly { store: &store, master, args, surroundings: Surroundings::real(), resolvers: resolvers() };
+    let assembly = Assembly { store: &store, master, args, env: Env::real(), resolvers: resolvers() };
     let api = assembly.api_server(&keys, master_key, nodes.clone())?;
     args.limit_memory(&api);
     api.set_keys_pending(true);

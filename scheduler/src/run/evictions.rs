@@ -28,7 +28,7 @@ pub(super) async fn rebalance(writer: Arc<Writer>) {
             }
             // From the first workload on: in a large cluster, grouping the pods may take as long.
             let deadline = LazyCell::new(|| Instant::now() + SLOW_CYCLE);
-            rebalancer.pass(&pods, &shared.state, began, || Instant::now() < *deadline, shared.surroundings.random())
+            rebalancer.pass(&pods, &shared.state, began, || Instant::now() < *deadline, shared.env.random())
         };
         pause = (began.elapsed() * REST_FACTOR).clamp(PERIOD, PERIOD * 12);
         for chosen in moves {

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use api::env::Surroundings;
+use api::env::Env;
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, oneshot},
@@ -37,7 +37,7 @@ pub(super) struct Writer {
 impl Writer {
     pub(super) fn start(
         options: &AuditOptions,
-        clock: Surroundings,
+        clock: Env,
         errors: Counter,
         registry: &mut Registry,
     ) -> io::Result<Self> {

@@ -60,7 +60,7 @@ async fn settle(writer: &Writer, server: &Server, api_service: APIService<'_>) -
     if !verdict.is_available() && old.reason() != LOCAL && age < wait {
         return false;
     }
-    let now = api::time::format(server.config.surroundings.now());
+    let now = api::time::format(server.config.env.now());
     let since = old.last_transition_time().as_str().filter(|_| old.status() == status).unwrap_or(&now);
     let new = json!({
         "type": AVAILABLE, "status": status, "reason": verdict.reason, "message": verdict.message, "lastTransitionTime": since,

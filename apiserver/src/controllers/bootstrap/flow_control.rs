@@ -50,7 +50,7 @@ async fn set_condition(writer: &Writer, server: &Server, schema: &Value, danglin
     if present.is_some_and(|present| present.message() == wanted.message()) {
         return true;
     }
-    let now = || api::time::format(server.config.surroundings.now()).into();
+    let now = || api::time::format(server.config.env.now()).into();
     let since = present.map_or_else(now, |present| present.last_transition_time().to_json());
     FlowSchemaCondition::edit(&mut condition).last_transition_time().set_json(since);
     let others = before.iter().filter(|other| other.type_() != "Dangling");

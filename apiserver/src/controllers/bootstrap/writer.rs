@@ -60,7 +60,7 @@ impl Writer {
             // Later conditions are a controller's.
             Some(status) if written && is_first => {
                 let path = format!("{object}/status");
-                let patch = json!({ "status": with_times(status, self.server.config.surroundings.now()) });
+                let patch = json!({ "status": with_times(status, self.server.config.env.now()) });
                 accepted(&path, self.send(Method::PATCH, &path, MERGE_PATCH, &patch).await)
             }
             _ => written,

@@ -2,7 +2,7 @@
 
 use api::{
     Object,
-    env::Planted,
+    env::InjectedBug,
     status::{Grouped, Status},
     view::{
         View as _,
@@ -60,7 +60,7 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
         }
         let spec = Pod::of(&live.object).spec();
         let bound = spec.node_name();
-        if !bound.is_empty() && !call.surroundings().has(Planted::BindAgain) {
+        if !bound.is_empty() && !call.env().has(InjectedBug::BindAgain) {
             let why = format!("pod {} is already assigned to node {bound:?}", call.name());
             return Err(refuse(&why).into());
         }
@@ -69,7 +69,7 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
             return Err(refuse(&why).into());
         }
         let mut pod = live.object.clone();
-        bind(&mut pod, &binding, call.surroundings().now());
+        bind(&mut pod, &binding, call.env().now());
         // As in Kubernetes, a binding changes no field's owner.
         Ok(Draft { object: pod, owned: true, revision })
     };

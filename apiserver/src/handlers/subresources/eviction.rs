@@ -42,7 +42,7 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
         None => DeleteOptions::default(),
     };
     options.dry_run |= write.dry_run;
-    let now = call.surroundings().now();
+    let now = call.env().now();
     options.note = Some((note, now));
     let pod = call.target().latest().await?.object;
     if budget::protects(&pod) {

@@ -44,7 +44,7 @@ pub(super) async fn serve(call: &Call, body: Body) -> Result<Response> {
     match call.resource.kind.plural {
         "nodes" => node(call, path, body).await,
         "services" => {
-            let target = target::service(call, call.surroundings().random()).await?;
+            let target = target::service(call, call.env().random()).await?;
             to(call, &target, path, body).await
         }
         _ => {

@@ -55,7 +55,7 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
         audiences.push(keys.issuer().to_owned());
     }
     let (pod, secret, node) = bound(call, spec.bound_object_ref(), account.name()).await?;
-    let now = call.surroundings().now();
+    let now = call.env().now();
     let expires = now.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX);
     // As in Kubernetes, a pod's default token outlasts the expiry in the response, since some programs read it only once.
     let is_extended = pod.is_some() && seconds == TOKEN_SECONDS && audiences.iter().all(|it| it == keys.issuer());
@@ -64,7 +64,7 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
         exp: if is_extended { now.as_second() + EXTENDED } else { expires.as_second() },
         iat: now.as_second(),
         iss: keys.issuer().to_owned(),
-        jti: random::uuid(call.surroundings()),
+        jti: random::uuid(call.env()),
         kubernetes: Private {
             namespace: account.namespace().to_owned(),
             node,

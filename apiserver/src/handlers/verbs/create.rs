@@ -29,12 +29,12 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     let mut name = object.name().to_owned();
     let base = view::metadata(&object).generate_name();
     if name.is_empty() && base.is_empty() && call.resource.kind.names_nameless {
-        name = random::uuid(call.surroundings());
+        name = random::uuid(call.env());
     }
     let generated = name.is_empty() && !base.is_empty();
     let mut tries = 0;
     loop {
-        let name = if generated { random::name(call.surroundings(), base) } else { name.clone() };
+        let name = if generated { random::name(call.env(), base) } else { name.clone() };
         let draft = |_: Option<&Live>| {
             let mut object = object.clone();
             if generated {

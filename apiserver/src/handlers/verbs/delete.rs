@@ -178,11 +178,11 @@ fn mark(call: &Call, object: &mut Object, options: &DeleteOptions) {
     if object.is_deleting() {
         // A deletion that has begun can only be hurried, and only by who names a time.
         if options.grace_period_seconds.is_some() {
-            hurry(object, grace, call.surroundings().now());
+            hurry(object, grace, call.env().now());
         }
         return;
     }
-    set_end(object, call.surroundings().now(), grace);
+    set_end(object, call.env().now(), grace);
     let generation = object.generation();
     if generation > 0 {
         ObjectMeta::edit(object.metadata_mut()).generation().set(generation + 1);
@@ -252,7 +252,7 @@ fn check(call: &Call, live: &Live, preconditions: &Preconditions) -> Result<()> 
 fn count_churn(target: Target<'_>, live: &Live) {
     let call = target.call();
     let created = view::metadata(&live.object).creation_timestamp().as_time();
-    if created.is_some_and(|created| call.surroundings().now().duration_since(created).as_secs() < 60) {
+    if created.is_some_and(|created| call.env().now().duration_since(created).as_secs() < 60) {
         call.server.memory.replace(&target.write(), live.json.len());
     }
 }

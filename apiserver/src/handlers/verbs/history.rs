@@ -56,7 +56,7 @@ pub(super) async fn history(call: &Call) -> Result<Response> {
     let view = call.server.storage.view_at_least(None).await?;
     let hidden_until = call.first_readable_after(0, "watch").await.unwrap_or(0);
     let key = call.target().key();
-    let now = call.surroundings().now();
+    let now = call.env().now();
     let time_of = |revision| call.server.timeline.time_of(revision, now).map(api::time::format);
     let mut history = History {
         kind: "History",

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use api::{env::Planted, status::Status};
+use api::{env::InjectedBug, status::Status};
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
@@ -70,8 +70,7 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
     }
     let hub = call.server.hubs.get(&call.resource);
     let seconds = options.timeout_seconds.filter(|seconds| *seconds > 0).map(|seconds| seconds.min(SECONDS_MAX));
-    let seconds =
-        seconds.unwrap_or_else(|| LIFETIME.start + call.surroundings().random() % (LIFETIME.end - LIFETIME.start));
+    let seconds = seconds.unwrap_or_else(|| LIFETIME.start + call.env().random() % (LIFETIME.end - LIFETIME.start));
     let end = Instant::now() + Duration::from_secs(seconds);
     let period = if selection.narrowed.is_some() { NARROWED_BOOKMARKS } else { BOOKMARKS };
     let mut bookmarks = interval_at(Instant::now() + period, period);
@@ -81,7 +80,7 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
         resource: call.resource.clone(),
         namespace: call.namespace().to_owned(),
         cursor: hub.cursor(
-            start + i64::from(!initial && call.surroundings().has(Planted::ResumeTooLate)),
+            start + i64::from(!initial && call.env().has(InjectedBug::ResumeTooLate)),
             call.namespace(),
             &selection,
         ),
@@ -354,7 +353,7 @@ impl Watcher {
     }
 
     fn bookmark(&mut self) -> Bytes {
-        let ahead = self.server.config.surroundings.has(Planted::BookmarkAhead);
+        let ahead = self.server.config.env.has(InjectedBug::BookmarkAhead);
         let reached = if ahead { self.server.storage.view().revision() + 1 } else { self.cursor.reached() };
         frame::bookmark(&self.resource, reached, false, self.encoding, self.show)
     }

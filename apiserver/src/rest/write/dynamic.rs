@@ -112,7 +112,7 @@ impl<'a> Dynamic<'a> {
                 ObjectMeta::edit(object.metadata_mut()).name().unset();
                 self.request(Change { name: "", ..*change }, freshness).mutate(Some(&mut *object), true).await?;
                 if object.name().is_empty() {
-                    let name = random::name(self.call.surroundings(), view::metadata(&*object).generate_name());
+                    let name = random::name(self.call.env(), view::metadata(&*object).generate_name());
                     ObjectMeta::edit(object.metadata_mut()).name().set(name);
                 }
                 Ok(())

@@ -69,9 +69,8 @@ impl ApiServer {
         if server.auditor.get().is_some() {
             return Err(ConfigError("the audit log is enabled already".to_owned()));
         }
-        let surroundings = server.config.surroundings.clone();
-        let (auditor, reload) =
-            Auditor::start(options, surroundings, &server.services, &server.authorizer, &mut registry)?;
+        let env = server.config.env.clone();
+        let (auditor, reload) = Auditor::start(options, env, &server.services, &server.authorizer, &mut registry)?;
         server.auditor.get_or_init(|| auditor);
         self.spawn_until_shutdown(reload);
         Ok(())
@@ -103,7 +102,7 @@ async fn record(State(server): State<Arc<Server>>, request: Request, next: Next)
     // The route decides whom it serves.
     let mut copy = parts.clone();
     let info = RequestInfo::read(&parts).unwrap_or_else(|_| RequestInfo::unreadable(&parts));
-    let id = HeaderValue::from_str(&random::uuid(&server.config.surroundings));
+    let id = HeaderValue::from_str(&random::uuid(&server.config.env));
     parts.headers.insert(audit::ID_HEADER, id.unwrap_or(HeaderValue::from_static("")));
     let (user, mut record) = (server.authenticator.identify(&info, &mut copy).await.unwrap_or_default(), None);
     let opened = auditor.open(&mut record, Some(&*user), &info, &mut parts).await;

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::env::Surroundings;
+use apimachinery::env::Env;
 use client::source::wire::stored_object;
 use client::{Key, Resource, SourceEvent};
 use jiff::Timestamp;
@@ -134,7 +134,7 @@ impl World {
     fn reconcile(&self, controller: &Controller, item: &Item) -> Plan {
         let context = Context {
             caches: &self.caches,
-            surroundings: &Surroundings::real(),
+            env: &Env::real(),
             settings: &Settings::default(),
             now: self.now,
             instant: Instant::now(),

@@ -82,7 +82,7 @@ impl Cluster {
         advance(Duration::from_secs(seconds)).await;
         let context = Context {
             caches: &self.caches,
-            surroundings: &apimachinery::env::Surroundings::real(),
+            env: &apimachinery::env::Env::real(),
             settings: &crate::Settings { node_grace: self.grace, ..settings() },
             now: NOW.parse().unwrap(),
             instant: Instant::now(),

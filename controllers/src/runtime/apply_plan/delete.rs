@@ -1,6 +1,6 @@
 //! Carries out deletions, and asks the store whether an object is absent.
 
-use apimachinery::env::Defect;
+use apimachinery::env::InjectedBug;
 use apimachinery::view;
 use client::{Key, Resource};
 use futures_util::stream::{self, StreamExt};
@@ -25,8 +25,8 @@ pub(super) async fn read(
     uid: Option<&str>,
 ) -> Result<Option<Value>, Failed> {
     let response = get_metadata(&acting.client, &object_path(resource, key, ""), METADATA).await;
-    let planted = [Defect::TakeUnservedForEmpty, Defect::SeekOwnerWithoutNamespace];
-    if planted.into_iter().any(|defect| acting.surroundings.has_defect(defect))
+    let bugs = [InjectedBug::TakeUnservedForEmpty, InjectedBug::SeekOwnerWithoutNamespace];
+    if bugs.into_iter().any(|bug| acting.env.has(bug))
         && matches!(&response, Err(kube::Error::Api(status)) if status.code == 404)
     {
         return Ok(None);
@@ -40,7 +40,7 @@ pub(super) async fn read(
 pub(in crate::runtime) async fn one(acting: &Acting, deletion: &Deletion) -> Result<(), Failed> {
     let Deletion { resource, observed, reason, .. } = deletion;
     let path = object_path(resource, &observed.key, "");
-    let is_hasty = acting.surroundings.has_defect(Defect::DeleteAnyRevision);
+    let is_hasty = acting.env.has(InjectedBug::DeleteAnyRevision);
     let mut resource_version = (!is_hasty).then(|| observed.resource_version.clone());
     let mut attempts = 0;
 

@@ -170,7 +170,7 @@ fn api_server(args: &KubeApiserverArgs, store: &Store, keys: &Keys, client_ca: S
         unreachable_toleration_seconds: 300,
         retention: apiserver::Config::RETENTION,
         runtime_config: RuntimeConfig::parse(&args.runtime_config)?,
-        surroundings: api::env::Surroundings::real(),
+        env: api::env::Env::real(),
     };
     let admission = AdmissionOptions::enabling(&args.enable_admission_plugins)?;
     let admission = admission.standalone(&args.disable_admission_plugins)?;

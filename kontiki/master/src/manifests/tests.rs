@@ -2,7 +2,7 @@
 
 use std::{fs, io, net::IpAddr, sync::Arc, time::Duration};
 
-use api::env::Surroundings;
+use api::env::Env;
 use apiserver::{Connection, MASTERS, NodeDialer, UserInfo};
 use client::manifests::Directory;
 use http::{Method, Request, header};
@@ -86,7 +86,7 @@ impl Cluster {
             unreachable_toleration_seconds: 1,
             retention: apiserver::Config::RETENTION,
             runtime_config: apiserver::RuntimeConfig::default(),
-            surroundings: Surroundings::real(),
+            env: Env::real(),
             dialer: Arc::new(NoNodes),
         };
         let api = apiserver::router(store.clone(), config).unwrap();

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::env::Surroundings;
+use api::env::Env;
 use apiserver::{ApiServer, Connection, MASTERS, NodeDialer, UserInfo};
 use async_trait::async_trait;
 use clap::{Args, Command, FromArgMatches};
@@ -104,8 +104,8 @@ impl Fixture {
 
         let master = identity();
         let args = parse(flags);
-        let surroundings = Surroundings::real();
-        let assembly = Assembly { store: &store, master: &master, args: &args, surroundings, resolvers: Vec::new() };
+        let env = Env::real();
+        let assembly = Assembly { store: &store, master: &master, args: &args, env, resolvers: Vec::new() };
         let server = assembly.api_server(&keys, [42; 32], Arc::new(NoNodes)).unwrap();
         let mut components = assembly.components(&server).unwrap();
         adjust(&mut components);

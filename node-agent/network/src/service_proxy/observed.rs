@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
 use apimachinery::collect::CollectMap as _;
-use apimachinery::env::Surroundings;
+use apimachinery::env::Env;
 use client::HttpSource;
 use client::changes;
 use k8s_openapi::api::core::v1::Service;
@@ -43,7 +43,7 @@ pub async fn observe_services(
     let (slice, slices) = mpsc::channel(CHANGES_MAX);
     let (all, never) = (Services::default(), CancellationToken::new());
     // No random back-off, so that a simulation can repeat a run.
-    let source = HttpSource::new(client).surrounded_by(Surroundings::new(apimachinery::clock::now, || 0));
+    let source = HttpSource::new(client).with_env(Env::new(apimachinery::clock::now, || 0));
     tokio::join!(
         changes::follow::<Service>(source.clone(), service),
         changes::follow::<EndpointSlice>(source, slice),

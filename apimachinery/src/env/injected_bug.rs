@@ -1,10 +1,10 @@
-//! Planted bugs, which prove that the simulation's invariants detect violations.
+//! Injected bugs, which prove that the simulation's invariants detect violations.
 //!
 //! They are compiled only with the feature `injected-bugs`, which released builds do not have.
 
 /// A bug that API server, controllers and scheduler can be given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Planted {
+pub enum InjectedBug {
     /// What a leader's components write is not bound to the leader's term.
     ActUnfenced,
     /// A controller looks again before it sees what it wrote.
@@ -29,29 +29,6 @@ pub enum Planted {
     KeepPodsThatWent,
     /// The endpoints of a Service stay as they are while its pods are the same, whatever addresses these have.
     MissNewAddresses,
-}
-
-impl Planted {
-    /// All of them.
-    pub const ALL: &[Self] = &[
-        Self::ActUnfenced,
-        Self::ForgetOwnWrites,
-        Self::ResumeTooLate,
-        Self::BookmarkAhead,
-        Self::OverwriteOthers,
-        Self::ActByOldCaches,
-        Self::RefuseWhatIsDone,
-        Self::BelieveInPods,
-        Self::BindAgain,
-        Self::GiveUpNamedPods,
-        Self::KeepPodsThatWent,
-        Self::MissNewAddresses,
-    ];
-}
-
-/// More planted bugs. [`Planted`] is released and exhaustive, so new ones go here.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Defect {
     /// A ReplicationController does not count the pods that have not started.
     IgnorePendingReplicas,
     /// A mirrored EndpointSlice is never updated.

@@ -1,17 +1,17 @@
-//! Planted bugs, for the simulation to detect.
+//! Injected bugs, for the simulation to detect.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use apimachinery::env::{Planted, Surroundings};
+use apimachinery::env::{Env, InjectedBug};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 
 use crate::pod_digest::backend::Backend;
 
-/// Whether a bug leaves the slices as they are. None does where none is planted.
-pub(super) fn leaves_alone(surroundings: &Surroundings, slices: &[EndpointSlice], pods: &[Arc<Backend>]) -> bool {
+/// Whether a bug leaves the slices as they are. None does where none is injected.
+pub(super) fn leaves_alone(env: &Env, slices: &[EndpointSlice], pods: &[Arc<Backend>]) -> bool {
     let told = || slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
-    if surroundings.has(Planted::KeepPodsThatWent) {
+    if env.has(InjectedBug::KeepPodsThatWent) {
         return pods.len() < told().count();
     }
     let of_endpoint = |endpoint: &Endpoint| {
@@ -24,5 +24,5 @@ pub(super) fn leaves_alone(surroundings: &Surroundings, slices: &[EndpointSlice]
             (told().map(of_endpoint).collect(), pods.iter().map(of_pod).collect());
         !slices.is_empty() && told == pods
     };
-    surroundings.has(Planted::MissNewAddresses) && same()
+    env.has(InjectedBug::MissNewAddresses) && same()
 }
