@@ -82,9 +82,9 @@ impl<P> Entry<P> {
     }
 }
 
-/// The typed form of an object, `metadata.resourceVersion` included. A failure is reported: see [`crate::readable`].
+/// The typed form of an object, `metadata.resourceVersion` included. A failure is reported: see [`crate::decode`].
 pub fn decode<T: DeserializeOwned>(object: &StoredObject) -> Result<T, serde_json::Error> {
-    crate::readable::decode(&object.json_with_revision())
+    crate::decode::decode(&object.json_with_revision())
 }
 
 /// What happened to a key.

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
-use crate::{HttpSource, Resource, Selection, Source, SourceEvent, readable};
+use crate::{HttpSource, Resource, Selection, Source, SourceEvent, decode};
 
 /// What a consumer learns.
 #[derive(Debug)]
@@ -78,13 +78,13 @@ async fn feed<K: Watched>(
 
 /// The typed form; a failure has been reported.
 fn decode<K: Watched>(object: &StoredObject) -> Option<K> {
-    readable::decode_as(K::API_VERSION, K::KIND, &object.json_with_revision()).ok()
+    decode::decode_as(K::API_VERSION, K::KIND, &object.json_with_revision()).ok()
 }
 
 /// A placeholder has nothing but the name, namespace, uid and resource version.
 fn decode_or_placeholder<K: Watched>(object: &StoredObject) -> Option<K> {
     decode(object).or_else(|| {
-        let metadata = readable::identity(&object.json_with_revision());
+        let metadata = decode::identity(&object.json_with_revision());
         crate::decoders::from_value(&serde_json::json!({ "metadata": metadata })).ok()
     })
 }
@@ -175,7 +175,7 @@ mod tests {
         task.abort();
         assert_eq!(seen, ["1", "+odd", "+good", "-bad", "1"]);
         assert!(asked.lock().unwrap()[2].contains("resourceVersion=10"));
-        assert!(readable::metrics_text().contains("kontiki_unreadable_objects_total{kind=\"Service\"} 4\n"));
+        assert!(decode::metrics_text().contains("kontiki_unreadable_objects_total{kind=\"Service\"} 4\n"));
     }
 
     #[tokio::test]

@@ -2,7 +2,7 @@
 //!
 //! A generic decoder is compiled again in every crate that calls it, at that crate's optimisation level, and those of the
 //! API types are very large. A crate at level 0 or `s` reuses the instances of this crate, also when it calls
-//! [`crate::cache::decode`] or [`crate::readable::decode`]; a crate at a higher level has to call these functions.
+//! [`crate::cache::decode`] or [`crate::decode::decode`]; a crate at a higher level has to call these functions.
 
 use apimachinery::stored::StoredObject;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Service};
@@ -41,7 +41,7 @@ decoders! {
 /// As [`pod`], for an object that may lack its kind, as the items of a list do.
 #[inline(never)]
 pub fn listed_pod(object: &StoredObject) -> Result<Pod, serde_json::Error> {
-    crate::readable::decode_as("v1", "Pod", &object.json_with_revision())
+    crate::decode::decode_as("v1", "Pod", &object.json_with_revision())
 }
 
 /// A pod from a file or a response. It is not repaired, and a failure is not reported.

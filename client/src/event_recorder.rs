@@ -10,7 +10,7 @@ use std::time::Duration;
 use apimachinery::env::Env;
 use futures_util::future::join_all;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
+use k8s_openapi::api::core::v1::{Event as StoredEvent, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::Resource as _;
 use kube::api::{Patch, PatchParams, PostParams};
@@ -68,9 +68,9 @@ impl Severity {
     }
 }
 
-/// Something to record.
+/// An Event to record. The writer adds its name, source, times and count.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Note {
+pub struct Event {
     /// What it is about.
     pub about: ObjectReference,
     /// Good or bad.
@@ -84,12 +84,12 @@ pub struct Note {
 /// The cheap handle components hold.
 #[derive(Clone)]
 pub struct EventRecorder {
-    sender: mpsc::Sender<(Instant, Note)>,
+    sender: mpsc::Sender<(Instant, Event)>,
 }
 
-/// Writes what the recorders note. Its owner runs it.
+/// Writes what the recorders have queued. Its owner runs it.
 pub struct EventWriter {
-    notes: mpsc::Receiver<(Instant, Note)>,
+    events: mpsc::Receiver<(Instant, Event)>,
     component: String,
     host: String,
     env: Env,
@@ -129,9 +129,9 @@ pub fn node_reference(name: &str) -> ObjectReference {
 impl EventRecorder {
     /// A recorder and the writer behind it. `component` is the source (`deployment-controller`), `host` where it runs.
     pub fn new(component: &str, host: &str) -> (Self, EventWriter) {
-        let (sender, notes) = mpsc::channel(QUEUE_EVENTS_MAX);
+        let (sender, events) = mpsc::channel(QUEUE_EVENTS_MAX);
         let writer = EventWriter {
-            notes,
+            events,
             component: component.to_owned(),
             host: host.to_owned(),
             env: Env::real(),
@@ -143,12 +143,12 @@ impl EventRecorder {
         (Self { sender }, writer)
     }
 
-    /// Notes it; drops it when too much is waiting already.
-    pub fn record(&self, mut note: Note) {
-        if note.message.len() > MESSAGE_BYTES_MAX {
-            note.message = format!("{}...", &note.message[..note.message.floor_char_boundary(MESSAGE_BYTES_MAX)]);
+    /// Queues the Event; drops it when too much is waiting already.
+    pub fn record(&self, mut event: Event) {
+        if event.message.len() > MESSAGE_BYTES_MAX {
+            event.message = format!("{}...", &event.message[..event.message.floor_char_boundary(MESSAGE_BYTES_MAX)]);
         }
-        if let Err(error) = self.sender.try_send((Instant::now(), note)) {
+        if let Err(error) = self.sender.try_send((Instant::now(), event)) {
             tracing::debug!(%error, "an event was dropped");
         }
     }
@@ -166,17 +166,17 @@ impl EventWriter {
         let writing = async {
             let mut waiting = Vec::new();
             loop {
-                if waiting.is_empty() || !self.notes.is_empty() {
+                if waiting.is_empty() || !self.events.is_empty() {
                     let room = BATCH_MAX - waiting.len();
-                    self.notes.recv_many(&mut waiting, room).await;
+                    self.events.recv_many(&mut waiting, room).await;
                 }
                 if waiting.is_empty() {
                     return;
                 }
                 // An object's Events are written in their order.
                 let mut objects = BTreeSet::new();
-                let is_first = |(_, note): &mut (Instant, Note)| {
-                    objects.insert((note.about.namespace.clone(), note.about.name.clone()))
+                let is_first = |(_, event): &mut (Instant, Event)| {
+                    objects.insert((event.about.namespace.clone(), event.about.name.clone()))
                 };
                 self.write(&client, waiting.extract_if(.., is_first).collect()).await;
             }
@@ -184,16 +184,16 @@ impl EventWriter {
         shutdown.run_until_cancelled(writing).await;
     }
 
-    async fn write(&mut self, client: &kube::Client, notes: Vec<(Instant, Note)>) {
+    async fn write(&mut self, client: &kube::Client, events: Vec<(Instant, Event)>) {
         self.sweep();
         let mut writes = Vec::new();
-        for (last, note) in notes {
-            if self.allowed(&note.about, note.severity, last) {
-                let identity = Identity::of(&note);
+        for (last, event) in events {
+            if self.allowed(&event.about, event.severity, last) {
+                let identity = Identity::of(&event);
                 let known = self.remembered.get(&identity).map(|it| (it.name.clone(), it.count.saturating_add(1)));
-                let event = self.event(note, last);
+                let stored = self.stored_form(event, last);
                 writes.push(async move {
-                    let (name, count) = write_or_retry(client, &event, known).await?;
+                    let (name, count) = write_or_retry(client, &stored, known).await?;
                     Some((identity, Remembered { name, count, last }))
                 });
             }
@@ -203,28 +203,28 @@ impl EventWriter {
         }
     }
 
-    fn event(&mut self, note: Note, recorded: Instant) -> Event {
+    fn stored_form(&mut self, event: Event, recorded: Instant) -> StoredEvent {
         let now = self.env.now().saturating_sub(recorded.elapsed()).unwrap_or(self.latest);
         self.latest = now.max(self.latest.saturating_add(Duration::from_nanos(1)).unwrap_or(now));
-        let namespace = note.about.namespace.as_deref().unwrap_or("default");
-        let object = note.about.name.as_deref().unwrap_or_default();
-        Event {
+        let namespace = event.about.namespace.as_deref().unwrap_or("default");
+        let object = event.about.name.as_deref().unwrap_or_default();
+        StoredEvent {
             metadata: ObjectMeta {
                 name: Some(format!("{object}.{:x}", self.latest.as_nanosecond())),
                 namespace: Some(namespace.to_owned()),
                 ..ObjectMeta::default()
             },
-            involved_object: note.about,
-            reason: Some(note.reason),
-            message: Some(note.message),
-            type_: Some(note.severity.as_str().to_owned()),
+            involved_object: event.about,
+            reason: Some(event.reason),
+            message: Some(event.message),
+            type_: Some(event.severity.as_str().to_owned()),
             count: Some(1),
             first_timestamp: Some(Time(now)),
             last_timestamp: Some(Time(now)),
             source: Some(EventSource { component: Some(self.component.clone()), host: Some(self.host.clone()) }),
             reporting_component: Some(self.component.clone()),
             reporting_instance: Some(self.host.clone()),
-            ..Event::default()
+            ..StoredEvent::default()
         }
     }
 
@@ -265,10 +265,10 @@ impl EventWriter {
 /// Returns the name and the count of the stored Event. Writing twice does no harm, since both are fixed.
 async fn write_or_retry(
     client: &kube::Client,
-    event: &Event,
+    event: &StoredEvent,
     mut known: Option<(String, i32)>,
 ) -> Option<(String, i32)> {
-    let events = kube::core::Request::new(Event::url_path(&(), Some(event.metadata.namespace.as_deref()?)));
+    let events = kube::core::Request::new(StoredEvent::url_path(&(), Some(event.metadata.namespace.as_deref()?)));
     for attempt in 0..ATTEMPTS {
         let request = match &known {
             Some((name, count)) => {
@@ -308,13 +308,13 @@ fn make_room<K: Ord, V>(map: &mut BTreeMap<K, V>, used: impl Fn(&V) -> Instant) 
 }
 
 impl Identity {
-    fn of(note: &Note) -> Self {
+    fn of(event: &Event) -> Self {
         Self {
-            uid: note.about.uid.clone().unwrap_or_default(),
-            object: identity_of(&note.about),
-            severity: note.severity,
-            reason: note.reason.clone(),
-            message_hash: BuildHasherDefault::<DefaultHasher>::default().hash_one(&note.message),
+            uid: event.about.uid.clone().unwrap_or_default(),
+            object: identity_of(&event.about),
+            severity: event.severity,
+            reason: event.reason.clone(),
+            message_hash: BuildHasherDefault::<DefaultHasher>::default().hash_one(&event.message),
         }
     }
 }
@@ -369,14 +369,14 @@ mod tests {
                     return Err(std::io::Error::other("no master"));
                 }
                 let body = request.into_body().collect_bytes().await.unwrap();
-                written.try_send(serde_json::from_slice::<Event>(&body).unwrap()).unwrap();
+                written.try_send(serde_json::from_slice::<StoredEvent>(&body).unwrap()).unwrap();
                 Ok(http::Response::new(kube::client::Body::from(body)))
             }
         });
         let (recorder, writer) = EventRecorder::new("test", "host");
         for (pod, reason) in (0..50).flat_map(|pod| [(pod, "Created"), (pod, "Started")]) {
             let about = ObjectReference { name: Some(format!("p{pod}")), ..ObjectReference::default() };
-            recorder.record(Note { about, severity: Severity::Normal, reason: reason.into(), message: String::new() });
+            recorder.record(Event { about, severity: Severity::Normal, reason: reason.into(), message: String::new() });
         }
         drop(recorder);
         writer.run(kube::Client::new(master, "default"), CancellationToken::new()).await;
@@ -392,25 +392,25 @@ mod tests {
     async fn what_does_not_fit_in_the_queue_is_dropped() {
         let (recorder, writer) = EventRecorder::new("test", "host");
         for _ in 0..QUEUE_EVENTS_MAX + 10 {
-            recorder.record(Note {
+            recorder.record(Event {
                 about: ObjectReference::default(),
                 severity: Severity::Normal,
                 reason: "Tested".into(),
                 message: "it was".into(),
             });
         }
-        assert_eq!(writer.notes.len(), QUEUE_EVENTS_MAX);
+        assert_eq!(writer.events.len(), QUEUE_EVENTS_MAX);
     }
 
     #[tokio::test(start_paused = true)]
     async fn long_messages_are_cut_and_quiet_objects_are_forgotten() {
         let (recorder, mut writer) = EventRecorder::new("test", "host");
         let (reason, message) = ("Long".to_owned(), "€".repeat(MESSAGE_BYTES_MAX));
-        recorder.record(Note { about: node_reference("a"), severity: Severity::Normal, reason, message });
-        let (last, note) = writer.notes.recv().await.unwrap();
-        assert_eq!(note.message.len(), MESSAGE_BYTES_MAX + 2);
-        assert!(writer.allowed(&note.about, note.severity, last));
-        writer.remember(Identity::of(&note), Remembered { name: String::new(), count: 1, last });
+        recorder.record(Event { about: node_reference("a"), severity: Severity::Normal, reason, message });
+        let (last, event) = writer.events.recv().await.unwrap();
+        assert_eq!(event.message.len(), MESSAGE_BYTES_MAX + 2);
+        assert!(writer.allowed(&event.about, event.severity, last));
+        writer.remember(Identity::of(&event), Remembered { name: String::new(), count: 1, last });
         for (wait, kept) in [(SWEEP_PERIOD, 1), (SINGLE_REMEMBERED, 0)] {
             tokio::time::advance(wait).await;
             writer.sweep();

@@ -7,7 +7,7 @@ use kube::client::Body;
 use tower::{BoxError, ServiceExt};
 
 use crate::Balancer;
-use crate::readable::Repairing;
+use crate::decode::Repairing;
 
 /// Who a component of a master is to the API server.
 #[derive(Debug, Clone, Copy)]

@@ -1,7 +1,7 @@
 //! Tracks a cluster's masters and their health.
 //!
 //! Each master is probed with `GET /readyz` over TLS every 200 ms, with a timeout that follows its response time. A ready
-//! master nearby sends [`Beats`] at that rate instead, each of which counts as a probe. One
+//! master nearby sends [`Heartbeats`] at that rate instead, each of which counts as a probe. One
 //! that misses two probes is *dead*: its connections are closed ([`Choice::life`]) as soon as another master is
 //! available. If none responds, this machine may be the one that is stalled, so nothing is closed. A master that
 //! responds but is not ready gets no new requests while another is ready. Its connections are closed only if that
@@ -9,7 +9,7 @@
 //! EndpointSlice `default/kubernetes`. The initial addresses are kept forever, so that a cluster that shrank and grew
 //! again is still found. Others are kept for an hour after they have left the slice.
 //!
-//! While another master is ready, some probes and beats are padded, so a path that drops large packets counts as dead.
+//! While another master is ready, some probes and heartbeats are padded, so a path that drops large packets counts as dead.
 //!
 //! A master behind 1:1 NAT has an external address too, which is probed like a further master and chosen only if no other is as good.
 //!
@@ -38,18 +38,18 @@ use tokio_util::task::TaskTracker;
 use crate::connection::{self, Connection, Dial, tcp};
 use crate::tls;
 
-mod beats;
-mod edition;
+mod etag;
+mod heartbeats;
 mod learn;
 mod loss;
-mod sighting;
+mod observed_address;
 mod spread;
 mod timeouts;
 
-pub use beats::Beats;
-pub use edition::EDITION;
+pub use etag::ETAG;
+pub use heartbeats::Heartbeats;
 pub use loss::LostMaster;
-pub use sighting::Sighting;
+pub use observed_address::ObservedAddress;
 use timeouts::Timeouts;
 
 /// The name every API server certificate carries.
@@ -118,7 +118,7 @@ struct Shared {
     tls: RwLock<Arc<ClientConfig>>,
     table: Mutex<Table>,
     changed: watch::Sender<u64>,
-    new_edition: Notify,
+    new_etag: Notify,
     offers_tunnels: AtomicBool,
     is_lenient: AtomicBool,
     tasks: TaskTracker,
@@ -131,7 +131,7 @@ struct Table {
     preferred: Option<SocketAddr>,
     /// The external addresses of the listed masters.
     external: BTreeSet<SocketAddr>,
-    /// When the edition or the health of a master last changed.
+    /// When the ETag or the health of a master last changed.
     news_at: Option<Instant>,
     /// The hash of this node's name, if that ranks the masters.
     spread: Option<u64>,
@@ -154,8 +154,8 @@ struct Master {
     /// The last TCP handshake of a probe succeeded. The kernel completes it however busy the master is.
     is_reachable: bool,
     /// From its last response.
-    sighting: Option<Sighting>,
-    edition: Option<HeaderValue>,
+    observed: Option<ObservedAddress>,
+    etag: Option<HeaderValue>,
     life: CancellationToken,
     /// Ends the probing of a master that left.
     removed: CancellationToken,
@@ -183,7 +183,7 @@ impl Masters {
             tls: RwLock::new(tls),
             table: Mutex::default(),
             changed: watch::channel(0).0,
-            new_edition: Notify::new(),
+            new_etag: Notify::new(),
             offers_tunnels: AtomicBool::new(false),
             is_lenient: AtomicBool::new(false),
             tasks: TaskTracker::new(),
@@ -212,8 +212,8 @@ impl Masters {
         }
     }
 
-    /// For a simulated node, which shares its thread with a thousand others: from now on it reads beats and probes once a second,
-    /// and its timeouts are seconds. The masters send it the same beats.
+    /// For a simulated node, which shares its thread with a thousand others: from now on it reads heartbeats and probes once a second,
+    /// and its timeouts are seconds. The masters send it the same heartbeats.
     pub fn be_lenient(&self) {
         self.shared.is_lenient.store(true, Ordering::Relaxed);
     }
@@ -297,33 +297,33 @@ impl Masters {
 
     async fn probe(&self, address: SocketAddr, probe_now: Arc<Notify>) {
         let (mut connection, mut timeouts, mut was_ready) = (None, Timeouts::default(), false);
-        for is_turn in beats::turns_to_pad() {
+        for is_turn in heartbeats::turns_to_pad() {
             timeouts.is_lenient = self.shared.is_lenient.load(Ordering::Relaxed);
             let is_first = connection.is_none();
             let reply = match connection.take() {
                 Some(open) => {
-                    let wants_beats = was_ready && timeouts.is_near();
-                    let pads = was_ready && (is_turn || wants_beats) && self.has_alternative(address);
-                    self.ask(open, Instant::now() + timeouts.request(), wants_beats, pads).await
+                    let wants_heartbeats = was_ready && timeouts.is_near();
+                    let pads = was_ready && (is_turn || wants_heartbeats) && self.has_alternative(address);
+                    self.ask(open, Instant::now() + timeouts.request(), wants_heartbeats, pads).await
                 }
                 None if self.list().contains(&(address, Health::Dead)) => self.ask_dead(address, &timeouts).await,
                 None => self.connect_and_ask(address, &timeouts, false).await,
             };
             let reply = reply.inspect_err(|error| tracing::trace!(%address, %error, "probe failed")).ok();
-            let mut beats = None;
+            let mut heartbeats = None;
             let health = reply.map(|reply| {
                 timeouts.record(reply.response_time, is_first);
-                self.record_sighting(address, reply.sighting);
-                self.record_edition(address, reply.edition);
-                (connection, beats) = (Some(reply.connection), reply.beats);
+                self.record_observed(address, reply.observed);
+                self.record_etag(address, reply.etag);
+                (connection, heartbeats) = (Some(reply.connection), reply.heartbeats);
                 reply.health
             });
             timeouts.count(health.is_some());
             was_ready = health == Some(Health::Ready);
             let again_at_once = self.record(address, health);
-            if let Some(beats) = beats {
-                if let Err(error) = self.listen(address, beats, &mut timeouts, &probe_now).await {
-                    tracing::trace!(%address, %error, "beat missed");
+            if let Some(heartbeats) = heartbeats {
+                if let Err(error) = self.listen(address, heartbeats, &mut timeouts, &probe_now).await {
+                    tracing::trace!(%address, %error, "heartbeat missed");
                     connection = None;
                     self.record(address, None);
                 }
@@ -385,22 +385,22 @@ impl Masters {
         &self,
         mut connection: Connection,
         deadline: Instant,
-        wants_beats: bool,
+        wants_heartbeats: bool,
         pads: bool,
     ) -> Result<Reply, connection::Error> {
         let (sent, mut request) = (Instant::now(), http::Request::get("/readyz"));
         if self.shared.offers_tunnels.load(Ordering::Relaxed) {
-            request = request.header(Sighting::OFFER, "offered");
+            request = request.header(ObservedAddress::OFFER, "offered");
         }
         if pads {
-            request = request.header(Beats::PADDING, Beats::padding());
+            request = request.header(Heartbeats::PADDING, Heartbeats::padding());
         }
-        if wants_beats {
-            request = request.header(Beats::HEADER, "wanted");
+        if wants_heartbeats {
+            request = request.header(Heartbeats::HEADER, "wanted");
         }
         let response = timeout_at(deadline, connection.send(SERVER_NAME, request)).await.map_err(io::Error::from)??;
         let (head, body) = response.into_parts();
-        let (text, beats) = match head.status.is_success() && head.headers.contains_key(Beats::HEADER) {
+        let (text, heartbeats) = match head.status.is_success() && head.headers.contains_key(Heartbeats::HEADER) {
             true => (bytes::Bytes::new(), Some(body)),
             false => (timeout_at(deadline, connection::read(body)).await.map_err(io::Error::from)??, None),
         };
@@ -409,10 +409,11 @@ impl Masters {
             false if text.split(|byte| *byte == b'\n').any(|line| line.starts_with(LEADERLESS)) => Health::Leaderless,
             false => Health::Unready,
         };
-        let sighting = head.headers.get(Sighting::HEADER).and_then(|text| Sighting::parse(text.to_str().ok()?));
+        let observed =
+            head.headers.get(ObservedAddress::HEADER).and_then(|text| ObservedAddress::parse(text.to_str().ok()?));
         // A copy, because the original keeps the connection's buffer allocated.
-        let edition = head.headers.get(EDITION).and_then(|text| HeaderValue::from_bytes(text.as_bytes()).ok());
-        Ok(Reply { connection, health, sighting, edition, beats, response_time: sent.elapsed() })
+        let etag = head.headers.get(ETAG).and_then(|text| HeaderValue::from_bytes(text.as_bytes()).ok());
+        Ok(Reply { connection, health, observed, etag, heartbeats, response_time: sent.elapsed() })
     }
 
     /// Notes the outcome of a probe; `None` is no answer. True: ask again at once, to know soon.
@@ -447,10 +448,10 @@ impl Masters {
 struct Reply {
     connection: Connection,
     health: Health,
-    sighting: Option<Sighting>,
-    edition: Option<HeaderValue>,
-    /// The body, if it consists of beats.
-    beats: Option<Incoming>,
+    observed: Option<ObservedAddress>,
+    etag: Option<HeaderValue>,
+    /// The body, if it consists of heartbeats.
+    heartbeats: Option<Incoming>,
     response_time: Duration,
 }
 
@@ -502,8 +503,8 @@ impl Master {
             unlisted_since: None,
             was_cut: false,
             is_reachable: false,
-            sighting: None,
-            edition: None,
+            observed: None,
+            etag: None,
             life: CancellationToken::new(),
             removed: CancellationToken::new(),
             probe_now: Arc::new(Notify::new()),

@@ -1,4 +1,4 @@
-//! Confines a panic to the object that caused it. The object is reported as [`crate::readable`] describes.
+//! Confines a panic to the object that caused it. The object is reported as [`crate::decode`] describes.
 
 use std::fs::File;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -29,7 +29,7 @@ pub fn guard<T>(component: &str, object: &StoredObject, work: impl FnOnce() -> T
 
 /// Reports that a component panicked on this version of an object.
 pub fn report(component: &str, object: &StoredObject) {
-    crate::readable::report_skipped(&object.json_with_revision(), &explanation(component));
+    crate::decode::report_skipped(&object.json_with_revision(), &explanation(component));
 }
 
 /// What the owner of such an object is told.

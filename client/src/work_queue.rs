@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-use self::turns::Turns;
+use self::fair_queue::FairQueue;
 
-mod turns;
+mod fair_queue;
 
 pub use apimachinery::back_off::BackOff;
 
@@ -35,7 +35,7 @@ struct Inner<T> {
 }
 
 struct State<T> {
-    ready: Turns<T>,
+    ready: FairQueue<T>,
     /// In `ready`, or to be put there when its worker is done; with the time at which it was added.
     dirty: BTreeMap<T, Instant>,
     processing: BTreeSet<T>,
@@ -56,7 +56,7 @@ impl<T: Ord + Clone> WorkQueue<T> {
     /// An empty queue in which the keys' namespaces take turns, and each occupies at most `workers` workers.
     pub fn fair(back_off: BackOff, namespace: fn(&T) -> Arc<str>, workers: usize) -> Self {
         let state = State {
-            ready: Turns::new(namespace, workers),
+            ready: FairQueue::new(namespace, workers),
             dirty: BTreeMap::new(),
             processing: BTreeSet::new(),
             delayed: BTreeSet::new(),

@@ -269,8 +269,8 @@ impl View<'_> {
 }
 
 fn complain(plan: &mut Plan, place: &Place, what: &str, why: &str) {
-    let note = |used: &Use| warning(&used.pod, FAILED, format!("{what} for volume {:?} {why}", used.volume));
-    plan.notes.extend(place.uses.iter().map(note));
+    let event = |used: &Use| warning(&used.pod, FAILED, format!("{what} for volume {:?} {why}", used.volume));
+    plan.events.extend(place.uses.iter().map(event));
     plan.wake(REPEAT);
 }
 

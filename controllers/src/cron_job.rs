@@ -76,7 +76,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     let about = owner(view.cron_job).about();
     match Timetable::new(&spec.schedule, spec.time_zone.as_deref()) {
         Ok(timetable) => begin(&mut plan, view, &children, &timetable),
-        Err(problem) => plan.notes.push(warning(&about, problem.reason, problem.message)),
+        Err(problem) => plan.events.push(warning(&about, problem.reason, problem.message)),
     }
     plan
 }
@@ -97,12 +97,12 @@ fn begin(plan: &mut Plan, view: &View<'_>, children: &Children<'_>, timetable: &
     }
     if runs::has_run(view.cron_job, time) {
         let message = format!("Not starting job because {} has run already: a clock was set back", seconds(time));
-        return plan.notes.push(warning(&about, "AlreadyRan", message));
+        return plan.events.push(warning(&about, "AlreadyRan", message));
     }
     match spec.concurrency_policy.as_deref() {
         Some("Forbid") if !children.active.is_empty() => {
             let message = "Not starting job because prior execution is running and concurrency policy is Forbid";
-            return plan.notes.push(normal(&about, "JobAlreadyActive", message));
+            return plan.events.push(normal(&about, "JobAlreadyActive", message));
         }
         Some("Replace") => {
             let reason = "its CronJob replaces it with the next run";

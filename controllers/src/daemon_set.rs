@@ -92,7 +92,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     let Some(selector) = label_selector(&daemon_set.spec.selector) else { return plan };
     if selector.is_everything() {
         let message = "This daemon set is selecting all pods. A non-empty selector is required.";
-        plan.notes.push(warning(&owner.about(), "SelectingAll", message));
+        plan.events.push(warning(&owner.about(), "SelectingAll", message));
         return plan;
     }
     let (pods, revisions, claims) = claim(view, &selector);

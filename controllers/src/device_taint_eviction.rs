@@ -143,8 +143,8 @@ fn evict(context: &Context<'_>, claim: &Key) -> Option<Plan> {
         }
 
         let message = format!("Marking for deletion Pod {}", meta::key(&pod.metadata));
-        let note = normal(&reference("v1", "Pod", &pod.metadata), "DeviceTaintManagerEviction", message);
-        let deletion = Act::from(delete_gracefully(&pod, "its device has a NoExecute taint")).say(note);
+        let event = normal(&reference("v1", "Pod", &pod.metadata), "DeviceTaintManagerEviction", message);
+        let deletion = Act::from(delete_gracefully(&pod, "its device has a NoExecute taint")).say(event);
         let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
         if conditions.any(|condition| condition.reason.as_deref() == Some(REASON)) {
             first.push(deletion);

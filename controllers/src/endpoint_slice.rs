@@ -117,7 +117,11 @@ fn decide(view: &Facts<'_>, capacity: &hints::Capacity) -> Plan {
             let most = pods::PORTS_MAX;
             let message =
                 format!("{left_out} pods get no traffic, since the slices would list over {most} ports: remove ports");
-            plan.notes.push(warning(&meta::reference("v1", "Service", &service.metadata), "TooManyEndpoints", message));
+            plan.events.push(warning(
+                &meta::reference("v1", "Service", &service.metadata),
+                "TooManyEndpoints",
+                message,
+            ));
         }
         hints::add(service, capacity, &mut groups);
         let packed = pack(&existing, groups);

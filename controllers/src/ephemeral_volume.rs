@@ -42,7 +42,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
                 acts.push(Act::from(create).complain(complaint(format!("create PVC {}: ", key.name))));
             }
             Some(claim) if controller_uid(&claim.object) == pod.metadata.uid.as_deref() => {}
-            Some(_) => plan.notes.push(complaint(format!(
+            Some(_) => plan.events.push(complaint(format!(
                 "PVC {key} was not created for pod {} (pod is not owner). Delete that claim, or rename the volume",
                 item.key
             ))),

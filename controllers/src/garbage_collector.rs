@@ -104,7 +104,7 @@ fn collect(view: &View<'_>) -> Plan {
                     "The namespaced {kind} {name} cannot own a cluster-scoped object, so this one is never collected: remove \
                      the owner reference"
                 );
-                plan.notes.push(warning(&view.about(), "OwnerRefInvalidNamespace", message));
+                plan.events.push(warning(&view.about(), "OwnerRefInvalidNamespace", message));
             }
             Owner::Unknown => plan.wake(LOOK_AGAIN),
             Owner::Solid | Owner::Waiting | Owner::Deleted => {}

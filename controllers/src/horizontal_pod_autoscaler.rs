@@ -8,7 +8,7 @@ mod behavior;
 mod pods;
 mod replicas;
 
-use client::event_recorder::{Note, Severity};
+use client::event_recorder::{Event, Severity};
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{
     HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition, HorizontalPodAutoscalerStatus, MetricStatus,
@@ -64,7 +64,7 @@ pub(crate) struct Rescale {
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) status: HorizontalPodAutoscalerStatus,
-    pub(crate) notes: Vec<Note>,
+    pub(crate) events: Vec<Event>,
     /// The runtime reports its result with [`Outcome::rescaled`].
     pub(crate) rescale: Option<Rescale>,
     about: ObjectReference,
@@ -78,13 +78,13 @@ impl Outcome {
         let about = reference("autoscaling/v2", "HorizontalPodAutoscaler", &autoscaler.metadata);
         // Whole seconds, as the API stores them.
         let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
-        Self { status, notes: Vec::new(), rescale: None, about, now }
+        Self { status, events: Vec::new(), rescale: None, about, now }
     }
 
     /// When the target's scale cannot be read.
     pub(crate) fn without_scale(autoscaler: &HorizontalPodAutoscaler, error: &str, now: Timestamp) -> Self {
         let mut outcome = Self::new(autoscaler, now);
-        outcome.note(Severity::Warning, "FailedGetScale", error.to_owned());
+        outcome.record(Severity::Warning, "FailedGetScale", error.to_owned());
         let message = format!("the HPA controller was unable to get the target's current scale: {error}");
         outcome.set(ABLE_TO_SCALE, false, "FailedGetScale", message);
         outcome
@@ -92,14 +92,14 @@ impl Outcome {
 
     /// Records what became of a change of replicas.
     pub(crate) fn rescaled(&mut self, rescale: &Rescale, result: Result<(), &str>) {
-        let (replicas, event) =
+        let (replicas, message) =
             (rescale.replicas, format!("New size: {}; reason: {}", rescale.replicas, rescale.reason));
         if let Err(error) = result {
-            self.note(Severity::Warning, "FailedRescale", format!("{event}; error: {error}"));
+            self.record(Severity::Warning, "FailedRescale", format!("{message}; error: {error}"));
             let message = format!("the HPA controller was unable to update the target scale: {error}");
             return self.set(ABLE_TO_SCALE, false, "FailedUpdateScale", message);
         }
-        self.note(Severity::Normal, "SuccessfulRescale", event);
+        self.record(Severity::Normal, "SuccessfulRescale", message);
         let message = format!("the HPA controller was able to update the target scale to {replicas}");
         self.set(ABLE_TO_SCALE, true, "SucceededRescale", message);
         self.set_scaled_to_zero(replicas == 0);
@@ -107,8 +107,8 @@ impl Outcome {
         self.status.last_scale_time = Some(Time(self.now));
     }
 
-    fn note(&mut self, severity: Severity, reason: &str, message: String) {
-        self.notes.push(Note { about: self.about.clone(), severity, reason: reason.to_owned(), message });
+    fn record(&mut self, severity: Severity, reason: &str, message: String) {
+        self.events.push(Event { about: self.about.clone(), severity, reason: reason.to_owned(), message });
     }
 
     fn set_scaled_to_zero(&mut self, holds: bool) {
@@ -231,7 +231,7 @@ fn recommend(view: &View<'_>, outcome: &mut Outcome) -> Option<(i32, String)> {
             }
             Err(failure) => {
                 statuses.push(MetricStatus::default());
-                outcome.note(Severity::Warning, failure.reason, failure.message.clone());
+                outcome.record(Severity::Warning, failure.reason, failure.message.clone());
                 failures.push(failure);
             }
         }
@@ -249,7 +249,7 @@ fn recommend(view: &View<'_>, outcome: &mut Outcome) -> Option<(i32, String)> {
         let message = format!(
             "invalid metrics ({invalid} invalid out of {count}), first error is: failed to get {metric} metric value: {error}"
         );
-        outcome.note(Severity::Warning, "FailedComputeMetricsReplicas", message);
+        outcome.record(Severity::Warning, "FailedComputeMetricsReplicas", message);
     }
     most
 }
@@ -271,8 +271,8 @@ fn report_selector(problem: &SelectorProblem, outcome: &mut Outcome) {
     } else {
         outcome.set(SCALING_ACTIVE, false, reason, error.clone());
     }
-    outcome.note(Severity::Warning, reason, error.clone());
-    outcome.note(Severity::Warning, "FailedComputeMetricsReplicas", error);
+    outcome.record(Severity::Warning, reason, error.clone());
+    outcome.record(Severity::Warning, "FailedComputeMetricsReplicas", error);
 }
 
 /// Applies the stabilization windows, then the policies and bounds.

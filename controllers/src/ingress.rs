@@ -262,7 +262,7 @@ fn serve(
     let proxy = Proxy { caches: context.caches, key: spec.key.clone() };
     match proxy.ensure(plan, spec, translation.configuration, about) {
         Ok(()) => report(plan, context, &proxy, &translation.warnings),
-        Err(why) => plan.notes.extend(about.map(|about| warning(about, "ProxyFailed", format!("Not served: {why}")))),
+        Err(why) => plan.events.extend(about.map(|about| warning(about, "ProxyFailed", format!("Not served: {why}")))),
     }
 }
 
@@ -283,7 +283,7 @@ fn report(plan: &mut Plan, context: &Context<'_>, proxy: &Proxy<'_>, warnings: &
     for (_, Warning { about, reason, message }) in turns.into_iter().take(REPORTED_MAX) {
         let hash = format!("{:08x}", fnv1a(&[period.as_slice(), about.uid.as_bytes(), message.as_bytes()]));
         if !reported.contains(hash.as_str()) {
-            plan.notes.push(warning(&subject(about), reason, message.as_str()));
+            plan.events.push(warning(&subject(about), reason, message.as_str()));
         }
         hashes.push(hash);
     }
@@ -309,7 +309,7 @@ fn reconcile_status(caches: &Caches, classes: &Classes, key: &Key) -> Option<Pla
     let present = whole.status().load_balancer().ingress();
     let has_foreign_address = !wrote_status && !present.is_empty();
     if let Some(why) = classes.why_unserved(&ingress, has_foreign_address) {
-        plan.notes.push(warning(&subject(&ingress.metadata), "NotServed", why));
+        plan.events.push(warning(&subject(&ingress.metadata), "NotServed", why));
     }
     let addresses = match (classes.proxy_of(&ingress).map(|key| Proxy { caches, key }), wrote_status) {
         // Scripts wait for the address, so it first appears when it serves.

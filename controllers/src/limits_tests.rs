@@ -116,7 +116,7 @@ fn ten_thousand_ports_are_not_repeated_for_every_pod() {
     let spec = json!({"selector": {"app": "a"}, "ports": ports});
     let plan = plan_of(&caches, &endpoint_slice::CONTROLLER, "Service", &spec);
     assert_eq!(created(&plan, "endpointslices").len(), 2);
-    assert!(plan.notes[0].message.starts_with("190 pods get no traffic"));
+    assert!(plan.events[0].message.starts_with("190 pods get no traffic"));
     let plan = plan_for(&caches, &endpoints::CONTROLLER, "services a/big");
     let made = created(&plan, "endpoints")[0];
     assert_eq!(made["subsets"].as_array().unwrap().len(), 2);

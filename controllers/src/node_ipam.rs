@@ -43,7 +43,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     let Some(parts) = parts else {
         let about = meta::reference("v1", "Node", &view.node.metadata);
         let message = "no part of the cluster's pod address range is free: delete nodes that are gone, or set spec.podCIDR of this node";
-        plan.notes.push(warning(&about, "CIDRNotAvailable", message));
+        plan.events.push(warning(&about, "CIDRNotAvailable", message));
         plan.wake(std::time::Duration::from_secs(30));
         return plan;
     };

@@ -159,7 +159,7 @@ fn lose(plan: &mut Plan, view: &View<'_>, conditions: &[NodeCondition]) {
     let mut about = meta::reference("v1", "Node", &view.node.metadata);
     // Events of nodes are looked up by name in place of the uid, as the agent writes them.
     about.uid = Some(name.to_owned());
-    plan.notes.push(normal(&about, "NodeNotReady", format!("Node {name} status is now: NodeNotReady")));
+    plan.events.push(normal(&about, "NodeNotReady", format!("Node {name} status is now: NodeNotReady")));
 }
 
 fn patch(node: &Node, patch: serde_json::Value, subresource: &'static str) -> Action {

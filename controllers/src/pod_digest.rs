@@ -13,7 +13,7 @@ use crate::meta::Strings;
 pub(crate) mod backend;
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
-/// Go's zero time, which a [repair](client::readable) gives for a time that does not parse.
+/// Go's zero time, which a [repair](client::decode) gives for a time that does not parse.
 const ZERO_TIME: Timestamp = Timestamp::constant(-62_135_596_800, 0);
 
 /// `status.phase`.
@@ -52,7 +52,7 @@ pub struct PodDigest {
 }
 
 impl PodDigest {
-    /// A pod that needs a [repair](client::readable) is decoded whole.
+    /// A pod that needs a [repair](client::decode) is decoded whole.
     pub(crate) fn of(object: &StoredObject) -> Self {
         Self::of_parts(object).unwrap_or_else(|| match client::decoders::pod(object) {
             Ok(pod) => Self::new(&pod),

@@ -31,7 +31,7 @@ fn read(entry: &Cached) -> Option<ReplicaSet> {
     view::apps::v1::ReplicaSet::edit(&mut object).spec().selector().set_json(json!({"matchLabels": labels}));
     Unstructured::edit(&mut object).api_version().set("apps/v1");
     Unstructured::edit(&mut object).kind().set("ReplicaSet");
-    client::readable::decode_as("v1", KIND.name, object.to_string().as_bytes()).ok()
+    client::decode::decode_as("v1", KIND.name, object.to_string().as_bytes()).ok()
 }
 
 #[cfg(test)]

@@ -168,7 +168,7 @@ async fn act(config: &Config, caches: &Caches, term: u64) {
         recorder
     };
     let recorder = recorder_of(IDENTITY.component, &mut tasks);
-    tasks.spawn(client::readable::record_events(recorder).boxed());
+    tasks.spawn(client::decode::record_events(recorder).boxed());
     let _leading = metrics::lead();
     let only = caches.options().only;
     if only.is_none() {

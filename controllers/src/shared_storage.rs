@@ -110,7 +110,7 @@ fn check_claim(claim: &Value) -> Result<(), String> {
 
 impl Work<'_> {
     fn warn(&mut self, object: &Value, reason: &str, why: String) {
-        self.plan.notes.push(warning(&about(object), reason, why));
+        self.plan.events.push(warning(&about(object), reason, why));
         self.plan.wake(RETRY);
     }
 

@@ -184,7 +184,7 @@ impl Reader<'_> {
                 Some(SourceEvent::Deleted(..) | SourceEvent::Bookmark(_)) => None,
             };
             if let Some(object) = changed {
-                let first = client::readable::decode::<Secret>(object.json()).ok().and_then(|secret| secret.data);
+                let first = client::decode::decode::<Secret>(object.json()).ok().and_then(|secret| secret.data);
                 unread = first.filter(|first| parts::version(first) != current.as_deref());
             }
             let Some(first) = unread.clone() else { continue };

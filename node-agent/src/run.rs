@@ -208,7 +208,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     }
     let readiness = Arc::new(watch::Sender::new(self_tests::first_readiness(&context)));
     tasks.spawn("events", writer.run(config.client.clone(), stop.clone()));
-    tasks.spawn_until_stop("unreadable", client::readable::record_events(context.recorder.clone()));
+    tasks.spawn_until_stop("unreadable", client::decode::record_events(context.recorder.clone()));
     tasks.spawn_until_stop("checkpoint", context.checkpoint.clone().keep());
     tasks.spawn_until_stop("pod health", pod_health::run(context.clone()));
     let status = status::run(node, own, readiness.subscribe(), stop.clone());

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::env::{Env, InjectedBug};
-use client::event_recorder::{Note, Severity};
+use client::event_recorder::{self, Severity};
 use client::kube_client::retry_after;
 use client::{EventRecorder, Key, Source, panics};
 use futures_util::FutureExt as _;
@@ -242,7 +242,7 @@ pub(crate) fn next(state: &mut State, caches: &Caches, seed: impl Fn() -> u64, n
         let entry = caches.pods.get(&queued.key).filter(|entry| entry.object.header().uid == queued.uid);
         if let Some(entry) = entry
             && let Some(info) = entry.projection.clone()
-            && let Ok(mut pod) = client::readable::decode::<Box<Pod>>(&entry.object.json_without_managed_fields())
+            && let Ok(mut pod) = client::decode::decode::<Box<Pod>>(&entry.object.json_without_managed_fields())
             && let Some(spec) = pod.spec.take()
             && let Some(Some(verdict)) =
                 panics::guard(COMPONENT, &entry.object, || state.attempt(&queued.uid, &info, &spec, seed(), now))
@@ -348,7 +348,7 @@ impl Writer {
         for (claim, advice) in &waiting.advice {
             let about = reference("PersistentVolumeClaim", &claim.key, &claim.uid);
             let (reason, message) = ("FailedBinding".to_owned(), advice.clone());
-            recorder.record(Note { about, severity: Severity::Warning, reason, message });
+            recorder.record(event_recorder::Event { about, severity: Severity::Warning, reason, message });
         }
     }
 
@@ -405,7 +405,7 @@ impl Writer {
             ..reference("Pod", key, uid)
         };
         if let Some(recorder) = self.recorders.get(&job.info.scheduler) {
-            recorder.record(Note { about, severity, reason: reason.to_owned(), message });
+            recorder.record(event_recorder::Event { about, severity, reason: reason.to_owned(), message });
         }
     }
 }

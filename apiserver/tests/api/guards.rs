@@ -233,7 +233,7 @@ async fn cases(api: &Fixture, webhook: &Server) -> Vec<Case> {
     cases
 }
 
-/// The rows of the table in `client/src/readable/repair.rs`, each with whether every form can carry it. Its nulls are in
+/// The rows of the table in `client/src/decode/repair.rs`, each with whether every form can carry it. Its nulls are in
 /// [`managed_fields`]. `PROPTEST_RNG_SEED` decides the depths.
 fn oddities(runner: &mut TestRunner) -> [(String, bool); 5] {
     let mut deep = |levels: std::ops::Range<usize>| nested(levels.new_tree(runner).unwrap().current());

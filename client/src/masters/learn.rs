@@ -26,7 +26,7 @@ pub(super) async fn run(masters: Masters) {
     let (started, mut asked) = (Instant::now(), None);
     loop {
         let now = Instant::now();
-        // The read is linearizable, so it shows every change that an edition has announced.
+        // The read is linearizable, so it shows every change that an ETag has announced.
         let is_due = masters.shared.table.lock().may_have_news(asked, Duration::ZERO);
         if is_due && let Ok(Some(addresses)) = timeout(TIMEOUT, ask(&masters)).await {
             asked = Some(now);
@@ -35,7 +35,7 @@ pub(super) async fn run(masters: Masters) {
             }
         }
         if started.elapsed() < EARLY {
-            timeout(EARLY_PERIOD, masters.shared.new_edition.notified()).await.ok();
+            timeout(EARLY_PERIOD, masters.shared.new_etag.notified()).await.ok();
         } else {
             sleep(PERIOD).await;
         }
@@ -56,7 +56,7 @@ async fn ask(masters: &Masters) -> Option<Vec<SocketAddr>> {
         tracing::debug!(%status, "could not discover the masters: not authenticated, or no EndpointSlice yet");
         return (status == http::StatusCode::UNAUTHORIZED).then(Vec::new);
     }
-    let slice: EndpointSlice = crate::readable::decode(&body).ok()?;
+    let slice: EndpointSlice = crate::decode::decode(&body).ok()?;
     let (mut listed, external) = (addresses(&slice), external_addresses(&slice));
     // Whoever reaches such a master at its own address is in the masters' network.
     if !external.contains_key(&master.address) {

@@ -40,7 +40,7 @@ impl Timeouts {
         if self.is_lenient { LENIENT_PAUSE } else { PROBE_PERIOD }
     }
 
-    /// Whether the round trip is too short to lengthen a timeout. Beats do not show it, so only such a master is asked for them.
+    /// Whether the round trip is too short to lengthen a timeout. Heartbeats do not show it, so only such a master is asked for them.
     pub(super) fn is_near(&self) -> bool {
         self.is_lenient || self.request() == MIN
     }

@@ -103,7 +103,7 @@ async fn a_stream_to_a_frozen_master_is_cut() {
 }
 
 #[tokio::test]
-async fn beats_replace_probes_and_their_end_or_absence_is_noticed() {
+async fn heartbeats_replace_probes_and_their_end_or_absence_is_noticed() {
     let cluster = cluster(1).await;
     let master = &cluster.masters[0];
     let beating = || eventually(|| master.readiness.sent.load(Ordering::SeqCst) >= 2);
@@ -120,11 +120,11 @@ async fn beats_replace_probes_and_their_end_or_absence_is_noticed() {
 }
 
 #[tokio::test]
-async fn a_lenient_client_gets_the_same_beats_and_still_leaves_a_master_that_fails() {
+async fn a_lenient_client_gets_the_same_heartbeats_and_still_leaves_a_master_that_fails() {
     let mut cluster = cluster(3).await;
     cluster.balancer.masters().be_lenient();
-    let beats = |master: &Master| master.readiness.sent.load(Ordering::SeqCst);
-    eventually(|| cluster.masters.iter().all(|master| beats(master) >= 7)).await;
+    let heartbeats = |master: &Master| master.readiness.sent.load(Ordering::SeqCst);
+    eventually(|| cluster.masters.iter().all(|master| heartbeats(master) >= 7)).await;
 
     cluster.masters[0].kill();
     cluster.masters[1].freeze();
@@ -132,7 +132,7 @@ async fn a_lenient_client_gets_the_same_beats_and_still_leaves_a_master_that_fai
     let is_dead = |address| cluster.balancer.masters().list().contains(&(address, Health::Dead));
     eventually(|| is_dead(killed) && is_dead(frozen)).await;
     assert_eq!(cluster.name().await, healthy);
-    assert!(beats(&cluster.masters[2]) > 7, "its beats were never interrupted");
+    assert!(heartbeats(&cluster.masters[2]) > 7, "its beats were never interrupted");
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use axum::extract::Request;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
-use client::masters::Beats;
+use client::masters::Heartbeats;
 use futures_util::StreamExt;
 use http::StatusCode;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -76,9 +76,9 @@ pub(crate) struct Master {
 #[derive(Default)]
 pub(crate) struct Readiness {
     pub(crate) fails: AtomicBool,
-    /// The beats since the last probe.
+    /// The heartbeats since the last probe.
     pub(crate) sent: AtomicUsize,
-    beats: Beats,
+    heartbeats: Heartbeats,
 }
 
 impl Readiness {
@@ -87,24 +87,24 @@ impl Readiness {
         if self.fails.load(Ordering::SeqCst) {
             return StatusCode::INTERNAL_SERVER_ERROR.into_response();
         }
-        let padding = request.headers().get(Beats::PADDING).map(|it| [(Beats::PADDING, it.clone())]);
-        if !Beats::are_requested(request) {
+        let padding = request.headers().get(Heartbeats::PADDING).map(|it| [(Heartbeats::PADDING, it.clone())]);
+        if !Heartbeats::are_requested(request) {
             return (padding, "ok").into_response();
         }
         let readiness = self.clone();
-        let beats = self.beats.stream(move || {
+        let heartbeats = self.heartbeats.stream(move || {
             readiness.sent.fetch_add(1, Ordering::SeqCst);
             !readiness.fails.load(Ordering::SeqCst)
         });
-        let unless_frozen = move |beat| {
+        let unless_frozen = move |heartbeat| {
             let mut thaw = thaw.clone();
             async move {
                 thaw.wait_for(|frozen| !frozen).await.ok();
-                beat
+                heartbeat
             }
         };
-        let beats = if padding.is_some() { Beats::padded(beats).boxed() } else { beats.boxed() };
-        (padding, [(Beats::HEADER, "follow")], Body::from_stream(beats.then(unless_frozen))).into_response()
+        let heartbeats = if padding.is_some() { Heartbeats::padded(heartbeats).boxed() } else { heartbeats.boxed() };
+        (padding, [(Heartbeats::HEADER, "follow")], Body::from_stream(heartbeats.then(unless_frozen))).into_response()
     }
 }
 

@@ -39,11 +39,11 @@ impl<'a> Children<'a> {
                 }
                 None => {
                     let message = format!("Saw a job that the controller did not create or forgot: {name}");
-                    plan.notes.push(warning(&about, "UnexpectedJob", message));
+                    plan.events.push(warning(&about, "UnexpectedJob", message));
                 }
                 Some(end) if is_listed(job) => {
                     let message = format!("Saw completed job: {name}, condition: {}", end.type_);
-                    plan.notes.push(normal(&about, "SawCompletedJob", message));
+                    plan.events.push(normal(&about, "SawCompletedJob", message));
                 }
                 Some(_) => {}
             }
@@ -52,7 +52,7 @@ impl<'a> Children<'a> {
             // What makes way for another was deleted here.
             if view.cron_job.spec.concurrency_policy.as_deref() != Some("Replace") {
                 let message = format!("Active job went missing: {}", gone.name.as_deref().unwrap_or_default());
-                plan.notes.push(normal(&about, "MissingJob", message));
+                plan.events.push(normal(&about, "MissingJob", message));
             }
         }
         let stays = |one: &ObjectReference| active.iter().any(|job| job.metadata.uid == one.uid);

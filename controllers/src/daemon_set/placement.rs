@@ -51,7 +51,7 @@ fn tidy<'a>(plan: &mut Plan, facts: &Facts<'a>, (node, fit): (&str, Fit), moves:
         match pod.view.digest.phase {
             Phase::Failed => match wait(pod, facts.now) {
                 Ok(count) => {
-                    plan.notes.push(warning(&about, "FailedDaemonPod", format!("{} kill it", found("failed"))));
+                    plan.events.push(warning(&about, "FailedDaemonPod", format!("{} kill it", found("failed"))));
                     failures = failures.max(Some(count));
                     moves.delete.push(pod);
                 }
@@ -61,7 +61,7 @@ fn tidy<'a>(plan: &mut Plan, facts: &Facts<'a>, (node, fit): (&str, Fit), moves:
                 }
             },
             Phase::Succeeded => {
-                plan.notes.push(normal(&about, "SucceededDaemonPod", format!("{} delete it", found("succeeded"))));
+                plan.events.push(normal(&about, "SucceededDaemonPod", format!("{} delete it", found("succeeded"))));
                 moves.delete.push(pod);
             }
             Phase::Pending | Phase::Running | Phase::Unknown => running.push(pod),

@@ -48,7 +48,7 @@ pub(super) fn report(plan: &mut Plan, view: &View<'_>, required: &Required) {
         },
     );
     if changed && view.pods.is_empty() {
-        plan.notes.push(normal(&about(view), "NoPods", "No pod is selected"));
+        plan.events.push(normal(&about(view), "NoPods", "No pod is selected"));
     }
 }
 
@@ -59,7 +59,7 @@ pub(super) fn report_failure(plan: &mut Plan, view: &View<'_>, why: &str) {
     let after = PodDisruptionBudgetStatus { conditions: Some(conditions), disruptions_allowed: Some(0), ..before };
     if write(plan, view, &after) {
         let message = format!("The pods that should be there cannot be counted: {why}");
-        plan.notes.push(warning(&about(view), "CalculateExpectedPodCountFailed", message));
+        plan.events.push(warning(&about(view), "CalculateExpectedPodCountFailed", message));
     }
 }
 
@@ -79,7 +79,7 @@ fn evicted(plan: &mut Plan, view: &View<'_>) -> BTreeMap<String, Time> {
                 plan.wake(left);
                 waiting.insert(name.to_owned(), at.clone());
             }
-            _ => plan.notes.push(warning(&reference(pod.object), "NotDeleted", "The pod was evicted, and stayed")),
+            _ => plan.events.push(warning(&reference(pod.object), "NotDeleted", "The pod was evicted, and stayed")),
         }
     }
     waiting

@@ -66,7 +66,7 @@ fn reconcile(endpoints: Option<&Endpoints>, slices: &[EndpointSlice], seed: u64)
         subsets.iter().map(|all| addresses(all).count().saturating_sub(ADDRESSES_PER_SUBSET_MAX)).sum();
     if skipped > 0 && !writes.is_empty() {
         let message = format!("A subset may have {ADDRESSES_PER_SUBSET_MAX} addresses; {skipped} were not mirrored");
-        plan.notes.push(warning(
+        plan.events.push(warning(
             &meta::reference("v1", "Endpoints", &endpoints.metadata),
             "TooManyAddressesToMirror",
             message,
@@ -197,7 +197,7 @@ mod tests {
 ---
 apiVersion: v1
 kind: Endpoints
-metadata: {name: db, namespace: a, uid: e1, labels: {team: x}, annotations: {note: kept}}
+metadata: {name: db, namespace: a, uid: e1, labels: {team: x}, annotations: {event: kept}}
 subsets:
 - addresses: [{ip: 192.0.2.1}, {ip: '2001:db8::1'}, {ip: 192.0.2.1}]
   notReadyAddresses: [{ip: 192.0.2.2}]

@@ -522,7 +522,7 @@ impl Caches {
 /// It has no managed fields; [`Entry::decode`] reads those too.
 pub(crate) fn decode<T: DeserializeOwned>(resource: &Resource, entry: &Entry<Digest>) -> Option<T> {
     let name = &entry.object.header().name;
-    let decoded = client::readable::decode(&entry.object.json_without_managed_fields());
+    let decoded = client::decode::decode(&entry.object.json_without_managed_fields());
     decoded.inspect_err(|error| tracing::debug!(%resource, %name, %error, "skipping an object")).ok()
 }
 

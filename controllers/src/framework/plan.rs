@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use apimachinery::view::apps::v1::Deployment;
 use apimachinery::view::{self, Any, View as _};
-use client::event_recorder::{Note, Severity};
+use client::event_recorder::{Event, Severity};
 use client::{Key, Resource};
 use k8s_openapi::api::core::v1::ObjectReference;
 use serde_json::Value;
@@ -25,7 +25,7 @@ pub struct Plan {
     /// In this order; a step that fails ends the plan, except for steps that run [`Step::always`].
     pub steps: Vec<Step>,
     /// What to tell people, whatever the steps do.
-    pub notes: Vec<Note>,
+    pub events: Vec<Event>,
     /// Look again after this time, though nothing changes.
     pub wake_after: Option<Duration>,
 }
@@ -56,9 +56,9 @@ pub struct Act {
     /// The request.
     pub action: Action,
     /// Recorded when it succeeded.
-    pub on_success: Option<Note>,
+    pub on_success: Option<Event>,
     /// Recorded when it failed, with the reason appended.
-    pub on_failure: Option<Note>,
+    pub on_failure: Option<Event>,
 }
 
 /// A request.
@@ -194,23 +194,23 @@ impl From<Action> for Act {
 }
 
 impl Act {
-    pub(crate) fn say(mut self, note: Note) -> Self {
-        self.on_success = Some(note);
+    pub(crate) fn say(mut self, event: Event) -> Self {
+        self.on_success = Some(event);
         self
     }
 
-    pub(crate) fn complain(mut self, note: Note) -> Self {
-        self.on_failure = Some(note);
+    pub(crate) fn complain(mut self, event: Event) -> Self {
+        self.on_failure = Some(event);
         self
     }
 }
 
-pub(crate) fn normal(about: &ObjectReference, reason: &str, message: impl Into<String>) -> Note {
-    Note { about: about.clone(), severity: Severity::Normal, reason: reason.to_owned(), message: message.into() }
+pub(crate) fn normal(about: &ObjectReference, reason: &str, message: impl Into<String>) -> Event {
+    Event { about: about.clone(), severity: Severity::Normal, reason: reason.to_owned(), message: message.into() }
 }
 
-pub(crate) fn warning(about: &ObjectReference, reason: &str, message: impl Into<String>) -> Note {
-    Note { about: about.clone(), severity: Severity::Warning, reason: reason.to_owned(), message: message.into() }
+pub(crate) fn warning(about: &ObjectReference, reason: &str, message: impl Into<String>) -> Event {
+    Event { about: about.clone(), severity: Severity::Warning, reason: reason.to_owned(), message: message.into() }
 }
 
 impl fmt::Display for Plan {
@@ -218,31 +218,31 @@ impl fmt::Display for Plan {
         for step in &self.steps {
             for act in &step.acts {
                 writeln!(formatter, "{}", act.action)?;
-                if let Some(note) = &act.on_success {
-                    writeln!(formatter, "  {}", NoteText(note))?;
+                if let Some(event) = &act.on_success {
+                    writeln!(formatter, "  {}", EventText(event))?;
                 }
             }
         }
-        for note in &self.notes {
-            writeln!(formatter, "{}", NoteText(note))?;
+        for event in &self.events {
+            writeln!(formatter, "{}", EventText(event))?;
         }
         if let Some(after) = self.wake_after {
             writeln!(formatter, "wake after {after:?}")?;
         }
-        if self.steps.is_empty() && self.notes.is_empty() && self.wake_after.is_none() {
+        if self.steps.is_empty() && self.events.is_empty() && self.wake_after.is_none() {
             writeln!(formatter, "nothing to do")?;
         }
         Ok(())
     }
 }
 
-struct NoteText<'a>(&'a Note);
+struct EventText<'a>(&'a Event);
 
-impl fmt::Display for NoteText<'_> {
+impl fmt::Display for EventText<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let note = self.0;
-        let name = note.about.name.as_deref().unwrap_or_default();
-        write!(formatter, "say {} {} on {name}: {}", note.severity.as_str(), note.reason, note.message)
+        let event = self.0;
+        let name = event.about.name.as_deref().unwrap_or_default();
+        write!(formatter, "say {} {} on {name}: {}", event.severity.as_str(), event.reason, event.message)
     }
 }
 

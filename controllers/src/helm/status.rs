@@ -136,7 +136,7 @@ pub(super) fn report(plan: &mut Plan, chart: &Chart, parts: &Parts<'_>, state: &
     if !says_the_same(&ready) {
         let about = reference(&CHARTS.api_version(), "HelmChart", &chart.metadata);
         let text = message.as_str();
-        plan.notes.push(if has_failed { warning(&about, reason, text) } else { normal(&about, reason, text) });
+        plan.events.push(if has_failed { warning(&about, reason, text) } else { normal(&about, reason, text) });
     }
     // The CRD of k3s has no field for the generation.
     let observed = condition(chart, "Ready").map(Condition::observed_generation).filter(|observed| *observed != 0);
@@ -159,7 +159,7 @@ pub(super) fn report_unused(plan: &mut Plan, config: &Chart, now: Timestamp) {
     }
     let about = reference(&CONFIGS.api_version(), "HelmChartConfig", &config.metadata);
     let message = format!("it has no effect without the HelmChart {}: create that, or delete this", config.key());
-    plan.notes.push(warning(&about, "NoHelmChart", message));
+    plan.events.push(warning(&about, "NoHelmChart", message));
 }
 
 #[cfg(test)]

@@ -240,7 +240,7 @@ fn a_missing_metric_gives_a_condition_and_never_fewer_replicas() {
         (&silent.rescale, condition(&silent, SCALING_ACTIVE)),
         (&None, ("False", "FailedGetResourceMetric", message))
     );
-    let events = Vec::from_iter(silent.notes.iter().map(|note| note.reason.as_str()));
+    let events = Vec::from_iter(silent.events.iter().map(|event| event.reason.as_str()));
     assert_eq!(events, ["FailedGetResourceMetric", "FailedComputeMetricsReplicas"]);
 }
 
@@ -268,7 +268,7 @@ fn an_unusable_selector_stops_scaling_with_upstreams_condition_and_events() {
         let view = View { pods: Err(problem), ..view(&autoscaler, 2, &[Ready(0); 2]) };
         let outcome = reconcile(&view, &mut History::default());
         assert_eq!((&outcome.rescale, condition(&outcome, SCALING_ACTIVE).1), (&None, reason));
-        let events = Vec::from_iter(outcome.notes.iter().map(|note| note.reason.as_str()));
+        let events = Vec::from_iter(outcome.events.iter().map(|event| event.reason.as_str()));
         assert_eq!(events, [event, "FailedComputeMetricsReplicas"]);
     }
 }

@@ -14,7 +14,7 @@ use ::ingress::translation::gateway::ProxyState;
 use apimachinery::view::apps::v1::Deployment;
 use apimachinery::view::core::v1::Service;
 use apimachinery::view::{self, Unstructured, View as _};
-use client::event_recorder::Note;
+use client::event_recorder::Event;
 use client::{Key, Resource};
 use k8s_openapi::api::core::v1::ObjectReference;
 use serde::Deserialize;
@@ -221,7 +221,7 @@ impl Proxy<'_> {
         for objects in spec.access().into_iter().chain([workload]) {
             steps.push(objects.into_iter().filter_map(|(resource, wanted)| self.apply(resource, wanted)).collect());
         }
-        let complaint: Option<Note> =
+        let complaint: Option<Event> =
             about.map(|about| warning(about, "ProxyFailed", "The proxy cannot be deployed: "));
         for acts in steps {
             plan.step(
@@ -245,7 +245,7 @@ impl Proxy<'_> {
 
     pub(super) fn secret(&self, kind: Kind, index: usize) -> Option<Secret> {
         let entry = self.caches.get(&SECRETS, &self.secret_key(kind, index))?;
-        Some(client::readable::decode(entry.object.json()).unwrap_or_default())
+        Some(client::decode::decode(entry.object.json()).unwrap_or_default())
     }
 
     /// The steps that write a document: the first part last, since proxies watch that one. Then surplus parts go.

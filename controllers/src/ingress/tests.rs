@@ -121,10 +121,10 @@ fn a_warning_is_reported_once_and_a_users_object_is_never_overwritten() {
     let given = own_class(DEFAULT) + &ingress("", "defaultBackend: {service: {name: gone, port: {number: 80}}}", "");
     let settled = caches(&given);
     let plan = plan_for(&settled, &CONTROLLER, TABLE);
-    assert_eq!(plan.notes.len(), 1, "{plan}");
+    assert_eq!(plan.events.len(), 1, "{plan}");
     carry_out(&settled, plan);
     let plan = plan_for(&settled, &CONTROLLER, TABLE);
-    assert!(plan.notes.is_empty() && plan.steps.is_empty(), "{plan}");
+    assert!(plan.events.is_empty() && plan.steps.is_empty(), "{plan}");
 
     let taken = given + "{kind: Service, metadata: {name: kontiki-ingress, namespace: kube-system}}";
     let expected = expect![[r#"

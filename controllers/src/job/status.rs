@@ -1,6 +1,6 @@
 //! Computes a Job's status.
 
-use client::event_recorder::Note;
+use client::event_recorder::Event;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{JobCondition, JobStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -37,13 +37,13 @@ pub(super) fn condition<'a>(status: &'a JobStatus, kind: &str) -> Option<&'a Job
 /// added to those that are there.
 pub(super) fn report(plan: &mut Plan, facts: &Facts<'_>, tracking: &Tracking<'_>, outcome: Option<&Outcome>) {
     let mut after = counts(facts, tracking);
-    let note = conclude(&mut after, facts, tracking, outcome);
+    let event = conclude(&mut after, facts, tracking, outcome);
     let Some(patch) = between(facts.status, &after) else { return };
     let metadata = &facts.job.metadata;
     let key = owner(facts.job).key();
     let patch = meta::at_revision(json!({ "status": patch }), metadata.resource_version.as_deref());
     let mut act = Act::from(Action::Patch { resource: JOBS, key, subresource: "status", patch });
-    act.on_success = note;
+    act.on_success = event;
     plan.act(act);
 }
 
@@ -76,7 +76,7 @@ fn conclude(
     facts: &Facts<'_>,
     tracking: &Tracking<'_>,
     outcome: Option<&Outcome>,
-) -> Option<Note> {
+) -> Option<Event> {
     let about = owner(facts.job).about();
     let Some(outcome) = outcome else {
         if facts.job.metadata.deletion_timestamp.is_some() {

@@ -149,7 +149,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
     if let Some(settings) =
         settings.as_ref().filter(|it| it.every() != "off" && record.as_ref().err() == Some(&NOT_LOCAL))
     {
-        plan.notes.push(warning(&about(&json!(settings.claim)), FAILED_EVENT, NOT_LOCAL.2));
+        plan.events.push(warning(&about(&json!(settings.claim)), FAILED_EVENT, NOT_LOCAL.2));
         plan.wake(UNSUPPORTED_REPEAT);
     }
     if !caches.has_kontiki_api() {
@@ -242,13 +242,13 @@ fn tend_policy(
     ready.observed_generation = policy.metadata.generation;
     condition::set(&mut after.conditions, ready);
     let chosen = settings.filter(|settings| is_scheduled && !settings.has_default_schedule());
-    let note = chosen.filter(|_| after.every.as_deref() != every).and_then(|settings| {
+    let event = chosen.filter(|_| after.every.as_deref() != every).and_then(|settings| {
         Some(warning(&about(&json!(settings.claim)), "BackupsWillPause", expected_pause(context.caches, settings)?))
     });
     (after.every, after.last_backup_time) =
         (every.map(str::to_owned), newest.map(|backup| Time::in_seconds(backup.time)));
     let act = patch_status(VOLUME_BACKUP_POLICIES, &policy, &policy.status, &Some(after))?;
-    Some(Act { on_success: note, ..act })
+    Some(Act { on_success: event, ..act })
 }
 
 /// What a schedule means for a volume that was created without one.

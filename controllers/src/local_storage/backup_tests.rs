@@ -173,13 +173,13 @@ fn a_task_is_never_missing_while_it_moves_to_the_node_storage() {
 fn a_later_schedule_is_told_once_how_to_shorten_its_pause() {
     let caches = backed_up();
     caches.enable_kontiki_api();
-    let mut notes = Vec::new();
+    let mut events = Vec::new();
     for _ in 0..4 {
         let acts = plan_after(1, &caches, &CONTROLLER, CLAIM).steps.into_iter().flat_map(|step| step.acts);
-        notes.extend(acts.filter_map(|act| Some(act.on_success?.message)));
+        events.extend(acts.filter_map(|act| Some(act.on_success?.message)));
         step(&caches, CLAIM);
     }
-    assert!(notes.len() == 1 && notes[0].contains("`kontiki volume move -n a data --to n1`"), "{notes:?}");
+    assert!(events.len() == 1 && events[0].contains("`kontiki volume move -n a data --to n1`"), "{events:?}");
 }
 
 /// A claim that says nothing about backups, in a cluster with a location for them. Its node has a NodeStorage.

@@ -92,7 +92,7 @@ impl NodePlan<'_> {
 
         let now = self.now;
         let mut state = State { error: None, failed_request: String::new(), default_failed: None, ..before.clone() };
-        let (mut changes, mut note) = (json!({}), None);
+        let (mut changes, mut event) = (json!({}), None);
         match progress {
             Ok(Progress::NotDue) => {}
             Ok(Progress::Running(Headway::Moving)) if before.error.as_ref().is_some_and(|it| it.starts_with(LATE)) => {}
@@ -105,7 +105,7 @@ impl NodePlan<'_> {
                     return self.acts.extend(answers.take(ANSWERS_MAX));
                 }
                 let saved = format!("Saved the backup {}", backups.last().map_or("", |backup| &backup.id));
-                note = Some(match problem {
+                event = Some(match problem {
                     Some(problem) => warning(&about(claim), SAVED, format!("{saved}, but {problem}")),
                     None => normal(&about(claim), SAVED, saved),
                 });
@@ -137,7 +137,7 @@ impl NodePlan<'_> {
         if state != before {
             changes[STATE] = json!(state).to_string().into();
             let mut act = patch(PERSISTENT_VOLUMES, volume, "", json!({"metadata": {"annotations": changes}}));
-            act.on_success = note;
+            act.on_success = event;
             self.acts.push(act);
         }
     }

@@ -70,7 +70,7 @@ pub(super) fn explain(caches: &Caches, key: &Key) -> Plan {
             return plan;
         }
         Ok(Err(why)) => {
-            plan.notes.push(warning(&about(&claim), FAILED, why));
+            plan.events.push(warning(&about(&claim), FAILED, why));
             plan.wake(SOURCE_WAIT);
             return plan;
         }
@@ -82,7 +82,7 @@ pub(super) fn explain(caches: &Caches, key: &Key) -> Plan {
         Ok(_) => lack_of_room(caches, &claim),
     };
     if let Some(why) = why {
-        plan.notes.push(warning(&about(&claim), FAILED, why));
+        plan.events.push(warning(&about(&claim), FAILED, why));
         plan.wake(REPEAT);
     }
     plan
@@ -195,7 +195,7 @@ impl NodePlan<'_> {
         }
         if !self.is_waiting(task) && (progress.is_none() || past == 0) {
             let message = format!("Node {} is {}", self.name, activity(progress));
-            self.plan.notes.push(normal(&about(claim), "Provisioning", message));
+            self.plan.events.push(normal(&about(claim), "Provisioning", message));
         }
     }
 

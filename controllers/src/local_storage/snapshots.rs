@@ -201,7 +201,7 @@ pub(super) fn reconcile_content(context: &Context<'_>, key: &Key) -> Plan {
             }
             None => {
                 let why = "no node has its source: give a local volume's handle, or a snapshot's as `kontiki volume list` shows it";
-                plan.notes.push(warning(&about(&content), "SnapshotFailed", why));
+                plan.events.push(warning(&about(&content), "SnapshotFailed", why));
                 plan.wake(RETRY * 12);
             }
         }

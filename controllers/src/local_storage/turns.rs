@@ -116,7 +116,7 @@ impl NodePlan<'_> {
                 };
                 let resource = if is_snapshot { VOLUME_SNAPSHOTS } else { PERSISTENT_VOLUME_CLAIMS };
                 let object = get(self.caches, &resource, namespace, name);
-                self.plan.notes.extend(object.map(|object| normal(&about(&object), "WaitingForTurn", &message)));
+                self.plan.events.extend(object.map(|object| normal(&about(&object), "WaitingForTurn", &message)));
             }
             self.plan.wake(REPEAT);
         }

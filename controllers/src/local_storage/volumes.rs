@@ -109,7 +109,7 @@ impl NodePlan<'_> {
 
     /// Warns for as long as this is called.
     pub(super) fn warn(&mut self, object: &Value, reason: &str, message: String) {
-        self.plan.notes.push(warning(&about(object), reason, message));
+        self.plan.events.push(warning(&about(object), reason, message));
         self.plan.wake(REPEAT);
     }
 
@@ -126,7 +126,7 @@ impl NodePlan<'_> {
                 "the node has the data of volumes without a PersistentVolume ({orphans}): see `kontiki volume list`, and use or \
                  delete each after `kontiki volume adopt`"
             );
-            self.plan.notes.push(warning(
+            self.plan.events.push(warning(
                 &client::event_recorder::node_reference(self.name),
                 "OrphanedVolumes",
                 message,
@@ -210,7 +210,7 @@ impl NodePlan<'_> {
                 "cannot delete the data, because {loss}. It is deleted if the node returns; to forget it, run `kubectl delete pv {}`",
                 view::metadata(volume).name()
             );
-            self.plan.notes.push(warning(&about(volume), "VolumeFailedDelete", message));
+            self.plan.events.push(warning(&about(volume), "VolumeFailedDelete", message));
             self.plan.wake(REPEAT);
             self.let_go(volume);
             return false;
@@ -223,7 +223,7 @@ impl NodePlan<'_> {
         } else if self.is_unreachable() {
             let message =
                 format!("the data is deleted when node {} returns; if it will not, delete the Node", self.name);
-            self.plan.notes.push(warning(&about(volume), "VolumeFailedDelete", message));
+            self.plan.events.push(warning(&about(volume), "VolumeFailedDelete", message));
             self.plan.wake(REPEAT);
         }
         true
@@ -271,7 +271,7 @@ impl NodePlan<'_> {
         let Some(left) = self.room.checked_sub(more) else {
             let (name, room) = (self.name, size(self.room));
             let message = format!("node {name} has room for {room} more: free some disk space there, or request less");
-            self.plan.notes.push(warning(&about(claim), "VolumeResizeFailed", message));
+            self.plan.events.push(warning(&about(claim), "VolumeResizeFailed", message));
             return self.plan.wake(REPEAT);
         };
         self.room = left;
@@ -281,8 +281,9 @@ impl NodePlan<'_> {
             return self.acts.push(patch(PERSISTENT_VOLUME_CLAIMS, claim, "status", json!({"status": status})));
         }
         let message = format!("Growing the volume to {}", request.as_str().unwrap_or_default());
-        let note = normal(&about(claim), "Resizing", message);
-        self.acts
-            .push(patch(PERSISTENT_VOLUMES, volume, "", json!({"spec": {"capacity": {"storage": request}}})).say(note));
+        let event = normal(&about(claim), "Resizing", message);
+        self.acts.push(
+            patch(PERSISTENT_VOLUMES, volume, "", json!({"spec": {"capacity": {"storage": request}}})).say(event),
+        );
     }
 }

@@ -42,7 +42,7 @@ pub(super) struct View<'a> {
 pub(super) fn plan(plan: &mut Plan, view: &View<'_>) {
     let wait = enforced_after(view.lease, view.knows_heartbeats);
     for pod in view.pods.iter().filter(|pod| wants_fence(pod) && (wait.is_none() || !is_fenced(pod))) {
-        plan.notes.push(warning(&meta::reference("v1", "Pod", &pod.metadata), "FenceNotArmed", NOT_ARMED));
+        plan.events.push(warning(&meta::reference("v1", "Pod", &pod.metadata), "FenceNotArmed", NOT_ARMED));
     }
     let fenced = view.pods.iter().filter(|pod| is_fenced(pod) && !forced_deletion::is_removed(pod));
     let (marked, mut others): (Vec<&Pod>, Vec<&Pod>) =

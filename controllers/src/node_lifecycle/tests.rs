@@ -241,7 +241,7 @@ async fn a_node_whose_lease_is_deleted_or_emptied_gets_one_grace_period() {
         }
         assert_eq!(plan_since(&caches, &CONTROLLER, "nodes n1", start).to_string(), "wake after 10s\n");
         advance(Duration::from_secs(10)).await;
-        assert_eq!(plan_since(&caches, &CONTROLLER, "nodes n1", start).notes[0].reason, "NodeNotReady");
+        assert_eq!(plan_since(&caches, &CONTROLLER, "nodes n1", start).events[0].reason, "NodeNotReady");
     }
 }
 
@@ -258,7 +258,7 @@ async fn a_node_that_reports_again_without_renewing_its_lease_gets_one_grace_per
     advance(Duration::from_secs(10)).await;
     // Anybody may have made this change.
     see(&caches, ready("12"));
-    assert_eq!(plan_since(&caches, &CONTROLLER, "nodes n1", start).notes[0].reason, "NodeNotReady");
+    assert_eq!(plan_since(&caches, &CONTROLLER, "nodes n1", start).events[0].reason, "NodeNotReady");
 }
 
 #[test]

@@ -146,11 +146,11 @@ fn expand(plan: &mut Plan, claim: &ClaimView, volume: &VolumeView) {
             plan.act(patch_claim(&claim.facts, json!({"metadata": {"annotations": {RESIZER: csi.driver}}})));
         }
         None if volume.annotation(PROVISIONED_BY).is_none() => {
-            plan.notes.push(warning(&claim.reference(), "VolumeResizeFailed", NOT_EXPANDABLE));
+            plan.events.push(warning(&claim.reference(), "VolumeResizeFailed", NOT_EXPANDABLE));
         }
         _ => {
             let message = "waiting for an external controller to expand this PVC";
-            plan.notes.push(normal(&claim.reference(), "ExternalExpanding", message));
+            plan.events.push(normal(&claim.reference(), "ExternalExpanding", message));
         }
     }
 }

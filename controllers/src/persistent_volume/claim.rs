@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use apimachinery::facts::class::{default_among, is_default_storage_class};
-use client::event_recorder::Note;
+use client::event_recorder::Event;
 use client::storage::{Claim, NO_PROVISIONER, annotation, size_text};
 use client::{Key, csi_translation};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -38,8 +38,8 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
     })
 }
 
-fn waiting(note: Note) -> Plan {
-    Plan { notes: vec![note], wake_after: Some(REPEAT), ..Plan::default() }
+fn waiting(event: Event) -> Plan {
+    Plan { events: vec![event], wake_after: Some(REPEAT), ..Plan::default() }
 }
 
 /// A claim that has been bound stays so, unless its volume is gone or belongs to another.
@@ -155,19 +155,19 @@ fn find_volume(context: &Context<'_>, claim: &ClaimView) -> Plan {
             ))
         }
     };
-    plan.notes.extend(unsuitable_reservations(context, claim));
+    plan.events.extend(unsuitable_reservations(context, claim));
     plan
 }
 
 /// Says why the volumes that are reserved for the claim are not bound to it.
-fn unsuitable_reservations(context: &Context<'_>, claim: &ClaimView) -> Vec<Note> {
+fn unsuitable_reservations(context: &Context<'_>, claim: &ClaimView) -> Vec<Event> {
     let entries = context.caches.volumes_claimed_by(&claim.facts.key);
     let volumes = entries.iter().filter_map(|entry| volume_of(entry)).filter(|volume| volume.is_for(&claim.facts));
-    let notes = volumes.filter_map(|volume| {
+    let events = volumes.filter_map(|volume| {
         let message = format!("Cannot bind PersistentVolume {:?}: {}", volume.name, volume.mismatch(&claim.facts)?);
         Some(warning(&claim.reference(), "VolumeMismatch", message))
     });
-    notes.collect()
+    events.collect()
 }
 
 fn other_classes(context: &Context<'_>) -> String {
@@ -187,7 +187,7 @@ fn default_class(context: &Context<'_>) -> Option<String> {
     default_among(marked.filter_map(|class| Some((class.metadata.creation_timestamp, class.metadata.name?))))
 }
 
-fn waiting_for_pod(context: &Context<'_>, claim: &ClaimView) -> Note {
+fn waiting_for_pod(context: &Context<'_>, claim: &ClaimView) -> Event {
     let pods = context.caches.pods_using_claim(&claim.facts.key);
     let live = pods.iter().filter_map(|entry| match &entry.projection {
         Digest::Pod(digest) if digest.is_active() => Some((&*entry.object.header().name, digest.node.is_empty())),

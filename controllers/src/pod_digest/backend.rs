@@ -34,7 +34,7 @@ pub(crate) struct NamedPort {
 }
 
 impl Backend {
-    /// A pod that needs a [repair](client::readable) is decoded whole. One that cannot be read is reported.
+    /// A pod that needs a [repair](client::decode) is decoded whole. One that cannot be read is reported.
     pub(crate) fn of(object: &StoredObject) -> Option<Self> {
         Self::of_parts(object).or_else(|| client::decoders::pod(object).ok().as_ref().map(Self::of_typed))
     }

@@ -67,7 +67,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
                     None => statuses.push(status),
                 }
             }
-            Err(problem) => plan.notes.push(complaint(&problem)),
+            Err(problem) => plan.events.push(complaint(&problem)),
         }
     }
     plan.step(Pace::Together, creations);

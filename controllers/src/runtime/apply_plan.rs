@@ -7,7 +7,7 @@ use apimachinery::codec::json;
 use apimachinery::view::meta::v1::ListMeta;
 use apimachinery::view::{self, UnstructuredList, View as _};
 use client::cache::Key;
-use client::event_recorder::Note;
+use client::event_recorder::Event;
 use client::kube_client::retry_after;
 use client::{EventRecorder, percent_encode};
 use futures_util::stream::{self, StreamExt};
@@ -57,8 +57,8 @@ impl From<kube::Error> for Failed {
 }
 
 pub(super) async fn apply_plan(acting: &Acting, recorder: &EventRecorder, plan: Plan) -> Applied {
-    for note in plan.notes {
-        recorder.record(note);
+    for event in plan.events {
+        recorder.record(event);
     }
     let mut applied = Applied { expected: Vec::new(), failure: None };
     for mut step in plan.steps {
@@ -123,12 +123,12 @@ async fn run_act(acting: &Acting, recorder: &EventRecorder, act: Act) -> Result<
     let is_deletion = matches!(act.action, Action::Delete(_));
     let outcome = send(acting, act.action).await;
     match (&outcome, act.on_success, act.on_failure) {
-        (Ok(_), Some(note), _) => recorder.record(note),
+        (Ok(_), Some(event), _) => recorder.record(event),
         // The object has changed, so the controller decides again.
         (Err(Failed { failure, .. }), ..) if is_deletion && failure.reason == "Conflict" => {}
-        (Err(Failed { failure, .. }), _, Some(note)) => {
-            let message = format!("{}{}", note.message, failure.message);
-            recorder.record(Note { message, ..note });
+        (Err(Failed { failure, .. }), _, Some(event)) => {
+            let message = format!("{}{}", event.message, failure.message);
+            recorder.record(Event { message, ..event });
         }
         _ => {}
     }
@@ -275,10 +275,10 @@ pub(super) async fn request(
 /// Returns the identity of what was written. The rest of the response is not decoded.
 async fn write(client: &kube::Client, method: Method, path: &str, body: &Value) -> Result<ObjectMeta, kube::Error> {
     let mut request = build(method, path, Some(body))?;
-    request.extensions_mut().insert(client::readable::Unrepaired);
+    request.extensions_mut().insert(client::decode::Unrepaired);
     let response = client.request_text(request);
     let text = timeout(REQUEST_TIMEOUT, response).await.map_err(|_| timed_out())??;
-    Ok(client::readable::identity(text.as_bytes()))
+    Ok(client::decode::identity(text.as_bytes()))
 }
 
 fn build(method: Method, path: &str, body: Option<&Value>) -> Result<Request<Vec<u8>>, kube::Error> {

@@ -10,7 +10,7 @@ use apimachinery::env::InjectedBug;
 use apimachinery::selector::LabelSelector;
 use apimachinery::view::autoscaling::v1::Scale;
 use apimachinery::view::{self, View as _};
-use client::event_recorder::{Note, Severity};
+use client::event_recorder::{Event, Severity};
 use client::work_queue::BackOff;
 use client::{EventRecorder, Key, Resource, WorkQueue, panics, percent_encode};
 use futures_util::{
@@ -155,14 +155,14 @@ impl Autoscalers {
                 Outcome::without_scale(autoscaler, &error, self.acting.clock.now())
             }
         };
-        let Outcome { status, notes, rescale, .. } = outcome;
+        let Outcome { status, events, rescale, .. } = outcome;
         let action = match rescale {
             Some(rescale) if rescale.replicas > status.current_replicas.unwrap_or(0) => "scale_up",
             Some(_) => "scale_down",
             None => "none",
         };
-        let failed = notes.iter().any(|note| note.severity == Severity::Warning);
-        self.record(notes, memory);
+        let failed = events.iter().any(|event| event.severity == Severity::Warning);
+        self.record(events, memory);
         self.write_status(key, autoscaler, status, memory).await;
         metrics::autoscaler_reconciled(action, failed, began.elapsed());
     }
@@ -273,16 +273,16 @@ impl Autoscalers {
         }
     }
 
-    fn record(&self, notes: Vec<Note>, memory: &mut Memory) {
-        let warnings = notes.iter().filter(|note| note.severity == Severity::Warning);
-        let warnings = Vec::from_iter(warnings.map(|note| note.message.clone()));
+    fn record(&self, events: Vec<Event>, memory: &mut Memory) {
+        let warnings = events.iter().filter(|event| event.severity == Severity::Warning);
+        let warnings = Vec::from_iter(warnings.map(|event| event.message.clone()));
         let is_known =
             memory.warned.as_ref().is_some_and(|(at, known)| *known == warnings && at.elapsed() < WARNING_PERIOD);
         if !is_known {
             memory.warned = Some((Instant::now(), warnings));
         }
-        for note in notes.into_iter().filter(|note| note.severity == Severity::Normal || !is_known) {
-            self.recorder.record(note);
+        for event in events.into_iter().filter(|event| event.severity == Severity::Normal || !is_known) {
+            self.recorder.record(event);
         }
     }
 

@@ -270,7 +270,7 @@ mod tests {
             see(&acting.caches, json!({"apiVersion": "v1", "kind": "ReplicationController", "metadata": metadata}));
             keep_waking(&queue, &["replicationcontrollers a/odd"]).await;
             assert_eq!(PANICS.load(Ordering::Relaxed), usize::from(version));
-            assert!(client::readable::counts().contains(&("ReplicationController".to_owned(), version.into())));
+            assert!(client::decode::counts().contains(&("ReplicationController".to_owned(), version.into())));
         }
     }
 

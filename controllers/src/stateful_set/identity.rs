@@ -2,7 +2,7 @@
 
 use apimachinery::stored::StoredObject;
 use client::Key;
-use client::event_recorder::Note;
+use client::event_recorder::Event;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -116,7 +116,7 @@ pub(super) fn delete(set: &Set<'_>, pod: &PodView<'_>, reason: &'static str) -> 
 }
 
 /// Says that a pod which ended is made again.
-pub(super) fn recreating(set: &Set<'_>, pod: &PodView<'_>) -> Note {
+pub(super) fn recreating(set: &Set<'_>, pod: &PodView<'_>) -> Event {
     let header = pod.object.header();
     let set_name = name(set.view.stateful_set);
     let about = about(set.view.stateful_set);

@@ -1,6 +1,6 @@
 //! Creates missing pods, replaces finished ones and deletes excess ones.
 
-use client::event_recorder::Note;
+use client::event_recorder::Event;
 
 use super::claims::{self, Fate};
 use super::{Next, Set, identity, name};
@@ -18,7 +18,7 @@ struct Moves {
     claims: Vec<Act>,
     creations: Vec<Act>,
     repairs: Vec<Act>,
-    notes: Vec<Note>,
+    events: Vec<Event>,
     burst: Burst,
 }
 
@@ -40,7 +40,7 @@ pub(super) fn fill(plan: &mut Plan, set: &Set<'_>) -> Next {
         }
     }
     moves.burst.go_on(plan);
-    plan.notes.extend(moves.notes);
+    plan.events.extend(moves.events);
     plan.step(Pace::Together, moves.repairs);
     plan.step(Pace::Together, moves.removals);
     plan.step(Pace::SlowStart, moves.claims);
@@ -62,7 +62,7 @@ impl Moves {
         let leaves = pod.digest.deletion.is_some();
         if pod.digest.is_finished() {
             if !leaves {
-                self.notes.push(identity::recreating(set, pod));
+                self.events.push(identity::recreating(set, pod));
                 self.removals.push(identity::delete(set, pod, "it has ended, and its StatefulSet recreates it"));
             }
             return Next::Wait;

@@ -105,7 +105,7 @@ fn contained<T>(kind: &str, about: &Metadata, work: impl FnOnce() -> T) -> Resul
         let Metadata { namespace, name, uid, resource_version, .. } = about;
         let metadata = json!({"namespace": namespace, "name": name, "uid": uid, "resourceVersion": resource_version});
         let object = json!({"apiVersion": format!("{GROUP}/v1"), "kind": kind, "metadata": metadata});
-        client::readable::report_skipped(object.to_string().as_bytes(), &why);
+        client::decode::report_skipped(object.to_string().as_bytes(), &why);
         Fault::new("InternalError", why)
     })
 }

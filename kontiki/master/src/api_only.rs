@@ -8,7 +8,7 @@ use anyhow::Result;
 use apiserver::{ApiServer, MASTERS, UserInfo};
 use client::{
     EventRecorder,
-    event_recorder::{Note, Severity},
+    event_recorder::{Event, Severity},
 };
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -104,7 +104,7 @@ impl ApiOnly {
                 match NOTICE.post(&self.client, &self.name, &message).await {
                     Ok(()) => {
                         is_announced = true;
-                        recorder.record(self.note(Severity::Warning, "APIOnly", format!("{message}: {ADVICE}")));
+                        recorder.record(self.event(Severity::Warning, "APIOnly", format!("{message}: {ADVICE}")));
                     }
                     Err(error) => tracing::warn!(%error, "cannot announce that this master serves only the API"),
                 }
@@ -121,7 +121,7 @@ impl ApiOnly {
     async fn withdraw(&self, recorder: &EventRecorder) -> Result<()> {
         if NOTICE.withdraw(&self.client, &self.name).await? {
             let message = format!("master {} runs the controllers and the scheduler again", self.name);
-            recorder.record(self.note(Severity::Normal, "APIOnlyEnded", message));
+            recorder.record(self.event(Severity::Normal, "APIOnlyEnded", message));
         }
         Ok(())
     }
@@ -136,13 +136,13 @@ impl ApiOnly {
         }
     }
 
-    fn note(&self, severity: Severity, reason: &str, message: String) -> Note {
+    fn event(&self, severity: Severity, reason: &str, message: String) -> Event {
         let about = ObjectReference {
             kind: Some("Master".to_owned()),
             namespace: Some("kube-system".to_owned()),
             name: Some(self.name.clone()),
             ..ObjectReference::default()
         };
-        Note { about, severity, reason: reason.to_owned(), message }
+        Event { about, severity, reason: reason.to_owned(), message }
     }
 }

@@ -16,7 +16,7 @@ use apiserver::{
     AdmissionOptions, ApiServer, Fence, NodeDialer, RuntimeConfig, SourceEvent as Change, SourceItem, UserInfo,
 };
 use axum::body::Body;
-use client::{Identity, Selection, Source, SourceEvent, readable};
+use client::{Identity, Selection, Source, SourceEvent, decode};
 use controllers::{ClientFactory, caches::Renewals, runtime::FeatureLevel};
 use futures_util::{
     FutureExt as _, StreamExt as _,
@@ -115,7 +115,7 @@ impl Assembly<'_> {
 
         api.add_metrics(controllers::register_metrics);
         api.add_metrics(scheduler::register_metrics);
-        api.add_counter(readable::METRIC, readable::METRIC_HELP, readable::METRIC_LABEL, readable::counts);
+        api.add_counter(decode::METRIC, decode::METRIC_HELP, decode::METRIC_LABEL, decode::counts);
 
         let scheduler_client = client_factory(api, &scheduler::IDENTITY);
         let terms = tell_the_acting_term(store.leadership(), term).boxed();

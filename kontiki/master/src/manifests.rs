@@ -17,7 +17,7 @@ use api::back_off::BackOff;
 use apiserver::{ApiServer, MASTERS, UserInfo};
 use client::{
     EventRecorder,
-    event_recorder::{Note, Severity},
+    event_recorder::{Event, Severity},
     manifests::{Directory, Problem, SCAN_INTERVAL, Warnings},
 };
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -92,10 +92,10 @@ impl Manifests {
                 for (file, reason, message) in report.news {
                     let message = format!("{}: {message}", self.root.join(&file).display());
                     tracing::info!(reason, "{message}");
-                    recorder.record(self.note(file, Severity::Normal, reason, message));
+                    recorder.record(self.event(file, Severity::Normal, reason, message));
                 }
                 for (file, message) in warnings.due(&report.problems) {
-                    recorder.record(self.note(file, Severity::Warning, "ManifestFailed", message));
+                    recorder.record(self.event(file, Severity::Warning, "ManifestFailed", message));
                 }
                 due = Instant::now() + pause;
                 pause = RESYNC.next(pause);
@@ -105,7 +105,7 @@ impl Manifests {
     }
 
     /// In `kube-system`, since a refusal may quote a value. With the file as the UID, each file has its own rate limit.
-    fn note(&self, file: String, severity: Severity, reason: &str, message: String) -> Note {
+    fn event(&self, file: String, severity: Severity, reason: &str, message: String) -> Event {
         let about = ObjectReference {
             kind: Some("Manifests".to_owned()),
             namespace: Some("kube-system".to_owned()),
@@ -113,7 +113,7 @@ impl Manifests {
             uid: Some(file),
             ..ObjectReference::default()
         };
-        Note { about, severity, reason: reason.to_owned(), message }
+        Event { about, severity, reason: reason.to_owned(), message }
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a master adds to `/readyz` for Kontiki's own clients: the edition of what they poll for, and beats (docs/decisions/0128).
+//! What a master adds to `/readyz` for Kontiki's own clients: the ETag of what they poll for, and heartbeats (docs/decisions/0128).
 
 use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
@@ -7,7 +7,7 @@ use std::{
 };
 
 use axum::{body::Body, response::Response};
-use client::masters::{Beats, EDITION};
+use client::masters::{ETAG, Heartbeats};
 use http::{HeaderValue, StatusCode, header};
 use kontiki_pki::records;
 use parking_lot::Mutex;
@@ -18,9 +18,9 @@ use crate::join::JoinService;
 /// The rows that the list of masters, a node's trust and its orders are made from.
 const POLLED: [&str; 3] =
     ["/registry/discovery.k8s.io/endpointslices/default/kubernetes", records::CREDENTIALS, crate::upgrade::PLAN];
-/// Computing the edition reads a row of each node.
-const EDITION_LIFE: Duration = Duration::from_millis(150);
-/// The beats that are sent at one instant share a look at the readiness.
+/// Computing the ETag reads a row of each node.
+const ETAG_LIFE: Duration = Duration::from_millis(150);
+/// The heartbeats that are sent at one instant share a look at the readiness.
 const READINESS_LIFE: Duration = Duration::from_millis(10);
 
 /// A value, and when it was computed.
@@ -36,19 +36,19 @@ impl<T: Copy> Cached<T> {
 
 pub(crate) struct Probes {
     service: Arc<JoinService>,
-    beats: Beats,
-    edition: Cached<u64>,
+    heartbeats: Heartbeats,
+    etag: Cached<u64>,
     is_ready: Cached<bool>,
 }
 
 impl Probes {
     pub(crate) fn new(service: Arc<JoinService>) -> Arc<Self> {
-        let (edition, is_ready) = (Cached(Mutex::default()), Cached(Mutex::default()));
-        Arc::new(Self { service, beats: Beats::default(), edition, is_ready })
+        let (etag, is_ready) = (Cached(Mutex::default()), Cached(Mutex::default()));
+        Arc::new(Self { service, heartbeats: Heartbeats::default(), etag, is_ready })
     }
 
-    fn edition(&self) -> u64 {
-        self.edition.get(EDITION_LIFE, || {
+    fn etag(&self) -> u64 {
+        self.etag.get(ETAG_LIFE, || {
             let (JoinService { store, .. }, mut hasher) = (&*self.service, DefaultHasher::new());
             let view = store.view();
             let pages = POLLED.iter().filter_map(|prefix| view.prefix(prefix.as_bytes(), b"", usize::MAX, 0).ok());
@@ -58,27 +58,27 @@ impl Probes {
         })
     }
 
-    /// Adds the edition to the API's response. With `goes_on`, a success is followed by beats for as long as that returns true.
+    /// Adds the ETag to the API's response. With `goes_on`, a success is followed by heartbeats for as long as that returns true.
     pub(crate) fn complete(
         self: &Arc<Self>,
         response: &mut Response,
         is_padded: bool,
         goes_on: Option<impl Fn() -> bool + Send + 'static>,
     ) {
-        let (probes, edition) = (self.clone(), self.edition());
-        response.headers_mut().insert(EDITION, edition.into());
+        let (probes, etag) = (self.clone(), self.etag());
+        response.headers_mut().insert(ETAG, etag.into());
         if is_padded {
-            response.headers_mut().insert(Beats::PADDING, Beats::padding());
+            response.headers_mut().insert(Heartbeats::PADDING, Heartbeats::padding());
         }
         let Some(goes_on) = goes_on.filter(|_| response.status() == StatusCode::OK) else { return };
         let is_unchanged = move || {
             let is_ready = probes.is_ready.get(READINESS_LIFE, || probes.service.api.is_ready());
-            is_ready && probes.edition() == edition && goes_on()
+            is_ready && probes.etag() == etag && goes_on()
         };
         response.headers_mut().remove(header::CONTENT_LENGTH);
-        response.headers_mut().insert(Beats::HEADER, HeaderValue::from_static("follow"));
-        let beats = self.beats.stream(is_unchanged);
+        response.headers_mut().insert(Heartbeats::HEADER, HeaderValue::from_static("follow"));
+        let heartbeats = self.heartbeats.stream(is_unchanged);
         *response.body_mut() =
-            if is_padded { Body::from_stream(Beats::padded(beats)) } else { Body::from_stream(beats) };
+            if is_padded { Body::from_stream(Heartbeats::padded(heartbeats)) } else { Body::from_stream(heartbeats) };
     }
 }

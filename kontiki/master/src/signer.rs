@@ -96,7 +96,7 @@ impl Signers<'_> {
 
     /// False if the request has to be looked at again, even without a change.
     async fn handle(&self, object: &StoredObject) -> Result<bool> {
-        let mut json: Value = client::readable::decode(&object.json_with_revision())?;
+        let mut json: Value = client::decode::decode(&object.json_with_revision())?;
         let csr = Csr::of(&json);
         let Some(signer) = Signer::named(csr.spec().signer_name()) else {
             return Ok(true);

@@ -30,7 +30,7 @@ const HEAD_START: Duration = Duration::from_secs(1);
 /// How long a call waits for a tunnel to open, and for its stream and TLS handshake in all.
 const WAIT_FOR_TUNNEL: Duration = Duration::from_secs(3);
 const CONNECT: Duration = Duration::from_secs(10);
-/// An agent probes or gets a beat five times a second. No call waits for the tunnel of one that has done neither for this long.
+/// An agent probes or gets a heartbeat five times a second. No call waits for the tunnel of one that has done neither for this long.
 const OFFER_LIFETIME: Duration = Duration::from_secs(1);
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
 /// How often the direct way is tried again to a node that has a tunnel and is not behind NAT.

@@ -426,10 +426,10 @@ impl Known {
             let exposure = self.balancers.observe(&key, &service, slices.clone());
             let mut proxied = frontends::of(&service, slices, &exposure, &self.place);
             proxied.excesses.extend((!has_all_records).then_some(Excess::SrvRecords));
-            for note in proxied.excesses.difference(&before.excesses).map(|excess| excess.note(&service)) {
-                tracing::warn!(namespace = key.0, service = key.1, "{}", note.message);
+            for event in proxied.excesses.difference(&before.excesses).map(|excess| excess.event(&service)) {
+                tracing::warn!(namespace = key.0, service = key.1, "{}", event.message);
                 if let Some(recorder) = &self.recorder {
-                    recorder.record(note);
+                    recorder.record(event);
                 }
             }
             self.claims.add(&key, &proxied);

@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use client::Masters;
-use client::masters::{Health, Sighting};
+use client::masters::{Health, ObservedAddress};
 use node_agent_network::network::PodNetwork;
 
 /// Whether an interface of this machine has the address.
@@ -25,7 +25,7 @@ fn is_own(address: IpAddr, node_ip: IpAddr) -> bool {
 pub(crate) async fn follow(masters: Masters, node_ip: IpAddr, network: Arc<PodNetwork>) {
     let (mut changes, mut seen, mut told) = (masters.changes(), Seen::default(), None);
     loop {
-        if seen.update(&masters.list(), masters.sightings(), |address| is_own(address, node_ip))
+        if seen.update(&masters.list(), masters.observed_addresses(), |address| is_own(address, node_ip))
             && told.replace((seen.nat, seen.is_outside)) != Some((seen.nat, seen.is_outside))
         {
             if let Some(address) = seen.nat {
@@ -42,7 +42,7 @@ pub(crate) async fn follow(masters: Masters, node_ip: IpAddr, network: Arc<PodNe
 struct Seen {
     /// By each master's own address: where it was reached, and where it saw this node. A dead master's entry stays, so that its
     /// outage does not change the pod network.
-    last: BTreeMap<SocketAddr, (SocketAddr, Sighting)>,
+    last: BTreeMap<SocketAddr, (SocketAddr, ObservedAddress)>,
     nat: Option<IpAddr>,
     /// The node is not behind NAT, and reaches a master only at that one's external address.
     is_outside: bool,
@@ -53,7 +53,7 @@ impl Seen {
     fn update(
         &mut self,
         masters: &[(SocketAddr, Health)],
-        mut live: BTreeMap<SocketAddr, Sighting>,
+        mut live: BTreeMap<SocketAddr, ObservedAddress>,
         is_own: impl Fn(IpAddr) -> bool,
     ) -> bool {
         self.last.retain(|_, (via, _)| masters.iter().any(|(address, _)| *address == *via));
@@ -96,7 +96,7 @@ mod tests {
                 };
                 masters.push((master, health));
                 if health == Health::Ready {
-                    live.insert(master, Sighting { seen, master, external: None, wants_tunnel: false });
+                    live.insert(master, ObservedAddress { seen, master, external: None, wants_tunnel: false });
                 }
             }
             match (seen.update(&masters, live, |address| address == own), seen.nat) {
@@ -125,13 +125,17 @@ mod tests {
     #[test]
     fn a_node_that_needs_the_external_address_of_a_master_is_outside() {
         let [master, external, balancer] = [1, 2, 3].map(|host: u8| SocketAddr::from(([10, 0, 0, host], 6443)));
-        let sighting =
-            Sighting { seen: [198, 51, 100, 1].into(), master, external: Some(external.ip()), wants_tunnel: false };
+        let observed = ObservedAddress {
+            seen: [198, 51, 100, 1].into(),
+            master,
+            external: Some(external.ip()),
+            wants_tunnel: false,
+        };
         for (via, is_own, expected) in
             [(external, true, true), (external, false, false), (master, true, false), (balancer, true, false)]
         {
             let mut seen = Seen::default();
-            assert!(seen.update(&[(via, Health::Ready)], BTreeMap::from([(via, sighting)]), |_| is_own));
+            assert!(seen.update(&[(via, Health::Ready)], BTreeMap::from([(via, observed)]), |_| is_own));
             assert_eq!(seen.is_outside, expected, "through {via}, seen at its own address: {is_own}");
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use client::EventRecorder;
-use client::event_recorder::{Note, Severity};
+use client::event_recorder::{Event, Severity};
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
 use kube::Resource as _;
 
@@ -26,22 +26,22 @@ impl PodEvents {
 
     /// Something about the pod as a whole, as it should be.
     pub(crate) fn tell(&self, reason: &str, message: String) {
-        self.note(self.about.clone(), Severity::Normal, reason, message);
+        self.record(self.about.clone(), Severity::Normal, reason, message);
     }
 
     /// Something about the pod as a whole that someone should look at.
     pub(crate) fn warn(&self, reason: &str, message: String) {
-        self.note(self.about.clone(), Severity::Warning, reason, message);
+        self.record(self.about.clone(), Severity::Warning, reason, message);
     }
 
     /// Something about one container, as it should be.
     pub(crate) fn tell_of(&self, container: &str, reason: &str, message: String) {
-        self.note(self.of(container), Severity::Normal, reason, message);
+        self.record(self.of(container), Severity::Normal, reason, message);
     }
 
     /// Something about one container that someone should look at.
     pub(crate) fn warn_of(&self, container: &str, reason: &str, message: String) {
-        self.note(self.of(container), Severity::Warning, reason, message);
+        self.record(self.of(container), Severity::Warning, reason, message);
     }
 
     fn of(&self, container: &str) -> ObjectReference {
@@ -51,7 +51,7 @@ impl PodEvents {
         ObjectReference { field_path, ..self.about.clone() }
     }
 
-    fn note(&self, about: ObjectReference, severity: Severity, reason: &str, message: String) {
-        self.recorder.record(Note { about, severity, reason: reason.to_owned(), message });
+    fn record(&self, about: ObjectReference, severity: Severity, reason: &str, message: String) {
+        self.recorder.record(Event { about, severity, reason: reason.to_owned(), message });
     }
 }

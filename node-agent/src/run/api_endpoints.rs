@@ -12,7 +12,7 @@ use apimachinery::collect::CollectMap as _;
 use client::Masters;
 use client::built_in::Component;
 use client::changes::Change;
-use client::masters::{Health, Sighting};
+use client::masters::{Health, ObservedAddress};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use node_agent_network::network::PodNetwork;
 use node_agent_network::service_proxy::reset_lost_master;
@@ -54,7 +54,7 @@ struct View {
 
 impl View {
     fn of(masters: &Masters, network: &PodNetwork) -> Self {
-        let detours = detours_in(&masters.sightings());
+        let detours = detours_in(&masters.observed_addresses());
         let reached_at = |own: IpAddr| detours.get(&own.to_string()).and_then(|via| via.parse().ok()).unwrap_or(own);
         let impaired = network.impaired_ranges().into_iter().map(|(_, address)| reached_at(address)).collect();
         Self { detours, health: masters.list(), reachable: masters.reachable(), impaired }
@@ -193,8 +193,8 @@ fn is_api(slice: &EndpointSlice) -> bool {
 }
 
 /// A slice has one port and one IP family for all endpoints.
-fn detours_in(sightings: &BTreeMap<SocketAddr, Sighting>) -> Detours {
-    let pairs = sightings.iter().map(|(via, sighting)| (sighting.master, *via));
+fn detours_in(observed_addresses: &BTreeMap<SocketAddr, ObservedAddress>) -> Detours {
+    let pairs = observed_addresses.iter().map(|(via, observed)| (observed.master, *via));
     let usable = pairs.filter(|(own, via)| own != via && own.port() == via.port() && own.is_ipv4() == via.is_ipv4());
     usable.map(|(own, via)| (own.ip().to_string(), via.ip().to_string())).collect_map()
 }
@@ -257,14 +257,14 @@ mod tests {
             serde_json::from_value(json!({ "metadata": metadata, "addressType": "IPv4", "endpoints": endpoints }))
                 .unwrap()
         };
-        let sighting = |(via, own): (&str, &str)| -> (SocketAddr, Sighting) {
-            let sighting = Sighting {
+        let observed = |(via, own): (&str, &str)| -> (SocketAddr, ObservedAddress) {
+            let observed = ObservedAddress {
                 seen: [198, 51, 100, 1].into(),
                 master: own.parse().unwrap(),
                 external: None,
                 wants_tunnel: false,
             };
-            (via.parse().unwrap(), sighting)
+            (via.parse().unwrap(), observed)
         };
         let reached = [
             ("10.0.0.1:6443", "10.0.0.1:6443"),
@@ -273,7 +273,7 @@ mod tests {
         ];
         let listed = slice(["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
         let mut translated = listed.clone();
-        assert_eq!(rewrite(&mut translated, &detours_in(&reached.map(sighting).into())), listed);
+        assert_eq!(rewrite(&mut translated, &detours_in(&reached.map(observed).into())), listed);
         assert!(is_api(&translated));
         assert_eq!(translated, slice(["10.0.0.1", "203.0.113.2", "10.0.0.3"]));
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use client::event_recorder::{Note, Severity, node_reference};
+use client::event_recorder::{Event, Severity, node_reference};
 use futures_util::FutureExt as _;
 use node_agent_runtime::runtime::SandboxState;
 use node_agent_runtime::self_test;
@@ -73,7 +73,7 @@ impl Subject for Node {
         };
         tracing::warn!("{message}");
         let about = node_reference(&self.context.config.node_name);
-        self.context.recorder.record(Note { about, severity, reason: reason.to_owned(), message });
+        self.context.recorder.record(Event { about, severity, reason: reason.to_owned(), message });
         self.readiness.send_modify(|readiness| readiness.fault = fault);
     }
 }

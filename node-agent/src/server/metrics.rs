@@ -36,7 +36,7 @@ pub(super) async fn kubelet(State(api): State<Api>) -> String {
         out.finish(),
         metrics::text(),
         api.volumes.metrics(),
-        client::readable::metrics_text(),
+        client::decode::metrics_text(),
         node_agent_network::network_policy::metrics_text(),
         node_agent_network::network::impairment::metrics_text(),
         node_agent_network::dns::metrics_text(),

@@ -68,7 +68,7 @@ pub(super) async fn claim(client: &kube::Client, write: &ClaimWrite, now: Timest
             if write.action == ClaimAction::Delete {
                 tracing::info!(claim = %key, "deleted the ResourceClaim of an earlier attempt to schedule its pod");
             }
-            let version = client::readable::identity(text.as_bytes()).resource_version;
+            let version = client::decode::identity(text.as_bytes()).resource_version;
             ClaimOutcome::Applied(version.and_then(|version| version.parse().ok()).unwrap_or_default())
         }
         Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409 | 429) => ClaimOutcome::Conflict,
@@ -206,7 +206,7 @@ async fn exchange(
         .uri(path)
         .header(header::CONTENT_TYPE, kind)
         .header(header::ACCEPT, JSON)
-        .extension(client::readable::Unrepaired)
+        .extension(client::decode::Unrepaired)
         .body(body.to_string().into_bytes())
         .map_err(kube::Error::HttpError)?;
     match timeout(WRITE_TIMEOUT, client.request_text(request)).await {

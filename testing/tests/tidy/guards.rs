@@ -113,7 +113,7 @@ fn a_guard_drops_no_error_of_a_read() {
 #[test]
 fn objects_are_not_parsed_by_serde_json_alone() {
     let found = offences(|name| !NARROW_READERS.contains(&name), parses_an_object_with_serde);
-    complain("use `json::to_value` of apimachinery, or `readable::decode` of client", &found);
+    complain("use `json::to_value` of apimachinery, or `decode::decode` of client", &found);
 }
 
 #[test]

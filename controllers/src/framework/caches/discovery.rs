@@ -29,7 +29,7 @@ pub(crate) struct AggregatedApi {
 impl AggregatedApi {
     /// The API of an APIService, if that names a Service.
     pub(super) fn of(api_service: &Cached) -> Option<Self> {
-        let json: Value = client::readable::decode(api_service.object.json()).ok()?;
+        let json: Value = client::decode::decode(api_service.object.json()).ok()?;
         let spec = APIService::of(&json).spec();
         let api = Self { group: spec.group().to_owned(), version: spec.version().to_owned(), ..Self::default() };
         (spec.service().is_set() && !api.group.is_empty() && !api.version.is_empty()).then_some(api)

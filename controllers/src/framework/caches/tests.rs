@@ -125,7 +125,7 @@ fn is_readable_as<K: k8s_openapi::Resource, T: DeserializeOwned>() -> Resource {
         object.write_item(&mut item);
         for read in [
             client::cache::decode::<T>(&object).map(drop),
-            client::readable::decode_as::<T>(K::API_VERSION, K::KIND, &item).map(drop),
+            client::decode::decode_as::<T>(K::API_VERSION, K::KIND, &item).map(drop),
             client::cache::decode::<serde_json::Value>(&object).map(drop),
         ] {
             prop_assert!(read.is_ok(), "{read:?} in {json}");

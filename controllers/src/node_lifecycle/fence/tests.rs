@@ -163,7 +163,7 @@ async fn pods_stay_in_a_full_disruption_and_when_they_tolerate_it_for_ever() {
 async fn an_event_says_why_a_pod_that_asks_for_a_fence_stays() {
     let unarmed = Case::new().with("/status", "conditions", Value::Null);
     assert!(unarmed.reconcile().await.to_string().contains("say Warning FenceNotArmed on db-0"));
-    assert!(Case::new().reconcile().await.notes.is_empty());
+    assert!(Case::new().reconcile().await.events.is_empty());
 }
 
 #[tokio::test(start_paused = true)]

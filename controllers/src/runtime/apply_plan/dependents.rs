@@ -82,7 +82,7 @@ async fn catch_up(
 fn lacks_cache(caches: &Caches, entry: &Cached) -> bool {
     let header = entry.object.header();
     let Some((plural, group)) = header.name.split_once('.') else { return false };
-    let Ok(Definition { spec, status }) = client::readable::decode(entry.object.json()) else { return true };
+    let Ok(Definition { spec, status }) = client::decode::decode(entry.object.json()) else { return true };
 
     let mut conditions = status.conditions.iter().flatten();
     let is_established = conditions.any(|it| it.r#type == "Established" && it.status == "True");

@@ -429,6 +429,6 @@ async fn routes_that_panic_or_take_too_much_work_affect_no_other_namespace() {
     );
     let reasons = case.output.route_parents.iter().flatten().map(|parents| &parents[0]["conditions"][0]["reason"]);
     assert_eq!(reasons.collect::<Vec<_>>(), ["InternalError", "TableFull", "Accepted"]);
-    assert!(client::readable::counts().contains(&("HTTPRoute".to_owned(), 1)));
+    assert!(client::decode::counts().contains(&("HTTPRoute".to_owned(), 1)));
     case.served().await.expect("a.test/ -> web").await;
 }

@@ -1,7 +1,7 @@
 //! The kinds that `why` understands, and how a response becomes one of them.
 
 use api::view::{List, meta::v1::Condition};
-use client::readable;
+use client::decode;
 use k8s_openapi::{
     Metadata, Resource as _,
     api::{
@@ -99,11 +99,11 @@ macro_rules! kinds {
                 let (api_version, kind) = (&*r#type.api_version, &*r#type.kind);
                 let decoded = match (api_version, kind) {
                     $(($kind::API_VERSION, $kind::KIND) => {
-                        readable::decode_as(api_version, kind, json).map(|it| Self::$kind(Box::new(it)))
+                        decode::decode_as(api_version, kind, json).map(|it| Self::$kind(Box::new(it)))
                     })*
-                    _ => readable::decode_as(api_version, kind, json).map(|it| Self::Other(Box::new(it))),
+                    _ => decode::decode_as(api_version, kind, json).map(|it| Self::Other(Box::new(it))),
                 };
-                decoded.unwrap_or_else(|error| Self::Undecodable(Box::new(readable::identity(json)), error.to_string()))
+                decoded.unwrap_or_else(|error| Self::Undecodable(Box::new(decode::identity(json)), error.to_string()))
             }
 
             pub(super) fn metadata(&self) -> &ObjectMeta {

@@ -25,7 +25,7 @@ struct Certificate {
 
 impl Certificate {
     fn read(stored: &StoredObject) -> Option<Self> {
-        let status = client::readable::decode::<AcmeCertificate>(stored.json()).ok()?.status?;
+        let status = client::decode::decode::<AcmeCertificate>(stored.json()).ok()?.status?;
         let expires = status.expiration_time.map(|time| time.0.as_second());
         Some(Self { is_failing: condition::failure(&status.conditions).is_some(), expires })
     }

@@ -30,7 +30,7 @@ impl Collector for LastSuccesses {
 }
 
 fn last_success(stored: &StoredObject) -> Option<i64> {
-    let rehearsal: BackupRehearsal = client::readable::decode(stored.json()).ok()?;
+    let rehearsal: BackupRehearsal = client::decode::decode(stored.json()).ok()?;
     Some(rehearsal.status.and_then(|status| status.last_success_time).map_or(0, |time| time.0.as_second()))
 }
 

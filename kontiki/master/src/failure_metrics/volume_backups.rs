@@ -63,7 +63,7 @@ fn labels(namespace: String, claim: String) -> Labels {
 }
 
 fn read_policy(stored: &StoredObject) -> Option<Backups> {
-    let VolumeBackupPolicy { metadata, status, .. } = client::readable::decode(stored.json()).ok()?;
+    let VolumeBackupPolicy { metadata, status, .. } = client::decode::decode(stored.json()).ok()?;
     let (labels, status) = (labels(metadata.namespace?, metadata.name?), status?);
     let newest = status.last_backup_time.map_or(0, |time| time.0.as_second());
     Some(Backups { labels, is_failing: condition::failure(&status.conditions).is_some(), newest })

@@ -11,7 +11,7 @@ use axum::{
     routing::{any, get},
 };
 use client::{
-    masters::{Beats, Sighting},
+    masters::{Heartbeats, ObservedAddress},
     tunnel,
 };
 use futures_util::FutureExt;
@@ -29,7 +29,7 @@ struct Routes {
     api: Router,
 }
 
-/// The whole API, with sightings and the route for tunnels.
+/// The whole API, with observed addresses and the route for tunnels.
 pub(crate) fn with_the_api(tunnels: &Arc<Tunnels>, service: &Arc<JoinService>) -> Router {
     let api = &service.api;
     api.add_metrics(|registry| tunnels.register_metrics(registry));
@@ -41,19 +41,20 @@ pub(crate) fn with_the_api(tunnels: &Arc<Tunnels>, service: &Arc<JoinService>) -
 }
 
 async fn probe(State(routes): State<Arc<Routes>>, request: Request) -> Response {
-    let sighting = routes.sighting(&request);
-    let node = request.extensions().get::<Arc<UserInfo>>().cloned().zip(sighting);
+    let observed = routes.observed(&request);
+    let node = request.extensions().get::<Arc<UserInfo>>().cloned().zip(observed);
     // An agent that has only just started goes on probing, because only a new probe can offer tunnels.
-    let is_settled = sighting.is_none_or(|it| !it.wants_tunnel && request.headers().contains_key(Sighting::OFFER));
+    let is_settled =
+        observed.is_none_or(|it| !it.wants_tunnel && request.headers().contains_key(ObservedAddress::OFFER));
     let tunnels = routes.tunnels.clone();
     let needs_no_tunnel = move || {
         node.as_ref().is_none_or(|(user, it)| !tunnels.note_offer(user.node_name().unwrap_or_default(), it.seen))
     };
-    let goes_on = (is_settled && Beats::are_requested(&request)).then_some(needs_no_tunnel);
-    let is_padded = request.headers().contains_key(Beats::PADDING);
+    let goes_on = (is_settled && Heartbeats::are_requested(&request)).then_some(needs_no_tunnel);
+    let is_padded = request.headers().contains_key(Heartbeats::PADDING);
     let mut response = routes.api.clone().oneshot(request).await.into_response();
-    if let Some(sighting) = sighting.and_then(|sighting| HeaderValue::try_from(sighting.to_string()).ok()) {
-        response.headers_mut().insert(Sighting::HEADER, sighting);
+    if let Some(observed) = observed.and_then(|observed| HeaderValue::try_from(observed.to_string()).ok()) {
+        response.headers_mut().insert(ObservedAddress::HEADER, observed);
     }
     routes.probes.complete(&mut response, is_padded, goes_on);
     response
@@ -61,15 +62,15 @@ async fn probe(State(routes): State<Arc<Routes>>, request: Request) -> Response 
 
 impl Routes {
     /// For a caller with a node's certificate. A revoked one learns its own address, and gets no tunnel.
-    fn sighting(&self, request: &Request) -> Option<Sighting> {
+    fn observed(&self, request: &Request) -> Option<ObservedAddress> {
         let name = request.extensions().get::<Arc<UserInfo>>()?.node_name()?;
         let seen = self.service.api.client_address(request.extensions())?;
-        let is_offer = request.headers().contains_key(Sighting::OFFER);
+        let is_offer = request.headers().contains_key(ObservedAddress::OFFER);
         if !is_offer {
             self.tunnels.note_no_offer(name);
         }
         let wants_tunnel = is_offer && self.tunnels.note_offer(name, seen);
-        Some(Sighting {
+        Some(ObservedAddress {
             seen,
             master: self.service.api_address,
             external: self.service.api.external_address(),

@@ -50,7 +50,7 @@ pub(super) fn check(view: &View) -> Result<()> {
 
 /// Its present address cannot decide: a single master's controllers have already taken that in the test run.
 fn internal_service(row: &KeyValue) -> Option<String> {
-    let service = client::readable::decode::<Service>(&stored::text(&row.value).ok()?).ok().filter(is_withheld)?;
+    let service = client::decode::decode::<Service>(&stored::text(&row.value).ok()?).ok().filter(is_withheld)?;
     Some(format!("the internal Service {}/{} needs loadBalancerSourceRanges", service.namespace()?, service.name_any()))
 }
 

@@ -42,12 +42,12 @@ async fn an_object_that_cannot_be_read_gets_an_event() {
     // The API accepts nothing that cannot be read, so this stands for an object of a newer version.
     let metadata = json!({"name": "newer", "namespace": "default"});
     let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": {"ports": 1}});
-    assert!(client::readable::decode::<Service>(service.to_string().as_bytes()).is_err());
+    assert!(client::decode::decode::<Service>(service.to_string().as_bytes()).is_err());
     let event = eventually(Duration::from_secs(60), async || {
         let events = cluster.get("/api/v1/namespaces/default/events?fieldSelector=reason=UnreadableObject").await;
         events["items"].get(0).cloned().ok_or("no Event yet")
     })
     .await;
     assert_eq!((&event["type"], &event["involvedObject"]["name"]), (&json!("Warning"), &json!("newer")));
-    assert_eq!(client::readable::counts(), [("Service".to_owned(), 1)]);
+    assert_eq!(client::decode::counts(), [("Service".to_owned(), 1)]);
 }

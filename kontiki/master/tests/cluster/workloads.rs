@@ -170,7 +170,7 @@ async fn a_template_with_the_key_that_serde_json_reserves_gets_one_revision_and_
     }
 
     eventually(SOON, async || {
-        let unrepaired = client::readable::Unrepaired;
+        let unrepaired = client::decode::Unrepaired;
         let request = http::Request::get(PODS).extension(unrepaired).body(Vec::new()).unwrap();
         let listed = cluster.client.request_text(request).await.unwrap();
         if listed.matches(ATTRIBUTES).count() == 3 { Ok(()) } else { Err(listed) }

@@ -1,6 +1,6 @@
 //! On Kontiki, gives each simulated node the connections of a real agent: its probes of all masters, and its watches, as that node.
 //!
-//! The masters send it all that they send to an agent. It reads their beats only once a second, and decodes no objects but NetworkPolicies.
+//! The masters send it all that they send to an agent. It reads their heartbeats only once a second, and decodes no objects but NetworkPolicies.
 
 use std::path::Path;
 

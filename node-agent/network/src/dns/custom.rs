@@ -7,7 +7,7 @@ use std::sync::Arc;
 use apimachinery::collect::CollectMap as _;
 use apimachinery::node_network::{PROVIDED_ADDRESSES, agent_addresses};
 use client::changes::Change;
-use client::event_recorder::{Note, Severity};
+use client::event_recorder::{Event, Severity};
 use client::{EventRecorder, HttpSource, Resource, Selection, Source as _, SourceEvent};
 use corefile::{CONFIG_MAP, Config, Data, Hosts, NAMESPACE};
 use futures_util::StreamExt as _;
@@ -55,12 +55,12 @@ impl Custom {
                     SourceEvent::Deleted(..) => None,
                     SourceEvent::Bookmark(_) => continue,
                 };
-                let map: ConfigMap = object.and_then(|it| client::readable::decode(it.json()).ok()).unwrap_or_default();
+                let map: ConfigMap = object.and_then(|it| client::decode::decode(it.json()).ok()).unwrap_or_default();
                 let warnings = self.set_entries(map.data.unwrap_or_default());
                 if !warnings.is_empty() {
-                    let note = note(map.metadata.uid, warnings.join("; "));
-                    tracing::warn!("ConfigMap {CONFIG_MAP}: {}", note.message);
-                    recorder.record(note);
+                    let warning = warning_event(map.metadata.uid, warnings.join("; "));
+                    tracing::warn!("ConfigMap {CONFIG_MAP}: {}", warning.message);
+                    recorder.record(warning);
                 }
             }
         })
@@ -128,7 +128,7 @@ fn named(node: &Node) -> (String, Vec<IpAddr>) {
     (node.metadata.name.clone().unwrap_or_default(), agent_addresses(provided.map(String::as_str), listed))
 }
 
-fn note(uid: Option<String>, message: String) -> Note {
+fn warning_event(uid: Option<String>, message: String) -> Event {
     let about = about::<ConfigMap>(NAMESPACE, CONFIG_MAP, uid);
-    Note { about, severity: Severity::Warning, reason: "DNSConfigIgnored".to_owned(), message }
+    Event { about, severity: Severity::Warning, reason: "DNSConfigIgnored".to_owned(), message }
 }

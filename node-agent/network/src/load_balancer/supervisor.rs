@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use client::EventRecorder;
-use client::event_recorder::{Note, Severity};
+use client::event_recorder::{Event, Severity};
 use client::load_balancer::EXCLUDE_LABEL;
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod};
@@ -291,7 +291,7 @@ fn record_for(inputs: &Inputs, address: IpAddr, severity: Severity, reason: &str
 }
 
 fn record(inputs: &Inputs, about: ObjectReference, severity: Severity, reason: &str, message: String) {
-    inputs.recorder.record(Note { about, severity, reason: reason.to_owned(), message });
+    inputs.recorder.record(Event { about, severity, reason: reason.to_owned(), message });
 }
 
 #[cfg(test)]

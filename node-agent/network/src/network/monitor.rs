@@ -12,7 +12,7 @@ use axum::extract::State;
 use axum::routing::get;
 use axum::{Json, Router};
 use client::EventRecorder;
-use client::event_recorder::{Note, Severity, node_reference};
+use client::event_recorder::{Event, Severity, node_reference};
 use futures_util::future::BoxFuture;
 use http::StatusCode;
 use tokio::time::Instant;
@@ -150,7 +150,7 @@ fn announce(inputs: &Inputs, before: &Health, now: Health) {
         _ => return,
     };
     let about = node_reference(&inputs.node_name);
-    inputs.recorder.record(Note { about, severity, reason: reason.to_owned(), message });
+    inputs.recorder.record(Event { about, severity, reason: reason.to_owned(), message });
 }
 
 /// What a probe is about.

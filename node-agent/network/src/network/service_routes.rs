@@ -31,7 +31,7 @@ pub fn run(network: Arc<PodNetwork>, client: kube::Client, lists: &dyn Lists) ->
     let mut events = lists.record(&SERVICE_CIDRS.plural, reads.boxed());
     Box::pin(async move {
         while let Some(SourceEvent::Reset(objects, _)) = events.next().await {
-            let typed = objects.iter().filter_map(|object| client::readable::decode::<ServiceCIDR>(object.json()).ok());
+            let typed = objects.iter().filter_map(|object| client::decode::decode::<ServiceCIDR>(object.json()).ok());
             let ranges = typed.filter_map(|object| object.spec?.cidrs).flatten();
             let ranges: Vec<Cidr> = ranges.filter_map(|text| text.parse().ok()).collect();
             if std::mem::replace(&mut *network.service_ranges.lock(), ranges.clone()) != ranges {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use client::changes::Change;
-use client::event_recorder::{Note, Severity, node_reference};
+use client::event_recorder::{Event, Severity, node_reference};
 use futures_util::stream::{self, AbortHandle, BoxStream, SelectAll};
 use futures_util::{FutureExt, StreamExt};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -283,7 +283,7 @@ impl Enforcer {
         let about = about::<NetworkPolicy>(&policy.namespace, &policy.name, Some(policy.uid.clone()));
         let message = format!("The policy isolates its pods and allows nothing, because {problem}");
         let reason = "NetworkPolicyUnusable".to_owned();
-        self.node.recorder.record(Note { about, severity: Severity::Warning, reason, message });
+        self.node.recorder.record(Event { about, severity: Severity::Warning, reason, message });
     }
 
     /// Publishes the metrics, and records an Event on the Node when a problem begins, changes or ends.
@@ -302,6 +302,6 @@ impl Enforcer {
         };
         self.reported = problem;
         let about = node_reference(&self.node.node_name);
-        self.node.recorder.record(Note { about, severity, reason: reason.to_owned(), message });
+        self.node.recorder.record(Event { about, severity, reason: reason.to_owned(), message });
     }
 }

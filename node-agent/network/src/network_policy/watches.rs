@@ -9,7 +9,7 @@ use std::time::Duration;
 use apimachinery::collect::CollectMap as _;
 use apimachinery::stored::StoredObject;
 use client::changes::Change;
-use client::{HttpSource, Resource, Selection, Source, SourceEvent, readable};
+use client::{HttpSource, Resource, Selection, Source, SourceEvent, decode};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use http::{HeaderValue, Request, StatusCode, header};
@@ -138,7 +138,7 @@ fn change<T>(event: SourceEvent, read: fn(&StoredObject) -> T) -> Option<(Change
 pub(super) fn policy(object: &StoredObject) -> Policy {
     let header = object.header();
     let mut policy = Policy::closed(&header.namespace, &header.name, &header.uid, object.revision());
-    let typed = readable::decode_as::<NetworkPolicy>("networking.k8s.io/v1", "NetworkPolicy", object.json());
+    let typed = decode::decode_as::<NetworkPolicy>("networking.k8s.io/v1", "NetworkPolicy", object.json());
     let spec = typed.map(|typed| typed.spec.unwrap_or_default()).map_err(|error| format!("it cannot be read: {error}"));
     policy.problem = spec.and_then(|spec| policy.read(&spec)).err();
     policy

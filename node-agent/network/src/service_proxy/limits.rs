@@ -1,6 +1,6 @@
 //! How much one Service may cost every node, for each IP family. The API limits each of its lists, but not their products.
 
-use client::event_recorder::{Note, Severity};
+use client::event_recorder::{Event, Severity};
 use k8s_openapi::api::core::v1::Service;
 use kube::Resource as _;
 
@@ -26,7 +26,7 @@ pub(super) enum Excess {
 
 impl Excess {
     /// The Event that says what follows from it.
-    pub(super) fn note(self, service: &Service) -> Note {
+    pub(super) fn event(self, service: &Service) -> Event {
         let message = match self {
             Self::Frontends => format!(
                 "The Service is open only at its cluster IP and node ports, because its ports times its other addresses exceed \
@@ -45,6 +45,6 @@ impl Excess {
             ),
         };
         let about = service.object_ref(&());
-        Note { about, severity: Severity::Warning, reason: "ServiceTooLarge".to_owned(), message }
+        Event { about, severity: Severity::Warning, reason: "ServiceTooLarge".to_owned(), message }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::quantity::Quantity;
-use client::event_recorder::{Note, Severity, node_reference};
+use client::event_recorder::{Event, Severity, node_reference};
 use k8s_openapi::api::core::v1::Pod;
 use node_agent_host::capacity;
 use tokio::time::Instant;
@@ -161,7 +161,7 @@ fn announce(inputs: &Inputs, pressure: Pressure, holds: bool) {
 pub(super) fn record(inputs: &Inputs, severity: Severity, reason: &str, message: String) {
     // The kubelet gives the node's name as its uid, and `kubectl describe node` looks for that.
     let about = node_reference(&inputs.config.node_name);
-    inputs.recorder.record(Note { about, severity, reason: reason.to_owned(), message });
+    inputs.recorder.record(Event { about, severity, reason: reason.to_owned(), message });
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::Masters;
-use client::masters::Sighting;
+use client::masters::ObservedAddress;
 use client::tunnel::{self, Accept};
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep};
@@ -18,7 +18,7 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_s
 /// After a tunnel that has lasted so long, it is the first again.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 
-type Sightings = BTreeMap<SocketAddr, Sighting>;
+type ObservedAddresses = BTreeMap<SocketAddr, ObservedAddress>;
 
 /// Dropping it closes the tunnels.
 pub(crate) async fn keep(masters: Masters, node_ip: IpAddr, accept: Arc<Accept>) -> Infallible {
@@ -37,14 +37,14 @@ pub(crate) async fn keep(masters: Masters, node_ip: IpAddr, accept: Arc<Accept>)
 }
 
 async fn keep_one(masters: Masters, address: SocketAddr, node_ip: IpAddr, accept: Arc<Accept>) {
-    let needed = |all: &Sightings| {
-        let sighting = *all.get(&address)?;
-        let is_behind_nat = !super::is_own(sighting.seen, node_ip);
-        (is_behind_nat || sighting.wants_tunnel).then_some((sighting, is_behind_nat))
+    let needed = |all: &ObservedAddresses| {
+        let observed = *all.get(&address)?;
+        let is_behind_nat = !super::is_own(observed.seen, node_ip);
+        (is_behind_nat || observed.wants_tunnel).then_some((observed, is_behind_nat))
     };
     let mut pause = PAUSE.0;
     loop {
-        let (Sighting { seen, master, .. }, is_behind_nat) = until(&masters, &needed).await;
+        let (ObservedAddress { seen, master, .. }, is_behind_nat) = until(&masters, &needed).await;
         let begun = Instant::now();
         let run = async {
             match tunnel::connect(&masters, address, is_behind_nat).await {
@@ -58,7 +58,7 @@ async fn keep_one(masters: Masters, address: SocketAddr, node_ip: IpAddr, accept
             }
         };
         // The node has a new address, or reaches this master at a better one.
-        let outdated = |all: &Sightings| {
+        let outdated = |all: &ObservedAddresses| {
             all.iter().any(|(via, now)| now.master == master && (*via, now.seen) != (address, seen)).then_some(())
         };
         tokio::select! {
@@ -73,10 +73,10 @@ async fn keep_one(masters: Masters, address: SocketAddr, node_ip: IpAddr, accept
     }
 }
 
-async fn until<T>(masters: &Masters, find: &impl Fn(&Sightings) -> Option<T>) -> T {
+async fn until<T>(masters: &Masters, find: &impl Fn(&ObservedAddresses) -> Option<T>) -> T {
     let mut changes = masters.changes();
     loop {
-        if let Some(found) = find(&masters.sightings()) {
+        if let Some(found) = find(&masters.observed_addresses()) {
             return found;
         }
         changes.changed().await.ok();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use apimachinery::node_network::PROVIDED_ADDRESSES;
 use apimachinery::view::{View as _, meta::v1 as view};
 use client::EventRecorder;
-use client::event_recorder::{Note, Severity, node_reference};
+use client::event_recorder::{Event, Severity, node_reference};
 use k8s_openapi::api::core::v1::{Node, NodeStatus, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Api;
@@ -66,7 +66,12 @@ impl Cloud {
         let Some(message) = self.advice(node) else { return };
         tracing::warn!("{message}");
         let about = node_reference(name);
-        recorder.record(Note { about, severity: Severity::Warning, reason: "CloudFlagNotApplied".to_owned(), message });
+        recorder.record(Event {
+            about,
+            severity: Severity::Warning,
+            reason: "CloudFlagNotApplied".to_owned(),
+            message,
+        });
     }
 
     /// What an administrator has to do about a Node that was registered with other flags.

@@ -19,7 +19,7 @@ fn a_pod_whose_cycle_panics_is_set_aside_until_it_changes() {
     let mut cluster = Cluster::new("");
     cluster.add(&[nodes("n1"), pod("odd", "1", ""), pod("plain", "1", "")].concat());
     assert_eq!(cluster.cycle_after_panic().as_deref(), Some("plain"));
-    assert!(client::readable::counts().iter().any(|(kind, _)| kind == "Pod"));
+    assert!(client::decode::counts().iter().any(|(kind, _)| kind == "Pod"));
     assert_eq!(cluster.settle(), "");
     cluster.edit("Pod", "odd", |pod| pod["metadata"]["labels"]["app"] = json!("other"));
     assert_eq!(cluster.settle(), "odd -> n1\n");

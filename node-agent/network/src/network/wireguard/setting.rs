@@ -80,7 +80,7 @@ fn settings(client: kube::Client) -> BoxStream<'static, Setting> {
             SourceEvent::Deleted(..) => None,
             SourceEvent::Bookmark(_) => return None,
         };
-        object.map_or_else(|| Some(Setting::default()), |object| read(&client::readable::decode(object.json()).ok()?))
+        object.map_or_else(|| Some(Setting::default()), |object| read(&client::decode::decode(object.json()).ok()?))
     };
     HttpSource::new(client)
         .list_and_watch(selection)

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use parking_lot::Mutex;
 use tokio::sync::broadcast::{self, error::RecvError};
 
-use crate::event_recorder::{EventRecorder, Note, Severity};
+use crate::event_recorder::{Event, EventRecorder, Severity};
 use crate::exposition::{Exposition, Kind};
 
 /// The name of the counter, without `_total`.
@@ -22,7 +22,7 @@ pub const METRIC_LABEL: &str = "kind";
 /// Beyond this many, all are forgotten and may be reported again.
 const REMEMBERED_MAX: usize = 4096;
 /// Events waiting for their recorder; the oldest are dropped.
-const NOTES_MAX: usize = 64;
+const EVENTS_MAX: usize = 64;
 /// A decoding error may quote the object.
 const WHY_CHARS_MAX: usize = 256;
 
@@ -34,7 +34,7 @@ struct Reported {
 }
 
 static REPORTED: LazyLock<Mutex<Reported>> = LazyLock::new(Mutex::default);
-static NOTES: LazyLock<broadcast::Sender<Note>> = LazyLock::new(|| broadcast::Sender::new(NOTES_MAX));
+static EVENTS: LazyLock<broadcast::Sender<Event>> = LazyLock::new(|| broadcast::Sender::new(EVENTS_MAX));
 
 pub(super) fn report(about: ObjectReference, why: &str) {
     let kind = about.kind.clone().unwrap_or_default();
@@ -53,16 +53,16 @@ pub(super) fn report(about: ObjectReference, why: &str) {
     tracing::error!(kind, namespace, name, why, "skipping an object that cannot be read");
     let message = format!("Skipped until it is changed or deleted, because it cannot be read: {why}");
     // Nobody listens on a master that does not lead; the leader reads the same object.
-    drop(NOTES.send(Note { about, severity: Severity::Warning, reason: "UnreadableObject".to_owned(), message }));
+    drop(EVENTS.send(Event { about, severity: Severity::Warning, reason: "UnreadableObject".to_owned(), message }));
 }
 
 /// Records an Event for each object that this process skips from this call on. Runs until it is dropped.
 pub fn record_events(recorder: EventRecorder) -> impl Future<Output = ()> + Send + 'static {
-    let mut notes = NOTES.subscribe();
+    let mut events = EVENTS.subscribe();
     async move {
         loop {
-            match notes.recv().await {
-                Ok(note) => recorder.record(note),
+            match events.recv().await {
+                Ok(event) => recorder.record(event),
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,
             }

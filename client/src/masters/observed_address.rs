@@ -9,9 +9,9 @@ use tokio::sync::watch;
 
 use super::{Health, Master, Masters, Table};
 
-/// A master's view of this node. A master without tunnels reports none.
+/// The address at which a master observes this node, with the master's own. A master without tunnels reports none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sighting {
+pub struct ObservedAddress {
     /// The address that the probe came from.
     pub seen: IpAddr,
     /// The master's own address. The node may have reached it at another.
@@ -22,7 +22,7 @@ pub struct Sighting {
     pub wants_tunnel: bool,
 }
 
-impl Sighting {
+impl ObservedAddress {
     /// The header of the response that holds its text.
     pub const HEADER: &str = "kontiki-sighting";
     /// The header of a probe that says that the node would open a tunnel.
@@ -37,7 +37,7 @@ impl Sighting {
     }
 }
 
-impl fmt::Display for Sighting {
+impl fmt::Display for ObservedAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}{}", self.seen, self.master, if self.wants_tunnel { " tunnel" } else { "" })?;
         self.external.map_or(Ok(()), |external| write!(f, " external={external}"))
@@ -45,13 +45,13 @@ impl fmt::Display for Sighting {
 }
 
 impl Masters {
-    /// The sighting of each master that responds, by the address at which it is reached. Of several addresses of one master, only
+    /// The observed address of each master that responds, by the address at which it is reached. Of several addresses of one master, only
     /// one counts: its own, unless that is dead.
-    pub fn sightings(&self) -> BTreeMap<SocketAddr, Sighting> {
-        self.shared.table.lock().sightings()
+    pub fn observed_addresses(&self) -> BTreeMap<SocketAddr, ObservedAddress> {
+        self.shared.table.lock().observed_addresses()
     }
 
-    /// Changes whenever [`Self::list`] or [`Self::sightings`] may have.
+    /// Changes whenever [`Self::list`] or [`Self::observed_addresses`] may have.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.shared.changed.subscribe()
     }
@@ -61,8 +61,8 @@ impl Masters {
         self.shared.offers_tunnels.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn record_sighting(&self, address: SocketAddr, sighting: Option<Sighting>) {
-        let is_new = self.shared.table.lock().masters.get_mut(&address).is_some_and(|it| it.record_sighting(sighting));
+    pub(super) fn record_observed(&self, address: SocketAddr, observed: Option<ObservedAddress>) {
+        let is_new = self.shared.table.lock().masters.get_mut(&address).is_some_and(|it| it.record_observed(observed));
         if is_new {
             self.bump();
         }
@@ -70,14 +70,14 @@ impl Masters {
 }
 
 impl Table {
-    fn sightings(&self) -> BTreeMap<SocketAddr, Sighting> {
-        let mut found = BTreeMap::<SocketAddr, Sighting>::new();
+    fn observed_addresses(&self) -> BTreeMap<SocketAddr, ObservedAddress> {
+        let mut found = BTreeMap::<SocketAddr, ObservedAddress>::new();
         for (address, master) in &self.masters {
-            let Some(sighting) = master.sighting.filter(|_| master.health != Health::Dead) else { continue };
-            let is_only_way = self.masters.get(&sighting.master).is_none_or(|own| own.health == Health::Dead)
-                && found.values().all(|other| other.master != sighting.master);
-            if *address == sighting.master || is_only_way {
-                found.insert(*address, sighting);
+            let Some(observed) = master.observed.filter(|_| master.health != Health::Dead) else { continue };
+            let is_only_way = self.masters.get(&observed.master).is_none_or(|own| own.health == Health::Dead)
+                && found.values().all(|other| other.master != observed.master);
+            if *address == observed.master || is_only_way {
+                found.insert(*address, observed);
             }
         }
         found
@@ -86,13 +86,13 @@ impl Table {
 
 impl Master {
     /// True if it differs from the last.
-    fn record_sighting(&mut self, sighting: Option<Sighting>) -> bool {
-        let former = std::mem::replace(&mut self.sighting, sighting);
+    fn record_observed(&mut self, observed: Option<ObservedAddress>) -> bool {
+        let former = std::mem::replace(&mut self.observed, observed);
         // The connections from the former address are dead, and nothing may come to say so.
-        if former.zip(sighting).is_some_and(|(former, now)| former.seen != now.seen) {
+        if former.zip(observed).is_some_and(|(former, now)| former.seen != now.seen) {
             self.cut();
         }
-        former != sighting
+        former != observed
     }
 }
 
@@ -100,31 +100,31 @@ impl Master {
 mod tests {
     use super::*;
 
-    fn sighting(text: &str) -> Option<Sighting> {
-        Some(Sighting::parse(text).unwrap())
+    fn observed(text: &str) -> Option<ObservedAddress> {
+        Some(ObservedAddress::parse(text).unwrap())
     }
 
     #[test]
-    fn a_sighting_is_read_back() {
+    fn an_observed_address_is_read_back() {
         for text in [
             "203.0.113.7 10.0.0.1:6443",
             "2001:db8::7 [fd00::1]:6443 tunnel",
             "203.0.113.7 10.0.0.1:6443 tunnel external=203.0.113.1",
         ] {
-            assert_eq!(Sighting::parse(text).unwrap().to_string(), text);
+            assert_eq!(ObservedAddress::parse(text).unwrap().to_string(), text);
         }
-        assert!(Sighting::parse("203.0.113.7 10.0.0.1:6443 later tunnel").unwrap().wants_tunnel);
-        assert!(["", "203.0.113.7", "node 10.0.0.1:6443"].iter().all(|text| Sighting::parse(text).is_none()));
+        assert!(ObservedAddress::parse("203.0.113.7 10.0.0.1:6443 later tunnel").unwrap().wants_tunnel);
+        assert!(["", "203.0.113.7", "node 10.0.0.1:6443"].iter().all(|text| ObservedAddress::parse(text).is_none()));
     }
 
     #[test]
     fn a_new_address_of_the_node_cuts_its_connections() {
         let mut master = Master::new();
         let life = master.life.clone();
-        assert!(master.record_sighting(sighting("203.0.113.7 10.0.0.1:6443")));
-        assert!(!master.record_sighting(sighting("203.0.113.7 10.0.0.1:6443")));
-        assert!(master.record_sighting(sighting("203.0.113.7 10.0.0.1:6443 tunnel")) && !life.is_cancelled());
-        assert!(master.record_sighting(sighting("203.0.113.8 10.0.0.1:6443")) && life.is_cancelled());
+        assert!(master.record_observed(observed("203.0.113.7 10.0.0.1:6443")));
+        assert!(!master.record_observed(observed("203.0.113.7 10.0.0.1:6443")));
+        assert!(master.record_observed(observed("203.0.113.7 10.0.0.1:6443 tunnel")) && !life.is_cancelled());
+        assert!(master.record_observed(observed("203.0.113.8 10.0.0.1:6443")) && life.is_cancelled());
     }
 
     #[test]
@@ -133,10 +133,10 @@ mod tests {
         for (health, expected) in [(Health::Ready, own), (Health::Suspect, own), (Health::Dead, external)] {
             let mut table = Table::default();
             for (address, health) in [(own, health), (external, Health::Ready), (balancer, Health::Ready)] {
-                let sighting = sighting("203.0.113.7 10.0.0.1:6443");
-                table.masters.insert(address, Master { health, sighting, ..Master::new() });
+                let observed = observed("203.0.113.7 10.0.0.1:6443");
+                table.masters.insert(address, Master { health, observed, ..Master::new() });
             }
-            assert_eq!(table.sightings().into_keys().collect::<Vec<_>>(), [expected], "{health:?}");
+            assert_eq!(table.observed_addresses().into_keys().collect::<Vec<_>>(), [expected], "{health:?}");
         }
     }
 }

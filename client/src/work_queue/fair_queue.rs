@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-pub(super) struct Turns<T> {
+pub(super) struct FairQueue<T> {
     namespace: fn(&T) -> Arc<str>,
     /// How many keys of one namespace may be out at a time.
     workers: usize,
@@ -17,7 +17,7 @@ pub(super) struct Turns<T> {
     paused: BTreeMap<Arc<str>, Instant>,
 }
 
-impl<T> Turns<T> {
+impl<T> FairQueue<T> {
     pub(super) fn new(namespace: fn(&T) -> Arc<str>, workers: usize) -> Self {
         Self {
             namespace,
