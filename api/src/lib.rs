@@ -25,10 +25,10 @@ mod validation_rules;
 pub use apimachinery::{
     Map, Node, Object, Struct, clock,
     codec::{json, protobuf, yaml},
-    cron, env, int_or_string, names, node_network, object, pod_resources, quantity, schema, selector, size, stored,
-    structural, time, validation, value, value as node, view,
+    cron, env, int_or_string, names, object, pod_resources, quantity, schema, selector, size, stored, structural, time,
+    validation, value, value as node, view,
 };
-pub use apimachinery::{back_off, facts, node_loss};
+pub use apimachinery::{back_off, facts};
 pub use groups::{
     admissionregistration, apiextensions, apiregistration, apps, authentication, authorization, autoscaling, batch,
     certificates, coordination, core, discovery, events, extensions, flowcontrol, networking, node as node_group,

@@ -29,9 +29,7 @@ mod watch;
 pub use access::audit::{AuditMode, AuditOptions, webhook::AuditWebhookOptions};
 pub use access::authentication::jwt::{AuthenticationOptions, OidcOptions};
 pub use access::authorization::webhook::WebhookOrder;
-pub use admission::node_restriction::is_own_label as node_may_set_label;
 pub use admission::options::AdmissionOptions;
-pub use apimachinery::cidr::{BadCidr, Cidr};
 pub use config::file::ConfigError;
 pub use config::{
     Config, MAX_BODY,
@@ -39,16 +37,13 @@ pub use config::{
     runtime_config::{BadSwitch, RuntimeConfig},
 };
 pub use registry::memory::report::MemoryReport;
-pub use registry::storage::{
-    encryption::{EncryptionError, KEYS_PREFIX as DATA_KEYS, Reencryption, opens_data_key},
-    revocation,
-};
+pub use registry::storage::encryption::{EncryptionError, KEYS_PREFIX as DATA_KEYS, Reencryption, opens_data_key};
 pub use remote::aggregation::front_proxy::{FRONT_PROXY_CLIENT, FrontProxyError};
 pub use remote::service_dialer::{
     kubeconfig::read_webhook_config,
     reviewer::{ReviewVersion, ReviewWebhookOptions},
 };
-pub use request::user::{AUTHENTICATED, Fence, MASTERS, NODE_PREFIX, NODES, UserInfo};
+pub use request::user::{AUTHENTICATED, Fence, MASTERS, UserInfo};
 pub use start::api_server::{ApiServer, Permission, StartError, router, router_with_admission};
 pub use start::serve::{Port, serve, serve_tcp};
 pub use watch::source::{SourceEvent, SourceItem};

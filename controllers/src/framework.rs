@@ -39,7 +39,7 @@ impl Default for Settings {
         Self {
             cluster_cidrs: Vec::new(),
             root_ca_pem: String::new(),
-            node_grace: apimachinery::node_loss::MISSED_AFTER,
+            node_grace: kontiki_api::node_loss::MISSED_AFTER,
             eviction_after: Duration::from_secs(30),
         }
     }

@@ -9,8 +9,6 @@
 use std::time::Duration;
 
 use apimachinery::env::InjectedBug;
-use apimachinery::heartbeat;
-use apimachinery::node_loss::{LOST_ANNOTATION, MISSED_ANNOTATION};
 use client::storage::annotation;
 use client::{Key, simulated};
 use jiff::Timestamp;
@@ -25,6 +23,10 @@ use crate::framework::plan::{Action, Plan, normal};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta;
 use crate::node_health::{is_well, readiness};
+use kontiki_api::{
+    heartbeat,
+    node_loss::{LOST_ANNOTATION, MISSED_ANNOTATION},
+};
 use mobility::Mobility;
 use standing::{Judgement, Standing, last_heard, silent_for};
 
@@ -178,7 +180,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let pods = match judgement.standing {
         Standing::Renewing if is_well(&node) => Vec::new(),
         Standing::Suspected if is_well(&node) => {
-            pods_on(context, &item.key.name, |pod| mentions(pod, apimachinery::fence::ANNOTATION))
+            pods_on(context, &item.key.name, |pod| mentions(pod, kontiki_api::fence::ANNOTATION))
         }
         _ => pods_on(context, &item.key.name, |_| true),
     };

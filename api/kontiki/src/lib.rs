@@ -1,4 +1,4 @@
-//! The kinds of the API group `kontiki.io/v1`.
+//! What Kontiki's programs exchange: the kinds of the API group `kontiki.io/v1`, and the protocols between masters and nodes.
 //!
 //! Each kind is one Rust type. Its schema, validation, columns and the text of `kubectl explain` are derived from that type, so
 //! the comment on a field is what users read. The API server serves the [`definitions`] as it serves custom resources, but
@@ -19,10 +19,18 @@ pub mod activity;
 pub mod backup_rehearsal;
 pub mod cluster_status;
 pub mod condition;
+pub mod fence;
+pub mod heartbeat;
 pub mod host_claim;
+pub mod image_reference;
+pub mod image_sharing;
 pub mod local_storage;
+pub mod node_identity;
+pub mod node_loss;
+pub mod node_network;
 pub mod node_storage;
 pub mod repository;
+pub mod revocation;
 pub mod shared_storage;
 pub mod snapshot;
 pub mod volume_backup;

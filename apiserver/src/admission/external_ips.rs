@@ -18,7 +18,7 @@ use api::{
     },
 };
 use apimachinery::facts::pod::is_terminal;
-use apimachinery::node_network::{DEFAULT_PORT, RECORD, Record};
+use kontiki_api::node_network::{DEFAULT_PORT, RECORD, Record};
 
 use super::Change;
 use crate::{

@@ -5,7 +5,7 @@ use api::{
     validation::{Errors, Path},
     view::{View as _, core::v1::Pod},
 };
-use apimachinery::fence::{self, ANNOTATION};
+use kontiki_api::fence::{self, ANNOTATION};
 
 use super::{Change, pod_security::pod_in};
 use crate::error::Result;

@@ -11,10 +11,8 @@ use api::{
         core::v1::{ConfigMap, Node, NodeSpec},
     },
 };
-use apimachinery::{
-    cidr::Cidr,
-    node_network::{CONFIG_MAP, NAMESPACE, PublicKey, RECORD, Record, Setting},
-};
+use apimachinery::cidr::Cidr;
+use kontiki_api::node_network::{CONFIG_MAP, NAMESPACE, PublicKey, RECORD, Record, Setting};
 
 use super::Change;
 use crate::{

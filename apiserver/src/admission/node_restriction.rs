@@ -12,6 +12,7 @@ use api::{
         resource::v1::ResourceSlice,
     },
 };
+use kontiki_api::node_identity::is_own_label;
 
 use super::{Change, Operation};
 use crate::{
@@ -25,22 +26,6 @@ mod pods;
 /// What a node may change in a PersistentVolumeClaim.
 const CLAIM_STATUS: [&str; 4] =
     ["status.capacity", "status.conditions", "status.allocatedResources", "status.allocatedResourceStatuses"];
-/// Labels of Kubernetes' own that an agent sets on its node.
-const OWN_LABELS: [&str; 11] = [
-    "beta.kubernetes.io/arch",
-    "beta.kubernetes.io/instance-type",
-    "beta.kubernetes.io/os",
-    "failure-domain.beta.kubernetes.io/region",
-    "failure-domain.beta.kubernetes.io/zone",
-    "kubernetes.io/arch",
-    "kubernetes.io/hostname",
-    "kubernetes.io/os",
-    "node.kubernetes.io/instance-type",
-    "topology.kubernetes.io/region",
-    "topology.kubernetes.io/zone",
-];
-/// Domains below Kubernetes' own in which an agent sets what it likes.
-const OWN_DOMAINS: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
 
 api::view! {
     /// What gives a node work in the spec of its NodeStorage.
@@ -138,17 +123,6 @@ fn forbidden_labels<'a>(new: Entries<'a, &'a str>, old: Entries<'a, &'a str>) ->
 /// Marks the objects of a built-in proxy, and selects its pods.
 pub(super) const PROXY_LABEL: &str = "kontiki.io/proxy";
 
-/// Whether a node may set the label with this key on its own Node object.
-pub fn is_own_label(key: &str) -> bool {
-    let within =
-        |domain: &str, root: &str| domain.strip_suffix(root).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
-    let Some((domain, _)) = key.split_once('/') else { return true };
-    if !within(domain, "kubernetes.io") && !within(domain, "k8s.io") {
-        return true;
-    }
-    OWN_LABELS.contains(&key) || OWN_DOMAINS.iter().any(|own| within(domain, own))
-}
-
 /// A node reports the expansion of a volume, and changes nothing else of its claim.
 fn claim_status(change: &Change<'_>, object: Option<&Object>, node: &str) -> Result<()> {
     let (Some(new), Some(old), "status") = (object, change.old, change.subresource) else {
@@ -181,20 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_agent_sets_its_own_labels_and_strangers_but_no_more() {
-        for (key, own) in [
-            ("plain", true),
-            ("example.com/a", true),
-            ("kubernetes.io/hostname", true),
-            ("kubelet.kubernetes.io/a", true),
-            ("sub.node.kubernetes.io/a", true),
-            ("node-restriction.kubernetes.io/a", false),
-            ("node-role.kubernetes.io/master", false),
-            ("k8s.io/a", false),
-            ("notkubernetes.io/a", true),
-        ] {
-            assert_eq!(is_own_label(key), own, "{key}");
-        }
+    fn only_labels_that_change_are_forbidden() {
         let old = serde_json::json!({ "k8s.io/a": "1", "k8s.io/b": "1" });
         let new = serde_json::json!({ "k8s.io/a": "1", "k8s.io/c": "1" });
         assert_eq!(forbidden_labels(Entries::of(&new), Entries::of(&old)), ["k8s.io/b", "k8s.io/c"]);

@@ -10,12 +10,9 @@ use api::{
     },
 };
 use apimachinery::facts::class::{SHARED_ADDRESS, shares_address_unmarked};
+use kontiki_api::node_identity::is_own_label;
 
-use super::{
-    Change, Operation,
-    kontiki_kinds::is_committed,
-    node_restriction::{PROXY_LABEL, is_own_label},
-};
+use super::{Change, Operation, kontiki_kinds::is_committed, node_restriction::PROXY_LABEL};
 use crate::{error::Result, registry::storage::object_of};
 
 pub(super) const CONTROLLER: &str = "kontiki.io/ingress-controller";

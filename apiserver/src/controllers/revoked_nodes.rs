@@ -6,16 +6,19 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use api::view;
 use apimachinery::collect::CollectMap as _;
-use apimachinery::node_network::{self, RECORD, REPORT};
 use bytes::Bytes;
 use http::{Method, StatusCode};
+use kontiki_api::{
+    node_network::{self, RECORD, REPORT},
+    revocation,
+};
 use serde_json::{Value, json};
 use store::{View, WatchItem, WatchRange, mvccpb::KeyValue};
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
     controllers::{bootstrap::writer::Writer, leading::while_leading},
-    registry::storage::{NODES, Storage, revocation},
+    registry::storage::{NODES, Storage},
     server::Server,
 };
 

@@ -128,7 +128,7 @@ async fn measure<'a>(server: &Server, resource: &Resource, objects: &'a [StoredO
 
 /// `None` for a node without an agent to ask, such as a simulated one.
 fn address(server: &Server, node: &str) -> Option<IpAddr> {
-    apimachinery::node_network::agent_address(&server.storage.local_json("", "nodes", "", node)?)
+    kontiki_api::node_network::agent_address(&server.storage.local_json("", "nodes", "", node)?)
 }
 
 async fn reports(server: &Server, nodes: Vec<(String, IpAddr)>) -> BTreeMap<String, Arc<Report>> {

@@ -12,6 +12,7 @@ use api::{
     stored::{Part, StoredObject},
 };
 use bytes::Bytes;
+use kontiki_api::revocation;
 use parking_lot::Mutex;
 use store::{
     Proposal, Store, View,
@@ -36,7 +37,6 @@ mod data_keys;
 pub(crate) mod encryption;
 mod namespaces;
 pub(crate) mod read;
-pub mod revocation;
 
 use encryption::Keyring;
 use namespaces::Namespaces;

@@ -2,14 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use kontiki_api::node_identity::{NODE_PREFIX, NODES};
+
 /// The group of callers that authorization never refuses.
 pub const MASTERS: &str = "system:masters";
 /// The group of every caller with a proven identity.
 pub const AUTHENTICATED: &str = "system:authenticated";
-/// The group of agents.
-pub const NODES: &str = "system:nodes";
-/// What an agent's user name begins with.
-pub const NODE_PREFIX: &str = "system:node:";
 /// The user of the API server's own writes.
 pub(crate) const API_SERVER: &str = "system:apiserver";
 /// What a service account's user name begins with.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use api::status::Status;
-use apimachinery::heartbeat;
 use http::request::Parts;
+use kontiki_api::heartbeat;
 use store::{Store, Symptom};
 
 use super::{flow_control::connections::Connection, info::RequestInfo};

@@ -9,7 +9,7 @@ use api::{
     Object,
     view::{View as _, coordination::v1::Lease},
 };
-use apimachinery::{
+use kontiki_api::{
     fence::{HEARTBEAT_ANNOTATION, LEASE_ANNOTATION},
     heartbeat::NAMESPACE,
 };

@@ -8,41 +8,49 @@ use std::{
 use axum::{Router, body::Body, response::IntoResponse};
 use futures_util::{FutureExt as _, Stream, StreamExt};
 use http::Request;
+use kontiki_api::revocation::Certificate;
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
 use store::Store;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    access::authentication::{
-        Authenticator,
-        peers::Peer,
-        service_account::{KeyError, TokenKeys},
+    access::{
+        authentication::{
+            Authenticator,
+            peers::Peer,
+            service_account::{KeyError, TokenKeys},
+        },
+        authorization::{
+            Authorizer,
+            node::NodeAuthorizer,
+            rbac::{RoleIndex, RoleKind},
+        },
     },
-    access::authorization::{
-        Authorizer,
-        node::NodeAuthorizer,
-        rbac::{RoleIndex, RoleKind},
-    },
-    admission::options::AdmissionOptions,
-    admission::quota::Turns,
+    admission::{options::AdmissionOptions, quota::Turns},
     config::Config,
     controllers::{bootstrap, crd, crd_registry, leading},
     discovery::custom_resources::CustomResources,
     pipeline,
     registry::{
         resource::Resources,
-        storage::{Storage, encryption::Keyring, revocation::Certificate},
+        storage::{Storage, encryption::Keyring},
     },
-    remote::aggregation::{
-        Aggregation,
-        front_proxy::{FrontProxy, FrontProxyError},
+    remote::{
+        aggregation::{
+            Aggregation,
+            front_proxy::{FrontProxy, FrontProxyError},
+        },
+        service_dialer::ServiceDialer,
     },
-    remote::service_dialer::ServiceDialer,
-    request::flow_control::{FlowControl, ObjectKind},
-    request::user::Fence,
-    server::metrics::{ExternalCounter, Metrics},
-    server::{Readiness, Server},
+    request::{
+        flow_control::{FlowControl, ObjectKind},
+        user::Fence,
+    },
+    server::{
+        Readiness, Server,
+        metrics::{ExternalCounter, Metrics},
+    },
     watch::{
         hubs::Hubs,
         quorum::Lifetime,

@@ -3,11 +3,12 @@
 use std::{fs, sync::Arc, time::Duration};
 
 use apiserver::{
-    AuditMode, AuditOptions, AuditWebhookOptions, NODES, Permission, ReviewVersion, ReviewWebhookOptions, UserInfo,
+    AuditMode, AuditOptions, AuditWebhookOptions, Permission, ReviewVersion, ReviewWebhookOptions, UserInfo,
     WebhookOrder,
 };
 use axum::body::Body;
 use http::{Method, Request};
+use kontiki_api::node_identity::NODES;
 use serde_json::{Value, json};
 
 use crate::harness::{Answer, CONFIG_MAPS, Fixture, SOON, config_map};

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use apiserver::{NODES, UserInfo};
+use apiserver::UserInfo;
 use axum::body::Body;
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use http::{Method, Request};
+use kontiki_api::node_identity::NODES;
 use serde_json::{Value, json};
 
 use crate::harness::{Answer, CONFIG_MAPS, Fixture, SOON, config_map};

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use apiserver::{MASTERS, MemoryReport, NODES, UserInfo};
+use apiserver::{MASTERS, MemoryReport, UserInfo};
 use axum::body::Body;
 use futures_util::{FutureExt as _, StreamExt as _, future::join_all};
 use http::{Method, Request};
+use kontiki_api::node_identity::NODES;
 use serde_json::{Value, json};
 use store::{Proposal, etcdserverpb::PutRequest};
 use testing::fixtures::Release;

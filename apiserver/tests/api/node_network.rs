@@ -1,9 +1,12 @@
 //! The setting of the network between nodes, and the keys and ranges that Nodes publish.
 
-use apimachinery::node_network::{PublicKey, RECORD, REPORT};
-use apiserver::{UserInfo, revocation};
+use apiserver::UserInfo;
 use axum::body::Body;
 use http::{Method, Request};
+use kontiki_api::{
+    node_network::{PublicKey, RECORD, REPORT},
+    revocation,
+};
 use serde_json::{Value, json};
 use store::{
     Proposal,

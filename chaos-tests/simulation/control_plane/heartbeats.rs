@@ -3,9 +3,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use apimachinery::fence;
 use apiserver::{MASTERS, UserInfo};
 use http::Method;
+use kontiki_api::fence;
 use serde_json::{Value, json};
 use store::{Store, env::InjectedBug};
 use tokio::time::{Instant, sleep};

@@ -9,8 +9,7 @@ use std::{
 };
 
 use api::env::Env;
-use apimachinery::{fence, heartbeat};
-use apiserver::{NODE_PREFIX, NODES, UserInfo};
+use apiserver::UserInfo;
 use client::{Cache, HttpSource, Key, Resource, Selection, WorkQueue, work_queue::BackOff};
 use http::Method;
 use node_agent::{Destinations, observe_services};
@@ -27,6 +26,10 @@ use super::{
     team::{SEAT, SEATS_PER_NODE},
 };
 use crate::{cluster::Cluster, network::Place, rng::Rng};
+use kontiki_api::{
+    fence, heartbeat,
+    node_identity::{NODE_PREFIX, NODES},
+};
 use observer::{Observer, Reporting};
 
 /// Nodes are at places beyond all members, clients and watchers.

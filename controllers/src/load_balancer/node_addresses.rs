@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use apimachinery::collect::CollectMap as _;
-use apimachinery::node_network::DEFAULT_PORT;
 use client::Key;
 use client::load_balancer::{self as status, NODE_ADDRESSES};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, PortStatus, Service};
+use kontiki_api::node_network::DEFAULT_PORT;
 
 use super::annotations::withheld;
 use super::{Outcome, allocation, endpoints, key};

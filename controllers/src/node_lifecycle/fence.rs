@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use apimachinery::fence::CONDITION;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Pod, Taint};
+use kontiki_api::fence::CONDITION;
 
 use super::eviction::deciding_toleration;
 use crate::framework::plan::{Act, Pace, Plan, normal, warning};

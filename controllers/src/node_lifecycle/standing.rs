@@ -6,11 +6,13 @@
 use std::time::Duration;
 
 use apimachinery::env::InjectedBug;
-use apimachinery::heartbeat;
-use apimachinery::node_loss::{KUBERNETES_GRACE, MISSED_AFTER};
 use client::Key;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
+use kontiki_api::{
+    heartbeat,
+    node_loss::{KUBERNETES_GRACE, MISSED_AFTER},
+};
 use tokio::time::Instant;
 
 use crate::framework::Context;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use apimachinery::fence;
 use apimachinery::view::View as _;
 use apimachinery::view::core::v1::PodStatus;
 use client::Key;
@@ -10,6 +9,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kontiki_api::fence;
 use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{LEASES, NODES, PODS};

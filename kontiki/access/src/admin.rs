@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Result, bail, ensure};
-use apiserver::revocation::{self, Certificate};
+use kontiki_api::revocation::{self, Certificate};
 use kontiki_pki::{
     Authority, Leaf, Pair,
     identity::{self, Master},

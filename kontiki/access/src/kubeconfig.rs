@@ -13,8 +13,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use apiserver::revocation::Certificate;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use kontiki_api::revocation::Certificate;
 use kontiki_pki::Pair;
 use kube::config::{AuthInfo, Cluster, Context, Kubeconfig};
 use secrecy::ExposeSecret as _;

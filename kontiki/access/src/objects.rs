@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
-use api::node_network::{RECORD, REPORT, Record, Report, agent_address};
 use api::view::{UnstructuredList, View as _, coordination::v1::Lease, core::v1 as core};
+use kontiki_api::node_network::{RECORD, REPORT, Record, Report, agent_address};
 use serde_json::Value;
 
 /// A node, as `kontiki status` shows it.

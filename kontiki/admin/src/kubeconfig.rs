@@ -11,10 +11,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use apiserver::NODE_PREFIX;
 use clap::Args;
 use client::{Kubeconfig, kubeconfig::Parts};
 use kontiki_access::{admin::Admin, api_access::host_and_port, kubeconfig, vip_record};
+use kontiki_api::node_identity::NODE_PREFIX;
 use kontiki_host::flags::long_duration;
 use kontiki_pki::{
     Pair, identity, random,

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use api::node_network::{CONFIG_MAP, DEFAULT_PORT, ENCRYPTION, Encryption, NAMESPACE, Setting};
 use api::view::{View as _, core::v1::ConfigMap};
 use clap::{Args, Subcommand};
 use http::Method;
 use kontiki_access::objects::{self, Node};
+use kontiki_api::node_network::{CONFIG_MAP, DEFAULT_PORT, ENCRYPTION, Encryption, NAMESPACE, Setting};
 use kontiki_host::{
     flags::long_duration,
     text::{align, printable},

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use api::node_network::PathKind;
 use kontiki_access::objects::Node;
+use kontiki_api::node_network::PathKind;
 use kontiki_host::text::printable;
 use serde::Serialize;
 
@@ -169,7 +169,7 @@ impl PodTraffic {
 /// A Ready node with this record and report; null leaves one out.
 #[cfg(test)]
 pub(crate) fn sample(name: &str, record: &serde_json::Value, report: &serde_json::Value) -> Node {
-    use api::node_network::{RECORD, REPORT};
+    use kontiki_api::node_network::{RECORD, REPORT};
     kontiki_access::objects::node(&serde_json::json!({
         "metadata": {"name": name, "annotations": {RECORD: record.to_string(), REPORT: report.to_string()}},
         "status": {"conditions": [{"type": "Ready", "status": "True"}]},

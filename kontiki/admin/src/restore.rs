@@ -146,7 +146,7 @@ impl Keys {
              of its masters",
             ours.cluster_id
         );
-        let unopened = master_key::unopened(&self.master_key, view);
+        let unopened = kontiki_master::data_keys::unopened(&self.master_key, view);
         if let Some(name) = unopened.context("the encryption keys of Secrets cannot be read from the backup")? {
             bail!(
                 "this master.key does not open {name} of the backup, so its Secrets would be lost: name the folder of a master \

@@ -6,14 +6,14 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use apiserver::{
-    NODE_PREFIX,
-    revocation::{self, Record},
-};
 use clap::{Args, Subcommand};
 use client::Kubeconfig;
 use jiff::Timestamp;
 use kontiki_access::{admin::Admin, culprits::GroupReport, target::Target};
+use kontiki_api::{
+    node_identity::NODE_PREFIX,
+    revocation::{self, Record},
+};
 use kontiki_host::{machine, text::align};
 use kontiki_pki::{
     Signed,

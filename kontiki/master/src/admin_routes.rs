@@ -51,7 +51,7 @@ pub(crate) fn routes(dir: PathBuf, master: Master, service: Arc<JoinService>, ba
     let (reports, snapshots) = (Semaphore::new(REPORTS_MAX), Arc::new(Semaphore::new(SNAPSHOTS_MAX)));
     Router::new()
         .route(client::masters::DISCOVERY_PATH, get(masters))
-        .route(node_agent::network::wireguard::POD_RANGES_PATH, get(pod_ranges))
+        .route(kontiki_api::node_network::POD_RANGES_PATH, get(pod_ranges))
         .route(STATUS_PATH, get(status))
         .route(SNAPSHOT_PATH, get(snapshot))
         .route(BACKUP_PATH, post(backup))

@@ -8,9 +8,9 @@ use std::{
 
 use anyhow::{Result, anyhow, ensure};
 use api::names;
-use api::node_loss::MISSED_AFTER;
 use clap::Args;
 use client::built_in::Disabled;
+use kontiki_api::node_loss::MISSED_AFTER;
 use kontiki_host::{
     clock_offset,
     flags::{self, API_PORT, with_port},

@@ -10,7 +10,6 @@
 use std::{net::IpAddr, sync::Arc};
 
 use anyhow::{Context as _, Result};
-use api::node_loss::{KUBERNETES_GRACE, MISSED_AFTER};
 use api::{env::Env, stored::StoredObject};
 use apiserver::{
     AdmissionOptions, ApiServer, Fence, NodeDialer, RuntimeConfig, SourceEvent as Change, SourceItem, UserInfo,
@@ -23,6 +22,7 @@ use futures_util::{
     future::BoxFuture,
     stream::{self, BoxStream},
 };
+use kontiki_api::node_loss::{KUBERNETES_GRACE, MISSED_AFTER};
 use kontiki_pki::{identity::Master, keys::Keys, ranges};
 use store::{Leadership, Store};
 use tokio::{

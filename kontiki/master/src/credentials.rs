@@ -5,12 +5,10 @@ use std::{collections::BTreeSet, fs, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use api::clock;
-use apiserver::{
-    DirectDialer, FRONT_PROXY_CLIENT,
-    revocation::{self, Certificate},
-};
+use apiserver::{DirectDialer, FRONT_PROXY_CLIENT};
 use client::tls::ServerCertificate;
 use jiff::Timestamp;
+use kontiki_api::revocation::{self, Certificate};
 use kontiki_pki::{
     Authority, Leaf, Pair, Validity,
     identity::Master,
@@ -201,7 +199,7 @@ impl CredentialManager {
             // The etcd port knows no users, only keys.
             let by_name = view.get(present.rows()[1].as_bytes()).filter(|_| stem != "etcd-client");
             let by_key = view.get(present.rows()[0].as_bytes());
-            if by_key.is_none() && (by_name.is_none() || present.refusal_in(&view).is_none()) {
+            if by_key.is_none() && (by_name.is_none() || records::refusal(&present, &view).is_none()) {
                 continue;
             }
             let keys = self.service.keys();

@@ -1,17 +1,14 @@
 //! The routes by which nodes find images on each other, and reach a node that they cannot connect to.
 //!
 //! A master keeps no catalogue. It asks the nodes at each survey, and brings a claim to the node that ranks first for its image,
-//! which is the same on all masters. [`node_agent::image::peers`] has the protocol.
+//! which is the same on all masters. [`kontiki_api::image_sharing`] has the protocol.
 
 mod access;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use api::{
-    node_network::{PROVIDED_ADDRESSES, RECORD, Record, agent_addresses},
-    status::{Reason, Status},
-};
+use api::status::{Reason, Status};
 use apiserver::NodeDialer;
 use axum::{
     BoxError, Json, Router,
@@ -23,7 +20,10 @@ use axum::{
 };
 use futures_util::{FutureExt, StreamExt as _, stream};
 use k8s_openapi::api::core::v1::{ContainerImage, NodeAddress};
-use node_agent::image::peers::{self, Answer, Claim, Findings, Peer, Question, Reader, Survey, Want};
+use kontiki_api::{
+    image_sharing::{self, Answer, Claim, Findings, Peer, Question, Reader, Survey, Want},
+    node_network::{PROVIDED_ADDRESSES, RECORD, Record, agent_addresses},
+};
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::{
     sync::{Mutex, Semaphore},
@@ -123,10 +123,10 @@ pub(crate) fn routes(service: Arc<JoinService>, dialer: Arc<dyn NodeDialer>) -> 
     let reviews = Semaphore::new(REVIEWS_AT_ONCE);
     let kube = crate::components::reader(&service.api);
     Router::new()
-        .route(peers::SURVEY_PATH, post(survey))
-        .route(peers::ACCESS_PATH, post(review_access))
-        .route(&format!("{}{{node}}", peers::RELAY_PATH), post(relay))
-        .layer(DefaultBodyLimit::max(peers::MESSAGE_BYTES_MAX))
+        .route(image_sharing::SURVEY_PATH, post(survey))
+        .route(image_sharing::ACCESS_PATH, post(review_access))
+        .route(&format!("{}{{node}}", image_sharing::RELAY_PATH), post(relay))
+        .layer(DefaultBodyLimit::max(image_sharing::MESSAGE_BYTES_MAX))
         .with_state(Arc::new(Routes { service, kube, dialer, surveys, reviews, relays, list: SharedList::default() }))
 }
 
@@ -160,7 +160,7 @@ async fn review_access(State(routes): State<Arc<Routes>>, request: Extensions, b
 
 fn decode(body: &[u8]) -> Result<Survey> {
     let survey: Survey = serde_json::from_slice(body).context("the survey is not understood")?;
-    let most = peers::FINGERPRINTS_MAX;
+    let most = image_sharing::FINGERPRINTS_MAX;
     ensure!(survey.fingerprints.len() <= most, "a survey has at most {most} fingerprints");
     Ok(survey)
 }
@@ -209,15 +209,15 @@ impl Routes {
         let members = self.members().await?;
         let holder =
             members.iter().find(|it| it.name == node).with_context(|| format!("node {node} shares no images"))?;
-        let response = timeout(STALL_TIMEOUT, send(&*self.dialer, holder, peers::CONTENT_PATH, want)).await;
+        let response = timeout(STALL_TIMEOUT, send(&*self.dialer, holder, image_sharing::CONTENT_PATH, want)).await;
         let (mut parts, body) = response.with_context(|| format!("node {node} does not respond"))??.into_parts();
         let pieces = stream::try_unfold(body.into_data_stream(), |mut pieces| async move {
             let piece = timeout(STALL_TIMEOUT, pieces.next()).await?.transpose()?;
             Ok::<_, BoxError>(piece.map(|piece| (piece, pieces)))
         });
         let mut relayed = (parts.status, body_holding(turn, pieces)).into_response();
-        if let Some(slow) = parts.headers.remove(peers::SLOW_HEADER) {
-            relayed.headers_mut().insert(peers::SLOW_HEADER, slow);
+        if let Some(slow) = parts.headers.remove(image_sharing::SLOW_HEADER) {
+            relayed.headers_mut().insert(image_sharing::SLOW_HEADER, slow);
         }
         Ok(relayed)
     }
@@ -302,7 +302,7 @@ async fn answer(
     question: Bytes,
     deadline: Instant,
 ) -> (String, Option<Answer>) {
-    (member.name.clone(), ask(dialer, member, peers::QUESTION_PATH, question, deadline).await)
+    (member.name.clone(), ask(dialer, member, image_sharing::QUESTION_PATH, question, deadline).await)
 }
 
 /// What the first coordinator that responds has decided.
@@ -314,9 +314,11 @@ async fn leaders(dialer: &dyn NodeDialer, mut coordinators: Vec<&Member>, claim:
     let (body, end) = (Bytes::from(serde_json::to_vec(&claim).unwrap_or_default()), Instant::now() + CLAIM_TIMEOUTS.1);
     for member in coordinators {
         let deadline = end.min(Instant::now() + CLAIM_TIMEOUTS.0);
-        if let Some(mut leaders) = ask::<Vec<String>>(dialer, member, peers::CLAIM_PATH, body.clone(), deadline).await {
+        if let Some(mut leaders) =
+            ask::<Vec<String>>(dialer, member, image_sharing::CLAIM_PATH, body.clone(), deadline).await
+        {
             leaders.retain(|name| kontiki_host::machine::check_name(name).is_ok());
-            leaders.truncate(peers::LEADERS_MAX);
+            leaders.truncate(image_sharing::LEADERS_MAX);
             return leaders;
         }
     }
@@ -334,7 +336,7 @@ async fn ask<T: DeserializeOwned>(
         ensure!(Instant::now() < deadline, "no time is left");
         let response = send(dialer, member, path, body).await?;
         ensure!(response.status().is_success(), "the response is {}", response.status());
-        Ok(to_bytes(response.into_body(), peers::MESSAGE_BYTES_MAX).await?)
+        Ok(to_bytes(response.into_body(), image_sharing::MESSAGE_BYTES_MAX).await?)
     };
     let bytes: Result<Bytes> = timeout_at(deadline, exchange).await.map_err(anyhow::Error::from).flatten();
     let decoded = bytes.and_then(|bytes| serde_json::from_slice(&bytes).map_err(anyhow::Error::from));
@@ -342,7 +344,7 @@ async fn ask<T: DeserializeOwned>(
 }
 
 async fn send(dialer: &dyn NodeDialer, member: &Member, path: &str, body: Bytes) -> Result<Response> {
-    let stream = dialer.connect(&member.name, member.address, peers::NODE_PORT).await?;
+    let stream = dialer.connect(&member.name, member.address, image_sharing::NODE_PORT).await?;
     let (mut sender, _) = client::http1::handshake(stream).await?;
     let request =
         Request::post(path).header(header::HOST, &member.name).header(header::CONTENT_TYPE, "application/json");
@@ -372,7 +374,7 @@ mod tests {
             }
             let ((near, far), name) = (tokio::io::duplex(4096), name.to_owned());
             let service = service_fn(move |request: Request<Incoming>| {
-                let is_claim = request.uri().path() == peers::CLAIM_PATH;
+                let is_claim = request.uri().path() == image_sharing::CLAIM_PATH;
                 let body = if is_claim { json!([name]) } else { json!({"parts": [0], "fingerprints": ["a", "b"]}) };
                 std::future::ready(Ok::<_, io::Error>(http::Response::new(body.to_string())))
             });

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use api::status::{Reason, Status};
-use apiserver::{ApiServer, UserInfo, revocation::Certificate};
+use apiserver::{ApiServer, UserInfo};
 use axum::{
     Extension, Json, Router,
     body::Bytes,
@@ -34,6 +34,7 @@ use serde::de::DeserializeOwned;
 use store::{JoinOptions, Member, Proposal, Store};
 use tokio::sync::watch;
 
+use kontiki_api::revocation::Certificate;
 use nodes::RevokedNodes;
 
 mod nodes;

@@ -16,6 +16,7 @@ mod crashes;
 mod creation;
 mod credentials;
 pub mod damaged_files;
+pub mod data_keys;
 pub mod diverged;
 pub mod envtest;
 mod failure_metrics;

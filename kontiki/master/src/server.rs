@@ -17,8 +17,9 @@ use std::{convert::Infallible, net::IpAddr, path::Path, sync::Arc, time::Duratio
 
 use anyhow::{Context as _, Result, bail};
 use api::env::Env;
-use apiserver::{ApiServer, DirectDialer, NodeDialer, revocation::Certificate};
+use apiserver::{ApiServer, DirectDialer, NodeDialer};
 use futures_util::FutureExt as _;
+use kontiki_api::revocation::Certificate;
 use kontiki_host::{clock_offset, files, machine, runtime::block_on, shutdown};
 use kontiki_pki::{
     Pair, Validity,
@@ -45,7 +46,7 @@ use crate::{
     crashes::Crashes,
     creation::{self, check_unchanged},
     credentials::CredentialManager,
-    damaged_files, diverged,
+    damaged_files, data_keys, diverged,
     first_tokens::first_tokens,
     image_sharing,
     join::{self, JoinService},
@@ -212,7 +213,7 @@ async fn serve(
         CredentialManager { dir: dir.clone(), master: master.clone(), service, certificate, verifier, dialer };
     tasks.spawn(credentials.run(valid, parts.clone()).boxed());
     tasks.spawn(signer::run(join_service.clone(), args.cluster_signing_duration, parts.clone()).boxed());
-    tasks.spawn(master_key::check(store.clone(), dir.clone(), master_key, parts.clone()).boxed());
+    tasks.spawn(data_keys::check(store.clone(), dir.clone(), master_key, parts.clone()).boxed());
     tasks.spawn(rejoin::remember_peers(dir.to_path_buf(), join_service.clone(), parts.clone()).boxed());
     tasks.spawn(diverged::report(dir.clone(), master.name.clone(), api.clone(), parts.clone()).boxed());
     tasks.spawn(damaged_files::report(store.clone(), master.name.clone(), api.clone(), parts.clone()).boxed());

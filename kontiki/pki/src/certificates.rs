@@ -14,8 +14,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use apiserver::revocation::{self, Certificate};
 use jiff::Timestamp;
+use kontiki_api::revocation::{self, Certificate};
 use kontiki_host::files;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, ExtendedKeyUsagePurpose, IsCa,

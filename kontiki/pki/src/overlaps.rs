@@ -1,7 +1,7 @@
 //! Compares a cluster's address ranges with the networks of a machine, and chooses free ones for a new cluster.
 
 use anyhow::{Result, bail};
-use apiserver::Cidr;
+use apimachinery::cidr::Cidr;
 use kontiki_host::networks::{Kind, Network};
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use anyhow::{Context as _, Result, ensure};
-use apiserver::Cidr;
+use apimachinery::cidr::Cidr;
 
 use crate::identity::Settings;
 

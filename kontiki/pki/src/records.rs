@@ -6,11 +6,12 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use apiserver::revocation::{self, Certificate, Record};
 use bytes::Bytes;
+use kontiki_api::revocation::{self, Certificate, Record};
 use kontiki_host::files::Format;
 use serde::{Deserialize, Serialize};
 use store::{
+    View,
     etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, compare, request_op},
     mvccpb::KeyValue,
 };
@@ -105,6 +106,11 @@ pub fn txn(compare: Vec<Compare>, success: Vec<RequestOp>) -> TxnRequest {
 pub fn revocation(row: &KeyValue) -> Result<Record> {
     let key = String::from_utf8_lossy(&row.key);
     Record::decode(&row.value).with_context(|| format!("{key:?} in the store has an unknown format: upgrade kontiki"))
+}
+
+/// Why a certificate is refused according to a replica of the store; `None` if it is accepted.
+pub fn refusal(certificate: &Certificate, view: &View) -> Option<String> {
+    certificate.refusal(|key| view.get(key.as_bytes()).map(|row| row.value))
 }
 
 /// Exempts a new certificate from the revocation of its user, which is `row`. Its start time alone would not: that is backdated.

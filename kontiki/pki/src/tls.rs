@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use anyhow::{Context as _, Result};
-use apiserver::revocation::Certificate;
 use client::tls::ServerCertificate;
+use kontiki_api::revocation::Certificate;
 use parking_lot::RwLock;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, ServerConfig,
@@ -190,7 +190,8 @@ pub fn kubelet_client(bundle: &str, pki: &Path, store: &Store) -> Result<Arc<Cli
         let parsed = ParsedCertificate::try_from(leaf)?;
         verify_server_cert_signed_by_trust_anchor(&parsed, &roots, chain, now, algorithms.all)?;
         let leaf = Certificate::parse(leaf).filter(|leaf| leaf.node() == Some(&*node.to_str()));
-        match leaf.ok_or(CertificateError::NotValidForName)?.refusal_in(&store.view()) {
+        let leaf = leaf.ok_or(CertificateError::NotValidForName)?;
+        match crate::records::refusal(&leaf, &store.view()) {
             Some(_) => Err(CertificateError::Revoked.into()),
             None => Ok(ServerCertVerified::assertion()),
         }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use apimachinery::node_network::DEFAULT_PORT;
+use kontiki_api::node_network::DEFAULT_PORT;
 
 use crate::{
     findings::{Finding, Level},

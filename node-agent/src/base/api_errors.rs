@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 /// Errors differ by the master that was tried. Beyond this many, all are forgotten.
 const REMEMBERED_MAX: usize = 32;
-/// How masters of all releases word these refusals (`apiserver/src/registry/storage/revocation.rs`).
+/// How masters of all releases word these refusals (`api/kontiki/src/revocation.rs`).
 const DISMISSALS: [&str; 2] = ["because its Node was deleted", "the node has joined again with another"];
 
 /// The errors of one repeated request since it last succeeded.

@@ -24,7 +24,7 @@ impl Fences {
         let uids = runtime.pods().into_iter().map(|sandbox| sandbox.spec.uid);
         Self {
             // In whole seconds, as the control plane reads it from the Lease.
-            timeout: apimachinery::fence::timeout(Duration::from_secs(config.lease_duration.as_secs())),
+            timeout: kontiki_api::fence::timeout(Duration::from_secs(config.lease_duration.as_secs())),
             deadline: watch::Sender::default(),
             unchecked: Mutex::new(uids.filter(|uid| runtime.fence_state(uid) == FenceState::Unsupported).collect()),
         }

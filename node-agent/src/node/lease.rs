@@ -5,12 +5,15 @@
 
 use std::time::Duration;
 
-use apimachinery::heartbeat::{NAMESPACE, QUERY};
-use apimachinery::node_loss::{HEARD_ANNOTATION, MISSED_AFTER, MISSED_ANNOTATION};
+use apimachinery::clock;
 use apimachinery::view::{View as _, coordination::v1 as view};
-use apimachinery::{clock, fence};
 use http::{Request, header};
 use k8s_openapi::api::coordination::v1::Lease;
+use kontiki_api::{
+    fence,
+    heartbeat::{NAMESPACE, QUERY},
+    node_loss::{HEARD_ANNOTATION, MISSED_AFTER, MISSED_ANNOTATION},
+};
 use kube::Api;
 use kube::api::PostParams;
 use node_agent_network::network::observations::Observations;

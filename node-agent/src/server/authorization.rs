@@ -8,8 +8,11 @@ use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
+use kontiki_api::{
+    image_sharing,
+    node_identity::{NODE_PREFIX, NODES},
+};
 use kube::api::PostParams;
-use node_agent_runtime::image::peers;
 
 use super::tokens::Tokens;
 use crate::base::config::Config;
@@ -17,7 +20,6 @@ use crate::base::config::Config;
 /// The name in the certificates with which masters call.
 const MASTERS: &str = "kontiki:kubelet-client";
 const ADMINISTRATORS: &str = "system:masters";
-const NODES: &str = "system:nodes";
 /// Where a GET does more than look.
 const ACTING: [&str; 4] = ["/exec/", "/attach/", "/portForward/", "/podConnect/"];
 
@@ -68,7 +70,7 @@ impl Identity {
 
     /// The node that it is, if it is one.
     pub(crate) fn node(&self) -> Option<&str> {
-        self.user.strip_prefix("system:node:").filter(|_| self.groups.iter().any(|group| group == NODES))
+        self.user.strip_prefix(NODE_PREFIX).filter(|_| self.groups.iter().any(|group| group == NODES))
     }
 
     pub(super) fn is_trusted(&self) -> bool {
@@ -80,11 +82,11 @@ impl Identity {
 pub(super) async fn authorize(State(authorizer): State<Arc<Authorizer>>, request: Request, next: Next) -> Response {
     let identity = match request.extensions().get::<Identity>().cloned() {
         Some(identity) if identity.is_trusted() => return next.run(request).await,
-        Some(identity) if identity.node().is_some() && request.uri().path() == peers::CONTENT_PATH => {
+        Some(identity) if identity.node().is_some() && request.uri().path() == image_sharing::CONTENT_PATH => {
             return next.run(request).await;
         }
         // No role opens these.
-        _ if request.uri().path().starts_with(peers::NODE_PREFIX) => {
+        _ if request.uri().path().starts_with(image_sharing::PATH_PREFIX) => {
             return (StatusCode::FORBIDDEN, "Forbidden: only masters and nodes may ask for images").into_response();
         }
         Some(identity) => identity,

@@ -1,4 +1,4 @@
-//! Carries the protocol of [`node_agent_runtime::image::peers`]: this node's requests, and its routes for the others.
+//! Carries the protocol of [`kontiki_api::image_sharing`]: this node's requests, and its routes for the others.
 
 use std::collections::HashMap;
 use std::io;
@@ -16,10 +16,9 @@ use client::masters::{Health, SERVER_NAME};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use http::{Request, StatusCode, header};
+use kontiki_api::image_sharing::{self, Answer, Claim, Findings, Peer, Question, Reader, Survey, Want};
 use node_agent_runtime::image::Images;
-use node_agent_runtime::image::peers::{
-    self, Answer, Claim, Content, Findings, Peer, Peers, Question, Reader, Survey, Want,
-};
+use node_agent_runtime::image::peers::{Content, Peers};
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
@@ -73,7 +72,7 @@ impl Link {
         if self.masters.list().iter().all(|(_, health)| *health == Health::Dead) {
             return Err(io::Error::other("no master responds"));
         }
-        let request = json_request(peers::SURVEY_PATH, survey)?;
+        let request = json_request(image_sharing::SURVEY_PATH, survey)?;
         timeout(SURVEY_TIMEOUT, self.kube.request::<Findings>(request)).await?.map_err(io::Error::other)
     }
 
@@ -82,19 +81,19 @@ impl Link {
         while let Some(address) = peer.address {
             let connected = timeout(DIRECT_TIMEOUT, self.connect_to_node(&peer.name, address)).await;
             match connected.map_err(io::Error::from).flatten() {
-                Ok(stream) => return exchange(stream, peers::CONTENT_PATH, want).await,
+                Ok(stream) => return exchange(stream, image_sharing::CONTENT_PATH, want).await,
                 Err(error) => tracing::debug!(node = peer.name, %address, %error, "cannot reach a node for images"),
             }
             peer.address = peer.alternative.take();
         }
         let master = self.masters.pick(Instant::now() + MASTER_TIMEOUT).await.map_err(io::Error::other)?;
         let stream = self.connect(master.address, SERVER_NAME).await?;
-        let path = format!("{}{}", peers::RELAY_PATH, client::percent_encode(&peer.name));
+        let path = format!("{}{}", image_sharing::RELAY_PATH, client::percent_encode(&peer.name));
         exchange(stream, &path, want).await
     }
 
     async fn connect_to_node(&self, node: &str, address: IpAddr) -> io::Result<TlsStream<TcpStream>> {
-        let stream = self.connect((address, peers::NODE_PORT).into(), NODE_SERVER_NAME).await?;
+        let stream = self.connect((address, image_sharing::NODE_PORT).into(), NODE_SERVER_NAME).await?;
         let leaf = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let identity = leaf.and_then(|leaf| Identity::of_certificate(leaf));
         if identity.as_ref().and_then(Identity::node) != Some(node) {
@@ -128,7 +127,9 @@ async fn exchange(stream: TlsStream<TcpStream>, path: &str, want: &Want) -> io::
             let pieces = Body::new(response.into_body()).into_data_stream();
             Ok(Content::Pieces(pieces.map_err(io::Error::other).boxed()))
         }
-        StatusCode::ACCEPTED => Ok(Content::Later { is_slow: response.headers().contains_key(peers::SLOW_HEADER) }),
+        StatusCode::ACCEPTED => {
+            Ok(Content::Later { is_slow: response.headers().contains_key(image_sharing::SLOW_HEADER) })
+        }
         StatusCode::NOT_FOUND => Ok(Content::Absent),
         status => Err(io::Error::other(format!("the response is {status}"))),
     }
@@ -147,7 +148,7 @@ impl Access {
             return Ok(true);
         }
 
-        let request = json_request(peers::ACCESS_PATH, &reader)?;
+        let request = json_request(image_sharing::ACCESS_PATH, &reader)?;
         let is_allowed = match timeout(SURVEY_TIMEOUT, self.kube.request::<bool>(request)).await? {
             Ok(is_allowed) => is_allowed,
             // A master up to 0.5.0 lacks the route, and itself relays every image to every node.
@@ -170,11 +171,11 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(images: Images, kube: kub
         return Router::new();
     }
     Router::new()
-        .route(peers::QUESTION_PATH, post(answer))
-        .route(peers::CLAIM_PATH, post(claim))
-        .route(peers::CONTENT_PATH, post(content))
+        .route(image_sharing::QUESTION_PATH, post(answer))
+        .route(image_sharing::CLAIM_PATH, post(claim))
+        .route(image_sharing::CONTENT_PATH, post(content))
         .layer(Extension(Arc::new(Access { kube, allowed: Mutex::default() })))
-        .layer(DefaultBodyLimit::max(peers::MESSAGE_BYTES_MAX))
+        .layer(DefaultBodyLimit::max(image_sharing::MESSAGE_BYTES_MAX))
         .with_state(images)
 }
 
@@ -206,7 +207,9 @@ async fn content(
 
     match images.content(&want).await {
         Content::Pieces(pieces) => Body::from_stream(pieces).into_response(),
-        Content::Later { is_slow: true } => (StatusCode::ACCEPTED, [(peers::SLOW_HEADER, "true")]).into_response(),
+        Content::Later { is_slow: true } => {
+            (StatusCode::ACCEPTED, [(image_sharing::SLOW_HEADER, "true")]).into_response()
+        }
         Content::Later { is_slow: false } => StatusCode::ACCEPTED.into_response(),
         Content::Absent => StatusCode::NOT_FOUND.into_response(),
     }
@@ -214,7 +217,8 @@ async fn content(
 
 #[cfg(test)]
 mod tests {
-    use node_agent_runtime::image::{self, peers::Kind};
+    use kontiki_api::image_sharing::Kind;
+    use node_agent_runtime::image;
 
     use super::*;
 

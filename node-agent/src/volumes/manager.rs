@@ -20,7 +20,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::fence;
 use client::EventRecorder;
 use client::event_recorder::{Event, Severity, node_reference};
 use futures_util::{FutureExt as _, future::join_all};
@@ -42,6 +41,7 @@ use crate::base::config::Config;
 use crate::base::metrics::VOLUMES;
 use crate::base::plugin_registration::Handler;
 use crate::pod::events::PodEvents;
+use kontiki_api::fence;
 use operations::Operations;
 use retry::Retry;
 pub(crate) use source::{entry as source_entry, is_managed};

@@ -2,9 +2,9 @@
 
 use std::io;
 
-use apimachinery::node_network::PublicKey;
 use futures_util::StreamExt as _;
 use genetlink::GenetlinkHandle;
+use kontiki_api::node_network::PublicKey;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use netlink_packet_generic::GenlMessage;
 use netlink_packet_wireguard::{

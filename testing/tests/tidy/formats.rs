@@ -7,7 +7,7 @@ use crate::{complain, root};
 /// The formats that masters and agents write at feature level 1.
 const FIRST_LEVEL: &str = "
     apiserver/src/registry/storage/encryption.rs: const VERSION: u8 = 1;
-    apiserver/src/registry/storage/revocation.rs: const FORMAT: u32 = 1;
+    api/kontiki/src/revocation.rs: const FORMAT: u32 = 1;
     controllers/src/compat/acme_ledger.rs: const FORMAT: u32 = 8;
     ingress/src/table_watch/last_table.rs: const FORMAT: u32 = 3;
     kontiki/backup/src/archive.rs: const FORMAT: u32 = 4;

@@ -12,11 +12,10 @@ use std::{
 };
 
 use futures_util::task::AtomicWaker;
+use kontiki_api::revocation::{self, Certificate};
 use parking_lot::{Mutex, RwLock};
 use store::{Store, View, WatchRange};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-
-use crate::registry::storage::revocation::{self, Certificate};
 
 /// A value of [`Peer::accepted`] that is no revision.
 const UNCHECKED: i64 = -1;
@@ -99,7 +98,7 @@ impl Peers {
             let advice = "get a new one with `kontiki kubeconfig` on a master, or join the node again";
             return Some(format!("the certificate of {:?} is of a retired CA: {advice}", certificate.name));
         }
-        certificate.refusal_in(view)
+        certificate.refusal(|key| view.get(key.as_bytes()).map(|row| row.value))
     }
 
     /// Trusts only these CAs (PEM) from now on.

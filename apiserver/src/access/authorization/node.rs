@@ -13,9 +13,9 @@ use api::{
         storage::v1::VolumeAttachment,
     },
 };
-use apimachinery::{node_network, storage_tasks};
+use apimachinery::storage_tasks;
 use bytes::Bytes;
-use kontiki_api::{GROUP, node_storage::NodeStorage};
+use kontiki_api::{GROUP, node_network, node_storage::NodeStorage};
 use tokio_util::sync::CancellationToken;
 
 use super::Attributes;

@@ -11,8 +11,8 @@ use api::{
         core::v1::{Node, Service},
     },
 };
-use apimachinery::node_network::{PROVIDED_ADDRESSES, agent_addresses};
 use http::Method;
+use kontiki_api::node_network::{PROVIDED_ADDRESSES, agent_addresses};
 use serde_json::{Value, json};
 
 use super::{changes::Changes, writer::Writer};

@@ -35,7 +35,7 @@ impl<'a> Agent<'a> {
     pub(super) fn of(call: &'a Call, node: &'a str) -> Result<Self> {
         let json = call.server.storage.local_json("", "nodes", "", node);
         let json = json.ok_or_else(|| Status::not_found(Grouped::new("", "nodes"), node))?;
-        let address = apimachinery::node_network::agent_address(&json);
+        let address = kontiki_api::node_network::agent_address(&json);
         let address = address.ok_or_else(|| Status::internal(format!("node {node} has no internal address yet")))?;
         Ok(Self { call, node, address })
     }

@@ -67,7 +67,7 @@ impl Client {
     }
 
     fn node_address(&self, node: &str) -> Option<IpAddr> {
-        apimachinery::node_network::agent_address(&self.dialer.storage.local_json("", "nodes", "", node)?)
+        kontiki_api::node_network::agent_address(&self.dialer.storage.local_json("", "nodes", "", node)?)
     }
 
     /// The connection's task ends when the sender is dropped and no response is being read.

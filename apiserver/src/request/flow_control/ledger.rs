@@ -11,11 +11,12 @@ use std::{
     },
 };
 
+use kontiki_api::node_identity::NODES;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{hash, schema::service_account};
-use crate::request::user::{NODES, UserInfo};
+use crate::request::user::UserInfo;
 
 const MIB: usize = 1 << 20;
 /// A tenant that holds no more than this fraction of a user's limit is not refused for what others hold.

@@ -4,12 +4,13 @@ use std::pin::pin;
 
 use futures_util::{StreamExt, poll, stream::FuturesUnordered};
 use http::Method;
+use kontiki_api::node_identity::NODES;
 use serde_json::json;
 
 use super::*;
 use crate::request::{
     info::RequestInfo,
-    user::{MASTERS, NODES, UserInfo},
+    user::{MASTERS, UserInfo},
 };
 
 const ONE_SEAT: Cost = Cost { bytes: 0, response_bytes: 0, load: Load::Unknown };

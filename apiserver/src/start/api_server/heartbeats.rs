@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use apimachinery::heartbeat::NAMESPACE;
+use kontiki_api::heartbeat::NAMESPACE;
 use tokio::time::Instant;
 
 use super::ApiServer;

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use apimachinery::node_loss::{HEARD_ANNOTATION, MISSED_AFTER, MISSED_ANNOTATION};
+use kontiki_api::node_loss::{HEARD_ANNOTATION, MISSED_AFTER, MISSED_ANNOTATION};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::{

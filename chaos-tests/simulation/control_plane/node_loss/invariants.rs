@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apimachinery::node_loss::{KUBERNETES_GRACE, LOST_ANNOTATION, MISSED_AFTER};
+use kontiki_api::node_loss::{KUBERNETES_GRACE, LOST_ANNOTATION, MISSED_AFTER};
 use serde_json::Value;
 use tokio::time::Instant;
 

@@ -5,8 +5,9 @@ use std::{
     sync::Arc,
 };
 
-use apiserver::{NODE_PREFIX, NODES, UserInfo};
+use apiserver::UserInfo;
 use http::Method;
+use kontiki_api::node_identity::{NODE_PREFIX, NODES};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::sleep;

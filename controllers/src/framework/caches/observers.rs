@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use apimachinery::heartbeat;
-use apimachinery::node_loss::{HEARD_ANNOTATION, MISSED_ANNOTATION, OBSERVED_MAX};
 use client::cache::Subscription;
 use client::storage::annotation;
 use k8s_openapi::api::coordination::v1::Lease;
+use kontiki_api::{
+    heartbeat,
+    node_loss::{HEARD_ANNOTATION, MISSED_ANNOTATION, OBSERVED_MAX},
+};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -5,9 +5,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::heartbeat;
 use client::cache::Subscription;
 use k8s_openapi::api::core::v1::Node;
+use kontiki_api::heartbeat;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use api::node_network::{CONFIG_MAP, Encryption};
 use api::view::{
     View as _,
     admissionregistration::v1::ValidatingAdmissionPolicyBinding,
@@ -11,6 +10,7 @@ use api::view::{
     networking::v1::NetworkPolicy,
 };
 use client::control_plane;
+use kontiki_api::node_network::{CONFIG_MAP, Encryption};
 use kontiki_preflight::{Finding, Findings, Level};
 use serde_json::Value;
 

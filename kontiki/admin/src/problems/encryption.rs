@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use api::node_network::{CONFIG_MAP, DEFAULT_PORT, Encryption, NAMESPACE};
 use kontiki_access::objects::{self, Node};
+use kontiki_api::node_network::{CONFIG_MAP, DEFAULT_PORT, Encryption, NAMESPACE};
 use kontiki_preflight::Finding;
 use serde_json::Value;
 

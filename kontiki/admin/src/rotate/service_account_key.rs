@@ -6,11 +6,11 @@ use api::view::{
     core::v1::{Pod, Secret},
     metadata,
 };
-use apiserver::revocation;
 use base64::{
     Engine as _,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
 };
+use kontiki_api::revocation;
 use kontiki_pki::{identity, keys::TokenRotation, pem_blocks};
 use rcgen::{KeyPair, PublicKeyData as _};
 use serde::Deserialize;

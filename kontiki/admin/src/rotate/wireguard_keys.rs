@@ -3,9 +3,9 @@
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use api::node_network::KEY_GENERATION;
 use clap::Args;
 use kontiki_access::objects::Node;
+use kontiki_api::node_network::KEY_GENERATION;
 use kontiki_host::flags::long_duration;
 use tokio::time::Instant;
 
@@ -89,7 +89,7 @@ fn conclusion(nodes: &[Node], generation: u64) -> Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use api::node_network::PublicKey;
+    use kontiki_api::node_network::PublicKey;
     use serde_json::{Value, json};
 
     use super::*;

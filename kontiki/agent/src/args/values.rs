@@ -9,7 +9,7 @@ const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 pub(super) fn label(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("write it like disk=ssd")?;
     check(key, value)?;
-    if !apiserver::node_may_set_label(key) {
+    if !kontiki_api::node_identity::is_own_label(key) {
         return Err(format!("a node may not give itself this label: use `kubectl label node NAME {text}`"));
     }
     Ok((key.to_owned(), value.to_owned()))

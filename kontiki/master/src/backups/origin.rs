@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, ensure};
-use apiserver::revocation::{self, Certificate};
 use kontiki_access::backup_record::{MASTERS, Record};
+use kontiki_api::revocation::{self, Certificate};
 use kontiki_backup::{
     location::{Lasting, Location},
     name::Entry,

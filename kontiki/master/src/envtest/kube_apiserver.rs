@@ -9,7 +9,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use apiserver::{AdmissionOptions, ApiServer, Cidr, DirectDialer, RuntimeConfig};
+use apimachinery::cidr::Cidr;
+use apiserver::{AdmissionOptions, ApiServer, DirectDialer, RuntimeConfig};
 use kontiki_host::{files, machine, runtime::block_on, shutdown};
 use kontiki_pki::{
     Authorities, Leaf, Pair,

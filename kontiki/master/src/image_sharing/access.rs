@@ -6,9 +6,9 @@ use api::{
     view::{View as _, core::v1::Pod},
 };
 use axum::http::Request;
-use node_agent::image::{
-    Reference,
-    peers::{Question, Survey},
+use kontiki_api::{
+    image_reference::Reference,
+    image_sharing::{Question, Survey},
 };
 use serde::Deserialize;
 use serde_json::Value;

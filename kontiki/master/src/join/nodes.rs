@@ -1,6 +1,6 @@
 //! Certificates for nodes: at joining, for a token, and at renewal, for the present ones.
 //!
-//! A node is its two keys, which a row of the store ties to its name (see [`apiserver::revocation`]). A token gives a name that is
+//! A node is its two keys, which a row of the store ties to its name (see [`kontiki_api::revocation`]). A token gives a name that is
 //! free or revoked, and never that of an existing Node.
 
 use std::{
@@ -9,8 +9,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use apiserver::{
-    NODE_PREFIX, NODES,
+use kontiki_api::{
+    node_identity::{NODE_PREFIX, NODES},
     revocation::{self, Certificate, Record},
 };
 use kontiki_host::machine;
@@ -148,7 +148,7 @@ impl JoinService {
         let (view, key) = (self.store.view(), revocation::name_row(&caller.name));
         let mut own = Record::default();
         own.keys = vec![caller.key.clone(), serving.key_id()];
-        if let Some(refusal) = caller.refusal_in(&view) {
+        if let Some(refusal) = records::refusal(caller, &view) {
             bail!(refusal);
         }
         if let Some(row) = view.get(key.as_bytes()) {

@@ -6,7 +6,8 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use anyhow::Result;
-use apiserver::{Cidr, revocation::Certificate};
+use apimachinery::cidr::Cidr;
+use kontiki_api::revocation::Certificate;
 use kontiki_host::files::Format;
 use kontiki_pki::{
     identity::Master,

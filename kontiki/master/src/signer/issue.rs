@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use api::view::certificates::v1::CertificateSigningRequest as Csr;
-use apiserver::{NODE_PREFIX, revocation};
 use jiff::{SignedDuration, Timestamp};
+use kontiki_api::{node_identity::NODE_PREFIX, revocation};
 use kontiki_pki::{
     Authority, Requested, Signed, Validity,
     records::{self, NODE_OBJECTS},

@@ -2,7 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use apiserver::{MASTERS, NODE_PREFIX, NODES, revocation::Record};
+use apiserver::MASTERS;
+use kontiki_api::{
+    node_identity::{NODE_PREFIX, NODES},
+    revocation::Record,
+};
 use kontiki_pki::Requested;
 
 /// [`Record::token`] of a node whose name was claimed by a signing request.

@@ -3,7 +3,7 @@
 use std::{net::IpAddr, time::SystemTime};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use apiserver::revocation::key_id;
+use kontiki_api::revocation::key_id;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose, SanType, SubjectPublicKeyInfo};
 use x509_parser::{
     certification_request::X509CertificationRequest,

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use anyhow::{Context as _, Result};
-use apiserver::revocation::key_id;
 use jiff::{SignedDuration, Timestamp};
+use kontiki_api::revocation::key_id;
 use x509_parser::{
     extensions::GeneralName,
     pem::{Pem, parse_x509_pem},

@@ -162,7 +162,7 @@ mod tests {
     fn a_revocation_of_any_date_covers_a_certificate() {
         let pair = Authority::generate("ca").unwrap().issue_user("alice", &[], Duration::from_secs(3600)).unwrap();
         let certificate = crate::certificates::certificate(&pair.cert).unwrap();
-        let mut record = apiserver::revocation::Record::default();
+        let mut record = kontiki_api::revocation::Record::default();
         record.revoked_at = Some(EARLIEST.as_second());
         assert!(certificate.refusal(|row| (row == certificate.rows()[1]).then(|| record.encode())).is_some());
     }

@@ -5,7 +5,6 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
-use apimachinery::node_network;
 use client::{HttpSource, Resource, Selection, Source as _, SourceEvent};
 use futures_util::{
     StreamExt,
@@ -17,6 +16,7 @@ use kontiki_access::{
     api_access::{ApiAccess, Transport},
     kubeconfig::{self, Merged},
 };
+use kontiki_api::node_network;
 use kube::client::Body;
 use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};

@@ -7,11 +7,6 @@ use api::{
     json::to_value,
     view::{View as _, core::v1::Node, meta::v1::ObjectMeta, metadata},
 };
-use apimachinery::{
-    fence::HEARTBEAT_ANNOTATION,
-    heartbeat,
-    node_loss::{HEARD_ANNOTATION, MISSED_ANNOTATION},
-};
 use client::{
     HttpSource, Resource, Selection, Source as _, SourceEvent,
     simulated::{LABEL, NAME_PREFIX},
@@ -21,6 +16,11 @@ use http::Method;
 use k8s_openapi::apimachinery::pkg::{
     apis::meta::v1::{MicroTime, Time},
     version::Info,
+};
+use kontiki_api::{
+    fence::HEARTBEAT_ANNOTATION,
+    heartbeat,
+    node_loss::{HEARD_ANNOTATION, MISSED_ANNOTATION},
 };
 use serde_json::{Value, json};
 use tokio::{

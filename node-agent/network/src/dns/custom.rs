@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use apimachinery::collect::CollectMap as _;
-use apimachinery::node_network::{PROVIDED_ADDRESSES, agent_addresses};
 use client::changes::Change;
 use client::event_recorder::{Event, Severity};
 use client::{EventRecorder, HttpSource, Resource, Selection, Source as _, SourceEvent};
@@ -13,6 +12,7 @@ use corefile::{CONFIG_MAP, Config, Data, Hosts, NAMESPACE};
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
+use kontiki_api::node_network::{PROVIDED_ADDRESSES, agent_addresses};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::node_loss::MISSED_AFTER;
 use axum::extract::State;
 use axum::routing::get;
 use axum::{Json, Router};
@@ -15,6 +14,7 @@ use client::EventRecorder;
 use client::event_recorder::{Event, Severity, node_reference};
 use futures_util::future::BoxFuture;
 use http::StatusCode;
+use kontiki_api::node_loss::MISSED_AFTER;
 use tokio::time::Instant;
 
 use super::diagnosis::Diagnosis;

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::back_off::BackOff;
-use apimachinery::node_network::{Encryption, RECORD, REPORT, Report, Setting};
 use client::HttpSource;
 use client::changes::Change;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request};
 use k8s_openapi::api::core::v1::Node;
+use kontiki_api::node_network::{Encryption, RECORD, REPORT, Report, Setting};
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};

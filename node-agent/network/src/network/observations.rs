@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use apimachinery::node_loss::LOST_ANNOTATION;
 use client::changes::Change;
 use client::storage::annotation;
 use k8s_openapi::api::core::v1::Node;
+use kontiki_api::node_loss::LOST_ANNOTATION;
 use tokio::sync::watch;
 
 use super::PodNetwork;
@@ -15,7 +15,7 @@ use super::PodNetwork;
 pub struct Observations {
     /// The closely watched nodes that have replied recently.
     pub heard: BTreeSet<String>,
-    /// Those that have not replied for [`apimachinery::node_loss::MISSED_AFTER`].
+    /// Those that have not replied for [`kontiki_api::node_loss::MISSED_AFTER`].
     pub missed: BTreeSet<String>,
     /// The nodes that only small packets reach.
     pub(crate) narrow: BTreeSet<String>,

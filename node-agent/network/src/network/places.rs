@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use apimachinery::node_network::{PROVIDED_ADDRESSES, RECORD, Record, agent_addresses};
 use k8s_openapi::api::core::v1::Node;
+use kontiki_api::node_network::{PROVIDED_ADDRESSES, RECORD, Record, agent_addresses};
 
 use super::cidr::Cidr;
 

@@ -27,7 +27,6 @@ pub(super) use layout::{DEVICE_PREFIX, INNER, TRANSIT};
 pub(super) use mesh::Mesh;
 pub use node_agent_wireguard::userspace::run as serve;
 pub(super) use publish::{Annotations, publish};
-pub use setting::POD_RANGES_PATH;
 pub(super) use setting::{News, first_setting, news};
 
 /// Which WireGuard a node uses.

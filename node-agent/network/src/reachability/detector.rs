@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
-use apimachinery::node_loss::{MISSED_AFTER, OBSERVED_MAX};
+use kontiki_api::node_loss::{MISSED_AFTER, OBSERVED_MAX};
 
 use super::loss::{Losses, Size};
 use super::message::{Message, Token, Tokens};

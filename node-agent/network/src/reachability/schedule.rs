@@ -12,7 +12,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 use std::ops::Bound::{Excluded, Unbounded};
 
-use apimachinery::node_loss::OBSERVED_MAX;
+use kontiki_api::node_loss::OBSERVED_MAX;
 
 /// Each tick adds so many probes to the credit for nodes in doubt.
 const CREDIT_PER_TICK: usize = 2;

@@ -12,6 +12,7 @@ use std::{
     sync::Arc,
 };
 
+use kontiki_api::image_reference::Reference;
 use serde::Deserialize;
 
 use super::{
@@ -19,7 +20,6 @@ use super::{
     config::{CONFIG_MAX, Configuration},
     digest::{Digest, DigestReader},
     manifest::{self, DEPTH_MAX, Descriptor, Document, Manifest},
-    reference::Reference,
     store::Store,
     tar_reader, unpack,
 };

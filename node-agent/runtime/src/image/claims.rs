@@ -3,13 +3,11 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
+use kontiki_api::image_sharing::{Claim, LEADERS_MAX};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use super::{
-    digest::Digest,
-    peers::{Claim, LEADERS_MAX},
-};
+use super::digest::Digest;
 
 /// Nodes that wait ask again sooner.
 const LIFE: Duration = Duration::from_secs(60);

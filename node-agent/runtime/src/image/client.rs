@@ -10,13 +10,13 @@ use std::{
 };
 
 use http::{HeaderValue, Method, StatusCode, header};
+use kontiki_api::image_reference::is_loopback;
 use parking_lot::Mutex;
 use reqwest::{RequestBuilder, Response, Url};
 use serde::Deserialize;
 
 use super::{
     manifest,
-    reference::is_loopback,
     registries::{Endpoint, Login},
     retry::{Retry, retry_after},
 };

@@ -2,17 +2,14 @@
 
 use std::io;
 
+use kontiki_api::image_reference::InvalidName;
+
 /// An error of [`super::Images`]; its text is meant for the pod's status and events.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
     /// The name is not an image reference.
-    #[error("invalid image name {name:?}: {message}; expected [registry/]repository[:tag][@sha256:digest]")]
-    InvalidName {
-        /// As it was given.
-        name: String,
-        /// What is wrong with it.
-        message: String,
-    },
+    #[error(transparent)]
+    InvalidName(#[from] InvalidName),
     /// The pull policy is `Never` and the image is not on the node.
     #[error("image {0:?} is not present with pull policy of Never")]
     NeverPull(String),
@@ -46,7 +43,7 @@ impl Error {
     /// The reason that Kubernetes shows for a container whose image is missing.
     pub fn reason(&self) -> &'static str {
         match self {
-            Self::InvalidName { .. } => "InvalidImageName",
+            Self::InvalidName(_) => "InvalidImageName",
             Self::NeverPull(_) => "ErrImageNeverPull",
             Self::Pull { .. } | Self::Broken { .. } | Self::Store { .. } => "ErrImagePull",
         }

@@ -16,14 +16,17 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use kontiki_api::{
+    image_reference::Reference,
+    image_sharing::{Answer, FINGERPRINTS_MAX, Offer, Peer, Question, Survey},
+};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Error, Image, Images, Reference, Settings, archive, blocking,
+    Error, Image, Images, Settings, archive, blocking,
     client::Failure,
     digest::Digest,
     index::{Grant, Index},
-    peers::{Answer, FINGERPRINTS_MAX, Offer, Peer, Question, Survey},
     registry::Pull,
     sources::Resolved,
 };

@@ -10,13 +10,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use kontiki_api::image_sharing::{Answer, Offer};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Error,
-    digest::Digest,
-    peers::{Answer, Offer},
-};
+use super::{Error, digest::Digest};
 
 pub(super) const FILE: &str = "index.json";
 const VERSION: u32 = 2;

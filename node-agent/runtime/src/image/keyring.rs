@@ -1,6 +1,8 @@
 //! Matches a pod's registry credentials to an image, with the rules of the kubelet's keyring.
 
-use super::{Credential, digest::Digest, reference::Reference};
+use kontiki_api::image_reference::Reference;
+
+use super::{Credential, digest::Digest};
 
 /// A credential, and the UID of the Secret that it came from.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -50,7 +52,7 @@ impl<'a> Key<'a> {
             ("v1" | "v2", rest) => rest,
             _ => path,
         };
-        Self { authority: super::reference::canonical_registry(authority), path }
+        Self { authority: kontiki_api::image_reference::canonical_registry(authority), path }
     }
 
     fn matches(&self, reference: &Reference) -> bool {

@@ -9,6 +9,7 @@ use std::{
 };
 
 use futures_util::StreamExt;
+use kontiki_api::image_sharing::{Answer, Claim, Kind, Peer, Question, Survey, Want};
 use tokio::{
     io::AsyncWriteExt,
     sync::Mutex,
@@ -17,7 +18,7 @@ use tokio::{
 
 use super::{
     digest::{Digest, DigestReader},
-    peers::{Answer, Claim, Content, Kind, Peer, Peers, Question, Survey, Want},
+    peers::{Content, Peers},
     registry::Pull,
     room::Room,
     serving::{RATE_MIN, Underway},

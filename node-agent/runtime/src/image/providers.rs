@@ -12,6 +12,7 @@ use std::{
 
 use apimachinery::codec::yaml;
 use futures_util::future::join_all;
+use kontiki_api::image_reference::Reference;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal};
 use serde::{Deserialize, de::IgnoredAny};
@@ -22,7 +23,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{Credential, PullSecret, keyring, reference::Reference};
+use super::{Credential, PullSecret, keyring};
 
 const CONFIG_GROUP: &str = "kubelet.config.k8s.io";
 const PLUGIN_GROUP: &str = "credentialprovider.kubelet.k8s.io";

@@ -9,14 +9,12 @@ use std::{
 
 use apimachinery::codec::yaml;
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
+use kontiki_api::image_reference::{Reference, canonical_registry, is_loopback};
 use regex::Regex;
 use reqwest::Url;
 use serde::Deserialize;
 
-use super::{
-    reference::{Reference, canonical_registry, is_loopback},
-    tls::Tls,
-};
+use super::tls::Tls;
 
 const FILE_MAX: u64 = 1024 * 1024;
 const ANY: &str = "*";

@@ -11,6 +11,7 @@ use std::{
 
 use futures_util::TryFutureExt;
 use http::{Method, StatusCode};
+use kontiki_api::image_reference::Reference;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -23,7 +24,6 @@ use super::{
     keyring::PullSecret,
     manifest::MANIFEST_MAX,
     progress::Progress,
-    reference::Reference,
     registries::{Endpoint, Login},
     retry::{Retries, Retry},
     serving::Serving,

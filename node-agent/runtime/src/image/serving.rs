@@ -15,6 +15,10 @@ use futures_util::{
     FutureExt, StreamExt,
     stream::{self, BoxStream},
 };
+use kontiki_api::{
+    image_reference::Reference,
+    image_sharing::{Answer, Claim, Kind, Question, Want},
+};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, mpsc},
@@ -23,11 +27,11 @@ use tokio::{
 };
 
 use super::{
-    Error, Images, Reference, archive, blocking,
+    Error, Images, archive, blocking,
     claims::Claims,
     digest::Digest,
     is_built_in,
-    peers::{Answer, Claim, Content, Kind, Question, Want},
+    peers::Content,
     recipe,
     store::{Store, chains},
 };

@@ -4,6 +4,7 @@ use std::{fs::File, path::PathBuf, sync::Arc};
 
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use http::Method;
+use kontiki_api::image_sharing::{Kind, Peer};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -16,7 +17,6 @@ use super::{
     index::{Grant, Index},
     manifest::{self, DEPTH_MAX, Descriptor, Document, MANIFEST_MAX, Manifest},
     neighbours::{LAYER_MAX, Neighbours, Part},
-    peers::{Kind, Peer},
     registry::Pull,
     store::{Pins, Temporary, chains},
     unfinished::Attempt,

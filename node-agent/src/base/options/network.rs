@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use apimachinery::node_network::{DEFAULT_PORT, PORT_MAX};
 use clap::Args;
+use kontiki_api::node_network::{DEFAULT_PORT, PORT_MAX};
 use node_agent_network::cni::CniOptions;
 use node_agent_network::network::PodRouting;
 use node_agent_network::network::cidr::Cidr;

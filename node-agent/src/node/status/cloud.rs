@@ -5,12 +5,12 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use apimachinery::node_network::PROVIDED_ADDRESSES;
 use apimachinery::view::{View as _, meta::v1 as view};
 use client::EventRecorder;
 use client::event_recorder::{Event, Severity, node_reference};
 use k8s_openapi::api::core::v1::{Node, NodeStatus, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kontiki_api::node_network::PROVIDED_ADDRESSES;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, Pod};
-use node_agent_runtime::image::Reference;
+use kontiki_api::image_reference::Reference;
 use node_agent_runtime::runtime::ContainerStatus;
 
 use super::{Action, Plan, View, stop};

@@ -136,8 +136,8 @@ fn selects_nodes(pod: &Pod) -> bool {
 
 /// The first field that needs the API.
 fn api_reference(pod: view::Pod<'_>) -> Option<String> {
-    if pod.metadata().annotations().get(apimachinery::fence::ANNOTATION) == Some("true") {
-        return Some(format!("the annotation {}", apimachinery::fence::ANNOTATION));
+    if pod.metadata().annotations().get(kontiki_api::fence::ANNOTATION) == Some("true") {
+        return Some(format!("the annotation {}", kontiki_api::fence::ANNOTATION));
     }
     let spec = pod.spec().as_json()?;
     let is_set = |value: &Value| ![Value::Null, json!(""), json!([]), json!(false)].contains(value);

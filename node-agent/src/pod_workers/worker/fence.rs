@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use apimachinery::fence::{self, ANNOTATION, CONDITION};
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kontiki_api::fence::{self, ANNOTATION, CONDITION};
 use node_agent_runtime::runtime::FenceState;
 use serde_json::{Value, json};
 

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, ImageVolumeSource, Pod, VolumeMount};
-use node_agent_runtime::image::{Error, Image, PullPolicy, PullSecret, Pulled, Pulling, Reference, volumes};
+use kontiki_api::image_reference::Reference;
+use node_agent_runtime::image::{Error, Image, PullPolicy, PullSecret, Pulled, Pulling, volumes};
 use node_agent_runtime::runtime::{ContainerSpec, Mount};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -204,7 +205,7 @@ impl Worker {
 
     fn image_failed(&mut self, name: &str, reference: &str, Missing { error, retry_after }: &Missing) -> Failure {
         let (event, message) = match error {
-            Error::InvalidName { .. } => ("InspectFailed", chain(error)),
+            Error::InvalidName(_) => ("InspectFailed", chain(error)),
             Error::NeverPull(_) => (
                 "ErrImageNeverPull",
                 format!("Container image \"{reference}\" is not present with pull policy of Never"),

@@ -8,13 +8,14 @@ use api::{
     names,
     validation::{Errors, Path},
 };
+use kontiki_api::node_identity::{NODE_PREFIX, NODES};
 
 use super::{AUTHENTICATION, Impersonated, Wanted, account_of, require};
 use crate::{
     access::authorization::{Attributes, Authorizer},
     request::{
         info::RequestInfo,
-        user::{MASTERS, NODE_PREFIX, NODES, UserInfo},
+        user::{MASTERS, UserInfo},
     },
 };
 

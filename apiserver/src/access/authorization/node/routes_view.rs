@@ -4,7 +4,7 @@
 //! the header `Kontiki-View: routes` gets its own Node whole, and only those fields of the others. Agents of the first release send no
 //! such header, and get the view by their User-Agent. Neither is a credential: the view is open to every node.
 
-use apimachinery::node_network::agent_addresses;
+use kontiki_api::node_network::agent_addresses;
 use serde::{Deserialize, Serialize};
 
 /// All that is shown of another Node.
@@ -36,13 +36,13 @@ struct Metadata {
 
 #[derive(Deserialize, Serialize)]
 struct Annotations {
-    /// [`apimachinery::node_network::RECORD`].
+    /// [`kontiki_api::node_network::RECORD`].
     #[serde(rename = "kontiki.io/network", skip_serializing_if = "Option::is_none")]
     record: Option<String>,
-    /// [`apimachinery::node_loss::LOST_ANNOTATION`].
+    /// [`kontiki_api::node_loss::LOST_ANNOTATION`].
     #[serde(rename = "kontiki.io/lost", skip_serializing_if = "Option::is_none")]
     lost: Option<String>,
-    /// [`apimachinery::node_network::PROVIDED_ADDRESSES`]. These are shown as the internal addresses.
+    /// [`kontiki_api::node_network::PROVIDED_ADDRESSES`]. These are shown as the internal addresses.
     #[serde(rename = "alpha.kubernetes.io/provided-node-ip", skip_serializing)]
     provided: Option<String>,
 }

@@ -64,7 +64,7 @@ fn is_public(address: IpAddr) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use apimachinery::node_network::Record;
+    use kontiki_api::node_network::Record;
 
     use super::super::plan::tests::{place, plan};
     use super::*;

@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use apimachinery::node_network::{Key, Setting};
+use kontiki_api::node_network::{Key, Setting};
 use node_agent_host::files;
 use node_agent_wireguard::config::PrivateKey;
 use serde::{Deserialize, Serialize};
@@ -105,7 +105,7 @@ pub fn forget_keys(state_dir: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use apimachinery::node_network::Encryption;
+    use kontiki_api::node_network::Encryption;
     use testing::fixtures::{Release, assert_kept};
 
     use super::*;

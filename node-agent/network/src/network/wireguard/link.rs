@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use apimachinery::node_network::PublicKey;
+use kontiki_api::node_network::PublicKey;
 use node_agent_wireguard::config::{Change, Peer, PeerState, PrivateKey, Range};
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::node_network::{Encryption, NAMES_MAX, Record, Report, Setting};
+use kontiki_api::node_network::{Encryption, NAMES_MAX, Record, Report, Setting};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::echo::Echo;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use apimachinery::node_network::{PublicKey, Record};
+use kontiki_api::node_network::{PublicKey, Record};
 use node_agent_wireguard::config::Range;
 
 use super::exposure;
@@ -193,7 +193,7 @@ impl Plan {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use apimachinery::node_network::Key;
+    use kontiki_api::node_network::Key;
 
     use super::*;
 

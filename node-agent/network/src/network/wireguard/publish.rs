@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use apimachinery::node_network::{RECORD, REPORT, Record, Report};
 use k8s_openapi::api::core::v1::Node;
+use kontiki_api::node_network::{RECORD, REPORT, Record, Report};
 use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;

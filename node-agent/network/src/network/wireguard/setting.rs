@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use apimachinery::node_network::{CONFIG_MAP, Encryption, NAMESPACE, Setting};
 use client::{HttpSource, Resource, Selection, Source as _, SourceEvent};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use k8s_openapi::api::core::v1::ConfigMap;
+use kontiki_api::node_network::{CONFIG_MAP, Encryption, NAMESPACE, POD_RANGES_PATH, Setting};
 use kube::Api;
 use tokio::time::{sleep, timeout};
 
-/// Where a master lists the ranges that pod CIDRs are taken from.
-pub const POD_RANGES_PATH: &str = "/kontiki/v1/pod-ranges";
 const RANGES_TRIES: usize = 6;
 const TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(500);

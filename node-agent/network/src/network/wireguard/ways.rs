@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use apimachinery::node_network::{PathKind, Paths};
+use kontiki_api::node_network::{PathKind, Paths};
 use tokio::time::Instant;
 
 use super::Way;

@@ -2,11 +2,11 @@
 
 use std::{collections::HashSet, fs};
 
+use kontiki_api::image_sharing::Question;
 use node_agent_runtime::image::{
     Inventory,
     PullPolicy::{Always, IfNotPresent, Never},
     Settings,
-    peers::Question,
 };
 
 use super::{

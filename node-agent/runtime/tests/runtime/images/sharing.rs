@@ -12,11 +12,12 @@ use futures_util::{
     FutureExt,
     future::{BoxFuture, join_all},
 };
+use kontiki_api::image_sharing::{Claim, Findings, Kind, Peer, Question, Survey, Want};
 use node_agent_runtime::image::{
     CredentialProviders, Error, Images,
     PullPolicy::{self, Always, IfNotPresent, Never},
     PullSecret, Pulled,
-    peers::{Claim, Content, Findings, Kind, Peer, Peers, Question, Survey, Want},
+    peers::{Content, Peers},
 };
 use parking_lot::Mutex;
 use serde_json::json;

@@ -5,12 +5,14 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use apimachinery::view::{View as _, core::v1::Node};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::view::{View as _, core::v1::Node};
+/// Where a master lists the ranges that pod CIDRs are taken from.
+pub const POD_RANGES_PATH: &str = "/kontiki/v1/pod-ranges";
 
 /// The namespace of the ConfigMap that holds the [`Setting`].
 pub const NAMESPACE: &str = "kube-system";

@@ -5,8 +5,6 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::Error;
-
 const LATEST: &str = "latest";
 const DOCKER_HUB: &str = "docker.io";
 const PATH_MAX: usize = 255;
@@ -21,6 +19,14 @@ static GRAMMAR: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(&whole).expect("the grammar is a valid expression")
 });
 
+/// A name that is not an image reference.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("invalid image name {name:?}: {message}; expected [registry/]repository[:tag][@sha256:digest]")]
+pub struct InvalidName {
+    name: String,
+    message: &'static str,
+}
+
 /// A normalized reference: with a registry, and with a tag or a digest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reference {
@@ -32,8 +38,8 @@ pub struct Reference {
 
 impl Reference {
     /// Completes a name as Docker does: `nginx` is `docker.io/library/nginx:latest`.
-    pub fn parse(name: &str) -> Result<Self, Error> {
-        let invalid = |message: &str| Error::InvalidName { name: name.to_owned(), message: message.to_owned() };
+    pub fn parse(name: &str) -> Result<Self, InvalidName> {
+        let invalid = |message| InvalidName { name: name.to_owned(), message };
         if name.len() > 1024 {
             return Err(invalid("longer than 1024 characters"));
         }
@@ -59,7 +65,7 @@ impl Reference {
     }
 
     /// `host[:port]`.
-    pub(crate) fn registry(&self) -> &str {
+    pub fn registry(&self) -> &str {
         &self.registry
     }
 
@@ -69,7 +75,7 @@ impl Reference {
     }
 
     /// Whether its author has chosen a registry. Docker and Podman put Docker Hub and `localhost` before the name of a local build.
-    pub(crate) fn names_registry(&self) -> bool {
+    pub fn names_registry(&self) -> bool {
         ![DOCKER_HUB, "localhost"].contains(&self.registry.as_str())
     }
 
@@ -79,22 +85,23 @@ impl Reference {
     }
 
     /// The repository without its registry.
-    pub(crate) fn path(&self) -> &str {
+    pub fn path(&self) -> &str {
         &self.path
     }
 
     /// What the registry knows the manifest by.
-    pub(crate) fn tag_or_digest(&self) -> &str {
+    pub fn tag_or_digest(&self) -> &str {
         self.digest().or(self.tag.as_deref()).unwrap_or(LATEST)
     }
 
-    pub(crate) fn is_latest(&self) -> bool {
+    /// Whether it names the tag `latest`, and no digest.
+    pub fn is_latest(&self) -> bool {
         self.tag_or_digest() == LATEST
     }
 }
 
 /// Whether `host[:port]` is this node, where plain HTTP is safe.
-pub(super) fn is_loopback(registry: &str) -> bool {
+pub fn is_loopback(registry: &str) -> bool {
     let host = match registry.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or_default(),
         None => registry.split(':').next().unwrap_or_default(),
@@ -103,7 +110,7 @@ pub(super) fn is_loopback(registry: &str) -> bool {
 }
 
 /// One name for the several hosts of Docker Hub.
-pub(super) fn canonical_registry(registry: &str) -> &str {
+pub fn canonical_registry(registry: &str) -> &str {
     match registry {
         "index.docker.io" | "registry-1.docker.io" | "registry.docker.io" => "docker.io",
         other => other,
@@ -172,7 +179,7 @@ mod tests {
     #[test]
     fn bad_names_are_refused() {
         for name in ["", "UPPER", "a b", "a:", "-/x:?", &"a".repeat(2000)] {
-            assert_eq!(Reference::parse(name).unwrap_err().reason(), "InvalidImageName", "{name}");
+            assert!(Reference::parse(name).is_err(), "{name}");
         }
     }
 

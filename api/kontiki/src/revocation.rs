@@ -13,10 +13,9 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
-use store::View;
 use x509_parser::pem::Pem;
 
-use crate::request::user::NODE_PREFIX;
+use crate::node_identity::NODE_PREFIX;
 
 /// The prefix of all rows.
 pub const PREFIX: &str = "/kontiki/credentials/revocations/";
@@ -82,7 +81,8 @@ pub struct Certificate {
     /// See [`key_id`].
     pub key: String,
     not_before: i64,
-    pub(crate) not_after: i64,
+    /// When it expires, in Unix seconds.
+    pub not_after: i64,
     subject: Vec<u8>,
     issuer: Vec<u8>,
     key_row: String,
@@ -136,11 +136,6 @@ impl Certificate {
             None => self.refusal_by_name(&row(&self.name_row)?)?,
         };
         Some(format!("the certificate of {whose} {why}: {advice}"))
-    }
-
-    /// The same according to a replica of the store.
-    pub fn refusal_in(&self, view: &View) -> Option<String> {
-        self.refusal(|key| view.get(key.as_bytes()).map(|row| row.value))
     }
 
     fn refusal_by_name(&self, row: &[u8]) -> Option<&'static str> {
